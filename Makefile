@@ -58,7 +58,7 @@ play: build-tools ## run one case file and print its events and status screen (C
 
 diagnose: build-tools ## run public and generated outages and report how many get the correct root cause (CASES=PATH for one file or directory)
 	@EVERY_CREDENTIAL_SET=1 $(TEST) --quiet --test cases diagnose -- --nocapture
-	@[ -n "$(CASES)" ] || $(TEST) --quiet --test simulation roots::
+	@[ -n "$(CASES)" ] || $(TEST) --quiet --test simulation root_causes::
 
 check: policy lint doc ## run the quick checks (format, licenses, lints, docs, unit tests, scenarios); no root or Go required
 	$(TEST) --lib --test scenarios --test cases --test tidy --test older
@@ -157,7 +157,7 @@ drill-lost-caller: build ## interrupt defib during a kubelet restart, 100 times 
 
 MINUTES ?= 10
 # With LONG= it plays every long case, those on real Talos too.
-LONG ?= starved::
+LONG ?= defib_cpu_starvation::
 starved: build ## limit defib to 5% of a CPU on a healthy control plane and check for false findings (MINUTES=10)
 	@$(BIN)/defib-lab build
 	STARVED_MINUTES=$(MINUTES) cargo test --release --locked -p defib --test e2e \
@@ -170,7 +170,7 @@ healthy: build ## monitor a healthy cluster with and without Talos and check tha
 
 KILLS ?= 1000
 kills: build-tools ## kill the journal writer and the notifier 1000 times each and check that nothing is lost (KILLS=1000); takes a few minutes
-	KILLS=$(KILLS) $(TEST) --test crash kills:: -- --nocapture
+	KILLS=$(KILLS) $(TEST) --test crash random_kills:: -- --nocapture
 	KILLS=$(KILLS) $(TEST) --test cli through_every_kill -- --nocapture
 
 simulate: build-tools ## run defib against a simulated cluster with random seeds (SEEDS=1000), one seed with its scenario (SEED=n), or a safety check disabled (WITHOUT=quorum)
@@ -195,7 +195,7 @@ fuzz: setup ## run coverage-guided fuzzing (TARGET=recording SECONDS=600; see te
 	  --sanitizer none any target/fuzz/corpus/$(TARGET) -- -max_total_time=$(SECONDS) -max_len=65536 -rss_limit_mb=1024 -timeout=20 -artifact_prefix=target/fuzz/
 
 MUTANTS_VERSION := 27.1.0
-MUTATED = --package defib-engine --file 'src/engine/check/*.rs' --file src/engine/safety/ledger.rs \
+MUTATED = --package defib-engine --file 'src/engine/safety_check/*.rs' --file src/engine/safety/ledger.rs \
   --file src/engine/safety/ledger/budget.rs $(if $(ONLY),--re '$(ONLY)') \
   --output target/mutants --baseline skip --timeout 120 --cargo-arg=--locked
 mutants: setup ## run mutation tests on the safety checks and the ledger; takes hours (ONLY=not_isolated runs a subset)

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use defib_engine::fleet::{FleetEngine, FleetSettings};
 use defib_engine::interface::event::EngineEvent;
-use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::ClusterSettings;
 use defib_engine::observation::{Observation, ProbeKind, ProbePath};
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
@@ -24,7 +24,7 @@ const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
 const WINDOWED_KINDS: [ProbeKind; 2] = [ProbeKind::EtcdMetrics, ProbeKind::MachineMetrics];
 
 fn now(at: MonotonicTime) -> ClockReading {
-    ClockReading { mono: at, wall: UnixMs(1_771_286_400_000).after(at.since(MonotonicTime(0))) }
+    ClockReading { monotonic: at, wall: UnixMs(1_771_286_400_000).later_by(at.duration_since(MonotonicTime(0))) }
 }
 
 /// Returns the model's result for every probe of a cluster.
@@ -32,12 +32,12 @@ fn probe_round(model: &mut ClusterModel, at: MonotonicTime) -> Vec<Observation> 
     let cluster = "prod".to_owned();
     let nodes = NODES.map(str::to_owned);
     let probes_of = |kind: ProbeKind| kind.targets(&cluster, &nodes).into_iter().map(move |target| (target, kind));
-    let probes = ProbeKind::common().flat_map(probes_of);
-    model.advance(at);
+    let probes = ProbeKind::standard_kinds().flat_map(probes_of);
+    model.advance_to(at);
     probes
         .map(|(target, kind)| {
             let outcome = model.probe(&target, kind).1;
-            Observation { target, path: ProbePath::Direct, kind, sent_at: at, finished_at: at, outcome }
+            Observation { target, path: ProbePath::NodeAddress, kind, sent_at: at, finished_at: at, outcome }
         })
         .collect()
 }
@@ -46,7 +46,7 @@ fn probe_round(model: &mut ClusterModel, at: MonotonicTime) -> Vec<Observation> 
 fn repeated_observation_does_not_allocate() {
     let cluster = ClusterSettings {
         nodes: NODES.map(str::to_owned).to_vec(),
-        enabled_probes: ProbeKind::common().collect(),
+        enabled_probes: ProbeKind::standard_kinds().collect(),
         ..ClusterSettings::default()
     };
     let playbooks = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
@@ -59,7 +59,7 @@ fn repeated_observation_does_not_allocate() {
         let at = MonotonicTime(second * 1_000);
         last = probe_round(&mut model, at);
         for observation in last.clone() {
-            fleet.handle(EngineEvent::Observed(observation), now(at));
+            fleet.handle_event(EngineEvent::ProbeCompleted(observation), now(at));
         }
         while fleet.poll(now(at)).is_some() {}
     }
@@ -67,9 +67,9 @@ fn repeated_observation_does_not_allocate() {
     for observation in last.into_iter().filter(|observation| !WINDOWED_KINDS.contains(&observation.kind)) {
         let kind = observation.kind.name();
         let target = observation.target.to_string();
-        let event = EngineEvent::Observed(Observation { sent_at: again, finished_at: again, ..observation });
+        let event = EngineEvent::ProbeCompleted(Observation { sent_at: again, finished_at: again, ..observation });
         let region = Region::new(ALLOCATOR);
-        fleet.handle(event, now(again));
+        fleet.handle_event(event, now(again));
         let has_output = fleet.poll(now(again)).is_some();
         let stats = region.change();
         assert_eq!((has_output, stats.allocations + stats.reallocations), (false, 0), "{kind} of {target}");

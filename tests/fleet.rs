@@ -9,22 +9,22 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use defib::driver::{EngineDriver, EnginePorts};
+use defib::engine_driver::{EngineDriver, EnginePorts};
 use defib_engine::action::ActionClass;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::event::{EngineEvent, StepPermit};
 use defib_engine::interface::record::{JournalBatch, JournalRecord, RunOutcome};
-use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::safety::ledger::{Reservation, RunEffect};
 use defib_engine::safety::limit::{DisruptionLimits, RateLimit};
-use defib_engine::state::route::ApiRoute;
+use defib_engine::state::api_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_simulator::fault::{Fault, FaultKind};
 use defib_simulator::vip::VipMode;
-use defib_simulator::world::{START_TIME, SimulatedWorld};
+use defib_simulator::world::{SIMULATION_START_TIME, SimulatedWorld};
 use defib_simulator::{ClusterModel, world};
 
 const EAST: &str = "east";
@@ -39,7 +39,7 @@ struct RecordingPorts {
 }
 
 impl EnginePorts for RecordingPorts {
-    fn write_batch(&mut self, batch: JournalBatch) {
+    fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.batches.push(batch);
     }
 
@@ -51,7 +51,7 @@ impl EnginePorts for RecordingPorts {
         self.steps.push(step);
     }
 
-    fn route(&mut self, _: &ClusterId, _: ApiRoute) {}
+    fn set_api_route(&mut self, _: &ClusterId, _: ApiRoute) {}
 
     fn publish_status(&mut self, _: &ClusterId, _: &ClusterStatus) {}
 }
@@ -68,7 +68,7 @@ struct FleetFixture {
 }
 
 fn clock_at(mono: MonotonicTime) -> ClockReading {
-    ClockReading { mono, wall: UnixMs(START_TIME.0.saturating_add_unsigned(mono.0)) }
+    ClockReading { monotonic: mono, wall: UnixMs(SIMULATION_START_TIME.0.saturating_add_unsigned(mono.0)) }
 }
 
 impl FleetFixture {
@@ -91,7 +91,7 @@ impl FleetFixture {
         let mut worlds: BTreeMap<ClusterId, SimulatedWorld> = [(1, EAST), (2, WEST)].map(world).into();
         // The clusters start before the daemon does.
         let start = MonotonicTime(7_000);
-        worlds.values_mut().for_each(|world| drop(world.advance(start, false)));
+        worlds.values_mut().for_each(|world| drop(world.advance_to(start, false)));
         let driver = EngineDriver::new(&settings, saved, clock_at(start), RecordingPorts::default());
         let written = Vec::new();
         let started = Vec::new();
@@ -101,7 +101,7 @@ impl FleetFixture {
     }
 
     fn inject(&mut self, cluster: &str, kind: FaultKind, node: &str) {
-        self.worlds.get_mut(cluster).unwrap().model.inject(&Fault { kind, node: node.to_owned() });
+        self.worlds.get_mut(cluster).unwrap().model.inject_fault(&Fault { kind, node: node.to_owned() });
     }
 
     fn clear_fault(&mut self, cluster: &str, kind: FaultKind, node: &str) {
@@ -119,7 +119,8 @@ impl FleetFixture {
                 return;
             }
             self.now = at;
-            let events: Vec<EngineEvent> = self.worlds.values_mut().flat_map(|world| world.advance(at, true)).collect();
+            let events: Vec<EngineEvent> =
+                self.worlds.values_mut().flat_map(|world| world.advance_to(at, true)).collect();
             self.wake = self.driver.run_turn(events, clock_at(at)).map(|wake| wake.max(MonotonicTime(at.0 + 1)));
             let output = std::mem::take(&mut self.driver.ports);
             self.dispatch(output);
@@ -131,8 +132,8 @@ impl FleetFixture {
             let cluster = batch.cluster.clone();
             let id = batch.id;
             self.written.extend(batch.records.into_iter().map(|record| (self.now, cluster.clone(), record)));
-            let stored = EngineEvent::BatchStored { cluster: cluster.clone(), batch: id, result: Ok(()) };
-            self.worlds.get_mut(&cluster).unwrap().emit(Duration::from_millis(2), stored);
+            let stored = EngineEvent::BatchStored { cluster: cluster.clone(), batch_id: id, result: Ok(()) };
+            self.worlds.get_mut(&cluster).unwrap().schedule_event(Duration::from_millis(2), stored);
         }
         for (target, kind) in output.probe_requests {
             // Both clusters share the network check address.
@@ -141,8 +142,8 @@ impl FleetFixture {
         }
         for step in output.steps {
             let cluster = step.cluster().clone();
-            let class = step.action().class();
-            if class > ActionClass::Harmless {
+            let class = step.action().action_class();
+            if class > ActionClass::ReadOnly {
                 self.started.push((self.now, cluster.clone(), class));
             }
             self.worlds.get_mut(&cluster).unwrap().start_step(&step);
@@ -152,7 +153,7 @@ impl FleetFixture {
     /// When a run in this cluster ended with this outcome.
     fn run_ended_at(&self, cluster: &str, outcome: RunOutcome) -> Option<MonotonicTime> {
         let is_match = |(_, owner, record): &&(MonotonicTime, ClusterId, JournalRecord)| {
-            owner == cluster && matches!(record, JournalRecord::Run { state, .. } if *state == outcome)
+            owner == cluster && matches!(record, JournalRecord::RunEnded { outcome: state, .. } if *state == outcome)
         };
         self.written.iter().find(is_match).map(|(at, ..)| *at)
     }
@@ -176,7 +177,9 @@ fn takes_down_one_machine_at_a_time_across_clusters() {
     assert!(fixture.run_ended_at(second_cluster, RunOutcome::Recovered).is_some());
 
     let mut blockers = fixture.written.iter().filter_map(|(at, owner, record)| match record {
-        JournalRecord::Blocker { check: "one-at-a-time", raised, text, .. } if owner == second_cluster => {
+        JournalRecord::BlockerChanged { check_name: "one-at-a-time", is_raised: raised, text, .. }
+            if owner == second_cluster =>
+        {
             Some((at, *raised, text.as_str()))
         }
         _ => None,
@@ -192,7 +195,7 @@ fn takes_down_one_machine_at_a_time_across_clusters() {
 #[test]
 fn disruptive_limit_is_shared_by_all_clusters() {
     let mut fixture =
-        FleetFixture::with_limit(RateLimit { count: 1, window: Duration::from_secs(3_600) }, &SavedState::default());
+        FleetFixture::with_limit(RateLimit { max_runs: 1, window: Duration::from_secs(3_600) }, &SavedState::default());
     fixture.inject(EAST, FaultKind::HangEtcd, "cp2");
     fixture.run_for(Duration::from_secs(600));
     fixture.inject(WEST, FaultKind::HangEtcd, "cp3");
@@ -203,11 +206,11 @@ fn disruptive_limit_is_shared_by_all_clusters() {
         panic!("{:?}", fixture.started)
     };
     assert_eq!((first_cluster.as_str(), second_cluster.as_str()), (EAST, WEST));
-    let apart = second.since(*first);
+    let apart = second.duration_since(*first);
     // A reboot is announced for a minute once the limit allows it.
     assert!(apart >= Duration::from_secs(3_600) && apart < Duration::from_secs(3_720), "{apart:?}");
     let blocked = fixture.written.iter().any(|(_, owner, record)| match record {
-        JournalRecord::Blocker { check: "budget", raised: true, text, .. } => {
+        JournalRecord::BlockerChanged { check_name: "budget", is_raised: true, text, .. } => {
             owner == WEST && text.contains("all clusters: 1 of 1 runs in 1h")
         }
         _ => false,
@@ -219,29 +222,29 @@ fn disruptive_limit_is_shared_by_all_clusters() {
 fn disruptive_run_counts_after_its_cluster_is_removed() {
     let [cluster, node, playbook, run, action] = ["north", "cp1", "reboot", "R-1", "reboot-node"].map(str::to_owned);
     let class = ActionClass::Disruptive;
-    let at = START_TIME;
+    let at = SIMULATION_START_TIME;
     let age = Some(Duration::ZERO);
-    let ended = RunEffect::Ended;
+    let ended = RunEffect::EndedWithoutFollowUp;
     let unconfirmed = None;
     let changed_nothing = false;
     let spent = Reservation {
         cluster,
         node,
         playbook,
-        run,
-        class,
-        at,
-        age,
-        effect: ended,
-        action,
+        run_id: run,
+        action_class: class,
+        reserved_at: at,
+        age_when_loaded: age,
+        run_effect: ended,
+        action_text: action,
         unconfirmed_restart: unconfirmed,
         changed_nothing,
     };
     let saved = SavedState { reservations: vec![spent], ..SavedState::default() };
-    let mut fixture = FleetFixture::with_limit(RateLimit { count: 1, window: Duration::from_secs(3_600) }, &saved);
+    let mut fixture = FleetFixture::with_limit(RateLimit { max_runs: 1, window: Duration::from_secs(3_600) }, &saved);
     fixture.inject(EAST, FaultKind::HangEtcd, "cp2");
     fixture.run_for(Duration::from_secs(400));
-    let is_limit_reached = |(.., record): &(MonotonicTime, ClusterId, JournalRecord)| matches!(record, JournalRecord::Blocker { check: "budget", text, .. } if text.contains("all clusters: 1 of 1"));
+    let is_limit_reached = |(.., record): &(MonotonicTime, ClusterId, JournalRecord)| matches!(record, JournalRecord::BlockerChanged { check_name: "budget", text, .. } if text.contains("all clusters: 1 of 1"));
     assert!(fixture.started.is_empty() && fixture.written.iter().any(is_limit_reached), "{:?}", fixture.started);
 }
 
@@ -251,12 +254,16 @@ fn service_steps_in_two_clusters_run_concurrently() {
     fixture.inject(EAST, FaultKind::HangApiserver, "cp2");
     fixture.inject(WEST, FaultKind::HangApiserver, "cp3");
     fixture.run_for(Duration::from_secs(70));
-    let [(first, first_cluster, ActionClass::Service), (second, second_cluster, ActionClass::Service)] =
+    let [(first, first_cluster, ActionClass::AffectsService), (second, second_cluster, ActionClass::AffectsService)] =
         fixture.started.as_slice()
     else {
         panic!("{:?}", fixture.started)
     };
-    assert!(first_cluster != second_cluster && second.since(*first) < Duration::from_secs(10), "{:?}", fixture.started);
+    assert!(
+        first_cluster != second_cluster && second.duration_since(*first) < Duration::from_secs(10),
+        "{:?}",
+        fixture.started
+    );
     assert_eq!(
         (
             fixture.run_ended_at(first_cluster, RunOutcome::Recovered),
@@ -288,11 +295,11 @@ fn two_faults_open_two_incidents_in_their_cluster_only() {
     let neighbour = fixture
         .written
         .iter()
-        .find(|(_, owner, record)| owner == WEST && matches!(record, JournalRecord::Incident { .. }));
+        .find(|(_, owner, record)| owner == WEST && matches!(record, JournalRecord::IncidentChanged { .. }));
     assert!(neighbour.is_none(), "{neighbour:?}");
 }
 
 fn root_causes(fixture: &FleetFixture, cluster: &str) -> Vec<String> {
-    let status = fixture.driver.status(&cluster.to_owned()).unwrap();
-    status.incidents.iter().map(|incident| incident.root.to_string()).collect()
+    let status = fixture.driver.cluster_status(&cluster.to_owned()).unwrap();
+    status.open_incidents.iter().map(|incident| incident.root_cause.to_string()).collect()
 }

@@ -4,10 +4,10 @@
 //! Prometheus's definitions are implemented here on the raw samples. `tests/quantile.rs` covers its quantiles.
 
 use defib_engine::observation::{
-    APISERVER, ApiserverStatus, CpuTimes, EtcdStatus, MachineMetrics, Observation, PodContainer, ProbeData, ProbeKind,
-    ProbeOutcome, ProbePath, ProbeTarget, VipStatus,
+    APISERVER_POD_NAME, ApiserverStatus, CpuTimes, EtcdStatus, MachineMetrics, Observation, PodContainer, ProbeData,
+    ProbeKind, ProbeOutcome, ProbePath, ProbeTarget, VipStatus,
 };
-use defib_engine::state::window::SampleWindows;
+use defib_engine::state::sample_windows::SampleWindows;
 use defib_engine::time::MonotonicTime;
 use proptest::prelude::*;
 
@@ -19,7 +19,7 @@ fn observe(windows: &mut SampleWindows, at: u64, target: ProbeTarget, kind: Prob
     let at = MonotonicTime(at);
     windows.observe(&Observation {
         target,
-        path: ProbePath::Direct,
+        path: ProbePath::NodeAddress,
         kind,
         sent_at: at,
         finished_at: at,
@@ -58,10 +58,10 @@ proptest! {
         let mut windows = SampleWindows::default();
         for (index, idle_s) in times.iter().enumerate() {
             let cpu = CpuTimes { idle_s: f64::from(*idle_s), ..CpuTimes::default() };
-            let machine = ProbeData::MachineMetrics(Box::new(MachineMetrics { cpu, ..MachineMetrics::default() }));
+            let machine = ProbeData::MachineMetrics(Box::new(MachineMetrics { cpu_times: cpu, ..MachineMetrics::default() }));
             observe(&mut windows, index as u64 * STEP_MS, node_target("cp1"), ProbeKind::MachineMetrics, machine);
         }
-        let counted = windows.boots_since(&"cp1".to_owned(), MonotonicTime(from as u64 * STEP_MS));
+        let counted = windows.boot_count_since(&"cp1".to_owned(), MonotonicTime(from as u64 * STEP_MS));
         prop_assert_eq!(counted, count_pairs(&times, from, |before, now| now < before));
     }
 
@@ -77,14 +77,14 @@ proptest! {
         for (index, (increment, running)) in steps.iter().enumerate() {
             restarts += increment;
             let id = format!("container-{restarts}");
-            let container = PodContainer { name: "kube-apiserver".to_owned(), id, running: *running, ..PodContainer::default() };
+            let container = PodContainer { name: "kube-apiserver".to_owned(), id, is_running: *running, ..PodContainer::default() };
             observe(&mut windows, index as u64 * STEP_MS, node_target("cp1"), ProbeKind::NodeContainers,
                 ProbeData::NodeContainers(vec![container]));
             observed.push(if *running { restarts } else { observed.last().copied().unwrap_or(u64::MAX) });
         }
         // Several restarts between two samples are one start that was seen: a sample has one container.
         let rises = count_pairs(&observed, from, |before, now| *before != u64::MAX && now > before);
-        prop_assert_eq!(windows.starts_since(&"cp1".to_owned(), APISERVER, MonotonicTime(from as u64 * STEP_MS)).count(), rises);
+        prop_assert_eq!(windows.static_pod_starts_since(&"cp1".to_owned(), APISERVER_POD_NAME, MonotonicTime(from as u64 * STEP_MS)).count(), rises);
     }
 
     #[test]
@@ -95,7 +95,7 @@ proptest! {
         for (index, rise) in rises.iter().enumerate() {
             term += rise;
             terms.push(term);
-            let status = EtcdStatus { cluster_id: 1, term, ..EtcdStatus::default() };
+            let status = EtcdStatus { cluster_id: 1, raft_term: term, ..EtcdStatus::default() };
             // Any member may report the term.
             let reporter = node_target(NODES[index % NODES.len()]);
             let data = ProbeData::EtcdStatus(status);
@@ -103,6 +103,6 @@ proptest! {
         }
         // The sample before the window is where the increase begins.
         let initial_term = terms.get(from.min(terms.len()) - 1).copied().unwrap_or(term);
-        prop_assert_eq!(windows.elections_since(MonotonicTime(from as u64 * STEP_MS)), term - initial_term);
+        prop_assert_eq!(windows.election_count_since(MonotonicTime(from as u64 * STEP_MS)), term - initial_term);
     }
 }

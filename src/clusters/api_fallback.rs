@@ -15,8 +15,8 @@
 //!   that the client reconnects at once, to another API server. An idle connection is never cut for being idle: watches
 //!   are idle.
 //! - It runs on its own thread, so that no amount of traffic delays a probe. The number of connections is limited (one
-//!   more is reset). Each direction uses [`relay::CHUNK_BYTES`] of memory while it has bytes to forward, and none
-//!   otherwise.
+//!   more is reset). Each direction uses [`tcp_relay::RELAY_BUFFER_BYTES`] of memory while it has bytes to forward, and
+//!   none otherwise.
 //! - Before the first probe it uses the route of the process before.
 //!
 //! [`kubeconfig`] writes the kubeconfig for operators. The engine chooses the [`ApiRoute`].
@@ -26,7 +26,7 @@ mod fallback_metrics;
 pub mod kubeconfig;
 mod listener;
 mod log_throttle;
-mod relay;
+mod tcp_relay;
 
 #[cfg(test)]
 mod tests;
@@ -37,10 +37,10 @@ use std::time::Duration;
 
 use defib_config::ClusterConfig;
 use defib_engine::observation::ClusterId;
-use defib_engine::state::route::ApiRoute;
+use defib_engine::state::api_route::ApiRoute;
 pub use fallback_metrics::describe_metrics;
 use kubeconfig::KubeconfigWriter;
-use listener::{FallbackListener, ListenerSettings};
+use listener::{FallbackListener, FallbackListenerSettings};
 use tokio::sync::watch;
 
 /// File descriptors that are reserved for the rest of the process.
@@ -57,7 +57,7 @@ pub struct ApiFallbacks {
 /// One cluster's listener and kubeconfig writer. Each survives a reload unless its own settings change.
 #[derive(Debug, Default)]
 struct ClusterFallback {
-    listener: Option<FallbackTaskHandle<ListenerSettings>>,
+    listener: Option<FallbackTaskHandle<FallbackListenerSettings>>,
     writer: Option<FallbackTaskHandle<KubeconfigWriter>>,
 }
 
@@ -67,22 +67,22 @@ struct FallbackTaskHandle<Settings> {
     settings: Settings,
     routes: watch::Sender<ApiRoute>,
     /// Closed when the task has ended.
-    alive: watch::Receiver<()>,
+    task_alive_rx: watch::Receiver<()>,
 }
 
 /// A task that is not started yet.
 struct PendingFallbackTask<Settings> {
     settings: Settings,
-    routes: watch::Receiver<ApiRoute>,
-    alive: watch::Sender<()>,
+    route_rx: watch::Receiver<ApiRoute>,
+    task_alive_tx: watch::Sender<()>,
 }
 
 /// The tasks that a new configuration starts and stops.
 #[derive(Default)]
 struct FallbackTaskChanges {
-    listeners: Vec<PendingFallbackTask<ListenerSettings>>,
-    writers: Vec<PendingFallbackTask<KubeconfigWriter>>,
-    stopping: Vec<watch::Receiver<()>>,
+    listeners_to_start: Vec<PendingFallbackTask<FallbackListenerSettings>>,
+    kubeconfig_writers_to_start: Vec<PendingFallbackTask<KubeconfigWriter>>,
+    stopping_tasks: Vec<watch::Receiver<()>>,
 }
 
 impl ClusterFallback {
@@ -91,7 +91,10 @@ impl ClusterFallback {
     }
 
     fn alive_receivers(&self) -> impl Iterator<Item = &watch::Receiver<()>> {
-        self.listener.iter().map(|listener| &listener.alive).chain(self.writer.iter().map(|writer| &writer.alive))
+        self.listener
+            .iter()
+            .map(|listener| &listener.task_alive_rx)
+            .chain(self.writer.iter().map(|writer| &writer.task_alive_rx))
     }
 }
 
@@ -109,8 +112,8 @@ fn reuse_or_create<Settings: Clone + PartialEq>(
     }
     let (routes_tx, routes_rx) = watch::channel(route.clone());
     let (alive_tx, alive_rx) = watch::channel(());
-    tasks.push(PendingFallbackTask { settings: settings.clone(), routes: routes_rx, alive: alive_tx });
-    FallbackTaskHandle { settings, routes: routes_tx, alive: alive_rx }
+    tasks.push(PendingFallbackTask { settings: settings.clone(), route_rx: routes_rx, task_alive_tx: alive_tx });
+    FallbackTaskHandle { settings, routes: routes_tx, task_alive_rx: alive_rx }
 }
 
 impl ApiFallbacks {
@@ -120,7 +123,7 @@ impl ApiFallbacks {
     /// # Errors
     /// The system cannot start a thread or an event loop.
     pub fn start(clusters: &[ClusterConfig], saved: &BTreeMap<ClusterId, ApiRoute>) -> std::io::Result<ApiFallbacks> {
-        ApiFallbacks::default().reconfigured(clusters, saved)
+        ApiFallbacks::default().with_new_config(clusters, saved)
     }
 
     /// Returns the API fallbacks for these clusters. A listener whose settings and nodes are unchanged keeps running,
@@ -128,7 +131,7 @@ impl ApiFallbacks {
     ///
     /// # Errors
     /// As [`ApiFallbacks::start`].
-    pub fn reconfigured(
+    pub fn with_new_config(
         &self,
         clusters: &[ClusterConfig],
         saved: &BTreeMap<ClusterId, ApiRoute>,
@@ -140,24 +143,27 @@ impl ApiFallbacks {
             let old = self.clusters.get(&cluster.name).unwrap_or(&empty);
             let route = old.route_senders().next().map(|routes| routes.borrow().clone());
             let route = route.or_else(|| saved.get(&cluster.name).cloned()).unwrap_or_default();
-            let listener = ListenerSettings::from_cluster(cluster)
-                .map(|settings| reuse_or_create(old.listener.as_ref(), settings, &route, &mut changes.listeners));
+            let listener = FallbackListenerSettings::from_cluster(cluster).map(|settings| {
+                reuse_or_create(old.listener.as_ref(), settings, &route, &mut changes.listeners_to_start)
+            });
             let writer = KubeconfigWriter::new(cluster)
-                .map(|new| reuse_or_create(old.writer.as_ref(), new, &route, &mut changes.writers));
+                .map(|new| reuse_or_create(old.writer.as_ref(), new, &route, &mut changes.kubeconfig_writers_to_start));
             fallbacks.clusters.insert(cluster.name.clone(), ClusterFallback { listener, writer });
         }
-        if changes.listeners.is_empty() && changes.writers.is_empty() {
+        if changes.listeners_to_start.is_empty() && changes.kubeconfig_writers_to_start.is_empty() {
             return Ok(fallbacks);
         }
         for (name, old) in &self.clusters {
             let new = fallbacks.clusters.get(name).unwrap_or(&empty);
-            changes.stopping.extend(
+            changes.stopping_tasks.extend(
                 old.alive_receivers().filter(|old| !new.alive_receivers().any(|new| new.same_channel(old))).cloned(),
             );
         }
-        cap_connections_to_descriptors(&mut changes.listeners);
+        cap_connections_to_descriptors(&mut changes.listeners_to_start);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        std::thread::Builder::new().name("lifeline".to_owned()).spawn(move || runtime.block_on(run_tasks(changes)))?;
+        std::thread::Builder::new()
+            .name("lifeline".to_owned())
+            .spawn(move || runtime.block_on(run_fallback_tasks(changes)))?;
         Ok(fallbacks)
     }
 
@@ -172,10 +178,10 @@ impl ApiFallbacks {
 
 /// Lowers the connection limits if the process has too few file descriptors. Probes and the journal must always get
 /// one, however many connections clients open.
-fn cap_connections_to_descriptors(listeners: &mut [PendingFallbackTask<ListenerSettings>]) {
+fn cap_connections_to_descriptors(listeners: &mut [PendingFallbackTask<FallbackListenerSettings>]) {
     let Some(limit) = descriptor_limit() else { return };
     // One for the client, and one for each server that is tried at the same time.
-    let per_connection = 1 + listeners.iter().map(|listener| listener.settings.servers.len()).max().unwrap_or(1);
+    let per_connection = 1 + listeners.iter().map(|listener| listener.settings.apiservers.len()).max().unwrap_or(1);
     let per_listener = limit.saturating_sub(RESERVED_DESCRIPTORS) / per_connection / listeners.len().max(1);
     for listener in listeners {
         let settings = &mut listener.settings;
@@ -204,21 +210,27 @@ fn descriptor_limit() -> Option<usize> {
 
 /// Runs the new tasks until their senders are dropped. First waits for the old tasks, which may still hold the same
 /// address or file.
-async fn run_tasks(FallbackTaskChanges { listeners, writers, stopping }: FallbackTaskChanges) {
+async fn run_fallback_tasks(
+    FallbackTaskChanges {
+        listeners_to_start: listeners,
+        kubeconfig_writers_to_start: writers,
+        stopping_tasks: stopping,
+    }: FallbackTaskChanges,
+) {
     let all_stopped = async {
         for mut old in stopping {
-            wait_closed(&mut old).await;
+            wait_for_senders_dropped(&mut old).await;
         }
     };
     let _ = tokio::time::timeout(SHUTDOWN_WAIT, all_stopped).await;
     let mut tasks = tokio::task::JoinSet::new();
-    for PendingFallbackTask { settings, routes, alive } in listeners {
+    for PendingFallbackTask { settings, route_rx: routes, task_alive_tx: alive } in listeners {
         tasks.spawn(async move {
-            listener::serve(Arc::new(FallbackListener::new(settings)), routes).await;
+            listener::accept_connections(Arc::new(FallbackListener::new(settings)), routes).await;
             drop(alive);
         });
     }
-    for PendingFallbackTask { settings, routes, alive } in writers {
+    for PendingFallbackTask { settings, route_rx: routes, task_alive_tx: alive } in writers {
         tasks.spawn(async move {
             settings.run(routes).await;
             drop(alive);
@@ -228,6 +240,6 @@ async fn run_tasks(FallbackTaskChanges { listeners, writers, stopping }: Fallbac
 }
 
 /// Waits until all senders are dropped.
-async fn wait_closed<T>(channel: &mut watch::Receiver<T>) {
+async fn wait_for_senders_dropped<T>(channel: &mut watch::Receiver<T>) {
     while channel.changed().await.is_ok() {}
 }

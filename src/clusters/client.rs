@@ -4,18 +4,18 @@
 //! everything, including the dial. The size of a response is limited. Each client connects to exactly one address,
 //! never through another node. Interpreting responses and scheduling probes is the job of `observe`.
 
-pub mod channel;
 pub mod cluster_api;
 mod cluster_info;
+pub mod config_file_credential;
 mod connection_age;
-pub mod credential;
+pub mod control_plane_endpoint;
 pub mod disconnect;
-pub mod endpoint;
 pub mod etcd;
-pub mod exposition;
-pub(crate) mod handshake;
+pub mod grpc_connection;
 pub(crate) mod handshake_queue;
 mod kubeconfig;
 pub mod kubernetes;
-pub mod nodes;
+pub mod metrics_scrape;
+pub mod node_list;
+pub(crate) mod server_certificate;
 pub mod talos;

@@ -7,10 +7,10 @@
 
 mod collect_evidence;
 mod move_leader;
-pub(crate) mod outcome;
 mod pending_calls;
 mod reclaim_space;
 mod replace_member;
+pub(crate) mod step_outcome;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,9 +22,9 @@ use defib_system::clock::Clock;
 use tokio::sync::mpsc;
 
 pub use self::pending_calls::{PendingTalosCall, PendingTalosCalls};
-use crate::clients::FleetClients;
-use crate::hypervisor::VmRequest;
-use crate::node::{NodeOperation, NodeRequest};
+use crate::fleet_clients::FleetClients;
+use crate::hypervisor::VmOperationRequest;
+use crate::node_driver::{NodeOperation, NodeOperationRequest};
 
 /// Executes steps, each in its own task.
 #[derive(Clone)]
@@ -54,17 +54,18 @@ impl StepExecutor {
     }
 
     /// Returns the calls for which defib must stay connected until they finish.
-    pub fn pending_calls(&self) -> &PendingTalosCalls {
+    pub fn pending_talos_calls(&self) -> &PendingTalosCalls {
         &self.pending_calls
     }
 
     /// Starts a step and returns at once.
-    pub fn start(&self, step: StepPermit) {
+    pub fn spawn_step(&self, step: StepPermit) {
         let executor = self.clone();
-        let call_guard = self.pending_calls.register(&step, self.clients.address(step.cluster(), step.node()));
+        let call_guard =
+            self.pending_calls.register_step(&step, self.clients.node_address(step.cluster(), step.node()));
         tokio::spawn(async move {
             let outcome = executor.execute(&step).await;
-            let event = EngineEvent::StepEnded { cluster: step.cluster().clone(), step: step.id().clone(), outcome };
+            let event = EngineEvent::StepEnded { cluster: step.cluster().clone(), step_id: step.id().clone(), outcome };
             if executor.events.send(event).await.is_err() {
                 tracing::debug!(step = %step.id(), "the main loop exited before the step finished");
             }
@@ -78,44 +79,54 @@ impl StepExecutor {
 
     /// Returns the step's outcome, as `Err` if the step was not started.
     async fn try_execute(&self, step: &StepPermit) -> Result<StepOutcome, StepOutcome> {
-        let is_late = self.clock.tick() >= step.start_before();
-        let send_before = self.clock.to_instant(step.start_before());
+        let is_late = self.clock.monotonic_now() >= step.start_deadline();
+        let send_before = self.clock.to_instant(step.start_deadline());
         let no_driver = || StepOutcome::Failed(format!("no Talos API is configured for {}", step.node()));
         let node = self.clients.node_driver(step.cluster(), step.node()).ok_or_else(no_driver);
-        let request = |operation| NodeRequest { operation, send_before, timeout: step.action().deadline() };
+        let request =
+            |operation| NodeOperationRequest { operation, send_before, timeout: step.action().configured_timeout() };
         if is_late {
             return Err(StepOutcome::Withdrawn("the deadline for starting the step had passed".to_owned()));
         }
         Ok(match step.action() {
-            Action::Vm { operation, location, deadline } => {
-                let Some(machine) = self.clients.vm(step.cluster(), step.node()) else {
+            Action::OperateVm { operation, location, timeout: deadline } => {
+                let Some(machine) = self.clients.vm_handle(step.cluster(), step.node()) else {
                     return Err(no_hypervisor(step));
                 };
                 let Some(location) = location.as_ref() else { return Err(no_hypervisor(step)) };
-                machine.request(VmRequest { operation: *operation, location, send_before, timeout: *deadline }).await
+                machine
+                    .perform_operation(VmOperationRequest {
+                        operation: *operation,
+                        location,
+                        send_before,
+                        timeout: *deadline,
+                    })
+                    .await
             }
-            Action::ReclaimSpace { deadline } => {
-                let members = self.clients.etcd_members(step.cluster());
+            Action::ReclaimEtcdSpace { timeout: deadline } => {
+                let members = self.clients.etcd_member_clients(step.cluster());
                 reclaim_space::run(&members, step, &self.evidence_dir, *deadline).await
             }
-            Action::MoveLeader { to, deadline } => {
+            Action::MoveEtcdLeader { new_leader: to, timeout: deadline } => {
                 let to = to.as_ref().ok_or_else(|| StepOutcome::Failed("no new leader was selected".to_owned()))?;
-                move_leader::run(&self.clients.etcd_members(step.cluster()), step.node(), to, *deadline).await
+                move_leader::run(&self.clients.etcd_member_clients(step.cluster()), step.node(), to, *deadline).await
             }
-            Action::ReplaceMember { deadline } => {
-                let members = self.clients.etcd_members(step.cluster());
-                let talos = self.clients.talos(step.cluster(), step.node()).ok_or_else(no_driver)?;
+            Action::ReplaceEtcdMember { timeout: deadline } => {
+                let members = self.clients.etcd_member_clients(step.cluster());
+                let talos = self.clients.talos_client(step.cluster(), step.node()).ok_or_else(no_driver)?;
                 replace_member::run(&members, talos, step, &self.evidence_dir, *deadline).await
             }
             Action::CollectEvidence => collect_evidence::run(node?, step, &self.evidence_dir).await,
             Action::RestartService { service, .. } => {
-                node?.request(request(NodeOperation::RestartService(*service))).await
+                node?.perform_operation(request(NodeOperation::RestartService(*service))).await
             }
-            Action::StartService { service, .. } => node?.request(request(NodeOperation::StartService(*service))).await,
+            Action::StartService { service, .. } => {
+                node?.perform_operation(request(NodeOperation::StartService(*service))).await
+            }
             Action::RestartContainer { container, .. } => {
-                node?.request(request(NodeOperation::RestartContainer(*container))).await
+                node?.perform_operation(request(NodeOperation::RestartContainer(*container))).await
             }
-            Action::RebootNode { mode, .. } => node?.request(request(NodeOperation::Reboot(*mode))).await,
+            Action::RebootNode { mode, .. } => node?.perform_operation(request(NodeOperation::Reboot(*mode))).await,
         })
     }
 }

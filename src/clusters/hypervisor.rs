@@ -25,11 +25,11 @@ pub type DriverFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// One configured hypervisor. All clusters on it share the driver, so that one query serves all of them.
 pub trait HypervisorDriver: Debug + Send + Sync {
     /// Returns a handle for a node's VM, without sending a request.
-    fn vm_handle(self: Arc<Self>, node: VmLookup) -> Arc<dyn VmHandle>;
+    fn node_vm_handle(self: Arc<Self>, node: VmLookup) -> Arc<dyn VmHandle>;
 
     /// Finds a worker's VM by UUID, or else by name. Costs a request only with `bypass_cache`, which reveals who
     /// stopped the VM or how long it waits for a CPU.
-    fn probe_worker<'a>(
+    fn probe_worker_vm<'a>(
         &'a self,
         name: &'a str,
         uuid: Option<&'a str>,
@@ -38,7 +38,7 @@ pub trait HypervisorDriver: Debug + Send + Sync {
     ) -> DriverFuture<'a, Option<WorkerVm>>;
 
     /// Forgets which VMs are the nodes of this cluster.
-    fn forget_cluster(&self, cluster: &str);
+    fn forget_cluster_vms(&self, cluster: &str);
 
     /// Returns a message for each privilege that the configured credentials lack, globally or on these VMs.
     fn missing_privileges<'a>(
@@ -51,8 +51,11 @@ pub trait HypervisorDriver: Debug + Send + Sync {
 /// The VM of one node. `bypass_cache` means that a decision is waiting for the probe, so a cached result will not do.
 pub trait VmHandle: Debug + Send + Sync {
     /// Returns the VM's state.
-    fn probe(&self, bypass_cache: bool, deadline: AwakeInstant)
-    -> DriverFuture<'_, Result<VirtualMachine, ProbeError>>;
+    fn probe_vm(
+        &self,
+        bypass_cache: bool,
+        deadline: AwakeInstant,
+    ) -> DriverFuture<'_, Result<VirtualMachine, ProbeError>>;
 
     /// Returns the state of the VM's hypervisor host.
     fn probe_host(
@@ -62,7 +65,7 @@ pub trait VmHandle: Debug + Send + Sync {
     ) -> DriverFuture<'_, Result<HypervisorHost, ProbeError>>;
 
     /// Sends a request at most once. Without a response, the outcome is unknown.
-    fn request<'a>(&'a self, request: VmRequest<'a>) -> DriverFuture<'a, StepOutcome>;
+    fn perform_operation<'a>(&'a self, request: VmOperationRequest<'a>) -> DriverFuture<'a, StepOutcome>;
 }
 
 /// The information that a driver uses to find a node's VM.
@@ -70,18 +73,18 @@ pub trait VmHandle: Debug + Send + Sync {
 pub struct VmLookup {
     pub cluster: String,
     /// The node's name.
-    pub name: String,
+    pub node_name: String,
     /// The VM ID, if configured.
     pub vm_id: Option<u64>,
     /// The first source of the node's UUID: the machine itself.
-    pub talos: Option<Arc<TalosClient>>,
+    pub talos_client: Option<Arc<TalosClient>>,
     /// The second source: the Kubernetes Node object in etcd, which is available while the node is down.
-    pub members: Vec<Arc<EtcdMemberClient>>,
+    pub etcd_clients: Vec<Arc<EtcdMemberClient>>,
 }
 
 /// A VM operation that the engine has permitted.
 #[derive(Clone, Copy, Debug)]
-pub struct VmRequest<'a> {
+pub struct VmOperationRequest<'a> {
     pub operation: VmOperation,
     /// The VM and its host at the time of the decision. A VM that has moved since is not changed.
     pub location: &'a VmLocation,
@@ -92,18 +95,23 @@ pub struct VmRequest<'a> {
 }
 
 /// Builds the driver for this configuration, without opening files or connections.
-pub fn build_driver(settings: &defib_config::HypervisorConfig) -> Arc<dyn HypervisorDriver> {
+pub fn build_hypervisor_driver(settings: &defib_config::HypervisorConfig) -> Arc<dyn HypervisorDriver> {
     Arc::new(proxmox::ProxmoxDriver::new(settings.name.clone(), proxmox::api::ProxmoxClient::new(&settings.proxmox)))
 }
 
 /// Runs one hypervisor probe.
-pub async fn poll(vm: &dyn VmHandle, kind: ProbeKind, bypass_cache: bool, timeout: Duration) -> ProbeOutcome {
+pub async fn run_hypervisor_probe(
+    vm: &dyn VmHandle,
+    kind: ProbeKind,
+    bypass_cache: bool,
+    timeout: Duration,
+) -> ProbeOutcome {
     let deadline = AwakeInstant::now() + timeout;
     let result = match kind {
         ProbeKind::HypervisorHost => {
             vm.probe_host(bypass_cache, deadline).await.map(Box::new).map(ProbeData::HypervisorHost)
         }
-        _ => vm.probe(bypass_cache, deadline).await.map(Box::new).map(ProbeData::HypervisorVm),
+        _ => vm.probe_vm(bypass_cache, deadline).await.map(Box::new).map(ProbeData::HypervisorVm),
     };
     result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
 }

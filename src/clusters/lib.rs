@@ -3,11 +3,11 @@
 //! This crate makes no decisions, and does not depend on the journal or the user interfaces.
 
 pub mod api_fallback;
-pub mod ca;
+pub mod certificate_authority;
 pub mod client;
-pub mod clients;
+pub mod etcd_snapshot;
 pub mod execute;
+pub mod fleet_clients;
 pub mod hypervisor;
-pub mod node;
+pub mod node_driver;
 pub mod observe;
-pub mod snapshot;

@@ -6,9 +6,9 @@
 //! the observations.
 
 pub mod adaptive_timeout;
-pub mod poll;
+mod apiserver_startup;
+pub mod protocol_probes;
 pub mod scheduler;
-mod startup;
 mod watch_cache;
 mod workers;
 
@@ -34,29 +34,29 @@ use defib_engine::observation::{
 use defib_system::awake_time::AwakeInstant;
 use defib_system::clock::Clock;
 use defib_system::{awake_time, subsystem_health};
-use poll::certificates::NodeTlsPorts;
-use poll::credentials::ClusterCredentials;
+use protocol_probes::certificates::NodeTlsEndpoints;
+use protocol_probes::client_credentials::ClusterCredentials;
 use tokio::sync::{Mutex, mpsc};
 
-use self::adaptive_timeout::{AdaptiveTimeout, ProbeDeadlines};
-use self::startup::StartupTracker;
+use self::adaptive_timeout::{AdaptiveTimeout, ProbeTimeouts};
+use self::apiserver_startup::ApiServerStartupTracker;
 use self::watch_cache::TalosWatchCache;
 use self::workers::WorkersProbe;
-pub use self::workers::addresses as worker_addresses;
+pub use self::workers::worker_addresses;
 use crate::client::cluster_api::ClusterApiClient;
-use crate::client::endpoint::ControlPlaneEndpoint;
+use crate::client::control_plane_endpoint::ControlPlaneEndpoint;
 use crate::client::etcd::EtcdMemberClient;
 use crate::client::etcd::workloads::WorkloadTracker;
-use crate::client::exposition::MetricsClient;
 use crate::client::kubernetes::ApiServerClient;
-use crate::clients::{ClusterClients, FleetClients};
+use crate::client::metrics_scrape::EtcdMetricsClient;
+use crate::etcd_snapshot::SnapshotDirectory;
+use crate::fleet_clients::{ClusterClients, FleetClients};
 use crate::hypervisor::{self, VmHandle};
-use crate::node::Node;
-use crate::snapshot::SnapshotDirectory;
+use crate::node_driver::NodeDriver;
 
 /// Each probe enforces its own deadline. A probe that overruns it by this much is cancelled, so that a bug in defib
 /// cannot block it.
-const DEADLINE_GRACE: Duration = Duration::from_millis(250);
+const DEADLINE_GRACE_PERIOD: Duration = Duration::from_millis(250);
 
 /// Capacity of the queue of watch notifications. Further ones are dropped; the next scheduled probe sees the change.
 const MAX_PENDING_CHANGES: usize = 256;
@@ -70,7 +70,7 @@ pub struct ClusterObserver {
     /// The workers of each cluster, by cluster name.
     workers: BTreeMap<String, Arc<WorkersProbe>>,
     /// The probes whose results may have changed, as reported by watches.
-    changes: Mutex<mpsc::Receiver<(ProbeTarget, ProbeKind)>>,
+    watch_change_rx: Mutex<mpsc::Receiver<(ProbeTarget, ProbeKind)>>,
     clients: Arc<FleetClients>,
     clock: Clock,
 }
@@ -81,24 +81,24 @@ struct ProbeSlot {
     path: ProbePath,
     client: ProbeClient,
     /// Locked during a probe, so that at most one is in flight per target and kind.
-    startup: Mutex<StartupTracker>,
+    startup: Mutex<ApiServerStartupTracker>,
     timeout: std::sync::Mutex<AdaptiveTimeout>,
 }
 
 #[derive(Debug)]
 enum ProbeClient {
-    Node(Arc<dyn Node>),
+    Node(Arc<dyn NodeDriver>),
     Etcd(Arc<EtcdMemberClient>),
     Apiserver(Arc<ApiServerClient>),
     Vip(Arc<ControlPlaneEndpoint>),
-    Metrics(Arc<MetricsClient>),
+    Metrics(Arc<EtcdMetricsClient>),
     Credentials(ClusterCredentials),
     Snapshots(Arc<SnapshotDirectory>),
-    Logs(Arc<poll::logs::ReceivedLogs>),
+    Logs(Arc<protocol_probes::received_logs::ReceivedLogs>),
     /// Holds the cluster name.
     SubsystemHealth(String),
     NetworkCheck(SocketAddr),
-    Certificates(NodeTlsPorts),
+    Certificates(NodeTlsEndpoints),
     Hypervisor(Arc<dyn VmHandle>),
     Workers(Arc<WorkersProbe>),
     /// Holds the node's name and address.
@@ -111,11 +111,11 @@ enum ProbeClient {
 impl ClusterObserver {
     /// Creates a client for every configured probe. Opens no files or connections.
     pub fn new(clusters: &[ClusterConfig], canaries: &[SocketAddr], clock: Clock) -> ClusterObserver {
-        ClusterObserver::with_clients(Arc::new(FleetClients::new(clusters)), canaries, clock)
+        ClusterObserver::with_shared_clients(Arc::new(FleetClients::new(clusters)), canaries, clock)
     }
 
     /// Like [`Self::new`], but uses shared clients.
-    pub fn with_clients(clients: Arc<FleetClients>, canaries: &[SocketAddr], clock: Clock) -> ClusterObserver {
+    pub fn with_shared_clients(clients: Arc<FleetClients>, canaries: &[SocketAddr], clock: Clock) -> ClusterObserver {
         let mut probes: BTreeMap<(ProbeTarget, ProbeKind), ProbeSlot> = BTreeMap::new();
         let mut add = |target, kind, path, client| {
             let probe = ProbeSlot { path, client, startup: Mutex::default(), timeout: std::sync::Mutex::default() };
@@ -136,7 +136,7 @@ impl ClusterObserver {
                 for target in spec.kind.targets(&cluster.config.name, &nodes) {
                     let port = || port_check_address(&cluster.config, &target, spec.kind).map(ProbeClient::Port);
                     let Some(client) = build_client(cluster, &target, spec).or_else(port) else { continue };
-                    let path = if matches!(client, ProbeClient::Node(_)) { ProbePath::Talos } else { spec.path };
+                    let path = if matches!(client, ProbeClient::Node(_)) { ProbePath::TalosApi } else { spec.path };
                     add(target, spec.kind, path, client);
                 }
             }
@@ -146,7 +146,7 @@ impl ClusterObserver {
         let mut workers = BTreeMap::new();
         for ((target, kind), probe) in &probes {
             if let (ProbeTarget::Node(cluster, node), ProbeKind::BootStage) = (target, kind)
-                && let Some(client) = clients.talos(cluster, node)
+                && let Some(client) = clients.talos_client(cluster, node)
             {
                 let watch = TalosWatchCache::new(target.clone(), Arc::clone(client), clock, changes_tx.clone());
                 watches.insert(target.clone(), watch);
@@ -157,16 +157,16 @@ impl ClusterObserver {
                 workers.insert(cluster.clone(), Arc::clone(workers_probe));
             }
         }
-        ClusterObserver { probes, watches, workers, changes: Mutex::new(changes), clients, clock }
+        ClusterObserver { probes, watches, workers, watch_change_rx: Mutex::new(changes), clients, clock }
     }
 
     /// Returns the backoff before the next scheduled probe of this target and kind.
-    fn backoff(&self, target: &ProbeTarget, kind: ProbeKind) -> Duration {
-        self.probes.get(&(target.clone(), kind)).map_or(Duration::ZERO, |probe| probe.lock_timeout().backoff())
+    fn probe_backoff(&self, target: &ProbeTarget, kind: ProbeKind) -> Duration {
+        self.probes.get(&(target.clone(), kind)).map_or(Duration::ZERO, |probe| probe.lock_timeout().backoff_delay())
     }
 
     /// Returns all configured probes, sorted.
-    pub fn probe_requests(&self) -> Vec<(ProbeTarget, ProbePath, ProbeKind)> {
+    pub fn configured_probes(&self) -> Vec<(ProbeTarget, ProbePath, ProbeKind)> {
         self.probes.iter().map(|((target, kind), probe)| (target.clone(), probe.path, *kind)).collect()
     }
 
@@ -185,7 +185,7 @@ impl ClusterObserver {
 
     /// Runs one probe. The request is always sent after this call: if an earlier one is in flight, waits for it to
     /// finish and sends a new one. An unconfigured probe is *unknown*, with a local cause.
-    pub async fn probe(&self, target: &ProbeTarget, kind: ProbeKind) -> Observation {
+    pub async fn probe_uncached(&self, target: &ProbeTarget, kind: ProbeKind) -> Observation {
         self.run_probe(target, kind, true).await
     }
 
@@ -200,7 +200,7 @@ impl ClusterObserver {
         if let Some(watch) = watch
             && kind == ProbeKind::BootStage
         {
-            watch.ensure_watches();
+            watch.start_missing_watches();
         }
         observation
     }
@@ -211,37 +211,39 @@ impl ClusterObserver {
             path,
             kind,
             sent_at,
-            finished_at: self.clock.tick(),
+            finished_at: self.clock.monotonic_now(),
             outcome,
         };
         let Some(probe) = self.probes.get(&(target.clone(), kind)) else {
             let cause = UnknownCause::LocalError(format!("probe {} is not configured for {target}", kind.name()));
-            return make_observation(ProbePath::Direct, self.clock.tick(), ProbeOutcome::Unknown(cause));
+            return make_observation(ProbePath::NodeAddress, self.clock.monotonic_now(), ProbeOutcome::Unknown(cause));
         };
         let mut startup = probe.startup.lock().await;
-        let sent = self.clock.tick();
+        let sent = self.clock.monotonic_now();
         let started = AwakeInstant::now();
         let deadlines = match (&probe.client, kind) {
             (ProbeClient::Node(_), ProbeKind::EtcdReadLinearizable) => {
-                ProbeDeadlines::uniform(crate::node::talos::QUORUM_READ_DEADLINE)
+                ProbeTimeouts::from_total(crate::node_driver::talos::QUORUM_READ_TIMEOUT)
             }
             // If a QEMU hangs, its host reports that after 3 s, even if earlier answers were faster.
-            (ProbeClient::Hypervisor(_), kind) => ProbeDeadlines::uniform(kind.deadline()),
-            _ => probe.lock_timeout().deadlines(kind),
+            (ProbeClient::Hypervisor(_), kind) => ProbeTimeouts::from_total(kind.timeout()),
+            _ => probe.lock_timeout().next_timeouts(kind),
         };
-        let outcome =
-            awake_time::timeout(deadlines.total + DEADLINE_GRACE, probe.client.probe(kind, deadlines, bypass_cache))
-                .await;
+        let outcome = awake_time::timeout(
+            deadlines.total + DEADLINE_GRACE_PERIOD,
+            probe.client.probe(kind, deadlines, bypass_cache),
+        )
+        .await;
         let outcome = outcome.unwrap_or(ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
         let elapsed = started.elapsed();
         probe.record_outcome(&outcome, elapsed);
-        let path = if let ProbeClient::Vip(endpoint) = &probe.client { endpoint.path() } else { probe.path };
-        let observation = make_observation(path, sent, startup.interpret(kind, outcome, sent));
+        let path = if let ProbeClient::Vip(endpoint) = &probe.client { endpoint.probe_path() } else { probe.path };
+        let observation = make_observation(path, sent, startup.reclassify_startup_403(kind, outcome, sent));
         if let Some(watch) = self.watches.get(target) {
-            watch.record(&observation);
+            watch.record_observation(&observation);
         }
         if let Some(workers) = target.cluster().and_then(|cluster| self.workers.get(cluster)) {
-            workers.record(&observation);
+            workers.record_control_plane_health(&observation);
         }
         observation
     }
@@ -251,40 +253,41 @@ impl ClusterObserver {
 fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec) -> Option<ProbeClient> {
     let node = target.node().and_then(|node| cluster.nodes.get(node));
     let config = &cluster.config;
-    let talos = || Some(ProbeClient::Node(Arc::clone(node?.driver.as_ref()?)));
-    let etcd = || Some(ProbeClient::Etcd(Arc::clone(node?.member.as_ref()?)));
-    match spec.requires {
-        ProbeRequirement::Talos => talos(),
-        ProbeRequirement::Etcd if spec.kind == ProbeKind::EtcdWorkloads => {
-            let members = cluster.nodes.values().map(|node| node.member.clone()).collect::<Option<_>>()?;
+    let talos = || Some(ProbeClient::Node(Arc::clone(node?.node_driver.as_ref()?)));
+    let etcd = || Some(ProbeClient::Etcd(Arc::clone(node?.etcd_member.as_ref()?)));
+    match spec.config_requirement {
+        ProbeRequirement::TalosCredential => talos(),
+        ProbeRequirement::EtcdCredential if spec.kind == ProbeKind::EtcdWorkloads => {
+            let members = cluster.nodes.values().map(|node| node.etcd_member.clone()).collect::<Option<_>>()?;
             Some(ProbeClient::Workloads(Box::new(WorkloadTracker::new(members))))
         }
-        ProbeRequirement::Etcd => etcd(),
-        ProbeRequirement::EtcdOrTalos => etcd().or_else(talos),
-        ProbeRequirement::KubernetesOrEtcd => Some(ProbeClient::Workers(WorkersProbe::new(cluster))),
-        ProbeRequirement::EtcdMetrics => Some(ProbeClient::Metrics(Arc::clone(node?.metrics.as_ref()?))),
-        ProbeRequirement::Kubernetes if spec.scope == ProbeScope::Vip => {
-            Some(ProbeClient::Vip(Arc::clone(cluster.vip.as_ref()?)))
+        ProbeRequirement::EtcdCredential => etcd(),
+        ProbeRequirement::EtcdOrTalosCredential => etcd().or_else(talos),
+        ProbeRequirement::KubernetesOrEtcdCredential => Some(ProbeClient::Workers(WorkersProbe::new(cluster))),
+        ProbeRequirement::EtcdMetricsPort => Some(ProbeClient::Metrics(Arc::clone(node?.etcd_metrics.as_ref()?))),
+        ProbeRequirement::KubernetesCredential if spec.scope == ProbeScope::Vip => {
+            Some(ProbeClient::Vip(Arc::clone(cluster.control_plane_endpoint.as_ref()?)))
         }
-        ProbeRequirement::Kubernetes => Some(ProbeClient::Apiserver(Arc::clone(node?.apiserver.as_ref()?))),
-        ProbeRequirement::Credential => Some(ProbeClient::Credentials(ClusterCredentials {
-            kubernetes: cluster.kubernetes.clone(),
-            etcd: cluster.etcd.clone(),
-            talos: cluster.talos.clone(),
+        ProbeRequirement::KubernetesCredential => Some(ProbeClient::Apiserver(Arc::clone(node?.apiserver.as_ref()?))),
+        ProbeRequirement::AnyCredential => Some(ProbeClient::Credentials(ClusterCredentials {
+            kubernetes: cluster.kubernetes_credential.clone(),
+            etcd: cluster.etcd_credential.clone(),
+            talos: cluster.talos_credential.clone(),
             vip: config.vip.as_ref().and_then(defib_config::VipConfig::ip),
             ports: config.ports,
         })),
-        ProbeRequirement::Snapshots => {
-            Some(ProbeClient::Snapshots(Arc::new(SnapshotDirectory::new(&config.name, config.snapshots.as_ref()?))))
-        }
-        ProbeRequirement::Daemon => Some(ProbeClient::SubsystemHealth(config.name.clone())),
-        ProbeRequirement::Nothing => {
-            let talos = config.talos.as_ref().map(|_| config.ports.talos);
-            Some(ProbeClient::Certificates(NodeTlsPorts {
+        ProbeRequirement::SnapshotSchedule => Some(ProbeClient::Snapshots(Arc::new(SnapshotDirectory::new(
+            &config.name,
+            config.snapshot_schedule.as_ref()?,
+        )))),
+        ProbeRequirement::RunningDaemon => Some(ProbeClient::SubsystemHealth(config.name.clone())),
+        ProbeRequirement::AddressOnly => {
+            let talos = config.talos_credential.as_ref().map(|_| config.ports.talos);
+            Some(ProbeClient::Certificates(NodeTlsEndpoints {
                 address: node_address(config, target)?,
-                apiserver: config.ports.apiserver,
-                etcd: config.ports.etcd,
-                talos,
+                apiserver_port: config.ports.apiserver,
+                etcd_port: config.ports.etcd,
+                talos_port: talos,
             }))
         }
         ProbeRequirement::Hypervisor => cluster.nodes.get(target.node()?)?.vm.clone().map(ProbeClient::Hypervisor),
@@ -293,7 +296,9 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
             target.node()?.clone(),
             node_address(config, target)?,
         )),
-        ProbeRequirement::Logs => Some(ProbeClient::Logs(Arc::new(poll::logs::ReceivedLogs::for_cluster(config)?))),
+        ProbeRequirement::LogReceiver => {
+            Some(ProbeClient::Logs(Arc::new(protocol_probes::received_logs::ReceivedLogs::for_cluster(config)?)))
+        }
     }
 }
 
@@ -322,13 +327,15 @@ impl ProbeSlot {
         let mut timeout = self.lock_timeout();
         match outcome {
             // A response that waited for etcd does not measure the network latency to the API server.
-            ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) if !facts.ready => {}
-            ProbeOutcome::Healthy(ProbeData::Vip(vip)) => timeout.record_response(vip.connect + vip.handshake),
-            ProbeOutcome::Healthy(_) => timeout.record_response(elapsed),
+            ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) if !facts.is_ready => {}
+            ProbeOutcome::Healthy(ProbeData::Vip(vip)) => {
+                timeout.record_response_latency(vip.connect_duration + vip.handshake_duration)
+            }
+            ProbeOutcome::Healthy(_) => timeout.record_response_latency(elapsed),
             ProbeOutcome::Unhealthy(ProbeFailure::Timeout(_)) => timeout.record_timeout(),
-            ProbeOutcome::Unhealthy(ProbeFailure::Status { code: 429, .. }) => {
+            ProbeOutcome::Unhealthy(ProbeFailure::ErrorStatus { code: 429, .. }) => {
                 let retry_after = match &self.client {
-                    ProbeClient::Apiserver(client) => client.retry_after(),
+                    ProbeClient::Apiserver(client) => client.last_retry_after(),
                     _ => None,
                 };
                 timeout.record_throttled(retry_after);
@@ -339,34 +346,52 @@ impl ProbeSlot {
 }
 
 impl ProbeClient {
-    async fn probe(&self, kind: ProbeKind, deadlines: ProbeDeadlines, bypass_cache: bool) -> ProbeOutcome {
+    async fn probe(&self, kind: ProbeKind, deadlines: ProbeTimeouts, bypass_cache: bool) -> ProbeOutcome {
         let deadline = deadlines.total;
         match self {
             ProbeClient::Node(client) => client.probe(kind, bypass_cache, deadline).await,
-            ProbeClient::Etcd(client) => poll::etcd::poll(client, kind, deadline).await,
-            ProbeClient::Apiserver(client) => poll::apiserver::poll(client, kind, deadlines).await,
-            ProbeClient::Vip(client) => poll::vip::poll(client, kind, deadlines).await,
-            ProbeClient::Metrics(client) => poll::etcd_metrics::poll(client, kind, deadline).await,
-            ProbeClient::Credentials(credentials) => poll::credentials::poll(credentials, kind, deadline).await,
-            ProbeClient::Snapshots(snapshots) => poll::snapshots::poll(snapshots, kind, deadline).await,
-            ProbeClient::Logs(received) => poll::logs::poll(received, kind, deadline).await,
-            ProbeClient::SubsystemHealth(cluster) => {
-                ProbeOutcome::Healthy(ProbeData::SafetyNets(subsystem_health::failures_for(cluster)))
+            ProbeClient::Etcd(client) => protocol_probes::etcd::probe_etcd_member(client, kind, deadline).await,
+            ProbeClient::Apiserver(client) => {
+                protocol_probes::apiserver::probe_apiserver(client, kind, deadlines).await
             }
-            ProbeClient::NetworkCheck(address) => poll::network_check::poll(address, kind, deadline).await,
-            ProbeClient::Certificates(servers) => poll::certificates::poll(servers, kind, deadline).await,
-            ProbeClient::Hypervisor(machine) => hypervisor::poll(machine.as_ref(), kind, bypass_cache, deadline).await,
-            ProbeClient::Workers(workers) => workers.poll(deadline).await,
+            ProbeClient::Vip(client) => {
+                protocol_probes::vip::probe_control_plane_endpoint(client, kind, deadlines).await
+            }
+            ProbeClient::Metrics(client) => {
+                protocol_probes::etcd_metrics::probe_etcd_metrics(client, kind, deadline).await
+            }
+            ProbeClient::Credentials(credentials) => {
+                protocol_probes::client_credentials::probe_credentials(credentials, kind, deadline).await
+            }
+            ProbeClient::Snapshots(snapshots) => {
+                protocol_probes::snapshots::probe_snapshot_directory(snapshots, kind, deadline).await
+            }
+            ProbeClient::Logs(received) => {
+                protocol_probes::received_logs::probe_received_logs(received, kind, deadline).await
+            }
+            ProbeClient::SubsystemHealth(cluster) => {
+                ProbeOutcome::Healthy(ProbeData::SafetyNets(subsystem_health::failed_subsystems_for_cluster(cluster)))
+            }
+            ProbeClient::NetworkCheck(address) => {
+                protocol_probes::network_check::probe_own_network(address, kind, deadline).await
+            }
+            ProbeClient::Certificates(servers) => {
+                protocol_probes::certificates::probe_serving_certificates(servers, kind, deadline).await
+            }
+            ProbeClient::Hypervisor(machine) => {
+                hypervisor::run_hypervisor_probe(machine.as_ref(), kind, bypass_cache, deadline).await
+            }
+            ProbeClient::Workers(workers) => workers.probe_workers(deadline).await,
             ProbeClient::ClusterApi(client, node, address) => {
                 let status = client.machine_status((node, *address), bypass_cache, deadline).await;
                 status.map(ProbeData::ClusterApi).map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
             }
             ProbeClient::Workloads(client) => client
-                .new_workloads(deadline)
+                .poll_new_workloads(deadline)
                 .await
                 .map(ProbeData::EtcdWorkloads)
                 .map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy),
-            ProbeClient::Port(address) => poll::port::poll(address, kind, deadline).await,
+            ProbeClient::Port(address) => protocol_probes::tcp_port::probe_tcp_port(address, kind, deadline).await,
         }
     }
 }

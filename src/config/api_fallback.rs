@@ -1,14 +1,12 @@
 //! `lifeline:` in a cluster: the API fallback, a way to the API servers that does not need the VIP.
 //!
 //! ```yaml
-//! lifeline:
-//!   listen: 127.0.0.1:16443          # forwards to the best ready API server; without it nothing listens
-//!   connections: 256                 # the most concurrent connections; this is the default
-//!   kubeconfig:                      # optional; for operators, rewritten whenever the route changes
-//!     file: lifeline.kubeconfig
-//!     from: admin.kubeconfig         # the context, user and CA are copied from it; without it there is no user
-//!     context: admin@prod            # one of its contexts; the default is its current context
-//!     tls-server-name: prod.example  # the name that certificates must have; see `FallbackKubeconfig::server_name`
+//! lifeline: listen: 127.0.0.1:16443          # forwards to the best ready API server; without it nothing listens
+//! connections: 256                 # the most concurrent connections; this is the default kubeconfig:
+//! # optional; for operators, rewritten whenever the route changes file: lifeline.kubeconfig from: admin.kubeconfig
+//! # the context, user and CA are copied from it; without it there is no user context: admin@prod            # one of
+//! its contexts; the default is its current context tls-server-name: prod.example  # the name that certificates must
+//! have; see `FallbackKubeconfigSettings::tls_server_name`
 //! ```
 
 use std::net::SocketAddr;
@@ -16,12 +14,12 @@ use std::path::{Path, PathBuf};
 
 use defib_formats::yaml::{SourcePosition, YamlMap, YamlNode, YamlReader};
 
-use super::fields::{canonicalize_addr, parse_path, state_dir};
+use super::field_parsers::{canonicalize_addr, parse_path, state_base_dir};
 use super::keys::{self, key_names};
 
 /// The default number of connections. Each takes two file descriptors, and a process usually has 1024.
 const DEFAULT_CONNECTIONS: usize = 256;
-pub(super) const MAX_CONNECTIONS: usize = 8192;
+pub(super) const MAX_FALLBACK_CONNECTIONS: usize = 8192;
 const LISTEN_FORMAT: &str = "an address with a port, such as 127.0.0.1:16443";
 
 /// The API fallback: how to reach a cluster's API servers without the VIP. It has a listener, a kubeconfig, or both.
@@ -29,32 +27,32 @@ const LISTEN_FORMAT: &str = "an address with a port, such as 127.0.0.1:16443";
 pub struct ApiFallbackConfig {
     /// The local address from which connections are forwarded to the best ready API server. TLS is not decrypted, so a
     /// client still needs its own credential.
-    pub listen: Option<SocketAddr>,
+    pub listen_address: Option<SocketAddr>,
     /// The maximum number of concurrent connections, 1 to 8192.
     pub max_connections: usize,
     /// The kubeconfig that defib writes for operators.
-    pub kubeconfig: Option<FallbackKubeconfig>,
+    pub kubeconfig: Option<FallbackKubeconfigSettings>,
 }
 
 /// A kubeconfig that is kept up to date.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FallbackKubeconfig {
+pub struct FallbackKubeconfigSettings {
     /// The file that defib writes.
-    pub file: PathBuf,
+    pub output_file: PathBuf,
     /// The kubeconfig from which the context, the user and the CA are copied. It is only read.
-    pub source: Option<PathBuf>,
+    pub source_file: Option<PathBuf>,
     /// The context to copy; `None` for the current context.
-    pub context: Option<String>,
+    pub source_context: Option<String>,
     /// The name that the API servers' certificates must have. Defaults to the name in the source kubeconfig, then the
     /// VIP, then the node's own address.
-    pub server_name: Option<String>,
+    pub tls_server_name: Option<String>,
 }
 
 /// The source positions of the keys, for checks against the rest of the file.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct FallbackPositions {
-    pub(super) listen: Option<SourcePosition>,
-    pub(super) kubeconfig: Option<SourcePosition>,
+pub(super) struct FallbackKeyPositions {
+    pub(super) listen_position: Option<SourcePosition>,
+    pub(super) kubeconfig_position: Option<SourcePosition>,
 }
 
 /// Parses the key. `has_kubernetes` is whether the cluster has a credential for its API servers.
@@ -63,25 +61,25 @@ pub(super) fn parse_api_fallback(
     node: &YamlNode,
     base_dir: &Path,
     has_kubernetes: bool,
-) -> (Option<ApiFallbackConfig>, FallbackPositions) {
-    let Some(map) = reader.map(node, "lifeline", &key_names(keys::API_FALLBACK)) else {
-        return (None, FallbackPositions::default());
+) -> (Option<ApiFallbackConfig>, FallbackKeyPositions) {
+    let Some(map) = reader.read_map(node, "lifeline", &key_names(keys::API_FALLBACK_KEYS)) else {
+        return (None, FallbackKeyPositions::default());
     };
     if !has_kubernetes {
         let text = "`lifeline` requires `kubernetes` in the same cluster, to check which API server is ready";
-        reader.error(node.position, text.to_owned());
+        reader.report_error(node.position, text.to_owned());
     }
     let listen = map.get("listen");
     let kubeconfig = map.get("kubeconfig");
     if listen.is_none() && kubeconfig.is_none() {
-        reader.error(node.position, "`lifeline` requires `listen`, `kubeconfig` or both".to_owned());
+        reader.report_error(node.position, "`lifeline` requires `listen`, `kubeconfig` or both".to_owned());
     }
-    let positions = FallbackPositions {
-        listen: listen.map(|value| value.position),
-        kubeconfig: kubeconfig.map(|value| value.position),
+    let positions = FallbackKeyPositions {
+        listen_position: listen.map(|value| value.position),
+        kubeconfig_position: kubeconfig.map(|value| value.position),
     };
     let fallback = ApiFallbackConfig {
-        listen: listen.and_then(|node| parse_listen_addr(reader, node)),
+        listen_address: listen.and_then(|node| parse_listen_addr(reader, node)),
         max_connections: parse_max_connections(reader, &map),
         kubeconfig: kubeconfig.and_then(|node| parse_kubeconfig(reader, node, base_dir)),
     };
@@ -89,9 +87,9 @@ pub(super) fn parse_api_fallback(
 }
 
 fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode) -> Option<SocketAddr> {
-    let address = canonicalize_addr(reader.parse(node, "listen", LISTEN_FORMAT)?);
+    let address = canonicalize_addr(reader.parse_scalar(node, "listen", LISTEN_FORMAT)?);
     if address.port() == 0 {
-        reader.error(
+        reader.report_error(
             node.position,
             format!("invalid port in `listen` address {address}; expected a port from 1 to 65535"),
         );
@@ -101,7 +99,7 @@ fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode) -> Option<SocketA
         let text = format!(
             "`listen` address {address} is a wildcard or multicast address; expected a specific address of this host"
         );
-        reader.error(node.position, text);
+        reader.report_error(node.position, text);
         return None;
     }
     Some(address)
@@ -109,23 +107,28 @@ fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode) -> Option<SocketA
 
 fn parse_max_connections(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> usize {
     map.get("connections")
-        .and_then(|node| reader.count(node, "connections", MAX_CONNECTIONS))
+        .and_then(|node| reader.read_positive_integer(node, "connections", MAX_FALLBACK_CONNECTIONS))
         .unwrap_or(DEFAULT_CONNECTIONS)
 }
 
-fn parse_kubeconfig(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<FallbackKubeconfig> {
-    let map = reader.map(node, "kubeconfig", &key_names(keys::KUBECONFIG))?;
-    let text = |key: &str| map.get(key).and_then(|node| reader.text(node, key)).map(str::to_owned);
-    let file = parse_path(reader, &map, "file", state_dir(base_dir))?;
+fn parse_kubeconfig(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<FallbackKubeconfigSettings> {
+    let map = reader.read_map(node, "kubeconfig", &key_names(keys::FALLBACK_KUBECONFIG_KEYS))?;
+    let text = |key: &str| map.get(key).and_then(|node| reader.read_text(node, key)).map(str::to_owned);
+    let file = parse_path(reader, &map, "file", state_base_dir(base_dir))?;
     let source = text("from").map(|source| base_dir.join(source));
     if source.as_ref() == Some(&file) {
         let text = "`file` and `from` must be different files, or defib would overwrite the source kubeconfig";
-        reader.error(node.position, text.to_owned());
+        reader.report_error(node.position, text.to_owned());
     }
     if source.is_none()
         && let Some(context) = map.get("context")
     {
-        reader.error(context.position, "`context` requires `from`".to_owned());
+        reader.report_error(context.position, "`context` requires `from`".to_owned());
     }
-    Some(FallbackKubeconfig { file, source, context: text("context"), server_name: text("tls-server-name") })
+    Some(FallbackKubeconfigSettings {
+        output_file: file,
+        source_file: source,
+        source_context: text("context"),
+        tls_server_name: text("tls-server-name"),
+    })
 }

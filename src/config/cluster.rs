@@ -7,8 +7,8 @@ use defib_engine::finding::threshold::ThresholdOverrides;
 use defib_formats::yaml;
 use defib_formats::yaml::{SourcePosition, YamlMap, YamlReader};
 
-use super::api_fallback::{self, FallbackPositions};
-use super::fields::{check_unicast, parse_path};
+use super::api_fallback::{self, FallbackKeyPositions};
+use super::field_parsers::{parse_path, require_unicast};
 use super::hypervisors::HypervisorsByName;
 use super::keys::{self, key_names};
 use super::vip::{self, VipConfig};
@@ -18,7 +18,7 @@ use super::{
 };
 
 /// With more voters, etcd is slower and no safer.
-pub(super) const MAX_NODES: usize = 9;
+pub(super) const MAX_CONTROL_PLANE_NODES: usize = 9;
 /// The same limit as for the files in a playbook directory.
 pub(super) const MAX_ALLOWED_PLAYBOOKS: usize = 64;
 /// The maximum length of `owner` and `runbook`, in characters.
@@ -30,46 +30,47 @@ pub(super) const MIN_VM_ID: usize = 100;
 pub(super) const MAX_VM_ID: usize = 999_999_999;
 
 /// File-wide settings that clusters use.
-pub(super) struct GlobalSettings<'a> {
+pub(super) struct FileWideSettings<'a> {
     /// The directory of the configuration file.
-    pub(super) base_dir: &'a Path,
+    pub(super) config_dir: &'a Path,
     pub(super) thresholds: &'a ThresholdOverrides,
     pub(super) hypervisors: &'a HypervisorsByName,
     /// The journal directory, if the log receiver is enabled.
-    pub(super) logs_dir: Option<&'a Path>,
+    pub(super) logs_parent_dir: Option<&'a Path>,
 }
 
 /// A possibly incomplete cluster and the source positions of its parts.
 pub(super) struct ParsedCluster {
-    pub(super) cluster: ClusterConfig,
+    pub(super) config: ClusterConfig,
     /// `None` if the name could not be parsed. The name is then empty and is not checked for uniqueness.
     pub(super) name_position: Option<SourcePosition>,
     pub(super) vip_position: Option<SourcePosition>,
     /// One for each node.
-    pub(super) address_positions: Vec<SourcePosition>,
+    pub(super) node_address_positions: Vec<SourcePosition>,
     /// The VMs that the nodes refer to, such as `101 of rack1`.
-    pub(super) vms: Vec<(String, SourcePosition)>,
+    pub(super) vm_references: Vec<(String, SourcePosition)>,
     /// One for each playbook in `arm`, then one for each in `arm-unproven`.
-    pub(super) allowed_positions: Vec<SourcePosition>,
-    pub(super) fallback_positions: FallbackPositions,
+    pub(super) allowed_playbook_positions: Vec<SourcePosition>,
+    pub(super) fallback_positions: FallbackKeyPositions,
 }
 
 /// Parses one entry. Invalid parts are omitted and reported to `reader`.
 pub(super) fn parse_cluster(
     reader: &YamlReader<'_>,
     node: &yaml::YamlNode,
-    globals: &GlobalSettings<'_>,
+    globals: &FileWideSettings<'_>,
 ) -> Option<ParsedCluster> {
-    let GlobalSettings { base_dir, thresholds: defaults, hypervisors, logs_dir } = *globals;
-    let map = reader.map(node, "a cluster", &key_names(keys::CLUSTER))?;
-    let name_node = reader.required(&map, "name");
-    let name = name_node.and_then(|node| reader.name(node, "cluster name"));
+    let FileWideSettings { config_dir: base_dir, thresholds: defaults, hypervisors, logs_parent_dir: logs_dir } =
+        *globals;
+    let map = reader.read_map(node, "a cluster", &key_names(keys::CLUSTER_KEYS))?;
+    let name_node = reader.required_value(&map, "name");
+    let name = name_node.and_then(|node| reader.read_name(node, "cluster name"));
     let vip = vip::parse_vip(reader, &map, DEFAULT_PORTS.apiserver);
     let vip_position = map.get("vip").map(|node| node.position);
     let vip_socket = vip.as_ref().and_then(VipConfig::socket_addr).zip(vip_position);
     let named_hypervisor = map.get("hypervisor").and_then(|node| parse_hypervisor_ref(reader, node, hypervisors));
     let parsed_nodes =
-        reader.required(&map, "nodes").map(|node| parse_nodes(reader, node, vip_socket)).unwrap_or_default();
+        reader.required_value(&map, "nodes").map(|node| parse_nodes(reader, node, vip_socket)).unwrap_or_default();
     let vms = collect_vms(reader, &map, named_hypervisor.as_ref(), &parsed_nodes);
     let (nodes, address_positions) =
         parsed_nodes.into_iter().map(|parsed| (parsed.node, parsed.address_position)).unzip();
@@ -78,7 +79,7 @@ pub(super) fn parse_cluster(
     let unproven = playbook_list("arm-unproven");
     reader.check_unique("playbook", allowed.iter().chain(&unproven).map(|(name, position)| (name, *position)));
     let maintenance =
-        map.get("maintenance").map(|node| maintenance::parse_maintenance(reader, node)).unwrap_or_default();
+        map.get("maintenance").map(|node| maintenance::parse_maintenance_windows(reader, node)).unwrap_or_default();
     let thresholds = match map.get("thresholds") {
         Some(node) => thresholds::parse_thresholds(reader, node, defaults),
         None => defaults.clone(),
@@ -91,35 +92,35 @@ pub(super) fn parse_cluster(
     let playbook_names = |allowed: Vec<(String, SourcePosition)>| allowed.into_iter().map(|(name, _)| name).collect();
     let snapshots = map
         .get("snapshots")
-        .and_then(|node| snapshots::parse_snapshots(reader, node, base_dir, map.get("etcd").is_some()));
+        .and_then(|node| snapshots::parse_snapshot_schedule(reader, node, base_dir, map.get("etcd").is_some()));
     let ports = parse_ports(reader, &map);
     let etcd = parse_credential(reader, &map, "etcd", base_dir);
     Some(ParsedCluster {
         name_position: if name.is_some() { name_node.map(|node| node.position) } else { None },
         vip_position,
-        address_positions,
-        vms,
-        allowed_positions,
+        node_address_positions: address_positions,
+        vm_references: vms,
+        allowed_playbook_positions: allowed_positions,
         fallback_positions,
-        cluster: ClusterConfig {
+        config: ClusterConfig {
             cluster_api: parse_cluster_api(reader, &map, base_dir, name.as_deref()),
             name: name.unwrap_or_default(),
             vip,
             nodes,
             ports,
-            kubernetes: parse_kubernetes(reader, &map, base_dir),
+            kubernetes_credential: parse_kubernetes(reader, &map, base_dir),
             etcd_metrics: parse_etcd_metrics(reader, &map, etcd.is_some(), ports.etcd),
-            etcd,
-            talos: parse_talos(reader, &map, base_dir),
+            etcd_credential: etcd,
+            talos_credential: parse_talos(reader, &map, base_dir),
             hypervisor: named_hypervisor.and_then(|(_, hypervisor)| hypervisor),
             allowed_playbooks: playbook_names(allowed),
-            allowed_unproven: playbook_names(unproven),
-            maintenance,
-            thresholds,
-            snapshots,
+            allowed_unproven_playbooks: playbook_names(unproven),
+            maintenance_windows: maintenance,
+            threshold_overrides: thresholds,
+            snapshot_schedule: snapshots,
             api_fallback: fallback,
-            logs_dir: logs_dir.map(Path::to_owned),
-            owner: parse_single_line(reader, &map, "owner"),
+            logs_parent_dir: logs_dir.map(Path::to_owned),
+            owner_contact: parse_single_line(reader, &map, "owner"),
             runbook: parse_single_line(reader, &map, "runbook"),
         },
     })
@@ -131,16 +132,16 @@ fn parse_hypervisor_ref(
     node: &yaml::YamlNode,
     known: &HypervisorsByName,
 ) -> Option<(String, Option<HypervisorConfig>)> {
-    let name = reader.text(node, "hypervisor")?;
+    let name = reader.read_text(node, "hypervisor")?;
     if known.is_empty() {
-        reader.error(
+        reader.report_error(
             node.position,
             format!("unknown hypervisor {}; define it under `hypervisors`", yaml::quote_value(name)),
         );
         return None;
     }
     let find = |name: &str| known.iter().find(|(candidate, _)| candidate == name).cloned();
-    reader.keyword(node.position, name, "hypervisor", find, known.iter().map(|(name, _)| name.as_str()))
+    reader.look_up_keyword(node.position, name, "hypervisor", find, known.iter().map(|(name, _)| name.as_str()))
 }
 
 /// Returns the VMs that the nodes refer to.
@@ -156,7 +157,7 @@ fn collect_vms(
         match named_hypervisor {
             Some((hypervisor, _)) => vms.push((format!("{vm} on {hypervisor}"), position)),
             None if map.get("hypervisor").is_some() => {}
-            None => reader.error(position, "`vm` requires `hypervisor` in the same cluster".to_owned()),
+            None => reader.report_error(position, "`vm` requires `hypervisor` in the same cluster".to_owned()),
         }
     }
     vms
@@ -174,24 +175,28 @@ fn parse_nodes(
     node: &yaml::YamlNode,
     vip: Option<(SocketAddr, SourcePosition)>,
 ) -> Vec<ParsedNode> {
-    let items = reader.list(node, "nodes").unwrap_or_default();
+    let items = reader.read_list(node, "nodes").unwrap_or_default();
     if items.is_empty() {
-        reader.error(node.position, "`nodes` is empty; expected at least one node".to_owned());
+        reader.report_error(node.position, "`nodes` is empty; expected at least one node".to_owned());
     }
-    if items.len() > MAX_NODES {
-        let text = format!("too many nodes ({}, maximum {MAX_NODES}); list only control plane nodes", items.len());
-        reader.error(node.position, text);
+    if items.len() > MAX_CONTROL_PLANE_NODES {
+        let text = format!(
+            "too many nodes ({}, maximum {MAX_CONTROL_PLANE_NODES}); list only control plane nodes",
+            items.len()
+        );
+        reader.report_error(node.position, text);
         return Vec::new();
     }
     let mut node_names = Vec::new();
     let mut addresses = Vec::new();
     let mut nodes = Vec::new();
     for item in items {
-        let Some(map) = reader.map(item, "a node", &key_names(keys::NODE)) else { continue };
-        let name =
-            reader.required(&map, "name").and_then(|value| Some((reader.name(value, "node name")?, value.position)));
+        let Some(map) = reader.read_map(item, "a node", &key_names(keys::NODE_KEYS)) else { continue };
+        let name = reader
+            .required_value(&map, "name")
+            .and_then(|value| Some((reader.read_name(value, "node name")?, value.position)));
         let address = reader
-            .required(&map, "address")
+            .required_value(&map, "address")
             .and_then(|value| Some((parse_node_address(reader, value, vip)?, value.position)));
         let (vm_id, vm_position) =
             map.get("vm").and_then(|value| Some((parse_vm_id(reader, value)?, value.position))).unzip();
@@ -215,23 +220,24 @@ fn parse_node_address(
     node: &yaml::YamlNode,
     vip: Option<(SocketAddr, SourcePosition)>,
 ) -> Option<IpAddr> {
-    let address: IpAddr = reader.parse(node, "node address", "an IP address without a port, such as 192.0.2.1")?;
+    let address: IpAddr =
+        reader.parse_scalar(node, "node address", "an IP address without a port, such as 192.0.2.1")?;
     let address = address.to_canonical();
     if let Some((vip_address, SourcePosition { line, .. })) = vip
         && vip_address.ip() == address
     {
         let text = format!("node address {address} is the same as `vip` on line {line}; use the node's own address");
-        reader.error(node.position, text);
+        reader.report_error(node.position, text);
         return None;
     }
-    if check_unicast(reader, node.position, "node address", address) { Some(address) } else { None }
+    if require_unicast(reader, node.position, "node address", address) { Some(address) } else { None }
 }
 
 fn parse_vm_id(reader: &YamlReader<'_>, node: &yaml::YamlNode) -> Option<u64> {
     let expected = "a VM ID such as 101";
-    let id: usize = reader.parse(node, "vm", expected)?;
+    let id: usize = reader.parse_scalar(node, "vm", expected)?;
     if !(MIN_VM_ID..=MAX_VM_ID).contains(&id) {
-        reader.error(
+        reader.report_error(
             node.position,
             format!("invalid value {id} for `vm`; expected {expected} (Proxmox IDs start at {MIN_VM_ID})"),
         );
@@ -241,17 +247,18 @@ fn parse_vm_id(reader: &YamlReader<'_>, node: &yaml::YamlNode) -> Option<u64> {
 }
 
 fn parse_allowed_playbooks(reader: &YamlReader<'_>, node: &yaml::YamlNode) -> Vec<(String, SourcePosition)> {
-    let items = reader.list_up_to(node, "arm", MAX_ALLOWED_PLAYBOOKS).unwrap_or_default();
-    items.iter().filter_map(|item| Some((reader.name(item, "playbook name")?, item.position))).collect()
+    let items = reader.read_bounded_list(node, "arm", MAX_ALLOWED_PLAYBOOKS).unwrap_or_default();
+    items.iter().filter_map(|item| Some((reader.read_name(item, "playbook name")?, item.position))).collect()
 }
 
 fn parse_ports(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> NodePorts {
-    let Some(map) = map.get("ports").and_then(|node| reader.map(node, "ports", &key_names(keys::PORTS))) else {
+    let Some(map) = map.get("ports").and_then(|node| reader.read_map(node, "ports", &key_names(keys::NODE_PORTS_KEYS)))
+    else {
         return DEFAULT_PORTS;
     };
     let port = |key: &str, default_port: u16| {
         let Some(node) = map.get(key) else { return default_port };
-        reader.parse(node, key, "a port from 1 to 65535").map_or(default_port, std::num::NonZeroU16::get)
+        reader.parse_scalar(node, key, "a port from 1 to 65535").map_or(default_port, std::num::NonZeroU16::get)
     };
     NodePorts {
         apiserver: port("apiserver", DEFAULT_PORTS.apiserver),
@@ -263,32 +270,36 @@ fn parse_ports(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> NodePorts {
 /// `{ ca, certificate, key }` or `{ kubeconfig, context }`.
 fn parse_kubernetes(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<KubernetesCredential> {
     let node = map.get("kubernetes")?;
-    let fields = reader.map(node, "a credential", &key_names(keys::KUBERNETES))?;
+    let fields = reader.read_map(node, "a credential", &key_names(keys::KUBERNETES_CREDENTIAL_KEYS))?;
     if fields.get("kubeconfig").is_none() && fields.get("context").is_none() {
         return parse_pem_paths(reader, &fields, base_dir).map(KubernetesCredential::Pem);
     }
-    for key in key_names(keys::PEM) {
+    for key in key_names(keys::PEM_CREDENTIAL_KEYS) {
         if let Some(node) = fields.get(key) {
             let text = format!(
                 "`{key}` cannot be used with `kubeconfig`; set either `kubeconfig`, or `ca`, `certificate` and `key`"
             );
-            reader.error(node.position, text);
+            reader.report_error(node.position, text);
         }
     }
     let kubeconfig = parse_path(reader, &fields, "kubeconfig", base_dir);
-    let context = fields.get("context").and_then(|node| reader.text(node, "context")).map(str::to_owned);
-    Some(KubernetesCredential::Kubeconfig(KubeconfigUser { kubeconfig: kubeconfig?, context }))
+    let context = fields.get("context").and_then(|node| reader.read_text(node, "context")).map(str::to_owned);
+    Some(KubernetesCredential::Kubeconfig(KubeconfigUser { kubeconfig_file: kubeconfig?, context }))
 }
 
 fn parse_credential(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, base_dir: &Path) -> Option<PemFilePaths> {
-    parse_pem_paths(reader, &reader.map(map.get(key)?, "a credential", &key_names(keys::PEM))?, base_dir)
+    parse_pem_paths(
+        reader,
+        &reader.read_map(map.get(key)?, "a credential", &key_names(keys::PEM_CREDENTIAL_KEYS))?,
+        base_dir,
+    )
 }
 
 fn parse_pem_paths(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<PemFilePaths> {
     let ca = parse_path(reader, map, "ca", base_dir);
     let certificate = parse_path(reader, map, "certificate", base_dir);
     let key = parse_path(reader, map, "key", base_dir);
-    Some(PemFilePaths { ca: ca?, certificate: certificate?, key: key? })
+    Some(PemFilePaths { ca_file: ca?, certificate_file: certificate?, key_file: key? })
 }
 
 /// `https://:2379`, `http://:2381` or `off`. The default with a credential is TLS on etcd's own port.
@@ -299,9 +310,9 @@ fn parse_etcd_metrics(
     default_port: u16,
 ) -> Option<EtcdMetricsConfig> {
     let Some(node) = map.get("etcd-metrics") else {
-        return if has_credential { Some(EtcdMetricsConfig { tls: true, port: default_port }) } else { None };
+        return if has_credential { Some(EtcdMetricsConfig { uses_tls: true, port: default_port }) } else { None };
     };
-    let text = reader.text(node, "etcd-metrics")?;
+    let text = reader.read_text(node, "etcd-metrics")?;
     if text == "off" {
         return None;
     }
@@ -309,27 +320,27 @@ fn parse_etcd_metrics(
         |scheme: &str| text.strip_prefix(scheme)?.trim_end_matches('/').parse().ok().map(std::num::NonZeroU16::get);
     if let Some(port) = port("https://:") {
         if map.get("etcd").is_none() {
-            reader.error(
+            reader.report_error(
                 node.position,
                 format!("`etcd-metrics` {text} uses TLS, so it requires an etcd client certificate (`etcd`)"),
             );
             return None;
         }
-        return Some(EtcdMetricsConfig { tls: true, port });
+        return Some(EtcdMetricsConfig { uses_tls: true, port });
     }
     if let Some(port) = port("http://:") {
-        return Some(EtcdMetricsConfig { tls: false, port });
+        return Some(EtcdMetricsConfig { uses_tls: false, port });
     }
     let expected = "https://:2379, http://:2381 or off (defib inserts each node's address)";
-    reader.error(node.position, format!("invalid value {text:?} for `etcd-metrics`; expected {expected}"));
+    reader.report_error(node.position, format!("invalid value {text:?} for `etcd-metrics`; expected {expected}"));
     None
 }
 
 fn parse_talos(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<TalosCredential> {
-    let map = reader.map(map.get("talos")?, "talos", &key_names(keys::TALOS))?;
+    let map = reader.read_map(map.get("talos")?, "talos", &key_names(keys::TALOS_CREDENTIAL_KEYS))?;
     let talosconfig = parse_path(reader, &map, "talosconfig", base_dir);
-    let context = map.get("context").and_then(|node| reader.text(node, "context")).map(str::to_owned);
-    Some(TalosCredential { talosconfig: talosconfig?, context })
+    let context = map.get("context").and_then(|node| reader.read_text(node, "context")).map(str::to_owned);
+    Some(TalosCredential { talosconfig_file: talosconfig?, context })
 }
 
 /// `cluster_name` is the cluster's name in this file.
@@ -339,23 +350,27 @@ fn parse_cluster_api(
     base_dir: &Path,
     cluster_name: Option<&str>,
 ) -> Option<ClusterApiConfig> {
-    let map = reader.map(map.get("cluster-api")?, "cluster-api", &key_names(keys::CLUSTER_API))?;
+    let map = reader.read_map(map.get("cluster-api")?, "cluster-api", &key_names(keys::CLUSTER_API_KEYS))?;
     let kubeconfig = parse_path(reader, &map, "kubeconfig", base_dir);
-    let context = map.get("context").and_then(|node| reader.text(node, "context")).map(str::to_owned);
-    let name_or =
-        |key, default: Option<&str>| map.get(key).map_or(default.map(str::to_owned), |node| reader.name(node, key));
+    let context = map.get("context").and_then(|node| reader.read_text(node, "context")).map(str::to_owned);
+    let name_or = |key, default: Option<&str>| {
+        map.get(key).map_or(default.map(str::to_owned), |node| reader.read_name(node, key))
+    };
     let namespace = name_or("namespace", Some("default"));
     let name = name_or("name", cluster_name);
-    let management = KubeconfigUser { kubeconfig: kubeconfig?, context };
-    Some(ClusterApiConfig { management, namespace: namespace?, name: name? })
+    let management = KubeconfigUser { kubeconfig_file: kubeconfig?, context };
+    Some(ClusterApiConfig { management_cluster_user: management, namespace: namespace?, name: name? })
 }
 
 /// Parses text that screens and notifications show on one line.
 fn parse_single_line(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str) -> Option<String> {
     let node = map.get(key)?;
-    let text = reader.text(node, key)?.trim();
+    let text = reader.read_text(node, key)?.trim();
     if text.chars().any(char::is_control) || text.chars().count() > MAX_LINE_CHARS {
-        reader.error(node.position, format!("`{key}` must be a single line of at most {MAX_LINE_CHARS} characters"));
+        reader.report_error(
+            node.position,
+            format!("`{key}` must be a single line of at most {MAX_LINE_CHARS} characters"),
+        );
         return None;
     }
     Some(text.to_owned())

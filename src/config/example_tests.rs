@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::ParsedConfig;
+use super::UnvalidatedConfig;
 
 const EXAMPLE: &str = include_str!("../../deploy/defib.example.yaml");
 /// The keys of these maps are findings and their thresholds, which docs/reference/findings.md lists.
@@ -11,7 +11,7 @@ const LISTED_ELSEWHERE: [&str; 2] = ["thresholds", "a finding"];
 #[test]
 fn example_documents_every_key() {
     let file = Path::new("defib.example.yaml");
-    let draft = ParsedConfig::new(file, EXAMPLE);
+    let draft = UnvalidatedConfig::new(file, EXAMPLE);
     assert!(draft.config.is_some());
     let maps = draft.reader.seen_keys.take();
     assert!(maps.len() > 10, "only these were read: {:?}", maps.keys());

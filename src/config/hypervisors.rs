@@ -26,12 +26,12 @@ use defib_formats::yaml::{SourcePosition, YamlEntry, YamlMap, YamlNode, YamlRead
 use rustls::pki_types::ServerName;
 
 use super::keys::{self, key_names};
-use super::notify::parse_file_path;
+use super::notify::parse_credential_path;
 
 pub(super) const MAX_HYPERVISORS: usize = 64;
-pub(super) const MAX_ENDPOINTS: usize = 16;
+pub(super) const MAX_PROXMOX_ENDPOINTS: usize = 16;
 /// Two for each of 32 hosts: the current certificate and the next.
-pub(super) const MAX_FINGERPRINTS: usize = 64;
+pub(super) const MAX_TRUSTED_FINGERPRINTS: usize = 64;
 /// The default port of Proxmox.
 const DEFAULT_PORT: u16 = 8006;
 /// The length of a SHA-256 in bytes.
@@ -51,18 +51,18 @@ pub struct HypervisorConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProxmoxConfig {
     /// 1 to 16 distinct hosts, each of which can answer for the whole cluster.
-    pub endpoints: Vec<ProxmoxEndpoint>,
+    pub endpoints: Vec<ProxmoxEndpointConfig>,
     /// The token for reading.
     pub read_token: ProxmoxTokenConfig,
     /// The token that may start, resume and reset VMs and raise their CPU share. If `None`, defib modifies no VM.
     pub write_token: Option<ProxmoxTokenConfig>,
     /// Which certificates are accepted.
-    pub trust: ProxmoxTrust,
+    pub certificate_trust: ProxmoxCertificateTrust,
 }
 
 /// The API endpoint of one Proxmox host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProxmoxEndpoint {
+pub struct ProxmoxEndpointConfig {
     /// A host name, an IPv4 address, or an IPv6 address without brackets.
     pub host: String,
     /// Defaults to 8006.
@@ -80,17 +80,17 @@ pub struct ProxmoxTokenConfig {
 
 /// Which certificates are accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ProxmoxTrust {
+pub enum ProxmoxCertificateTrust {
     /// Certificates that this CA signed for the endpoint's name or address: a PEM file.
-    Ca(PathBuf),
+    CaFile(PathBuf),
     /// Certificates with one of these SHA-256 fingerprints, whatever their names are.
     Fingerprints(Vec<[u8; SHA256_BYTES]>),
 }
 
 /// Formats as in a URL: `pve1.example:8006`, `[2001:db8::1]:8006`.
-impl fmt::Display for ProxmoxEndpoint {
+impl fmt::Display for ProxmoxEndpointConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ProxmoxEndpoint { host, port } = self;
+        let ProxmoxEndpointConfig { host, port } = self;
         if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
     }
 }
@@ -100,7 +100,7 @@ pub(super) type HypervisorsByName = Vec<(String, Option<HypervisorConfig>)>;
 
 /// Parses the map. Errors are reported to `reader`.
 pub(super) fn parse_hypervisors(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> HypervisorsByName {
-    let entries = reader.entries(node, "hypervisors").unwrap_or_default();
+    let entries = reader.read_map_entries(node, "hypervisors").unwrap_or_default();
     if !reader.check_max_len(node, "hypervisors", entries.len(), MAX_HYPERVISORS) {
         return Vec::new();
     }
@@ -111,13 +111,13 @@ fn parse_hypervisor(reader: &YamlReader<'_>, entry: &YamlEntry, base_dir: &Path)
     if let Some(SourcePosition { line, .. }) = find_secret(&entry.value) {
         let text = "token secrets are not allowed in this file; move the secret to a separate file and set \
                     `token-secret-file` to its path";
-        reader.file_error(format!("line {line}: {text}"));
+        reader.report_file_error(format!("line {line}: {text}"));
         return None;
     }
     let key = YamlNode { position: entry.position, value: YamlValue::Scalar(entry.key.clone()) };
-    let name = reader.name(&key, "hypervisor name");
-    let map = reader.map(&entry.value, "a hypervisor", &key_names(keys::HYPERVISOR))?;
-    let proxmox = reader.required(&map, "proxmox").and_then(|node| parse_proxmox(reader, node, base_dir));
+    let name = reader.read_name(&key, "hypervisor name");
+    let map = reader.read_map(&entry.value, "a hypervisor", &key_names(keys::HYPERVISOR_KEYS))?;
+    let proxmox = reader.required_value(&map, "proxmox").and_then(|node| parse_proxmox(reader, node, base_dir));
     Some(HypervisorConfig { name: name?, proxmox: proxmox? })
 }
 
@@ -140,24 +140,27 @@ pub fn is_uuid(text: &str) -> bool {
 }
 
 fn parse_proxmox(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<ProxmoxConfig> {
-    let map = reader.map(node, "proxmox", &key_names(keys::PROXMOX))?;
-    let endpoints = reader.required(&map, "endpoints").and_then(|node| parse_endpoints(reader, node));
+    let map = reader.read_map(node, "proxmox", &key_names(keys::PROXMOX_KEYS))?;
+    let endpoints = reader.required_value(&map, "endpoints").and_then(|node| parse_endpoints(reader, node));
     let read_token = parse_token(reader, &map, base_dir);
     let trust = parse_trust(reader, node, &map, base_dir);
     let write_token = match map.get("act") {
         Some(node) => {
-            let act = reader.map(node, "act", &key_names(keys::WRITE_TOKEN))?;
+            let act = reader.read_map(node, "act", &key_names(keys::WRITE_TOKEN_KEYS))?;
             Some(parse_token(reader, &act, base_dir)?)
         }
         None => None,
     };
-    Some(ProxmoxConfig { endpoints: endpoints?, read_token: read_token?, write_token, trust: trust? })
+    Some(ProxmoxConfig { endpoints: endpoints?, read_token: read_token?, write_token, certificate_trust: trust? })
 }
 
-fn parse_endpoints(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<ProxmoxEndpoint>> {
-    let items = reader.list(node, "endpoints")?;
-    if !(1..=MAX_ENDPOINTS).contains(&items.len()) {
-        reader.error(node.position, format!("`endpoints` has {} entries; expected 1 to {MAX_ENDPOINTS}", items.len()));
+fn parse_endpoints(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<ProxmoxEndpointConfig>> {
+    let items = reader.read_list(node, "endpoints")?;
+    if !(1..=MAX_PROXMOX_ENDPOINTS).contains(&items.len()) {
+        reader.report_error(
+            node.position,
+            format!("`endpoints` has {} entries; expected 1 to {MAX_PROXMOX_ENDPOINTS}", items.len()),
+        );
         return None;
     }
     let parsed: Vec<_> = items.iter().filter_map(|item| Some((parse_endpoint(reader, item)?, item.position))).collect();
@@ -168,8 +171,8 @@ fn parse_endpoints(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<Proxm
     Some(parsed.into_iter().map(|(endpoint, _)| endpoint).collect())
 }
 
-fn parse_endpoint(reader: &YamlReader<'_>, node: &YamlNode) -> Option<ProxmoxEndpoint> {
-    let text = reader.text(node, "an endpoint")?;
+fn parse_endpoint(reader: &YamlReader<'_>, node: &YamlNode) -> Option<ProxmoxEndpointConfig> {
+    let text = reader.read_text(node, "an endpoint")?;
     let endpoint = parse_endpoint_url(text);
     if endpoint.is_none() {
         let reason = if text.starts_with("http://") {
@@ -177,13 +180,13 @@ fn parse_endpoint(reader: &YamlReader<'_>, node: &YamlNode) -> Option<ProxmoxEnd
         } else {
             "expected a URL such as https://pve1.example:8006"
         };
-        reader.error(node.position, format!("invalid endpoint {}; {reason}", quote_value(text)));
+        reader.report_error(node.position, format!("invalid endpoint {}; {reason}", quote_value(text)));
     }
     endpoint
 }
 
 /// `https://HOST:PORT` or `https://HOST`.
-fn parse_endpoint_url(text: &str) -> Option<ProxmoxEndpoint> {
+fn parse_endpoint_url(text: &str) -> Option<ProxmoxEndpointConfig> {
     let authority = text.strip_prefix("https://")?;
     let authority = authority.strip_suffix('/').unwrap_or(authority);
     let (host, port) = match authority.rsplit_once(':') {
@@ -193,17 +196,20 @@ fn parse_endpoint_url(text: &str) -> Option<ProxmoxEndpoint> {
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     // Only a name that TLS can verify is accepted.
     ServerName::try_from(host).ok()?;
-    Some(ProxmoxEndpoint { host: host.to_ascii_lowercase(), port })
+    Some(ProxmoxEndpointConfig { host: host.to_ascii_lowercase(), port })
 }
 
 fn parse_token(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<ProxmoxTokenConfig> {
-    let id = reader.required(map, "token-id").and_then(|node| parse_token_id(reader, node));
-    reader.required(map, "token-secret-file");
-    Some(ProxmoxTokenConfig { id: id?, secret_file: parse_file_path(reader, map, "token-secret-file", base_dir)? })
+    let id = reader.required_value(map, "token-id").and_then(|node| parse_token_id(reader, node));
+    reader.required_value(map, "token-secret-file");
+    Some(ProxmoxTokenConfig {
+        id: id?,
+        secret_file: parse_credential_path(reader, map, "token-secret-file", base_dir)?,
+    })
 }
 
 fn parse_token_id(reader: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
-    let text = reader.text(node, "token-id")?;
+    let text = reader.read_text(node, "token-id")?;
     let (user, name) = text.split_once('!').unwrap_or((text, ""));
     let is_allowed = |c: char| c.is_ascii_graphic() && !"'\"\\/:=!".contains(c);
     let is_valid = |part: &str| !part.is_empty() && part.chars().all(is_allowed);
@@ -213,7 +219,7 @@ fn parse_token_id(reader: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
         Some((user, realm)) if is_valid(user) && is_valid(realm) && is_valid(name) => return Some(text.to_owned()),
         Some(_) => "contains a character that Proxmox does not allow",
     };
-    reader.error(
+    reader.report_error(
         node.position,
         format!("`token-id` {} {reason}; expected USER@REALM!NAME, such as defib@pve!watch", quote_value(text)),
     );
@@ -221,28 +227,36 @@ fn parse_token_id(reader: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
 }
 
 /// Parses whichever of `ca-file` and `fingerprints` is present. `node` is the map itself.
-fn parse_trust(reader: &YamlReader<'_>, node: &YamlNode, map: &YamlMap<'_>, base_dir: &Path) -> Option<ProxmoxTrust> {
+fn parse_trust(
+    reader: &YamlReader<'_>,
+    node: &YamlNode,
+    map: &YamlMap<'_>,
+    base_dir: &Path,
+) -> Option<ProxmoxCertificateTrust> {
     match (map.get("ca-file"), map.get("fingerprints")) {
-        (Some(_), None) => parse_file_path(reader, map, "ca-file", base_dir).map(ProxmoxTrust::Ca),
-        (None, Some(list)) => parse_fingerprints(reader, list).map(ProxmoxTrust::Fingerprints),
+        (Some(_), None) => parse_credential_path(reader, map, "ca-file", base_dir).map(ProxmoxCertificateTrust::CaFile),
+        (None, Some(list)) => parse_fingerprints(reader, list).map(ProxmoxCertificateTrust::Fingerprints),
         (None, None) => {
             let text = "`proxmox` requires `ca-file` or `fingerprints` to verify the hosts' certificates";
-            reader.error(node.position, text.to_owned());
+            reader.report_error(node.position, text.to_owned());
             None
         }
         (Some(_), Some(list)) => {
-            reader.error(list.position, "`fingerprints` cannot be used with `ca-file`; remove one of them".to_owned());
+            reader.report_error(
+                list.position,
+                "`fingerprints` cannot be used with `ca-file`; remove one of them".to_owned(),
+            );
             None
         }
     }
 }
 
 fn parse_fingerprints(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<[u8; SHA256_BYTES]>> {
-    let items = reader.list(node, "fingerprints")?;
-    if !(1..=MAX_FINGERPRINTS).contains(&items.len()) {
-        reader.error(
+    let items = reader.read_list(node, "fingerprints")?;
+    if !(1..=MAX_TRUSTED_FINGERPRINTS).contains(&items.len()) {
+        reader.report_error(
             node.position,
-            format!("`fingerprints` has {} entries; expected 1 to {MAX_FINGERPRINTS}", items.len()),
+            format!("`fingerprints` has {} entries; expected 1 to {MAX_TRUSTED_FINGERPRINTS}", items.len()),
         );
         return None;
     }
@@ -263,7 +277,7 @@ fn parse_hex_byte(pair: &str) -> Option<u8> {
 
 /// `AB:CD:…`, 32 bytes in all.
 fn parse_fingerprint(reader: &YamlReader<'_>, node: &YamlNode) -> Option<[u8; SHA256_BYTES]> {
-    let text = reader.text(node, "a fingerprint")?;
+    let text = reader.read_text(node, "a fingerprint")?;
     let bytes: Option<Vec<u8>> = text.split(':').map(parse_hex_byte).collect();
     let length = bytes.as_ref().map(Vec::len);
     let parsed = bytes.and_then(|bytes| bytes.try_into().ok());
@@ -274,7 +288,7 @@ fn parse_fingerprint(reader: &YamlReader<'_>, node: &YamlNode) -> Option<[u8; SH
             "expected a SHA-256 fingerprint (32 hex pairs, such as AB:CD:…)"
         };
         let command = "openssl x509 -noout -fingerprint -sha256 -in /etc/pve/local/pve-ssl.pem";
-        reader.error(
+        reader.report_error(
             node.position,
             format!(
                 "invalid fingerprint {}; {reason}. To get it, run `{command}` on the Proxmox host",

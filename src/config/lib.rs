@@ -5,21 +5,21 @@
 //! the playbook language (`playbook`) or the effect of the values (`engine`).
 
 mod api_fallback;
-pub mod changes;
 mod cluster;
-mod cross_checks;
-mod fields;
+pub mod config_diff;
+mod cross_cluster_checks;
+mod enabled_probes;
+mod field_parsers;
 mod hypervisors;
 mod keys;
-mod logs;
+mod log_receiver;
 mod maintenance;
 mod metrics;
 mod notify;
+mod parse;
 pub mod playbook;
-mod read;
 mod schema;
 mod snapshots;
-mod sources;
 mod thresholds;
 mod time_zone;
 mod vip;
@@ -33,17 +33,19 @@ mod tests;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-pub use api_fallback::{ApiFallbackConfig, FallbackKubeconfig};
+pub use api_fallback::{ApiFallbackConfig, FallbackKubeconfigSettings};
 use defib_engine::finding::threshold::ThresholdOverrides;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::safety::limit::DisruptionLimits;
 use defib_engine::safety::maintenance::MaintenanceWindow;
-pub use hypervisors::{HypervisorConfig, ProxmoxConfig, ProxmoxEndpoint, ProxmoxTokenConfig, ProxmoxTrust, is_uuid};
-pub use logs::LogReceiverConfig;
+pub use hypervisors::{
+    HypervisorConfig, ProxmoxCertificateTrust, ProxmoxConfig, ProxmoxEndpointConfig, ProxmoxTokenConfig, is_uuid,
+};
+pub use log_receiver::LogReceiverConfig;
 pub use metrics::MetricsListenerConfig;
-pub use notify::{CREDENTIALS_DIR_VAR, CommandInputFormat, ReceiverConfig, ReceiverKind};
-pub use read::{
-    AllowedPlaybook, ParsedConfig, load_config, load_config_lenient, load_config_without_clusters,
+pub use notify::{CREDENTIALS_DIR_VAR, CommandInputFormat, NotificationReceiverConfig, NotificationReceiverKind};
+pub use parse::{
+    AllowedPlaybook, UnvalidatedConfig, load_config, load_config_lenient, load_config_without_clusters,
     override_disruptive_limit, read_config_text,
 };
 pub use schema::config_schema;
@@ -57,29 +59,29 @@ pub struct Config {
     /// The path of the file, as given.
     pub file: PathBuf,
     /// The text of the file.
-    pub text: String,
+    pub source_text: String,
     /// Whether defib may act.
     pub mode: OperatingMode,
     /// The journal directory.
     pub journal_dir: PathBuf,
     /// The loopback address of the dashboard, `/metrics`, `/healthz` and `/readyz`.
-    pub listen: SocketAddr,
+    pub dashboard_address: SocketAddr,
     /// The metrics listener for a Prometheus on another host, if any.
-    pub metrics_listen: Option<MetricsListenerConfig>,
+    pub metrics_listener: Option<MetricsListenerConfig>,
     /// Whether the metrics include the high-cardinality series.
-    pub full_metrics: bool,
+    pub has_high_cardinality_metrics: bool,
     /// Additional host names of the dashboard, for a proxy or a tunnel.
-    pub host_names: Vec<String>,
+    pub dashboard_host_names: Vec<String>,
     /// A directory of playbooks that extend the built-in ones or replace them by name.
     pub playbooks_dir: Option<PathBuf>,
     /// Network check addresses: addresses outside the clusters that show whether defib's own network works.
-    pub network_checks: Vec<SocketAddr>,
+    pub network_check_addresses: Vec<SocketAddr>,
     /// How often machines may be rebooted, across all playbooks.
-    pub disruptive_limits: DisruptionLimits,
+    pub disruption_limits: DisruptionLimits,
     /// The notification receivers, at most 16.
-    pub receivers: Vec<ReceiverConfig>,
+    pub notification_receivers: Vec<NotificationReceiverConfig>,
     /// The receiver for the machines' logs, if enabled.
-    pub logs: Option<LogReceiverConfig>,
+    pub log_receiver: Option<LogReceiverConfig>,
     /// The hypervisors of the nodes' VMs, at most 64, names unique.
     pub hypervisors: Vec<HypervisorConfig>,
     /// The watched clusters; at least one, names unique.
@@ -98,33 +100,33 @@ pub struct ClusterConfig {
     /// The ports of every node.
     pub ports: NodePorts,
     /// The credential for the API servers. If `None`, defib does not probe them.
-    pub kubernetes: Option<KubernetesCredential>,
+    pub kubernetes_credential: Option<KubernetesCredential>,
     /// The credential for etcd. If `None`, defib queries etcd through Talos, if that is configured.
-    pub etcd: Option<PemFilePaths>,
+    pub etcd_credential: Option<PemFilePaths>,
     /// Where etcd serves its metrics. If `None`, defib does not scrape them.
     pub etcd_metrics: Option<EtcdMetricsConfig>,
     /// The credential to probe the machines and act on them. If `None`, defib does neither.
-    pub talos: Option<TalosCredential>,
+    pub talos_credential: Option<TalosCredential>,
     /// The hypervisor of the nodes' VMs. If `None`, defib does not probe it.
     pub hypervisor: Option<HypervisorConfig>,
     /// The playbooks that may run here in modes `ask` and `act`, and that were tested on real components.
     pub allowed_playbooks: Vec<String>,
     /// The same for playbooks that were not tested on real components.
-    pub allowed_unproven: Vec<String>,
+    pub allowed_unproven_playbooks: Vec<String>,
     /// Windows in which no playbook, or no disruptive playbook, starts automatically; at most 16.
-    pub maintenance: Vec<MaintenanceWindow>,
+    pub maintenance_windows: Vec<MaintenanceWindow>,
     /// Overridden thresholds and delays of findings. Per-cluster values take precedence over file-wide ones.
-    pub thresholds: ThresholdOverrides,
+    pub threshold_overrides: ThresholdOverrides,
     /// The schedule and location of etcd snapshots, if enabled.
-    pub snapshots: Option<SnapshotSchedule>,
+    pub snapshot_schedule: Option<SnapshotSchedule>,
     /// The API fallback, if enabled.
     pub api_fallback: Option<ApiFallbackConfig>,
     /// The journal directory, in which defib stores the machines' logs. `None` if the log receiver is disabled.
-    pub logs_dir: Option<PathBuf>,
+    pub logs_parent_dir: Option<PathBuf>,
     /// `None` if Cluster API does not manage the cluster.
     pub cluster_api: Option<ClusterApiConfig>,
     /// Whom to call when the cluster fails.
-    pub owner: Option<String>,
+    pub owner_contact: Option<String>,
     /// Where the operator's outage instructions are.
     pub runbook: Option<String>,
 }
@@ -133,7 +135,7 @@ pub struct ClusterConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterApiConfig {
     /// The management cluster: its server, and a user with a client certificate.
-    pub management: KubeconfigUser,
+    pub management_cluster_user: KubeconfigUser,
     /// The namespace of the `Cluster` object.
     pub namespace: String,
     /// The name of that object.
@@ -167,11 +169,11 @@ pub struct NodePorts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PemFilePaths {
     /// The CA that must have signed the server's certificate.
-    pub ca: PathBuf,
+    pub ca_file: PathBuf,
     /// defib's certificate.
-    pub certificate: PathBuf,
+    pub certificate_file: PathBuf,
     /// The key of that certificate.
-    pub key: PathBuf,
+    pub key_file: PathBuf,
 }
 
 /// The client certificate for the API servers.
@@ -193,7 +195,7 @@ impl From<PemFilePaths> for KubernetesCredential {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KubeconfigUser {
     /// A kubeconfig, as `kubectl` reads it.
-    pub kubeconfig: PathBuf,
+    pub kubeconfig_file: PathBuf,
     /// The context to use; `None` for the current context.
     pub context: Option<String>,
 }
@@ -202,7 +204,7 @@ pub struct KubeconfigUser {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EtcdMetricsConfig {
     /// Over TLS with etcd's credential; otherwise unencrypted.
-    pub tls: bool,
+    pub uses_tls: bool,
     pub port: u16,
 }
 
@@ -210,7 +212,7 @@ pub struct EtcdMetricsConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TalosCredential {
     /// A talosconfig, as `talosctl` writes it.
-    pub talosconfig: PathBuf,
+    pub talosconfig_file: PathBuf,
     /// The context to use; `None` for the current context.
     pub context: Option<String>,
 }

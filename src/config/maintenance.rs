@@ -12,35 +12,38 @@ use defib_engine::action::ActionClass;
 use defib_engine::safety::maintenance::MaintenanceWindow;
 use defib_formats::yaml::{YamlMap, YamlNode, YamlReader, quote_value};
 
-use super::fields::parse_keyword;
+use super::field_parsers::parse_keyword;
 use super::keys::{self, key_names};
-use super::time_zone::{self, ZoneOffsets};
+use super::time_zone::{self, TimeZoneOffsets};
 
-pub(super) const MAX_WINDOWS: usize = 16;
-pub(super) const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
-pub(super) const BLOCKED_CLASSES: [(&str, ActionClass); 2] =
-    [("everything", ActionClass::Service), ("disruptive", ActionClass::Disruptive)];
+pub(super) const MAX_MAINTENANCE_WINDOWS: usize = 16;
+pub(super) const WEEKDAY_NAMES: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
+pub(super) const BLOCKED_ACTION_CLASS_KEYWORDS: [(&str, ActionClass); 2] =
+    [("everything", ActionClass::AffectsService), ("disruptive", ActionClass::Disruptive)];
 const MINUTES_PER_DAY: u16 = 24 * 60;
 /// The largest UTC offset in use.
 const MAX_OFFSET_MINUTES: i32 = 14 * 60;
 
 /// Parses the list. Invalid windows are omitted and reported to `reader`.
-pub(super) fn parse_maintenance(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<MaintenanceWindow> {
-    let items = reader.list_up_to(node, "maintenance", MAX_WINDOWS).unwrap_or_default();
+pub(super) fn parse_maintenance_windows(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<MaintenanceWindow> {
+    let items = reader.read_bounded_list(node, "maintenance", MAX_MAINTENANCE_WINDOWS).unwrap_or_default();
     items.iter().filter_map(|item| parse_window(reader, item)).collect()
 }
 
 fn parse_window(reader: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceWindow> {
-    let map = reader.map(node, "a maintenance window", &key_names(keys::MAINTENANCE_WINDOW))?;
-    let days = reader.required(&map, "days").and_then(|node| parse_days(reader, node));
+    let map = reader.read_map(node, "a maintenance window", &key_names(keys::MAINTENANCE_WINDOW_KEYS))?;
+    let days = reader.required_value(&map, "days").and_then(|node| parse_days(reader, node));
     let hours = parse_time_range(reader, &map);
-    let blocks = reader.required(&map, "hold").and_then(|node| parse_keyword(reader, node, "hold", &BLOCKED_CLASSES));
+    let blocks = reader
+        .required_value(&map, "hold")
+        .and_then(|node| parse_keyword(reader, node, "hold", &BLOCKED_ACTION_CLASS_KEYWORDS));
     let days = days?;
     let hours = hours?;
-    let day_names: Vec<&str> = DAYS.into_iter().zip(days).filter(|(_, enabled)| *enabled).map(|(day, _)| day).collect();
+    let day_names: Vec<&str> =
+        WEEKDAY_NAMES.into_iter().zip(days).filter(|(_, enabled)| *enabled).map(|(day, _)| day).collect();
     Some(MaintenanceWindow {
-        days,
-        blocks_from: blocks?,
+        start_weekdays: days,
+        min_blocked_class: blocks?,
         description: format!("{} {}", day_names.join(", "), hours.description),
         ..hours
     })
@@ -48,15 +51,16 @@ fn parse_window(reader: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceW
 
 /// Parses a window that applies every day.
 pub(super) fn parse_quiet_hours(reader: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceWindow> {
-    parse_time_range(reader, &reader.map(node, "quiet", &key_names(keys::QUIET_HOURS))?)
+    parse_time_range(reader, &reader.read_map(node, "quiet", &key_names(keys::QUIET_HOURS_KEYS))?)
 }
 
 /// Parses `from`, `to` and `offset` into a daily window.
 fn parse_time_range(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<MaintenanceWindow> {
-    let from =
-        reader.required(map, "from").and_then(|node| parse_time_of_day(reader, node, "from", MINUTES_PER_DAY - 1));
+    let from = reader
+        .required_value(map, "from")
+        .and_then(|node| parse_time_of_day(reader, node, "from", MINUTES_PER_DAY - 1));
     let to = reader
-        .required(map, "to")
+        .required_value(map, "to")
         .and_then(|node| Some((parse_time_of_day(reader, node, "to", MINUTES_PER_DAY)?, node.position)));
     let offset = match map.get("offset") {
         Some(node) => parse_time_zone(reader, node),
@@ -66,35 +70,40 @@ fn parse_time_range(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<Mainte
     let (to, position) = to?;
     let (zone, name) = offset?;
     if from == to {
-        reader.error(position, "`from` and `to` must differ; for a whole day, use 00:00 to 24:00".to_owned());
+        reader.report_error(position, "`from` and `to` must differ; for a whole day, use 00:00 to 24:00".to_owned());
         return None;
     }
     let minutes = if to > from { to - from } else { MINUTES_PER_DAY - from + to };
     let format_time = |minute: u16| format!("{:02}:{:02}", minute / 60, minute % 60);
     Some(MaintenanceWindow {
-        days: [true; 7],
-        start: Duration::from_secs(u64::from(from) * 60),
-        length: Duration::from_secs(u64::from(minutes) * 60),
-        offset_minutes: zone.offset_minutes,
-        offset_transitions: zone.transitions,
-        blocks_from: ActionClass::Service,
+        start_weekdays: [true; 7],
+        start_time_of_day: Duration::from_secs(u64::from(from) * 60),
+        duration: Duration::from_secs(u64::from(minutes) * 60),
+        utc_offset_minutes: zone.initial_offset_minutes,
+        utc_offset_transitions: zone.transitions,
+        min_blocked_class: ActionClass::AffectsService,
         description: format!("{} to {} {name}", format_time(from), format_time(to)),
     })
 }
 
 /// Parses the days on which the window begins, indexed from Monday.
 fn parse_days(reader: &YamlReader<'_>, node: &YamlNode) -> Option<[bool; 7]> {
-    let items = reader.list(node, "days")?;
+    let items = reader.read_list(node, "days")?;
     if items.is_empty() {
-        reader.error(node.position, format!("`days` is empty; expected one or more of {}", DAYS.join(", ")));
+        reader.report_error(
+            node.position,
+            format!("`days` is empty; expected one or more of {}", WEEKDAY_NAMES.join(", ")),
+        );
         return None;
     }
     let mut days = [false; 7];
     let mut seen = Vec::new();
     for item in items {
-        let Some(text) = reader.text(item, "a day") else { continue };
-        let find = |text: &str| DAYS.iter().position(|day| *day == text);
-        let Some(index) = reader.keyword(item.position, text, "day", find, DAYS.into_iter()) else { continue };
+        let Some(text) = reader.read_text(item, "a day") else { continue };
+        let find = |text: &str| WEEKDAY_NAMES.iter().position(|day| *day == text);
+        let Some(index) = reader.look_up_keyword(item.position, text, "day", find, WEEKDAY_NAMES.into_iter()) else {
+            continue;
+        };
         if let Some(day) = days.get_mut(index) {
             *day = true;
         }
@@ -106,13 +115,13 @@ fn parse_days(reader: &YamlReader<'_>, node: &YamlNode) -> Option<[bool; 7]> {
 
 /// Parses `02:30` into minutes after midnight.
 fn parse_time_of_day(reader: &YamlReader<'_>, node: &YamlNode, key: &str, max: u16) -> Option<u16> {
-    let text = reader.text(node, key)?;
+    let text = reader.read_text(node, key)?;
     if let Some(minute) = parse_hh_mm(text)
         && minute <= max
     {
         return Some(minute);
     }
-    reader.error(
+    reader.report_error(
         node.position,
         format!("invalid value {} for `{key}`; expected a time of day such as 02:30", quote_value(text)),
     );
@@ -120,17 +129,17 @@ fn parse_time_of_day(reader: &YamlReader<'_>, node: &YamlNode, key: &str, max: u
 }
 
 /// Returns a fixed UTC offset and its name.
-fn fixed_offset(minutes: i32) -> (ZoneOffsets, String) {
+fn fixed_offset(minutes: i32) -> (TimeZoneOffsets, String) {
     let name = match minutes {
         0 => "UTC".to_owned(),
         _ => format!("{}{:02}:{:02}", if minutes < 0 { '-' } else { '+' }, minutes.abs() / 60, minutes.abs() % 60),
     };
-    (ZoneOffsets { offset_minutes: minutes, transitions: Vec::new() }, name)
+    (TimeZoneOffsets { initial_offset_minutes: minutes, transitions: Vec::new() }, name)
 }
 
 /// Parses `+01:00`, `-05:30`, `UTC` or `Europe/Berlin` into a time zone and its name.
-fn parse_time_zone(reader: &YamlReader<'_>, node: &YamlNode) -> Option<(ZoneOffsets, String)> {
-    let text = reader.text(node, "offset")?;
+fn parse_time_zone(reader: &YamlReader<'_>, node: &YamlNode) -> Option<(TimeZoneOffsets, String)> {
+    let text = reader.read_text(node, "offset")?;
     let signed = |sign: i32, rest: &str| Some(sign * i32::from(parse_hh_mm(rest)?));
     let minutes = match text.split_at_checked(1) {
         _ if text == "UTC" || text == "Z" => Some(0),
@@ -143,10 +152,10 @@ fn parse_time_zone(reader: &YamlReader<'_>, node: &YamlNode) -> Option<(ZoneOffs
     {
         return Some(fixed_offset(minutes));
     }
-    match time_zone::load_zone(text) {
+    match time_zone::load_time_zone(text) {
         Ok(zone) => Some((zone, text.to_owned())),
         Err(reason) => {
-            reader.error(node.position, format!("invalid value {} for `offset`; {reason}", quote_value(text)));
+            reader.report_error(node.position, format!("invalid value {} for `offset`; {reason}", quote_value(text)));
             None
         }
     }

@@ -14,9 +14,9 @@ use std::path::{Path, PathBuf};
 
 use defib_formats::yaml::{YamlNode, YamlReader, YamlValue};
 
-use super::fields::{canonicalize_addr, listeners_conflict, parse_keyword};
+use super::field_parsers::{canonicalize_addr, listeners_conflict, parse_keyword};
 use super::keys::{self, key_names};
-use super::notify::parse_file_path;
+use super::notify::parse_credential_path;
 
 /// A metrics-only listener, on one address of this host or on all.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,11 +29,11 @@ pub struct MetricsListenerConfig {
 }
 
 /// The values of the key `metrics`, and whether each enables all series.
-pub(super) const DETAIL_LEVELS: [(&str, bool); 2] = [("compact", false), ("full", true)];
+pub(super) const METRICS_DETAIL_KEYWORDS: [(&str, bool); 2] = [("compact", false), ("full", true)];
 
 /// Reads the key `metrics`.
-pub(super) fn parse_full_metrics(reader: &YamlReader<'_>, node: &YamlNode) -> Option<bool> {
-    parse_keyword(reader, node, "metrics", &DETAIL_LEVELS)
+pub(super) fn parse_metrics_detail(reader: &YamlReader<'_>, node: &YamlNode) -> Option<bool> {
+    parse_keyword(reader, node, "metrics", &METRICS_DETAIL_KEYWORDS)
 }
 
 /// Reads the key `metrics-listen`. `listen` is the address of the dashboard.
@@ -50,21 +50,21 @@ pub(super) fn parse_metrics_listener(
             token_file: None,
         });
     }
-    let map = reader.map(node, "metrics-listen", &key_names(keys::METRICS_LISTEN))?;
-    let address = reader.required(&map, "address").and_then(|node| parse_listen_addr(reader, node, listen));
+    let map = reader.read_map(node, "metrics-listen", &key_names(keys::METRICS_LISTENER_KEYS))?;
+    let address = reader.required_value(&map, "address").and_then(|node| parse_listen_addr(reader, node, listen));
     if map.get("certificate").is_some() || map.get("key").is_some() {
-        reader.required(&map, "certificate");
-        reader.required(&map, "key");
+        reader.required_value(&map, "certificate");
+        reader.required_value(&map, "key");
     }
-    let certificate = parse_file_path(reader, &map, "certificate", base_dir);
-    let key = parse_file_path(reader, &map, "key", base_dir);
-    let token_file = parse_file_path(reader, &map, "token-file", base_dir);
+    let certificate = parse_credential_path(reader, &map, "certificate", base_dir);
+    let key = parse_credential_path(reader, &map, "key", base_dir);
+    let token_file = parse_credential_path(reader, &map, "token-file", base_dir);
     Some(MetricsListenerConfig { address: address?, tls_files: certificate.zip(key), token_file })
 }
 
 fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode, listen: Option<SocketAddr>) -> Option<SocketAddr> {
     let expected = "an address with a port, such as 192.0.2.10:9871";
-    let address = canonicalize_addr(reader.parse(node, "metrics-listen", expected)?);
+    let address = canonicalize_addr(reader.parse_scalar(node, "metrics-listen", expected)?);
     let reason = if address.port() == 0 {
         "has an invalid port; expected a port from 1 to 65535"
     } else if address.ip().is_multicast() {
@@ -74,6 +74,6 @@ fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode, listen: Option<So
     } else {
         return Some(address);
     };
-    reader.error(node.position, format!("`metrics-listen` address {address} {reason}"));
+    reader.report_error(node.position, format!("`metrics-listen` address {address} {reason}"));
     None
 }

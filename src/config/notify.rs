@@ -21,99 +21,99 @@ use std::path::{Path, PathBuf};
 use defib_engine::safety::maintenance::MaintenanceWindow;
 use defib_formats::yaml::{YamlMap, YamlNode, YamlReader};
 
-use super::fields::parse_keyword;
+use super::field_parsers::parse_keyword;
 use super::keys::{self, key_names};
 use super::maintenance;
 
 pub(super) const MAX_RECEIVERS: usize = 16;
 /// The directory in which systemd stores a service's credentials. Only the service knows its path.
 pub const CREDENTIALS_DIR_VAR: &str = "$CREDENTIALS_DIRECTORY";
-pub(super) const RECEIVER_KINDS: [(&str, ReceiverKind); 10] = [
-    ("webhook", ReceiverKind::Webhook),
-    ("ntfy", ReceiverKind::Ntfy),
-    ("alertmanager", ReceiverKind::Alertmanager),
-    ("heartbeat", ReceiverKind::Heartbeat),
-    ("slack", ReceiverKind::Slack),
-    ("discord", ReceiverKind::Discord),
-    ("teams", ReceiverKind::Teams),
-    ("telegram", ReceiverKind::Telegram),
-    ("pagerduty", ReceiverKind::PagerDuty),
-    ("command", ReceiverKind::Command),
+pub(super) const RECEIVER_KINDS: [(&str, NotificationReceiverKind); 10] = [
+    ("webhook", NotificationReceiverKind::Webhook),
+    ("ntfy", NotificationReceiverKind::Ntfy),
+    ("alertmanager", NotificationReceiverKind::Alertmanager),
+    ("heartbeat", NotificationReceiverKind::Heartbeat),
+    ("slack", NotificationReceiverKind::Slack),
+    ("discord", NotificationReceiverKind::Discord),
+    ("teams", NotificationReceiverKind::Teams),
+    ("telegram", NotificationReceiverKind::Telegram),
+    ("pagerduty", NotificationReceiverKind::PagerDuty),
+    ("command", NotificationReceiverKind::Command),
 ];
-pub(super) const INPUT_FORMATS: [(&str, CommandInputFormat); 3] =
+pub(super) const COMMAND_INPUT_FORMATS: [(&str, CommandInputFormat); 3] =
     [("text", CommandInputFormat::Text), ("json", CommandInputFormat::Json), ("mail", CommandInputFormat::Mail)];
 /// ntfy shows three buttons at most.
-pub(super) const MAX_PEOPLE: usize = 3;
+pub(super) const MAX_NTFY_BUTTONS: usize = 3;
 pub(super) const MAX_COMMAND_ARGS: usize = 64;
 /// The keys that only some receiver kinds accept. A key without effect is reported as an error.
-const KIND_SPECIFIC_KEYS: [(&str, &[ReceiverKind]); 8] = [
-    ("secret-file", &[ReceiverKind::Webhook]),
+const KIND_SPECIFIC_KEYS: [(&str, &[NotificationReceiverKind]); 8] = [
+    ("secret-file", &[NotificationReceiverKind::Webhook]),
     (
         "quiet",
         &[
-            ReceiverKind::Webhook,
-            ReceiverKind::Ntfy,
-            ReceiverKind::Discord,
-            ReceiverKind::Telegram,
-            ReceiverKind::Command,
+            NotificationReceiverKind::Webhook,
+            NotificationReceiverKind::Ntfy,
+            NotificationReceiverKind::Discord,
+            NotificationReceiverKind::Telegram,
+            NotificationReceiverKind::Command,
         ],
     ),
     (
         "token-file",
         &[
-            ReceiverKind::Webhook,
-            ReceiverKind::Ntfy,
-            ReceiverKind::Alertmanager,
-            ReceiverKind::Heartbeat,
-            ReceiverKind::PagerDuty,
+            NotificationReceiverKind::Webhook,
+            NotificationReceiverKind::Ntfy,
+            NotificationReceiverKind::Alertmanager,
+            NotificationReceiverKind::Heartbeat,
+            NotificationReceiverKind::PagerDuty,
         ],
     ),
-    ("seen-url-file", &[ReceiverKind::Ntfy]),
-    ("people", &[ReceiverKind::Ntfy]),
-    ("chat", &[ReceiverKind::Telegram]),
-    ("command", &[ReceiverKind::Command]),
-    ("input", &[ReceiverKind::Command]),
+    ("seen-url-file", &[NotificationReceiverKind::Ntfy]),
+    ("people", &[NotificationReceiverKind::Ntfy]),
+    ("chat", &[NotificationReceiverKind::Telegram]),
+    ("command", &[NotificationReceiverKind::Command]),
+    ("input", &[NotificationReceiverKind::Command]),
 ];
 
 /// A notification receiver.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ReceiverConfig {
+pub struct NotificationReceiverConfig {
     /// Unique within the file.
     pub name: String,
     /// The receiver's protocol.
-    pub kind: ReceiverKind,
+    pub kind: NotificationReceiverKind,
     /// The file whose first line is the URL; `None` for a command.
     pub url_file: Option<PathBuf>,
     /// The file whose first line is the token that the receiver expects.
     pub token_file: Option<PathBuf>,
     /// The file whose first line is the secret that signs messages to a webhook.
-    pub secret_file: Option<PathBuf>,
+    pub signing_secret_file: Option<PathBuf>,
     /// The CA of the receiver's certificate; `None` for the public web CAs.
     pub ca_file: Option<PathBuf>,
     /// The hours in which only urgent messages make a sound.
     pub quiet_hours: Option<MaintenanceWindow>,
     /// For ntfy: the file whose first line is the URL of the topic to which the button "I have seen it" writes.
-    pub seen_url_file: Option<PathBuf>,
+    pub ack_topic_url_file: Option<PathBuf>,
     /// For ntfy: the people who each get their own button.
-    pub people: Vec<String>,
+    pub ack_button_people: Vec<String>,
     /// For Telegram: the chat's id, or `@` and a channel's name.
-    pub chat: String,
+    pub telegram_chat: String,
     /// For a command: the executable and its arguments.
-    pub command: Vec<String>,
+    pub command_argv: Vec<String>,
     /// For a command: the input format.
-    pub input: CommandInputFormat,
+    pub command_input_format: CommandInputFormat,
     /// The host name in the link "I have seen it": the first of `names`.
-    pub proxy_host: Option<String>,
+    pub ack_link_host: Option<String>,
 }
 
-impl ReceiverConfig {
+impl NotificationReceiverConfig {
     /// Returns the receiver for use in a rehearsal, or `None` if it is only for real clusters. A rehearsal is not
     /// reachable through the proxy.
-    pub fn for_rehearsal(&self) -> Option<ReceiverConfig> {
-        if matches!(self.kind, ReceiverKind::Alertmanager | ReceiverKind::Heartbeat) {
+    pub fn for_rehearsal(&self) -> Option<NotificationReceiverConfig> {
+        if matches!(self.kind, NotificationReceiverKind::Alertmanager | NotificationReceiverKind::Heartbeat) {
             return None;
         }
-        Some(ReceiverConfig { proxy_host: None, ..self.clone() })
+        Some(NotificationReceiverConfig { ack_link_host: None, ..self.clone() })
     }
 }
 
@@ -131,7 +131,7 @@ pub enum CommandInputFormat {
 
 /// The protocol of a receiver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ReceiverKind {
+pub enum NotificationReceiverKind {
     /// Signed JSON.
     #[default]
     Webhook,
@@ -155,7 +155,7 @@ pub enum ReceiverKind {
     Command,
 }
 
-impl ReceiverKind {
+impl NotificationReceiverKind {
     /// Returns the name used in the configuration file.
     pub fn name(self) -> &'static str {
         RECEIVER_KINDS.iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
@@ -163,56 +163,61 @@ impl ReceiverKind {
 }
 
 /// Parses the list. Invalid receivers are omitted and reported to `reader`.
-pub(super) fn parse_receivers(
+pub(super) fn parse_notification_receivers(
     reader: &YamlReader<'_>,
     node: &YamlNode,
     base_dir: &Path,
     proxy_host: Option<&String>,
-) -> Vec<ReceiverConfig> {
-    let items = reader.list_up_to(node, "notify", MAX_RECEIVERS).unwrap_or_default();
+) -> Vec<NotificationReceiverConfig> {
+    let items = reader.read_bounded_list(node, "notify", MAX_RECEIVERS).unwrap_or_default();
     let receivers = items.iter().filter_map(|item| Some((parse_receiver(reader, item, base_dir)?, item.position)));
     let receivers: Vec<_> = receivers.collect();
     reader.check_unique("receiver", receivers.iter().map(|(receiver, position)| (&receiver.name, *position)));
-    receivers.into_iter().map(|(receiver, _)| ReceiverConfig { proxy_host: proxy_host.cloned(), ..receiver }).collect()
+    receivers
+        .into_iter()
+        .map(|(receiver, _)| NotificationReceiverConfig { ack_link_host: proxy_host.cloned(), ..receiver })
+        .collect()
 }
 
-fn parse_receiver(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<ReceiverConfig> {
-    let map = reader.map(node, "a receiver", &key_names(keys::RECEIVER))?;
-    let name = reader.required(&map, "name").and_then(|node| reader.name(node, "name"));
-    let kind = reader.required(&map, "to").and_then(|node| parse_keyword(reader, node, "to", &RECEIVER_KINDS));
+fn parse_receiver(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<NotificationReceiverConfig> {
+    let map = reader.read_map(node, "a receiver", &key_names(keys::NOTIFICATION_RECEIVER_KEYS))?;
+    let name = reader.required_value(&map, "name").and_then(|node| reader.read_name(node, "name"));
+    let kind = reader.required_value(&map, "to").and_then(|node| parse_keyword(reader, node, "to", &RECEIVER_KINDS));
     let required_keys: &[&str] = match kind {
-        Some(ReceiverKind::Command) => &["command"],
-        Some(ReceiverKind::Telegram) => &["url-file", "chat"],
-        Some(ReceiverKind::PagerDuty) => &["url-file", "token-file"],
+        Some(NotificationReceiverKind::Command) => &["command"],
+        Some(NotificationReceiverKind::Telegram) => &["url-file", "chat"],
+        Some(NotificationReceiverKind::PagerDuty) => &["url-file", "token-file"],
         _ => &["url-file"],
     };
     for key in required_keys {
-        reader.required(&map, key);
+        reader.required_value(&map, key);
     }
-    let url_file = parse_file_path(reader, &map, "url-file", base_dir);
-    let receiver = ReceiverConfig {
+    let url_file = parse_credential_path(reader, &map, "url-file", base_dir);
+    let receiver = NotificationReceiverConfig {
         name: name?,
         kind: kind?,
         url_file,
-        token_file: parse_file_path(reader, &map, "token-file", base_dir),
-        secret_file: parse_file_path(reader, &map, "secret-file", base_dir),
-        ca_file: parse_file_path(reader, &map, "ca", base_dir),
+        token_file: parse_credential_path(reader, &map, "token-file", base_dir),
+        signing_secret_file: parse_credential_path(reader, &map, "secret-file", base_dir),
+        ca_file: parse_credential_path(reader, &map, "ca", base_dir),
         quiet_hours: map.get("quiet").and_then(|node| maintenance::parse_quiet_hours(reader, node)),
-        seen_url_file: parse_file_path(reader, &map, "seen-url-file", base_dir),
-        people: map.get("people").map_or_else(Vec::new, |node| parse_string_list(reader, node, "people", MAX_PEOPLE)),
-        chat: map.get("chat").and_then(|node| parse_chat_id(reader, node)).unwrap_or_default(),
-        command: map.get("command").map_or_else(Vec::new, |node| parse_command(reader, node, base_dir)),
-        input: map
+        ack_topic_url_file: parse_credential_path(reader, &map, "seen-url-file", base_dir),
+        ack_button_people: map
+            .get("people")
+            .map_or_else(Vec::new, |node| parse_string_list(reader, node, "people", MAX_NTFY_BUTTONS)),
+        telegram_chat: map.get("chat").and_then(|node| parse_chat_id(reader, node)).unwrap_or_default(),
+        command_argv: map.get("command").map_or_else(Vec::new, |node| parse_command(reader, node, base_dir)),
+        command_input_format: map
             .get("input")
-            .and_then(|node| parse_keyword(reader, node, "input", &INPUT_FORMATS))
+            .and_then(|node| parse_keyword(reader, node, "input", &COMMAND_INPUT_FORMATS))
             .unwrap_or_default(),
-        proxy_host: None,
+        ack_link_host: None,
     };
     reject_unused_keys(reader, &map, &receiver);
     Some(receiver)
 }
 
-fn reject_unused_keys(reader: &YamlReader<'_>, map: &YamlMap<'_>, receiver: &ReceiverConfig) {
+fn reject_unused_keys(reader: &YamlReader<'_>, map: &YamlMap<'_>, receiver: &NotificationReceiverConfig) {
     for (key, kinds) in KIND_SPECIFIC_KEYS {
         if let Some(node) = map.get(key)
             && !kinds.contains(&receiver.kind)
@@ -220,46 +225,51 @@ fn reject_unused_keys(reader: &YamlReader<'_>, map: &YamlMap<'_>, receiver: &Rec
             let mut names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
             let last = names.pop().unwrap_or_default();
             let others = if names.is_empty() { String::new() } else { names.join(", ") + " and " };
-            reader.error(node.position, format!("`{key}` is only supported for {others}{last} receivers"));
+            reader.report_error(node.position, format!("`{key}` is only supported for {others}{last} receivers"));
         }
     }
     for key in ["url-file", "ca"] {
         if let Some(node) = map.get(key)
-            && receiver.kind == ReceiverKind::Command
+            && receiver.kind == NotificationReceiverKind::Command
         {
-            reader.error(
+            reader.report_error(
                 node.position,
                 format!("`{key}` is not supported for command receivers; configure this in the command itself"),
             );
         }
     }
     if let Some(node) = map.get("people")
-        && receiver.kind == ReceiverKind::Ntfy
+        && receiver.kind == NotificationReceiverKind::Ntfy
         && map.get("seen-url-file").is_none()
     {
-        reader.error(
+        reader.report_error(
             node.position,
             "`people` requires `seen-url-file`, the topic that the buttons publish to".to_owned(),
         );
     }
     if let Some(node) = map.get("seen-url-file")
         && receiver.url_file.is_some()
-        && receiver.seen_url_file == receiver.url_file
+        && receiver.ack_topic_url_file == receiver.url_file
     {
-        reader.error(node.position, "`seen-url-file` must point to a different topic than `url-file`".to_owned());
+        reader
+            .report_error(node.position, "`seen-url-file` must point to a different topic than `url-file`".to_owned());
     }
 }
 
 fn parse_string_list(reader: &YamlReader<'_>, node: &YamlNode, key: &str, max: usize) -> Vec<String> {
-    let items = reader.list_up_to(node, key, max).unwrap_or_default();
-    items.iter().filter_map(|item| reader.text(item, &format!("each entry of `{key}`"))).map(str::to_owned).collect()
+    let items = reader.read_bounded_list(node, key, max).unwrap_or_default();
+    items
+        .iter()
+        .filter_map(|item| reader.read_text(item, &format!("each entry of `{key}`")))
+        .map(str::to_owned)
+        .collect()
 }
 
 fn parse_chat_id(reader: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
-    let text = reader.text(node, "chat")?;
+    let text = reader.read_text(node, "chat")?;
     let is_channel = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if text.parse::<i64>().is_err() && !text.strip_prefix('@').is_some_and(is_channel) {
-        reader.error(
+        reader.report_error(
             node.position,
             "invalid value for `chat`; expected a chat ID such as \"-1001234567890\", or \"@CHANNEL\"".to_owned(),
         );
@@ -270,9 +280,9 @@ fn parse_chat_id(reader: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
 /// An executable with a slash in its name is relative to the configuration's directory. Any other is looked up in
 /// `PATH`.
 fn parse_command(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Vec<String> {
-    let Some(items) = reader.list(node, "command") else { return Vec::new() };
+    let Some(items) = reader.read_list(node, "command") else { return Vec::new() };
     if items.is_empty() {
-        reader.error(
+        reader.report_error(
             node.position,
             "`command` is empty; expected an executable and its arguments, such as [apprise, -v]".to_owned(),
         );
@@ -288,18 +298,18 @@ fn parse_command(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> V
 
 /// Parses a path relative to the configuration's directory or to systemd's credentials directory. If systemd's variable
 /// is not set, the path keeps the variable's name, so that a later error shows it.
-pub(super) fn parse_file_path(
+pub(super) fn parse_credential_path(
     reader: &YamlReader<'_>,
     map: &YamlMap<'_>,
     key: &str,
     base_dir: &Path,
 ) -> Option<PathBuf> {
     let node = map.get(key)?;
-    let text = reader.text(node, key)?;
+    let text = reader.read_text(node, key)?;
     if text.contains("://") {
         // The line itself is not quoted, because it contains the secret.
         let line = node.position.line;
-        reader.file_error(format!(
+        reader.report_file_error(format!(
             "line {line}: `{key}` must be the path of a file that contains the URL, not the URL itself"
         ));
         return None;

@@ -5,10 +5,10 @@
 //! and count must be within limits. All errors in all files are reported at once. Does not cover what a playbook does
 //! (`engine`).
 
+mod cross_playbook_lint;
+mod parse;
 mod proofs;
-mod read;
 mod schema;
-mod set;
 
 #[cfg(test)]
 mod tests;
@@ -16,14 +16,16 @@ mod tests;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+pub use cross_playbook_lint::find_superseding_playbook;
 use defib_engine::action::ActionClass;
 use defib_engine::finding::{Severity, StackLayer};
 use defib_engine::playbook::Playbook;
 use defib_formats::yaml;
 use defib_formats::yaml::{SourcePosition, YamlError, YamlErrors};
-pub use read::{deprecation_warning, lint_playbook, override_setting, parse_playbook, verify_timeout_error};
+pub use parse::{
+    deprecation_warning, lint_playbook, override_playbook_setting, parse_playbook, short_verification_timeout_error,
+};
 pub use schema::playbook_schema;
-pub use set::superseded_by;
 
 /// The built-in playbooks by name. [`load_playbooks`] sorts them; this order breaks ties.
 pub const BUILTIN_PLAYBOOKS: &[(&str, &str)] = &[
@@ -49,13 +51,13 @@ pub const BUILTIN_PLAYBOOKS: &[(&str, &str)] = &[
 ];
 
 /// Returns the YAML of the built-in playbook with this name.
-pub fn builtin_text(name: &str) -> Option<&'static str> {
+pub fn builtin_playbook_yaml(name: &str) -> Option<&'static str> {
     BUILTIN_PLAYBOOKS.iter().find(|(builtin, _)| *builtin == name).map(|(_, text)| *text)
 }
 
 /// Returns a one-sentence summary of a built-in playbook: the first paragraph of its file.
-pub fn builtin_summary(name: &str) -> Option<String> {
-    let lines: Vec<&str> = builtin_text(name)?.lines().map_while(|line| line.strip_prefix("# ")).collect();
+pub fn builtin_playbook_summary(name: &str) -> Option<String> {
+    let lines: Vec<&str> = builtin_playbook_yaml(name)?.lines().map_while(|line| line.strip_prefix("# ")).collect();
     Some(lines.join(" "))
 }
 
@@ -69,17 +71,17 @@ const MAX_FILE_BYTES: u64 = 256 * 1024;
 
 /// A playbook with its source location.
 #[derive(Clone, Debug)]
-pub struct PlaybookSource {
+pub struct PlaybookWithSource {
     pub playbook: Playbook,
     /// The source file. For a built-in playbook, which is embedded in the binary, this is `shipped/NAME.yaml`.
     pub file: PathBuf,
     /// The position of the key `when`.
-    when_position: SourcePosition,
+    when_key_position: SourcePosition,
     /// The position of the key `on-failure`.
-    on_failure_position: SourcePosition,
+    on_failure_key_position: SourcePosition,
 }
 
-impl PlaybookSource {
+impl PlaybookWithSource {
     /// Returns whether the playbook is embedded in the binary.
     pub fn is_builtin(&self) -> bool {
         self.file.starts_with("shipped") && is_builtin(&self.playbook)
@@ -87,7 +89,7 @@ impl PlaybookSource {
 }
 
 fn is_builtin(playbook: &Playbook) -> bool {
-    builtin_text(&playbook.name) == Some(&playbook.source)
+    builtin_playbook_yaml(&playbook.name) == Some(&playbook.source_yaml)
 }
 
 /// Loads the built-in playbooks (name, text) and those in the directory. A file replaces the built-in playbook of the
@@ -109,7 +111,7 @@ pub fn load_playbooks(builtin: &[(&str, &str)], dir: Option<&Path>) -> Result<Ve
 ///
 /// # Errors
 /// As [`load_playbooks`].
-pub fn load_recorded(recorded: &[(&str, &str)], dir: Option<&Path>) -> Result<Vec<Playbook>, YamlErrors> {
+pub fn load_recorded_playbooks(recorded: &[(&str, &str)], dir: Option<&Path>) -> Result<Vec<Playbook>, YamlErrors> {
     load_with_dir(recorded, true, dir)
 }
 
@@ -125,7 +127,10 @@ fn load_with_dir(builtin: &[(&str, &str)], recorded: bool, dir: Option<&Path>) -
 ///
 /// # Errors
 /// As [`load_playbooks`].
-pub fn load_sources(builtin: &[(&str, &str)], paths: &[&Path]) -> Result<Vec<PlaybookSource>, YamlErrors> {
+pub fn load_playbooks_with_source(
+    builtin: &[(&str, &str)],
+    paths: &[&Path],
+) -> Result<Vec<PlaybookWithSource>, YamlErrors> {
     let mut all_files = Vec::new();
     for path in paths {
         if path.is_dir() {
@@ -141,18 +146,19 @@ fn parse_sources(
     builtin: &[(&str, &str)],
     recorded: bool,
     files: &[PathBuf],
-) -> Result<Vec<PlaybookSource>, YamlErrors> {
+) -> Result<Vec<PlaybookWithSource>, YamlErrors> {
     let mut problems: Vec<YamlError> = Vec::new();
-    let mut sources: Vec<PlaybookSource> = Vec::new();
+    let mut sources: Vec<PlaybookWithSource> = Vec::new();
     for (name, text) in builtin {
-        match read::parse_source(Path::new(&format!("shipped/{name}.yaml")), text, recorded) {
+        match parse::parse_playbook_with_source(Path::new(&format!("shipped/{name}.yaml")), text, recorded) {
             Ok(source) => sources.push(source),
             Err(errors) => problems.extend(errors.0),
         }
     }
     let mut custom: BTreeMap<String, PathBuf> = BTreeMap::new();
     for file in files {
-        let parsed = yaml::read_text(file, MAX_FILE_BYTES).and_then(|text| read::parse_source(file, &text, false));
+        let parsed = yaml::read_text_file(file, MAX_FILE_BYTES)
+            .and_then(|text| parse::parse_playbook_with_source(file, &text, false));
         let source = match parsed {
             Ok(source) => source,
             Err(errors) => {
@@ -163,7 +169,7 @@ fn parse_sources(
         let name = source.playbook.name.clone();
         if let Some(existing) = custom.get(&name) {
             let text = format!("playbook {name} is already defined in {}", existing.display());
-            problems.push(YamlError::for_file(file, text));
+            problems.push(YamlError::without_position(file, text));
             continue;
         }
         custom.insert(name.clone(), file.clone());
@@ -174,11 +180,12 @@ fn parse_sources(
     }
     // A reference may point to a playbook that failed to parse, so unknown names are errors only if all files parsed.
     let all_parsed = problems.is_empty();
-    // A built-in playbook yields to a competing one (`superseded_by`), and recorded playbooks were in effect together.
-    let yields = |source: &PlaybookSource| {
+    // A built-in playbook yields to a competing one (`find_superseding_playbook`), and recorded playbooks were in
+    // effect together.
+    let yields = |source: &PlaybookWithSource| {
         is_builtin(&source.playbook) || recorded && !custom.contains_key(&source.playbook.name)
     };
-    problems.extend(set::lint_set(&sources, all_parsed, yields));
+    problems.extend(cross_playbook_lint::lint_across_playbooks(&sources, all_parsed, yields));
     sources.sort_by_key(|source| priority_key(&source.playbook));
     if problems.is_empty() { Ok(sources) } else { Err(YamlErrors(problems)) }
 }
@@ -187,13 +194,13 @@ fn parse_sources(
 /// before risks. Then the lower layer comes first, because its repair also helps the layers above. Read-only playbooks
 /// come last, so that they never delay a repair.
 fn priority_key(playbook: &Playbook) -> (bool, ActionClass, u8, StackLayer) {
-    let finding = playbook.trigger.finding;
-    let severity = match finding.class {
+    let finding = playbook.trigger.rule;
+    let severity = match finding.severity {
         Severity::Outage | Severity::Degraded(_) => 0,
         Severity::Risk => 1,
         Severity::Advice => 2,
     };
-    (playbook.is_read_only(), playbook.class(), severity, finding.layer())
+    (playbook.is_read_only(), playbook.action_class(), severity, finding.layer())
 }
 
 /// Returns a warning about directory entries that are not loaded as playbooks, or `None` if there are none.
@@ -225,7 +232,7 @@ fn is_playbook_file(path: &Path) -> bool {
 
 /// Returns the playbook files in a directory, sorted by name.
 fn list_playbook_files(dir: &Path) -> Result<Vec<PathBuf>, YamlErrors> {
-    let fail = |text: String| YamlErrors(vec![YamlError::for_file(dir, text)]);
+    let fail = |text: String| YamlErrors(vec![YamlError::without_position(dir, text)]);
     let unreadable = |error: std::io::Error| fail(format!("cannot read the directory: {error}"));
     let mut files = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(unreadable)? {

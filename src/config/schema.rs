@@ -5,15 +5,15 @@
 
 use defib_engine::diagnosis::{self, DiagnosisRule};
 use defib_engine::finding::threshold::ThresholdUnit;
-use defib_formats::yaml::{DURATION_PATTERN, LIMIT_PATTERN, NAME_PATTERN};
+use defib_formats::yaml::{DURATION_PATTERN, NAME_PATTERN, RATE_LIMIT_PATTERN};
 use serde_json::{Map, Value, json};
 
-use super::keys::{self, KeySpec, ValueType};
+use super::keys::{self, ConfigKeySpec, ConfigValueType};
 use super::thresholds;
 
 /// The schema, as JSON Schema 2020-12.
 pub fn config_schema() -> Value {
-    let mut schema = object_schema(keys::TOP_LEVEL);
+    let mut schema = object_schema(keys::TOP_LEVEL_KEYS);
     if let Value::Object(schema) = &mut schema {
         schema.insert("$schema".to_owned(), json!("https://json-schema.org/draft/2020-12/schema"));
         schema.insert("title".to_owned(), json!("defib configuration"));
@@ -22,9 +22,9 @@ pub fn config_schema() -> Value {
     schema
 }
 
-fn object_schema(keys: &[KeySpec]) -> Value {
-    let required: Vec<&str> = keys.iter().filter(|key| key.required).map(|key| key.name).collect();
-    let property = |key: &KeySpec| {
+fn object_schema(keys: &[ConfigKeySpec]) -> Value {
+    let required: Vec<&str> = keys.iter().filter(|key| key.is_required).map(|key| key.name).collect();
+    let property = |key: &ConfigKeySpec| {
         let mut schema = value_schema(&key.value_type);
         if let Value::Object(schema) = &mut schema {
             schema.insert("description".to_owned(), json!(key.description));
@@ -35,22 +35,22 @@ fn object_schema(keys: &[KeySpec]) -> Value {
     json!({ "type": "object", "additionalProperties": false, "required": required, "properties": properties })
 }
 
-fn value_schema(value_type: &ValueType) -> Value {
+fn value_schema(value_type: &ConfigValueType) -> Value {
     match value_type {
-        ValueType::Text => json!({ "type": "string", "minLength": 1 }),
-        ValueType::Name => string_schema(NAME_PATTERN),
-        ValueType::Pattern(pattern) => string_schema(pattern),
-        ValueType::Keyword(keywords) => json!({ "enum": keywords() }),
-        ValueType::Duration => string_schema(DURATION_PATTERN),
-        ValueType::Limit => string_schema(LIMIT_PATTERN),
-        ValueType::Number(min, max) => json!({ "type": "integer", "minimum": min, "maximum": max }),
-        ValueType::Map(keys) => object_schema(keys),
-        ValueType::NamedMaps(keys, max) => json!({
+        ConfigValueType::Text => json!({ "type": "string", "minLength": 1 }),
+        ConfigValueType::Name => string_schema(NAME_PATTERN),
+        ConfigValueType::Regex(pattern) => string_schema(pattern),
+        ConfigValueType::Keyword(keywords) => json!({ "enum": keywords() }),
+        ConfigValueType::Duration => string_schema(DURATION_PATTERN),
+        ConfigValueType::RateLimit => string_schema(RATE_LIMIT_PATTERN),
+        ConfigValueType::NumberInRange(min, max) => json!({ "type": "integer", "minimum": min, "maximum": max }),
+        ConfigValueType::Map(keys) => object_schema(keys),
+        ConfigValueType::NamedMaps(keys, max) => json!({
             "type": "object", "propertyNames": string_schema(NAME_PATTERN), "additionalProperties": object_schema(keys), "maxProperties": max
         }),
-        ValueType::List(item, max) => json!({ "type": "array", "items": value_schema(item), "maxItems": max }),
-        ValueType::Thresholds => json!({ "$ref": "#/$defs/thresholds" }),
-        ValueType::Either(first, second) => json!({ "anyOf": [value_schema(first), value_schema(second)] }),
+        ConfigValueType::List(item, max) => json!({ "type": "array", "items": value_schema(item), "maxItems": max }),
+        ConfigValueType::FindingThresholds => json!({ "$ref": "#/$defs/thresholds" }),
+        ConfigValueType::Either(first, second) => json!({ "anyOf": [value_schema(first), value_schema(second)] }),
     }
 }
 
@@ -77,7 +77,7 @@ fn threshold_schema(rule: &DiagnosisRule, key: &str) -> Value {
         return string_schema(DURATION_PATTERN);
     };
     match threshold.unit {
-        ThresholdUnit::Time => string_schema(DURATION_PATTERN),
+        ThresholdUnit::Seconds => string_schema(DURATION_PATTERN),
         ThresholdUnit::Count => json!({ "type": "integer", "minimum": threshold.min, "maximum": threshold.max }),
         _ => json!({ "type": "number", "minimum": threshold.min, "maximum": threshold.max }),
     }

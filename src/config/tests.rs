@@ -59,19 +59,19 @@ fn parses_full_config() {
     assert_eq!(config.mode, OperatingMode::Act);
     assert_eq!(config.journal_dir, dir.path().join("state/journal"));
     assert_eq!(config.playbooks_dir, Some(dir.path().join("playbooks")));
-    assert_eq!(config.listen.to_string(), "[::1]:9870");
-    assert_eq!(config.host_names, ["ops.example"]);
-    assert_eq!(config.network_checks, ["192.0.2.254:9".parse().unwrap()]);
+    assert_eq!(config.dashboard_address.to_string(), "[::1]:9870");
+    assert_eq!(config.dashboard_host_names, ["ops.example"]);
+    assert_eq!(config.network_check_addresses, ["192.0.2.254:9".parse().unwrap()]);
     let [lab, home] = config.clusters.as_slice() else { unreachable!() };
     assert_eq!(lab.vip.as_ref().unwrap().to_string(), "192.0.2.100:6443");
     assert_eq!((lab.ports.apiserver, lab.ports.etcd, lab.ports.talos), (6443, 2479, 50000));
     assert_eq!(lab.allowed_playbooks, ["restart-kubelet"]);
     assert_eq!((lab.nodes[1].name.as_str(), lab.nodes[1].address.to_string().as_str()), ("cp2", "192.0.2.2"));
-    let Some(KubernetesCredential::Pem(kubernetes)) = &lab.kubernetes else { unreachable!() };
-    assert_eq!(kubernetes.ca, dir.path().join("pki/a.crt"));
-    assert_eq!(kubernetes.key, Path::new("/etc/b.key"));
-    assert!(lab.etcd.is_none());
-    assert_eq!(lab.talos.as_ref().unwrap().context.as_deref(), Some("lab"));
+    let Some(KubernetesCredential::Pem(kubernetes)) = &lab.kubernetes_credential else { unreachable!() };
+    assert_eq!(kubernetes.ca_file, dir.path().join("pki/a.crt"));
+    assert_eq!(kubernetes.key_file, Path::new("/etc/b.key"));
+    assert!(lab.etcd_credential.is_none());
+    assert_eq!(lab.talos_credential.as_ref().unwrap().context.as_deref(), Some("lab"));
     assert_eq!((&home.vip, home.allowed_playbooks.len()), (&None, 0));
 }
 
@@ -82,11 +82,15 @@ fn service_writes_under_var_lib() {
         "    talos: {",
         "    etcd: { ca: a, certificate: b, key: c }\n    snapshots: { every: 6h, folder: copies }\n    talos: {",
     );
-    let parse = |file: &str| ParsedConfig::new(Path::new(file), &text).finish().unwrap();
+    let parse = |file: &str| UnvalidatedConfig::new(Path::new(file), &text).into_validated().unwrap();
     let written_paths = |config: &Config| {
         let cluster = &config.clusters[0];
         let kubeconfig = cluster.api_fallback.as_ref().and_then(|fallback| fallback.kubeconfig.as_ref()).unwrap();
-        [config.journal_dir.clone(), cluster.snapshots.as_ref().unwrap().dir.clone(), kubeconfig.file.clone()]
+        [
+            config.journal_dir.clone(),
+            cluster.snapshot_schedule.as_ref().unwrap().dir.clone(),
+            kubeconfig.output_file.clone(),
+        ]
     };
     let service = parse("/etc/defib/defib.yaml");
     assert_eq!(
@@ -101,8 +105,10 @@ fn service_writes_under_var_lib() {
 fn kubeconfig_and_pem_files_are_mutually_exclusive() {
     let parse = |value: &str| load_text(config_with(&format!("    kubernetes: {value}")));
     let config = parse("{ kubeconfig: admin.conf, context: a@prod }").unwrap();
-    let Some(KubernetesCredential::Kubeconfig(user)) = &config.clusters[0].kubernetes else { unreachable!() };
-    assert_eq!(user.kubeconfig, config.file.with_file_name("admin.conf"));
+    let Some(KubernetesCredential::Kubeconfig(user)) = &config.clusters[0].kubernetes_credential else {
+        unreachable!()
+    };
+    assert_eq!(user.kubeconfig_file, config.file.with_file_name("admin.conf"));
     assert_eq!(user.context.as_deref(), Some("a@prod"));
     let errors_for = |value: &str| error_lines(config_with(&format!("    kubernetes: {value}")));
     assert_eq!(
@@ -116,7 +122,7 @@ fn kubeconfig_and_pem_files_are_mutually_exclusive() {
 fn parses_etcd_metrics_endpoint() {
     let etcd = "    etcd: { ca: a, certificate: b, key: c }";
     let parse = |lines: &str| load_text(config_with(lines)).unwrap().clusters[0].etcd_metrics;
-    let endpoint = |tls, port| Some(EtcdMetricsConfig { tls, port });
+    let endpoint = |tls, port| Some(EtcdMetricsConfig { uses_tls: tls, port });
     assert_eq!(parse(""), None);
     assert_eq!(parse(etcd), endpoint(true, 2379));
     assert_eq!(parse(&format!("{etcd}\n    ports: {{ etcd: 2479 }}")), endpoint(true, 2479));
@@ -141,9 +147,9 @@ fn parses_etcd_metrics_endpoint() {
 fn omitted_keys_get_defaults() {
     let config = load_text("clusters: [{ name: a, nodes: [{ name: n, address: 192.0.2.1 }], arm: }]").unwrap();
     assert_eq!(config.mode, OperatingMode::Observe);
-    assert_eq!(config.listen.to_string(), "127.0.0.1:9870");
+    assert_eq!(config.dashboard_address.to_string(), "127.0.0.1:9870");
     assert_eq!(config.journal_dir, config.file.with_file_name("journal"));
-    assert_eq!((config.playbooks_dir, config.network_checks.len()), (None, 0));
+    assert_eq!((config.playbooks_dir, config.network_check_addresses.len()), (None, 0));
 }
 
 #[test]
@@ -347,8 +353,8 @@ fn parses_and_validates_snapshot_schedule() {
     let etcd = "    etcd: { ca: a, certificate: b, key: c }\n";
     let text = config_with(&format!("{etcd}    snapshots: {{ every: 6h, folder: kept }}"));
     let config = load_text(text).unwrap();
-    let schedule = config.clusters[0].snapshots.as_ref().unwrap();
-    assert_eq!((schedule.interval.as_secs(), schedule.keep), (21_600, 14));
+    let schedule = config.clusters[0].snapshot_schedule.as_ref().unwrap();
+    assert_eq!((schedule.interval.as_secs(), schedule.retention_count), (21_600, 14));
     assert!(schedule.dir.is_absolute() && schedule.dir.ends_with("kept"));
     for (lines, expected) in [
         ("    snapshots: { every: 6h, folder: kept }", "snapshots need the key \"etcd\" beside them"),
@@ -371,7 +377,7 @@ fn thresholds_of_the_file_and_of_a_cluster_are_read() {
     let lines = "    thresholds:\n      etcd-slow-disk: { fsync-from: 50ms }\n      host-busy: { opens-after: 2m }\nthresholds:\n  \
                  host-busy: { raised-above-percent: 90.5, clear-below-percent: 85 }\n  etcd-slow-disk: { fsync-from: 1s }";
     let config = load_text(config_with(lines)).unwrap();
-    let overrides: Vec<_> = config.clusters[0].thresholds.iter().collect();
+    let overrides: Vec<_> = config.clusters[0].threshold_overrides.iter().collect();
     let busy = defib_engine::diagnosis::find_rule("host-busy").unwrap();
     assert_eq!(
         overrides,
@@ -380,15 +386,16 @@ fn thresholds_of_the_file_and_of_a_cluster_are_read() {
             ("host-busy", "clear-below-percent", 85.0),
             ("host-busy", "raised-above-percent", 90.5),
             ("host-busy", "opens-after", 120.0),
-            ("host-busy", "closes-after", busy.timing.close_after.as_secs_f64()),
+            ("host-busy", "closes-after", busy.debounce_timing.close_after.as_secs_f64()),
         ]
     );
 }
 
 #[test]
 fn parses_disruptive_limits() {
-    let parse = |lines: &str| load_text(config_with(lines)).unwrap().disruptive_limits;
-    let limit = |count, hours: u64| RateLimit { count, window: std::time::Duration::from_secs(hours * 3_600) };
+    let parse = |lines: &str| load_text(config_with(lines)).unwrap().disruption_limits;
+    let limit =
+        |count, hours: u64| RateLimit { max_runs: count, window: std::time::Duration::from_secs(hours * 3_600) };
     assert_eq!(parse(""), DisruptionLimits { per_node: limit(3, 24), per_fleet: limit(6, 1) });
     assert_eq!(
         parse("disruptive: { per-fleet: 2 per 12h }"),
@@ -428,13 +435,13 @@ fn maintenance_windows_are_read() {
     let lines = "    maintenance:\n      - { days: [sat, sun], from: 02:00, to: 04:30, offset: '+01:00', hold: everything }\n      \
                  - { days: [mon], from: 22:00, to: 01:00, hold: disruptive }\n      - { days: [tue], from: 00:00, to: 24:00, hold: disruptive }";
     let config = load_text(config_with(lines)).unwrap();
-    let windows = &config.clusters[0].maintenance;
+    let windows = &config.clusters[0].maintenance_windows;
     let descriptions: Vec<_> = windows.iter().map(|window| window.description.as_str()).collect();
     assert_eq!(descriptions, ["sat, sun 02:00 to 04:30 +01:00", "mon 22:00 to 01:00 UTC", "tue 00:00 to 24:00 UTC"]);
-    let lengths: Vec<_> = windows.iter().map(|window| window.length.as_secs() / 60).collect();
+    let lengths: Vec<_> = windows.iter().map(|window| window.duration.as_secs() / 60).collect();
     assert_eq!(lengths, [150, 180, 1_440]);
-    assert_eq!((windows[0].offset_minutes, windows[1].offset_minutes), (60, 0));
-    assert!(windows[0].blocks_from < windows[1].blocks_from);
+    assert_eq!((windows[0].utc_offset_minutes, windows[1].utc_offset_minutes), (60, 0));
+    assert!(windows[0].min_blocked_class < windows[1].min_blocked_class);
 }
 
 #[test]
@@ -491,14 +498,14 @@ fn parses_api_fallback() {
     };
     let config = load_text(text("{ listen: 192.0.2.200:16443, connections: 3 }")).unwrap();
     let fallback = config.clusters[0].api_fallback.clone().unwrap();
-    assert_eq!(fallback.listen.unwrap().to_string(), "192.0.2.200:16443");
+    assert_eq!(fallback.listen_address.unwrap().to_string(), "192.0.2.200:16443");
     assert_eq!((fallback.max_connections, fallback.kubeconfig), (3, None));
     let config = load_text(text("{ kubeconfig: { file: out, from: /etc/admin, context: x, tls-server-name: k8s } }"));
     let fallback = config.unwrap().clusters[0].api_fallback.clone().unwrap();
     let kubeconfig = fallback.kubeconfig.unwrap();
-    assert_eq!((fallback.listen, fallback.max_connections), (None, 256));
-    assert_eq!(kubeconfig.source.as_deref(), Some(Path::new("/etc/admin")));
-    assert_eq!((kubeconfig.context.as_deref(), kubeconfig.server_name.as_deref()), (Some("x"), Some("k8s")));
+    assert_eq!((fallback.listen_address, fallback.max_connections), (None, 256));
+    assert_eq!(kubeconfig.source_file.as_deref(), Some(Path::new("/etc/admin")));
+    assert_eq!((kubeconfig.source_context.as_deref(), kubeconfig.tls_server_name.as_deref()), (Some("x"), Some("k8s")));
 }
 
 #[test]
@@ -536,12 +543,14 @@ fn parses_notification_receivers() {
     let receivers = "notify:\n  - { name: phone, to: ntfy, url-file: ntfy-url, quiet: { from: 22:00, to: 07:00 } }\n  \
                      - { name: alive, to: heartbeat, url-file: /run/heartbeat, token-file: token }\n";
     let config = load_text(config_with("") + receivers).unwrap();
-    let [phone, alive] = config.receivers.as_slice() else { unreachable!("{:?}", config.receivers) };
-    assert_eq!((phone.kind, alive.kind), (ReceiverKind::Ntfy, ReceiverKind::Heartbeat));
+    let [phone, alive] = config.notification_receivers.as_slice() else {
+        unreachable!("{:?}", config.notification_receivers)
+    };
+    assert_eq!((phone.kind, alive.kind), (NotificationReceiverKind::Ntfy, NotificationReceiverKind::Heartbeat));
     assert!(phone.url_file.as_ref().is_some_and(|url| url.ends_with("ntfy-url") && url.is_absolute()), "{phone:?}");
     assert_eq!(alive.url_file.as_deref(), Some(Path::new("/run/heartbeat")));
     let quiet = |hour: i64| {
-        phone.quiet_hours.as_ref().unwrap().remaining(defib_engine::time::UnixMs(hour * 3_600_000)).is_some()
+        phone.quiet_hours.as_ref().unwrap().remaining_duration(defib_engine::time::UnixMs(hour * 3_600_000)).is_some()
     };
     assert_eq!([21, 22, 30, 31].map(quiet), [false, true, true, false]);
 }
@@ -570,9 +579,15 @@ fn reports_all_receiver_errors_without_printing_urls() {
 fn each_kind_of_receiver_takes_its_own_keys() {
     let load_receiver =
         |keys: &str| load_text(config_with("") + &format!("names: [ops.example]\nnotify: [{{ name: a, {keys} }}]\n"));
-    let mail = load_receiver("to: command, command: [bin/mail, -s, a b], input: mail").unwrap().receivers.remove(0);
-    assert!(mail.command[0].ends_with("/bin/mail") && mail.command[1..] == ["-s", "a b"], "{mail:?}");
-    assert_eq!((mail.input, mail.proxy_host.as_deref()), (CommandInputFormat::Mail, Some("ops.example")));
+    let mail = load_receiver("to: command, command: [bin/mail, -s, a b], input: mail")
+        .unwrap()
+        .notification_receivers
+        .remove(0);
+    assert!(mail.command_argv[0].ends_with("/bin/mail") && mail.command_argv[1..] == ["-s", "a b"], "{mail:?}");
+    assert_eq!(
+        (mail.command_input_format, mail.ack_link_host.as_deref()),
+        (CommandInputFormat::Mail, Some("ops.example"))
+    );
     for (keys, part) in [
         ("to: command", "lacks the key \"command\""),
         ("to: command, command: []", "command is a program and its arguments"),
@@ -594,13 +609,13 @@ fn each_kind_of_receiver_takes_its_own_keys() {
 #[test]
 fn parses_and_validates_metrics_listener() {
     let text = |value: &str| config_with("") + &format!("metrics-listen: {value}\n");
-    let parse = |value: &str| load_text(text(value)).unwrap().metrics_listen.unwrap();
+    let parse = |value: &str| load_text(text(value)).unwrap().metrics_listener.unwrap();
     assert_eq!(parse("0.0.0.0:9871").address.to_string(), "0.0.0.0:9871");
     let full = parse("{ address: \"[2001:db8::9]:9871\", certificate: a.crt, key: a.key, token-file: /run/token }");
     let (certificate, key) = full.tls_files.unwrap();
     assert!(certificate.ends_with("a.crt") && key.ends_with("a.key") && certificate.is_absolute());
     assert_eq!(full.token_file.as_deref(), Some(Path::new("/run/token")));
-    assert!(load_text(config_with("")).unwrap().metrics_listen.is_none());
+    assert!(load_text(config_with("")).unwrap().metrics_listener.is_none());
     for (value, message) in [
         ("9871", "metrics-listen \"9871\" is not an address with a port, such as 192.0.2.10:9871"),
         ("192.0.2.10:0", "metrics-listen 192.0.2.10:0 has port 0: write a port from 1 to 65535"),

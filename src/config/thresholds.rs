@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use defib_engine::diagnosis::{self, DiagnosisRule};
 use defib_engine::finding::threshold::{
-    CLOSES_AFTER, MAX_DEBOUNCE, OPENS_AFTER, Threshold, ThresholdOverrides, ThresholdUnit,
+    CLOSES_AFTER_KEY, MAX_DEBOUNCE_DURATION, OPENS_AFTER_KEY, Threshold, ThresholdOverrides, ThresholdUnit,
 };
 use defib_engine::time::HumanDuration;
 use defib_engine::time::debounce::DebounceTiming;
-use defib_formats::yaml::{YamlNode, YamlReader, quote_value, suggest_or_list};
+use defib_formats::yaml::{YamlNode, YamlReader, quote_value, suggest_or_list_candidates};
 
 /// Parses overrides on top of `defaults`. Invalid values are omitted and reported to `reader`.
 pub(super) fn parse_thresholds(
@@ -24,20 +24,20 @@ pub(super) fn parse_thresholds(
 ) -> ThresholdOverrides {
     let mut thresholds = defaults.clone();
     let findings: Vec<&'static str> = diagnosis::ALL_RULES.iter().map(|rule| rule.name).collect();
-    let Some(map) = reader.map(node, "thresholds", &findings) else { return thresholds };
+    let Some(map) = reader.read_map(node, "thresholds", &findings) else { return thresholds };
     for rule in diagnosis::ALL_RULES {
         let Some(node) = map.get(rule.name) else { continue };
         let keys: Vec<&'static str> = threshold_keys(rule).collect();
-        let Some(map) = reader.map(node, "a finding", &keys) else { continue };
+        let Some(map) = reader.read_map(node, "a finding", &keys) else { continue };
         for key in keys {
             let Some(node) = map.get(key) else { continue };
-            let Some(text) = reader.text(node, key) else { continue };
+            let Some(text) = reader.read_text(node, key) else { continue };
             if let Err(problem) = override_threshold(&mut thresholds, rule, key, text) {
-                reader.error(node.position, problem);
+                reader.report_error(node.position, problem);
             }
         }
         for conflict in thresholds.order_violations(rule.thresholds) {
-            reader.error(node.position, format!("{}: {conflict}", rule.name));
+            reader.report_error(node.position, format!("{}: {conflict}", rule.name));
         }
     }
     thresholds
@@ -45,7 +45,7 @@ pub(super) fn parse_thresholds(
 
 /// Returns the keys that can be set for a finding.
 pub(super) fn threshold_keys(rule: &DiagnosisRule) -> impl Iterator<Item = &'static str> {
-    rule.thresholds.iter().map(|threshold| threshold.name).chain([OPENS_AFTER, CLOSES_AFTER])
+    rule.thresholds.iter().map(|threshold| threshold.name).chain([OPENS_AFTER_KEY, CLOSES_AFTER_KEY])
 }
 
 /// Sets one threshold or delay of a finding from its text.
@@ -62,24 +62,26 @@ pub fn override_threshold(
         thresholds.set(threshold, parse_threshold(threshold, text)?);
         return Ok(());
     }
-    let timing = thresholds.timing(rule.name, rule.timing);
+    let timing = thresholds.debounce_timing(rule.name, rule.debounce_timing);
     let timing = match key {
-        OPENS_AFTER => DebounceTiming { open_after: parse_delay(rule, key, text)?, ..timing },
-        CLOSES_AFTER => DebounceTiming { close_after: parse_delay(rule, key, text)?, ..timing },
+        OPENS_AFTER_KEY => DebounceTiming { open_after: parse_delay(rule, key, text)?, ..timing },
+        CLOSES_AFTER_KEY => DebounceTiming { close_after: parse_delay(rule, key, text)?, ..timing },
         unknown => {
             let known: Vec<&str> = threshold_keys(rule).collect();
-            let hint = suggest_or_list(unknown, &known, "expected one of");
+            let hint = suggest_or_list_candidates(unknown, &known, "expected one of");
             return Err(format!("finding {} has no threshold {}; {hint}", rule.name, quote_value(unknown)));
         }
     };
-    thresholds.set_timing(rule.name, timing);
+    thresholds.set_debounce_timing(rule.name, timing);
     Ok(())
 }
 
 fn parse_threshold(threshold: &Threshold, text: &str) -> Result<f64, String> {
-    let Threshold { finding, name, unit, min, max, .. } = threshold;
+    let Threshold { finding_name: finding, name, unit, min, max, .. } = threshold;
     let (expected, value) = match unit {
-        ThresholdUnit::Time => ("a duration such as 500ms or 7d", parse_duration(text).map(|time| time.as_secs_f64())),
+        ThresholdUnit::Seconds => {
+            ("a duration such as 500ms or 7d", parse_duration(text).map(|time| time.as_secs_f64()))
+        }
         ThresholdUnit::Count => ("a non-negative integer", text.parse::<u32>().ok().map(f64::from)),
         _ => ("a number", text.parse().ok().filter(|value: &f64| value.is_finite())),
     };
@@ -97,9 +99,9 @@ fn parse_threshold(threshold: &Threshold, text: &str) -> Result<f64, String> {
 }
 
 fn parse_delay(rule: &DiagnosisRule, key: &str, text: &str) -> Result<Duration, String> {
-    let expected = format!("a duration from 0s to {}", HumanDuration(MAX_DEBOUNCE));
+    let expected = format!("a duration from 0s to {}", HumanDuration(MAX_DEBOUNCE_DURATION));
     match parse_duration(text) {
-        Some(delay) if delay <= MAX_DEBOUNCE => Ok(delay),
+        Some(delay) if delay <= MAX_DEBOUNCE_DURATION => Ok(delay),
         _ => Err(format!("invalid value {} for `{}.{key}`; expected {expected}", quote_value(text), rule.name)),
     }
 }

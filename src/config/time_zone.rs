@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use defib_engine::time::UnixMs;
-use defib_system::file;
+use defib_system::input_file;
 use tz::TimeZone;
 
 /// The tzdata directory, unless `TZDIR` names another.
@@ -19,9 +19,9 @@ const STEP_S: i64 = 6 * 24 * 3_600;
 
 /// A UTC offset and its transitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct ZoneOffsets {
+pub(super) struct TimeZoneOffsets {
     /// The offset before the first transition.
-    pub(super) offset_minutes: i32,
+    pub(super) initial_offset_minutes: i32,
     /// Each transition with the new offset, earliest first.
     pub(super) transitions: Vec<(UnixMs, i32)>,
 }
@@ -37,7 +37,7 @@ pub(super) enum TimeZoneError {
 }
 
 /// Loads the zone with this name.
-pub(super) fn load_zone(name: &str) -> Result<ZoneOffsets, TimeZoneError> {
+pub(super) fn load_time_zone(name: &str) -> Result<TimeZoneOffsets, TimeZoneError> {
     // A name that starts with a letter and has no dots cannot escape the directory.
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "/_+-".contains(c);
     if !name.starts_with(|first: char| first.is_ascii_alphabetic()) || !name.chars().all(is_allowed) {
@@ -48,16 +48,16 @@ pub(super) fn load_zone(name: &str) -> Result<ZoneOffsets, TimeZoneError> {
         _ => PathBuf::from(ZONEINFO_DIR),
     };
     let missing = |_| if dir.is_dir() { TimeZoneError::Unknown } else { TimeZoneError::NoTzdata(dir.clone()) };
-    let bytes = file::read_limited(&dir.join(name), MAX_FILE_BYTES).map_err(missing)?;
+    let bytes = input_file::read_with_size_limit(&dir.join(name), MAX_FILE_BYTES).map_err(missing)?;
     let rules = TimeZone::from_tz_data(&bytes).map_err(|_| TimeZoneError::Unknown)?;
     list_transitions(&rules).ok_or(TimeZoneError::Unknown)
 }
 
-fn list_transitions(rules: &TimeZone) -> Option<ZoneOffsets> {
+fn list_transitions(rules: &TimeZone) -> Option<TimeZoneOffsets> {
     let offset_at = |at_s: i64| Some(rules.find_local_time_type(at_s).ok()?.ut_offset() / 60);
-    let mut zone = ZoneOffsets { offset_minutes: offset_at(FROM_S)?, transitions: Vec::new() };
+    let mut zone = TimeZoneOffsets { initial_offset_minutes: offset_at(FROM_S)?, transitions: Vec::new() };
     let mut at_s = FROM_S;
-    let mut offset = zone.offset_minutes;
+    let mut offset = zone.initial_offset_minutes;
     while at_s < UNTIL_S {
         let mut next_s = at_s + STEP_S;
         // A file without a rule for later years ends early.
@@ -80,7 +80,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::ParsedConfig;
+    use crate::UnvalidatedConfig;
 
     /// Returns the minutes that remain of a Sunday window at this UTC time.
     fn minutes_left(hours: &str, zone: &str, at: &str) -> Option<u64> {
@@ -88,10 +88,10 @@ mod tests {
             "clusters: [{{ name: a, nodes: [{{ name: n, address: 192.0.2.1 }}], \
              maintenance: [{{ days: [sun], {hours}, offset: {zone}, hold: everything }}] }}]"
         );
-        let config = ParsedConfig::new(Path::new("defib.yaml"), &text).finish().unwrap();
+        let config = UnvalidatedConfig::new(Path::new("defib.yaml"), &text).into_validated().unwrap();
         let since = humantime::parse_rfc3339(&format!("{at}:00Z")).unwrap().duration_since(std::time::UNIX_EPOCH);
-        let at = defib_engine::time::UnixMs(0).after(since.unwrap());
-        config.clusters[0].maintenance[0].remaining(at).map(|remaining| remaining.as_secs() / 60)
+        let at = defib_engine::time::UnixMs(0).later_by(since.unwrap());
+        config.clusters[0].maintenance_windows[0].remaining_duration(at).map(|remaining| remaining.as_secs() / 60)
     }
 
     #[test]
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn rejects_invalid_zone_names() {
         for name in ["Europe/Berln", "Europe", "leapseconds", "/etc/localtime", "Europe/../UTC", ""] {
-            assert!(matches!(load_zone(name), Err(TimeZoneError::Unknown)), "{name}");
+            assert!(matches!(load_time_zone(name), Err(TimeZoneError::Unknown)), "{name}");
         }
     }
 }

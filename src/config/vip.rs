@@ -7,9 +7,9 @@ use std::num::NonZeroU16;
 use defib_engine::interface::settings::VipProvider;
 use defib_formats::yaml::{YamlMap, YamlReader};
 
-use super::fields::{parse_keyword, parse_socket_addr};
+use super::field_parsers::{parse_keyword, parse_socket_addr};
 
-pub(super) const PROVIDERS: [(&str, VipProvider); 4] = [
+pub(super) const VIP_PROVIDER_KEYWORDS: [(&str, VipProvider); 4] = [
     ("talos", VipProvider::Talos),
     ("kube-vip", VipProvider::KubeVip),
     ("keepalived", VipProvider::Keepalived),
@@ -32,7 +32,7 @@ pub enum VipAddress {
     /// An IP address.
     Socket(SocketAddr),
     /// A DNS name in lower case.
-    Name(String, u16),
+    DnsName(String, u16),
 }
 
 impl VipConfig {
@@ -40,7 +40,7 @@ impl VipConfig {
     pub fn socket_addr(&self) -> Option<SocketAddr> {
         match self.address {
             VipAddress::Socket(address) => Some(address),
-            VipAddress::Name(..) => None,
+            VipAddress::DnsName(..) => None,
         }
     }
 
@@ -53,14 +53,14 @@ impl VipConfig {
     pub fn host(&self) -> String {
         match &self.address {
             VipAddress::Socket(address) => address.ip().to_string(),
-            VipAddress::Name(name, _) => name.clone(),
+            VipAddress::DnsName(name, _) => name.clone(),
         }
     }
 
     pub fn port(&self) -> u16 {
         match self.address {
             VipAddress::Socket(address) => address.port(),
-            VipAddress::Name(_, port) => port,
+            VipAddress::DnsName(_, port) => port,
         }
     }
 }
@@ -75,7 +75,7 @@ impl fmt::Display for VipConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.address {
             VipAddress::Socket(address) => address.fmt(f),
-            VipAddress::Name(name, port) => write!(f, "{name}:{port}"),
+            VipAddress::DnsName(name, port) => write!(f, "{name}:{port}"),
         }
     }
 }
@@ -84,14 +84,14 @@ impl fmt::Display for VipConfig {
 pub(super) fn parse_vip(reader: &YamlReader<'_>, cluster: &YamlMap<'_>, default_port: u16) -> Option<VipConfig> {
     let provider = cluster.get("vip-provider").and_then(|node| {
         if cluster.get("vip").is_none() {
-            reader.error(node.position, "`vip-provider` requires `vip` in the same cluster".to_owned());
+            reader.report_error(node.position, "`vip-provider` requires `vip` in the same cluster".to_owned());
         }
-        parse_keyword(reader, node, "vip-provider", &PROVIDERS)
+        parse_keyword(reader, node, "vip-provider", &VIP_PROVIDER_KEYWORDS)
     });
     let node = cluster.get("vip")?;
-    let text = reader.text(node, "vip")?;
+    let text = reader.read_text(node, "vip")?;
     let (address, has_default_port) = match parse_dns_name(text) {
-        Some((name, port)) => (VipAddress::Name(name, port.unwrap_or(default_port)), port.is_none()),
+        Some((name, port)) => (VipAddress::DnsName(name, port.unwrap_or(default_port)), port.is_none()),
         None => (
             VipAddress::Socket(parse_socket_addr(reader, node, "vip", Some(default_port))?),
             text.parse::<IpAddr>().is_ok(),
@@ -124,12 +124,13 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::ParsedConfig;
+    use crate::UnvalidatedConfig;
 
     fn parse_keys(keys: &str) -> Result<VipConfig, String> {
         let text = format!("clusters:\n  - {{ name: a, nodes: [{{ name: n, address: 192.0.2.1 }}], {keys} }}\n");
-        let config =
-            ParsedConfig::new(Path::new("defib.yaml"), &text).finish().map_err(|problems| problems.to_string())?;
+        let config = UnvalidatedConfig::new(Path::new("defib.yaml"), &text)
+            .into_validated()
+            .map_err(|problems| problems.to_string())?;
         Ok(config.clusters[0].vip.clone().unwrap())
     }
 

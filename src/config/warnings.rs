@@ -19,7 +19,7 @@ impl Config {
             }
         }
         messages.extend(shared_server_warnings(&self.clusters));
-        messages.extend(defib_formats::yaml::commented_value_warnings(&self.file, &self.text));
+        messages.extend(defib_formats::yaml::commented_value_warnings(&self.file, &self.source_text));
         messages
     }
 }
@@ -63,7 +63,7 @@ fn name_problem(name: &str) -> Option<&'static str> {
 mod tests {
     use std::path::Path;
 
-    use crate::ParsedConfig;
+    use crate::UnvalidatedConfig;
 
     #[test]
     fn clusters_may_share_an_address_and_are_warned_if_they_share_a_port_too() {
@@ -72,7 +72,7 @@ mod tests {
                 "clusters:\n  - {{ name: a, vip: 192.0.2.100, nodes: [{{ name: n, address: 192.0.2.1 }}] }}\n  \
                  - {{ name: b, nodes: [{{ name: n, address: 192.0.2.{node} }}], {lines} }}\n"
             );
-            ParsedConfig::new(Path::new("defib.yaml"), &text).finish().unwrap().warnings()
+            UnvalidatedConfig::new(Path::new("defib.yaml"), &text).into_validated().unwrap().warnings()
         };
         assert_eq!(warnings(2, "vip: 192.0.2.100:6444"), [""; 0], "a load balancer");
         assert_eq!(warnings(1, "ports: { apiserver: 6444, etcd: 2479, talos: 50001 }"), [""; 0], "forwarded ports");

@@ -1,17 +1,17 @@
 //! The command line: arguments → a command → an exit code. Each command has its own file.
 
 mod audit;
-mod call;
 mod check;
-mod command;
 mod config;
 mod credentials;
+mod daemon_client;
+mod daemon_commands;
 mod evidence;
-mod exit;
+mod exit_code;
 mod explain;
 mod help;
 mod history;
-mod incident;
+mod incident_lookup;
 mod init;
 mod logs;
 mod notify;
@@ -32,16 +32,16 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use defib_config::{ClusterConfig, Config, load_config_lenient, playbook as playbooks};
 use defib_engine::playbook::Playbook;
 use defib_formats::sanitize::{SingleLineWriter, format_error_chain};
-use defib_formats::yaml::{YamlErrors, suggest_or_list};
+use defib_formats::yaml::{YamlErrors, suggest_or_list_candidates};
 use defib_journal::{JournalError, JournalReader};
-use defib_presentation::report::{COLUMNS, wrap};
-pub use exit::CliExit;
-use output::{print_error, print_line, print_sentence, print_styled};
+use defib_presentation::report::{TERMINAL_COLUMNS, wrap_words};
+pub use exit_code::CliExit;
+use output::{print_error, print_line, print_styled_line, print_wrapped_text};
 pub use status::render_status;
 
-use crate::compose;
+use crate::fleet_settings;
 
-const DEFAULT_CONFIG: &str = "defib.yaml";
+const DEFAULT_CONFIG_FILE: &str = "defib.yaml";
 /// The service's configuration, used if the current directory has none.
 const SYSTEM_CONFIG: &str = "/etc/defib/defib.yaml";
 /// The environment variable that names a configuration file.
@@ -125,21 +125,21 @@ enum CliCommand {
     /// Explain defib's decisions, including all causes and what blocks each playbook
     Explain(explain::ExplainArgs),
     /// Pause automatic repairs temporarily
-    Pause(command::PauseArgs),
+    Pause(daemon_commands::PauseArgs),
     /// Resume automatic repairs
-    Resume(command::ResumeArgs),
+    Resume(daemon_commands::ResumeArgs),
     /// Print a dashboard login link that allows actions
-    Dashboard(command::DashboardArgs),
+    Dashboard(daemon_commands::DashboardArgs),
     /// Reload the configuration of the running daemon
     ///
     /// The file is applied as a whole. If it is invalid, defib lists every error with its line number and keeps the
     /// current configuration. Rate limits, pauses, stops and the age of each finding are preserved. Changes to
     /// `journal`, `listen`, `logs`, `metrics`, `metrics-listen` and `names` require a restart.
-    Reload(command::ReloadArgs),
+    Reload(daemon_commands::ReloadArgs),
     /// Let defib act again after it stopped itself (see `explain`) or lost its journal
-    Ack(command::AckArgs),
+    Ack(daemon_commands::AckArgs),
     /// Approve a repair that defib proposed in mode ask
-    Approve(command::ApproveArgs),
+    Approve(daemon_commands::ApproveArgs),
     /// Show the current cluster status from the daemon
     Status(status::StatusArgs),
     /// Show a live view of the root cause, next steps, nodes and metrics
@@ -211,7 +211,7 @@ pub fn main() -> CliExit {
         Ok(cli) => cli,
         Err(error) => {
             // Help and version are not errors. clap writes each to the right stream.
-            output::record_write_result(error.print());
+            output::record_stdout_write_result(error.print());
             return if error.use_stderr() { CliExit::UsageError } else { output::final_exit_code(CliExit::Success) };
         }
     };
@@ -232,7 +232,7 @@ fn dispatch(cli: CliArgs) -> CliExit {
         CliCommand::Audit(args) => with_checked_config(file, |config, playbooks| audit::main(&args, config, playbooks)),
         CliCommand::Config(args) => config::main(&args, file),
         CliCommand::Reload(args) => {
-            let exit = with_checked_config(file, |config, _| command::reload(&args, &config));
+            let exit = with_checked_config(file, |config, _| daemon_commands::run_reload(&args, &config));
             if exit == CliExit::UsageError {
                 print_error(
                     "defib: the configuration was not reloaded; a running daemon keeps its current configuration",
@@ -245,7 +245,7 @@ fn dispatch(cli: CliArgs) -> CliExit {
         CliCommand::Credentials(args) => credentials::main(&args, file),
         CliCommand::Rehearse(args) => rehearse::main(&args, file),
         CliCommand::Replay(args) => replay::main(&args),
-        CliCommand::Run => with_config(file, run::main),
+        CliCommand::Run => run_with_config(file, run::main),
         CliCommand::Recover(args) => {
             with_checked_config(file, |config, playbooks| recover::main(args, config, playbooks))
         }
@@ -253,14 +253,16 @@ fn dispatch(cli: CliArgs) -> CliExit {
         CliCommand::Explain(args) => {
             with_lenient_config(file, |config, playbooks| explain::main(&args, config, playbooks))
         }
-        CliCommand::Dashboard(args) => with_lenient_config(file, |config, _| command::dashboard(&args, &config)),
-        CliCommand::Pause(args) => with_lenient_config(file, |config, _| command::pause(args, &config)),
-        CliCommand::Resume(args) => with_lenient_config(file, |config, _| command::resume(args, &config)),
-        CliCommand::Approve(args) => with_lenient_config(file, |config, _| command::approve(args, &config)),
-        CliCommand::Ack(args) => with_lenient_config(file, |config, _| command::ack(args, &config)),
+        CliCommand::Dashboard(args) => {
+            with_lenient_config(file, |config, _| daemon_commands::run_dashboard(&args, &config))
+        }
+        CliCommand::Pause(args) => with_lenient_config(file, |config, _| daemon_commands::run_pause(args, &config)),
+        CliCommand::Resume(args) => with_lenient_config(file, |config, _| daemon_commands::run_resume(args, &config)),
+        CliCommand::Approve(args) => with_lenient_config(file, |config, _| daemon_commands::run_approve(args, &config)),
+        CliCommand::Ack(args) => with_lenient_config(file, |config, _| daemon_commands::run_ack(args, &config)),
         CliCommand::Status(args) => with_lenient_config(file, |config, _| status::main(&args, &config)),
         CliCommand::Top(args) => with_lenient_config(file, |config, _| top::main(&args, &config)),
-        CliCommand::Notify(args) => with_config(file, |config, _| notify::main(&args, &config)),
+        CliCommand::Notify(args) => run_with_config(file, |config, _| notify::main(&args, &config)),
         CliCommand::Report(args) => {
             with_lenient_config(file, |config, playbooks| report::main(&args, &config, &playbooks))
         }
@@ -279,19 +281,19 @@ fn config_from_env() -> Option<PathBuf> {
 /// says why it cannot be read.
 fn default_config_path() -> PathBuf {
     let exists = |file: &&str| !matches!(Path::new(file).try_exists(), Ok(false));
-    [DEFAULT_CONFIG, SYSTEM_CONFIG].into_iter().find(exists).unwrap_or(DEFAULT_CONFIG).into()
+    [DEFAULT_CONFIG_FILE, SYSTEM_CONFIG].into_iter().find(exists).unwrap_or(DEFAULT_CONFIG_FILE).into()
 }
 
 /// Runs a command with the configuration and the playbooks, or shows everything that is wrong with them.
-fn with_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> CliExit) -> CliExit {
+fn run_with_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> CliExit) -> CliExit {
     match load_config(file) {
         Ok((config, playbooks)) => command(config, playbooks),
         Err(problems) => report_config_problems(file, &problems),
     }
 }
 
-/// Like [`with_config`], but tolerates an invalid file. For commands that talk to the daemon or read its journal: the
-/// running daemon still uses the valid configuration that it read before, and operators must be able to pause it.
+/// Like [`run_with_config`], but tolerates an invalid file. For commands that talk to the daemon or read its journal:
+/// the running daemon still uses the valid configuration that it read before, and operators must be able to pause it.
 fn with_lenient_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> CliExit) -> CliExit {
     let problems = match load_config(file) {
         Ok((config, playbooks)) => return command(config, playbooks),
@@ -311,14 +313,16 @@ fn with_lenient_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) 
 
 fn load_config(file: &Path) -> Result<(Config, Vec<Playbook>), YamlErrors> {
     let watchdog = warn_if_slow(file);
-    let result = compose::load_config(file, |dir| playbooks::load_playbooks(playbooks::BUILTIN_PLAYBOOKS, dir));
+    let result = fleet_settings::load_config_and_playbooks(file, |dir| {
+        playbooks::load_playbooks(playbooks::BUILTIN_PLAYBOOKS, dir)
+    });
     drop(watchdog);
     result
 }
 
 /// Prints all problems. If there is no configuration at all, also says how to get one.
 fn report_config_problems(file: &Path, problems: &YamlErrors) -> CliExit {
-    let hint = if file == Path::new(DEFAULT_CONFIG) && !file.exists() {
+    let hint = if file == Path::new(DEFAULT_CONFIG_FILE) && !file.exists() {
         format!(
             "; {SYSTEM_CONFIG} does not exist either. If defib runs on another host, run this command there. \
              Otherwise, specify a file with --config FILE or {CONFIG_ENV_VAR}, or create one (see defib init --help)"
@@ -346,16 +350,16 @@ fn warn_if_slow(file: &Path) -> std::sync::mpsc::Sender<()> {
     watchdog
 }
 
-/// Like [`with_config`], for commands that contact the clusters. Also warns about problems in the files that the
+/// Like [`run_with_config`], for commands that contact the clusters. Also warns about problems in the files that the
 /// configuration names, but still runs the command.
 fn with_checked_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> CliExit) -> CliExit {
-    with_config(file, |config, playbooks| {
+    run_with_config(file, |config, playbooks| {
         let watchdog = warn_if_slow(file);
         credentials::report_credential_faults(&config);
         drop(watchdog);
-        let warnings = compose::config_warnings(&config, &playbooks);
+        let warnings = fleet_settings::config_warnings(&config, &playbooks);
         // The configuration of a rehearsal is generated, so the reader cannot correct it.
-        if !warnings.is_empty() && !is_rehearsal(&config) {
+        if !warnings.is_empty() && !has_rehearsal_journal(&config) {
             warnings.iter().for_each(|text| print_error(&format!("defib: {text}")));
         }
         command(config, playbooks)
@@ -366,12 +370,12 @@ fn with_checked_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) 
 fn print_wrapped(lines: impl Iterator<Item = String>) {
     for line in lines {
         let indent = line.len() - line.trim_start().len() + 4;
-        wrap(&line, indent, COLUMNS).iter().for_each(|line| print_styled(line));
+        wrap_words(&line, indent, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
     }
 }
 
 /// Returns the command line that invokes defib with the same configuration.
-fn self_invocation(config: &Config) -> String {
+fn defib_command_prefix(config: &Config) -> String {
     if config.file == default_config_path() {
         "defib".to_owned()
     } else {
@@ -390,7 +394,7 @@ fn shell_quote(path: &Path) -> String {
 }
 
 /// Fails with the list of configured clusters if `name` is not among them.
-fn require_cluster(name: &str, config: &Config) -> Result<(), CliExit> {
+fn require_configured_cluster(name: &str, config: &Config) -> Result<(), CliExit> {
     let names: Vec<_> = config.clusters.iter().map(|cluster| cluster.name.as_str()).collect();
     if names.contains(&name) {
         return Ok(());
@@ -398,18 +402,18 @@ fn require_cluster(name: &str, config: &Config) -> Result<(), CliExit> {
     print_error(&format!(
         "defib: cluster {name} not found in {}; {}",
         config.file.display(),
-        suggest_or_list(name, &names, "the configured clusters are")
+        suggest_or_list_candidates(name, &names, "the configured clusters are")
     ));
     Err(CliExit::UsageError)
 }
 
 /// The name under which the journal is read for `--cluster`. The cluster may have been renamed or removed since.
-fn recorded_cluster(name: &str, config: &Config) -> Result<String, CliExit> {
+fn cluster_name_in_journal(name: &str, config: &Config) -> Result<String, CliExit> {
     let is_former = !name.is_empty() && config.clusters.iter().all(|cluster| cluster.name != name);
     if is_former && let Some(recorded) = name_in_journal(name, config) {
         return Ok(recorded);
     }
-    require_cluster(name, config)?;
+    require_configured_cluster(name, config)?;
     Ok(name.to_owned())
 }
 
@@ -417,18 +421,18 @@ fn recorded_cluster(name: &str, config: &Config) -> Result<String, CliExit> {
 fn name_in_journal(name: &str, config: &Config) -> Option<String> {
     let reader = JournalReader::open(&config.journal_dir).ok()?;
     let has_rows = !reader.recent_records(1, Some(name), &[]).ok()?.rows.is_empty();
-    if has_rows { Some(name.to_owned()) } else { reader.renames().ok()?.successor(name).map(str::to_owned) }
+    if has_rows { Some(name.to_owned()) } else { reader.cluster_renames().ok()?.renamed_to(name).map(str::to_owned) }
 }
 
 /// Whether the journal belongs to a rehearsal.
-fn is_rehearsal(config: &Config) -> bool {
-    JournalReader::open(&config.journal_dir).is_ok_and(|reader| reader.is_model())
+fn has_rehearsal_journal(config: &Config) -> bool {
+    JournalReader::open(&config.journal_dir).is_ok_and(|reader| reader.is_simulated())
 }
 
 /// Rejects a configuration whose journal belongs to a rehearsal. Its addresses are fictitious, and a response from one
 /// of them would be mistaken for the simulation's.
-fn reject_rehearsal(config: &Config) -> Result<(), CliExit> {
-    if !is_rehearsal(config) {
+fn reject_rehearsal_journal(config: &Config) -> Result<(), CliExit> {
+    if !has_rehearsal_journal(config) {
         return Ok(());
     }
     let file = config.file.display();
@@ -445,7 +449,7 @@ fn reject_rehearsal(config: &Config) -> Result<(), CliExit> {
 fn select_cluster<'a>(requested: Option<&str>, config: &'a Config) -> Result<&'a ClusterConfig, CliExit> {
     match (requested, config.clusters.as_slice()) {
         (Some(name), clusters) => {
-            require_cluster(name, config)?;
+            require_configured_cluster(name, config)?;
             clusters.iter().find(|cluster| cluster.name == name).ok_or(CliExit::UsageError)
         }
         (None, [only]) => Ok(only),
@@ -461,7 +465,7 @@ fn select_cluster<'a>(requested: Option<&str>, config: &'a Config) -> Result<&'a
 }
 
 /// Fails with the list of the cluster's nodes if `name` is not among them.
-fn require_node(name: &str, cluster: &ClusterConfig) -> Result<(), CliExit> {
+fn require_configured_node(name: &str, cluster: &ClusterConfig) -> Result<(), CliExit> {
     let names: Vec<_> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
     if names.contains(&name) {
         return Ok(());
@@ -469,7 +473,7 @@ fn require_node(name: &str, cluster: &ClusterConfig) -> Result<(), CliExit> {
     print_error(&format!(
         "defib: node {name} not found in cluster {}; {}",
         cluster.name,
-        suggest_or_list(name, &names, "its nodes are")
+        suggest_or_list_candidates(name, &names, "its nodes are")
     ));
     Err(CliExit::UsageError)
 }
@@ -512,7 +516,7 @@ fn init_logging(default_filter: &str) {
 }
 
 /// Builds a single-threaded Tokio runtime.
-fn build_runtime() -> Result<tokio::runtime::Runtime, CliExit> {
+fn build_tokio_runtime() -> Result<tokio::runtime::Runtime, CliExit> {
     tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
         print_error_chain(&error);
         CliExit::Unknown

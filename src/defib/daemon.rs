@@ -9,27 +9,27 @@
 //!
 //! Without a usable journal, defib only observes, and says so everywhere. When the journal becomes usable again, defib
 //! exits, so that the next start reads its contents. defib does not start if another instance has the journal open.
-//! Without a daemon, `defib recover` runs the same loop ([`run_in_process`]) for the duration of its run, without the
-//! listener.
+//! Without a daemon, `defib recover` runs the same loop ([`run_for_recover_command`]) for the duration of its run,
+//! without the listener.
 
-#[cfg(test)]
-mod agreement_tests;
 mod assembly;
-mod backup;
 mod constraints;
+mod engine_ports;
 mod hub_settings;
-mod logs;
-mod ports;
+mod log_receiver;
 mod real_backend;
 pub mod rehearsal;
 mod reload;
 pub mod replay;
+mod runtime_thread;
+mod scheduled_snapshots;
 mod self_monitor;
-mod serve;
+mod servers;
 mod shutdown;
 mod startup;
+#[cfg(test)]
+mod status_consistency_tests;
 mod systemd;
-mod thread;
 mod uptime;
 
 use std::collections::VecDeque;
@@ -37,43 +37,43 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use assembly::{AssembledDaemon, DaemonParts};
-pub use constraints::map_host_names;
+use assembly::{AssembledDaemon, DaemonInputs};
+pub use constraints::map_host_names_to_nodes;
 use defib_clusters::api_fallback::ApiFallbacks;
 use defib_config::Config;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::event::{EngineEvent, StepPermit};
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
-use defib_engine::state::route::ApiRoute;
+use defib_engine::state::api_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_formats::sanitize::format_error_chain;
-use defib_journal::body::{StartBody, TextBody};
+use defib_journal::body::{ProcessStartBody, TextBody};
 use defib_journal::{JournalError, NewRecord, RecordBody, WriteBatch};
 use defib_node_logs::LogDirectory;
-use defib_presentation::hub::{QueuedCommand, StatusHub};
+use defib_presentation::status_hub::{QueuedCommand, StatusHub};
 use defib_presentation::web::WebListener;
 use defib_presentation::{metrics, web};
 use defib_system::clock::Clock;
-use hub_settings::{describe_cluster, hub_settings, start_record};
-use ports::{DaemonPorts, spawn_printer};
-use real_backend::RealBackend;
-use reload::{ConfigManager, LoadedConfig, NotifierThread, ReloadAttempt};
-use shutdown::{ControllingTerminal, RELOAD_SIGNAL, close_journal, drain_in_flight, next_signal};
+use engine_ports::{DaemonPorts, spawn_printer_thread};
+use hub_settings::{describe_cluster, start_record_body, status_hub_settings};
+use real_backend::RealClusterBackend;
+use reload::{ConfigManager, ConfigWithPlaybooks, NotifierThread, ReloadAttempt};
+use shutdown::{ControllingTerminal, RELOAD_SIGNAL, close_journal, drain_pending_talos_calls, next_signal};
 pub use shutdown::{SignalReceiver, listen_for_signals};
-use startup::DaemonStartup;
+use startup::DaemonStartupState;
 use systemd::SystemdNotifier;
 use thiserror::Error;
 use tokio::sync::mpsc;
 
-use crate::compose;
-use crate::driver::EngineDriver;
+use crate::engine_driver::EngineDriver;
+use crate::fleet_settings;
 
 /// Capacity of the queue of observations and outcomes. When it is full, the observers wait.
 const EVENT_QUEUE_CAPACITY: usize = 1024;
 /// Capacity of the queue of journal acknowledgements. Larger than the journal's own queue, so that an acknowledgement
 /// always fits.
-const JOURNAL_ACK_CAPACITY: usize = 1024;
+const JOURNAL_ACK_QUEUE_CAPACITY: usize = 1024;
 const MAX_EVENTS_PER_TURN: usize = 256;
 /// How often to check that the journal still exists, even without writes.
 const JOURNAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -83,13 +83,13 @@ const JOURNAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub enum DaemonError {
     /// The journal cannot be opened.
     #[error(transparent)]
-    Journal(#[from] JournalError),
+    OpenJournal(#[from] JournalError),
     /// The listener's address is in use, or does not belong to this host.
     #[error("cannot listen on {address}")]
-    Listen { address: std::net::SocketAddr, source: std::io::Error },
+    BindListener { address: std::net::SocketAddr, source: std::io::Error },
     /// The journal belongs to a rehearsal. Its reservations and times are not those of a real cluster.
     #[error("the journal in {} belongs to a rehearsal; use a different directory", .0.display())]
-    RehearsalJournal(PathBuf),
+    JournalBelongsToRehearsal(PathBuf),
     /// Another recorder for metrics is installed already.
     #[error("cannot install the metrics recorder")]
     Metrics(#[from] metrics_exporter_prometheus::BuildError),
@@ -98,28 +98,28 @@ pub enum DaemonError {
     ApiFallback(#[source] std::io::Error),
     /// The thread that serves requests did not start.
     #[error("cannot start the server thread")]
-    ServeThread(#[source] std::io::Error),
+    SpawnServerThread(#[source] std::io::Error),
     /// The thread that talks to the clusters did not start.
     #[error("cannot start the probe thread")]
-    ProbeThread(#[source] std::io::Error),
+    SpawnProbeThread(#[source] std::io::Error),
     /// The dashboard's token cannot be made.
     #[error("cannot generate the dashboard token")]
-    Token(#[source] std::io::Error),
+    CreateDashboardToken(#[source] std::io::Error),
     /// The handlers for signals cannot be installed.
     #[error("cannot install signal handlers")]
-    Signals(#[source] std::io::Error),
+    InstallSignalHandlers(#[source] std::io::Error),
     /// `defib recover` needs the socket for its one command.
     #[error("cannot create socket {}", path.display())]
-    Socket { path: PathBuf, source: std::io::Error },
+    BindUnixSocket { path: PathBuf, source: std::io::Error },
     /// The thread that sends messages did not start.
     #[error("cannot start the notification thread")]
-    NotifyThread(#[source] std::io::Error),
+    SpawnNotifierThread(#[source] std::io::Error),
     /// The thread that receives the machines' logs did not start.
     #[error("cannot start the log receiver thread")]
-    LogsThread(#[source] std::io::Error),
+    SpawnLogReceiverThread(#[source] std::io::Error),
     /// The thread that prints records did not start.
     #[error("cannot start the output thread")]
-    PrinterThread(#[source] std::io::Error),
+    SpawnPrinterThread(#[source] std::io::Error),
 }
 
 /// Why the daemon stopped.
@@ -142,16 +142,18 @@ pub async fn run(
 ) -> Result<DaemonExit, DaemonError> {
     let clock = Clock::start();
     let signals = listen_for_signals()?;
-    let mut startup = DaemonStartup::open(&config, clock)?;
-    let recorder = metrics::install_recorder()?;
+    let mut startup = DaemonStartupState::load_from_journal(&config, clock)?;
+    let recorder = metrics::install_prometheus_recorder()?;
     defib_clusters::api_fallback::describe_metrics();
     // Start these first, so that clients that reconnect after a crash get the same route as before.
-    let routes = &startup.constraints.state_at(clock.now()).routes;
+    let routes = &startup.constraints.saved_state_at(clock.now()).api_routes;
     let fallbacks = ApiFallbacks::start(&config.clusters, routes).map_err(DaemonError::ApiFallback)?;
-    let listener =
-        web::bind(config.listen).await.map_err(|source| DaemonError::Listen { address: config.listen, source })?;
-    let mut listening = WebListener::new(listener, recorder, &config.host_names).map_err(DaemonError::Token)?;
-    listening.metrics_listen.clone_from(&config.metrics_listen);
+    let listener = web::bind(config.dashboard_address)
+        .await
+        .map_err(|source| DaemonError::BindListener { address: config.dashboard_address, source })?;
+    let mut listening = WebListener::new(listener, recorder, &config.dashboard_host_names)
+        .map_err(DaemonError::CreateDashboardToken)?;
+    listening.metrics_listener_config.clone_from(&config.metrics_listener);
     run_loop(config, playbooks, print, startup, (fallbacks, Some(listening)), signals).await
 }
 
@@ -160,7 +162,7 @@ pub async fn run(
 ///
 /// # Errors
 /// [`DaemonError`], before any cluster was probed. Here, an unusable journal is an error, too.
-pub async fn run_in_process(
+pub async fn run_for_recover_command(
     mut config: Config,
     cluster: &str,
     playbooks: Vec<Playbook>,
@@ -168,7 +170,7 @@ pub async fn run_in_process(
     signals: SignalReceiver,
 ) -> Result<(), DaemonError> {
     let clock = Clock::start();
-    let startup = DaemonStartup::open(&config, clock)?;
+    let startup = DaemonStartupState::load_from_journal(&config, clock)?;
     if let Err(error) = &startup.journal {
         return Err(error.clone().into());
     }
@@ -182,7 +184,7 @@ async fn run_loop(
     config: Config,
     playbooks: Vec<Playbook>,
     print: impl FnMut(&NewRecord) + Send + 'static,
-    mut startup: DaemonStartup,
+    mut startup: DaemonStartupState,
     (fallbacks, listening): (ApiFallbacks, Option<WebListener>),
     mut signals: SignalReceiver,
 ) -> Result<DaemonExit, DaemonError> {
@@ -191,44 +193,54 @@ async fn run_loop(
     if let Some(reason) = &without_journal {
         tracing::error!("observing only, so no playbook will run: {reason}");
     }
-    let settings = compose::engine_settings(&config, playbooks.clone());
+    let settings = fleet_settings::engine_settings(&config, playbooks.clone());
     let is_daemon = listening.is_some();
     let is_daemon_with_journal = is_daemon && without_journal.is_none();
     let journal_restored =
-        self_monitor::wait_for_journal(without_journal.as_ref().map(|_| config.journal_dir.clone()), clock);
+        self_monitor::wait_until_journal_usable(without_journal.as_ref().map(|_| config.journal_dir.clone()), clock);
     let start_record = build_start_record(&config, &settings, &startup, without_journal.clone());
     let (events, mut incoming) = mpsc::channel(EVENT_QUEUE_CAPACITY);
     let journal = startup.journal.map(Arc::new).map_err(|error| format_error_chain(&error));
     let weak_journal = journal.as_ref().map(Arc::downgrade).unwrap_or_default();
-    let saved = startup.constraints.state_at(clock.now()).clone();
-    let parts = DaemonParts {
+    let saved = startup.constraints.saved_state_at(clock.now()).clone();
+    let parts = DaemonInputs {
         clock,
         settings: &settings,
-        hub_settings: hub_settings(&config, &settings, without_journal.clone()),
+        hub_settings: status_hub_settings(&config, &settings, without_journal.clone()),
         constraints: startup.constraints,
         journal,
         journal_dir: &config.journal_dir,
-        listening,
-        print_tx: spawn_printer(print)?,
+        dashboard_listener: listening,
+        printer_tx: spawn_printer_thread(print)?,
         start_record,
     };
     let make_backend = |hub: &Arc<StatusHub>| {
         let snapshots = if is_daemon_with_journal { Some(Arc::clone(hub)) } else { None };
-        RealBackend::start(&config, fallbacks, events, clock, snapshots)
+        RealClusterBackend::start(&config, fallbacks, events, clock, snapshots)
     };
-    let AssembledDaemon { hub, mut commands, mut journal_acks, mut driver, started_at, _servers } =
-        AssembledDaemon::new(parts, make_backend)?;
-    driver.ports.append(startup.machines_batch);
-    logs::move_log_dirs(&LogDirectory::in_journal_dir(&config.journal_dir), &startup.successors);
+    let AssembledDaemon {
+        status_hub: hub,
+        operator_command_rx: mut commands,
+        journal_ack_rx: mut journal_acks,
+        engine_driver: mut driver,
+        started_at,
+        _servers,
+    } = AssembledDaemon::new(parts, make_backend)?;
+    driver.ports.append_to_journal(startup.configured_machines_batch);
+    log_receiver::move_renamed_log_dirs(&LogDirectory::in_journal_dir(&config.journal_dir), &startup.renames);
     if without_journal.is_none() {
-        tokio::spawn(self_monitor::write_heartbeats(config.journal_dir.clone()));
+        tokio::spawn(self_monitor::keep_heartbeat_file_updated(config.journal_dir.clone()));
     }
-    driver.ports.systemd = if is_daemon { SystemdNotifier::from_env() } else { SystemdNotifier::default() };
-    let in_flight = driver.ports.backend.in_flight().clone();
+    driver.ports.systemd_notifier = if is_daemon { SystemdNotifier::from_env() } else { SystemdNotifier::default() };
+    let in_flight = driver.ports.cluster_backend.pending_talos_calls().clone();
     let notifier = NotifierThread::new(&hub, weak_journal, is_daemon);
-    let loaded = LoadedConfig { config, playbooks };
+    let loaded = ConfigWithPlaybooks { config, playbooks };
     let mut config_manager = ConfigManager::start(loaded, (saved, started_at), without_journal, notifier)?;
-    let _logs = if is_daemon_with_journal { logs::spawn_log_thread(config_manager.subscribe(), &hub)? } else { None };
+    let _logs = if is_daemon_with_journal {
+        log_receiver::spawn_log_receiver_thread(config_manager.subscribe_to_config(), &hub)?
+    } else {
+        None
+    };
     let mut reloads = spawn_reload_task(&hub, &config_manager, is_daemon);
     tokio::pin!(journal_restored);
     let inputs = LoopInputs {
@@ -240,9 +252,10 @@ async fn run_loop(
     };
     let (reason, exit) =
         run_until_exit(&mut driver, &mut config_manager, inputs, &mut journal_restored, is_daemon, clock).await;
-    let announce = |text: String| driver.ports.log_lifecycle(RecordBody::ShuttingDown(TextBody { text }), clock);
-    let final_outcomes = drain_in_flight(&in_flight, &mut incoming, &mut signals, announce).await;
-    driver.ports.write_shutdown(reason, final_outcomes, clock);
+    let announce =
+        |text: String| driver.ports.write_lifecycle_record(RecordBody::ShuttingDown(TextBody { text }), clock);
+    let final_outcomes = drain_pending_talos_calls(&in_flight, &mut incoming, &mut signals, announce).await;
+    driver.ports.write_shutdown_records(reason, final_outcomes, clock);
     drop(config_manager);
     close_journal(driver);
     Ok(exit)
@@ -252,21 +265,21 @@ async fn run_loop(
 fn build_start_record(
     config: &Config,
     settings: &FleetSettings,
-    startup: &DaemonStartup,
+    startup: &DaemonStartupState,
     without_journal: Option<String>,
-) -> StartBody {
-    let unproven = settings.playbooks.iter().filter(|playbook| !playbook.proof.is_sufficient());
-    StartBody {
-        clusters: config.clusters.iter().map(describe_cluster).collect(),
-        journal: Some(config.journal_dir.display().to_string()),
-        listen: Some(config.listen.to_string()),
-        unproven: unproven.map(|playbook| playbook.name.clone()).collect(),
-        last_heartbeat_ms: startup.last_alive_ms,
-        interrupted: startup.interrupted.clone(),
+) -> ProcessStartBody {
+    let unproven = settings.playbooks.iter().filter(|playbook| !playbook.proof.is_sufficient_to_arm());
+    ProcessStartBody {
+        cluster_descriptions: config.clusters.iter().map(describe_cluster).collect(),
+        journal_dir: Some(config.journal_dir.display().to_string()),
+        dashboard_address: Some(config.dashboard_address.to_string()),
+        unproven_playbooks: unproven.map(|playbook| playbook.name.clone()).collect(),
+        last_heartbeat_at_ms: startup.last_heartbeat_at_ms,
+        interrupted_steps: startup.interrupted_steps.clone(),
         unfinished_runs: startup.unfinished_runs.clone(),
-        damaged: startup.damaged.clone(),
-        without_journal,
-        ..start_record(settings)
+        damage_description: startup.journal_damage_summary.clone(),
+        no_journal_reason: without_journal,
+        ..start_record_body(settings)
     }
 }
 
@@ -279,7 +292,7 @@ fn spawn_reload_task(
 ) -> mpsc::Receiver<ReloadAttempt> {
     let (reload_tx, reloads) = mpsc::channel(1);
     if is_daemon && let Some(requests) = hub.take_reload_receiver() {
-        tokio::spawn(reload::serve_reload_requests(requests, config_manager.subscribe(), reload_tx));
+        tokio::spawn(reload::serve_reload_requests(requests, config_manager.subscribe_to_config(), reload_tx));
     }
     reloads
 }
@@ -296,7 +309,7 @@ struct LoopInputs<'a> {
 
 /// Feeds events to the engine until a signal arrives or the journal changes. Returns what ended the loop.
 async fn run_until_exit(
-    driver: &mut EngineDriver<DaemonPorts<RealBackend>>,
+    driver: &mut EngineDriver<DaemonPorts<RealClusterBackend>>,
     config_manager: &mut ConfigManager,
     inputs: LoopInputs<'_>,
     mut journal_restored: impl Future<Output = ()> + Unpin,
@@ -305,33 +318,33 @@ async fn run_until_exit(
 ) -> (&'static str, DaemonExit) {
     let LoopInputs { signals, reloads, journal_acks, commands, incoming } = inputs;
     let terminal = ControllingTerminal::detect();
-    let journal_replaced = Arc::clone(&driver.ports.journal_replaced);
+    let journal_replaced = Arc::clone(&driver.ports.journal_replaced_signal);
     let mut pending: VecDeque<EngineEvent> = VecDeque::new();
-    let mut last_journal_check = clock.tick();
+    let mut last_journal_check = clock.monotonic_now();
     loop {
         let wake = run_turn(driver, pending.drain(..), clock.now());
-        if clock.tick().since(last_journal_check) >= JOURNAL_CHECK_INTERVAL {
+        if clock.monotonic_now().duration_since(last_journal_check) >= JOURNAL_CHECK_INTERVAL {
             // The batch is usually empty, and writes nothing. It fails if the journal was removed or replaced.
-            last_journal_check = clock.tick();
-            let watched = driver.ports.constraints.take_dirty();
-            driver.ports.append(WriteBatch { watched, ..WriteBatch::default() });
+            last_journal_check = clock.monotonic_now();
+            let watched = driver.ports.constraints.take_unsaved_machines();
+            driver.ports.append_to_journal(WriteBatch { watched_machines_since: watched, ..WriteBatch::default() });
         }
-        let wake = clock.to_instant(wake.unwrap_or_else(|| clock.tick()).max(clock.tick()));
+        let wake = clock.to_instant(wake.unwrap_or_else(|| clock.monotonic_now()).max(clock.monotonic_now()));
         tokio::select! {
             biased;
             reason = next_signal(signals) => {
-                if !is_daemon || reason != RELOAD_SIGNAL || terminal.is_gone() {
-                    driver.ports.systemd.notify_stopping();
+                if !is_daemon || reason != RELOAD_SIGNAL || terminal.has_closed() {
+                    driver.ports.systemd_notifier.notify_stopping();
                     break (reason, DaemonExit::Signal);
                 }
-                let hub = Arc::clone(&driver.ports.hub);
-                tokio::spawn(async move { hub.reload(reason.to_owned()).await });
+                let hub = Arc::clone(&driver.ports.status_hub);
+                tokio::spawn(async move { hub.request_reload(reason.to_owned()).await });
             }
             () = &mut journal_restored => break ("the journal is usable again", DaemonExit::JournalChanged),
             () = journal_replaced.notified(), if is_daemon => break ("the journal was removed or replaced", DaemonExit::JournalChanged),
             Some(reloaded) = reloads.recv() => config_manager.finish_reload(reloaded, driver, clock),
             Some(ack) = journal_acks.recv() => pending.push_back(ack),
-            Some(command) = commands.recv() => pending.push_back(driver.ports.accept_command(command)),
+            Some(command) = commands.recv() => pending.push_back(driver.ports.register_operator_command(command)),
             Some(event) = incoming.recv() => pending.push_back(event),
             () = tokio::time::sleep_until(wake.into()) => {}
         }
@@ -340,8 +353,8 @@ async fn run_until_exit(
             pending.push_back(event);
         }
         for event in &mut pending {
-            metrics::record_event(event);
-            driver.identify_machine(event, || config_manager.settings(), clock.now());
+            metrics::record_engine_event(event);
+            driver.handle_machine_identity(event, || config_manager.engine_settings(), clock.now());
         }
     }
 }
@@ -353,13 +366,13 @@ fn run_turn<O: ClusterBackend>(
     now: ClockReading,
 ) -> Option<MonotonicTime> {
     let wake = driver.run_turn(events, now);
-    let DaemonPorts { hub, systemd, .. } = &mut driver.ports;
-    hub.record_iteration();
-    systemd.on_turn(now.mono, || hub.all_states_known(), || hub.worst_state_line());
-    driver.ports.write_state_rows(now);
-    driver.ports.write_layer_rows(now);
+    let DaemonPorts { status_hub: hub, systemd_notifier: systemd, .. } = &mut driver.ports;
+    hub.record_loop_iteration();
+    systemd.notify_after_turn(now.monotonic, || hub.all_states_known(), || hub.worst_state_line());
+    driver.ports.write_changed_cluster_states(now);
+    driver.ports.write_changed_layer_states(now);
     driver.ports.flush_uptime_if_due(now);
-    metrics::record_heartbeat(now.wall.0);
+    metrics::record_loop_heartbeat(now.wall.0);
     wake
 }
 
@@ -367,8 +380,8 @@ fn run_turn<O: ClusterBackend>(
 trait ClusterBackend {
     /// Probes a target immediately.
     fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind);
-    /// Starts a step. `host_name` is the one that the target machine first reported.
+    /// Starts a step. `first_reported_host_name` is the one that the target machine first reported.
     fn start_step(&mut self, step: StepPermit, host_name: Option<&str>);
     /// Sets the route for clients of the cluster's API servers.
-    fn set_route(&mut self, cluster: &ClusterId, route: ApiRoute);
+    fn set_api_route(&mut self, cluster: &ClusterId, route: ApiRoute);
 }

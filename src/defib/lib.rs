@@ -1,11 +1,11 @@
 //! The `defib` program: its command line and its daemon, which combine the other crates.
 //!
-//! `defib_clusters` probes the clusters. The loop in [`driver`] passes the observations to `defib_engine`, writes the
-//! engine's decisions to the journal, and then has the actions executed.
+//! `defib_clusters` probes the clusters. The loop in [`engine_driver`] passes the observations to `defib_engine`,
+//! writes the engine's decisions to the journal, and then has the actions executed.
 
 pub mod cli;
-pub mod compose;
+pub mod config_file_checks;
 pub mod daemon;
-pub mod driver;
-pub mod file_checks;
+pub mod engine_driver;
+pub mod fleet_settings;
 mod wording;

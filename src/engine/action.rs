@@ -15,52 +15,52 @@ pub enum Action {
     RestartService {
         service: RestartableService,
         /// Timeout of the call.
-        deadline: Duration,
+        timeout: Duration,
     },
     /// Starts a system service on the node.
     StartService {
         service: RestartableService,
         /// Timeout of the call.
-        deadline: Duration,
+        timeout: Duration,
     },
     /// Stops a container of a static pod on the node. The kubelet then starts a new one.
     RestartContainer {
         container: RestartableContainer,
         /// Timeout of the call, including the container's 10 s grace period.
-        deadline: Duration,
+        timeout: Duration,
     },
     /// Frees space in the etcd database and clears the NOSPACE alarm: takes a snapshot, compacts, then defragments one
     /// member at a time.
-    ReclaimSpace {
+    ReclaimEtcdSpace {
         /// Timeout of the whole sequence.
-        deadline: Duration,
+        timeout: Duration,
     },
     /// Moves etcd's leadership from the node's member to another voter.
-    MoveLeader {
+    MoveEtcdLeader {
         /// The new leader. `None` until the step starts.
-        to: Option<NodeName>,
+        new_leader: Option<NodeName>,
         /// Timeout of the call.
-        deadline: Duration,
+        timeout: Duration,
     },
     /// Changes the node's virtual machine through the hypervisor.
-    Vm {
+    OperateVm {
         operation: VmOperation,
         /// The VM and its hypervisor host. `None` until the step starts.
         location: Option<VmLocation>,
         /// Timeout of the call and its hypervisor task. Does not cover the VM's boot.
-        deadline: Duration,
+        timeout: Duration,
     },
     /// Removes the node's member from etcd, if it is still there, and erases the machine's data, so that it joins as a
     /// new member. Takes a snapshot first.
-    ReplaceMember {
+    ReplaceEtcdMember {
         /// Timeout until the machine starts the reset. Does not cover rejoining etcd.
-        deadline: Duration,
+        timeout: Duration,
     },
     /// Reboots the node's machine.
     RebootNode {
         mode: RebootMode,
         /// Timeout of the call. Does not cover the reboot itself.
-        deadline: Duration,
+        timeout: Duration,
     },
 }
 
@@ -78,7 +78,7 @@ pub struct ActionSpec {
 #[derive(Debug)]
 pub enum ActionSyntax {
     NoArgs(Action),
-    WithDeadline(fn(Duration) -> Action),
+    WithTimeout(fn(Duration) -> Action),
     WithParameter(ActionParameter),
 }
 
@@ -89,7 +89,7 @@ pub struct ActionParameter {
     pub key: &'static str,
     pub allowed_values: &'static [&'static str],
     /// Builds the action from one of the allowed values and the deadline.
-    pub build: fn(&str, Duration) -> Option<Action>,
+    pub build_action: fn(&str, Duration) -> Option<Action>,
 }
 
 /// Every action that a playbook may contain.
@@ -106,8 +106,8 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "service",
             allowed_values: &["kubelet"],
-            build: |value, deadline| {
-                Some(Action::RestartService { service: RestartableService::from_name(value)?, deadline })
+            build_action: |value, deadline| {
+                Some(Action::RestartService { service: RestartableService::from_name(value)?, timeout: deadline })
             },
         }),
     },
@@ -117,8 +117,8 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "service",
             allowed_values: &["kubelet"],
-            build: |value, deadline| {
-                Some(Action::StartService { service: RestartableService::from_name(value)?, deadline })
+            build_action: |value, deadline| {
+                Some(Action::StartService { service: RestartableService::from_name(value)?, timeout: deadline })
             },
         }),
     },
@@ -129,8 +129,8 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "container",
             allowed_values: &["kube-apiserver", "kube-vip"],
-            build: |value, deadline| {
-                Some(Action::RestartContainer { container: RestartableContainer::from_name(value)?, deadline })
+            build_action: |value, deadline| {
+                Some(Action::RestartContainer { container: RestartableContainer::from_name(value)?, timeout: deadline })
             },
         }),
     },
@@ -142,8 +142,8 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "store",
             allowed_values: &["etcd"],
-            build: |value, deadline| match value {
-                "etcd" => Some(Action::ReclaimSpace { deadline }),
+            build_action: |value, deadline| match value {
+                "etcd" => Some(Action::ReclaimEtcdSpace { timeout: deadline }),
                 _ => None,
             },
         }),
@@ -152,7 +152,7 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         name: "move-leader",
         description: "transfers etcd leadership to the most up-to-date healthy voting member; fails if the node's \
                       member is no longer the leader",
-        syntax: ActionSyntax::WithDeadline(|deadline| Action::MoveLeader { to: None, deadline }),
+        syntax: ActionSyntax::WithTimeout(|deadline| Action::MoveEtcdLeader { new_leader: None, timeout: deadline }),
     },
     ActionSpec {
         name: "replace-member",
@@ -160,7 +160,7 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
                       the node's member if it is still listed. Talos then wipes the EPHEMERAL partition (and the \
                       ETCD partition, if present) and reboots the node so that it rejoins etcd. Stops at the first \
                       error. Only an operator can start it, and it requires a Talos credential with the os:admin role",
-        syntax: ActionSyntax::WithDeadline(|deadline| Action::ReplaceMember { deadline }),
+        syntax: ActionSyntax::WithTimeout(|deadline| Action::ReplaceEtcdMember { timeout: deadline }),
     },
     ActionSpec {
         name: "reboot-node",
@@ -168,34 +168,36 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "mode",
             allowed_values: &["default", "powercycle"],
-            build: |value, deadline| Some(Action::RebootNode { mode: RebootMode::from_name(value)?, deadline }),
+            build_action: |value, deadline| {
+                Some(Action::RebootNode { mode: RebootMode::from_name(value)?, timeout: deadline })
+            },
         }),
     },
     ActionSpec {
         name: "start-vm",
         description: "starts the node's VM through the hypervisor",
-        syntax: ActionSyntax::WithDeadline(|deadline| Action::Vm {
+        syntax: ActionSyntax::WithTimeout(|deadline| Action::OperateVm {
             operation: VmOperation::Start,
             location: None,
-            deadline,
+            timeout: deadline,
         }),
     },
     ActionSpec {
         name: "resume-vm",
         description: "resumes the node's paused VM through the hypervisor",
-        syntax: ActionSyntax::WithDeadline(|deadline| Action::Vm {
+        syntax: ActionSyntax::WithTimeout(|deadline| Action::OperateVm {
             operation: VmOperation::Resume,
             location: None,
-            deadline,
+            timeout: deadline,
         }),
     },
     ActionSpec {
         name: "reset-vm",
         description: "hard-resets the node's VM through the hypervisor",
-        syntax: ActionSyntax::WithDeadline(|deadline| Action::Vm {
+        syntax: ActionSyntax::WithTimeout(|deadline| Action::OperateVm {
             operation: VmOperation::Reset,
             location: None,
-            deadline,
+            timeout: deadline,
         }),
     },
     ActionSpec {
@@ -203,10 +205,10 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         description: "raises the CPU weight (cpuunits) of the node's VM to 1024 (never higher), effective \
                       immediately and without a restart; the journal records the old value, and `defib history` \
                       shows the command that restores it",
-        syntax: ActionSyntax::WithDeadline(|deadline| Action::Vm {
-            operation: VmOperation::Prioritise,
+        syntax: ActionSyntax::WithTimeout(|deadline| Action::OperateVm {
+            operation: VmOperation::RaiseCpuWeight,
             location: None,
-            deadline,
+            timeout: deadline,
         }),
     },
 ];
@@ -244,7 +246,7 @@ impl RebootMode {
 pub struct VmLocation {
     pub host: String,
     /// The VM's ID on that host.
-    pub id: u64,
+    pub vm_id: u64,
 }
 
 /// An operation that the hypervisor performs on a VM.
@@ -255,14 +257,14 @@ pub enum VmOperation {
     Resume,
     /// Hard-resets the VM, which kills its etcd member and API server immediately.
     Reset,
-    /// Sets the VM's CPU weight to [`PRIORITY_CPU_UNITS`]. Takes effect immediately and interrupts nothing. Tools that
-    /// manage the VM's configuration see it as drift.
-    Prioritise,
+    /// Sets the VM's CPU weight to [`CONTROL_PLANE_CPU_WEIGHT`]. Takes effect immediately and interrupts nothing. Tools
+    /// that manage the VM's configuration see it as drift.
+    RaiseCpuWeight,
 }
 
 /// The CPU weight (`cpuunits`) given to a control-plane VM, and the most that defib ever sets. The value comes from
 /// incident A.
-pub const PRIORITY_CPU_UNITS: u64 = 1_024;
+pub const CONTROL_PLANE_CPU_WEIGHT: u64 = 1_024;
 
 impl VmOperation {
     /// Returns the action's public name.
@@ -271,7 +273,7 @@ impl VmOperation {
             VmOperation::Start => "start-vm",
             VmOperation::Resume => "resume-vm",
             VmOperation::Reset => "reset-vm",
-            VmOperation::Prioritise => "prioritise-vm",
+            VmOperation::RaiseCpuWeight => "prioritise-vm",
         }
     }
 }
@@ -286,11 +288,11 @@ impl RestartableService {
     pub const ALL: [RestartableService; 1] = [RestartableService::Kubelet];
 
     fn from_name(value: &str) -> Option<RestartableService> {
-        RestartableService::ALL.into_iter().find(|service| service.id() == value)
+        RestartableService::ALL.into_iter().find(|service| service.talos_service_id() == value)
     }
 
     /// Returns the Talos service ID.
-    pub fn id(self) -> &'static str {
+    pub fn talos_service_id(self) -> &'static str {
         match self {
             RestartableService::Kubelet => "kubelet",
         }
@@ -325,30 +327,35 @@ impl RestartableContainer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ActionClass {
     /// Read-only. No limits or guards apply.
-    Harmless,
+    ReadOnly,
     /// Affects one service on which no etcd member depends.
-    Service,
+    AffectsService,
     /// Changes etcd's data or its on-disk layout. Each member pauses briefly, one at a time.
-    Data,
+    ModifiesEtcdData,
     /// Interrupts a whole machine and its etcd member.
     Disruptive,
     /// Interrupts a machine and erases its data. Never automatic: an operator must name the playbook.
-    Erasing,
+    ErasesMachine,
 }
 
 impl ActionClass {
     /// Every class, the least harmful first.
-    const ALL: [ActionClass; 5] =
-        [ActionClass::Harmless, ActionClass::Service, ActionClass::Data, ActionClass::Disruptive, ActionClass::Erasing];
+    const ALL: [ActionClass; 5] = [
+        ActionClass::ReadOnly,
+        ActionClass::AffectsService,
+        ActionClass::ModifiesEtcdData,
+        ActionClass::Disruptive,
+        ActionClass::ErasesMachine,
+    ];
 
     /// Returns the public name.
     pub fn name(self) -> &'static str {
         match self {
-            ActionClass::Harmless => "harmless",
-            ActionClass::Service => "service",
-            ActionClass::Data => "data",
+            ActionClass::ReadOnly => "harmless",
+            ActionClass::AffectsService => "service",
+            ActionClass::ModifiesEtcdData => "data",
             ActionClass::Disruptive => "disruptive",
-            ActionClass::Erasing => "erasing",
+            ActionClass::ErasesMachine => "erasing",
         }
     }
 
@@ -364,20 +371,20 @@ impl fmt::Display for ActionClass {
 }
 
 /// The minimum time to wait for Talos to respond to a restart request.
-pub const MIN_RESTART_TIMEOUT: Duration = Duration::from_secs(120);
+pub const MIN_RESTART_RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Action {
-    pub fn class(&self) -> ActionClass {
+    pub fn action_class(&self) -> ActionClass {
         match self {
-            Action::CollectEvidence => ActionClass::Harmless,
+            Action::CollectEvidence => ActionClass::ReadOnly,
             Action::RestartService { .. }
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
-            | Action::Vm { operation: VmOperation::Prioritise, .. } => ActionClass::Service,
-            Action::ReclaimSpace { .. } | Action::MoveLeader { .. } => ActionClass::Data,
+            | Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. } => ActionClass::AffectsService,
+            Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } => ActionClass::ModifiesEtcdData,
             // Starting or resuming a machine is announced and counted like a reboot.
-            Action::Vm { .. } | Action::RebootNode { .. } => ActionClass::Disruptive,
-            Action::ReplaceMember { .. } => ActionClass::Erasing,
+            Action::OperateVm { .. } | Action::RebootNode { .. } => ActionClass::Disruptive,
+            Action::ReplaceEtcdMember { .. } => ActionClass::ErasesMachine,
         }
     }
 
@@ -385,9 +392,11 @@ impl Action {
     /// self-explanatory.
     pub fn effect_description(&self) -> Option<&'static str> {
         match self {
-            Action::Vm { operation: VmOperation::Reset, .. } => Some("This hard-resets the VM and erases no data."),
-            Action::Vm { operation: VmOperation::Start, .. } => Some("This starts the VM."),
-            Action::Vm { operation: VmOperation::Resume, .. } => Some("This resumes the VM."),
+            Action::OperateVm { operation: VmOperation::Reset, .. } => {
+                Some("This hard-resets the VM and erases no data.")
+            }
+            Action::OperateVm { operation: VmOperation::Start, .. } => Some("This starts the VM."),
+            Action::OperateVm { operation: VmOperation::Resume, .. } => Some("This resumes the VM."),
             Action::RebootNode { .. } => Some("This reboots the node."),
             _ => None,
         }
@@ -396,52 +405,55 @@ impl Action {
     /// Whether the action boots the machine. If so, verification also checks the boot time.
     pub fn boots_machine(&self) -> bool {
         match self {
-            Action::RebootNode { .. } | Action::ReplaceMember { .. } => true,
-            Action::Vm { operation, .. } => matches!(operation, VmOperation::Start | VmOperation::Reset),
+            Action::RebootNode { .. } | Action::ReplaceEtcdMember { .. } => true,
+            Action::OperateVm { operation, .. } => matches!(operation, VmOperation::Start | VmOperation::Reset),
             _ => false,
         }
     }
 
     /// Returns the access to the node that the action needs. `None` if it only reads, or does not use the node driver.
-    pub fn required_access(&self) -> Option<NodeAccess> {
+    pub fn required_node_access(&self) -> Option<NodeAccess> {
         match self {
-            Action::ReplaceMember { .. } => Some(NodeAccess::Admin),
+            Action::ReplaceEtcdMember { .. } => Some(NodeAccess::Admin),
             Action::RestartService { .. }
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
             | Action::RebootNode { .. } => Some(NodeAccess::Operate),
-            Action::CollectEvidence | Action::ReclaimSpace { .. } | Action::MoveLeader { .. } | Action::Vm { .. } => {
-                None
-            }
+            Action::CollectEvidence
+            | Action::ReclaimEtcdSpace { .. }
+            | Action::MoveEtcdLeader { .. }
+            | Action::OperateVm { .. } => None,
         }
     }
 
-    pub fn deadline(&self) -> Duration {
+    pub fn configured_timeout(&self) -> Duration {
         match self {
             Action::CollectEvidence => Duration::from_secs(10),
-            Action::RestartService { deadline, .. }
-            | Action::StartService { deadline, .. }
-            | Action::RestartContainer { deadline, .. }
-            | Action::ReclaimSpace { deadline }
-            | Action::MoveLeader { deadline, .. }
-            | Action::ReplaceMember { deadline }
-            | Action::Vm { deadline, .. }
-            | Action::RebootNode { deadline, .. } => *deadline,
+            Action::RestartService { timeout: deadline, .. }
+            | Action::StartService { timeout: deadline, .. }
+            | Action::RestartContainer { timeout: deadline, .. }
+            | Action::ReclaimEtcdSpace { timeout: deadline }
+            | Action::MoveEtcdLeader { timeout: deadline, .. }
+            | Action::ReplaceEtcdMember { timeout: deadline }
+            | Action::OperateVm { timeout: deadline, .. }
+            | Action::RebootNode { timeout: deadline, .. } => *deadline,
         }
     }
 
     /// Returns how long to wait for the action to finish. Talos completes a restart only while the caller waits, so
-    /// restarts get at least [`MIN_RESTART_TIMEOUT`].
+    /// restarts get at least [`MIN_RESTART_RESPONSE_TIMEOUT`].
     pub fn response_timeout(&self) -> Duration {
         match self {
-            Action::RestartService { .. } | Action::RestartContainer { .. } => self.deadline().max(MIN_RESTART_TIMEOUT),
-            _ => self.deadline(),
+            Action::RestartService { .. } | Action::RestartContainer { .. } => {
+                self.configured_timeout().max(MIN_RESTART_RESPONSE_TIMEOUT)
+            }
+            _ => self.configured_timeout(),
         }
     }
 
     /// Returns the minimum time from the end of the action until its effect can be expected. A shorter verification
     /// always fails.
-    pub fn settle_time(&self) -> Duration {
+    pub fn min_time_to_effect(&self) -> Duration {
         match self {
             Action::CollectEvidence => Duration::ZERO,
             // Measured on real components: 3.7 s, and up to 35 s if the runtime's network is not ready.
@@ -450,15 +462,15 @@ impl Action {
             // lasts at most 15 s.
             Action::RestartContainer { .. } => Duration::from_secs(25),
             // The members stop reporting the alarm as soon as it is disarmed.
-            Action::ReclaimSpace { .. } => Duration::from_secs(5),
+            Action::ReclaimEtcdSpace { .. } => Duration::from_secs(5),
             // Old latencies stay in the metrics window for a minute.
-            Action::MoveLeader { .. } => Duration::from_secs(60),
+            Action::MoveEtcdLeader { .. } => Duration::from_secs(60),
             // Covers the next two hypervisor probes.
-            Action::Vm { operation: VmOperation::Prioritise, .. } => Duration::from_secs(15),
-            Action::Vm { operation: VmOperation::Resume, .. } => Duration::from_secs(35),
-            Action::Vm { .. } => Duration::from_secs(3 * 60),
+            Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. } => Duration::from_secs(15),
+            Action::OperateVm { operation: VmOperation::Resume, .. } => Duration::from_secs(35),
+            Action::OperateVm { .. } => Duration::from_secs(3 * 60),
             // As for a reboot. Also, the new member copies all data from another member before it votes.
-            Action::ReplaceMember { .. } => Duration::from_secs(5 * 60),
+            Action::ReplaceEtcdMember { .. } => Duration::from_secs(5 * 60),
             // Talos stops pods and services first. Then the firmware, the kernel and etcd start.
             Action::RebootNode { .. } => Duration::from_secs(3 * 60),
         }
@@ -470,14 +482,14 @@ impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Action::CollectEvidence => f.write_str("collect-evidence"),
-            Action::RestartService { service, .. } => write!(f, "restart-service {}", service.id()),
-            Action::StartService { service, .. } => write!(f, "start-service {}", service.id()),
+            Action::RestartService { service, .. } => write!(f, "restart-service {}", service.talos_service_id()),
+            Action::StartService { service, .. } => write!(f, "start-service {}", service.talos_service_id()),
             Action::RestartContainer { container, .. } => write!(f, "restart-container {}", container.name()),
-            Action::ReclaimSpace { .. } => f.write_str("reclaim-space etcd"),
-            Action::MoveLeader { to: None, .. } => f.write_str("move-leader"),
-            Action::MoveLeader { to: Some(to), .. } => write!(f, "move-leader to {to}"),
-            Action::ReplaceMember { .. } => f.write_str("replace-member"),
-            Action::Vm { operation, .. } => f.write_str(operation.name()),
+            Action::ReclaimEtcdSpace { .. } => f.write_str("reclaim-space etcd"),
+            Action::MoveEtcdLeader { new_leader: None, .. } => f.write_str("move-leader"),
+            Action::MoveEtcdLeader { new_leader: Some(to), .. } => write!(f, "move-leader to {to}"),
+            Action::ReplaceEtcdMember { .. } => f.write_str("replace-member"),
+            Action::OperateVm { operation, .. } => f.write_str(operation.name()),
             Action::RebootNode { mode, .. } => write!(f, "reboot-node {}", mode.name()),
         }
     }

@@ -6,53 +6,52 @@
 //! decisions: `commands` applies commands, `diagnose` evaluates the rules, `decide` evaluates and chooses playbooks,
 //! and `recover` advances the current run.
 
+mod active_run;
+mod api_route_selection;
 mod blocker_log;
-mod breaker;
-pub(crate) mod burst;
-mod commands;
-mod decide;
+mod circuit_breaker;
 mod diagnose;
 mod escalation;
+mod finding_recurrence;
+mod journal_outbox;
 mod node_metrics;
-mod outage;
-mod outbox;
+mod observation_significance;
+mod operator_commands;
+mod outage_period;
+mod playbook_selection;
 mod post_run;
-mod propose;
+pub(crate) mod probe_burst;
 mod reconfigure;
-mod recover;
-mod recurrence;
-mod router;
-mod run;
-mod significance;
-mod tracked;
-mod verify;
+mod run_phases;
+mod run_proposals;
+mod run_verification;
+mod tracked_finding;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use active_run::{ActiveRun, RunPhase};
+use api_route_selection::RouteSelector;
 use blocker_log::BlockerLog;
-use breaker::CircuitBreaker;
-use burst::{BurstScheduler, ProbeRateLimiter};
-use commands::CommandQueue;
-use decide::PlaybookEvaluation;
+use circuit_breaker::CircuitBreaker;
 use escalation::EscalationTracker;
-use outage::OutageTracker;
-use outbox::JournalOutbox;
-use propose::ProposalState;
-use recurrence::RecentRepairs;
-use router::RouteSelector;
-use run::{ActiveRun, RunPhase};
-use tracked::{FindingTable, TrackedFinding};
+use finding_recurrence::RecentRepairs;
+use journal_outbox::JournalOutbox;
+use operator_commands::CommandQueue;
+use outage_period::OutageTracker;
+use playbook_selection::PlaybookEvaluation;
+use probe_burst::{BurstScheduler, ProbeRateLimiter};
+use run_proposals::ProposalState;
+use tracked_finding::{FindingTable, TrackedFinding};
 
 use crate::action::{Action, ActionClass};
-use crate::check::GuardSet;
 use crate::diagnosis::observer::isolated;
 use crate::diagnosis::{self, DiagnosisRule, RuleTag};
 use crate::finding::{FindingKey, StackLayer};
-use crate::incident::{FindingGraph, IncidentTracker, restoration};
+use crate::incident::{FindingGraph, IncidentTracker, etcd_restore_plan};
 use crate::interface::event::{EngineEvent, PollOutput};
 use crate::interface::record::{IncidentState, JournalBatch, JournalRecord, RunOutcome, StepId, UnresolvedFindings};
-use crate::interface::saved::OpenIncident;
+use crate::interface::saved_state::OpenIncident;
 use crate::interface::settings::{ClusterSettings, OperatingMode};
 use crate::interface::status;
 use crate::interface::status::ClusterStatus;
@@ -62,7 +61,8 @@ use crate::safety::blocker::UnblockCondition;
 use crate::safety::ledger::{ActionLedger, LimitUsage, TimestampedRow};
 use crate::safety::pause::ClusterPause;
 use crate::safety::regression::Regression;
-use crate::state::route::ApiRoute;
+use crate::safety_check::GuardSet;
+use crate::state::api_route::ApiRoute;
 use crate::state::store::ObservationStore;
 use crate::state::view::{ClusterView, FleetContext};
 use crate::time::debounce::DebounceTiming;
@@ -77,16 +77,16 @@ const UNVERIFIABLE_AFTER: std::time::Duration = std::time::Duration::from_secs(1
 pub(crate) struct ClusterEngine {
     id: ClusterId,
     settings: ClusterSettings,
-    policy: ActionPolicy,
-    observed: ObservedState,
-    tracked: FindingTable,
+    action_policy: ActionPolicy,
+    observation_state: ObservationState,
+    tracked_findings: FindingTable,
     incidents: IncidentTracker,
-    runs: RunState,
-    history: PastRunState,
-    commands: CommandQueue,
-    router: RouteSelector,
-    outbox: JournalOutbox,
-    schedule: PollSchedule,
+    run_state: RunState,
+    past_runs: PastRunState,
+    operator_commands: CommandQueue,
+    route_selector: RouteSelector,
+    journal_outbox: JournalOutbox,
+    poll_schedule: PollSchedule,
     outages: OutageTracker,
     status: ClusterStatus,
 }
@@ -95,39 +95,39 @@ pub(crate) struct ClusterEngine {
 struct ActionPolicy {
     mode: OperatingMode,
     /// One-shot mode: no debouncing and no actions.
-    one_shot: bool,
+    is_one_shot_check: bool,
     guards: GuardSet,
     playbooks: Arc<[Arc<Playbook>]>,
 }
 
 /// The observations so far, and the probes requested ahead of their interval.
 #[derive(Default)]
-struct ObservedState {
+struct ObservationState {
     store: ObservationStore,
     /// Results of probes sent before this time are ignored: they describe machines that the cluster no longer has.
-    valid_since: MonotonicTime,
-    bursts: BurstScheduler,
+    ignore_probes_sent_before: MonotonicTime,
+    probe_bursts: BurstScheduler,
     /// For each probe expedited for a playbook, the time of the observation that it is meant to replace.
-    expedited: BTreeMap<(ProbeTarget, ProbeKind), MonotonicTime>,
+    expedited_probes: BTreeMap<(ProbeTarget, ProbeKind), MonotonicTime>,
 }
 
 /// The current run, and the runs that are blocked or proposed.
 #[derive(Default)]
 struct RunState {
-    current: Option<ActiveRun>,
+    active_run: Option<ActiveRun>,
     /// The number of the newest run.
-    last_number: u64,
+    last_run_number: u64,
     /// The names of the dispatched actions that have not finished.
-    in_flight: BTreeMap<StepId, String>,
-    choose_after: MonotonicTime,
+    in_flight_steps: BTreeMap<StepId, String>,
+    next_run_not_before: MonotonicTime,
     blocker_log: BlockerLog,
     proposals: ProposalState,
 }
 
 /// The effects of earlier runs that restrict the next one.
 struct PastRunState {
-    ledger: ActionLedger,
-    breaker: CircuitBreaker,
+    action_ledger: ActionLedger,
+    circuit_breaker: CircuitBreaker,
     escalations: EscalationTracker,
     recent_repairs: RecentRepairs,
     /// When `vip-on-sick-node` opened, if a run has helped since but left it open. It is the same outage, so the repair
@@ -139,10 +139,10 @@ struct PastRunState {
 #[derive(Default)]
 struct PollSchedule {
     /// An event has arrived since the last poll.
-    dirty: bool,
+    has_new_event: bool,
     /// No outage is pending and nothing is in progress, so an insignificant observation waits for the next regular
     /// poll.
-    quiet: bool,
+    is_idle: bool,
     wake_at: MonotonicTime,
 }
 
@@ -152,59 +152,59 @@ struct PollContext {
     /// What the network checks and the other clusters show about defib itself.
     fleet: FleetContext,
     /// The records to write to the journal.
-    batch: JournalBatch,
+    journal_batch: JournalBatch,
     /// The probes, steps and replies for the caller to carry out.
     output: PollOutput,
 }
 
 /// The restored state from which `restore` builds a cluster engine.
-pub(crate) struct ClusterSeed {
+pub(crate) struct RestoredClusterState {
     pub(crate) id: ClusterId,
     pub(crate) settings: ClusterSettings,
     pub(crate) mode: OperatingMode,
-    pub(crate) one_shot: bool,
+    pub(crate) is_one_shot_check: bool,
     pub(crate) guards: GuardSet,
     pub(crate) playbooks: Arc<[Arc<Playbook>]>,
-    pub(crate) ledger: ActionLedger,
-    pub(crate) last_incident: u64,
-    pub(crate) incidents: Vec<OpenIncident>,
-    pub(crate) unresolved: Vec<UnresolvedFindings>,
-    pub(crate) harm: Option<Regression>,
-    pub(crate) last_run: u64,
+    pub(crate) action_ledger: ActionLedger,
+    pub(crate) last_incident_number: u64,
+    pub(crate) open_incidents: Vec<OpenIncident>,
+    pub(crate) unresolved_findings: Vec<UnresolvedFindings>,
+    pub(crate) unacknowledged_regression: Option<Regression>,
+    pub(crate) last_run_number: u64,
     pub(crate) pause: Option<TimestampedRow<ClusterPause>>,
-    pub(crate) route: ApiRoute,
+    pub(crate) api_route: ApiRoute,
     pub(crate) now: ClockReading,
 }
 
 impl ClusterEngine {
-    pub(crate) fn new(seed: ClusterSeed) -> ClusterEngine {
+    pub(crate) fn new(seed: RestoredClusterState) -> ClusterEngine {
         let tracked = reconfigure::possible_findings(&seed.settings)
             .into_iter()
             .map(|(key, rule)| (key, TrackedFinding::new(rule)));
         ClusterEngine {
-            tracked: FindingTable::new(tracked.collect()),
-            router: RouteSelector::restored(&seed.route, &seed.settings.nodes),
+            tracked_findings: FindingTable::new(tracked.collect()),
+            route_selector: RouteSelector::from_saved_route(&seed.api_route, &seed.settings.nodes),
             id: seed.id,
             settings: seed.settings,
-            policy: ActionPolicy {
+            action_policy: ActionPolicy {
                 mode: seed.mode,
-                one_shot: seed.one_shot,
+                is_one_shot_check: seed.is_one_shot_check,
                 guards: seed.guards,
                 playbooks: seed.playbooks,
             },
-            observed: ObservedState::default(),
-            incidents: IncidentTracker::restore(seed.last_incident, seed.incidents),
-            runs: RunState { last_number: seed.last_run, ..RunState::default() },
-            history: PastRunState {
-                ledger: seed.ledger,
-                breaker: CircuitBreaker::restored(seed.harm),
-                escalations: EscalationTracker::restored(seed.unresolved),
+            observation_state: ObservationState::default(),
+            incidents: IncidentTracker::restore(seed.last_incident_number, seed.open_incidents),
+            run_state: RunState { last_run_number: seed.last_run_number, ..RunState::default() },
+            past_runs: PastRunState {
+                action_ledger: seed.action_ledger,
+                circuit_breaker: CircuitBreaker::from_saved_regression(seed.unacknowledged_regression),
+                escalations: EscalationTracker::from_saved_failures(seed.unresolved_findings),
                 recent_repairs: RecentRepairs::default(),
                 unhealthy_vip_since: None,
             },
-            commands: CommandQueue::restored(seed.pause.as_ref(), seed.now),
-            outbox: JournalOutbox::default(),
-            schedule: PollSchedule { dirty: true, ..PollSchedule::default() },
+            operator_commands: CommandQueue::from_saved_pause(seed.pause.as_ref(), seed.now),
+            journal_outbox: JournalOutbox::default(),
+            poll_schedule: PollSchedule { has_new_event: true, ..PollSchedule::default() },
             outages: OutageTracker::default(),
             status: ClusterStatus::default(),
         }
@@ -218,82 +218,93 @@ impl ClusterEngine {
         &self.status
     }
 
-    pub(crate) fn wake_at(&self) -> MonotonicTime {
-        if self.schedule.dirty { MonotonicTime(0) } else { self.schedule.wake_at }
+    pub(crate) fn next_poll_at(&self) -> MonotonicTime {
+        if self.poll_schedule.has_new_event { MonotonicTime(0) } else { self.poll_schedule.wake_at }
     }
 
     /// Whether a probe just failed here and a wide burst is active.
-    pub(crate) fn has_wide_burst(&self) -> bool {
-        self.observed.bursts.has_wide()
+    pub(crate) fn has_wide_probe_burst(&self) -> bool {
+        self.observation_state.probe_bursts.has_wide_burst()
     }
 
-    pub(crate) fn handle(&mut self, event: EngineEvent, now: ClockReading) {
-        let dirty = std::mem::replace(&mut self.schedule.dirty, true);
+    pub(crate) fn handle_event(&mut self, event: EngineEvent, now: ClockReading) {
+        let dirty = std::mem::replace(&mut self.poll_schedule.has_new_event, true);
         match event {
-            EngineEvent::Observed(observation) => self.schedule.dirty = self.observe(observation, now) || dirty,
-            EngineEvent::BatchStored { batch, result, .. } => self.on_batch_stored(batch, result, now),
-            EngineEvent::StepEnded { step, outcome, .. } => self.on_step_ended(step, outcome, now),
-            // A dropped connection is not an observation; it only triggers a probe.
-            EngineEvent::ConnectionLost { target, kind } => self.observed.bursts.on_suspicion(target, kind, now.mono),
-            EngineEvent::ObserverHealth(health) => {
-                if health.pause_file.is_some() {
-                    self.history.ledger.record_pause();
-                }
-                self.commands.update_pause_file(health.pause_file, now);
+            EngineEvent::ProbeCompleted(observation) => {
+                self.poll_schedule.has_new_event = self.observe(observation, now) || dirty
             }
-            EngineEvent::CommandReceived(command) => self.commands.enqueue(command),
+            EngineEvent::BatchStored { batch_id: batch, result, .. } => self.on_batch_stored(batch, result, now),
+            EngineEvent::StepEnded { step_id: step, outcome, .. } => self.on_step_ended(step, outcome, now),
+            // A dropped connection is not an observation; it only triggers a probe.
+            EngineEvent::ConnectionLost { target, probe_kind: kind } => {
+                self.observation_state.probe_bursts.on_connection_lost(target, kind, now.monotonic)
+            }
+            EngineEvent::ObserverHealth(health) => {
+                if health.pause_file_reason.is_some() {
+                    self.past_runs.action_ledger.record_pause();
+                }
+                self.operator_commands.update_pause_file(health.pause_file_reason, now);
+            }
+            EngineEvent::CommandReceived(command) => self.operator_commands.enqueue(command),
         }
     }
 
     /// Stores an observation. Returns whether the cluster must be polled immediately.
     fn observe(&mut self, observation: Observation, now: ClockReading) -> bool {
-        if observation.sent_at < self.observed.valid_since {
+        if observation.sent_at < self.observation_state.ignore_probes_sent_before {
             return false;
         }
-        let previous = self.observed.store.latest(&observation.target, observation.kind);
-        let significant = significance::is_significant(previous, &observation);
+        let previous = self.observation_state.store.latest_observation(&observation.target, observation.kind);
+        let significant = observation_significance::is_significant_change(previous, &observation);
         if previous.is_none_or(|previous| previous.sent_at <= observation.sent_at) {
-            self.observed.bursts.on_observation(&observation, previous, now.mono);
+            self.observation_state.probe_bursts.on_observation(&observation, previous, now.monotonic);
         }
-        self.observed.store.own_clock.observe(now);
-        self.observed.store.observe(observation);
-        significant || !self.schedule.quiet
+        self.observation_state.store.local_clock_jump_detector.observe(now);
+        self.observation_state.store.observe(observation);
+        significant || !self.poll_schedule.is_idle
     }
 
     fn on_batch_stored(&mut self, batch: u64, result: Result<(), String>, now: ClockReading) {
-        self.commands.on_batch_stored(batch, &result);
+        self.operator_commands.on_batch_stored(batch, &result);
         if result.is_err() {
             self.withdraw_unsaved_run();
         }
-        self.outbox.on_batch_stored(batch, result.is_ok(), self.history.breaker.harm(), now.mono);
-        let Some(run) = &mut self.runs.current else { return };
-        if !matches!(run.phase, RunPhase::Reserving { batch: reserved_in } if reserved_in == batch) {
+        self.journal_outbox.on_batch_stored(
+            batch,
+            result.is_ok(),
+            self.past_runs.circuit_breaker.unacknowledged_regression(),
+            now.monotonic,
+        );
+        let Some(run) = &mut self.run_state.active_run else { return };
+        if !matches!(run.phase, RunPhase::Reserving { batch_id: reserved_in } if reserved_in == batch) {
             return;
         }
         match result {
-            Ok(()) => run.phase = RunPhase::Durable,
+            Ok(()) => run.phase = RunPhase::ReservationDurable,
             Err(reason) => {
                 let text = format!("not started because the run could not be recorded in the journal ({reason})");
-                self.outbox.records.push(JournalRecord::Run {
-                    run: run.id.clone(),
-                    state: RunOutcome::Withdrawn,
+                self.journal_outbox.pending_records.push(JournalRecord::RunEnded {
+                    run_id: run.id.clone(),
+                    outcome: RunOutcome::Withdrawn,
                     text,
-                    unresolved: None,
+                    unresolved_findings: None,
                 });
-                self.runs.current = None;
+                self.run_state.active_run = None;
             }
         }
     }
 
     /// Withdraws an operator's run whose command was not saved, because the reply said that nothing was started.
     fn withdraw_unsaved_run(&mut self) {
-        if let Some(run) = self.runs.current.take_if(|run| run.operator.is_some() && !run.is_reserved()) {
+        if let Some(run) =
+            self.run_state.active_run.take_if(|run| run.operator_request.is_some() && !run.has_reservation())
+        {
             let text = "not started because the command could not be recorded in the journal".to_owned();
-            self.outbox.records.push(JournalRecord::Run {
-                run: run.id,
-                state: RunOutcome::Withdrawn,
+            self.journal_outbox.pending_records.push(JournalRecord::RunEnded {
+                run_id: run.id,
+                outcome: RunOutcome::Withdrawn,
                 text,
-                unresolved: None,
+                unresolved_findings: None,
             });
         }
     }
@@ -305,72 +316,89 @@ impl ClusterEngine {
         fleet: FleetContext,
         rate_limiter: &mut ProbeRateLimiter,
     ) -> Option<PollOutput> {
-        if !self.schedule.dirty && now.mono < self.schedule.wake_at {
+        if !self.poll_schedule.has_new_event && now.monotonic < self.poll_schedule.wake_at {
             return None;
         }
-        self.schedule.dirty = false;
-        if self.outbox.check_timeout(now.mono) {
-            self.commands.fail_deferred_replies();
+        self.poll_schedule.has_new_event = false;
+        if self.journal_outbox.detect_ack_timeout(now.monotonic) {
+            self.operator_commands.fail_deferred_replies();
             self.withdraw_unsaved_run();
         }
-        let batch = self.outbox.begin_batch(self.id.clone(), self.history.ledger.timestamp(now));
+        let batch =
+            self.journal_outbox.begin_batch(self.id.clone(), self.past_runs.action_ledger.reservation_timestamp(now));
         let output = PollOutput { cluster: self.id.clone(), ..PollOutput::default() };
-        let mut poll = PollContext { now, fleet, batch, output };
+        let mut poll = PollContext { now, fleet, journal_batch: batch, output };
         let recovery_commands = self.apply_commands(&mut poll);
         self.diagnose(&mut poll);
         let open_findings = self.collect_open_findings(&poll);
-        self.review_past_runs(&mut poll);
-        let is_open =
-            |key: &FindingKey| self.tracked.get(key).is_some_and(|tracked| tracked.debouncer.open_since().is_some());
-        self.history
-            .escalations
-            .retain_open(is_open, |key| self.tracked.get(key).is_some_and(TrackedFinding::may_be_active));
+        self.detect_recurrences_and_harm(&mut poll);
+        let is_open = |key: &FindingKey| {
+            self.tracked_findings.get(key).is_some_and(|tracked| tracked.debouncer.open_since().is_some())
+        };
+        self.past_runs.escalations.retain_open_failures(is_open, |key| {
+            self.tracked_findings.get(key).is_some_and(TrackedFinding::may_be_active)
+        });
         let evaluations = self.evaluate_playbooks(&poll);
         self.record_blockers(&evaluations, &mut poll);
-        if self.runs.current.is_some() {
+        if self.run_state.active_run.is_some() {
             self.advance_run(&evaluations, &mut poll);
             // These evaluations were made while a run was active, so poll again before choosing the next run.
-            self.schedule.dirty = self.runs.current.is_none();
+            self.poll_schedule.has_new_event = self.run_state.active_run.is_none();
         } else {
-            self.choose_run(&evaluations, &mut poll);
+            self.start_first_unblocked_run(&evaluations, &mut poll);
         }
         self.handle_recovery_commands(recovery_commands, &mut poll);
         self.write_incidents(&open_findings, &evaluations, &mut poll);
         self.update_route(&mut poll);
-        let fault_since =
-            self.status.findings.iter().filter(|finding| finding.class.is_failure()).map(|finding| finding.since).min();
-        self.observed.store.changes.flush(&mut poll.batch.records, fault_since, now);
-        let unblock_at = next_unblock_time(&evaluations, now.mono);
+        let fault_since = self
+            .status
+            .findings
+            .iter()
+            .filter(|finding| finding.severity.is_failure())
+            .map(|finding| finding.started_at)
+            .min();
+        self.observation_state.store.change_tracker.sync_with_journal_records(
+            &mut poll.journal_batch.records,
+            fault_since,
+            now,
+        );
+        let unblock_at = next_unblock_time(&evaluations, now.monotonic);
         let mut status = self.build_status(&open_findings, evaluations, &poll);
-        status.outage = self.outages.update(&status);
-        let PollContext { batch, mut output, .. } = poll;
+        status.latest_outage = self.outages.update(&status);
+        let PollContext { journal_batch: batch, mut output, .. } = poll;
         self.flush_replies(&mut output);
-        if !self.policy.one_shot {
-            output.probes.extend(self.observed.bursts.due_probes(
+        if !self.action_policy.is_one_shot_check {
+            output.probes_to_send.extend(self.observation_state.probe_bursts.due_probes(
                 &self.id,
-                &self.observed.store,
+                &self.observation_state.store,
                 &self.settings,
                 rate_limiter,
-                now.mono,
+                now.monotonic,
             ));
-            output.probes.extend(self.observed.bursts.due_renewal_probes(&self.observed.store, now));
+            output.probes_to_send.extend(
+                self.observation_state.probe_bursts.due_expired_certificate_probes(&self.observation_state.store, now),
+            );
         }
         // A different timestamp alone is not a status change.
-        self.status.now = status.now;
-        output.status_changed = status != self.status;
+        self.status.evaluated_at = status.evaluated_at;
+        output.has_status_changed = status != self.status;
         self.status = status;
-        output.batch = self.outbox.send(batch, now.mono);
-        self.schedule.quiet &=
-            self.runs.current.is_none() && self.observed.bursts.wake_at().is_none() && !self.policy.one_shot;
-        self.schedule.wake_at = self.next_wake_time(unblock_at, now.mono);
+        output.journal_batch = self.journal_outbox.mark_sent_unless_empty(batch, now.monotonic);
+        self.poll_schedule.is_idle &= self.run_state.active_run.is_none()
+            && self.observation_state.probe_bursts.next_round_at().is_none()
+            && !self.action_policy.is_one_shot_check;
+        self.poll_schedule.wake_at = self.next_wake_time(unblock_at, now.monotonic);
         Some(output)
     }
 
     /// Returns when the next poll is due if no event arrives.
     fn next_wake_time(&self, unblock_at: Option<MonotonicTime>, now: MonotonicTime) -> MonotonicTime {
-        let debounce_deadlines =
-            self.tracked.values().map(|tracked| tracked.debouncer.wake_at(self.timing(tracked.rule)));
-        let other_deadlines = [self.observed.bursts.wake_at(), self.incidents.wake_at(), unblock_at];
+        let debounce_deadlines = self
+            .tracked_findings
+            .values()
+            .map(|tracked| tracked.debouncer.next_transition_at(self.debounce_timing(tracked.rule)));
+        let other_deadlines =
+            [self.observation_state.probe_bursts.next_round_at(), self.incidents.next_record_due_at(), unblock_at];
         let mut wake_at = now + MAX_POLL_INTERVAL;
         for deadline in debounce_deadlines.chain(other_deadlines).flatten() {
             if deadline > now {
@@ -380,46 +408,50 @@ impl ClusterEngine {
         wake_at
     }
 
-    fn timing(&self, rule: &DiagnosisRule) -> DebounceTiming {
-        if self.policy.one_shot {
+    fn debounce_timing(&self, rule: &DiagnosisRule) -> DebounceTiming {
+        if self.action_policy.is_one_shot_check {
             DebounceTiming::from_millis(0, 0)
         } else {
-            self.settings.thresholds.timing(rule.name, rule.timing)
+            self.settings.threshold_overrides.debounce_timing(rule.name, rule.debounce_timing)
         }
     }
 
-    fn view(&self, poll: &PollContext) -> ClusterView<'_> {
+    fn cluster_view(&self, poll: &PollContext) -> ClusterView<'_> {
         ClusterView {
             cluster: &self.id,
             settings: &self.settings,
-            store: &self.observed.store,
-            ledger: &self.history.ledger,
+            store: &self.observation_state.store,
+            ledger: &self.past_runs.action_ledger,
             fleet: poll.fleet,
-            now: poll.now.mono,
-            wall: poll.now.wall,
-            one_shot: self.policy.one_shot,
-            enforce_freshness: self.policy.guards.requires_fresh_data(),
-            unverified_log: None,
+            now: poll.now.monotonic,
+            wall_clock_now: poll.now.wall,
+            is_one_shot: self.action_policy.is_one_shot_check,
+            enforce_freshness: self.action_policy.guards.requires_fresh_data(),
+            unverified_kernel_log: None,
         }
     }
 
     fn write_incidents(&mut self, open: &FindingGraph, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) {
         let now = poll.now;
         let needs_ack = |evaluation: &&PlaybookEvaluation| {
-            evaluation.check_results.blockers.iter().any(|blocker| blocker.unblock_condition == UnblockCondition::Ack)
+            evaluation
+                .check_results
+                .blockers
+                .iter()
+                .any(|blocker| blocker.unblock_condition == UnblockCondition::OperatorAck)
         };
         let exhausted: BTreeSet<_> =
-            evaluations.iter().filter(needs_ack).map(PlaybookEvaluation::finding_key).collect();
-        let tracked = &self.tracked;
+            evaluations.iter().filter(needs_ack).map(PlaybookEvaluation::trigger_key).collect();
+        let tracked = &self.tracked_findings;
         let unverifiable = |key: &FindingKey| {
-            tracked.get(key).is_some_and(|finding| finding.unknown_for(now.mono) >= UNVERIFIABLE_AFTER)
+            tracked.get(key).is_some_and(|finding| finding.unknown_duration(now.monotonic) >= UNVERIFIABLE_AFTER)
         };
-        let run = self.runs.current.as_ref();
+        let run = self.run_state.active_run.as_ref();
         // A run belongs to the incident that contains the finding of the run's node. Once that finding has closed, it
         // belongs to the incident that it was started for.
         let belongs_to = |run: &ActiveRun, id: &str, findings: &BTreeSet<FindingKey>| {
             let key = run.trigger_key();
-            if open.contains_key(&key) { findings.contains(&key) } else { run.incident.as_deref() == Some(id) }
+            if open.contains_key(&key) { findings.contains(&key) } else { run.incident_id.as_deref() == Some(id) }
         };
         let state = |id: &str, findings: &BTreeSet<FindingKey>| match run {
             Some(run) if belongs_to(run, id, findings) => match run.phase {
@@ -427,35 +459,42 @@ impl ClusterEngine {
                 RunPhase::Verifying { .. } => IncidentState::Verifying,
                 _ => IncidentState::Recovering,
             },
-            _ if findings.iter().any(|key| exhausted.contains(key)) => IncidentState::Exhausted,
+            _ if findings.iter().any(|key| exhausted.contains(key)) => IncidentState::PlaybookExhausted,
             _ if !findings.is_empty() && findings.iter().all(unverifiable) => IncidentState::Unverifiable,
             _ => IncidentState::Open,
         };
         let may_be_active = |key: &FindingKey| tracked.get(key).is_some_and(TrackedFinding::may_be_active);
-        poll.batch.records.extend(self.incidents.take_records(now.mono, self.policy.one_shot, state, may_be_active));
+        poll.journal_batch.records.extend(self.incidents.take_records(
+            now.monotonic,
+            self.action_policy.is_one_shot_check,
+            state,
+            may_be_active,
+        ));
     }
 
     /// Re-evaluates the route. Outputs a changed route, and records it if it is worth reporting.
     fn update_route(&mut self, poll: &mut PollContext) {
         let mut vip_lost = false;
         let mut lost_nodes = BTreeSet::new();
-        for (key, tracked) in self.tracked.iter().filter(|(_, tracked)| tracked.debouncer.open_since().is_some()) {
+        for (key, tracked) in
+            self.tracked_findings.iter().filter(|(_, tracked)| tracked.debouncer.open_since().is_some())
+        {
             vip_lost |= tracked.rule.has_tag(RuleTag::BypassVip);
-            if tracked.rule.class.is_failure()
+            if tracked.rule.severity.is_failure()
                 && matches!(tracked.rule.layer(), StackLayer::Machine | StackLayer::Apiserver)
             {
                 lost_nodes.extend(key.subject.node().cloned());
             }
         }
-        let mut router = std::mem::take(&mut self.router);
-        let before = router.route().clone();
-        let message = router.update(self.view(poll), vip_lost, &lost_nodes);
-        let route = router.route().clone();
-        self.router = router;
+        let mut router = std::mem::take(&mut self.route_selector);
+        let before = router.current_route().clone();
+        let message = router.update(self.cluster_view(poll), vip_lost, &lost_nodes);
+        let route = router.current_route().clone();
+        self.route_selector = router;
         if let Some(text) = message {
-            poll.batch.records.push(JournalRecord::Route { route: route.clone(), text });
+            poll.journal_batch.records.push(JournalRecord::RouteChanged { route: route.clone(), text });
         }
-        poll.output.route = if route == before { None } else { Some(route) };
+        poll.output.changed_route = if route == before { None } else { Some(route) };
     }
 
     fn build_status(
@@ -465,73 +504,85 @@ impl ClusterEngine {
         poll: &PollContext,
     ) -> ClusterStatus {
         let now = poll.now;
-        let findings = self.status_findings(open, now);
+        let findings = self.findings_for_status(open, now);
         let absent = findings.iter().map(|finding| &finding.key).filter(|key| !open.contains_key(key));
-        let flapping_absent = open.intermittent.iter().chain(absent).cloned().collect();
+        let flapping_absent = open.absent_intermittent_findings.iter().chain(absent).cloned().collect();
         // A flapping quorum does not count as lost.
         let is_quorum_lost = |(key, tracked): (&FindingKey, &TrackedFinding)| {
-            key.rule == diagnosis::ETCD_QUORUM_LOST && tracked.debouncer.open_since().is_some()
+            key.rule_name == diagnosis::ETCD_QUORUM_LOST_FINDING && tracked.debouncer.open_since().is_some()
         };
-        let quorum_lost = self.tracked.iter().any(is_quorum_lost);
+        let quorum_lost = self.tracked_findings.iter().any(is_quorum_lost);
         let status = ClusterStatus {
-            now,
+            evaluated_at: now,
             findings,
-            flapping_absent,
+            absent_flapping_findings: flapping_absent,
             shared_fault: None,
-            self_isolated: poll.fleet.network_checks > 0 && open.keys().any(|key| key.rule == isolated::RULE.name),
-            unknown: self.unknown_conditions(open),
-            incidents: self.incidents.open_incidents(),
-            recent_outages: self.incidents.recent_outage_count(poll.now.mono),
-            outage: None,
-            pending: self.tracked.keys_where(TrackedFinding::is_pending).collect(),
-            unverified: self.tracked.keys_where(TrackedFinding::is_unverified).collect(),
-            decisions: evaluations
+            is_defib_isolated: poll.fleet.network_check_count > 0
+                && open.keys().any(|key| key.rule_name == isolated::RULE.name),
+            unknown_conditions: self.unknown_conditions(open),
+            open_incidents: self.incidents.open_incidents(),
+            recent_outage_count: self.incidents.recent_outage_count(poll.now.monotonic),
+            latest_outage: None,
+            pending_findings: self.tracked_findings.keys_where(TrackedFinding::is_pending).collect(),
+            unverified_findings: self
+                .tracked_findings
+                .keys_where(TrackedFinding::has_only_unverified_evidence)
+                .collect(),
+            playbook_decisions: evaluations
                 .into_iter()
                 .map(|evaluation| status::PlaybookDecision {
                     playbook: evaluation.playbook.name.clone(),
-                    finding: evaluation.playbook.trigger.finding.finding_key(&evaluation.node),
+                    trigger_finding: evaluation.playbook.trigger.rule.finding_key(&evaluation.node),
                     node: evaluation.node,
                     check_results: evaluation.check_results,
                     proof: evaluation.playbook.proof,
                 })
                 .collect(),
-            limits: self.limit_usage(now),
-            run: self.runs.current.as_ref().map(|run| status::RunStatus {
+            limit_usage: self.limit_usage(now),
+            active_run: self.run_state.active_run.as_ref().map(|run| status::RunStatus {
                 id: run.id.clone(),
                 playbook: run.playbook.name.clone(),
                 node: run.target_node.clone(),
-                phase: run.phase.description(),
-                effect: run.playbook.mutating_step().and_then(Action::effect_description),
+                phase_description: run.phase.description(),
+                effect_description: run.playbook.mutating_step().and_then(Action::effect_description),
                 starts_at: run.phase.starts_at(),
-                modifies_node: run.playbook.class() != ActionClass::Harmless && !run.playbook.only_raises_cpu_share(),
+                modifies_node: run.playbook.action_class() != ActionClass::ReadOnly
+                    && !run.playbook.only_raises_cpu_share(),
             }),
-            proposal: self.proposal_status(now),
-            restore_plan: if quorum_lost { restoration::build_plan(&self.view(poll)) } else { None },
-            harm: self.history.breaker.harm().cloned(),
-            pauses: self.commands.pauses_since(None).map(|(pause, _)| pause.clone()).collect(),
-            vip_holder: self.view(poll).vip_holder().cloned(),
-            load_balancer_port: self.view(poll).load_balancer_port(),
-            route: self.router.route().clone(),
-            node_metrics: node_metrics::collect(&self.view(poll)),
-            workers: self.view(poll).workers().ok().cloned(),
-            unreadable_credentials: self.view(poll).unreadable_credential(),
-            journal_available: self.outbox.is_journal_available(),
-            changes: self.observed.store.changes.history(),
+            proposed_run: self.proposal_status(now),
+            etcd_restore_plan: if quorum_lost {
+                etcd_restore_plan::build_restore_plan(&self.cluster_view(poll))
+            } else {
+                None
+            },
+            unacknowledged_regression: self.past_runs.circuit_breaker.unacknowledged_regression().cloned(),
+            active_pauses: self.operator_commands.pauses_since(None).map(|(pause, _)| pause.clone()).collect(),
+            vip_holder: self.cluster_view(poll).vip_holder().cloned(),
+            load_balancer_port: self.cluster_view(poll).load_balancer_port(),
+            api_route: self.route_selector.current_route().clone(),
+            node_metrics: node_metrics::collect_node_metrics(&self.cluster_view(poll)),
+            workers: self.cluster_view(poll).workers().ok().cloned(),
+            unreadable_credentials: self.cluster_view(poll).unreadable_credential(),
+            is_journal_available: self.journal_outbox.is_journal_available(),
+            recent_changes: self.observation_state.store.change_tracker.history(),
         };
-        ClusterStatus { shared_fault: status.root_cause().and_then(|root| self.shared_fault(root, open)), ..status }
+        ClusterStatus {
+            shared_fault: status.root_cause().and_then(|root| self.find_shared_fault(root, open)),
+            ..status
+        }
     }
 
     /// Returns the findings whose state is unknown. An open finding is not listed a second time as unknown.
     fn unknown_conditions(&self, open: &FindingGraph) -> Vec<status::UnknownCondition> {
         let mut conditions = Vec::new();
-        for (key, tracked) in self.tracked.iter() {
-            if let Some(reason) = tracked.unknown_reason()
+        for (key, tracked) in self.tracked_findings.iter() {
+            if let Some(reason) = tracked.reportable_unknown_reason()
                 && !open.contains_key(key)
             {
                 conditions.push(status::UnknownCondition {
                     key: key.clone(),
                     layer: tracked.rule.layer(),
-                    class: tracked.rule.class,
+                    severity: tracked.rule.severity,
                     reason,
                 });
             }
@@ -541,14 +592,14 @@ impl ClusterEngine {
 
     fn limit_usage(&self, now: ClockReading) -> Arc<[LimitUsage]> {
         // Without a reservation, the use of the limits does not change.
-        if self.history.ledger.is_empty() && !self.status.limits.is_empty() {
-            return Arc::clone(&self.status.limits);
+        if self.past_runs.action_ledger.is_empty() && !self.status.limit_usage.is_empty() {
+            return Arc::clone(&self.status.limit_usage);
         }
-        let limited = self.policy.playbooks.iter().filter(|playbook| !playbook.is_read_only());
+        let limited = self.action_policy.playbooks.iter().filter(|playbook| !playbook.is_read_only());
         let id = &self.id;
         let nodes = &self.settings.nodes;
         let uses = |playbook: &Arc<Playbook>| {
-            self.history.ledger.limit_usages(id, nodes, &playbook.name, &playbook.limits, now)
+            self.past_runs.action_ledger.limit_usages(id, nodes, &playbook.name, &playbook.limits, now)
         };
         limited.flat_map(uses).collect()
     }
@@ -558,7 +609,7 @@ impl ClusterEngine {
 fn next_unblock_time(evaluations: &[PlaybookEvaluation], now: MonotonicTime) -> Option<MonotonicTime> {
     let blockers = evaluations.iter().flat_map(|evaluation| &evaluation.check_results.blockers);
     let times = blockers.filter_map(|blocker| match blocker.unblock_condition {
-        UnblockCondition::At(time) if time > now => Some(time),
+        UnblockCondition::AtTime(time) if time > now => Some(time),
         _ => None,
     });
     times.min()

@@ -4,23 +4,23 @@
 //! and stateless: the debouncer measures how long a condition lasts, and the view holds the history.
 
 pub(crate) mod apiserver;
+pub mod causal_map;
 pub(crate) mod etcd;
 pub(crate) mod host;
 mod kubeadm_steps;
 pub(crate) mod machine;
-pub mod map;
 pub mod memory;
 pub(crate) mod observer;
-pub(crate) mod place;
+pub(crate) mod placeholders;
 mod rule;
-pub(crate) mod servers;
+pub(crate) mod tls_endpoints;
 pub(crate) mod vip;
 mod workers;
 
-pub use map::{Component, FailureMode};
-pub use place::TemplateVars;
+pub use causal_map::{Component, FailureMode};
+pub use placeholders::TemplateVars;
 pub use rule::{DiagnosisRule, OutageImpact, RuleTag};
-pub use workers::placeholder_values as of_workers;
+pub use workers::worker_placeholder_values as of_workers;
 
 /// Every rule, from the lowest layer up. Within one [`Component`], a finding can explain those listed after it.
 pub static ALL_RULES: &[&DiagnosisRule] = &[
@@ -149,21 +149,21 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
 ];
 
 /// The finding that only the daemon can open. A one-shot check gets it from the daemon.
-pub const SAFETY_NET_BROKEN: &str = observer::safety_net_broken::RULE.name;
+pub const SAFETY_NET_BROKEN_FINDING: &str = observer::safety_net_broken::RULE.name;
 
 /// While this finding is open, no etcd member serves reads, and defib works out which snapshot a restore would use.
-pub const ETCD_QUORUM_LOST: &str = etcd::quorum_lost::RULE.name;
+pub const ETCD_QUORUM_LOST_FINDING: &str = etcd::quorum_lost::RULE.name;
 
-pub const ETCD_NO_LEADER: &str = etcd::no_leader::RULE.name;
+pub const ETCD_NO_LEADER_FINDING: &str = etcd::no_leader::RULE.name;
 
-pub const NODE_NOT_READY: &str = machine::node_not_ready::RULE.name;
+pub const NODE_NOT_READY_FINDING: &str = machine::node_not_ready::RULE.name;
 
 /// Looks up a rule by its public name.
 pub fn find_rule(name: &str) -> Option<&'static DiagnosisRule> {
     ALL_RULES.iter().copied().find(|rule| rule.name == name)
 }
 
-/// Whether the finding with this public name has [`RuleTag::HidesState`].
-pub fn limits_visibility(name: &str) -> bool {
-    find_rule(name).is_some_and(|rule| rule.has_tag(RuleTag::HidesState))
+/// Whether the finding with this public name has [`RuleTag::HidesClusterState`].
+pub fn finding_hides_cluster_state(name: &str) -> bool {
+    find_rule(name).is_some_and(|rule| rule.has_tag(RuleTag::HidesClusterState))
 }

@@ -16,7 +16,7 @@ pub enum Severity {
     /// Reads, writes or reconciliation fail for everyone. Opens an incident.
     Outage,
     /// One node has lost a function, while the others still serve. Opens an incident.
-    Degraded(NodeLoss),
+    Degraded(NodeImpact),
     /// Little or nothing is lost yet. A warning that may explain an outage.
     Risk,
     /// A possible improvement. Shown last, and explains nothing.
@@ -42,11 +42,11 @@ impl Severity {
 
 /// What one node no longer provides to its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NodeLoss {
+pub enum NodeImpact {
     /// Its API server. If all nodes lose it, that is an outage.
-    Api,
+    LosesApiServer,
     /// Redundancy: the cluster survives fewer further failures. Users notice nothing.
-    Redundancy,
+    ReducesRedundancy,
 }
 
 /// The layer of a finding, from the lowest to the highest.
@@ -68,7 +68,8 @@ pub enum StackLayer {
 
 impl StackLayer {
     /// Every layer that `check` shows as a row, in order.
-    pub const ROWS: [StackLayer; 4] = [StackLayer::Machine, StackLayer::Etcd, StackLayer::Apiserver, StackLayer::Vip];
+    pub const DISPLAYED_LAYERS: [StackLayer; 4] =
+        [StackLayer::Machine, StackLayer::Etcd, StackLayer::Apiserver, StackLayer::Vip];
 
     /// Returns the probe that shows whether the layer works. Without it the layer is not monitored. Other probes may be
     /// missing from a healthy layer: on kubeadm nothing reports containers, and a ready API server works.
@@ -135,7 +136,7 @@ impl fmt::Display for FindingSubject {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FindingKey {
     /// The rule's name.
-    pub rule: &'static str,
+    pub rule_name: &'static str,
     /// What the finding is about.
     pub subject: FindingSubject,
 }
@@ -143,8 +144,8 @@ pub struct FindingKey {
 impl fmt::Display for FindingKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.subject {
-            FindingSubject::Cluster => f.write_str(self.rule),
-            FindingSubject::Node(node) => write!(f, "{} {node}", self.rule),
+            FindingSubject::Cluster => f.write_str(self.rule_name),
+            FindingSubject::Node(node) => write!(f, "{} {node}", self.rule_name),
         }
     }
 }
@@ -168,7 +169,7 @@ pub struct Evidence {
     /// How long ago the condition began, if the evidence tells. Otherwise it began when defib first observed it.
     pub onset_age: Duration,
     /// How long ago a warning was last severe, or last occurred; `None` if it is mild.
-    pub acute_age: Option<Duration>,
+    pub last_severe_age: Option<Duration>,
     /// Adjustments to the finding's links in the causal map.
     pub causal_flags: CausalFlags,
 }
@@ -177,11 +178,11 @@ pub struct Evidence {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CausalFlags {
     /// The finding is too minor to explain another.
-    pub minor: bool,
+    pub is_too_minor_to_explain: bool,
     /// The finding names its own reason, so no warning explains it.
-    pub self_explained: bool,
+    pub is_self_explained: bool,
     /// The finding is a fault of the etcd leader, which handles every write, so it affects etcd's clients on all nodes.
-    pub leader_fault: bool,
+    pub is_etcd_leader_fault: bool,
 }
 
 impl RuleVerdict {
@@ -196,31 +197,31 @@ impl RuleVerdict {
     }
 
     /// Sets how long ago the condition last occurred, according to a log line. The onset is no later than that.
-    pub fn with_last_occurrence(self, age: Duration) -> RuleVerdict {
+    pub fn with_last_occurrence_age(self, age: Duration) -> RuleVerdict {
         self.map_evidence(|evidence| {
             evidence.onset_age = evidence.onset_age.max(age);
-            evidence.acute_age = Some(age);
+            evidence.last_severe_age = Some(age);
         })
     }
 
     /// Marks a warning as severe: it explains new faults, however long it has lasted.
-    pub fn with_severe(self, value: bool) -> RuleVerdict {
-        if value { self.map_evidence(|evidence| evidence.acute_age = Some(Duration::ZERO)) } else { self }
+    pub fn mark_severe_if(self, value: bool) -> RuleVerdict {
+        if value { self.map_evidence(|evidence| evidence.last_severe_age = Some(Duration::ZERO)) } else { self }
     }
 
-    /// See [`CausalFlags::minor`].
-    pub fn with_minor(self, value: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_flags.minor = value)
+    /// See [`CausalFlags::is_too_minor_to_explain`].
+    pub fn mark_minor_if(self, value: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_flags.is_too_minor_to_explain = value)
     }
 
-    /// See [`CausalFlags::self_explained`].
-    pub fn with_self_explained(self, value: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_flags.self_explained = value)
+    /// See [`CausalFlags::is_self_explained`].
+    pub fn mark_self_explained_if(self, value: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_flags.is_self_explained = value)
     }
 
-    /// See [`CausalFlags::leader_fault`].
-    pub fn with_leader_fault(self, value: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_flags.leader_fault = value)
+    /// See [`CausalFlags::is_etcd_leader_fault`].
+    pub fn mark_leader_fault_if(self, value: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_flags.is_etcd_leader_fault = value)
     }
 
     fn map_evidence(mut self, change: impl FnOnce(&mut Evidence)) -> RuleVerdict {

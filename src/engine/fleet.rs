@@ -1,8 +1,9 @@
 //! The engine's interface to all clusters: feed events in, then poll until there is no more output.
 //!
-//! After [`FleetEngine::handle`], call [`FleetEngine::poll`] until it returns `None`. Carry out each [`PollOutput`].
-//! Report [`EngineEvent::BatchStored`] for every batch, in order, and [`EngineEvent::StepEnded`] for every step. Call
-//! again at [`FleetEngine::wake_at`]. Deterministic: uses no clocks, sockets, files or randomness.
+//! After [`FleetEngine::handle_event`], call [`FleetEngine::poll`] until it returns `None`. Carry out each
+//! [`PollOutput`]. Report [`EngineEvent::BatchStored`] for every batch, in order, and [`EngineEvent::StepEnded`] for
+//! every step. Call again at [`FleetEngine::next_poll_at`]. Deterministic: uses no clocks, sockets, files or
+//! randomness.
 
 mod settings;
 
@@ -14,11 +15,11 @@ use std::time::Duration;
 pub use settings::FleetSettings;
 
 use crate::action::ActionClass;
-use crate::cluster::burst::ProbeRateLimiter;
-use crate::cluster::{ClusterEngine, ClusterSeed};
+use crate::cluster::probe_burst::ProbeRateLimiter;
+use crate::cluster::{ClusterEngine, RestoredClusterState};
 use crate::interface::command::{CommandReply, OperatorCommand};
 use crate::interface::event::{EngineEvent, ObserverHealth, PollOutput};
-use crate::interface::saved::SavedState;
+use crate::interface::saved_state::SavedState;
 use crate::interface::settings::ClusterSettings;
 use crate::interface::status::ClusterStatus;
 use crate::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
@@ -52,7 +53,8 @@ impl FleetEngine {
     pub fn restore(settings: &FleetSettings, saved: &SavedState, now: ClockReading) -> FleetEngine {
         let playbooks = shared_playbooks(settings);
         let new_cluster = |id: &ClusterId| ClusterEngine::new(cluster_seed(id, settings, &playbooks, saved, now));
-        let disruptive = saved.reservations.iter().filter(|reservation| reservation.class >= ActionClass::Disruptive);
+        let disruptive =
+            saved.reservations.iter().filter(|reservation| reservation.action_class >= ActionClass::Disruptive);
         let retired: BTreeSet<_> = disruptive
             .map(|reservation| &reservation.cluster)
             .filter(|id| !settings.clusters.contains_key(*id))
@@ -61,7 +63,7 @@ impl FleetEngine {
             slots: ClusterSlots::new(settings.clusters.keys().map(new_cluster)),
             retired: retired.into_iter().map(|id| (id.clone(), new_cluster(id))).collect(),
             last_responses: LastResponses::default(),
-            network_checks: settings.network_checks.iter().map(|address| (address.clone(), None)).collect(),
+            network_checks: settings.network_check_addresses.iter().map(|address| (address.clone(), None)).collect(),
             timer_lag: Duration::ZERO,
             pause_file: None,
             replies: ReplyAggregator::default(),
@@ -91,30 +93,30 @@ impl FleetEngine {
             let cluster = existing.or_else(|| self.retired.remove(id));
             let mut cluster =
                 cluster.unwrap_or_else(|| ClusterEngine::new(cluster_seed(id, settings, &playbooks, saved, saved_at)));
-            let moved_at = if is_added || moved.contains(id) { Some(now.mono) } else { None };
+            let moved_at = if is_added || moved.contains(id) { Some(now.monotonic) } else { None };
             cluster.reconfigure(config.clone(), settings.mode, Arc::clone(&playbooks), moved_at);
             if is_added {
-                let health = ObserverHealth { timer_lag: self.timer_lag, pause_file: self.pause_file.clone() };
-                cluster.handle(EngineEvent::ObserverHealth(health), now);
+                let health = ObserverHealth { timer_lag: self.timer_lag, pause_file_reason: self.pause_file.clone() };
+                cluster.handle_event(EngineEvent::ObserverHealth(health), now);
             }
             configured.push(cluster);
         }
         for (id, mut cluster) in previous {
-            cluster.reconfigure(ClusterSettings::default(), settings.mode, Arc::clone(&playbooks), Some(now.mono));
+            cluster.reconfigure(ClusterSettings::default(), settings.mode, Arc::clone(&playbooks), Some(now.monotonic));
             self.retired.insert(id, cluster);
         }
         self.slots = ClusterSlots::new(configured.into_iter());
         // The tracker identifies clusters by index, and the indexes have changed.
         self.last_responses = LastResponses::default();
         let carry_over = |address: &String| (address.clone(), self.network_checks.remove(address).flatten());
-        self.network_checks = settings.network_checks.iter().map(carry_over).collect();
+        self.network_checks = settings.network_check_addresses.iter().map(carry_over).collect();
         self.disruption_limits = settings.disruption_limits;
     }
 
     /// Replaces the pauses, limits and stops of these clusters with those in `saved`, after state was transferred
     /// between cluster names. Must be followed by [`FleetEngine::reconfigure`]. No run may be active in any of these
     /// clusters.
-    pub fn inherit(
+    pub fn inherit_safety_state(
         &mut self,
         settings: &FleetSettings,
         saved: &SavedState,
@@ -123,8 +125,9 @@ impl FleetEngine {
     ) {
         let playbooks = shared_playbooks(settings);
         for id in clusters {
-            let inherit =
-                |cluster: &mut ClusterEngine| cluster.inherit(cluster_seed(id, settings, &playbooks, saved, now));
+            let inherit = |cluster: &mut ClusterEngine| {
+                cluster.inherit_safety_state(cluster_seed(id, settings, &playbooks, saved, now))
+            };
             match (self.slots.find(id), self.retired.get_mut(id)) {
                 (Some(index), _) => self.slots.update(index, inherit),
                 (None, Some(cluster)) => inherit(cluster),
@@ -134,9 +137,9 @@ impl FleetEngine {
     }
 
     /// Applies one event. Ignores events for clusters that are not configured.
-    pub fn handle(&mut self, event: EngineEvent, now: ClockReading) {
+    pub fn handle_event(&mut self, event: EngineEvent, now: ClockReading) {
         let cluster = match &event {
-            EngineEvent::Observed(observation) => {
+            EngineEvent::ProbeCompleted(observation) => {
                 let Some(cluster) = observation.target.cluster() else {
                     self.record_network_check(observation);
                     return;
@@ -150,10 +153,10 @@ impl FleetEngine {
             }
             EngineEvent::ObserverHealth(health) => {
                 self.timer_lag = health.timer_lag;
-                if self.pause_file != health.pause_file {
-                    self.pause_file.clone_from(&health.pause_file);
+                if self.pause_file != health.pause_file_reason {
+                    self.pause_file.clone_from(&health.pause_file_reason);
                     for index in self.slots.indexes() {
-                        self.slots.update(index, |cluster| cluster.handle(event.clone(), now));
+                        self.slots.update(index, |cluster| cluster.handle_event(event.clone(), now));
                     }
                 }
                 return;
@@ -161,30 +164,31 @@ impl FleetEngine {
             EngineEvent::CommandReceived(command) => return self.dispatch_command(command, now),
         };
         let Some(index) = self.slots.find(cluster) else { return };
-        if let EngineEvent::Observed(observation) = &event
+        if let EngineEvent::ProbeCompleted(observation) = &event
             && observation.outcome.has_responded()
-            && !matches!(observation.target, ProbeTarget::Local(_))
+            && !matches!(observation.target, ProbeTarget::LocalCredentials(_))
         {
             self.last_responses.record(index, observation.finished_at);
         }
-        self.slots.update(index, |cluster| cluster.handle(event, now));
+        self.slots.update(index, |cluster| cluster.handle_event(event, now));
     }
 
     /// Passes a command to its cluster, or to all clusters.
     fn dispatch_command(&mut self, command: &OperatorCommand, now: ClockReading) {
-        let targets = match command.kind.cluster() {
+        let targets = match command.action.cluster() {
             None => self.slots.indexes(),
             Some(cluster) => match self.slots.find(cluster) {
                 Some(index) => index..index + 1,
                 None => {
-                    self.replies.refuse(command.id, format!("there is no cluster named {cluster}"));
+                    self.replies.refuse(command.request_id, format!("there is no cluster named {cluster}"));
                     return;
                 }
             },
         };
-        self.replies.expect(command.id, targets.len());
+        self.replies.expect(command.request_id, targets.len());
         for index in targets {
-            self.slots.update(index, |cluster| cluster.handle(EngineEvent::CommandReceived(command.clone()), now));
+            self.slots
+                .update(index, |cluster| cluster.handle_event(EngineEvent::CommandReceived(command.clone()), now));
         }
     }
 
@@ -198,23 +202,23 @@ impl FleetEngine {
 
     /// Returns the clusters that [`FleetEngine::poll`] evaluates at this time, in order.
     pub fn due_clusters(&self, now: ClockReading) -> impl Iterator<Item = &ClusterId> {
-        self.slots.due(now.mono).into_iter().map(|index| &self.slots.names[index])
+        self.slots.due(now.monotonic).into_iter().map(|index| &self.slots.names[index])
     }
 
     /// Returns the output of the next cluster that has work to do, or `None` if none has.
     pub fn poll(&mut self, now: ClockReading) -> Option<PollOutput> {
         if let Some(replies) = self.replies.take() {
-            return Some(PollOutput { replies, ..PollOutput::default() });
+            return Some(PollOutput { command_replies: replies, ..PollOutput::default() });
         }
-        for index in self.slots.due(now.mono) {
+        for index in self.slots.due(now.monotonic) {
             let fleet_context = self.fleet_context(index, now);
             let budget = &mut self.probe_budget;
             let polled = self.slots.update(index, |cluster| cluster.poll(now, fleet_context, budget));
             let Some(mut output) = polled else { continue };
-            if self.slots.clusters[index].has_wide_burst() {
-                output.probes.extend(self.due_network_checks(now));
+            if self.slots.clusters[index].has_wide_probe_burst() {
+                output.probes_to_send.extend(self.due_network_checks(now));
             }
-            output.replies = self.replies.aggregate(std::mem::take(&mut output.replies));
+            output.command_replies = self.replies.aggregate(std::mem::take(&mut output.command_replies));
             if !output.is_empty() {
                 return Some(output);
             }
@@ -228,7 +232,7 @@ impl FleetEngine {
         let mut due = Vec::new();
         for (address, latest) in &self.network_checks {
             let last_sent_at = latest.as_ref().map(|observation| observation.sent_at);
-            if self.probe_budget.try_acquire_if_stale(last_sent_at, now.mono) {
+            if self.probe_budget.try_acquire_if_stale(last_sent_at, now.monotonic) {
                 due.push((ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary));
             }
         }
@@ -238,21 +242,22 @@ impl FleetEngine {
     /// Returns what the evaluation of one cluster needs to know about all the others.
     fn fleet_context(&self, index: usize, now: ClockReading) -> FleetContext {
         let max_age = ProbeKind::Canary.max_age();
-        let is_fresh = |time: MonotonicTime| now.mono.since(time) <= max_age;
+        let is_fresh = |time: MonotonicTime| now.monotonic.duration_since(time) <= max_age;
         let recent_checks = || self.network_checks.values().flatten().filter(|check| is_fresh(check.finished_at));
         let check_responded = recent_checks().any(|check| check.outcome.has_responded());
         let retired = || self.retired.values().map(|cluster| (None, cluster));
         let with_actions =
             || self.slots.with_actions.iter().map(|&slot| (Some(slot), &self.slots.clusters[slot])).chain(retired());
         FleetContext {
-            network_checks: self.network_checks.len(),
-            network_checks_failed: recent_checks().filter(|check| !check.outcome.has_responded()).count(),
-            any_responds: check_responded || self.last_responses.last_except(index).is_some_and(is_fresh),
+            network_check_count: self.network_checks.len(),
+            failed_network_check_count: recent_checks().filter(|check| !check.outcome.has_responded()).count(),
+            has_response_outside_cluster: check_responded
+                || self.last_responses.last_except(index).is_some_and(is_fresh),
             timer_lag: self.timer_lag,
-            disruption_in_progress: with_actions()
-                .any(|(slot, cluster)| slot != Some(index) && cluster.is_disrupting(now)),
-            disruptive_limit: self.disruption_limits,
-            disruptive_usage: WindowUsage::from_ages(
+            is_other_cluster_disrupted: with_actions()
+                .any(|(slot, cluster)| slot != Some(index) && cluster.has_unverified_disruption(now)),
+            disruption_limits: self.disruption_limits,
+            disruption_usage: WindowUsage::from_run_ages(
                 with_actions().flat_map(|(_, cluster)| cluster.disruption_ages(now)),
                 self.disruption_limits.per_fleet,
             ),
@@ -260,7 +265,7 @@ impl FleetEngine {
     }
 
     /// When to call again if nothing happens before.
-    pub fn wake_at(&self) -> Option<MonotonicTime> {
+    pub fn next_poll_at(&self) -> Option<MonotonicTime> {
         if self.replies.is_empty() {
             self.slots.wake_queue.first().map(|(wake_at, _)| *wake_at)
         } else {
@@ -269,7 +274,7 @@ impl FleetEngine {
     }
 
     /// Returns the status of one cluster, or `None` if it is not configured.
-    pub fn status(&self, id: &ClusterId) -> Option<&ClusterStatus> {
+    pub fn cluster_status(&self, id: &ClusterId) -> Option<&ClusterStatus> {
         self.slots.find(id).map(|index| self.slots.clusters[index].status())
     }
 
@@ -291,24 +296,24 @@ fn cluster_seed(
     playbooks: &Arc<[Arc<Playbook>]>,
     saved: &SavedState,
     now: ClockReading,
-) -> ClusterSeed {
+) -> RestoredClusterState {
     let reservations = saved.reservations.iter().filter(|row| row.cluster == *id).cloned().collect();
-    let acks: Vec<_> = saved.acks.iter().filter(|ack| ack.value.cluster == *id).cloned().collect();
-    ClusterSeed {
+    let acks: Vec<_> = saved.playbook_acks.iter().filter(|ack| ack.value.cluster == *id).cloned().collect();
+    RestoredClusterState {
         id: id.clone(),
         settings: settings.clusters.get(id).cloned().unwrap_or_default(),
         mode: settings.mode,
-        one_shot: settings.one_shot,
+        is_one_shot_check: settings.is_one_shot,
         guards: settings.guards,
         playbooks: Arc::clone(playbooks),
-        ledger: ActionLedger::open(reservations, &acks, now),
-        last_incident: saved.last_incident.get(id).copied().unwrap_or(0),
-        incidents: saved.incidents.get(id).cloned().unwrap_or_default(),
-        unresolved: saved.unresolved.get(id).cloned().unwrap_or_default(),
-        harm: saved.harm.get(id).cloned(),
-        last_run: saved.last_run.get(id).copied().unwrap_or(0),
+        action_ledger: ActionLedger::from_saved_reservations(reservations, &acks, now),
+        last_incident_number: saved.last_incident_number.get(id).copied().unwrap_or(0),
+        open_incidents: saved.open_incidents.get(id).cloned().unwrap_or_default(),
+        unresolved_findings: saved.unresolved_findings.get(id).cloned().unwrap_or_default(),
+        unacknowledged_regression: saved.unacknowledged_regressions.get(id).cloned(),
+        last_run_number: saved.last_run_number.get(id).copied().unwrap_or(0),
         pause: saved.pauses.get(id).cloned(),
-        route: saved.routes.get(id).cloned().unwrap_or_default(),
+        api_route: saved.api_routes.get(id).cloned().unwrap_or_default(),
         now,
     }
 }
@@ -318,12 +323,12 @@ fn cluster_seed(
 struct ClusterSlots {
     names: Vec<ClusterId>,
     clusters: Vec<ClusterEngine>,
-    /// When each cluster is evaluated next ([`ClusterEngine::wake_at`]). `wake_queue` has the same times, earliest
+    /// When each cluster is evaluated next ([`ClusterEngine::next_poll_at`]). `wake_queue` has the same times, earliest
     /// first.
     wake_at: Vec<MonotonicTime>,
     wake_queue: BTreeSet<(MonotonicTime, usize)>,
-    /// Clusters in which a step is under way or was reserved ([`ClusterEngine::has_acted`]). Other clusters may have to
-    /// wait for them.
+    /// Clusters in which a step is under way or was reserved ([`ClusterEngine::has_run_or_reservation`]). Other
+    /// clusters may have to wait for them.
     with_actions: BTreeSet<usize>,
 }
 
@@ -331,11 +336,11 @@ impl ClusterSlots {
     /// `clusters` must be sorted by name.
     fn new(clusters: impl Iterator<Item = ClusterEngine>) -> ClusterSlots {
         let clusters: Vec<ClusterEngine> = clusters.collect();
-        let wake_at: Vec<MonotonicTime> = clusters.iter().map(ClusterEngine::wake_at).collect();
+        let wake_at: Vec<MonotonicTime> = clusters.iter().map(ClusterEngine::next_poll_at).collect();
         ClusterSlots {
             names: clusters.iter().map(|cluster| cluster.id().clone()).collect(),
             wake_queue: wake_at.iter().copied().zip(0..).collect(),
-            with_actions: (0..clusters.len()).filter(|&index| clusters[index].has_acted()).collect(),
+            with_actions: (0..clusters.len()).filter(|&index| clusters[index].has_run_or_reservation()).collect(),
             wake_at,
             clusters,
         }
@@ -360,14 +365,14 @@ impl ClusterSlots {
     fn update<T>(&mut self, index: usize, mutate: impl FnOnce(&mut ClusterEngine) -> T) -> T {
         let cluster = &mut self.clusters[index];
         let result = mutate(cluster);
-        let wake_at = cluster.wake_at();
+        let wake_at = cluster.next_poll_at();
         let previous = self.wake_at[index];
         if wake_at != previous {
             self.wake_queue.remove(&(previous, index));
             self.wake_queue.insert((wake_at, index));
             self.wake_at[index] = wake_at;
         }
-        if cluster.has_acted() {
+        if cluster.has_run_or_reservation() {
             self.with_actions.insert(index);
         } else {
             self.with_actions.remove(&index);

@@ -16,16 +16,16 @@
 //!   that follow from one cause, and knows whether its own network is down. The end of an incident, and an incident
 //!   that defib acts on, are written immediately.
 //! - **A finding that is open only because nothing newer is known** is no longer a cause if something contradicts it:
-//!   see [`FindingGraph::contradicted`].
+//!   see [`FindingGraph::contradicted_findings`].
 //! - **A finding that appears after one of defib's steps opens a separate incident** immediately. defib may have caused
 //!   it, so it is never counted as part of an earlier incident.
 //!
 //! Does not decide on repairs: playbooks, limits and escalations belong to a node's findings. An incident's history
 //! ends with the process; the open incidents are restored from the journal.
 
+pub mod etcd_restore_plan;
 mod graph;
 mod messages;
-pub mod restoration;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,10 +34,10 @@ use std::time::Duration;
 pub use self::graph::FindingGraph;
 pub(crate) use self::graph::{CausalNode, ClusterTopology};
 use self::messages::{UNVERIFIABLE_MESSAGE, describe_changes, incident_record};
-use crate::diagnosis::{self, Component, map};
+use crate::diagnosis::{self, Component, causal_map};
 use crate::finding::{FindingKey, Severity, StackLayer};
 use crate::interface::record::{IncidentState, JournalRecord};
-use crate::interface::saved::OpenIncident;
+use crate::interface::saved_state::OpenIncident;
 use crate::time::{MonotonicTime, SignedMonotonicTime};
 
 /// A change is written when it has lasted this long. If defib's own network is down, every node stops responding within
@@ -57,14 +57,14 @@ pub struct Incident {
     /// Its ID, such as `I-7`; unique within its cluster, over all processes that write one journal.
     pub id: String,
     /// When it last opened.
-    pub opened_at: MonotonicTime,
+    pub last_opened_at: MonotonicTime,
     /// The root cause. A recurring root may currently be closed.
-    pub root: FindingKey,
+    pub root_cause: FindingKey,
     /// Its open findings.
-    pub findings: BTreeSet<FindingKey>,
+    pub open_findings: BTreeSet<FindingKey>,
     pub state: IncidentState,
     /// How often it has opened.
-    pub open_count: u32,
+    pub times_opened: u32,
     /// When it first opened.
     pub first_opened_at: MonotonicTime,
 }
@@ -95,15 +95,15 @@ struct TrackedIncident {
     /// The current state. An incident that is over has no findings and is closed.
     current: Incident,
     /// The state that was last written; `None` if nothing was written since the incident opened.
-    written: Option<Incident>,
+    last_journaled_state: Option<Incident>,
     /// Since when the current state differs from the written one.
     dirty_since: Option<MonotonicTime>,
     /// defib acts on the incident, so it is written immediately.
     urgent: bool,
     /// The run after whose step it appeared.
-    after_run: Option<String>,
+    preceding_run_id: Option<String>,
     /// An earlier process opened it, so its duration is not known here.
-    inherited: bool,
+    is_from_earlier_process: bool,
     /// All its findings, including closed ones. Bounded by the cluster's rules and nodes.
     history: BTreeMap<FindingKey, FindingHistory>,
 }
@@ -120,9 +120,9 @@ struct FindingHistory {
 /// A step of defib that may be to blame for new findings.
 #[derive(Clone, Copy, Debug)]
 pub struct SuspectStep<'a> {
-    pub run: &'a str,
+    pub run_id: &'a str,
     /// Findings that began before this time are not caused by the step.
-    pub since: MonotonicTime,
+    pub suspect_since: MonotonicTime,
 }
 
 impl IncidentTracker {
@@ -132,7 +132,7 @@ impl IncidentTracker {
     }
 
     /// Continues the numbers of a renamed cluster. If it has no incidents of its own, it takes the open ones, too.
-    pub fn inherit(&mut self, last_number: u64, inherited: Vec<OpenIncident>) {
+    pub fn inherit_from_renamed_cluster(&mut self, last_number: u64, inherited: Vec<OpenIncident>) {
         self.last_number = self.last_number.max(last_number);
         if self.tracked.is_empty() {
             self.inherited = inherited;
@@ -140,12 +140,12 @@ impl IncidentTracker {
     }
 
     /// Forgets all observations. The open incidents are kept as after a restart of defib.
-    pub fn reset(&mut self) {
+    pub fn forget_observations(&mut self) {
         let mut inherited = std::mem::take(&mut self.inherited);
         for tracked in &self.tracked {
-            if tracked.is_open() && tracked.written.is_some() {
-                let Incident { id, root, findings, .. } = &tracked.current;
-                inherited.push(OpenIncident { id: id.clone(), root: root.clone(), findings: findings.clone() });
+            if tracked.is_open() && tracked.last_journaled_state.is_some() {
+                let Incident { id, root_cause: root, open_findings: findings, .. } = &tracked.current;
+                inherited.push(OpenIncident { id: id.clone(), root_cause: root.clone(), findings: findings.clone() });
             }
         }
         *self = IncidentTracker::restore(self.last_number, inherited);
@@ -155,7 +155,7 @@ impl IncidentTracker {
     pub fn open_incidents(&self) -> Vec<Incident> {
         let mut open: Vec<_> =
             self.tracked.iter().filter(|tracked| tracked.is_open()).map(|tracked| tracked.current.clone()).collect();
-        open.sort_by(|a, b| (a.opened_at, &a.id).cmp(&(b.opened_at, &b.id)));
+        open.sort_by(|a, b| (a.last_opened_at, &a.id).cmp(&(b.last_opened_at, &b.id)));
         open
     }
 
@@ -163,10 +163,11 @@ impl IncidentTracker {
     pub fn recent_outage_count(&self, now: MonotonicTime) -> u32 {
         let ended_outages = |tracked: &TrackedIncident| {
             let outages = tracked.history.iter().filter(|(key, history)| {
-                let is_outage = diagnosis::find_rule(key.rule).is_some_and(|rule| rule.class == Severity::Outage);
+                let is_outage =
+                    diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.severity == Severity::Outage);
                 is_outage
-                    && !tracked.current.findings.contains(key)
-                    && now.since(history.last_seen) <= RECURRENCE_WINDOW
+                    && !tracked.current.open_findings.contains(key)
+                    && now.duration_since(history.last_seen) <= RECURRENCE_WINDOW
             });
             outages.map(|(_, history)| history.join_count).max().unwrap_or_default()
         };
@@ -174,20 +175,20 @@ impl IncidentTracker {
     }
 
     /// When the next change will have lasted long enough to be written.
-    pub fn wake_at(&self) -> Option<MonotonicTime> {
+    pub fn next_record_due_at(&self) -> Option<MonotonicTime> {
         self.tracked.iter().filter_map(|tracked| tracked.dirty_since).min().map(|since| since + WRITE_DELAY)
     }
 
     /// Marks a finding's incident to be written immediately, because defib acts on it. Returns the incident's ID.
-    pub fn mark_urgent(&mut self, key: &FindingKey) -> Option<String> {
-        let tracked = self.tracked.iter_mut().find(|tracked| tracked.current.findings.contains(key))?;
+    pub fn mark_for_immediate_write(&mut self, key: &FindingKey) -> Option<String> {
+        let tracked = self.tracked.iter_mut().find(|tracked| tracked.current.open_findings.contains(key))?;
         tracked.urgent = true;
         Some(tracked.current.id.clone())
     }
 
     /// Groups the open findings into incidents. `step` is the step that is running or being verified.
     pub fn group_findings(&mut self, graph: &FindingGraph, step: Option<SuspectStep<'_>>, now: MonotonicTime) {
-        let suspect = step.map(|step| (step.run, step.since));
+        let suspect = step.map(|step| (step.run_id, step.suspect_since));
         let is_unchanged = |(last_graph, last_step): &(FindingGraph, Option<(String, MonotonicTime)>)| {
             last_graph == graph && last_step.as_ref().map(|(run, since)| (run.as_str(), *since)) == suspect
         };
@@ -200,19 +201,19 @@ impl IncidentTracker {
         self.last_input = Some((graph.clone(), suspect.map(|(run, since)| (run.to_owned(), since))));
         self.resume_inherited(graph, now);
         let previous = self.prune_expired(now);
-        let findings = self.tracked.iter_mut().flat_map(|tracked| std::mem::take(&mut tracked.current.findings));
+        let findings = self.tracked.iter_mut().flat_map(|tracked| std::mem::take(&mut tracked.current.open_findings));
         let oom_kills: BTreeSet<FindingKey> = findings.filter(is_oom_kill).collect();
         let after_step = self.findings_after_step(graph, step, previous);
         let starts_group = |key: &FindingKey| is_failure(key) || oom_kills.contains(key);
         for group in causal_groups_from(graph, starts_group, |key| !after_step.contains(key)) {
             self.assign_group(group, graph, None, (previous, now));
         }
-        let run = step.map_or("", |step| step.run);
+        let run = step.map_or("", |step| step.run_id);
         for group in causal_groups(graph, |key| after_step.contains(key)) {
             self.assign_group(group, graph, Some(run), (previous, now));
         }
-        for tracked in self.tracked.iter_mut().filter(|tracked| !tracked.current.findings.is_empty()) {
-            for key in &tracked.current.findings {
+        for tracked in self.tracked.iter_mut().filter(|tracked| !tracked.current.open_findings.is_empty()) {
+            for key in &tracked.current.open_findings {
                 let history = tracked.history.entry(key.clone()).or_default();
                 history.join_count += u32::from(history.join_count == 0 || history.last_seen < previous);
                 history.last_seen = now;
@@ -225,7 +226,7 @@ impl IncidentTracker {
     fn prune_expired(&mut self, now: MonotonicTime) -> MonotonicTime {
         let previous = std::mem::replace(&mut self.grouped_at, now);
         self.tracked.retain(|tracked| {
-            tracked.history.values().any(|history| previous.since(history.last_seen) <= RECURRENCE_WINDOW)
+            tracked.history.values().any(|history| previous.duration_since(history.last_seen) <= RECURRENCE_WINDOW)
         });
         previous
     }
@@ -234,7 +235,7 @@ impl IncidentTracker {
     fn refresh_timestamps(&mut self, now: MonotonicTime) {
         self.prune_expired(now);
         for tracked in &mut self.tracked {
-            for key in &tracked.current.findings {
+            for key in &tracked.current.open_findings {
                 if let Some(history) = tracked.history.get_mut(key) {
                     history.last_seen = now;
                 }
@@ -251,8 +252,10 @@ impl IncidentTracker {
     ) -> BTreeSet<FindingKey> {
         let is_after_step =
             |key: &&FindingKey| match self.tracked.iter().find(|tracked| tracked.had_recently(key, previous)) {
-                Some(tracked) => tracked.after_run.is_some(),
-                None => step.is_some_and(|step| graph.onset(key) >= Some(SignedMonotonicTime::from(step.since))),
+                Some(tracked) => tracked.preceding_run_id.is_some(),
+                None => {
+                    step.is_some_and(|step| graph.onset_at(key) >= Some(SignedMonotonicTime::from(step.suspect_since)))
+                }
             };
         graph.keys().filter(|key| is_failure(key)).filter(is_after_step).cloned().collect()
     }
@@ -268,9 +271,11 @@ impl IncidentTracker {
         let Some(root) = find_root(&group, graph) else { return };
         let since = graph.get(&root).copied().unwrap_or(now);
         let matches_group = |tracked: &TrackedIncident| {
-            let gap = since.since(tracked.current.opened_at).max(tracked.current.opened_at.since(since));
-            let spreads = tracked.current.root.rule == root.rule && gap <= RECURRENCE_WINDOW;
-            tracked.after_run.is_some() == after.is_some()
+            let gap = since
+                .duration_since(tracked.current.last_opened_at)
+                .max(tracked.current.last_opened_at.duration_since(since));
+            let spreads = tracked.current.root_cause.rule_name == root.rule_name && gap <= RECURRENCE_WINDOW;
+            tracked.preceding_run_id.is_some() == after.is_some()
                 && (spreads || group.iter().any(|key| tracked.had_recently(key, previous)))
         };
         let (mut matching, others): (Vec<_>, Vec<_>) =
@@ -284,18 +289,18 @@ impl IncidentTracker {
             TrackedIncident::new(format!("I-{}", self.last_number), root, after, now)
         });
         for duplicate in matching {
-            self.merged.extend(duplicate.merge_record(&tracked.current.id, now));
+            self.merged.extend(duplicate.merged_into_record(&tracked.current.id, now));
             tracked.merge(duplicate);
         }
-        tracked.current.findings.extend(group);
+        tracked.current.open_findings.extend(group);
         if tracked.current.state == IncidentState::Closed {
             tracked.current = Incident {
-                opened_at: now,
+                last_opened_at: now,
                 state: IncidentState::Open,
-                open_count: tracked.current.open_count + 1,
+                times_opened: tracked.current.times_opened + 1,
                 ..tracked.current
             };
-            tracked.written = None;
+            tracked.last_journaled_state = None;
             tracked.dirty_since = None;
         }
         self.tracked.push(tracked);
@@ -314,23 +319,23 @@ impl IncidentTracker {
         let mut records = std::mem::take(&mut self.merged);
         self.write_inherited(&state_of, may_persist, &mut records);
         for tracked in self.tracked.iter_mut().filter(|tracked| tracked.current.state != IncidentState::Closed) {
-            if tracked.current.findings.is_empty() {
+            if tracked.current.open_findings.is_empty() {
                 tracked.close(now, &mut records);
                 continue;
             }
-            tracked.current.state = state_of(&tracked.current.id, &tracked.current.findings);
-            if tracked.written.as_ref() == Some(&tracked.current) {
+            tracked.current.state = state_of(&tracked.current.id, &tracked.current.open_findings);
+            if tracked.last_journaled_state.as_ref() == Some(&tracked.current) {
                 tracked.dirty_since = None;
                 continue;
             }
             let since = *tracked.dirty_since.get_or_insert(now);
-            if one_shot || tracked.needs_immediate_write() || now.since(since) >= WRITE_DELAY {
-                let text = match &tracked.written {
+            if one_shot || tracked.needs_immediate_write() || now.duration_since(since) >= WRITE_DELAY {
+                let text = match &tracked.last_journaled_state {
                     Some(written) => describe_changes(written, &tracked.current),
                     None => tracked.opening_message(),
                 };
                 records.push(incident_record(&tracked.current, text));
-                tracked.written = Some(tracked.current.clone());
+                tracked.last_journaled_state = Some(tracked.current.clone());
                 tracked.dirty_since = None;
                 tracked.urgent = false;
             }
@@ -344,13 +349,14 @@ impl IncidentTracker {
         let (reopened, unseen): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.inherited).into_iter().partition(is_open_again);
         self.inherited = unseen;
-        for OpenIncident { id, root, findings } in reopened {
+        for OpenIncident { id, root_cause: root, findings } in reopened {
             let mut tracked = TrackedIncident::new(id, root, None, now);
             tracked.history =
                 findings.iter().map(|key| (key.clone(), FindingHistory { last_seen: now, join_count: 1 })).collect();
             // Forces the repair state to be written again.
-            tracked.written = Some(Incident { findings, state: IncidentState::Closed, ..tracked.current.clone() });
-            tracked.inherited = true;
+            tracked.last_journaled_state =
+                Some(Incident { open_findings: findings, state: IncidentState::Closed, ..tracked.current.clone() });
+            tracked.is_from_earlier_process = true;
             self.tracked.push(tracked);
         }
     }
@@ -370,13 +376,25 @@ impl IncidentTracker {
                 let state = IncidentState::Closed;
                 let findings = Vec::new();
                 let text = "resolved (not seen since defib restarted)".to_owned();
-                records.push(JournalRecord::Incident { incident: open.id.clone(), state, root: None, findings, text });
+                records.push(JournalRecord::IncidentChanged {
+                    incident_id: open.id.clone(),
+                    state,
+                    root_cause: None,
+                    open_findings: findings,
+                    text,
+                });
             } else if state_of(&open.id, &open.findings) == unverifiable && self.unverifiable.insert(open.id.clone()) {
                 let incident = open.id.clone();
                 let findings = open.findings.iter().cloned().collect();
-                let root = Some(open.root.clone());
+                let root = Some(open.root_cause.clone());
                 let text = UNVERIFIABLE_MESSAGE.to_owned();
-                records.push(JournalRecord::Incident { incident, state: unverifiable, root, findings, text });
+                records.push(JournalRecord::IncidentChanged {
+                    incident_id: incident,
+                    state: unverifiable,
+                    root_cause: root,
+                    open_findings: findings,
+                    text,
+                });
             }
             persists
         });
@@ -388,13 +406,21 @@ impl TrackedIncident {
         let findings = BTreeSet::new();
         let state = IncidentState::Open;
         TrackedIncident {
-            current: Incident { id, opened_at: now, root, findings, state, open_count: 1, first_opened_at: now },
-            written: None,
+            current: Incident {
+                id,
+                last_opened_at: now,
+                root_cause: root,
+                open_findings: findings,
+                state,
+                times_opened: 1,
+                first_opened_at: now,
+            },
+            last_journaled_state: None,
             dirty_since: None,
             // The findings are not grouped with others, so nothing waits.
             urgent: after.is_some(),
-            after_run: after.map(str::to_owned),
-            inherited: false,
+            preceding_run_id: after.map(str::to_owned),
+            is_from_earlier_process: false,
             history: BTreeMap::new(),
         }
     }
@@ -406,7 +432,7 @@ impl TrackedIncident {
     /// Closes the incident and appends its last records.
     fn close(&mut self, now: MonotonicTime, records: &mut Vec<JournalRecord>) {
         // It was open, if only for a moment.
-        if self.written.is_none() {
+        if self.last_journaled_state.is_none() {
             records.push(incident_record(&self.current, self.opening_message()));
         }
         self.current.state = IncidentState::Closed;
@@ -417,30 +443,31 @@ impl TrackedIncident {
 
     /// Whether the unwritten change must not wait for [`WRITE_DELAY`].
     fn needs_immediate_write(&self) -> bool {
-        let written_state = match &self.written {
+        let written_state = match &self.last_journaled_state {
             Some(written) if written.state != IncidentState::Closed => written.state,
             // An incident that was open before a restart of defib counts as new.
             _ => IncidentState::Open,
         };
         // During a repair, operators read the incident to see what the repair is for.
         let is_repairing = matches!(self.current.state, IncidentState::Recovering | IncidentState::Verifying);
-        let root_changed = self.written.as_ref().is_some_and(|written| written.root != self.current.root);
+        let root_changed =
+            self.last_journaled_state.as_ref().is_some_and(|written| written.root_cause != self.current.root_cause);
         self.urgent || written_state != self.current.state || (is_repairing && root_changed)
     }
 
     /// Whether the incident is over, or its root is open.
     fn is_root_current(&self) -> bool {
-        self.current.findings.is_empty() || self.current.findings.contains(&self.current.root)
+        self.current.open_findings.is_empty() || self.current.open_findings.contains(&self.current.root_cause)
     }
 
     /// Whether the finding was part of the incident at `previous`, or shortly before.
     fn had_recently(&self, key: &FindingKey, previous: MonotonicTime) -> bool {
-        self.history.get(key).is_some_and(|history| previous.since(history.last_seen) <= RECURRENCE_WINDOW)
+        self.history.get(key).is_some_and(|history| previous.duration_since(history.last_seen) <= RECURRENCE_WINDOW)
     }
 
     /// Merges another incident into this one.
     fn merge(&mut self, duplicate: TrackedIncident) {
-        self.current.findings.extend(duplicate.current.findings);
+        self.current.open_findings.extend(duplicate.current.open_findings);
         self.urgent |= duplicate.urgent;
         for (key, history) in duplicate.history {
             let merged = self.history.entry(key).or_default();
@@ -453,36 +480,41 @@ impl TrackedIncident {
 
     /// Chooses the root of the group that reaches the highest layer, because users notice that group.
     fn update_root(&mut self, graph: &FindingGraph, now: MonotonicTime) {
-        let subgroups = causal_groups(graph, |key| self.current.findings.contains(key));
+        let subgroups = causal_groups(graph, |key| self.current.open_findings.contains(key));
         let ranked = |group: &BTreeSet<FindingKey>| {
             Some((Reverse(highest_layer(group)), root_rank(&find_root(group, graph)?, graph)))
         };
         let Some((_, (.., root))) = subgroups.iter().filter_map(ranked).min() else { return };
-        if root != self.current.root && !self.keeps_root(&root, graph, now) {
-            self.current.root = root;
+        if root != self.current.root_cause && !self.keeps_root(&root, graph, now) {
+            self.current.root_cause = root;
         }
     }
 
     /// Whether the root stays although the open findings would make `candidate` the root.
     fn keeps_root(&self, candidate: &FindingKey, graph: &FindingGraph, now: MonotonicTime) -> bool {
-        let current = &self.current.root;
+        let current = &self.current.root_cause;
         let Some(history) = self.history.get(current) else { return false };
-        if now.since(history.last_seen) > RECURRENCE_WINDOW {
+        if now.duration_since(history.last_seen) > RECURRENCE_WINDOW {
             return false;
         }
-        let causes_candidate = || match (diagnosis::find_rule(current.rule), diagnosis::find_rule(candidate.rule)) {
-            (Some(current), Some(candidate)) => !current.class.is_failure() && map::can_cause(current, candidate),
-            _ => false,
-        };
+        let causes_candidate =
+            || match (diagnosis::find_rule(current.rule_name), diagnosis::find_rule(candidate.rule_name)) {
+                (Some(current), Some(candidate)) => {
+                    !current.severity.is_failure() && causal_map::can_cause(current, candidate)
+                }
+                _ => false,
+            };
         let stays = if history.join_count >= RECURRENCE_THRESHOLD {
-            current.rule == candidate.rule || graph.intermittent.contains(candidate) || causes_candidate()
+            current.rule_name == candidate.rule_name
+                || graph.absent_intermittent_findings.contains(candidate)
+                || causes_candidate()
         } else {
             !graph.contains_key(current)
                 && is_failure(candidate)
-                && graph.onset(candidate) <= Some(SignedMonotonicTime::from(history.last_seen))
+                && graph.onset_at(candidate) <= Some(SignedMonotonicTime::from(history.last_seen))
                 && causes_candidate()
         };
-        stays && !graph.contradicted.contains_key(current)
+        stays && !graph.contradicted_findings.contains_key(current)
     }
 }
 
@@ -520,13 +552,13 @@ fn causal_groups_from(
 }
 
 fn is_failure(key: &FindingKey) -> bool {
-    diagnosis::find_rule(key.rule).is_some_and(|rule| rule.class.is_failure())
+    diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.severity.is_failure())
 }
 
 /// Whether the finding reports a recent OOM kill in the control plane.
 fn is_oom_kill(key: &FindingKey) -> bool {
-    diagnosis::find_rule(key.rule)
-        .is_some_and(|rule| matches!(rule.component, Component::ApiMemory | Component::EtcdMemory))
+    diagnosis::find_rule(key.rule_name)
+        .is_some_and(|rule| matches!(rule.component, Component::ApiserverMemory | Component::EtcdMemory))
 }
 
 fn highest_layer(group: &BTreeSet<FindingKey>) -> Option<StackLayer> {
@@ -548,9 +580,9 @@ fn root_rank(
     key: &FindingKey,
     graph: &FindingGraph,
 ) -> (bool, Reverse<usize>, Option<Component>, Option<MonotonicTime>, FindingKey) {
-    let component = diagnosis::find_rule(key.rule).map(|rule| rule.component);
+    let component = diagnosis::find_rule(key.rule_name).map(|rule| rule.component);
     (
-        graph.contradicted.contains_key(key),
+        graph.contradicted_findings.contains_key(key),
         Reverse(graph.caused_outage_count(key)),
         component,
         graph.get(key).copied(),
@@ -559,7 +591,7 @@ fn root_rank(
 }
 
 fn layer_of(key: &FindingKey) -> Option<StackLayer> {
-    diagnosis::find_rule(key.rule).map(|rule| rule.layer())
+    diagnosis::find_rule(key.rule_name).map(|rule| rule.layer())
 }
 
 #[cfg(test)]
@@ -580,7 +612,7 @@ mod tests {
     fn key(name: &str) -> FindingKey {
         let (rule, node) = name.split_once(' ').unwrap_or((name, ""));
         let subject = if node.is_empty() { FindingSubject::Cluster } else { FindingSubject::Node(node.to_owned()) };
-        FindingKey { rule: diagnosis::find_rule(rule).unwrap().name, subject }
+        FindingKey { rule_name: diagnosis::find_rule(rule).unwrap().name, subject }
     }
 
     impl IncidentHarness {
@@ -596,20 +628,23 @@ mod tests {
                     self.since.entry(key.clone()).or_insert(now);
                 }
                 let graph = FindingGraph::from_journal(&self.since, 3);
-                let step =
-                    self.step_since_s.map(|since_s| SuspectStep { run: "R-1", since: MonotonicTime(since_s * 1_000) });
+                let step = self
+                    .step_since_s
+                    .map(|since_s| SuspectStep { run_id: "R-1", suspect_since: MonotonicTime(since_s * 1_000) });
                 self.incidents.group_findings(&graph, step, now);
                 written.extend(self.incidents.take_records(now, false, |_, _| IncidentState::Open, |_| false));
             }
             let format_record = |record| match record {
-                JournalRecord::Incident { incident, state, text, .. } => format!("{incident} {state}: {text}"),
+                JournalRecord::IncidentChanged { incident_id: incident, state, text, .. } => {
+                    format!("{incident} {state}: {text}")
+                }
                 unexpected => panic!("{unexpected:?}"),
             };
             written.into_iter().map(format_record).collect()
         }
 
         fn roots(&self) -> Vec<String> {
-            self.incidents.open_incidents().iter().map(|incident| incident.root.to_string()).collect()
+            self.incidents.open_incidents().iter().map(|incident| incident.root_cause.to_string()).collect()
         }
     }
 
@@ -622,7 +657,7 @@ mod tests {
         assert_eq!(harness.advance(10, &both), ["I-1 open: root kubelet-down cp1; also apiserver-down cp1"]);
         let three = [both[0], both[1], "etcd-member-down cp3"];
         assert_eq!(harness.advance(1, &three), [""; 0]);
-        assert_eq!(harness.incidents.mark_urgent(&key("etcd-member-down cp3")), Some("I-2".to_owned()));
+        assert_eq!(harness.incidents.mark_for_immediate_write(&key("etcd-member-down cp3")), Some("I-2".to_owned()));
         assert_eq!(harness.advance(1, &three), ["I-2 open: root etcd-member-down cp3"]);
         assert_eq!(harness.advance(1, &both), ["I-2 closed: over after 2s"]);
         assert_eq!(harness.advance(1, &[both[0], both[1], "etcd-member-hung cp2"]), [""; 0]);

@@ -3,6 +3,6 @@
 pub mod command;
 pub mod event;
 pub mod record;
-pub mod saved;
+pub mod saved_state;
 pub mod settings;
 pub mod status;

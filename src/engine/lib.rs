@@ -6,18 +6,17 @@
 //! - Every rule of [`diagnosis::ALL_RULES`] is re-evaluated over the [`state::view::ClusterView`].
 //! - A [`time::debounce::Debouncer`] decides when a finding opens and closes.
 //! - Open findings are grouped into [`incident`]s with a root cause.
-//! - Every [`check`] is evaluated for every [`playbook`] that a finding triggers.
+//! - Every [`safety_check`] is evaluated for every [`playbook`] that a finding triggers.
 //! - If no check blocks it, a run requests fresh probes, makes a reservation in the [`safety::ledger`], waits until
 //!   that is durable, and is evaluated again. Then it returns an [`interface::event::StepPermit`]: a one-time permit
 //!   for one action.
 //!
-//! [`state::route`] selects the API server to use while the VIP is down.
+//! [`state::api_route`] selects the API server to use while the VIP is down.
 //!
 //! The engine uses no clock, I/O or randomness, and never panics on input. It is deterministic, its memory is bounded
 //! by the configuration, and it depends on no other crate.
 
 pub mod action;
-pub mod check;
 mod cluster;
 pub mod diagnosis;
 pub mod finding;
@@ -29,5 +28,6 @@ pub mod platform;
 pub mod playbook;
 pub mod reason;
 pub mod safety;
+pub mod safety_check;
 pub mod state;
 pub mod time;

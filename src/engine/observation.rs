@@ -10,36 +10,36 @@ use std::time::Duration;
 use crate::time::{MonotonicTime, UnixMs};
 
 mod certificate;
-mod change;
 mod cluster_api;
+mod cluster_change;
 mod container_exit;
 mod hypervisor;
-mod identity;
-mod kind;
-mod leaders;
+mod leader_election_leases;
 mod log_faults;
-mod memory;
+mod machine_identity;
 mod node;
 mod node_leases;
+mod oom_kills;
+mod probe_kind;
 mod samples;
 mod tls;
 mod workers;
 
 pub use certificate::{ServerCertificate, TlsServer, renewal_margin};
-pub use change::{ChangeKind, ClusterChange, NewWorkloads, StartedHostTask};
 pub use cluster_api::{ClusterApiState, MachineReplacement};
+pub use cluster_change::{ChangeKind, ClusterChange, NewWorkloads, StartedHostTask};
 pub use container_exit::{ContainerExit, ExitCause};
 pub use hypervisor::{
-    DefibLocation, GuestUsage, HA_ERROR, HostTask, HypervisorHost, VirtualMachine, VmActivity, VmPermissions, VmState,
-    VmStopInitiator,
+    DefibLocation, GuestUsage, HA_STATE_ERROR, HostTask, HypervisorHost, VirtualMachine, VmActivity, VmPermissions,
+    VmState, VmStopInitiator,
 };
-pub use identity::MachineIdentity;
-pub use kind::{FromProbeData, PROBES, ProbeData, ProbeKind, ProbeRequirement, ProbeScope, ProbeSpec};
-pub use leaders::LeaderLeases;
+pub use leader_election_leases::LeaderElectionLeases;
 pub use log_faults::{DiskError, KernelStall, PodStartFailure, PodStartProblem, StallKind};
-pub use memory::{MemoryConsumer, OomKill, OomReport, OomScope};
+pub use machine_identity::MachineIdentity;
 pub use node::{BootStage, NodeAccess, NodeService, NodeServices, ServiceRole, ServiceState};
 pub use node_leases::NodeLeases;
+pub use oom_kills::{MemoryConsumer, OomKill, OomReport, OomScope};
+pub use probe_kind::{FromProbeData, PROBES, ProbeData, ProbeKind, ProbeRequirement, ProbeScope, ProbeSpec};
 pub use samples::{
     CpuTimes, CredentialInfo, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics, FilesystemUsage, HistogramSample,
     MachineMetrics, ShippedLogs, SnapshotInfo, SnapshotStatus, SubsystemHealth,
@@ -61,7 +61,7 @@ pub enum ProbeTarget {
     /// A cluster's VIP.
     Vip(ClusterId),
     /// defib's own credentials for a cluster.
-    Local(ClusterId),
+    LocalCredentials(ClusterId),
     /// A network check address outside every cluster. It shows only whether defib's own network works.
     NetworkCheck(String),
 }
@@ -70,7 +70,9 @@ impl ProbeTarget {
     /// The cluster to which this target belongs; `None` for a network check address, which concerns all clusters.
     pub fn cluster(&self) -> Option<&ClusterId> {
         match self {
-            ProbeTarget::Node(cluster, _) | ProbeTarget::Vip(cluster) | ProbeTarget::Local(cluster) => Some(cluster),
+            ProbeTarget::Node(cluster, _) | ProbeTarget::Vip(cluster) | ProbeTarget::LocalCredentials(cluster) => {
+                Some(cluster)
+            }
             ProbeTarget::NetworkCheck(_) => None,
         }
     }
@@ -79,7 +81,7 @@ impl ProbeTarget {
     pub fn node(&self) -> Option<&NodeName> {
         match self {
             ProbeTarget::Node(_, node) => Some(node),
-            ProbeTarget::Vip(_) | ProbeTarget::Local(_) | ProbeTarget::NetworkCheck(_) => None,
+            ProbeTarget::Vip(_) | ProbeTarget::LocalCredentials(_) | ProbeTarget::NetworkCheck(_) => None,
         }
     }
 }
@@ -89,7 +91,7 @@ impl fmt::Display for ProbeTarget {
         match self {
             ProbeTarget::Node(_, node) => f.write_str(node),
             ProbeTarget::Vip(_) => f.write_str("vip"),
-            ProbeTarget::Local(_) => f.write_str("own"),
+            ProbeTarget::LocalCredentials(_) => f.write_str("own"),
             ProbeTarget::NetworkCheck(address) => write!(f, "canary {address}"),
         }
     }
@@ -99,21 +101,21 @@ impl fmt::Display for ProbeTarget {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ProbePath {
     /// At the node's own address.
-    Direct,
+    NodeAddress,
     /// At the cluster's VIP.
     Vip,
     /// Through the load balancer at this port of the cluster's endpoint. Any node may answer.
     LoadBalancer(u16),
     /// Through the machine's Talos API, at the node's own address.
-    Talos,
+    TalosApi,
     /// Through the node's hypervisor, which responds even if the node does not.
     Hypervisor,
     /// On defib's own disk, without any connection.
-    Local,
+    LocalDisk,
     /// To an address outside the clusters.
-    External,
+    ExternalAddress,
     /// No request was sent: Talos's watches report no change since the response to the request at `sent_at`.
-    Watch,
+    TalosWatch,
 }
 
 /// The result of one probe at one time.
@@ -147,7 +149,7 @@ impl ProbeOutcome {
         match self {
             ProbeOutcome::Healthy(_)
             | ProbeOutcome::Unknown(
-                UnknownCause::Unauthorized(_) | UnknownCause::NoCredential | UnknownCause::Unreadable(_),
+                UnknownCause::Unauthorized(_) | UnknownCause::NoCredential | UnknownCause::UnreadableData(_),
             ) => true,
             ProbeOutcome::Unhealthy(failure) => failure.proves_machine_up(),
             ProbeOutcome::Unknown(UnknownCause::LocalError(_)) => false,
@@ -165,7 +167,7 @@ pub enum UnknownCause {
     /// The target accepts connections, and defib has no credential to query it.
     NoCredential,
     /// The target responded, but stores the data in a place or format that defib cannot read. Counts as not configured.
-    Unreadable(String),
+    UnreadableData(String),
 }
 
 impl fmt::Display for UnknownCause {
@@ -174,7 +176,7 @@ impl fmt::Display for UnknownCause {
             UnknownCause::Unauthorized(detail) => write!(f, "defib's credential was rejected ({detail})"),
             UnknownCause::LocalError(detail) => write!(f, "the probe failed on defib's host ({detail})"),
             UnknownCause::NoCredential => f.write_str("no credential is configured (the port is open)"),
-            UnknownCause::Unreadable(detail) => f.write_str(detail),
+            UnknownCause::UnreadableData(detail) => f.write_str(detail),
         }
     }
 }
@@ -194,9 +196,9 @@ pub enum TimeoutStage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProbeFailure {
     /// The port is closed: the machine answers, but the process does not run.
-    Refused,
+    ConnectionRefused,
     /// The connection was cut while in use.
-    Reset,
+    ConnectionReset,
     /// The network reports that there is no route (ICMP unreachable, no route).
     Unreachable,
     /// The deadline passed.
@@ -209,35 +211,35 @@ pub enum ProbeFailure {
         detail: String,
     },
     /// An HTTP or gRPC status that means failure.
-    Status {
+    ErrorStatus {
         /// The HTTP status, or the gRPC code.
         code: u16,
         /// The beginning of the server's message, bounded by the probe.
         detail: String,
     },
     /// The response exceeds the probe's size limit.
-    TooLarge,
+    ResponseTooLarge,
     /// The response is not in the expected protocol.
-    Malformed(String),
+    MalformedResponse(String),
     /// The connection broke the protocol after it had begun.
-    Protocol(String),
+    ProtocolViolation(String),
 }
 
 impl ProbeFailure {
     /// A stable short name, for the labels of metrics and for scenarios.
     pub fn name(&self) -> &'static str {
         match self {
-            ProbeFailure::Refused => "refused",
-            ProbeFailure::Reset => "reset",
+            ProbeFailure::ConnectionRefused => "refused",
+            ProbeFailure::ConnectionReset => "reset",
             ProbeFailure::Unreachable => "unreachable",
             ProbeFailure::Timeout(TimeoutStage::Connect) => "connect-timeout",
             ProbeFailure::Timeout(TimeoutStage::Handshake) => "handshake-timeout",
             ProbeFailure::Timeout(TimeoutStage::Response) => "response-timeout",
             ProbeFailure::Tls { .. } => "tls",
-            ProbeFailure::Status { .. } => "status",
-            ProbeFailure::TooLarge => "too-large",
-            ProbeFailure::Malformed(_) => "garbage",
-            ProbeFailure::Protocol(_) => "protocol",
+            ProbeFailure::ErrorStatus { .. } => "status",
+            ProbeFailure::ResponseTooLarge => "too-large",
+            ProbeFailure::MalformedResponse(_) => "garbage",
+            ProbeFailure::ProtocolViolation(_) => "protocol",
         }
     }
 
@@ -248,7 +250,7 @@ impl ProbeFailure {
 
     /// Whether the process certainly does not run: its port is closed.
     pub fn proves_process_down(&self) -> bool {
-        matches!(self, ProbeFailure::Refused)
+        matches!(self, ProbeFailure::ConnectionRefused)
     }
 
     /// Whether a server responded, but the response does not show the state of the target: an untrusted certificate, a
@@ -256,16 +258,19 @@ impl ProbeFailure {
     pub fn is_inconclusive(&self) -> bool {
         match self {
             ProbeFailure::Tls { .. }
-            | ProbeFailure::Status { .. }
-            | ProbeFailure::TooLarge
-            | ProbeFailure::Malformed(_)
-            | ProbeFailure::Protocol(_) => true,
-            ProbeFailure::Refused | ProbeFailure::Reset | ProbeFailure::Unreachable | ProbeFailure::Timeout(_) => false,
+            | ProbeFailure::ErrorStatus { .. }
+            | ProbeFailure::ResponseTooLarge
+            | ProbeFailure::MalformedResponse(_)
+            | ProbeFailure::ProtocolViolation(_) => true,
+            ProbeFailure::ConnectionRefused
+            | ProbeFailure::ConnectionReset
+            | ProbeFailure::Unreachable
+            | ProbeFailure::Timeout(_) => false,
         }
     }
 
     /// Whether the kernel accepted the connection and the process did not respond.
-    pub fn is_unresponsive(&self) -> bool {
+    pub fn is_process_unresponsive(&self) -> bool {
         matches!(self, ProbeFailure::Timeout(TimeoutStage::Handshake | TimeoutStage::Response))
     }
 }
@@ -273,18 +278,18 @@ impl ProbeFailure {
 impl fmt::Display for ProbeFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ProbeFailure::Refused => f.write_str("connection refused"),
-            ProbeFailure::Reset => f.write_str("connection closed"),
+            ProbeFailure::ConnectionRefused => f.write_str("connection refused"),
+            ProbeFailure::ConnectionReset => f.write_str("connection closed"),
             ProbeFailure::Unreachable => f.write_str("no route to host"),
             ProbeFailure::Timeout(TimeoutStage::Connect) => f.write_str("connection timed out"),
             ProbeFailure::Timeout(TimeoutStage::Handshake) => f.write_str("TLS handshake timed out"),
             ProbeFailure::Timeout(TimeoutStage::Response) => f.write_str("response timed out"),
             ProbeFailure::Tls { detail, .. } => write!(f, "TLS error ({detail})"),
-            ProbeFailure::TooLarge => f.write_str("response too large"),
-            ProbeFailure::Malformed(detail) => write!(f, "malformed response ({detail})"),
-            ProbeFailure::Protocol(detail) => write!(f, "protocol error ({detail})"),
-            ProbeFailure::Status { code, detail } if detail.is_empty() => write!(f, "status {code}"),
-            ProbeFailure::Status { code, detail } => write!(f, "status {code} ({detail})"),
+            ProbeFailure::ResponseTooLarge => f.write_str("response too large"),
+            ProbeFailure::MalformedResponse(detail) => write!(f, "malformed response ({detail})"),
+            ProbeFailure::ProtocolViolation(detail) => write!(f, "protocol error ({detail})"),
+            ProbeFailure::ErrorStatus { code, detail } if detail.is_empty() => write!(f, "status {code}"),
+            ProbeFailure::ErrorStatus { code, detail } => write!(f, "status {code} ({detail})"),
         }
     }
 }
@@ -300,28 +305,28 @@ pub struct PodContainer {
     pub pod_uid: String,
     /// The container's own ID.
     pub id: String,
-    pub running: bool,
+    pub is_running: bool,
 }
 
 /// The static pod of the API server.
-pub const APISERVER: &str = "kube-apiserver";
+pub const APISERVER_POD_NAME: &str = "kube-apiserver";
 
 /// The static pods of which only one copy at a time is active.
-pub const CONTROLLER_MANAGER: &str = "kube-controller-manager";
-/// See [`CONTROLLER_MANAGER`].
-pub const SCHEDULER: &str = "kube-scheduler";
+pub const CONTROLLER_MANAGER_POD_NAME: &str = "kube-controller-manager";
+/// See [`CONTROLLER_MANAGER_POD_NAME`].
+pub const SCHEDULER_POD_NAME: &str = "kube-scheduler";
 
 /// Whether any container of the API server runs.
 pub fn is_apiserver_running(containers: &[PodContainer]) -> bool {
-    containers.iter().any(|container| container.name == APISERVER && container.running)
+    containers.iter().any(|container| container.name == APISERVER_POD_NAME && container.is_running)
 }
 
 /// Whether the API server runs, and no container of another API server pod has exited. While an old pod holds the port,
 /// the new one exits at every start.
-pub fn is_sole_apiserver_running(containers: &[PodContainer]) -> bool {
-    let apiservers = || containers.iter().filter(|container| container.name == APISERVER);
+pub fn is_apiserver_running_without_conflict(containers: &[PodContainer]) -> bool {
+    let apiservers = || containers.iter().filter(|container| container.name == APISERVER_POD_NAME);
     apiservers()
-        .find(|entry| entry.running)
+        .find(|entry| entry.is_running)
         .is_some_and(|running| apiservers().all(|entry| entry.pod_uid == running.pod_uid))
 }
 
@@ -332,22 +337,22 @@ pub struct KubeletLog {
     /// The newest line about a back-off of the API server's container; `None`: the part that was read has no such line.
     pub back_off: Option<CrashLoopBackOff>,
     /// Why the kubelet does not run that pod; `None`: its log does not say, or the kubelet has made progress since.
-    pub pod_failure: Option<PodStartFailure>,
+    pub pod_start_failure: Option<PodStartFailure>,
     /// Why the newest dead container exited; `None` if its log cannot be read.
-    pub last_exit: Option<ContainerExit>,
+    pub last_container_exit: Option<ContainerExit>,
 }
 
 /// A kubelet's crash-loop back-off for one container, from its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CrashLoopBackOff {
     /// The whole wait between two starts: 10 s, doubling to 300 s.
-    pub length: Duration,
+    pub wait_duration: Duration,
     /// How long before the observation's `sent_at` the *first* line with this length was written. The wait began then
     /// or a little earlier.
-    pub first_logged_ago: Duration,
+    pub first_log_line_age: Duration,
     /// How long before the observation's `sent_at` the newest such line was written. While it waits, the kubelet
     /// repeats the line at every sync, about every ten seconds.
-    pub last_logged_ago: Duration,
+    pub last_log_line_age: Duration,
 }
 
 /// The OOM kills, disk errors and stalls in a kernel's log.
@@ -360,7 +365,7 @@ pub struct KernelLog {
     /// The newest stall of each kind.
     pub stalls: Vec<KernelStall>,
     /// When Talos last got a machine configuration, by the machine's clock; `None`: the log does not say.
-    pub configured_at: Option<UnixMs>,
+    pub machine_config_applied_at: Option<UnixMs>,
 }
 
 /// `Maintenance.Status` of one member.
@@ -371,19 +376,19 @@ pub struct EtcdStatus {
     /// The member's own ID.
     pub member_id: u64,
     /// The leader that it follows; 0: no leader.
-    pub leader: u64,
+    pub leader_id: u64,
     /// Its raft term.
-    pub term: u64,
+    pub raft_term: u64,
     /// Its raft index.
-    pub index: u64,
+    pub raft_index: u64,
     /// Its applied raft index.
-    pub applied_index: u64,
+    pub raft_applied_index: u64,
     /// Bytes of its database file.
     pub db_size_bytes: u64,
     /// Bytes of the file that are in use.
     pub db_in_use_bytes: u64,
     /// It is a learner, so it does not vote.
-    pub learner: bool,
+    pub is_learner: bool,
     /// Its errors: a missing leader, alarms.
     pub errors: Vec<String>,
     /// Its version.
@@ -410,13 +415,13 @@ impl EtcdStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApiserverStatus {
     /// `/readyz` returned 200.
-    pub ready: bool,
+    pub is_ready: bool,
     /// `/livez?exclude=etcd` returned 200: the process itself is healthy, whatever the state of etcd.
-    pub live: bool,
+    pub is_live: bool,
     /// The failing checks in the `/readyz` response. Bounded by the probe.
     pub failing_checks: Vec<String>,
     /// The latency of `/readyz`; the whole deadline if there was no response.
-    pub latency: Duration,
+    pub readyz_latency: Duration,
     /// The SHA-256 of the serving certificate, in hex; each node has its own.
     pub certificate_sha256: String,
     /// Until when the serving certificate is valid; `None`: it cannot be read.
@@ -427,15 +432,15 @@ pub struct ApiserverStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VipStatus {
     /// `/readyz` returned 200.
-    pub ready: bool,
+    pub is_ready: bool,
     /// The SHA-256 of the serving certificate, in hex. It shows which node holds the VIP.
     pub certificate_sha256: String,
     /// Until when the serving certificate is valid; `None`: it cannot be read.
     pub certificate_not_after: Option<UnixMs>,
     /// How long the TCP connection took.
-    pub connect: Duration,
+    pub connect_duration: Duration,
     /// How long the TLS handshake took.
-    pub handshake: Duration,
+    pub handshake_duration: Duration,
     /// The latency of `/readyz`.
-    pub response: Duration,
+    pub readyz_latency: Duration,
 }

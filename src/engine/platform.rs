@@ -1,7 +1,7 @@
 //! What differs between Kubernetes distributions: which components an action takes down, and which advice applies.
 //!
-//! Guards must ask [`Platform::disruption`] and never infer it from the action. Restarting the kubelet leaves etcd
-//! running on Talos, but stops it on k3s.
+//! Guards must ask [`Platform::disruption_caused_by`] and never infer it from the action. Restarting the kubelet leaves
+//! etcd running on Talos, but stops it on k3s.
 
 pub mod talos;
 
@@ -22,40 +22,42 @@ pub enum Platform {
 /// The components of a node that an action stops or pauses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Disruption {
-    pub etcd: bool,
-    pub apiserver: bool,
+    pub stops_etcd: bool,
+    pub stops_apiserver: bool,
     /// Whether the node releases the VIP if it holds it.
-    pub vip: bool,
+    pub releases_vip: bool,
 }
 
 impl Disruption {
-    const NONE: Disruption = Disruption { etcd: false, apiserver: false, vip: false };
-    const WHOLE_NODE: Disruption = Disruption { etcd: true, apiserver: true, vip: true };
+    const NONE: Disruption = Disruption { stops_etcd: false, stops_apiserver: false, releases_vip: false };
+    const WHOLE_NODE: Disruption = Disruption { stops_etcd: true, stops_apiserver: true, releases_vip: true };
 }
 
 impl Platform {
     /// Returns what an action takes down on its target node.
-    pub fn disruption(self, action: &Action) -> Disruption {
+    pub fn disruption_caused_by(self, action: &Action) -> Disruption {
         match action {
-            Action::CollectEvidence | Action::StartService { .. } | Action::MoveLeader { .. } => Disruption::NONE,
-            Action::RebootNode { .. } | Action::ReplaceMember { .. } => Disruption::WHOLE_NODE,
-            Action::Vm { operation, .. } => match operation {
+            Action::CollectEvidence | Action::StartService { .. } | Action::MoveEtcdLeader { .. } => Disruption::NONE,
+            Action::RebootNode { .. } | Action::ReplaceEtcdMember { .. } => Disruption::WHOLE_NODE,
+            Action::OperateVm { operation, .. } => match operation {
                 VmOperation::Reset => Disruption::WHOLE_NODE,
-                VmOperation::Start | VmOperation::Resume | VmOperation::Prioritise => Disruption::NONE,
+                VmOperation::Start | VmOperation::Resume | VmOperation::RaiseCpuWeight => Disruption::NONE,
             },
             // Defragmentation pauses the member.
-            Action::ReclaimSpace { .. } => Disruption { etcd: true, ..Disruption::NONE },
+            Action::ReclaimEtcdSpace { .. } => Disruption { stops_etcd: true, ..Disruption::NONE },
             Action::RestartContainer { container: RestartableContainer::KubeVip, .. } => {
-                Disruption { vip: true, ..Disruption::NONE }
+                Disruption { releases_vip: true, ..Disruption::NONE }
             }
             Action::RestartService { .. } => match self {
                 // Talos releases its VIP when the kubelet stops. The same is assumed for kubeadm, to be safe.
-                Platform::Talos | Platform::Kubeadm => Disruption { vip: true, ..Disruption::NONE },
+                Platform::Talos | Platform::Kubeadm => Disruption { releases_vip: true, ..Disruption::NONE },
                 Platform::K3s => Disruption::WHOLE_NODE,
             },
             Action::RestartContainer { container: RestartableContainer::KubeApiserver, .. } => match self {
                 // kube-vip renews its lease through the node's API server.
-                Platform::Talos | Platform::Kubeadm => Disruption { etcd: false, apiserver: true, vip: true },
+                Platform::Talos | Platform::Kubeadm => {
+                    Disruption { stops_etcd: false, stops_apiserver: true, releases_vip: true }
+                }
                 Platform::K3s => Disruption::WHOLE_NODE,
             },
         }

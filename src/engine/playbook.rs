@@ -2,18 +2,18 @@
 //!
 //! The binary's `playbook` module handles the YAML, its errors and its lint.
 
+pub(crate) mod finish_interrupted_restart;
 pub mod outcome;
-pub(crate) mod repair;
 
 use std::time::Duration;
 
 use crate::action::{Action, ActionClass, VmOperation};
-use crate::check::SafetyCheck;
 use crate::diagnosis::DiagnosisRule;
 use crate::finding::FindingKey;
 use crate::observation::NodeName;
 use crate::safety::limit::PlaybookLimits;
 use crate::safety::proof::PlaybookProof;
+use crate::safety_check::SafetyCheck;
 
 /// One recovery: when it applies, what it requires, what it does, and how defib verifies it.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub struct Playbook {
     /// The finding that triggers the playbook, and how long it must be open.
     pub trigger: PlaybookTrigger,
     /// The checks that must pass besides the built-in guards, in the order of the file.
-    pub requirements: Vec<RequiredCheck>,
+    pub required_checks: Vec<RequiredCheck>,
     /// How often it may run. Not used if no step changes anything.
     pub limits: PlaybookLimits,
     /// A run that defib starts by itself is announced this long before its start, so that somebody can pause it.
@@ -31,42 +31,42 @@ pub struct Playbook {
     /// Its steps, in order: at least one, and at most one that may cause harm.
     pub steps: Vec<Action>,
     /// How defib verifies success. Empty if no step changes anything.
-    pub verify: Verification,
+    pub verification: Verification,
     /// The next level of its escalation: the playbook that follows if the verification of this one fails.
-    pub on_failure: Option<String>,
+    pub next_playbook_on_failure: Option<String>,
     /// The evidence that it works.
     pub proof: PlaybookProof,
     /// Its YAML text, for recordings. No decision reads it.
-    pub source: String,
+    pub source_yaml: String,
     /// The run whose interrupted restart it completes. Only defib itself makes such playbooks; no file can.
-    pub repairs: Option<String>,
+    pub interrupted_run_id: Option<String>,
 }
 
 impl Playbook {
     /// Returns the risk class of the riskiest step.
-    pub fn class(&self) -> ActionClass {
-        self.steps.iter().map(Action::class).max().unwrap_or(ActionClass::Harmless)
+    pub fn action_class(&self) -> ActionClass {
+        self.steps.iter().map(Action::action_class).max().unwrap_or(ActionClass::ReadOnly)
     }
 
     /// Returns the one step that may cause harm; `None` if no step changes anything.
     pub fn mutating_step(&self) -> Option<&Action> {
-        self.steps.iter().find(|step| step.class() > ActionClass::Harmless)
+        self.steps.iter().find(|step| step.action_class() > ActionClass::ReadOnly)
     }
 
     /// Whether no step changes anything. Then it has no limits, there is nothing to verify, and it runs once on a node
     /// while its finding is open.
     pub fn is_read_only(&self) -> bool {
-        self.class() == ActionClass::Harmless
+        self.action_class() == ActionClass::ReadOnly
     }
 
     /// Whether it changes a virtual machine through the hypervisor.
     pub fn uses_hypervisor(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, Action::Vm { .. }))
+        self.steps.iter().any(|step| matches!(step, Action::OperateVm { .. }))
     }
 
     /// Whether it changes only a VM's CPU share. Then it interrupts nothing, and no other run waits for it.
     pub fn only_raises_cpu_share(&self) -> bool {
-        matches!(self.mutating_step(), Some(Action::Vm { operation: VmOperation::Prioritise, .. }))
+        matches!(self.mutating_step(), Some(Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. }))
     }
 
     /// Whether it does no more than start a service that has stopped.
@@ -77,7 +77,7 @@ impl Playbook {
     /// Whether it erases a machine's data. Then only an operator can start it, and must name the playbook and the node.
     /// It can never be allowed to run by itself, and belongs to no escalation.
     pub fn is_manual_only(&self) -> bool {
-        self.class() >= ActionClass::Erasing
+        self.action_class() >= ActionClass::ErasesMachine
     }
 }
 
@@ -85,9 +85,9 @@ impl Playbook {
 #[derive(Clone, Debug)]
 pub struct PlaybookTrigger {
     /// An open finding of this rule. Its scope decides on which node the playbook runs.
-    pub finding: &'static DiagnosisRule,
+    pub rule: &'static DiagnosisRule,
     /// The finding must have been open for this long.
-    pub open_for: Duration,
+    pub min_open_duration: Duration,
 }
 
 /// A check that a playbook requires, with its duration if it takes one.
@@ -103,31 +103,31 @@ pub struct RequiredCheck {
 #[derive(Clone, Debug)]
 pub struct Verification {
     /// The findings that must be closed on the node, or in the cluster; at least one.
-    pub cleared: Vec<&'static DiagnosisRule>,
+    pub rules_to_clear: Vec<&'static DiagnosisRule>,
     /// They must close within this time after the last step ended.
-    pub within: Duration,
+    pub clear_timeout: Duration,
     /// Then they must stay closed for this long.
-    pub steady_for: Duration,
+    pub stay_clear_duration: Duration,
 }
 
 impl Verification {
     /// For playbooks that change nothing.
     pub const NONE: Verification =
-        Verification { cleared: Vec::new(), within: Duration::ZERO, steady_for: Duration::ZERO };
+        Verification { rules_to_clear: Vec::new(), clear_timeout: Duration::ZERO, stay_clear_duration: Duration::ZERO };
 
     /// The longest time from the end of the last step until the result is known. A finding that closes at the last
     /// moment must stay closed, too.
     pub fn max_duration(&self) -> Duration {
-        self.within + self.steady_for
+        self.clear_timeout + self.stay_clear_duration
     }
 
     /// The findings that must be closed after a run on this node.
     pub fn finding_keys<'a>(&'a self, node: &'a NodeName) -> impl Iterator<Item = FindingKey> + 'a {
-        self.cleared.iter().map(|rule| rule.finding_key(node))
+        self.rules_to_clear.iter().map(|rule| rule.finding_key(node))
     }
 
     /// Describes the state that a successful run reaches, such as `cp1 now has CPU priority`.
-    pub fn describe(&self, node: &NodeName) -> String {
-        outcome::describe_resolved(&self.cleared, node)
+    pub fn quoted_finding_titles(&self, node: &NodeName) -> String {
+        outcome::describe_resolved(&self.rules_to_clear, node)
     }
 }

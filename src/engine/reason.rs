@@ -24,13 +24,13 @@ pub enum UnknownReason {
         age: Duration,
     },
     /// defib's own side failed: its credential was refused, or it could not send the request.
-    ObserverSide {
+    DefibSideFailure {
         probe: ProbeKind,
         /// What failed.
         cause: UnknownCause,
     },
     /// The target failed, so it reported nothing.
-    Failed {
+    TargetFailed {
         probe: ProbeKind,
         /// How it failed.
         failure: ProbeFailure,
@@ -38,13 +38,13 @@ pub enum UnknownReason {
     /// A rate needs two samples of this probe, and there is only one.
     SingleSample(ProbeKind),
     /// The condition was seen, but has not lasted long enough to count; with its evidence.
-    Pending(String),
+    PendingDebounce(String),
     /// The probe succeeded, but its result lacks the required data.
     MissingData(ProbeKind, ReasonMessage),
     /// The reason applies to this node.
     OnNode(NodeName, Box<UnknownReason>),
     /// The results of all probes together are inconclusive.
-    Undetermined(ReasonMessage),
+    Inconclusive(ReasonMessage),
 }
 
 impl UnknownReason {
@@ -57,7 +57,7 @@ impl UnknownReason {
     pub fn unconfigured_probe(&self) -> Option<ProbeKind> {
         match self {
             UnknownReason::NotConfigured(probe)
-            | UnknownReason::ObserverSide { probe, cause: UnknownCause::Unreadable(_) } => Some(*probe),
+            | UnknownReason::DefibSideFailure { probe, cause: UnknownCause::UnreadableData(_) } => Some(*probe),
             UnknownReason::OnNode(_, cause) => cause.unconfigured_probe(),
             _ => None,
         }
@@ -67,31 +67,35 @@ impl UnknownReason {
 impl fmt::Display for UnknownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            UnknownReason::NotConfigured(probe) => match probe.config_keys() {
+            UnknownReason::NotConfigured(probe) => match probe.enabling_config_keys() {
                 Some(key) => write!(f, "defib.yaml is missing {key}"),
-                None => write!(f, "defib does not monitor {}", probe.noun()),
+                None => write!(f, "defib does not monitor {}", probe.subject_text()),
             },
-            UnknownReason::NotObserved(probe) => write!(f, "defib has not checked {} yet", probe.noun()),
+            UnknownReason::NotObserved(probe) => write!(f, "defib has not checked {} yet", probe.subject_text()),
             UnknownReason::Stale { probe, age } => {
                 let limit = HumanDuration(probe.max_age());
-                write!(f, "defib last checked {} {} ago (limit {limit})", probe.noun(), HumanDuration(*age))
+                write!(f, "defib last checked {} {} ago (limit {limit})", probe.subject_text(), HumanDuration(*age))
             }
-            UnknownReason::ObserverSide { probe, cause } => write!(f, "cannot check {} because {cause}", probe.noun()),
-            UnknownReason::Failed { probe, failure } => write!(f, "{failure} while checking {}", probe.noun()),
-            UnknownReason::SingleSample(probe) => write!(f, "defib needs a second sample of {}", probe.noun()),
-            UnknownReason::Pending(evidence) => write!(f, "not confirmed yet ({evidence})"),
+            UnknownReason::DefibSideFailure { probe, cause } => {
+                write!(f, "cannot check {} because {cause}", probe.subject_text())
+            }
+            UnknownReason::TargetFailed { probe, failure } => {
+                write!(f, "{failure} while checking {}", probe.subject_text())
+            }
+            UnknownReason::SingleSample(probe) => write!(f, "defib needs a second sample of {}", probe.subject_text()),
+            UnknownReason::PendingDebounce(evidence) => write!(f, "not confirmed yet ({evidence})"),
             UnknownReason::OnNode(node, cause) => match **cause {
-                UnknownReason::Failed { .. } => write!(f, "{cause} on {node}"),
+                UnknownReason::TargetFailed { .. } => write!(f, "{cause} on {node}"),
                 _ => write!(f, "on {node}, {cause}"),
             },
-            UnknownReason::MissingData(_, reason) | UnknownReason::Undetermined(reason) => reason.fmt(f),
+            UnknownReason::MissingData(_, reason) | UnknownReason::Inconclusive(reason) => reason.fmt(f),
         }
     }
 }
 
 impl From<ReasonMessage> for UnknownReason {
     fn from(reason: ReasonMessage) -> UnknownReason {
-        UnknownReason::Undetermined(reason)
+        UnknownReason::Inconclusive(reason)
     }
 }
 
@@ -117,11 +121,11 @@ pub enum MessageValue {
     /// A number of things.
     Count(u64),
     /// An age or a duration.
-    Time(Duration),
+    Duration(Duration),
     /// Why a part of the reason is unknown.
     Unknown(UnknownReason),
     /// Several reasons, and the separator between them.
-    Reasons(&'static str, Vec<ReasonMessage>),
+    JoinedReasons(&'static str, Vec<ReasonMessage>),
 }
 
 impl ReasonMessage {
@@ -157,9 +161,9 @@ impl fmt::Display for MessageValue {
         match self {
             MessageValue::Text(text) => f.write_str(text),
             MessageValue::Count(count) => count.fmt(f),
-            MessageValue::Time(time) => HumanDuration(*time).fmt(f),
+            MessageValue::Duration(time) => HumanDuration(*time).fmt(f),
             MessageValue::Unknown(cause) => cause.fmt(f),
-            MessageValue::Reasons(separator, reasons) => {
+            MessageValue::JoinedReasons(separator, reasons) => {
                 for (index, reason) in reasons.iter().enumerate() {
                     f.write_str(if index == 0 { "" } else { separator })?;
                     reason.fmt(f)?;
@@ -213,7 +217,7 @@ impl ToMessageValue for usize {
 
 impl ToMessageValue for Duration {
     fn to_value(&self) -> MessageValue {
-        MessageValue::Time(*self)
+        MessageValue::Duration(*self)
     }
 }
 
@@ -231,13 +235,13 @@ impl ToMessageValue for BootStage {
 
 impl ToMessageValue for ReasonMessage {
     fn to_value(&self) -> MessageValue {
-        MessageValue::Reasons("; ", vec![self.clone()])
+        MessageValue::JoinedReasons("; ", vec![self.clone()])
     }
 }
 
 impl ToMessageValue for Vec<ReasonMessage> {
     fn to_value(&self) -> MessageValue {
-        MessageValue::Reasons("; ", self.clone())
+        MessageValue::JoinedReasons("; ", self.clone())
     }
 }
 
@@ -308,7 +312,7 @@ mod tests {
             "cp1 booted 2m40s ago (on cp2, defib.yaml is missing `etcd` or `talos`), 3 left"
         );
         let values: Vec<_> = reason.values().collect();
-        assert_eq!(values[1], ("age", &MessageValue::Time(age)));
+        assert_eq!(values[1], ("age", &MessageValue::Duration(age)));
         assert_eq!(values[3], ("why", &MessageValue::Unknown(cause)));
         let both = reason!("one view alone: {views}", views = vec![reason!("a"), reason!("b")]);
         assert_eq!(both.to_string(), "one view alone: a; b");
@@ -322,8 +326,8 @@ mod tests {
             Some(ProbeKind::Vip)
         );
         let unconfigured_for =
-            |cause| UnknownReason::ObserverSide { probe: ProbeKind::EtcdLeaders, cause }.unconfigured_probe();
-        assert_eq!(unconfigured_for(UnknownCause::Unreadable(String::new())), Some(ProbeKind::EtcdLeaders));
+            |cause| UnknownReason::DefibSideFailure { probe: ProbeKind::EtcdLeaders, cause }.unconfigured_probe();
+        assert_eq!(unconfigured_for(UnknownCause::UnreadableData(String::new())), Some(ProbeKind::EtcdLeaders));
         assert_eq!(unconfigured_for(UnknownCause::LocalError(String::new())), None);
         assert_eq!(UnknownReason::from(reason!("it was not asked")).on_node(&node).unconfigured_probe(), None);
     }

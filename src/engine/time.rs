@@ -5,7 +5,7 @@
 
 pub mod debounce;
 pub(crate) mod flapping;
-pub mod schedule;
+pub mod probe_schedule;
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -19,7 +19,7 @@ pub struct MonotonicTime(pub u64);
 
 impl MonotonicTime {
     /// The time that passed since `earlier`; zero if `earlier` is later.
-    pub fn since(self, earlier: MonotonicTime) -> Duration {
+    pub fn duration_since(self, earlier: MonotonicTime) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 }
@@ -48,11 +48,11 @@ impl SignedMonotonicTime {
     pub(crate) const MIN: SignedMonotonicTime = SignedMonotonicTime(i64::MIN);
     pub(crate) const MAX: SignedMonotonicTime = SignedMonotonicTime(i64::MAX);
 
-    pub(crate) fn before(self, duration: Duration) -> SignedMonotonicTime {
+    pub(crate) fn earlier_by(self, duration: Duration) -> SignedMonotonicTime {
         SignedMonotonicTime(self.0.saturating_sub_unsigned(millis(duration)))
     }
 
-    pub(crate) fn after(self, duration: Duration) -> SignedMonotonicTime {
+    pub(crate) fn later_by(self, duration: Duration) -> SignedMonotonicTime {
         SignedMonotonicTime(self.0.saturating_add_unsigned(millis(duration)))
     }
 
@@ -73,17 +73,17 @@ pub struct UnixMs(pub i64);
 
 impl UnixMs {
     /// This time moved back by `duration`.
-    pub fn before(self, duration: Duration) -> UnixMs {
+    pub fn earlier_by(self, duration: Duration) -> UnixMs {
         UnixMs(self.0.saturating_sub_unsigned(millis(duration)))
     }
 
     /// This time moved ahead by `duration`.
-    pub fn after(self, duration: Duration) -> UnixMs {
+    pub fn later_by(self, duration: Duration) -> UnixMs {
         UnixMs(self.0.saturating_add_unsigned(millis(duration)))
     }
 
     /// The time that passed since `earlier`; zero if `earlier` is later.
-    pub fn since(self, earlier: UnixMs) -> Duration {
+    pub fn duration_since(self, earlier: UnixMs) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }
 }
@@ -92,7 +92,7 @@ impl UnixMs {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockReading {
     /// For order and durations.
-    pub mono: MonotonicTime,
+    pub monotonic: MonotonicTime,
     /// For the timestamps of persisted data.
     pub wall: UnixMs,
 }

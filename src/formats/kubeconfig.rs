@@ -6,7 +6,7 @@
 use crate::yaml::{self, YamlNode, YamlReader, YamlValue};
 
 /// The size limit of a kubeconfig.
-pub const MAX_BYTES: u64 = 1024 * 1024;
+pub const MAX_KUBECONFIG_BYTES: u64 = 1024 * 1024;
 
 /// If a name is not found, at most this many existing names are suggested.
 const MAX_SUGGESTIONS: usize = 8;
@@ -29,37 +29,37 @@ pub fn resolve_context<'n>(
     root: &'n YamlNode,
     requested: Option<&'n str>,
 ) -> Option<KubeconfigContext<'n>> {
-    reader.entries(root, "the kubeconfig")?;
+    reader.read_map_entries(root, "the kubeconfig")?;
     let current = root.get("current-context");
     let (name, position) = match (requested, current) {
         (Some(name), _) => (name, root.position),
-        (None, Some(node)) => (reader.text(node, "current-context")?, node.position),
+        (None, Some(node)) => (reader.read_text(node, "current-context")?, node.position),
         (None, None) => {
             let text = match available_names(root, "contexts") {
                 names if names.is_empty() => "no contexts found; use your cluster's kubeconfig".to_owned(),
                 names => format!("no current context is set; set `context` to one of {names}"),
             };
-            reader.error(root.position, text);
+            reader.report_error(root.position, text);
             return None;
         }
     };
     let fields = find_named(reader, root, ("contexts", "context"), name, position)?;
     let Some(cluster) = fields.get("cluster") else {
-        reader.error(fields.position, format!("context {} has no cluster", yaml::quote_value(name)));
+        reader.report_error(fields.position, format!("context {} has no cluster", yaml::quote_value(name)));
         return None;
     };
-    let cluster_name = reader.text(cluster, "cluster")?;
+    let cluster_name = reader.read_text(cluster, "cluster")?;
     let cluster = (cluster_name, find_named(reader, root, ("clusters", "cluster"), cluster_name, cluster.position)?);
     let user = match fields.get("user") {
         Some(node) => {
-            let name = reader.text(node, "user")?;
+            let name = reader.read_text(node, "user")?;
             Some((name, find_named(reader, root, ("users", "user"), name, node.position)?))
         }
         None => None,
     };
     let context = KubeconfigContext { name, fields, cluster, user };
     if let Some((key, position)) = find_redacted(&context) {
-        reader.error(
+        reader.report_error(
             position,
             format!("`{key}` is redacted; export the kubeconfig again with `kubectl config view --raw`"),
         );
@@ -128,14 +128,14 @@ fn find_named<'n>(
             names if names.is_empty() => format!("`{list}` is empty"),
             names => format!("expected one of {names}"),
         };
-        reader.error(position, format!("{key} {} not found; {available}", yaml::quote_value(name)));
+        reader.report_error(position, format!("{key} {} not found; {available}", yaml::quote_value(name)));
         return None;
     };
     let Some(inner) = found.get(key) else {
-        reader.error(found.position, format!("{key} {} is empty", yaml::quote_value(name)));
+        reader.report_error(found.position, format!("{key} {} is empty", yaml::quote_value(name)));
         return None;
     };
-    reader.entries(inner, key)?;
+    reader.read_map_entries(inner, key)?;
     Some(inner)
 }
 
@@ -163,12 +163,12 @@ mod tests {
 
     fn resolve(text: &str, wanted: Option<&str>) -> Result<String, String> {
         let reader = YamlReader::new(Path::new("config"), text);
-        let root = yaml::parse(&reader);
+        let root = yaml::parse_yaml(&reader);
         let found = root.as_ref().and_then(|root| {
             let found = resolve_context(&reader, root, wanted)?;
             Some(format!("{} {} {:?}", found.name, found.cluster.0, found.user.map(|(name, _)| name)))
         });
-        reader.finish(found).map_err(|problems| problems.0[0].message.clone())
+        reader.into_result(found).map_err(|problems| problems.0[0].message.clone())
     }
 
     const ADMIN: &str = "

@@ -2,6 +2,6 @@
 
 pub mod kubeconfig;
 pub mod pem;
-pub mod promtext;
+pub mod prometheus_text;
 pub mod sanitize;
 pub mod yaml;

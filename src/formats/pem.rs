@@ -6,7 +6,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use defib_system::file;
+use defib_system::input_file;
 
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
@@ -18,7 +18,7 @@ pub struct PemBlock {
     /// The content, which is DER unless it is encrypted.
     pub content: Vec<u8>,
     /// Whether a passphrase is needed.
-    pub encrypted: bool,
+    pub is_encrypted: bool,
 }
 
 /// Why a text cannot be read.
@@ -29,9 +29,9 @@ pub enum PemError {
     NoBlocks,
     /// The data is DER or another binary format.
     #[error("expected PEM, found binary data")]
-    Binary,
+    BinaryFormat,
     /// The text is encrypted with SOPS.
-    #[error("{}", file::DECRYPT_HINT)]
+    #[error("{}", input_file::SOPS_DECRYPT_HINT)]
     Sops,
     /// A block begins and does not end.
     #[error("the {0} block is truncated (no END line)")]
@@ -59,14 +59,14 @@ pub fn parse_blocks(text: &[u8]) -> Result<Vec<PemBlock>, PemError> {
     }
     match (blocks.is_empty(), binary) {
         (false, _) => Ok(blocks),
-        (true, true) => Err(PemError::Binary),
-        (true, false) if file::is_sops_encrypted(&text) => Err(PemError::Sops),
+        (true, true) => Err(PemError::BinaryFormat),
+        (true, false) if input_file::is_sops_encrypted(&text) => Err(PemError::Sops),
         (true, false) => Err(PemError::NoBlocks),
     }
 }
 
 /// The labels of the blocks, each once.
-pub fn join_labels(blocks: &[PemBlock]) -> String {
+pub fn join_distinct_labels(blocks: &[PemBlock]) -> String {
     let mut labels: Vec<String> = blocks.iter().map(|block| sanitize_label(&block.label)).collect();
     labels.dedup();
     labels.truncate(4);
@@ -79,7 +79,7 @@ fn parse_block(label: &str, body: &str) -> Result<PemBlock, PemError> {
     let encoded: String = lines.iter().flat_map(|line| line.split_whitespace()).collect();
     let content = STANDARD.decode(encoded).map_err(|_| PemError::InvalidBase64(sanitize_label(label)))?;
     let encrypted = label.contains("ENCRYPTED") || headers.iter().any(|line| line.contains("ENCRYPTED"));
-    Ok(PemBlock { label: label.to_owned(), content, encrypted })
+    Ok(PemBlock { label: label.to_owned(), content, is_encrypted: encrypted })
 }
 
 /// Removes the encodings that other tools added.
@@ -92,7 +92,7 @@ fn unwrap_encodings(bytes: &[u8]) -> String {
             String::from_utf8_lossy(bytes).into_owned()
         }
     };
-    let text = file::decode_text(bytes).unwrap_or_else(lossy);
+    let text = input_file::decode_utf8_or_utf16(bytes).unwrap_or_else(lossy);
     if text.contains(BEGIN) {
         return text;
     }
@@ -135,10 +135,10 @@ mod tests {
                       AES-256-CBC,00\n\nAAAA\n-----END RSA PRIVATE KEY-----";
         let label = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----";
         assert!(
-            parse_blocks(header.as_bytes()).unwrap()[0].encrypted
-                && parse_blocks(label.as_bytes()).unwrap()[0].encrypted
+            parse_blocks(header.as_bytes()).unwrap()[0].is_encrypted
+                && parse_blocks(label.as_bytes()).unwrap()[0].is_encrypted
         );
-        assert!(!parse_blocks(TEXT.as_bytes()).unwrap()[1].encrypted);
+        assert!(!parse_blocks(TEXT.as_bytes()).unwrap()[1].is_encrypted);
     }
 
     #[test]
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(parse_labels(""), Err(PemError::NoBlocks));
         assert_eq!(parse_labels("ENC[AES256_GCM,data:AAAA,type:str]"), Err(PemError::Sops));
         assert_eq!(parse_labels("not at all"), Err(PemError::NoBlocks));
-        assert_eq!(parse_labels([0x30, 0x82, 0x01, 0xff]), Err(PemError::Binary));
+        assert_eq!(parse_labels([0x30, 0x82, 0x01, 0xff]), Err(PemError::BinaryFormat));
         assert_eq!(parse_labels(TEXT.replace("MAMC", "MA!C")), Err(PemError::InvalidBase64("CERTIFICATE".to_owned())));
         assert_eq!(parse_labels(&TEXT[..TEXT.len() - 20]), Err(PemError::Truncated("CERTIFICATE".to_owned())));
         for end in 0..TEXT.len() {

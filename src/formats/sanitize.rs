@@ -12,14 +12,14 @@ use std::fmt::{self, Write};
 use std::io;
 
 /// The text with every invisible character escaped.
-pub fn escape_invisible(text: &str) -> Cow<'_, str> {
+pub fn escape_invisible_chars(text: &str) -> Cow<'_, str> {
     if text.chars().all(is_printable) {
         return Cow::Borrowed(text);
     }
     let mut output = String::with_capacity(text.len() + 16);
     for c in text.chars() {
         // Writing to a string cannot fail.
-        let _ = write_escaped(&mut output, c);
+        let _ = write_escaped_char(&mut output, c);
     }
     Cow::Owned(output)
 }
@@ -49,7 +49,7 @@ pub fn format_error_chain(error: &dyn std::error::Error) -> String {
 ///
 /// # Errors
 /// The error of `out`.
-pub fn write_escaped(out: &mut impl Write, c: char) -> fmt::Result {
+pub fn write_escaped_char(out: &mut impl Write, c: char) -> fmt::Result {
     if is_printable(c) {
         return out.write_char(c);
     }
@@ -75,7 +75,7 @@ impl<W: io::Write> io::Write for SingleLineWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(bytes);
         let (line, end) = text.strip_suffix('\n').map_or((&*text, ""), |line| (line, "\n"));
-        self.0.write_all((escape_invisible(line).replace('\n', "\\n") + end).as_bytes())?;
+        self.0.write_all((escape_invisible_chars(line).replace('\n', "\\n") + end).as_bytes())?;
         Ok(bytes.len())
     }
 
@@ -85,13 +85,13 @@ impl<W: io::Write> io::Write for SingleLineWriter<W> {
 }
 
 /// At most this many characters of a text from the server are shown.
-pub const MAX_DETAIL_CHARS: usize = 160;
+pub const MAX_SERVER_TEXT_CHARS: usize = 160;
 
 /// Truncates text from the server to one line without control characters, which could move a terminal's cursor. Also
 /// replaces backticks, which mark defib's own commands.
-pub fn sanitize_detail(text: &str) -> String {
+pub fn sanitize_server_text(text: &str) -> String {
     let blank_control = |c: char| if c.is_control() { ' ' } else { c };
-    replace_backticks(&text.trim().chars().take(MAX_DETAIL_CHARS).map(blank_control).collect::<String>())
+    replace_backticks(&text.trim().chars().take(MAX_SERVER_TEXT_CHARS).map(blank_control).collect::<String>())
 }
 
 #[cfg(test)]
@@ -125,14 +125,14 @@ mod tests {
             '\u{e0041}',
         ];
         for c in hostile {
-            let output = escape_invisible(&format!("a{c}b")).into_owned();
+            let output = escape_invisible_chars(&format!("a{c}b")).into_owned();
             assert!(output.starts_with("a\\u") && output.ends_with('b') && output.is_ascii(), "{c:?}: {output}");
             let parsed: String = serde_json::from_str(&format!("\"{output}\"")).unwrap();
             assert_eq!(parsed, format!("a{c}b"), "it is what JSON says, too");
         }
         for plain in ["cp1: \"ready\" \\ it's\n\tso", "Grüße, e\u{301}, Ελληνικά, עברית, 日本語 ✗ ─ █ … 🩺", ""]
         {
-            assert!(matches!(escape_invisible(plain), Cow::Borrowed(_)), "{plain}");
+            assert!(matches!(escape_invisible_chars(plain), Cow::Borrowed(_)), "{plain}");
         }
     }
 

@@ -3,7 +3,7 @@
 //! As JSON it is `{"kind": "finding", "body": {"finding": "vip-lost", …}}`; the journal keeps kind and body in
 //! separate columns. Later versions may add keys to a kind, but never rename or remove one. So each key has a default
 //! here, for rows of older versions. Keys of later versions stay in the row's own JSON
-//! ([`RecordRow::json`](super::RecordRow)). Kinds of later versions are read as [`RecordBody::Other`].
+//! ([`RecordRow::raw_body`](super::RecordRow)). Kinds of later versions are read as [`RecordBody::Unrecognized`].
 
 #![warn(missing_docs)]
 
@@ -17,11 +17,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::changed::ChangedBody;
-use super::notice::{DeliveredBody, NoticeBody};
-use super::successors::SuccessorsBody;
+use super::cluster_change::ClusterChangeBody;
+use super::notice::{NoticeBody, NoticeDeliveredBody};
+use super::rename_inheritance::RenamesBody;
 
-pub use command::{CommandBody, CommandKind};
+pub use command::{OperatorCommandBody, OperatorCommandKind};
 
 /// The contents of a row, by its kind.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -29,24 +29,29 @@ pub use command::{CommandBody, CommandKind};
 #[schemars(rename = "JournalBody")]
 pub enum RecordBody {
     /// The process started.
-    Start(StartBody),
+    #[serde(rename = "start")]
+    ProcessStart(ProcessStartBody),
     /// A configuration reload was applied or rejected.
-    Reload(ReloadBody),
+    #[serde(rename = "reload")]
+    ConfigReload(ConfigReloadBody),
     /// Clusters or nodes were renamed, added or removed.
     #[serde(rename = "heirs")]
-    Successors(SuccessorsBody),
+    Renames(RenamesBody),
     /// The process started or stopped waiting for something during shutdown.
     #[serde(rename = "ending")]
     ShuttingDown(TextBody),
     /// The process exited.
-    Stop(TextBody),
+    #[serde(rename = "stop")]
+    ProcessExit(TextBody),
     /// An operator acknowledged that the journal lost data.
     #[serde(rename = "journal")]
-    LossAcknowledged(LossAckBody),
+    JournalLossAcknowledged(JournalLossAckBody),
     /// Each layer's level by its name: `well`, `unknown`, `risk`, `degraded` or `outage`.
-    Layers(BTreeMap<String, String>),
+    #[serde(rename = "layers")]
+    LayerLevels(BTreeMap<String, String>),
     /// The cluster status changed, as shown by `defib status`.
-    State(Box<StateBody>),
+    #[serde(rename = "state")]
+    ClusterState(Box<ClusterStateBody>),
     /// A finding was raised or resolved.
     Finding(FindingBody),
     /// An incident opened, changed or closed.
@@ -55,29 +60,40 @@ pub enum RecordBody {
     #[serde(rename = "hold")]
     Blocker(BlockerBody),
     /// A run was announced. It starts after a delay unless an operator pauses it.
-    Announced(AnnouncedBody),
+    #[serde(rename = "announced")]
+    RunAnnounced(RunAnnouncedBody),
     /// A run was selected and its step is being reserved.
-    Decision(DecisionBody),
+    #[serde(rename = "decision")]
+    RunDecision(RunDecisionBody),
     /// A step finished.
-    Outcome(OutcomeBody),
+    #[serde(rename = "outcome")]
+    StepOutcome(StepOutcomeBody),
     /// A run finished.
-    Run(RunBody),
+    #[serde(rename = "run")]
+    RunEnd(RunEndBody),
     /// The cluster got worse after a step.
-    Harm(HarmBody),
+    #[serde(rename = "harm")]
+    HarmfulRepair(HarmfulRepairBody),
     /// An operator issued a command that changes state.
-    Command(CommandBody),
+    #[serde(rename = "command")]
+    OperatorCommand(OperatorCommandBody),
     /// The route to the API servers changed.
-    Route(RouteBody),
+    #[serde(rename = "route")]
+    ApiRoute(ApiRouteBody),
     /// A change was detected in the cluster.
-    Changed(ChangedBody),
+    #[serde(rename = "changed")]
+    ClusterChange(ClusterChangeBody),
     /// A notification for operators.
-    Notice(NoticeBody),
+    #[serde(rename = "notice")]
+    Notification(NoticeBody),
     /// A notification was delivered to a receiver.
-    Delivered(DeliveredBody),
+    #[serde(rename = "delivered")]
+    NotificationDelivered(NoticeDeliveredBody),
     /// An unknown kind, or a body that does not match its kind, returned as stored.
     #[serde(untagged)]
     #[schemars(title = "from a newer version")]
-    Other {
+    #[serde(rename = "other")]
+    Unrecognized {
         /// The kind.
         kind: String,
         /// The body.
@@ -98,7 +114,7 @@ pub struct TextBody {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalStart")]
-pub struct StartBody {
+pub struct ProcessStartBody {
     /// The process ID.
     pub pid: u32,
     /// defib's version.
@@ -106,31 +122,39 @@ pub struct StartBody {
     /// `observe`, `ask` or `act`.
     pub mode: String,
     /// A description of each cluster, with its nodes and its VIP.
-    pub clusters: Vec<String>,
+    #[serde(rename = "clusters")]
+    pub cluster_descriptions: Vec<String>,
     /// The journal's directory.
-    pub journal: Option<String>,
+    #[serde(rename = "journal")]
+    pub journal_dir: Option<String>,
     /// The dashboard's address.
-    pub listen: Option<String>,
+    #[serde(rename = "listen")]
+    pub dashboard_address: Option<String>,
     /// The playbooks that may run. `None` if an older version did not record them.
     #[serde(rename = "armed")]
     pub allowed_playbooks: Option<BTreeSet<String>>,
     /// The playbooks that were never tested on real components.
-    pub unproven: BTreeSet<String>,
+    #[serde(rename = "unproven")]
+    pub unproven_playbooks: BTreeSet<String>,
     /// The previous process's last heartbeat, Unix milliseconds.
     #[serde(rename = "lived_until_ms")]
-    pub last_heartbeat_ms: Option<i64>,
+    pub last_heartbeat_at_ms: Option<i64>,
     /// The steps that the previous process left in progress.
-    pub interrupted: Vec<String>,
+    #[serde(rename = "interrupted")]
+    pub interrupted_steps: Vec<String>,
     /// The runs whose end the previous process did not record, as `cluster/run`.
     #[serde(rename = "unended")]
     pub unfinished_runs: Vec<String>,
     /// A description of the damaged journal rows.
-    pub damaged: Option<String>,
+    #[serde(rename = "damaged")]
+    pub damage_description: Option<String>,
     /// Why the journal is unavailable. `None` if it is available.
-    pub without_journal: Option<String>,
+    #[serde(rename = "without_journal")]
+    pub no_journal_reason: Option<String>,
     /// The clusters are simulated by `defib rehearse`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub model: bool,
+    #[serde(rename = "model")]
+    pub simulated: bool,
     /// The simulated scenario.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "story")]
@@ -144,27 +168,30 @@ pub struct StartBody {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalReload")]
-pub struct ReloadBody {
+pub struct ConfigReloadBody {
     /// Who requested the reload.
     #[serde(rename = "by")]
     pub requested_by: String,
     /// The configuration file.
-    pub file: String,
+    #[serde(rename = "file")]
+    pub config_file: String,
     /// The changes, or the problems, each on its own line.
-    pub changes: Vec<String>,
+    #[serde(rename = "changes")]
+    pub changes_or_errors: Vec<String>,
     /// The reload was rejected, so nothing changed.
     pub refused: bool,
     /// The mode after the reload: `observe`, `ask` or `act`.
     pub mode: String,
     /// The names of the clusters that are monitored after the reload.
-    pub watched: Vec<String>,
+    #[serde(rename = "watched")]
+    pub watched_clusters: Vec<String>,
 }
 
 /// An operator acknowledged a lost journal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalAcknowledged")]
-pub struct LossAckBody {
+pub struct JournalLossAckBody {
     /// The operator.
     #[serde(rename = "by")]
     pub operator: String,
@@ -187,34 +214,42 @@ pub struct FindingRef {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalState")]
-pub struct StateBody {
+pub struct ClusterStateBody {
     /// `well`, `unknown`, `risk`, `degraded` or `outage`.
-    pub state: String,
+    #[serde(rename = "state")]
+    pub health_level: String,
     /// The impact on users.
     #[serde(rename = "sentence")]
     pub summary: String,
     /// When this state began, Unix milliseconds.
     pub since_ms: Option<i64>,
     /// The worst incident.
-    pub incident: Option<String>,
+    #[serde(rename = "incident")]
+    pub worst_incident: Option<String>,
     /// The incident's root cause.
-    pub root: Option<FindingRef>,
+    #[serde(rename = "root")]
+    pub root_cause: Option<FindingRef>,
     /// The root cause in one sentence, with its measured values.
-    pub cause: Option<String>,
+    #[serde(rename = "cause")]
+    pub cause_description: Option<String>,
     /// The changes in the preceding hour.
-    pub changed: Option<String>,
+    #[serde(rename = "changed")]
+    pub recent_changes: Option<String>,
     /// defib's confidence in the root cause: `certain`, `likely` or `unsure`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "sure")]
-    pub confidence: Option<String>,
+    pub cause_confidence: Option<String>,
     /// A one-line summary of the worker nodes, if a worker was lost at that time or shortly before.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub workers: Option<String>,
+    #[serde(rename = "workers")]
+    pub workers_summary: Option<String>,
     /// Who was affected.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub affected: Option<String>,
+    #[serde(rename = "affected")]
+    pub impact: Option<String>,
     /// The findings between the root cause and the outage.
-    pub effects: Vec<FindingRef>,
+    #[serde(rename = "effects")]
+    pub intermediate_findings: Vec<FindingRef>,
     /// Other problems that needed repair.
     #[serde(rename = "also")]
     pub other_causes: Vec<String>,
@@ -223,17 +258,21 @@ pub struct StateBody {
     pub next_steps: Vec<String>,
     /// The flapping findings that were absent.
     #[serde(rename = "passing")]
-    pub flapping_absent: Vec<FindingRef>,
+    pub absent_flapping_findings: Vec<FindingRef>,
     /// The grid, by layer and scope: each cell's level and label.
-    pub cells: BTreeMap<String, BTreeMap<String, (String, String)>>,
+    #[serde(rename = "cells")]
+    pub grid_cells: BTreeMap<String, BTreeMap<String, (String, String)>>,
     /// The failures that could not be ruled out, one text per reason.
-    pub unchecked: Vec<String>,
+    #[serde(rename = "unchecked")]
+    pub unchecked_outages: Vec<String>,
     /// The node that responded at the VIP.
     pub vip_holder: Option<String>,
     /// The nodes whose API servers were ready, best first.
-    pub ready: Vec<String>,
+    #[serde(rename = "ready")]
+    pub ready_apiservers: Vec<String>,
     /// The playbooks that were ready or blocked, one line per reason.
-    pub playbooks: Vec<String>,
+    #[serde(rename = "playbooks")]
+    pub playbook_lines: Vec<String>,
     /// The pauses set by a file or a maintenance window. A pause command has its own row.
     pub pauses: Vec<PauseEntry>,
 }
@@ -246,7 +285,7 @@ pub struct PauseEntry {
     pub kind: String,
     /// The lowest class of playbook that it blocks: `harmless`, `service` or `disruptive`.
     #[serde(rename = "holds")]
-    pub blocks_from: String,
+    pub lowest_blocked_class: String,
     /// Who requested the pause.
     #[serde(rename = "by")]
     pub requested_by: String,
@@ -255,7 +294,8 @@ pub struct PauseEntry {
     /// When the pause began, Unix milliseconds.
     pub since_ms: i64,
     /// When the pause ends, Unix milliseconds. `None` for a pause file, which applies until it is removed.
-    pub until_ms: Option<i64>,
+    #[serde(rename = "until_ms")]
+    pub expires_at_ms: Option<i64>,
 }
 
 /// Whether a condition began or ended.
@@ -288,7 +328,8 @@ pub struct FindingBody {
     #[serde(rename = "passes")]
     pub flapping: bool,
     /// The evidence.
-    pub text: String,
+    #[serde(rename = "text")]
+    pub evidence: String,
     /// The node's VM ID at that time, if a hypervisor was probed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "vm")]
@@ -313,11 +354,13 @@ pub struct IncidentBody {
     /// The incident's state.
     pub state: String,
     /// The root cause finding. `None` once the incident is closed.
-    pub root: Option<String>,
+    #[serde(rename = "root")]
+    pub root_finding: Option<String>,
     /// That finding's scope.
     pub root_scope: Option<String>,
     /// The incident's open findings.
-    pub findings: Vec<FindingRef>,
+    #[serde(rename = "findings")]
+    pub open_findings: Vec<FindingRef>,
     /// A description of the change.
     pub text: String,
 }
@@ -353,7 +396,7 @@ pub struct BlockerBody {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalAnnounced")]
-pub struct AnnouncedBody {
+pub struct RunAnnouncedBody {
     /// The run ID, such as `R-3`.
     pub run: String,
     /// The playbook.
@@ -368,7 +411,7 @@ pub struct AnnouncedBody {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalDecision")]
-pub struct DecisionBody {
+pub struct RunDecisionBody {
     /// The run ID.
     pub run: String,
     /// The incident that the run addresses.
@@ -379,9 +422,10 @@ pub struct DecisionBody {
     pub node: String,
     /// The operator who requested the run. `None` if defib started it.
     #[serde(rename = "by")]
-    pub operator: Option<String>,
+    pub requested_by: Option<String>,
     /// The playbook was never tested on real components.
-    pub unproven: bool,
+    #[serde(rename = "unproven")]
+    pub is_playbook_unproven: bool,
     /// Every check, with its measured values.
     #[serde(rename = "passed")]
     pub passed_checks: Vec<PassedCheckEntry>,
@@ -402,7 +446,7 @@ pub struct PassedCheckEntry {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalActed")]
-pub struct OutcomeBody {
+pub struct StepOutcomeBody {
     /// The run ID.
     pub run: String,
     /// The step ID.
@@ -410,7 +454,8 @@ pub struct OutcomeBody {
     /// The action and its node.
     pub action: String,
     /// The name of the outcome.
-    pub outcome: String,
+    #[serde(rename = "outcome")]
+    pub outcome_name: String,
     /// The response, or the error.
     pub text: String,
 }
@@ -419,23 +464,24 @@ pub struct OutcomeBody {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalRun")]
-pub struct RunBody {
+pub struct RunEndBody {
     /// The run ID.
     pub run: String,
     /// The name of the result.
-    pub state: String,
+    #[serde(rename = "state")]
+    pub outcome_name: String,
     /// A description of the result, with measured values.
     pub text: String,
     /// What is still wrong after the run. `None` if there is no follow-up.
     #[serde(rename = "left")]
-    pub unresolved: Option<UnresolvedEntry>,
+    pub unresolved_findings: Option<UnresolvedFindingsEntry>,
 }
 
 /// The findings that are still open on a node after a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalLeft")]
-pub struct UnresolvedEntry {
+pub struct UnresolvedFindingsEntry {
     /// The playbook.
     pub playbook: String,
     /// The node.
@@ -448,7 +494,7 @@ pub struct UnresolvedEntry {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalHarm")]
-pub struct HarmBody {
+pub struct HarmfulRepairBody {
     /// The step's run.
     pub run: String,
     /// The playbook.
@@ -456,7 +502,8 @@ pub struct HarmBody {
     /// The node.
     pub node: String,
     /// `voters` or `service`.
-    pub lost: String,
+    #[serde(rename = "lost")]
+    pub loss_kind: String,
     /// The number of healthy voting members before.
     #[serde(rename = "before")]
     pub voters_before: Option<usize>,
@@ -474,13 +521,16 @@ pub struct HarmBody {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalRoute")]
-pub struct RouteBody {
+pub struct ApiRouteBody {
     /// The VIP is down, so clients connect directly to an API server.
-    pub direct: bool,
+    #[serde(rename = "direct")]
+    pub bypasses_vip: bool,
     /// When the route became direct, Unix milliseconds.
-    pub direct_since_ms: Option<i64>,
+    #[serde(rename = "direct_since_ms")]
+    pub vip_bypassed_since_ms: Option<i64>,
     /// The nodes whose API servers are ready, best first.
-    pub ready: Vec<String>,
+    #[serde(rename = "ready")]
+    pub ready_apiservers: Vec<String>,
     /// A description of the change.
     pub text: String,
 }
@@ -494,10 +544,10 @@ struct BodyColumns {
 
 impl RecordBody {
     /// Parses a row of this kind. Ignores an invalid key and keeps the others: a pause with an unreadable end is still
-    /// a pause. Returns [`RecordBody::Other`] if no key is valid or this version does not know the kind.
+    /// a pause. Returns [`RecordBody::Unrecognized`] if no key is valid or this version does not know the kind.
     pub fn from_columns(kind: &str, body: &Value) -> RecordBody {
         let parse = |keys: &Map<String, Value>| match serde_json::from_value(json!({"kind": kind, "body": keys})) {
-            Ok(RecordBody::Other { .. }) | Err(_) => None,
+            Ok(RecordBody::Unrecognized { .. }) | Err(_) => None,
             Ok(known) => Some(known),
         };
         let parse_valid_keys = |keys: &Map<String, Value>| {
@@ -507,18 +557,18 @@ impl RecordBody {
             if valid.is_empty() { None } else { parse(&valid) }
         };
         let known = body.as_object().and_then(|keys| parse(keys).or_else(|| parse_valid_keys(keys)));
-        known.unwrap_or_else(|| RecordBody::Other { kind: kind.to_owned(), body: body.clone() })
+        known.unwrap_or_else(|| RecordBody::Unrecognized { kind: kind.to_owned(), body: body.clone() })
     }
 
     /// The run that the row is about.
-    pub fn run(&self) -> Option<&str> {
+    pub fn run_id(&self) -> Option<&str> {
         match self {
-            RecordBody::Announced(body) => Some(&body.run),
-            RecordBody::Decision(body) => Some(&body.run),
-            RecordBody::Outcome(body) => Some(&body.run),
-            RecordBody::Run(body) => Some(&body.run),
-            RecordBody::Harm(body) => Some(&body.run),
-            RecordBody::Command(body) => body.run.as_deref(),
+            RecordBody::RunAnnounced(body) => Some(&body.run),
+            RecordBody::RunDecision(body) => Some(&body.run),
+            RecordBody::StepOutcome(body) => Some(&body.run),
+            RecordBody::RunEnd(body) => Some(&body.run),
+            RecordBody::HarmfulRepair(body) => Some(&body.run),
+            RecordBody::OperatorCommand(body) => body.started_run.as_deref(),
             _ => None,
         }
     }

@@ -36,26 +36,26 @@ pub enum JournalError {
     Lost { dir: PathBuf, loss: JournalLoss },
     /// The high-water mark cannot be written.
     #[error("cannot write {}, which defib uses to detect a lost journal; make its directory writable for the defib \
-             user", mark.display())]
-    MarkUnwritable {
-        mark: PathBuf,
+             user", mark_path.display())]
+    HighWaterMarkUnwritable {
+        mark_path: PathBuf,
         #[source]
         source: Arc<io::Error>,
     },
     /// A file of the journal is no longer the one that is open.
     #[error("{} was removed, moved, truncated or replaced while in use", .0.display())]
-    Replaced(PathBuf),
+    FileReplaced(PathBuf),
     /// Another user may write to a file of the journal.
-    #[error("{} is owned by UID {owner}, which does not own the directory; remove the file or change its owner with \
+    #[error("{} is owned by UID {owner_uid}, which does not own the directory; remove the file or change its owner with \
              chown", path.display())]
     WrongOwner {
         path: PathBuf,
         /// Its owner's id.
-        owner: u32,
+        owner_uid: u32,
     },
     /// The mode of the directory or of a file cannot be set.
     #[error("cannot restrict write access to {}; make the defib user its owner and set mode {mode:o}", path.display())]
-    SetMode {
+    ChmodFailed {
         path: PathBuf,
         /// The mode that it needs.
         mode: u32,
@@ -80,15 +80,15 @@ pub enum JournalError {
     },
     /// The file was written by a newer version.
     #[error(
-        "journal {} has format version {found}, but this binary supports up to version {known}; use a newer defib",
+        "journal {} has format version {found_version}, but this binary supports up to version {supported_version}; use a newer defib",
         file.display()
     )]
     NewerFormat {
         file: PathBuf,
         /// Its format.
-        found: i64,
+        found_version: i64,
         /// The newest format that this version knows.
-        known: i64,
+        supported_version: i64,
     },
     /// SQLite failed: a full disk, a read-only file system, a broken disk.
     #[error("cannot {operation} journal {}", file.display())]
@@ -103,10 +103,10 @@ pub enum JournalError {
     QueueFull(usize),
     /// The writer has exited.
     #[error("the journal writer has exited")]
-    Closed,
+    WriterExited,
     /// A record's body is larger than the limit for a row.
     #[error("the {kind} record is too large ({bytes} bytes, maximum {limit})")]
-    TooLarge {
+    RecordTooLarge {
         kind: String,
         /// Its size as JSON.
         bytes: usize,
@@ -114,35 +114,35 @@ pub enum JournalError {
     },
     /// An outcome came for a step that has no open intent.
     #[error("step {0} is not recorded as in progress")]
-    NoIntent(String),
+    NoOpenIntent(String),
 }
 
 /// What a journal has lost, according to its high-water mark.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JournalLoss {
     /// There is no journal.
-    #[error("is missing along with {marked} safety record{}", if *.marked == 1 { "" } else { "s" })]
-    Gone {
+    #[error("is missing along with {expected_entries} safety record{}", if *.expected_entries == 1 { "" } else { "s" })]
+    JournalMissing {
         /// The number of binding entries that it had.
-        marked: i64,
+        expected_entries: i64,
     },
     /// There is no journal, but an older version kept one in this directory.
     #[error("is missing (an older defib version stored it in {})", .0.display())]
     InLegacyDir(PathBuf),
     /// It is not the journal that belongs here.
     #[error("was replaced by a different journal")]
-    Different,
+    WrongJournal,
     /// It is an old copy.
-    #[error("is an outdated copy (only {writes} of {marked} safety records)")]
-    Outdated {
+    #[error("is an outdated copy (only {found_entries} of {expected_entries} safety records)")]
+    OutdatedCopy {
         /// The number of binding entries in the copy.
-        writes: i64,
+        found_entries: i64,
         /// The number of binding entries in the journal.
-        marked: i64,
+        expected_entries: i64,
     },
     /// The mark itself cannot be read.
     #[error("has a corrupt marker file ({})", .0.display())]
-    MarkDamaged(PathBuf),
+    HighWaterMarkDamaged(PathBuf),
 }
 
 impl JournalError {
@@ -163,7 +163,7 @@ impl JournalError {
 
     /// Whether no later process would find what is written now. Only a restart detects what is there instead.
     pub fn requires_restart(&self) -> bool {
-        matches!(self, JournalError::Replaced(_) | JournalError::MarkUnwritable { .. })
+        matches!(self, JournalError::FileReplaced(_) | JournalError::HighWaterMarkUnwritable { .. })
     }
 
     /// Whether no later write can be trusted. After a failed fsync the kernel may have dropped pages that later commits

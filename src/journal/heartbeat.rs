@@ -15,12 +15,12 @@ const HEARTBEAT_FILE: &str = "alive";
 ///
 /// # Errors
 /// Returns the I/O error.
-pub fn touch(dir: &Path) -> std::io::Result<()> {
-    permissions::open(&dir.join(HEARTBEAT_FILE))?.set_modified(SystemTime::now())
+pub fn write_heartbeat(dir: &Path) -> std::io::Result<()> {
+    permissions::open_owner_only(&dir.join(HEARTBEAT_FILE))?.set_modified(SystemTime::now())
 }
 
 /// Returns the time of the last heartbeat in Unix milliseconds; `None` if there is none.
-pub fn last_heartbeat_ms(dir: &Path) -> Option<i64> {
+pub fn last_heartbeat_at_ms(dir: &Path) -> Option<i64> {
     let modified = std::fs::metadata(dir.join(HEARTBEAT_FILE)).ok()?.modified().ok()?;
     i64::try_from(modified.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
 }
@@ -32,12 +32,12 @@ mod tests {
     #[test]
     fn reads_back_heartbeat_or_none() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(last_heartbeat_ms(dir.path()), None);
-        touch(dir.path()).unwrap();
-        let first = last_heartbeat_ms(dir.path()).unwrap();
+        assert_eq!(last_heartbeat_at_ms(dir.path()), None);
+        write_heartbeat(dir.path()).unwrap();
+        let first = last_heartbeat_at_ms(dir.path()).unwrap();
         let now = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap();
         assert!((now - 60_000..=now + 1_000).contains(&first), "{first} {now}");
-        touch(dir.path()).unwrap();
-        assert!(last_heartbeat_ms(dir.path()).unwrap() >= first);
+        write_heartbeat(dir.path()).unwrap();
+        assert!(last_heartbeat_at_ms(dir.path()).unwrap() >= first);
     }
 }

@@ -15,13 +15,13 @@
 //! The journal does not interpret records and reads no clock: every timestamp comes from the caller.
 
 pub mod body;
-mod changed;
 mod checksum;
+mod cluster_change;
+mod cluster_renames;
 mod error;
 pub mod heartbeat;
+mod high_water_mark;
 mod lock;
-pub mod machines;
-mod mark;
 mod notice;
 mod open_files;
 mod permissions;
@@ -29,27 +29,27 @@ mod prune;
 mod reader;
 pub mod recording;
 pub mod records;
-mod renames;
+pub mod rename_inheritance;
 pub mod restore;
 mod row;
 mod schema;
 mod startup_state;
 mod store;
-pub mod successors;
 mod uptime;
+pub mod vm_metrics;
 mod writer;
 
 #[cfg(test)]
 mod tests;
 
 pub use body::RecordBody;
-pub use changed::ChangedBody;
+pub use cluster_change::ClusterChangeBody;
+pub use cluster_renames::{ClusterRenames, StoredClusterName};
 pub use error::{JournalError, JournalLoss};
+pub use high_water_mark::duplicate_journal_warning;
 pub use lock::writer_pid;
-pub use mark::duplicate_journal_warning;
-pub use notice::{DeliveredBody, NoticeAck, NoticeBody, NoticeEvent};
+pub use notice::{NoticeAck, NoticeBody, NoticeDeliveredBody, NoticeEvent};
 pub use reader::{JournalReader, RecordFilter, RowPage, UnreadableRows};
-pub use renames::{ClusterRenames, StoredName};
 pub use row::{IntentOutcome, IntentRow, NewRecord, OutcomeRow, RECORD_VERSION, RecordRow, WriteBatch};
 pub use startup_state::LoadedJournal;
 pub use store::{Journal, OpenedJournal};

@@ -24,7 +24,7 @@ impl WriterLock {
     /// Acquires this directory's lock, or returns an error that names the process holding it.
     pub(super) fn acquire(dir: &Path) -> Result<WriterLock, JournalError> {
         let path = dir.join(LOCK_FILE);
-        let mut file = permissions::open(&path).map_err(JournalError::io("open", &path))?;
+        let mut file = permissions::open_owner_only(&path).map_err(JournalError::io("open", &path))?;
         if !try_acquire(&file).map_err(JournalError::io("lock", &path))? {
             return Err(JournalError::Locked { dir: dir.to_owned(), pid: read_pid(&mut file) });
         }

@@ -13,7 +13,8 @@ use super::body::FindingRef;
 #[schemars(rename = "JournalNotice")]
 pub struct NoticeBody {
     /// A unique key that is the same on every retry, so a receiver can ignore duplicates.
-    pub key: String,
+    #[serde(rename = "key")]
+    pub idempotency_key: String,
     /// Why the notification is sent.
     pub event: NoticeEvent,
     /// The cluster.
@@ -22,20 +23,26 @@ pub struct NoticeBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub renamed_from: Option<String>,
     /// The outage ID, shared by all its notifications. It is the ID of the outage's first incident.
-    pub thread: String,
+    #[serde(rename = "thread")]
+    pub thread_id: String,
     /// When the outage began, Unix milliseconds.
-    pub since_ms: i64,
+    #[serde(rename = "since_ms")]
+    pub thread_started_at_ms: i64,
     /// When the API first failed since the cluster was last reported healthy, Unix milliseconds; `None` if it has not.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub outage_since_ms: Option<i64>,
+    #[serde(rename = "outage_since_ms")]
+    pub api_failed_at_ms: Option<i64>,
     /// When the notification was created, Unix milliseconds.
     pub at_ms: i64,
     /// The cluster's state: `well`, `unknown`, `risk`, `degraded` or `outage`.
-    pub state: String,
+    #[serde(rename = "state")]
+    pub health_level: String,
     /// The cause; `None` if it is not known.
-    pub root: Option<FindingRef>,
+    #[serde(rename = "root")]
+    pub root_cause: Option<FindingRef>,
     /// The run that is waiting for approval, if any.
-    pub proposal: Option<String>,
+    #[serde(rename = "proposal")]
+    pub proposed_run: Option<String>,
     /// A short one-line title.
     pub title: String,
     /// The first lines of `defib status`.
@@ -44,9 +51,10 @@ pub struct NoticeBody {
     /// a separate message for each cluster.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(rename = "also")]
-    pub other_clusters: BTreeMap<String, String>,
+    pub merged_cluster_threads: BTreeMap<String, String>,
     /// Since the cluster was last reported healthy, it has had an outage or has needed an operator.
-    pub critical: bool,
+    #[serde(rename = "critical")]
+    pub is_critical: bool,
     /// The secret with which an operator acknowledges the notification. It changes when the outage turns critical.
     #[serde(skip_serializing_if = "String::is_empty")]
     #[serde(rename = "ticket")]
@@ -64,7 +72,7 @@ pub struct NoticeBody {
 pub struct NoticeAck {
     /// The name that the operator gave. Not verified.
     #[serde(rename = "by")]
-    pub name: String,
+    pub operator_name: String,
     /// When the outage was acknowledged, Unix milliseconds.
     pub at_ms: i64,
 }
@@ -80,9 +88,11 @@ pub enum NoticeEvent {
     #[default]
     Reminder,
     /// The root cause was identified or has changed.
-    Cause,
+    #[serde(rename = "cause")]
+    CauseChanged,
     /// defib ran an action.
-    Acted,
+    #[serde(rename = "acted")]
+    ActionTaken,
     /// An operator acknowledged the outage.
     #[serde(rename = "seen")]
     Acknowledged,
@@ -90,11 +100,13 @@ pub enum NoticeEvent {
     Degraded,
     /// The status of the Kubernetes API has been unknown for a long time.
     #[serde(rename = "blind")]
-    Unverifiable,
+    HealthUnknown,
     /// An action by defib did not fix the problem.
-    Failed,
+    #[serde(rename = "failed")]
+    RepairFailed,
     /// A run is waiting for approval.
-    Proposed,
+    #[serde(rename = "proposed")]
+    RunProposed,
     /// The Kubernetes API is down.
     Outage,
     /// defib takes no further action until an operator intervenes.
@@ -108,17 +120,18 @@ pub enum NoticeEvent {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalDelivered")]
-pub struct DeliveredBody {
+pub struct NoticeDeliveredBody {
     /// The receiver's name.
     #[serde(rename = "to")]
     pub receiver: String,
     /// The notification's key. Empty means all notifications so far.
-    pub key: String,
+    #[serde(rename = "key")]
+    pub idempotency_key: String,
 }
 
 impl NoticeBody {
     /// The cluster's name when the outage began.
-    pub fn original_cluster(&self) -> &str {
+    pub fn original_cluster_name(&self) -> &str {
         self.renamed_from.as_deref().unwrap_or(&self.cluster)
     }
 
@@ -128,14 +141,14 @@ impl NoticeBody {
     }
 
     pub fn is_outage(&self) -> bool {
-        self.state == "outage"
+        self.health_level == "outage"
     }
 
     /// Whether the notification makes a sound even in quiet hours.
     pub fn is_urgent(&self) -> bool {
         match self.event {
             NoticeEvent::NeedsOperator | NoticeEvent::Outage => true,
-            NoticeEvent::Proposed | NoticeEvent::Reminder => self.is_outage(),
+            NoticeEvent::RunProposed | NoticeEvent::Reminder => self.is_outage(),
             _ => false,
         }
     }

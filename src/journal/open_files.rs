@@ -12,7 +12,7 @@ use super::error::JournalError;
 
 /// The files of an open journal.
 #[derive(Debug)]
-pub(super) struct OpenFiles(Vec<FileIdentity>);
+pub(super) struct OpenJournalFiles(Vec<FileIdentity>);
 
 #[derive(Debug)]
 struct FileIdentity {
@@ -23,26 +23,26 @@ struct FileIdentity {
     bytes: u64,
 }
 
-impl OpenFiles {
+impl OpenJournalFiles {
     /// Records the device, inode and length of these files.
-    pub(super) fn capture(paths: impl IntoIterator<Item = PathBuf>) -> Result<OpenFiles, JournalError> {
+    pub(super) fn capture(paths: impl IntoIterator<Item = PathBuf>) -> Result<OpenJournalFiles, JournalError> {
         let mut identities = Vec::new();
         for path in paths {
             let (inode, bytes) = stat(&path).map_err(JournalError::io("stat", &path))?;
             identities.push(FileIdentity { path, inode, bytes });
         }
-        Ok(OpenFiles(identities))
+        Ok(OpenJournalFiles(identities))
     }
 
     /// Checks that the files are still in their place, and have not shrunk.
     ///
     /// # Errors
-    /// [`JournalError::Replaced`].
-    pub(super) fn check(&mut self) -> Result<(), JournalError> {
+    /// [`JournalError::FileReplaced`].
+    pub(super) fn check_not_replaced(&mut self) -> Result<(), JournalError> {
         for identity in &mut self.0 {
             match stat(&identity.path) {
                 Ok((inode, bytes)) if inode == identity.inode && bytes >= identity.bytes => identity.bytes = bytes,
-                _ => return Err(JournalError::Replaced(identity.path.clone())),
+                _ => return Err(JournalError::FileReplaced(identity.path.clone())),
             }
         }
         Ok(())

@@ -19,10 +19,11 @@ use super::error::JournalError;
 /// Creates the directory or removes other users' access to it, and does the same for `files` in it.
 ///
 /// # Errors
-/// [`JournalError::WrongOwner`] if a file belongs to another user, [`JournalError::SetMode`] if a mode cannot be set.
-pub(super) fn secure_dir(dir: &Path, files: &[&str]) -> Result<(), JournalError> {
+/// [`JournalError::WrongOwner`] if a file belongs to another user, [`JournalError::ChmodFailed`] if a mode cannot be
+/// set.
+pub(super) fn restrict_dir_to_owner(dir: &Path, files: &[&str]) -> Result<(), JournalError> {
     let existed = dir.exists();
-    private_files::create_dir_all(dir).map_err(JournalError::io("create directory", dir))?;
+    private_files::create_private_dir_all(dir).map_err(JournalError::io("create directory", dir))?;
     if !existed {
         let adopted = File::open(dir).and_then(|created| private_files::chown_to_dir_owner(&created, dir));
         adopted.map_err(JournalError::io("change the owner of directory", dir))?;
@@ -33,7 +34,7 @@ pub(super) fn secure_dir(dir: &Path, files: &[&str]) -> Result<(), JournalError>
         // Checks the entry itself, not the target of a link.
         match fs::symlink_metadata(&file) {
             Ok(metadata) if !trusted.contains(&metadata.uid()) => {
-                return Err(JournalError::WrongOwner { path: file, owner: metadata.uid() });
+                return Err(JournalError::WrongOwner { path: file, owner_uid: metadata.uid() });
             }
             Ok(_) => {
                 restrict_mode(&file, 0o600)?;
@@ -46,8 +47,8 @@ pub(super) fn secure_dir(dir: &Path, files: &[&str]) -> Result<(), JournalError>
 }
 
 /// Opens a file of the journal to read and write. If it is new, only its owner can use it.
-pub(super) fn open(path: &Path) -> io::Result<File> {
-    match private_files::create_new(path) {
+pub(super) fn open_owner_only(path: &Path) -> io::Result<File> {
+    match private_files::create_new_private_file(path) {
         Ok(file) => private_files::chown_to_dir_owner(&file, path).map(|()| file),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             OpenOptions::new().read(true).write(true).open(path)
@@ -68,7 +69,9 @@ fn restrict_mode(path: &Path, mode: u32) -> Result<u32, JournalError> {
         let shared_by_root = metadata.is_dir() && metadata.uid() == ROOT_UID && metadata.mode() & 0o002 == 0;
         match fs::set_permissions(path, Permissions::from_mode(mode)) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied && shared_by_root => {}
-            Err(source) => return Err(JournalError::SetMode { path: path.to_owned(), mode, source: source.into() }),
+            Err(source) => {
+                return Err(JournalError::ChmodFailed { path: path.to_owned(), mode, source: source.into() });
+            }
             Ok(()) if metadata.mode() & 0o022 != 0 => {
                 tracing::warn!(path = %path.display(), "this path was writable by other users; permissions corrected");
             }

@@ -7,7 +7,7 @@
 use rusqlite::{Connection, OptionalExtension, TransactionBehavior, params};
 
 /// The number of records after which rows are pruned.
-pub(super) const PRUNE_EVERY_RECORDS: usize = 256;
+pub(super) const PRUNE_INTERVAL_RECORDS: usize = 256;
 /// The most rows of a kind that are deleted at once. It is more than are written between two prunes.
 const MAX_ROWS_PER_PRUNE: i64 = 512;
 
@@ -16,21 +16,27 @@ const MAX_ROWS_PER_PRUNE: i64 = 512;
 pub(super) struct RetentionLimits {
     /// The file's limit in pages of 4 KiB. When three quarters are in use, the oldest records are deleted, so that the
     /// file reuses its pages and can always take the next row.
-    pub(super) pages: u32,
+    pub(super) max_pages: u32,
     /// The number of records, without commands, harms and successors.
-    pub(super) records: i64,
+    pub(super) max_records: i64,
     /// The number of commands and harms, and separately that of successors rows.
-    pub(super) commands: i64,
+    pub(super) max_commands: i64,
     /// The number of intents. It is enough for every limit of five hundred clusters that each use seven intents a day.
-    pub(super) intents: i64,
+    pub(super) max_intents: i64,
     /// The number of daily uptime rows: more than a year for five hundred clusters.
-    pub(super) days: i64,
+    pub(super) max_uptime_rows: i64,
 }
 
 impl Default for RetentionLimits {
     /// 512 MiB. Binding rows take at most 50 of them.
     fn default() -> RetentionLimits {
-        RetentionLimits { pages: 131_072, records: 200_000, commands: 10_000, intents: 100_000, days: 200_000 }
+        RetentionLimits {
+            max_pages: 131_072,
+            max_records: 200_000,
+            max_commands: 10_000,
+            max_intents: 100_000,
+            max_uptime_rows: 200_000,
+        }
     }
 }
 
@@ -41,7 +47,7 @@ impl Default for RetentionLimits {
 pub(super) fn prune(connection: &mut Connection, limits: &RetentionLimits) -> rusqlite::Result<()> {
     let pages: i64 = connection.query_row("PRAGMA page_count", [], |row| row.get(0))?;
     let free: i64 = connection.query_row("PRAGMA freelist_count", [], |row| row.get(0))?;
-    let nearly_full = pages - free > i64::from(limits.pages) / 4 * 3;
+    let nearly_full = pages - free > i64::from(limits.max_pages) / 4 * 3;
 
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     transaction.execute(
@@ -49,19 +55,19 @@ pub(super) fn prune(connection: &mut Connection, limits: &RetentionLimits) -> ru
              SELECT seq FROM (
                  SELECT seq FROM record WHERE kind NOT IN ('command', 'harm', 'heirs') ORDER BY seq LIMIT ?1)
              WHERE ?2 OR seq <= (SELECT max(seq) FROM record) - ?3)",
-        params![MAX_ROWS_PER_PRUNE, nearly_full, limits.records],
+        params![MAX_ROWS_PER_PRUNE, nearly_full, limits.max_records],
     )?;
-    prune_commands(&transaction, limits.commands)?;
+    prune_commands(&transaction, limits.max_commands)?;
     transaction.execute(
         "DELETE FROM record WHERE seq IN (
              SELECT seq FROM record WHERE kind = 'heirs' ORDER BY seq DESC LIMIT ?1 OFFSET ?2)",
-        params![MAX_ROWS_PER_PRUNE, limits.commands],
+        params![MAX_ROWS_PER_PRUNE, limits.max_commands],
     )?;
     transaction.execute(
         "DELETE FROM intent WHERE outcome IS NOT NULL AND rowid IN (
              SELECT rowid FROM intent WHERE rowid <= (SELECT max(rowid) FROM intent) - ?2 ORDER BY rowid LIMIT ?1)
              AND rowid NOT IN (SELECT max(rowid) FROM intent GROUP BY cluster)",
-        params![MAX_ROWS_PER_PRUNE, limits.intents],
+        params![MAX_ROWS_PER_PRUNE, limits.max_intents],
     )?;
     transaction.commit()
 }

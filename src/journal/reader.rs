@@ -11,11 +11,11 @@ use rusqlite::config::DbConfig;
 use rusqlite::types::Value;
 use rusqlite::{Connection, ErrorCode, OpenFlags, params_from_iter};
 
+use super::cluster_renames::{ClusterRenames, StoredClusterName};
 use super::error::JournalError;
-use super::mark::HighWaterMark;
-use super::renames::{ClusterRenames, StoredName};
+use super::high_water_mark::HighWaterMark;
+use super::rename_inheritance::{KnownMachine, machine_table};
 use super::row::{self, INTENT_READ_COLUMNS, IntentRow, RECORD_READ_COLUMNS, RecordRow};
-use super::successors::{KnownMachine, table};
 use super::uptime::{self, DailyUptime};
 use super::{JOURNAL_FILE, schema};
 
@@ -43,7 +43,7 @@ pub struct RowPage<T> {
     pub rows: Vec<T>,
     /// Unreadable rows, from a newer version or with a damaged body. Such records are omitted. An intent with an
     /// unrecognised outcome is shown as *unknown*.
-    pub unreadable: UnreadableRows,
+    pub unreadable_rows: UnreadableRows,
 }
 
 /// Unreadable rows: their number, and the newest of them.
@@ -51,15 +51,15 @@ pub struct RowPage<T> {
 pub struct UnreadableRows {
     pub count: u64,
     /// The numbers of the newest five, the newest first: a record's `seq`, an intent's `rowid`.
-    pub newest: Vec<i64>,
+    pub newest_row_ids: Vec<i64>,
 }
 
 impl UnreadableRows {
     /// Counts a row. Must be called from the newest row to the oldest.
     pub(super) fn add(&mut self, number: i64) {
         self.count += 1;
-        if self.newest.len() < MAX_LISTED_ROWS {
-            self.newest.push(number);
+        if self.newest_row_ids.len() < MAX_LISTED_ROWS {
+            self.newest_row_ids.push(number);
         }
     }
 
@@ -68,7 +68,7 @@ impl UnreadableRows {
         if self.count == 0 {
             return None;
         }
-        let newest: Vec<String> = self.newest.iter().map(ToString::to_string).collect();
+        let newest: Vec<String> = self.newest_row_ids.iter().map(ToString::to_string).collect();
         let more = if self.count > newest.len() as u64 { ", …" } else { "" };
         Some(format!("{} in table `{table}` ({id_column} {}{more})", self.count, newest.join(", ")))
     }
@@ -87,7 +87,7 @@ pub struct RecordFilter<'a> {
     pub excluded_kinds: &'a [&'a str],
     /// Only since this time, Unix milliseconds. The last record of these kinds before that time is added, because it
     /// shows the state at that time.
-    pub since: Option<(i64, &'a [&'a str])>,
+    pub since_with_state_kinds: Option<(i64, &'a [&'a str])>,
     /// Only until this time, Unix milliseconds. `None`: until now.
     pub until_ms: Option<i64>,
 }
@@ -96,7 +96,7 @@ impl RecordFilter<'_> {
     /// Builds the SQL condition and its parameters.
     fn to_sql(&self, renames: &ClusterRenames) -> (String, Vec<Value>) {
         let (mut filter, mut values) = self.kinds_to_sql(self.kinds, renames);
-        if let Some((since_ms, states)) = self.since {
+        if let Some((since_ms, states)) = self.since_with_state_kinds {
             let (state_filter, state_values) = self.kinds_to_sql(states, renames);
             let last = format!("SELECT seq FROM record WHERE {state_filter} AND at_ms < ? ORDER BY seq DESC LIMIT 1");
             filter.push_str(&format!(" AND seq >= coalesce(({last}), 0)"));
@@ -113,7 +113,7 @@ impl RecordFilter<'_> {
         if let Some(cluster) = self.cluster {
             filter.push_str(if self.include_process_records { " AND (cluster = ''" } else { " AND (0" });
             let stored_names = renames.stored_names(cluster).into_iter().take(MAX_STORED_NAMES);
-            for StoredName { name, after_seq, before_seq } in stored_names {
+            for StoredClusterName { name, after_seq, before_seq } in stored_names {
                 filter.push_str(" OR (cluster = ? AND seq > ? AND seq < ?)");
                 values.extend([Value::Text(name), Value::Integer(after_seq), Value::Integer(before_seq)]);
             }
@@ -159,7 +159,7 @@ impl JournalReader {
         }
         .map_err(JournalError::sqlite("open", &file))?;
         // A writer creates the file before its tables, so version 0 is an empty journal.
-        let version = schema::check_version(&connection, &file)?;
+        let version = schema::read_schema_version(&connection, &file)?;
         if version == 0 {
             return Err(missing_error(dir, file));
         }
@@ -168,7 +168,7 @@ impl JournalReader {
 
     /// Whether the journal was written by `defib rehearse`. Its oldest row says so, and no other process writes to such
     /// a journal. `false` if that row cannot be read.
-    pub fn is_model(&self) -> bool {
+    pub fn is_simulated(&self) -> bool {
         let query = "SELECT body ->> '$.model' FROM (SELECT kind, body FROM record ORDER BY seq LIMIT 1)
                      WHERE kind = 'start' AND json_valid(body)";
         self.connection.query_row(query, [], |row| row.get::<_, Option<bool>>(0)).is_ok_and(|model| model == Some(true))
@@ -196,14 +196,14 @@ impl JournalReader {
         limit: usize,
         selection: &RecordFilter<'_>,
     ) -> Result<RowPage<RecordRow>, JournalError> {
-        let renames = if selection.cluster.is_some() { self.renames()? } else { ClusterRenames::default() };
+        let renames = if selection.cluster.is_some() { self.cluster_renames()? } else { ClusterRenames::default() };
         let (filter, values) = selection.to_sql(&renames);
         let limit = limit.min(MAX_PAGE_ROWS);
         let columns = self.columns(RECORD_READ_COLUMNS);
         let query = format!("SELECT {columns} FROM record WHERE {filter} ORDER BY seq DESC LIMIT {limit}");
         let mut page = self.query_record_page(&query, values)?;
         for row in &mut page.rows {
-            renames.apply(row);
+            renames.apply_current_names(row);
         }
         Ok(page)
     }
@@ -212,8 +212,8 @@ impl JournalReader {
     ///
     /// # Errors
     /// Fails if SQLite does.
-    pub fn count(&self, selection: &RecordFilter<'_>) -> Result<u64, JournalError> {
-        let (filter, values) = selection.to_sql(&self.renames()?);
+    pub fn count_records(&self, selection: &RecordFilter<'_>) -> Result<u64, JournalError> {
+        let (filter, values) = selection.to_sql(&self.cluster_renames()?);
         let query = format!("SELECT count(*) FROM record WHERE {filter}");
         let count = self.connection.query_row(&query, params_from_iter(values), |row| row.get(0));
         count.map(i64::unsigned_abs).map_err(JournalError::sqlite("read", &self.file))
@@ -223,7 +223,7 @@ impl JournalReader {
     ///
     /// # Errors
     /// Fails if SQLite does.
-    pub fn renames(&self) -> Result<ClusterRenames, JournalError> {
+    pub fn cluster_renames(&self) -> Result<ClusterRenames, JournalError> {
         let columns = self.columns(RECORD_READ_COLUMNS);
         let query =
             format!("SELECT {columns} FROM record WHERE kind = 'heirs' ORDER BY seq DESC LIMIT {MAX_PAGE_ROWS}");
@@ -235,7 +235,7 @@ impl JournalReader {
     ///
     /// # Errors
     /// Fails if SQLite does.
-    pub fn record(&self, seq: i64) -> Result<RowPage<RecordRow>, JournalError> {
+    pub fn record_by_seq(&self, seq: i64) -> Result<RowPage<RecordRow>, JournalError> {
         let query = format!("SELECT {} FROM record WHERE seq = ?", self.columns(RECORD_READ_COLUMNS));
         self.query_record_page(&query, vec![Value::Integer(seq)])
     }
@@ -244,7 +244,7 @@ impl JournalReader {
     ///
     /// # Errors
     /// Fails if SQLite does.
-    pub fn intents(&self, limit: usize) -> Result<RowPage<IntentRow>, JournalError> {
+    pub fn recent_intents(&self, limit: usize) -> Result<RowPage<IntentRow>, JournalError> {
         let limit = limit.min(MAX_PAGE_ROWS);
         let query =
             format!("SELECT {} FROM intent ORDER BY rowid DESC LIMIT {limit}", self.columns(INTENT_READ_COLUMNS));
@@ -255,28 +255,33 @@ impl JournalReader {
     ///
     /// # Errors
     /// Fails if SQLite does.
-    pub fn machines(&self) -> Result<Vec<KnownMachine>, JournalError> {
-        if self.version < schema::MACHINES_SINCE {
+    pub fn known_machines(&self) -> Result<Vec<KnownMachine>, JournalError> {
+        if self.version < schema::FIRST_VERSION_WITH_MACHINES {
             return Ok(Vec::new());
         }
-        table::load_machines(&self.connection).map_err(JournalError::sqlite("read", &self.file))
+        machine_table::load_machines(&self.connection).map_err(JournalError::sqlite("read", &self.file))
     }
 
-    /// The days of a cluster, the oldest first, from the day `since` on (see [`DailyUptime::day`]). A day on which
-    /// defib never knew the cluster's state has no row. The daemon adds to the current day once a minute.
+    /// The days of a cluster, the oldest first, from the day `since` on (see [`DailyUptime::days_since_epoch`]). A day
+    /// on which defib never knew the cluster's state has no row. The daemon adds to the current day once a minute.
     ///
     /// # Errors
     /// Fails if SQLite does.
-    pub fn days(&self, cluster: &str, since: i64) -> Result<Vec<DailyUptime>, JournalError> {
-        if self.version < schema::MACHINES_SINCE {
+    pub fn daily_uptime_since(&self, cluster: &str, since: i64) -> Result<Vec<DailyUptime>, JournalError> {
+        if self.version < schema::FIRST_VERSION_WITH_MACHINES {
             return Ok(Vec::new());
         }
-        uptime::load_since(&self.connection, cluster, since).map_err(JournalError::sqlite("read", &self.file))
+        uptime::load_daily_uptime_since(&self.connection, cluster, since)
+            .map_err(JournalError::sqlite("read", &self.file))
     }
 
     /// The columns to read. Older journals have no checksum.
     fn columns(&self, columns: &str) -> String {
-        if self.version >= schema::CHECKSUMS_SINCE { columns.to_owned() } else { columns.replace(" sum,", " NULL,") }
+        if self.version >= schema::FIRST_VERSION_WITH_CHECKSUMS {
+            columns.to_owned()
+        } else {
+            columns.replace(" sum,", " NULL,")
+        }
     }
 
     #[cfg(test)]
@@ -285,9 +290,9 @@ impl JournalReader {
     }
 
     #[cfg(test)]
-    pub(super) fn immutable_for_test(dir: &Path) -> rusqlite::Result<JournalReader> {
+    pub(super) fn open_immutable_for_test(dir: &Path) -> rusqlite::Result<JournalReader> {
         let file = dir.join(JOURNAL_FILE);
-        Ok(JournalReader { connection: open_immutable(&file)?, file, version: schema::MACHINES_SINCE })
+        Ok(JournalReader { connection: open_immutable(&file)?, file, version: schema::FIRST_VERSION_WITH_MACHINES })
     }
 
     fn query_record_page(&self, query: &str, values: Vec<Value>) -> Result<RowPage<RecordRow>, JournalError> {
@@ -305,11 +310,11 @@ impl JournalReader {
         let mut statement = self.connection.prepare(query).map_err(&to_error)?;
         let id_column = statement.column_count().saturating_sub(1);
         let mut rows = statement.query(params_from_iter(values)).map_err(&to_error)?;
-        let mut page = RowPage { rows: Vec::new(), unreadable: UnreadableRows::default() };
+        let mut page = RowPage { rows: Vec::new(), unreadable_rows: UnreadableRows::default() };
         while let Some(row) = rows.next().map_err(&to_error)? {
             let (parsed, intact) = read(row).unwrap_or((None, false));
             if !intact || parsed.is_none() {
-                page.unreadable.add(row.get(id_column).unwrap_or_default());
+                page.unreadable_rows.add(row.get(id_column).unwrap_or_default());
             }
             page.rows.extend(parsed);
         }
@@ -319,7 +324,7 @@ impl JournalReader {
 
 /// The error if there is no journal: it never existed, or it is lost.
 fn missing_error(dir: &Path, file: PathBuf) -> JournalError {
-    match HighWaterMark::for_dir(dir).detect_loss(None) {
+    match HighWaterMark::for_journal_dir(dir).detect_loss(None) {
         Ok(Some(loss)) => JournalError::Lost { dir: dir.to_owned(), loss },
         _ => JournalError::Missing(file),
     }

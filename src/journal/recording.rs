@@ -30,7 +30,7 @@ use std::path::PathBuf;
 
 use codec::{DecodeError, RecordingCodec, decode_field, fields};
 use defib_engine::interface::event::EngineEvent;
-use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
 use defib_engine::safety::limit::DisruptionLimits;
 use defib_engine::time::ClockReading;
@@ -48,7 +48,7 @@ pub const FORMAT_VERSION: u64 = 1;
 /// The recordings directory, beside the journal.
 pub const RECORDINGS_DIR: &str = "recordings";
 /// The extension of a recording's file name.
-pub const EXTENSION: &str = "recording";
+pub const RECORDING_EXTENSION: &str = "recording";
 /// The key of a line's number.
 const LINE_NUMBER_KEY: &str = "~";
 /// The longest line: a turn has up to 256 events, of a few kilobytes each.
@@ -66,12 +66,12 @@ pub enum RecordingError {
     #[error("{} is not a defib recording ({reason})", file.display())]
     NotARecording { file: PathBuf, reason: String },
     /// A newer version wrote the file.
-    #[error("{} has format version {format}, but this binary supports up to version {FORMAT_VERSION}; use the defib \
+    #[error("{} has format version {format_version}, but this binary supports up to version {FORMAT_VERSION}; use the defib \
              version that wrote it", file.display())]
-    NewerFormat { file: PathBuf, format: u64 },
+    NewerFormat { file: PathBuf, format_version: u64 },
     /// A line is damaged.
     #[error("{}:{line}: {reason}", file.display())]
-    Damaged {
+    DamagedLine {
         file: PathBuf,
         /// The line, from 1.
         line: usize,
@@ -79,34 +79,34 @@ pub enum RecordingError {
     },
     /// It is longer than any recording that defib writes.
     #[error("{} is larger than {} MiB, the maximum size of a recording", .0.display(), MAX_FILE_BYTES / 1024 / 1024)]
-    TooLong(PathBuf),
+    FileTooLarge(PathBuf),
 }
 
 /// The beginning of a recording: everything that a fresh engine needs to start.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RecordingHeader {
     /// defib's version.
-    pub version: String,
+    pub defib_version: String,
     /// The cluster was simulated by `defib rehearse`.
-    pub model: bool,
+    pub simulated: bool,
     pub cluster: String,
     /// The incident that started the recording.
     pub incident: String,
     /// When the incident opened.
-    pub opened_at: ClockReading,
+    pub incident_opened_at: ClockReading,
     /// The time of the first turn.
-    pub begins_at: ClockReading,
+    pub first_turn_at: ClockReading,
     /// The process started at that time too, so nothing is missing before it.
-    pub from_start: bool,
+    pub begins_at_process_start: bool,
     /// The mode: whether defib may act.
     pub mode: OperatingMode,
     pub settings: RecordedSettings,
     /// The network check addresses.
-    pub network_checks: Vec<String>,
+    pub network_check_addresses: Vec<String>,
     /// The text of each playbook with its name, in order.
-    pub playbooks: Vec<(String, String)>,
+    pub playbook_sources: Vec<(String, String)>,
     /// The reservations, pauses and routes at the beginning.
-    pub saved: RecordedState,
+    pub initial_state: RecordedState,
 }
 
 /// The settings of the cluster, and the limits that all clusters share.
@@ -115,7 +115,7 @@ pub struct RecordedSettings {
     /// The cluster's own settings.
     pub cluster: ClusterSettings,
     /// How often disruptive actions may run, for all clusters together.
-    pub disruptive: DisruptionLimits,
+    pub disruption_limits: DisruptionLimits,
 }
 
 /// A wrapper that makes [`SavedState`] comparable.
@@ -149,11 +149,11 @@ pub struct RecordedBatch {
     /// The monotonic and the wall-clock time.
     pub now: ClockReading,
     /// The batch's number, which the journal's response repeats.
-    pub batch: u64,
+    pub batch_number: u64,
     /// Its records, as the journal stores them.
     pub records: Vec<RecordedRow>,
     /// Its intents.
-    pub steps: Vec<RecordedIntent>,
+    pub intents: Vec<RecordedIntent>,
 }
 
 /// One record as the journal stores it, including keys that this version does not know.
@@ -196,7 +196,7 @@ pub enum RecordingLine {
 
 fields! {
     RecordedTurn { now: "now", events: "events" }
-    RecordedBatch { now: "now", batch: "batch", records: "records", steps: "steps" }
+    RecordedBatch { now: "now", batch_number: "batch", records: "records", intents: "steps" }
     RecordedRow { kind: "kind", body: "body" }
     RecordedIntent {
         step: "step",
@@ -222,13 +222,16 @@ impl RecordingCodec for RecordedSettings {
     fn encode(&self) -> Value {
         let mut value = self.cluster.encode();
         if let Value::Object(map) = &mut value {
-            map.insert("disruptive".to_owned(), self.disruptive.encode());
+            map.insert("disruptive".to_owned(), self.disruption_limits.encode());
         }
         value
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
-        Ok(RecordedSettings { cluster: RecordingCodec::decode(value)?, disruptive: decode_field(value, "disruptive")? })
+        Ok(RecordedSettings {
+            cluster: RecordingCodec::decode(value)?,
+            disruption_limits: decode_field(value, "disruptive")?,
+        })
     }
 }
 
@@ -244,18 +247,18 @@ impl RecordingCodec for RecordedState {
 
 fields! {
     RecordingHeader {
-        version: "program",
-        model: "model",
+        defib_version: "program",
+        simulated: "model",
         cluster: "cluster",
         incident: "incident",
-        opened_at: "opened",
-        begins_at: "begins",
-        from_start: "from_start",
+        incident_opened_at: "opened",
+        first_turn_at: "begins",
+        begins_at_process_start: "from_start",
         mode: "mode",
         settings: "settings",
-        network_checks: "canaries",
-        playbooks: "playbooks",
-        saved: "saved",
+        network_check_addresses: "canaries",
+        playbook_sources: "playbooks",
+        initial_state: "saved",
     }
 }
 
@@ -274,15 +277,15 @@ impl RecordingLine {
                 }
                 value
             }
-            RecordingLine::Turn(turn) => tagged("turn", turn.encode()),
-            RecordingLine::Batch(batch) => tagged("wrote", batch.encode()),
-            RecordingLine::End(reason) => tagged("end", reason.encode()),
+            RecordingLine::Turn(turn) => single_key_object("turn", turn.encode()),
+            RecordingLine::Batch(batch) => single_key_object("wrote", batch.encode()),
+            RecordingLine::End(reason) => single_key_object("end", reason.encode()),
         }
     }
 
     /// Reads a line after the first, without its line feed.
     fn parse(line: &[u8]) -> Result<RecordingLine, String> {
-        let value = parse_checked(line)?;
+        let value = parse_checksummed_line(line)?;
         let Value::Object(map) = &value else { return Err("expected an object".to_owned()) };
         let line = match map.iter().next().map(|(name, body)| (name.as_str(), body)) {
             Some(("turn", body)) => RecordedTurn::decode(body).map(RecordingLine::Turn),
@@ -303,7 +306,7 @@ fn checksummed_line(value: &Value) -> Vec<u8> {
 
 /// Like [`checksummed_line`], with the line number, which reveals missing, duplicated or moved lines. Its key sorts
 /// last, because the first key identifies the kind of line.
-fn numbered_line(mut value: Value, number: u64) -> Vec<u8> {
+fn numbered_checksummed_line(mut value: Value, number: u64) -> Vec<u8> {
     if let Value::Object(map) = &mut value {
         map.insert(LINE_NUMBER_KEY.to_owned(), number.into());
     }
@@ -317,12 +320,12 @@ fn line_number(line: &[u8]) -> Option<u64> {
     number.parse().ok()
 }
 
-fn tagged(name: &str, value: Value) -> Value {
+fn single_key_object(name: &str, value: Value) -> Value {
     Value::Object(Map::from_iter([(name.to_owned(), value)]))
 }
 
 /// Verifies a line's checksum and parses the JSON after it.
-fn parse_checked(line: &[u8]) -> Result<Value, String> {
+fn parse_checksummed_line(line: &[u8]) -> Result<Value, String> {
     let text = std::str::from_utf8(line).map_err(|error| format!("invalid UTF-8 at byte {}", error.valid_up_to()))?;
     let (stored_sum, text) = text.split_once(' ').ok_or("missing checksum")?;
     if stored_sum != checksum(text.as_bytes()) {

@@ -6,19 +6,19 @@ use defib_engine::interface::record::{
     JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent, StepOutcome, UnresolvedFindings,
 };
 use defib_engine::safety::regression::{Regression, RegressionKind};
-use defib_engine::state::route::ApiRoute;
+use defib_engine::state::api_route::ApiRoute;
 use defib_engine::time::UnixMs;
-use defib_system::clock::BootTime;
+use defib_system::clock::BootRelativeTime;
 
 use super::body::{self, ConditionChange, FindingRef, RecordBody};
 use super::row::{IntentOutcome, IntentRow, NewRecord, OutcomeRow, WriteBatch};
 
 /// Converts the engine's batch to rows that are written in one transaction. `boot` is the machine's current uptime.
-pub fn to_write_batch(batch: &JournalBatch, boot: Option<&BootTime>) -> WriteBatch {
+pub fn to_write_batch(batch: &JournalBatch, boot: Option<&BootRelativeTime>) -> WriteBatch {
     WriteBatch {
-        intents: batch.intents.iter().map(|intent| intent_row(intent, boot)).collect(),
+        intents: batch.step_intents.iter().map(|intent| intent_row(intent, boot)).collect(),
         outcomes: batch
-            .outcomes
+            .step_outcomes
             .iter()
             .map(|(step, step_outcome)| outcome_row(step, step_outcome, batch.timestamp))
             .collect(),
@@ -39,64 +39,76 @@ pub fn outcome_row(step: &StepId, step_outcome: &StepOutcome, at: UnixMs) -> Out
     OutcomeRow { step: step.0.clone(), outcome, detail: step_outcome.detail().to_owned(), ended_at_ms: at.0 }
 }
 
-fn intent_row(intent: &StepIntent, boot: Option<&BootTime>) -> IntentRow {
+fn intent_row(intent: &StepIntent, boot: Option<&BootRelativeTime>) -> IntentRow {
     IntentRow {
-        step: intent.step.0.clone(),
-        run: intent.run.clone(),
-        incident: intent.incident.clone(),
+        step: intent.step_id.0.clone(),
+        run: intent.run_id.clone(),
+        incident: intent.incident_id.clone(),
         cluster: intent.cluster.clone(),
         playbook: intent.playbook.clone(),
         action: intent.action.to_string(),
         node: intent.node.clone(),
-        class: intent.class.to_string(),
+        action_class: intent.action_class.to_string(),
         reserved_at_ms: intent.reserved_at.0,
-        reserved_boot: boot.cloned(),
+        reserved_at_uptime: boot.cloned(),
         outcome: None,
-        detail: None,
+        outcome_detail: None,
         ended_at_ms: None,
     }
 }
 
 /// Builds a record about the process itself.
-pub fn process_record(body: RecordBody, at: UnixMs) -> NewRecord {
+pub fn new_process_record(body: RecordBody, at: UnixMs) -> NewRecord {
     NewRecord { at_ms: at.0, cluster: String::new(), body }
 }
 
 /// Converts one record to a row. `boot` is the machine's current uptime, from which a command's age is measured.
-pub fn to_row(record: &JournalRecord, cluster: &str, at: UnixMs, boot: Option<&BootTime>) -> NewRecord {
+pub fn to_row(record: &JournalRecord, cluster: &str, at: UnixMs, boot: Option<&BootRelativeTime>) -> NewRecord {
     NewRecord { at_ms: at.0, cluster: cluster.to_owned(), body: record_body(record, cluster, boot) }
 }
 
-fn record_body(record: &JournalRecord, cluster: &str, boot: Option<&BootTime>) -> RecordBody {
+fn record_body(record: &JournalRecord, cluster: &str, boot: Option<&BootRelativeTime>) -> RecordBody {
     match record {
-        JournalRecord::Finding { key, opened, flapping, text, vm_id, busiest_guest_id, template_vars } => {
-            RecordBody::Finding(body::FindingBody {
-                finding: key.rule.to_owned(),
-                scope: key.subject.to_string(),
-                change: condition_change(*opened),
-                flapping: *flapping,
-                text: text.clone(),
-                vm_id: *vm_id,
-                busiest_guest_id: *busiest_guest_id,
-                template_vars: template_vars.clone(),
-            })
-        }
-        JournalRecord::Incident { incident, state, root, findings, text } => RecordBody::Incident(body::IncidentBody {
+        JournalRecord::FindingChanged {
+            key,
+            is_open: opened,
+            is_flapping: flapping,
+            evidence: text,
+            vm_id,
+            busiest_guest_id,
+            placeholder_values: template_vars,
+        } => RecordBody::Finding(body::FindingBody {
+            finding: key.rule_name.to_owned(),
+            scope: key.subject.to_string(),
+            change: condition_change(*opened),
+            flapping: *flapping,
+            evidence: text.clone(),
+            vm_id: *vm_id,
+            busiest_guest_id: *busiest_guest_id,
+            template_vars: template_vars.clone(),
+        }),
+        JournalRecord::IncidentChanged {
+            incident_id: incident,
+            state,
+            root_cause: root,
+            open_findings: findings,
+            text,
+        } => RecordBody::Incident(body::IncidentBody {
             incident: incident.clone(),
             state: state.to_string(),
-            root: root.as_ref().map(|root| root.rule.to_owned()),
+            root_finding: root.as_ref().map(|root| root.rule_name.to_owned()),
             root_scope: root.as_ref().map(|root| root.subject.to_string()),
-            findings: findings.iter().map(finding_ref).collect(),
+            open_findings: findings.iter().map(finding_ref).collect(),
             text: text.clone(),
         }),
-        JournalRecord::Blocker {
+        JournalRecord::BlockerChanged {
             playbook,
             node,
-            check,
-            raised,
+            check_name: check,
+            is_raised: raised,
             text,
             unblock_condition,
-            not_applicable,
+            is_not_applicable: not_applicable,
             lacks_permission,
         } => RecordBody::Blocker(body::BlockerBody {
             playbook: playbook.clone(),
@@ -108,34 +120,46 @@ fn record_body(record: &JournalRecord, cluster: &str, boot: Option<&BootTime>) -
             not_applicable: *not_applicable,
             lacks_permission: *lacks_permission,
         }),
-        JournalRecord::Announced { run, playbook, node, text } => announced_body(run, playbook, node, text),
-        JournalRecord::Decision { run, incident, playbook, node, operator, passed_checks, unproven } => {
-            RecordBody::Decision(body::DecisionBody {
+        JournalRecord::RunAnnounced { run_id: run, playbook, node, text } => announced_body(run, playbook, node, text),
+        JournalRecord::RunDecision {
+            run_id: run,
+            incident_id: incident,
+            playbook,
+            node,
+            operator,
+            passed_checks,
+            is_only_tested_in_simulation: unproven,
+        } => RecordBody::RunDecision(body::RunDecisionBody {
+            run: run.clone(),
+            incident: incident.clone(),
+            playbook: playbook.clone(),
+            node: node.clone(),
+            requested_by: operator.clone(),
+            is_playbook_unproven: *unproven,
+            passed_checks: passed_checks.iter().map(|(check, text)| passed_check(check, text)).collect(),
+        }),
+        JournalRecord::StepEnded { run_id: run, step_id: step, action_description: action, outcome } => {
+            outcome_body(run, step, action, outcome)
+        }
+        JournalRecord::RunEnded { run_id: run, outcome: state, text, unresolved_findings: unresolved } => {
+            RecordBody::RunEnd(body::RunEndBody {
                 run: run.clone(),
-                incident: incident.clone(),
-                playbook: playbook.clone(),
-                node: node.clone(),
-                operator: operator.clone(),
-                unproven: *unproven,
-                passed_checks: passed_checks.iter().map(|(check, text)| passed_check(check, text)).collect(),
+                outcome_name: state.to_string(),
+                text: text.clone(),
+                unresolved_findings: unresolved.as_ref().map(unresolved_entry),
             })
         }
-        JournalRecord::Outcome { run, step, action, outcome } => outcome_body(run, step, action, outcome),
-        JournalRecord::Run { run, state, text, unresolved } => RecordBody::Run(body::RunBody {
-            run: run.clone(),
-            state: state.to_string(),
-            text: text.clone(),
-            unresolved: unresolved.as_ref().map(unresolved_entry),
-        }),
-        JournalRecord::Changed(changed) => RecordBody::Changed(changed.into()),
-        JournalRecord::Harm(harm) => RecordBody::Harm(harm_body(harm, cluster)),
-        JournalRecord::Command { operator, command } => RecordBody::Command(command_body(operator, command, boot)),
-        JournalRecord::Route { route, text } => RecordBody::Route(route_body(route, text)),
+        JournalRecord::ClusterChanged(changed) => RecordBody::ClusterChange(changed.into()),
+        JournalRecord::HarmfulRepair(harm) => RecordBody::HarmfulRepair(harm_body(harm, cluster)),
+        JournalRecord::OperatorCommand { operator, command } => {
+            RecordBody::OperatorCommand(command_body(operator, command, boot))
+        }
+        JournalRecord::RouteChanged { route, text } => RecordBody::ApiRoute(route_body(route, text)),
     }
 }
 
 fn announced_body(run: &str, playbook: &str, node: &str, text: &str) -> RecordBody {
-    RecordBody::Announced(body::AnnouncedBody {
+    RecordBody::RunAnnounced(body::RunAnnouncedBody {
         run: run.to_owned(),
         playbook: playbook.to_owned(),
         node: node.to_owned(),
@@ -144,11 +168,11 @@ fn announced_body(run: &str, playbook: &str, node: &str, text: &str) -> RecordBo
 }
 
 fn outcome_body(run: &str, step: &StepId, action: &str, outcome: &StepOutcome) -> RecordBody {
-    RecordBody::Outcome(body::OutcomeBody {
+    RecordBody::StepOutcome(body::StepOutcomeBody {
         run: run.to_owned(),
         step: step.0.clone(),
         action: action.to_owned(),
-        outcome: outcome.name().to_owned(),
+        outcome_name: outcome.name().to_owned(),
         text: outcome.detail().to_owned(),
     })
 }
@@ -157,17 +181,22 @@ fn passed_check(check: &str, text: &str) -> body::PassedCheckEntry {
     body::PassedCheckEntry { check: check.to_owned(), text: text.to_owned() }
 }
 
-fn unresolved_entry(unresolved: &UnresolvedFindings) -> body::UnresolvedEntry {
-    body::UnresolvedEntry {
+fn unresolved_entry(unresolved: &UnresolvedFindings) -> body::UnresolvedFindingsEntry {
+    body::UnresolvedFindingsEntry {
         playbook: unresolved.playbook.clone(),
         node: unresolved.node.clone(),
         findings: unresolved.findings.iter().map(finding_ref).collect(),
     }
 }
 
-fn route_body(route: &ApiRoute, text: &str) -> body::RouteBody {
-    let direct_since_ms = route.direct_since.map(|since| since.0);
-    body::RouteBody { direct: route.direct, direct_since_ms, ready: route.ready.clone(), text: text.to_owned() }
+fn route_body(route: &ApiRoute, text: &str) -> body::ApiRouteBody {
+    let direct_since_ms = route.bypasses_vip_since.map(|since| since.0);
+    body::ApiRouteBody {
+        bypasses_vip: route.bypasses_vip,
+        vip_bypassed_since_ms: direct_since_ms,
+        ready_apiservers: route.ready_nodes.clone(),
+        text: text.to_owned(),
+    }
 }
 
 fn condition_change(raised: bool) -> ConditionChange {
@@ -175,56 +204,68 @@ fn condition_change(raised: bool) -> ConditionChange {
 }
 
 fn finding_ref(key: &FindingKey) -> FindingRef {
-    FindingRef { finding: key.rule.to_owned(), scope: key.subject.to_string() }
+    FindingRef { finding: key.rule_name.to_owned(), scope: key.subject.to_string() }
 }
 
-fn harm_body(harm: &Regression, cluster: &str) -> body::HarmBody {
-    let (lost, voters_before, voters_after) = match harm.loss {
-        RegressionKind::Voters { before, remaining } => ("voters", Some(before), Some(remaining)),
-        RegressionKind::ApiAvailability => ("service", None, None),
+fn harm_body(harm: &Regression, cluster: &str) -> body::HarmfulRepairBody {
+    let (lost, voters_before, voters_after) = match harm.kind {
+        RegressionKind::EtcdVotersLost { serving_before: before, serving_now: remaining } => {
+            ("voters", Some(before), Some(remaining))
+        }
+        RegressionKind::ApiAvailabilityLost => ("service", None, None),
     };
-    body::HarmBody {
-        run: harm.run.clone(),
+    body::HarmfulRepairBody {
+        run: harm.run_id.clone(),
         playbook: harm.playbook.clone(),
         node: harm.node.clone(),
-        lost: lost.to_owned(),
+        loss_kind: lost.to_owned(),
         voters_before,
         voters_after,
-        text: harm.loss.to_string(),
+        text: harm.kind.to_string(),
         ack_command: harm.ack_command(cluster),
     }
 }
 
-fn command_body(operator: &str, command: &RecordedCommand, boot: Option<&BootTime>) -> body::CommandBody {
-    let base = body::CommandBody {
+fn command_body(
+    operator: &str,
+    command: &RecordedCommand,
+    boot: Option<&BootRelativeTime>,
+) -> body::OperatorCommandBody {
+    let base = body::OperatorCommandBody {
         operator: operator.to_owned(),
-        boot_id: boot.map(|boot| boot.id.clone()),
+        boot_id: boot.map(|boot| boot.boot_id.clone()),
         uptime_ms: boot.map(|boot| u64::try_from(boot.uptime.as_millis()).unwrap_or(u64::MAX)),
-        ..body::CommandBody::default()
+        ..body::OperatorCommandBody::default()
     };
     match command {
-        RecordedCommand::Pause { reason, until, all_clusters } => body::CommandBody {
-            command: body::CommandKind::Pause,
-            reason: Some(reason.clone()),
-            until_ms: Some(until.0),
-            all_clusters: Some(*all_clusters),
-            ..base
-        },
-        RecordedCommand::Resume => body::CommandBody { command: body::CommandKind::Resume, ..base },
-        RecordedCommand::Ack { playbook, node } => body::CommandBody {
-            command: body::CommandKind::Ack,
+        RecordedCommand::Pause { reason, expires_at: until, applies_to_all_clusters: all_clusters } => {
+            body::OperatorCommandBody {
+                command_kind: body::OperatorCommandKind::Pause,
+                reason: Some(reason.clone()),
+                pause_until_ms: Some(until.0),
+                applies_to_all_clusters: Some(*all_clusters),
+                ..base
+            }
+        }
+        RecordedCommand::Resume => {
+            body::OperatorCommandBody { command_kind: body::OperatorCommandKind::Resume, ..base }
+        }
+        RecordedCommand::Ack { playbook, node } => body::OperatorCommandBody {
+            command_kind: body::OperatorCommandKind::Ack,
             playbook: Some(playbook.clone()),
             node: Some(node.clone()),
             ..base
         },
-        RecordedCommand::Recover { run, playbook, node, skip_wait, ignore_limits } => body::CommandBody {
-            command: body::CommandKind::Recover,
-            run: Some(run.clone()),
-            playbook: Some(playbook.clone()),
-            node: Some(node.clone()),
-            skip_wait: Some(*skip_wait),
-            ignore_limits: Some(*ignore_limits),
-            ..base
-        },
+        RecordedCommand::Recover { run_id: run, playbook, node, skip_wait, ignore_limits } => {
+            body::OperatorCommandBody {
+                command_kind: body::OperatorCommandKind::Recover,
+                started_run: Some(run.clone()),
+                playbook: Some(playbook.clone()),
+                node: Some(node.clone()),
+                skip_trigger_wait: Some(*skip_wait),
+                ignore_limits: Some(*ignore_limits),
+                ..base
+            }
+        }
     }
 }

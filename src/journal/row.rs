@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_system::clock::BootTime;
+use defib_system::clock::BootRelativeTime;
 use rusqlite::Row;
 use rusqlite::types::ValueRef;
 use serde::Serialize;
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::body::RecordBody;
 use super::checksum;
-use super::successors::KnownMachine;
+use super::rename_inheritance::KnownMachine;
 use super::uptime::DailyUptime;
 
 /// The newest version of a record's body that this build reads; versions count from 1.
@@ -68,15 +68,15 @@ pub struct IntentRow {
     /// A description of the action.
     pub action: String,
     pub node: String,
-    pub class: String,
+    pub action_class: String,
     /// When it was reserved, Unix milliseconds.
     pub reserved_at_ms: i64,
     /// The same time as the machine's uptime, if that was known.
-    pub reserved_boot: Option<BootTime>,
+    pub reserved_at_uptime: Option<BootRelativeTime>,
     /// The outcome; `None` while the step is open.
     pub outcome: Option<IntentOutcome>,
     /// A description of the outcome.
-    pub detail: Option<String>,
+    pub outcome_detail: Option<String>,
     /// When it ended, Unix milliseconds.
     pub ended_at_ms: Option<i64>,
 }
@@ -118,7 +118,7 @@ pub struct RecordRow {
     pub version: u32,
     /// The body as it is in the journal.
     #[serde(rename = "body")]
-    pub json: Value,
+    pub raw_body: Value,
     /// The body, as far as this version knows its keys.
     #[serde(skip)]
     pub body: RecordBody,
@@ -130,7 +130,7 @@ impl RecordRow {
         let body = RecordBody::from_columns(kind, &json);
         let cluster = cluster.to_owned();
         let kind = kind.to_owned();
-        RecordRow { seq, at_ms, cluster, kind, version: RECORD_VERSION, json, body }
+        RecordRow { seq, at_ms, cluster, kind, version: RECORD_VERSION, raw_body: json, body }
     }
 }
 
@@ -143,16 +143,19 @@ pub struct WriteBatch {
     pub outcomes: Vec<OutcomeRow>,
     pub records: Vec<NewRecord>,
     /// The machines monitored from this time on (Unix milliseconds). The journal adds the row with their successors.
-    pub watched: Option<(i64, Vec<KnownMachine>)>,
+    pub watched_machines_since: Option<(i64, Vec<KnownMachine>)>,
     /// Minutes to add to these days.
-    pub days: Vec<DailyUptime>,
+    pub uptime_increments: Vec<DailyUptime>,
 }
 
 impl WriteBatch {
     /// Whether the batch has an entry that binds every later process: an intent, a command or a harm.
-    pub fn is_binding(&self) -> bool {
+    pub fn affects_later_processes(&self) -> bool {
         !self.intents.is_empty()
-            || self.records.iter().any(|record| matches!(record.body, RecordBody::Command(_) | RecordBody::Harm(_)))
+            || self
+                .records
+                .iter()
+                .any(|record| matches!(record.body, RecordBody::OperatorCommand(_) | RecordBody::HarmfulRepair(_)))
     }
 }
 
@@ -191,18 +194,18 @@ pub(super) fn read_intent(row: &Row<'_>) -> rusqlite::Result<(IntentRow, bool)> 
         playbook: column_text(row, 4)?,
         action: column_text(row, 5)?,
         node: column_text(row, 6)?,
-        class: column_text(row, 7)?,
+        action_class: column_text(row, 7)?,
         reserved_at_ms: row.get(8)?,
-        reserved_boot: parse_boot(row.get(12)?, row.get(13)?),
+        reserved_at_uptime: parse_boot(row.get(12)?, row.get(13)?),
         outcome: outcome.map(|outcome| outcome.unwrap_or(IntentOutcome::Unknown)),
-        detail: row.get(10)?,
+        outcome_detail: row.get(10)?,
         ended_at_ms: row.get(11)?,
     };
     Ok((intent, intact))
 }
 
-fn parse_boot(id: Option<String>, up_ms: Option<i64>) -> Option<BootTime> {
-    Some(BootTime { id: id?, uptime: Duration::from_millis(u64::try_from(up_ms?).ok()?) })
+fn parse_boot(id: Option<String>, up_ms: Option<i64>) -> Option<BootRelativeTime> {
+    Some(BootRelativeTime { boot_id: id?, uptime: Duration::from_millis(u64::try_from(up_ms?).ok()?) })
 }
 
 /// Whether a record is intact.

@@ -72,28 +72,32 @@ const MIGRATIONS: &[&str] = &[
 /// The schema version that this binary writes.
 const SCHEMA_VERSION: i64 = MIGRATIONS.len() as i64;
 /// The first schema version in which every row has a checksum.
-pub(super) const CHECKSUMS_SINCE: usize = 3;
+pub(super) const FIRST_VERSION_WITH_CHECKSUMS: usize = 3;
 /// The first schema version with the tables `machine` and `day`.
-pub(super) const MACHINES_SINCE: usize = 4;
+pub(super) const FIRST_VERSION_WITH_MACHINES: usize = 4;
 
 /// Returns the schema version of the file, or 0 if the file is empty.
 ///
 /// # Errors
 /// [`JournalError::NewerFormat`] if a newer binary wrote the file, and SQLite errors.
-pub(super) fn check_version(connection: &Connection, file: &Path) -> Result<usize, JournalError> {
+pub(super) fn read_schema_version(connection: &Connection, file: &Path) -> Result<usize, JournalError> {
     let found: i64 = connection
         .query_row("PRAGMA user_version", [], |row| row.get(0))
         .map_err(JournalError::sqlite("read the format of", file))?;
     match usize::try_from(found) {
         Ok(version) if found <= SCHEMA_VERSION => Ok(version),
-        _ => Err(JournalError::NewerFormat { file: file.to_owned(), found, known: SCHEMA_VERSION }),
+        _ => Err(JournalError::NewerFormat {
+            file: file.to_owned(),
+            found_version: found,
+            supported_version: SCHEMA_VERSION,
+        }),
     }
 }
 
 /// Migrates the file to the current schema version, one transaction per step. Makes a backup first, because older
 /// binaries reject the result.
 pub(super) fn migrate(connection: &mut Connection, file: &Path) -> Result<(), JournalError> {
-    let version = check_version(connection, file)?;
+    let version = read_schema_version(connection, file)?;
     if (1..MIGRATIONS.len()).contains(&version) {
         write_backup(connection, &file.with_file_name(format!("journal-format-{version}.sqlite")))?;
     }

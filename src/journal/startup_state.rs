@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rusqlite::{Connection, Row};
 
-use super::body::{RecordBody, RouteBody};
+use super::body::{ApiRouteBody, RecordBody};
 use super::reader::UnreadableRows;
+use super::rename_inheritance::{self, KnownMachine};
 use super::row::{self, INTENT_READ_COLUMNS, IntentRow, NewRecord, RECORD_READ_COLUMNS};
-use super::successors::{self, KnownMachine};
 
 /// The most rows that are read of each kind, except binding ones.
 const MAX_ROWS: u32 = 10_000;
@@ -22,7 +22,7 @@ const RUN_IDS_QUERY: &str =
 const INCIDENT_IDS_QUERY: &str =
     "SELECT cluster, CAST(body ->> '$.incident' AS TEXT) FROM record WHERE kind = 'incident' AND json_valid(body)";
 /// The outcome's text of an intent that a crash left open.
-pub(super) const INTERRUPTED_DETAIL: &str = "the program ended before the outcome was known";
+pub(super) const INTERRUPTED_OUTCOME_DETAIL: &str = "the program ended before the outcome was known";
 
 /// The state of earlier processes, as loaded from the journal.
 #[derive(Debug)]
@@ -31,22 +31,22 @@ pub struct LoadedJournal {
     pub intents: Vec<IntentRow>,
     /// The intents that an earlier process left open and that have not been reported yet. They were marked *unknown*
     /// just now, or by an earlier open that wrote no `start` row.
-    pub interrupted: Vec<IntentRow>,
+    pub interrupted_intents: Vec<IntentRow>,
     /// The runs that the previous process began without recording their end, with their cluster: at most 10,000.
     pub unfinished_runs: Vec<(String, String)>,
     /// The highest run number that each cluster ever used, whatever its age. So no step's id is used twice.
-    pub last_run: BTreeMap<String, u64>,
+    pub last_run_numbers: BTreeMap<String, u64>,
     /// The newest runs with a written end, with their cluster: at most 10,000.
     pub finished_runs: BTreeSet<(String, String)>,
     /// The highest incident number in each cluster's records.
-    pub last_incident: BTreeMap<String, u64>,
+    pub last_incident_numbers: BTreeMap<String, u64>,
     /// The newest route of each cluster.
-    pub routes: BTreeMap<String, RouteBody>,
+    pub latest_api_routes: BTreeMap<String, ApiRouteBody>,
     /// The machines that are watched, or were.
-    pub machines: Vec<KnownMachine>,
+    pub known_machines: Vec<KnownMachine>,
     /// Every harm, command and successors row, and the newest 10,000 other rows that show which incidents are open and
     /// how far escalations have progressed. Oldest first.
-    pub history: Vec<NewRecord>,
+    pub records_to_replay: Vec<NewRecord>,
     /// Intents that are damaged or have an unrecognised outcome. They still count against their limits.
     pub damaged_intents: UnreadableRows,
     /// Damaged records. If a command or a harm is damaged, its readable part is in force.
@@ -70,15 +70,15 @@ impl LoadedJournal {
         let unfinished_runs = load_unfinished_runs(connection, &finished_runs)?;
         let (intents, damaged_intents) = load_intents(connection)?;
         Ok(LoadedJournal {
-            interrupted: with_unreported(just_closed, &intents, &unfinished_runs),
+            interrupted_intents: with_unreported(just_closed, &intents, &unfinished_runs),
             intents,
             unfinished_runs,
-            last_run: highest_ids(connection, RUN_IDS_QUERY)?,
+            last_run_numbers: highest_ids(connection, RUN_IDS_QUERY)?,
             finished_runs,
-            last_incident: highest_ids(connection, INCIDENT_IDS_QUERY)?,
-            routes: load_routes(connection)?,
-            machines: successors::table::load_machines(connection)?,
-            history: load_history(connection)?,
+            last_incident_numbers: highest_ids(connection, INCIDENT_IDS_QUERY)?,
+            latest_api_routes: load_routes(connection)?,
+            known_machines: rename_inheritance::machine_table::load_machines(connection)?,
+            records_to_replay: load_history(connection)?,
             damaged_intents,
             damaged_records: find_damaged_records(connection)?,
         })
@@ -95,7 +95,9 @@ fn with_unreported(
     let is_unreported = |intent: &&IntentRow| {
         let was_started =
             || unfinished_runs.iter().any(|(cluster, run)| (cluster, run) == (&intent.cluster, &intent.run));
-        intent.detail.as_deref() == Some(INTERRUPTED_DETAIL) && !known.contains(intent.step.as_str()) && was_started()
+        intent.outcome_detail.as_deref() == Some(INTERRUPTED_OUTCOME_DETAIL)
+            && !known.contains(intent.step.as_str())
+            && was_started()
     };
     let unreported: Vec<_> = recent.iter().filter(is_unreported).cloned().collect();
     unreported.into_iter().chain(just_closed).collect()
@@ -108,7 +110,7 @@ fn highest_ids(connection: &Connection, query: &str) -> rusqlite::Result<BTreeMa
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let id: Option<String> = row.get(1)?;
-        let number = id.as_deref().map_or(0, successors::id_number);
+        let number = id.as_deref().map_or(0, rename_inheritance::numeric_suffix);
         let known: &mut u64 = highest.entry(row::column_text(row, 0)?).or_default();
         *known = number.max(*known);
     }
@@ -161,13 +163,13 @@ fn load_history(connection: &Connection) -> rusqlite::Result<Vec<NewRecord>> {
 }
 
 /// The newest route of each cluster. Bodies that are not JSON are skipped.
-fn load_routes(connection: &Connection) -> rusqlite::Result<BTreeMap<String, RouteBody>> {
+fn load_routes(connection: &Connection) -> rusqlite::Result<BTreeMap<String, ApiRouteBody>> {
     let query = "SELECT cluster, at_ms, kind, body, max(seq) FROM record WHERE kind = 'route' AND json_valid(body) \
                  GROUP BY cluster";
     let mut statement = connection.prepare(query)?;
     let mut routes = BTreeMap::new();
     for row in statement.query_map([], parse_record)? {
-        if let Some(NewRecord { cluster, body: RecordBody::Route(route), .. }) = row? {
+        if let Some(NewRecord { cluster, body: RecordBody::ApiRoute(route), .. }) = row? {
             routes.insert(cluster, route);
         }
     }

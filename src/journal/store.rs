@@ -9,15 +9,15 @@ use std::thread::JoinHandle;
 use defib_engine::time::UnixMs;
 use rusqlite::{Connection, OpenFlags, TransactionBehavior};
 
-use super::body::{LossAckBody, RecordBody};
+use super::body::{JournalLossAckBody, RecordBody};
 use super::checksum::ChecksumWriter;
 use super::error::{JournalError, JournalLoss};
+use super::high_water_mark::{HighWaterMark, JournalPosition};
 use super::lock::WriterLock;
-use super::mark::{HighWaterMark, JournalPosition};
-use super::open_files::OpenFiles;
+use super::open_files::OpenJournalFiles;
 use super::prune::{self, RetentionLimits};
 use super::row::{self, INTENT_READ_COLUMNS, IntentOutcome, IntentRow, OutcomeRow, WriteBatch};
-use super::startup_state::{INTERRUPTED_DETAIL, LoadedJournal};
+use super::startup_state::{INTERRUPTED_OUTCOME_DETAIL, LoadedJournal};
 use super::writer::{self, BUSY_TIMEOUT, JournalWriter, WriteJob};
 use super::{JOURNAL_FILE, permissions, records, schema};
 
@@ -41,7 +41,7 @@ pub struct Journal {
 #[derive(Debug)]
 pub struct OpenedJournal {
     pub journal: Journal,
-    pub loaded: LoadedJournal,
+    pub startup_state: LoadedJournal,
     /// The time at which the journal was opened.
     pub opened_at: UnixMs,
 }
@@ -49,7 +49,7 @@ pub struct OpenedJournal {
 /// Options for opening a journal.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct JournalOpenOptions {
-    pub(super) limits: RetentionLimits,
+    pub(super) retention_limits: RetentionLimits,
     /// The journal belongs to a simulation and gets no marker file.
     pub(super) simulated: bool,
     /// An operator has acknowledged the data loss.
@@ -92,11 +92,11 @@ impl Journal {
         let options = JournalOpenOptions { loss_acknowledged: true, ..JournalOpenOptions::default() };
         let journal = Journal::open_with(dir, now, options)?.journal;
         let text = format!("the journal {loss}; acknowledged by {operator}");
-        let body = RecordBody::LossAcknowledged(LossAckBody { operator: operator.to_owned(), text });
+        let body = RecordBody::JournalLossAcknowledged(JournalLossAckBody { operator: operator.to_owned(), text });
         let (done, written) = std::sync::mpsc::channel();
-        let records = vec![records::process_record(body, now)];
+        let records = vec![records::new_process_record(body, now)];
         journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| drop(done.send(result)));
-        written.recv().unwrap_or(Err(JournalError::Closed)).map(|()| Some(loss))
+        written.recv().unwrap_or(Err(JournalError::WriterExited)).map(|()| Some(loss))
     }
 
     pub(super) fn open_with(
@@ -104,8 +104,8 @@ impl Journal {
         now: UnixMs,
         options: JournalOpenOptions,
     ) -> Result<OpenedJournal, JournalError> {
-        let JournalOpenOptions { limits, simulated, loss_acknowledged } = options;
-        let marker = if simulated { None } else { Some(HighWaterMark::for_dir(dir)) };
+        let JournalOpenOptions { retention_limits: limits, simulated, loss_acknowledged } = options;
+        let marker = if simulated { None } else { Some(HighWaterMark::for_journal_dir(dir)) };
         let check_loss = |found: Option<&JournalPosition>| -> Result<(), JournalError> {
             if !loss_acknowledged
                 && let Some(marker) = &marker
@@ -120,12 +120,12 @@ impl Journal {
             check_loss(None)?;
         }
         let file = dir.join(JOURNAL_FILE);
-        permissions::secure_dir(dir, &JOURNAL_FILES)?;
+        permissions::restrict_dir_to_owner(dir, &JOURNAL_FILES)?;
         let lock = WriterLock::acquire(dir)?;
         if std::fs::metadata(&file).map_or(0, |metadata| metadata.len()) == 0 {
             check_loss(None)?;
         }
-        let mut connection = connect(&file, limits.pages)?;
+        let mut connection = connect(&file, limits.max_pages)?;
         schema::migrate(&mut connection, &file)?;
         let read_error = JournalError::sqlite("read", &file);
         if loss_acknowledged {
@@ -139,22 +139,29 @@ impl Journal {
         prune::prune(&mut connection, &limits).map_err(JournalError::sqlite("prune", &file))?;
         writer::checkpoint_wal(&connection).map_err(JournalError::sqlite("write to", &file))?;
         if let Some(marker) = &marker {
-            marker.raise(&position)?;
+            marker.advance_to(&position)?;
         }
-        let in_use = OpenFiles::capture(FILES_IN_USE.iter().map(|name| dir.join(name)))?;
+        let in_use = OpenJournalFiles::capture(FILES_IN_USE.iter().map(|name| dir.join(name)))?;
 
         let (sender, jobs) = sync_channel(QUEUE_CAPACITY);
-        let writer = JournalWriter { connection, file: file.clone(), limits, jobs, in_use, marker };
+        let writer = JournalWriter {
+            connection,
+            database_path: file.clone(),
+            retention_limits: limits,
+            jobs,
+            open_files: in_use,
+            high_water_mark: marker,
+        };
         let writer = std::thread::Builder::new()
             .name("journal".to_owned())
             .spawn(move || writer.run())
             .map_err(JournalError::io("start the writer thread for", &file))?;
         let journal = Journal { file, jobs: Some(sender), writer: Some(writer), _lock: lock };
-        Ok(OpenedJournal { journal, loaded, opened_at: now })
+        Ok(OpenedJournal { journal, startup_state: loaded, opened_at: now })
     }
 
     /// Returns the path of the database file.
-    pub fn file(&self) -> &Path {
+    pub fn database_path(&self) -> &Path {
         &self.file
     }
 
@@ -166,12 +173,12 @@ impl Journal {
     ///
     /// `reply` must neither block nor panic.
     pub fn append(&self, batch: WriteBatch, reply: impl FnOnce(Result<(), JournalError>) + Send + 'static) {
-        let job = WriteJob { batch, reply: Box::new(reply) };
-        let Some(jobs) = &self.jobs else { return (job.reply)(Err(JournalError::Closed)) };
+        let job = WriteJob { batch, on_complete: Box::new(reply) };
+        let Some(jobs) = &self.jobs else { return (job.on_complete)(Err(JournalError::WriterExited)) };
         match jobs.try_send(job) {
             Ok(()) => {}
-            Err(TrySendError::Full(job)) => (job.reply)(Err(JournalError::QueueFull(QUEUE_CAPACITY))),
-            Err(TrySendError::Disconnected(job)) => (job.reply)(Err(JournalError::Closed)),
+            Err(TrySendError::Full(job)) => (job.on_complete)(Err(JournalError::QueueFull(QUEUE_CAPACITY))),
+            Err(TrySendError::Disconnected(job)) => (job.on_complete)(Err(JournalError::WriterExited)),
         }
     }
 }
@@ -189,7 +196,7 @@ impl Drop for Journal {
 
 fn connect(file: &Path, max_pages: u32) -> Result<Connection, JournalError> {
     // SQLite would create the file with the umask's mode. Its auxiliary files inherit this file's mode and owner.
-    permissions::open(file).map_err(JournalError::io("open", file))?;
+    permissions::open_owner_only(file).map_err(JournalError::io("open", file))?;
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(file, flags).map_err(JournalError::sqlite("open", file))?;
     let quick_check = || {
@@ -201,7 +208,7 @@ fn connect(file: &Path, max_pages: u32) -> Result<Connection, JournalError> {
     if integrity != "ok" {
         return Err(JournalError::Corrupt { file: file.to_owned(), detail: integrity });
     }
-    schema::check_version(&connection, file)?;
+    schema::read_schema_version(&connection, file)?;
     let configure = || {
         let mode = connection.query_row("PRAGMA journal_mode = WAL", [], |row| row.get::<_, String>(0))?;
         connection.pragma_update(None, "synchronous", "FULL")?;
@@ -227,11 +234,11 @@ fn close_interrupted_intents(connection: &mut Connection, now: UnixMs) -> rusqli
     let mut checksums = ChecksumWriter::for_intents(&transaction)?;
     for (rowid, intent) in &mut open_intents {
         let outcome = IntentOutcome::Unknown;
-        let detail = INTERRUPTED_DETAIL.to_owned();
+        let detail = INTERRUPTED_OUTCOME_DETAIL.to_owned();
         let ended = OutcomeRow { step: intent.step.clone(), outcome, detail, ended_at_ms: now.0 };
         writer::write_outcome(&transaction, *rowid, &ended, &mut checksums)?;
         intent.outcome = Some(ended.outcome);
-        intent.detail = Some(ended.detail);
+        intent.outcome_detail = Some(ended.detail);
         intent.ended_at_ms = Some(ended.ended_at_ms);
     }
     drop(checksums);

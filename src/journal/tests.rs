@@ -33,7 +33,7 @@ fn intent_row(step: &str, reserved_at_ms: i64) -> IntentRow {
         playbook: "restart-kubelet".to_owned(),
         action: "restart-service kubelet".to_owned(),
         node: "cp1".to_owned(),
-        class: "service".to_owned(),
+        action_class: "service".to_owned(),
         reserved_at_ms,
         ..IntentRow::default()
     }
@@ -59,7 +59,7 @@ fn test_record(number: usize, at_ms: i64) -> NewRecord {
 
 /// Returns a row body with arbitrary contents, as another version of defib may have written it.
 fn raw_body(kind: &str, body: Value) -> RecordBody {
-    RecordBody::Other { kind: kind.to_owned(), body }
+    RecordBody::Unrecognized { kind: kind.to_owned(), body }
 }
 
 fn record_batch(rows: Vec<NewRecord>) -> WriteBatch {
@@ -92,7 +92,8 @@ fn temp_journal_dir() -> TempJournalDir {
 }
 
 fn open_with_limits(dir: &Path, now: UnixMs, limits: RetentionLimits) -> OpenedJournal {
-    Journal::open_with(dir, now, JournalOpenOptions { limits, ..JournalOpenOptions::default() }).unwrap()
+    Journal::open_with(dir, now, JournalOpenOptions { retention_limits: limits, ..JournalOpenOptions::default() })
+        .unwrap()
 }
 
 fn open_journal(dir: &Path) -> OpenedJournal {
@@ -100,7 +101,7 @@ fn open_journal(dir: &Path) -> OpenedJournal {
 }
 
 /// Copies the files of an open journal as they are on disk, which simulates a power loss.
-fn crash_copy(from: &Path) -> TempJournalDir {
+fn copy_as_after_crash(from: &Path) -> TempJournalDir {
     let to = temp_journal_dir();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

@@ -4,8 +4,8 @@
 
 use rusqlite::{Connection, params};
 
+use super::rename_inheritance::RenamesBody;
 use super::row::column_text;
-use super::successors::SuccessorsBody;
 
 /// Adds to an existing row. The cap keeps a day at 24 hours if the clock is set back or two clusters are merged.
 const ON_CONFLICT_ADD: &str = "ON CONFLICT (cluster, day) DO UPDATE SET
@@ -17,7 +17,7 @@ const ON_CONFLICT_ADD: &str = "ON CONFLICT (cluster, day) DO UPDATE SET
 pub struct DailyUptime {
     pub cluster: String,
     /// Days since 1970, in UTC.
-    pub day: i64,
+    pub days_since_epoch: i64,
     /// How long defib ran and knew the cluster's state.
     pub watched_minutes: f64,
     /// How much of that the state was *outage*.
@@ -25,37 +25,42 @@ pub struct DailyUptime {
 }
 
 /// Adds `parts` to their days, and keeps only the `max_rows` most recently created rows.
-pub(super) fn add(connection: &Connection, parts: &[DailyUptime], max_rows: i64) -> rusqlite::Result<()> {
+pub(super) fn add_daily_uptime(connection: &Connection, parts: &[DailyUptime], max_rows: i64) -> rusqlite::Result<()> {
     let mut insert = connection.prepare(&format!("INSERT INTO day VALUES (?, ?, ?, ?) {ON_CONFLICT_ADD}"))?;
-    for DailyUptime { cluster, day, watched_minutes, outage_minutes } in parts {
+    for DailyUptime { cluster, days_since_epoch: day, watched_minutes, outage_minutes } in parts {
         insert.execute(params![cluster, day, watched_minutes, outage_minutes])?;
     }
     connection.execute("DELETE FROM day WHERE rowid <= (SELECT max(rowid) FROM day) - ?", [max_rows]).map(drop)
 }
 
 /// Moves the days of each removed cluster to its certain successors.
-pub(super) fn inherit(connection: &Connection, row: &SuccessorsBody) -> rusqlite::Result<()> {
+pub(super) fn transfer_daily_uptime(connection: &Connection, row: &RenamesBody) -> rusqlite::Result<()> {
     let moves = || {
-        row.successors
-            .iter()
-            .filter(|successor| successor.certain && row.successors.iter().all(|other| other.to != successor.from))
+        row.successors.iter().filter(|successor| {
+            successor.is_confirmed_rename
+                && row.successors.iter().all(|other| other.new_cluster != successor.old_cluster)
+        })
     };
     let copy = "INSERT INTO day SELECT ?2, day, watched_minutes, outage_minutes FROM day WHERE cluster = ?1";
     for successor in moves() {
-        connection.execute(&format!("{copy} {ON_CONFLICT_ADD}"), [&successor.from, &successor.to])?;
+        connection.execute(&format!("{copy} {ON_CONFLICT_ADD}"), [&successor.old_cluster, &successor.new_cluster])?;
     }
     for successor in moves() {
-        connection.execute("DELETE FROM day WHERE cluster = ?", [&successor.from])?;
+        connection.execute("DELETE FROM day WHERE cluster = ?", [&successor.old_cluster])?;
     }
     Ok(())
 }
 
 /// The days of a cluster from this day on, the oldest first.
-pub(super) fn load_since(connection: &Connection, cluster: &str, day: i64) -> rusqlite::Result<Vec<DailyUptime>> {
+pub(super) fn load_daily_uptime_since(
+    connection: &Connection,
+    cluster: &str,
+    day: i64,
+) -> rusqlite::Result<Vec<DailyUptime>> {
     let from_row = |row: &rusqlite::Row<'_>| {
         Ok(DailyUptime {
             cluster: column_text(row, 0)?,
-            day: row.get(1)?,
+            days_since_epoch: row.get(1)?,
             watched_minutes: row.get(2)?,
             outage_minutes: row.get(3)?,
         })

@@ -10,11 +10,11 @@ use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, 
 
 use super::checksum::ChecksumWriter;
 use super::error::JournalError;
-use super::mark::{HighWaterMark, JournalPosition};
-use super::open_files::OpenFiles;
+use super::high_water_mark::{HighWaterMark, JournalPosition};
+use super::open_files::OpenJournalFiles;
 use super::prune::{self, RetentionLimits};
 use super::row::{INTENT_COLUMNS, IntentRow, NewRecord, OutcomeRow, RECORD_VERSION, WriteBatch};
-use super::{RecordBody, records, successors, uptime};
+use super::{RecordBody, records, rename_inheritance, uptime};
 
 /// The maximum number of batches per commit. Bounds the latency of the first batch.
 const MAX_BATCHES_PER_COMMIT: usize = 64;
@@ -37,18 +37,18 @@ type SqliteErrorMapper<'a> = dyn Fn(rusqlite::Error) -> JournalError + 'a;
 /// A queued batch and its callback.
 pub(super) struct WriteJob {
     pub(super) batch: WriteBatch,
-    pub(super) reply: WriteCallback,
+    pub(super) on_complete: WriteCallback,
 }
 
 /// The sole owner of the writing connection.
 pub(super) struct JournalWriter {
     pub(super) connection: Connection,
-    pub(super) file: PathBuf,
-    pub(super) limits: RetentionLimits,
+    pub(super) database_path: PathBuf,
+    pub(super) retention_limits: RetentionLimits,
     pub(super) jobs: Receiver<WriteJob>,
-    pub(super) in_use: OpenFiles,
+    pub(super) open_files: OpenJournalFiles,
     /// `None` for a simulation's journal, which needs no marker file.
-    pub(super) marker: Option<HighWaterMark>,
+    pub(super) high_water_mark: Option<HighWaterMark>,
 }
 
 impl JournalWriter {
@@ -64,10 +64,10 @@ impl JournalWriter {
             }
             records_since_prune += group.iter().map(|job| job.batch.records.len()).sum::<usize>();
             fatal_error = self.commit_group(group);
-            if fatal_error.is_none() && records_since_prune >= prune::PRUNE_EVERY_RECORDS {
+            if fatal_error.is_none() && records_since_prune >= prune::PRUNE_INTERVAL_RECORDS {
                 records_since_prune = 0;
-                if let Err(error) = prune::prune(&mut self.connection, &self.limits) {
-                    tracing::warn!(file = %self.file.display(), %error, "cannot prune the journal");
+                if let Err(error) = prune::prune(&mut self.connection, &self.retention_limits) {
+                    tracing::warn!(file = %self.database_path.display(), %error, "cannot prune the journal");
                 }
             }
         }
@@ -105,7 +105,7 @@ impl JournalWriter {
                 let mut fatal_error: Option<JournalError> = None;
                 for job in group {
                     match &fatal_error {
-                        Some(error) => (job.reply)(Err(error.clone())),
+                        Some(error) => (job.on_complete)(Err(error.clone())),
                         None => fatal_error = self.commit_group(vec![job]),
                     }
                 }
@@ -124,7 +124,7 @@ impl JournalWriter {
 
     fn commit_durably(&mut self, batches: &[&WriteBatch]) -> Result<(), JournalError> {
         // Also check before the commit: the write-ahead log of a replaced file would be applied to the new file.
-        self.in_use.check()?;
+        self.open_files.check_not_replaced()?;
         let position = self.commit_all(batches)?;
         self.make_durable(position)
     }
@@ -132,17 +132,18 @@ impl JournalWriter {
     /// Commits the batches in one transaction. If any of them restricts later actions, returns the journal's new write
     /// count.
     fn commit_all(&mut self, batches: &[&WriteBatch]) -> Result<Option<JournalPosition>, JournalError> {
-        let to_error = JournalError::sqlite("write to", &self.file);
+        let to_error = JournalError::sqlite("write to", &self.database_path);
         let transaction =
             self.connection.transaction_with_behavior(TransactionBehavior::Immediate).map_err(&to_error)?;
         for batch in batches {
-            if !batch.days.is_empty() {
-                uptime::add(&transaction, &batch.days, self.limits.days).map_err(&to_error)?;
+            if !batch.uptime_increments.is_empty() {
+                uptime::add_daily_uptime(&transaction, &batch.uptime_increments, self.retention_limits.max_uptime_rows)
+                    .map_err(&to_error)?;
             }
             insert_batch(&transaction, batch, &to_error)?;
         }
-        let position = if batches.iter().any(|batch| batch.is_binding()) {
-            JournalPosition::increment(&transaction).map_err(&to_error)?;
+        let position = if batches.iter().any(|batch| batch.affects_later_processes()) {
+            JournalPosition::increment_entry_count(&transaction).map_err(&to_error)?;
             Some(JournalPosition::load(&transaction).map_err(&to_error)?)
         } else {
             None
@@ -154,23 +155,23 @@ impl JournalWriter {
     /// Ensures that the next process finds the commit before any caller is told that it is durable. Entries that
     /// restrict later actions are also checkpointed, so that they survive the loss of the write-ahead log.
     fn make_durable(&mut self, committed: Option<JournalPosition>) -> Result<(), JournalError> {
-        self.in_use.check()?;
+        self.open_files.check_not_replaced()?;
         let Some(position) = committed else { return Ok(()) };
         if let Err(error) = checkpoint_wal(&self.connection) {
-            tracing::warn!(file = %self.file.display(), %error, "cannot checkpoint the journal's write-ahead log");
+            tracing::warn!(file = %self.database_path.display(), %error, "cannot checkpoint the journal's write-ahead log");
         }
-        self.in_use.allow_shrink();
-        if let Some(marker) = &self.marker {
-            marker.raise(&position)?;
+        self.open_files.allow_shrink();
+        if let Some(marker) = &self.high_water_mark {
+            marker.advance_to(&position)?;
         }
-        self.in_use.check()
+        self.open_files.check_not_replaced()
     }
 
     /// The journal's file names may refer to another journal by now. Closing this one must neither modify nor remove
     /// those files.
     fn disable_checkpoint_on_close(&self) {
         if let Err(error) = self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true) {
-            tracing::warn!(file = %self.file.display(), %error, "cannot disable the checkpoint on close for the \
+            tracing::warn!(file = %self.database_path.display(), %error, "cannot disable the checkpoint on close for the \
                 journal");
         }
     }
@@ -187,7 +188,7 @@ pub(super) fn checkpoint_wal(connection: &Connection) -> rusqlite::Result<()> {
 
 fn reply_to_all(group: Vec<WriteJob>, result: impl Fn() -> Result<(), JournalError>) {
     for job in group {
-        (job.reply)(result());
+        (job.on_complete)(result());
     }
 }
 
@@ -196,10 +197,10 @@ fn insert_batch(
     batch: &WriteBatch,
     to_error: &SqliteErrorMapper<'_>,
 ) -> Result<(), JournalError> {
-    if let Some((at_ms, watched)) = &batch.watched {
-        for successors in successors::table::update_machines(transaction, watched).map_err(to_error)? {
-            uptime::inherit(transaction, &successors).map_err(to_error)?;
-            let record = records::process_record(RecordBody::Successors(successors), UnixMs(*at_ms));
+    if let Some((at_ms, watched)) = &batch.watched_machines_since {
+        for successors in rename_inheritance::machine_table::update_machines(transaction, watched).map_err(to_error)? {
+            uptime::transfer_daily_uptime(transaction, &successors).map_err(to_error)?;
+            let record = records::new_process_record(RecordBody::Renames(successors), UnixMs(*at_ms));
             insert_records(transaction, &[record], to_error)?;
         }
     }
@@ -211,7 +212,7 @@ fn insert_batch(
         for ended in &batch.outcomes {
             let sql = "SELECT rowid FROM intent WHERE step = ?1 AND outcome IS NULL";
             let rowid = transaction.query_row(sql, [&ended.step], |row| row.get(0)).optional().map_err(to_error)?;
-            let Some(rowid) = rowid else { return Err(JournalError::NoIntent(ended.step.clone())) };
+            let Some(rowid) = rowid else { return Err(JournalError::NoOpenIntent(ended.step.clone())) };
             write_outcome(transaction, rowid, ended, &mut checksums).map_err(to_error)?;
         }
     }
@@ -232,13 +233,13 @@ fn insert_intents(transaction: &Transaction<'_>, intents: &[IntentRow]) -> rusql
             intent.playbook,
             intent.action,
             intent.node,
-            intent.class,
+            intent.action_class,
             intent.reserved_at_ms,
             intent.outcome.map(|outcome| outcome.name()),
-            intent.detail.as_deref().map(truncate_detail),
+            intent.outcome_detail.as_deref().map(truncate_detail),
             intent.ended_at_ms,
-            intent.reserved_boot.as_ref().map(|boot| &boot.id),
-            intent.reserved_boot.as_ref().map(|boot| i64::try_from(boot.uptime.as_millis()).unwrap_or(i64::MAX)),
+            intent.reserved_at_uptime.as_ref().map(|boot| &boot.boot_id),
+            intent.reserved_at_uptime.as_ref().map(|boot| i64::try_from(boot.uptime.as_millis()).unwrap_or(i64::MAX)),
         ])?;
         checksums.update_checksum(transaction.last_insert_rowid())?;
     }
@@ -259,8 +260,8 @@ fn insert_records(
         let (kind, body) = columns.map_err(to_error)?;
         let body = body.to_string();
         // The size of the configuration bounds the successor record, and no successor may be omitted.
-        if body.len() > MAX_BODY_BYTES && !matches!(record.body, RecordBody::Successors(_)) {
-            return Err(JournalError::TooLarge { kind, bytes: body.len(), limit: MAX_BODY_BYTES });
+        if body.len() > MAX_BODY_BYTES && !matches!(record.body, RecordBody::Renames(_)) {
+            return Err(JournalError::RecordTooLarge { kind, bytes: body.len(), limit: MAX_BODY_BYTES });
         }
         statement.execute(params![record.at_ms, record.cluster, kind, RECORD_VERSION, body]).map_err(to_error)?;
         checksums.update_checksum(transaction.last_insert_rowid()).map_err(to_error)?;

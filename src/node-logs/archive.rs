@@ -10,8 +10,8 @@ use std::path::Path;
 
 use crate::store::append_to_file;
 use crate::{
-    LogDirectory, LogLine, LogReader, LogStream, NodeLog, disk_usage, encode_file_name, ignore_not_found, list_dir,
-    modified_ms, second_level_dirs,
+    LogDirectory, LogLine, LogReader, LogStream, NodeLog, encode_file_name, ignore_not_found, list_dir, modified_at_ms,
+    round_up_to_blocks, second_level_dirs,
 };
 
 /// Archives get the disk limit divided by this number.
@@ -59,7 +59,7 @@ impl IncidentLogArchiver {
     ///
     /// # Errors
     /// The directory cannot be read or written. The next call resumes.
-    pub fn archive(&mut self, open_incidents: &[ArchivedIncident], now_ms: i64) -> io::Result<()> {
+    pub fn archive_new_lines(&mut self, open_incidents: &[ArchivedIncident], now_ms: i64) -> io::Result<()> {
         let closed: Vec<_> =
             self.open_archives.extract_if(.., |incident, _| !open_incidents.contains(incident)).collect();
         let mut grown = false;
@@ -102,7 +102,7 @@ impl IncidentLogArchiver {
                 // The archive may already exist: the incident may have reopened, or defib may have restarted.
                 let last_ms = destination
                     .read_since(&[stream], i64::MIN)
-                    .try_fold(i64::MIN, |_, line| line.map(|line| line.received_ms))?;
+                    .try_fold(i64::MIN, |_, line| line.map(|line| line.received_at_ms))?;
                 let used =
                     ignore_not_found(destination.segment_path(stream, 0).metadata())?.map_or(0, |file| file.len());
                 let source = source.read_since(&[stream], (now_ms - LOOKBACK_MS).max(last_ms + 1));
@@ -183,10 +183,10 @@ fn is_evidence(line: &io::Result<LogLine>) -> bool {
 fn measure_archive(archive_dir: &Path) -> io::Result<(i64, u64)> {
     let mut last_ms = 0;
     let mut bytes = 0;
-    for (_, node) in crate::list_logs(archive_dir)? {
+    for (_, node) in crate::list_log_dirs(archive_dir)? {
         for file in list_dir(node.as_ref())?.iter().filter_map(|file| file.metadata().ok()) {
-            last_ms = last_ms.max(modified_ms(&file));
-            bytes += disk_usage(file.len());
+            last_ms = last_ms.max(modified_at_ms(&file));
+            bytes += round_up_to_blocks(file.len());
         }
     }
     Ok((last_ms, bytes))

@@ -12,7 +12,7 @@
 //!
 //! Each of these directories contains the files `kernel.NUMBER.jsonl` and `services.NUMBER.jsonl`, with one [`LogLine`]
 //! per line. Any host on the network can send a line, so only the source address identifies the node. Lines are
-//! interpreted in `observe::poll::logs`.
+//! interpreted in `observe::poll::received_logs`.
 
 mod archive;
 mod line;
@@ -64,7 +64,7 @@ impl LogDirectory {
     /// # Errors
     /// The directory cannot be read.
     pub fn list_node_logs(&self, cluster: &str) -> io::Result<Vec<(String, NodeLog)>> {
-        list_logs(&self.nodes_dir().join(encode_file_name(cluster)))
+        list_log_dirs(&self.nodes_dir().join(encode_file_name(cluster)))
     }
 
     /// Lists the node logs archived for an incident, sorted by node name.
@@ -72,18 +72,18 @@ impl LogDirectory {
     /// # Errors
     /// The directory cannot be read.
     pub fn list_incident_logs(&self, cluster: &str, incident: &str) -> io::Result<Vec<(String, NodeLog)>> {
-        list_logs(&self.incident_dir(cluster, incident))
+        list_log_dirs(&self.incident_dir(cluster, incident))
     }
 
     /// Returns when the running receiver started, in Unix milliseconds, or `None` if no receiver is running.
     ///
     /// # Errors
     /// The directory cannot be read.
-    pub fn receiving_since_ms(&self) -> io::Result<Option<i64>> {
+    pub fn receiver_started_at_ms(&self) -> io::Result<Option<i64>> {
         let Some(lock_file) = ignore_not_found(File::open(self.lock_path()))? else { return Ok(None) };
         match lock_file.try_lock_shared() {
             Ok(()) => Ok(None),
-            Err(TryLockError::WouldBlock) => Ok(Some(modified_ms(&lock_file.metadata()?))),
+            Err(TryLockError::WouldBlock) => Ok(Some(modified_at_ms(&lock_file.metadata()?))),
             Err(TryLockError::Error(error)) => Err(error),
         }
     }
@@ -108,7 +108,7 @@ impl LogDirectory {
     /// deletion.
     fn create_subdir(&self, subdir: &Path) -> io::Result<()> {
         defib_system::private_files::parent_dir(&self.0).metadata()?;
-        defib_system::private_files::create_dir_all(subdir)
+        defib_system::private_files::create_private_dir_all(subdir)
     }
 }
 
@@ -129,11 +129,12 @@ impl NodeLog {
     ///
     /// # Errors
     /// The directory cannot be read.
-    pub fn last_received_ms(&self) -> io::Result<Option<i64>> {
+    pub fn last_received_at_ms(&self) -> io::Result<Option<i64>> {
         let mut last = None;
         for stream in LogStream::ALL {
             let Some(number) = self.segment_numbers(stream)?.pop() else { continue };
-            last = last.max(ignore_not_found(self.segment_path(stream, number).metadata())?.as_ref().map(modified_ms));
+            last =
+                last.max(ignore_not_found(self.segment_path(stream, number).metadata())?.as_ref().map(modified_at_ms));
         }
         Ok(last)
     }
@@ -176,7 +177,7 @@ fn encode_file_name(name: &str) -> String {
     encoded
 }
 
-fn list_logs(dir: &Path) -> io::Result<Vec<(String, NodeLog)>> {
+fn list_log_dirs(dir: &Path) -> io::Result<Vec<(String, NodeLog)>> {
     let with_name = |path: PathBuf| Some((path.file_name()?.to_str()?.to_owned(), NodeLog(path)));
     Ok(list_dir(dir)?.into_iter().filter(|path| path.is_dir()).filter_map(with_name).collect())
 }
@@ -191,8 +192,8 @@ fn list_dir(dir: &Path) -> io::Result<Vec<PathBuf>> {
 
 fn second_level_dirs(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut dirs = Vec::new();
-    for (_, parent) in list_logs(dir)? {
-        dirs.extend(list_logs(&parent.0)?.into_iter().map(|(_, child)| child.0));
+    for (_, parent) in list_log_dirs(dir)? {
+        dirs.extend(list_log_dirs(&parent.0)?.into_iter().map(|(_, child)| child.0));
     }
     Ok(dirs)
 }
@@ -205,12 +206,12 @@ fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-fn modified_ms(metadata: &Metadata) -> i64 {
+fn modified_at_ms(metadata: &Metadata) -> i64 {
     let since_epoch = metadata.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     since_epoch.and_then(|since_epoch| i64::try_from(since_epoch.as_millis()).ok()).unwrap_or(0)
 }
 
 /// Rounds a file size up to whole disk blocks.
-fn disk_usage(bytes: u64) -> u64 {
+fn round_up_to_blocks(bytes: u64) -> u64 {
     bytes.next_multiple_of(4_096)
 }

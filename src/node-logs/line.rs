@@ -24,15 +24,18 @@ const TIMESTAMP_SKEW_MS: u64 = 60_000;
 pub struct LogLine {
     /// Arrival time in Unix milliseconds, by defib's clock.
     #[serde(rename = "at_ms")]
-    pub received_ms: i64,
+    pub received_at_ms: i64,
     /// Source address.
-    pub from: IpAddr,
+    #[serde(rename = "from")]
+    pub source_ip: IpAddr,
     /// Whether the source address is a VIP. If so, the line is attributed to the last known VIP holder.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub from_vip: bool,
+    #[serde(rename = "from_vip")]
+    pub is_from_vip: bool,
     /// The sender's timestamp in Unix milliseconds. Not verified.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub written_ms: Option<i64>,
+    #[serde(rename = "written_ms")]
+    pub sender_timestamp_ms: Option<i64>,
     /// The service that wrote it, or `kernel`.
     pub service: String,
     /// `debug`, `info`, `warn` or `error`, as reported by the sender.
@@ -41,10 +44,12 @@ pub struct LogLine {
     pub text: String,
     /// Set only for kernel log lines.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub kernel: Option<KernelLogFields>,
+    #[serde(rename = "kernel")]
+    pub kernel_fields: Option<KernelLogFields>,
     /// Number of this node's lines that defib dropped since the previous stored line.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub dropped: u64,
+    #[serde(rename = "dropped")]
+    pub dropped_line_count: u64,
 }
 
 /// The fields that only kernel log lines have.
@@ -107,20 +112,20 @@ impl LogLine {
         let service = if kernel.is_some() { "kernel" } else { service.as_deref().unwrap_or("-") };
         let written = time.and_then(|time| humantime::parse_rfc3339_weak(&time).ok()?.duration_since(UNIX_EPOCH).ok());
         Some(LogLine {
-            received_ms,
-            from,
-            from_vip: false,
-            written_ms: written.and_then(|since_epoch| i64::try_from(since_epoch.as_millis()).ok()),
+            received_at_ms: received_ms,
+            source_ip: from,
+            is_from_vip: false,
+            sender_timestamp_ms: written.and_then(|since_epoch| i64::try_from(since_epoch.as_millis()).ok()),
             service: sanitize(service, MAX_NAME_BYTES),
             level: sanitize(level.as_deref().unwrap_or("-"), MAX_NAME_BYTES),
             text: sanitize(&text, MAX_TEXT_BYTES),
-            kernel,
-            dropped: 0,
+            kernel_fields: kernel,
+            dropped_line_count: 0,
         })
     }
 
     pub(super) fn stream(&self) -> LogStream {
-        if self.kernel.is_some() { LogStream::Kernel } else { LogStream::Services }
+        if self.kernel_fields.is_some() { LogStream::Kernel } else { LogStream::Services }
     }
 
     /// Serializes the line for storage, including the trailing newline.
@@ -132,7 +137,7 @@ impl LogLine {
 
     /// Returns the sender's timestamp, capped at the arrival time.
     pub fn event_time_ms(&self) -> i64 {
-        self.written_ms.map_or(self.received_ms, |written_ms| written_ms.min(self.received_ms))
+        self.sender_timestamp_ms.map_or(self.received_at_ms, |written_ms| written_ms.min(self.received_at_ms))
     }
 
     /// Returns whether the service, level or text contains `needle`, ignoring case.
@@ -145,17 +150,17 @@ impl LogLine {
 /// `2026-12-22T10:13:19Z kubelet warn: Failed to ensure lease exists`, with defib's remarks in brackets after the time.
 impl fmt::Display for LogLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ", wall_clock::format_date_time(self.received_ms))?;
-        if self.dropped > 0 {
-            write!(f, "[earlier lines dropped by defib: {}] ", self.dropped)?;
+        write!(f, "{} ", wall_clock::format_utc_date_time(self.received_at_ms))?;
+        if self.dropped_line_count > 0 {
+            write!(f, "[earlier lines dropped by defib: {}] ", self.dropped_line_count)?;
         }
-        if self.from_vip {
+        if self.is_from_vip {
             write!(f, "[from the VIP] ")?;
         }
-        if let Some(written_ms) = self.written_ms
-            && written_ms.abs_diff(self.received_ms) > TIMESTAMP_SKEW_MS
+        if let Some(written_ms) = self.sender_timestamp_ms
+            && written_ms.abs_diff(self.received_at_ms) > TIMESTAMP_SKEW_MS
         {
-            write!(f, "[written {}] ", wall_clock::format_date_time(written_ms))?;
+            write!(f, "[written {}] ", wall_clock::format_utc_date_time(written_ms))?;
         }
         write!(f, "{} {}: {}", self.service, self.level, self.text)
     }
@@ -176,7 +181,7 @@ fn sanitize(mut rest: &str, bytes_max: usize) -> String {
             break;
         }
         // Writing to a string cannot fail.
-        let _ = sanitize::write_escaped(&mut text, if matches!(character, '\n' | '\t') { ' ' } else { character });
+        let _ = sanitize::write_escaped_char(&mut text, if matches!(character, '\n' | '\t') { ' ' } else { character });
         rest = &rest[character.len_utf8()..];
     }
     text

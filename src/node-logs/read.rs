@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 
-use crate::{LogLine, LogStream, NodeLog, ignore_not_found, modified_ms};
+use crate::{LogLine, LogStream, NodeLog, ignore_not_found, modified_at_ms};
 
 /// Maximum size of one read. Many times the size of the longest line.
 const MAX_READ_BYTES: u64 = 128 * 1_024;
@@ -85,7 +85,7 @@ impl Iterator for LogReader {
                 }
             }
         }
-        let heads = self.0.iter_mut().filter_map(|cursor| Some((cursor.buffered.front()?.received_ms, cursor)));
+        let heads = self.0.iter_mut().filter_map(|cursor| Some((cursor.buffered.front()?.received_at_ms, cursor)));
         let line =
             heads.min_by_key(|(received_ms, _)| *received_ms).and_then(|(_, cursor)| cursor.buffered.pop_front());
         if line.is_none() {
@@ -109,7 +109,7 @@ impl StreamCursor {
             let Some(mut file) = ignore_not_found(File::open(self.log.segment_path(self.stream, number)))? else {
                 continue;
             };
-            if modified_ms(&file.metadata()?) < self.since_ms.saturating_sub(MTIME_TOLERANCE_MS) {
+            if modified_at_ms(&file.metadata()?) < self.since_ms.saturating_sub(MTIME_TOLERANCE_MS) {
                 continue;
             }
             let mut bytes = Vec::new();
@@ -124,7 +124,7 @@ impl StreamCursor {
             self.offset += complete_len as u64;
             let text = String::from_utf8_lossy(&bytes[..complete_len]);
             let lines = text.lines().filter_map(|line| serde_json::from_str::<LogLine>(line).ok());
-            self.buffered.extend(lines.filter(|line| line.received_ms >= self.since_ms));
+            self.buffered.extend(lines.filter(|line| line.received_at_ms >= self.since_ms));
             return Ok(true);
         }
         Ok(false)

@@ -23,7 +23,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 
-use crate::senders::SenderNode;
+use crate::senders::ClusterAndNodeName;
 use crate::store::LogStore;
 use crate::{LogDirectory, LogLine, SenderRegistry, ignore_not_found};
 
@@ -60,14 +60,14 @@ pub(super) struct SenderLimits {
 
 /// A control plane node writes about 5 kB/s. On its first connection Talos sends up to 1 MiB of each service's log. A
 /// node has one connection for its services and one for its kernel, and leaves both open when it is reset.
-pub(super) const NODE_LIMITS: SenderLimits =
+pub(super) const KNOWN_NODE_LIMITS: SenderLimits =
     SenderLimits { bytes_per_s: 256 << 10, burst_bytes: 8 << 20, max_connections: 4 };
 pub(super) const UNKNOWN_SENDER_LIMITS: SenderLimits =
     SenderLimits { bytes_per_s: 32 << 10, burst_bytes: 256 << 10, max_connections: 32 };
 
 impl SenderLimits {
-    fn for_node(node: Option<&SenderNode>) -> SenderLimits {
-        if node.is_some() { NODE_LIMITS } else { UNKNOWN_SENDER_LIMITS }
+    fn for_node(node: Option<&ClusterAndNodeName>) -> SenderLimits {
+        if node.is_some() { KNOWN_NODE_LIMITS } else { UNKNOWN_SENDER_LIMITS }
     }
 }
 
@@ -76,7 +76,7 @@ impl SenderLimits {
 pub struct LogReceiver {
     listen: SocketAddr,
     bytes_max: u64,
-    pub(super) connections_max: usize,
+    pub(super) max_connections: usize,
     log_dir: LogDirectory,
     senders: SenderRegistry,
     clock: Clock,
@@ -87,7 +87,7 @@ pub struct LogReceiver {
 #[derive(Debug, Default)]
 struct ReceiverState {
     /// The key `None` stands for all unknown senders.
-    sender_states: BTreeMap<Option<SenderNode>, SenderState>,
+    sender_states: BTreeMap<Option<ClusterAndNodeName>, SenderState>,
     /// `None` until the store has been opened.
     store: Option<LogStore>,
     /// The lock that tells readers that lines can arrive. Without it, no node is reported for sending no logs.
@@ -127,10 +127,19 @@ impl LeakyBucket {
 impl LogReceiver {
     /// Creates a receiver. Does not bind any socket.
     pub fn new(logs: LogReceiverConfig, log_dir: LogDirectory, senders: SenderRegistry, clock: Clock) -> LogReceiver {
-        let LogReceiverConfig { listen, max_bytes: bytes_max } = logs;
-        let health = SubsystemHealthReporter::new(SubsystemKind::Logs, &listen.to_string());
+        let LogReceiverConfig { listen_address: listen, max_storage_bytes: bytes_max } = logs;
+        let health = SubsystemHealthReporter::new(SubsystemKind::LogReceiver, &listen.to_string());
         let connections_max = MAX_CONNECTIONS;
-        LogReceiver { listen, bytes_max, connections_max, log_dir, senders, clock, health, state: Mutex::default() }
+        LogReceiver {
+            listen,
+            bytes_max,
+            max_connections: connections_max,
+            log_dir,
+            senders,
+            clock,
+            health,
+            state: Mutex::default(),
+        }
     }
 
     /// Receives until the future is dropped. Retries while the address is in use or does not exist yet.
@@ -158,7 +167,7 @@ impl LogReceiver {
     }
 
     fn report_health(&self, error: Option<String>) {
-        if self.health.report(error.clone()) {
+        if self.health.set_failure_reason(error.clone()) {
             match error {
                 Some(error) => tracing::error!(listen = %self.listen, "the log receiver is not working: {error}"),
                 None => tracing::warn!(listen = %self.listen, "the log receiver has recovered"),
@@ -173,7 +182,7 @@ impl LogReceiver {
                 let mut state = self.lock_state();
                 let now = self.clock.now();
                 state.sender_states.retain(|_, sender| {
-                    now.mono.since(sender.tcp.updated_at.max(sender.udp.updated_at)) < SENDER_IDLE_TTL
+                    now.monotonic.duration_since(sender.tcp.updated_at.max(sender.udp.updated_at)) < SENDER_IDLE_TTL
                 });
                 match self.prepare_store(&mut state, now.wall.0) {
                     Err(error) => self.report_write_error(&mut state, &error),
@@ -190,12 +199,12 @@ impl LogReceiver {
             Some(store) => store,
             none => none.insert(LogStore::open(&self.log_dir, self.bytes_max)?),
         };
-        store.delete_expired(now_ms)?;
+        store.delete_expired_segments(now_ms)?;
         let path = self.log_dir.lock_path();
         if !state.write_failed && (state.lock_file.is_none() || !path.exists()) {
             self.log_dir.create_subdir(self.log_dir.as_ref())?;
             ignore_not_found(std::fs::remove_file(&path))?;
-            let lock_file = private_files::create_new(&path)?;
+            let lock_file = private_files::create_new_private_file(&path)?;
             // Readers hold the lock only briefly.
             lock_file.lock()?;
             state.lock_file = Some(lock_file);
@@ -222,15 +231,15 @@ impl LogReceiver {
             while tasks.try_join_next().is_some() {}
             open.retain(|(_, task)| !task.is_finished());
             let from = from.ip().to_canonical();
-            let node = self.senders.resolve(from).0;
+            let node = self.senders.resolve_sender(from).0;
             let same_sender: Vec<usize> =
-                (0..open.len()).filter(|index| self.senders.resolve(open[*index].0).0 == node).collect();
+                (0..open.len()).filter(|index| self.senders.resolve_sender(open[*index].0).0 == node).collect();
             if same_sender.len() >= SenderLimits::for_node(node.as_ref()).max_connections
                 && let Some(oldest) = same_sender.first()
             {
                 open.remove(*oldest).1.abort();
             }
-            if open.len() >= self.connections_max {
+            if open.len() >= self.max_connections {
                 let lowest =
                     open.iter().enumerate().map(|(index, (from, _))| (self.senders.priority(*from), index)).min();
                 let closed = match lowest {
@@ -241,17 +250,17 @@ impl LogReceiver {
                     }
                     _ => from,
                 };
-                let now = self.clock.tick();
-                if warned_at.is_none_or(|at| now.since(at) >= WARN_INTERVAL) {
+                let now = self.clock.monotonic_now();
+                if warned_at.is_none_or(|at| now.duration_since(at) >= WARN_INTERVAL) {
                     warned_at = Some(now);
                     tracing::warn!(
-                        limit = self.connections_max, %closed,
+                        limit = self.max_connections, %closed,
                         "the log receiver is closing connections because it reached its limit; configure worker \
                          nodes to send logs over udp://"
                     );
                 }
             }
-            if open.len() < self.connections_max {
+            if open.len() < self.max_connections {
                 let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
                 open.push((from, tasks.spawn(Arc::clone(self).read_connection(stream, from))));
             }
@@ -309,17 +318,17 @@ impl LogReceiver {
 
     /// Counts bytes against a sender's rate limit. Returns how long the sender must wait.
     fn charge(&self, from: IpAddr, bytes: u64, bucket: fn(&mut SenderState) -> &mut LeakyBucket) -> Duration {
-        let node = self.senders.resolve(from).0;
+        let node = self.senders.resolve_sender(from).0;
         let limits = SenderLimits::for_node(node.as_ref());
-        bucket(self.lock_state().sender_states.entry(node).or_default()).add(bytes, limits, self.clock.tick())
+        bucket(self.lock_state().sender_states.entry(node).or_default()).add(bytes, limits, self.clock.monotonic_now())
     }
 
     fn store_batch(&self, batch: LineBatch) {
         let LineBatch { from, mut lines, dropped, .. } = batch;
-        let (node, from_vip) = self.senders.resolve(from);
+        let (node, from_vip) = self.senders.resolve_sender(from);
         let state = &mut *self.lock_state();
         let sender = state.sender_states.entry(node.clone()).or_default();
-        let lost = dropped + lines.iter().map(|line| line.dropped).sum::<u64>();
+        let lost = dropped + lines.iter().map(|line| line.dropped_line_count).sum::<u64>();
         if lost > 0 && !sender.warned {
             sender.warned = true;
             tracing::warn!(%from, "dropping log lines that exceed the rate or size limit, or are not in Talos \
@@ -329,13 +338,13 @@ impl LogReceiver {
             sender.dropped += lost + lines.len() as u64;
             return;
         };
-        first.dropped += std::mem::replace(&mut sender.dropped, dropped);
-        let dropped_before = first.dropped;
+        first.dropped_line_count += std::mem::replace(&mut sender.dropped, dropped);
+        let dropped_before = first.dropped_line_count;
         for line in &mut lines {
-            line.from_vip = from_vip;
+            line.is_from_vip = from_vip;
             // Unknown senders share an account, so the count may be another sender's.
             if node.is_none() {
-                line.dropped = 0;
+                line.dropped_line_count = 0;
             }
         }
         let log = match node {
@@ -366,7 +375,7 @@ impl LineBatch {
     fn push_line(&mut self, raw: &[u8]) {
         self.cost += raw.len() as u64 + LINE_OVERHEAD_BYTES;
         match LogLine::parse(raw, self.from, self.received_ms) {
-            Some(line) => self.lines.push(LogLine { dropped: std::mem::take(&mut self.dropped), ..line }),
+            Some(line) => self.lines.push(LogLine { dropped_line_count: std::mem::take(&mut self.dropped), ..line }),
             None if raw.trim_ascii().is_empty() => {}
             None => self.dropped += 1,
         }

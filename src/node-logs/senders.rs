@@ -8,10 +8,10 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Cluster name and node name.
-pub(super) type SenderNode = (String, String);
+pub(super) type ClusterAndNodeName = (String, String);
 
 /// The value is `None` if several nodes claim the address.
-type AddressOwners = BTreeMap<IpAddr, Option<SenderNode>>;
+type AddressOwners = BTreeMap<IpAddr, Option<ClusterAndNodeName>>;
 
 /// When the receiver is full, connections with the lowest priority are closed first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +36,7 @@ struct SenderAddresses {
 
 impl SenderRegistry {
     /// Sets the addresses of the configured nodes.
-    pub fn set_configured(&self, nodes: impl IntoIterator<Item = (String, String, IpAddr)>) {
+    pub fn set_configured_nodes(&self, nodes: impl IntoIterator<Item = (String, String, IpAddr)>) {
         self.lock_addresses().configured = index_by_address(nodes);
     }
 
@@ -46,12 +46,12 @@ impl SenderRegistry {
     }
 
     /// Sets the addresses of discovered nodes, such as workers, and additional addresses of known nodes.
-    pub fn set_discovered(&self, nodes: impl IntoIterator<Item = (String, String, IpAddr)>) {
+    pub fn set_discovered_nodes(&self, nodes: impl IntoIterator<Item = (String, String, IpAddr)>) {
         self.lock_addresses().discovered = index_by_address(nodes);
     }
 
     /// Returns the node that owns the address, and whether the address is a VIP.
-    pub(super) fn resolve(&self, address: IpAddr) -> (Option<SenderNode>, bool) {
+    pub(super) fn resolve_sender(&self, address: IpAddr) -> (Option<ClusterAndNodeName>, bool) {
         let addresses = self.lock_addresses();
         let tables = [(&addresses.configured, false), (&addresses.vips, true), (&addresses.discovered, false)];
         for (owners, is_vip) in tables {
@@ -63,7 +63,7 @@ impl SenderRegistry {
     }
 
     pub(super) fn priority(&self, address: IpAddr) -> SenderPriority {
-        match self.resolve(address) {
+        match self.resolve_sender(address) {
             (None, _) => SenderPriority::Unknown,
             (Some(_), is_vip) if is_vip || self.lock_addresses().configured.contains_key(&address) => {
                 SenderPriority::ControlPlane

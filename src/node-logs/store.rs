@@ -11,7 +11,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use crate::archive::ARCHIVE_QUOTA_DIVISOR;
-use crate::{LogDirectory, LogLine, LogStream, NodeLog, disk_usage, ignore_not_found, modified_ms, second_level_dirs};
+use crate::{
+    LogDirectory, LogLine, LogStream, NodeLog, ignore_not_found, modified_at_ms, round_up_to_blocks, second_level_dirs,
+};
 
 /// Unknown senders get the disk limit divided by this number.
 const UNKNOWN_QUOTA_DIVISOR: u64 = 16;
@@ -58,8 +60,8 @@ impl LogStore {
                 for number in log.segment_numbers(stream)? {
                     let Some(file) = ignore_not_found(log.segment_path(stream, number).metadata())? else { continue };
                     let files = store.streams.entry((log.clone(), stream)).or_default();
-                    files.segments.push_back(LogSegment { number, bytes: file.len(), last_ms: modified_ms(&file) });
-                    files.disk_bytes += disk_usage(file.len());
+                    files.segments.push_back(LogSegment { number, bytes: file.len(), last_ms: modified_at_ms(&file) });
+                    files.disk_bytes += round_up_to_blocks(file.len());
                 }
             }
         }
@@ -75,7 +77,7 @@ impl LogStore {
             while let Some(line) = lines.next() {
                 chunk.extend(line.to_json_line());
                 if chunk.len() >= CHUNK_BYTES || lines.peek().is_none() {
-                    self.write_chunk(log, stream, &std::mem::take(&mut chunk), line.received_ms)?;
+                    self.write_chunk(log, stream, &std::mem::take(&mut chunk), line.received_at_ms)?;
                 }
             }
         }
@@ -106,9 +108,9 @@ impl LogStore {
         } else {
             files.segments.push_back(LogSegment { number, bytes, last_ms: now_ms });
         }
-        files.disk_bytes = files.disk_bytes - disk_usage(previous_bytes) + disk_usage(bytes);
+        files.disk_bytes = files.disk_bytes - round_up_to_blocks(previous_bytes) + round_up_to_blocks(bytes);
         written?;
-        if disk_usage(bytes) > disk_usage(previous_bytes) { self.enforce_quota() } else { Ok(()) }
+        if round_up_to_blocks(bytes) > round_up_to_blocks(previous_bytes) { self.enforce_quota() } else { Ok(()) }
     }
 
     fn enforce_quota(&mut self) -> io::Result<()> {
@@ -132,7 +134,7 @@ impl LogStore {
     }
 
     /// Deletes the files whose last line is older than a week.
-    pub(super) fn delete_expired(&mut self, now_ms: i64) -> io::Result<()> {
+    pub(super) fn delete_expired_segments(&mut self, now_ms: i64) -> io::Result<()> {
         let is_expired = |files: &StreamSegments| {
             files.segments.front().is_none_or(|file| now_ms.saturating_sub(file.last_ms) > RETENTION_MS)
         };
@@ -147,7 +149,7 @@ impl LogStore {
         let Some(files) = self.streams.get_mut(key) else { return Ok(()) };
         if let Some(oldest) = files.segments.front() {
             ignore_not_found(std::fs::remove_file(log.segment_path(*stream, oldest.number)))?;
-            files.disk_bytes -= disk_usage(oldest.bytes);
+            files.disk_bytes -= round_up_to_blocks(oldest.bytes);
             files.segments.pop_front();
         }
         if files.segments.is_empty() {

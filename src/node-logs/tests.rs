@@ -11,7 +11,7 @@ use socket2::{Domain, Socket, Type};
 use tokio::sync::oneshot;
 
 use crate::line::MAX_TEXT_BYTES;
-use crate::receive::{MAX_LINE_BYTES, NODE_LIMITS, UNKNOWN_SENDER_LIMITS};
+use crate::receive::{KNOWN_NODE_LIMITS, MAX_LINE_BYTES, UNKNOWN_SENDER_LIMITS};
 use crate::store::LogStore;
 use crate::*;
 
@@ -61,7 +61,7 @@ fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
 fn total_disk_usage(path: &Path) -> u64 {
     match path.is_dir() {
         true => list_dir(path).unwrap().iter().map(|path| total_disk_usage(path)).sum(),
-        false => path.metadata().map_or(0, |file| disk_usage(file.len())),
+        false => path.metadata().map_or(0, |file| round_up_to_blocks(file.len())),
     }
 }
 
@@ -78,7 +78,7 @@ impl ReceiverFixture {
     fn new(bytes_max: u64) -> ReceiverFixture {
         let free = defib_harness::reserve_address();
         let fixture = ReceiverFixture::start_at(free, bytes_max);
-        wait_until("it listens", || fixture.log_dir.receiving_since_ms().unwrap().is_some());
+        wait_until("it listens", || fixture.log_dir.receiver_started_at_ms().unwrap().is_some());
         fixture
     }
 
@@ -90,9 +90,9 @@ impl ReceiverFixture {
         let journal = tempfile::tempdir().unwrap();
         let senders = SenderRegistry::default();
         let log_dir = LogDirectory::in_journal_dir(journal.path());
-        senders.set_configured([node_entry("cp1", CP1), node_entry("cp2", CP2)]);
+        senders.set_configured_nodes([node_entry("cp1", CP1), node_entry("cp2", CP2)]);
         let mut receiver = LogReceiver::new(
-            LogReceiverConfig { listen, max_bytes: bytes_max },
+            LogReceiverConfig { listen_address: listen, max_storage_bytes: bytes_max },
             log_dir.clone(),
             senders.clone(),
             Clock::start(),
@@ -123,7 +123,7 @@ impl ReceiverFixture {
     }
 
     fn health_error(&self) -> Option<String> {
-        subsystem_health::failures_for("prod")
+        subsystem_health::failed_subsystems_for_cluster("prod")
             .problems
             .into_iter()
             .find(|message| message.contains(&format!("{} ", self.listen)))
@@ -149,17 +149,17 @@ fn real_lines_arrive_over_tcp_in_pieces_and_over_udp() {
     UdpSocket::bind((loopback_address(CP2), 0)).unwrap().send_to(CONTROLLER_LINE.as_bytes(), fixture.listen).unwrap();
 
     let kernel = wait_for_line(&fixture.node_log("cp1"), "p200: entered promiscuous mode");
-    assert_eq!(kernel.kernel, Some(KernelLogFields { facility: "kern".to_owned(), seq: 764 }));
-    assert_eq!((kernel.from, kernel.written_ms), (loopback_address(CP1), Some(1_797_932_738_777)));
+    assert_eq!(kernel.kernel_fields, Some(KernelLogFields { facility: "kern".to_owned(), seq: 764 }));
+    assert_eq!((kernel.source_ip, kernel.sender_timestamp_ms), (loopback_address(CP1), Some(1_797_932_738_777)));
     let text = r#"2026-12-22T10:12:43.009Z DEBUG serving static pod manifests component="controller-runtime" controller="k8s.StaticPodServerController" size=12368"#;
     let service = wait_for_line(&fixture.node_log("cp2"), text);
-    assert_eq!((service.service.as_str(), service.kernel), ("controller-runtime", None));
+    assert_eq!((service.service.as_str(), service.kernel_fields), ("controller-runtime", None));
     assert!(
         fixture
             .node_log("cp2")
-            .last_received_ms()
+            .last_received_at_ms()
             .unwrap()
-            .is_some_and(|last_ms| last_ms.abs_diff(service.received_ms) < 60_000)
+            .is_some_and(|last_ms| last_ms.abs_diff(service.received_at_ms) < 60_000)
     );
 }
 
@@ -171,21 +171,21 @@ fn attributes_lines_by_source_address_only() {
         writeln!(fixture.connect(from), "{forged}").unwrap();
     }
     let text = r#"forged cluster="../prod" from="127.0.0.11" node="cp1""#;
-    assert_eq!(wait_for_line(&fixture.node_log("cp2"), text).from, loopback_address(CP2));
-    assert_eq!(wait_for_line(&fixture.log_dir.unknown_senders_log(), text).from, loopback_address(UNKNOWN_SENDER));
-    assert_eq!(fixture.node_log("cp1").last_received_ms().unwrap(), None);
+    assert_eq!(wait_for_line(&fixture.node_log("cp2"), text).source_ip, loopback_address(CP2));
+    assert_eq!(wait_for_line(&fixture.log_dir.unknown_senders_log(), text).source_ip, loopback_address(UNKNOWN_SENDER));
+    assert_eq!(fixture.node_log("cp1").last_received_at_ms().unwrap(), None);
 
     // A worker cannot claim a configured address or the VIP, and its name cannot traverse paths.
     fixture.senders.set_vip_holders([node_entry("cp2", 100)]);
-    fixture.senders.set_discovered([
+    fixture.senders.set_discovered_nodes([
         node_entry("w1", CP1),
         node_entry("w1", 100),
         node_entry("../w2", 22),
         node_entry("w3", 23),
         node_entry("w4", 23),
     ]);
-    assert!(!fixture.send_and_wait(CP1, "own", &fixture.node_log("cp1")).from_vip);
-    assert!(fixture.send_and_wait(100, "at the VIP", &fixture.node_log("cp2")).from_vip);
+    assert!(!fixture.send_and_wait(CP1, "own", &fixture.node_log("cp1")).is_from_vip);
+    assert!(fixture.send_and_wait(100, "at the VIP", &fixture.node_log("cp2")).is_from_vip);
     fixture.send_and_wait(22, "a worker", &fixture.node_log("../w2"));
     fixture.send_and_wait(23, "claimed twice", &fixture.log_dir.unknown_senders_log());
     let names: Vec<String> =
@@ -202,11 +202,14 @@ fn counts_malformed_lines_and_escapes_control_characters() {
         [b"<13>syslog", b"\xff\xfe\0", b"[1]", b"{\"msg\":7}", b"{\"msg\":\"cut", deep.as_bytes()];
     garbage.iter().for_each(|bytes| stream.write_all(&[*bytes, b"\n\r\n"].concat()).unwrap());
     stream.write_all(talos_json("one\ntwo\x1b[2J\u{202e}").as_bytes()).unwrap();
-    assert_eq!(wait_for_line(&fixture.node_log("cp1"), r"one two\u001b[2J\u202e").dropped, 6);
+    assert_eq!(wait_for_line(&fixture.node_log("cp1"), r"one two\u001b[2J\u202e").dropped_line_count, 6);
     // The last line of a connection needs no line feed.
     stream.write_all(talos_json(&"é".repeat(MAX_LINE_BYTES / 4)).trim_end().as_bytes()).unwrap();
     drop(stream);
-    assert_eq!(wait_for_line(&fixture.node_log("cp1"), &format!("{}…", "é".repeat(MAX_TEXT_BYTES / 2))).dropped, 0);
+    assert_eq!(
+        wait_for_line(&fixture.node_log("cp1"), &format!("{}…", "é".repeat(MAX_TEXT_BYTES / 2))).dropped_line_count,
+        0
+    );
 }
 
 #[test]
@@ -222,7 +225,7 @@ fn drops_only_the_oversized_line() {
         }
     }
     write!(stream, "\"}}\n{}", talos_json("after")).unwrap();
-    assert_eq!(wait_for_line(&fixture.node_log("cp1"), "after").dropped, 1);
+    assert_eq!(wait_for_line(&fixture.node_log("cp1"), "after").dropped_line_count, 1);
     assert_eq!(texts(fixture.node_log("cp1").read_all()), ["before", "after"]);
 }
 
@@ -269,7 +272,7 @@ fn rate_limit_throttles_tcp_and_drops_udp() {
                 .log_dir
                 .unknown_senders_log()
                 .read_all()
-                .filter(|line| line.as_ref().unwrap().from == loopback_address(from))
+                .filter(|line| line.as_ref().unwrap().source_ip == loopback_address(from))
         };
         wait_until("some of it is kept", || sender_lines().next().is_some());
         let stored_bytes = sender_lines().count() as u64 * 4_000;
@@ -286,7 +289,7 @@ fn connection_limit_closes_only_the_same_senders_connections() {
     let unknown_streams: Vec<_> = (0..UNKNOWN_SENDER_LIMITS.max_connections * 2)
         .map(|index| fixture.connect(UNKNOWN_SENDER + index as u8))
         .collect();
-    let cp1_streams: Vec<_> = (0..NODE_LIMITS.max_connections * 2).map(|_| fixture.connect(CP1)).collect();
+    let cp1_streams: Vec<_> = (0..KNOWN_NODE_LIMITS.max_connections * 2).map(|_| fixture.connect(CP1)).collect();
     let count_open = |streams: &[TcpStream]| {
         streams.iter().for_each(|stream| stream.set_nonblocking(true).unwrap());
         streams
@@ -296,7 +299,7 @@ fn connection_limit_closes_only_the_same_senders_connections() {
     };
     wait_until("the oldest are closed", || {
         (count_open(&unknown_streams), count_open(&cp1_streams))
-            == (UNKNOWN_SENDER_LIMITS.max_connections, NODE_LIMITS.max_connections)
+            == (UNKNOWN_SENDER_LIMITS.max_connections, KNOWN_NODE_LIMITS.max_connections)
     });
     first.write_all(talos_json("still there").as_bytes()).unwrap();
     wait_for_line(&fixture.node_log("cp2"), "still there");
@@ -306,9 +309,9 @@ fn connection_limit_closes_only_the_same_senders_connections() {
 #[test]
 fn full_receiver_evicts_connections_for_control_plane_nodes() {
     let fixture =
-        ReceiverFixture::start_with(defib_harness::reserve_address(), MIB, |receiver| receiver.connections_max = 3);
-    wait_until("it listens", || fixture.log_dir.receiving_since_ms().unwrap().is_some());
-    fixture.senders.set_discovered([node_entry("w1", 21), node_entry("w2", 22), node_entry("w3", 23)]);
+        ReceiverFixture::start_with(defib_harness::reserve_address(), MIB, |receiver| receiver.max_connections = 3);
+    wait_until("it listens", || fixture.log_dir.receiver_started_at_ms().unwrap().is_some());
+    fixture.senders.set_discovered_nodes([node_entry("w1", 21), node_entry("w2", 22), node_entry("w3", 23)]);
     let accepted = |from: u8, log: NodeLog| {
         let mut stream = fixture.connect(from);
         stream.write_all(talos_json("accepted").as_bytes()).unwrap();
@@ -340,18 +343,18 @@ fn reports_bind_and_write_errors_until_resolved() {
     let wait_for_error = |expected: &str| {
         wait_until(expected, || fixture.health_error().is_some_and(|message| message.contains(expected)))
     };
-    let is_healthy = || fixture.health_error().is_none() && fixture.log_dir.receiving_since_ms().unwrap().is_some();
+    let is_healthy = || fixture.health_error().is_none() && fixture.log_dir.receiver_started_at_ms().unwrap().is_some();
     wait_for_error("cannot listen");
-    assert_eq!(fixture.log_dir.receiving_since_ms().unwrap(), None);
+    assert_eq!(fixture.log_dir.receiver_started_at_ms().unwrap(), None);
     drop(conflicting_listener);
     wait_until("it listens", is_healthy);
 
     std::fs::write(fixture.log_dir.nodes_dir(), "in the way").unwrap();
     fixture.connect(CP1).write_all(talos_json("lost").as_bytes()).unwrap();
     wait_for_error("cannot write");
-    assert_eq!(fixture.log_dir.receiving_since_ms().unwrap(), None, "no node is blamed for its silence");
+    assert_eq!(fixture.log_dir.receiver_started_at_ms().unwrap(), None, "no node is blamed for its silence");
     std::fs::remove_file(fixture.log_dir.nodes_dir()).unwrap();
-    assert_eq!(fixture.send_and_wait(CP1, "kept", &fixture.node_log("cp1")).dropped, 1);
+    assert_eq!(fixture.send_and_wait(CP1, "kept", &fixture.node_log("cp1")).dropped_line_count, 1);
     wait_until("it writes", is_healthy);
 }
 
@@ -383,9 +386,9 @@ fn reader_follows_rotation_restarts_and_truncated_lines() {
     store.append(&log, &[log_line("after the crash", now)]).unwrap();
     assert_eq!(texts(reader.by_ref()), ["after the crash"]);
 
-    store.delete_expired(now + 6 * 24 * 3_600_000).unwrap();
-    assert!(log.last_received_ms().unwrap().is_some());
-    store.delete_expired(now + 8 * 24 * 3_600_000).unwrap();
+    store.delete_expired_segments(now + 6 * 24 * 3_600_000).unwrap();
+    assert!(log.last_received_at_ms().unwrap().is_some());
+    store.delete_expired_segments(now + 8 * 24 * 3_600_000).unwrap();
     assert!(log_dir.list_node_logs("prod").unwrap().is_empty());
     drop(journal);
     assert!(store.append(&log, &lines[..1]).is_err() && !log_dir.as_ref().exists(), "a removed journal stays removed");
@@ -415,12 +418,12 @@ fn incident_archive_survives_flood_and_restart() {
         log_line("a worker's service", now),
     ];
     store.append(&log_dir.node_log("prod", "w1"), &worker_lines).unwrap();
-    IncidentLogArchiver::new(log_dir.clone(), MIB).archive(&incident("I-1"), now).unwrap();
+    IncidentLogArchiver::new(log_dir.clone(), MIB).archive_new_lines(&incident("I-1"), now).unwrap();
 
     let mut archiver = IncidentLogArchiver::new(log_dir.clone(), MIB);
     for (text, open) in [("during", &incident("I-1")[..]), ("at its end", &[]), ("afterwards", &[])] {
         store.append(&log, &[log_line(text, now)]).unwrap();
-        archiver.archive(open, now).unwrap();
+        archiver.archive_new_lines(open, now).unwrap();
     }
     let flood = vec![log_line(&"x".repeat(1_000), now); 1_000];
     store.append(&log, &flood).unwrap();
@@ -429,9 +432,9 @@ fn incident_archive_survives_flood_and_restart() {
 
     for number in 2..20 {
         let open = incident(&format!("I-{number}"));
-        archiver.archive(&open, now).unwrap();
+        archiver.archive_new_lines(&open, now).unwrap();
         store.append(&log, &flood[..100]).unwrap();
-        archiver.archive(&open, now).unwrap();
+        archiver.archive_new_lines(&open, now).unwrap();
         assert!(total_disk_usage(log_dir.as_ref()) <= MIB);
     }
     assert!(archived("I-1").is_empty() && !archived("I-19").is_empty());

@@ -16,44 +16,47 @@ use serde_json::Value;
 
 mod audit;
 mod blockers;
-mod cell;
-mod check;
-mod command;
-mod context;
+mod check_report;
+mod command_request;
+mod command_response;
 mod headline;
-mod level;
+mod health_level;
 mod missing_credentials;
 mod node_metrics;
 mod postmortem;
 mod reason;
-mod response;
 mod restore_plan;
 mod state;
+mod status_cell;
+mod text_context;
 mod workers;
 
 pub use audit::{AdviceJson, IacSnippet, add_log_shipping_advice};
-pub use blockers::{blocker_counts, display_blockers, distinct_blockers, is_inapplicable};
-pub(crate) use cell::{StatusCell, is_layer_fault};
-pub use check::{CheckReport, ProbeResultJson, build_check_report};
-pub use command::{API_PATH_PREFIX, CONFIG_MISMATCH_HINT, CommandRequest, socket_path};
-pub(crate) use context::TextContext;
-pub use context::WatchedCluster;
-pub(crate) use headline::{CAUSE_NOT_IDENTIFIED, HINT_SEPARATOR, IMPACT_UNKNOWN, is_early, is_symptom};
-pub use headline::{
-    CauseConfidence, ClusterHeadline, OutagePeriodJson, RECOVER_STEP_PREFIX, build_headline, finding_steps,
+pub use blockers::{count_blockers_by_category, distinct_blockers, is_inapplicable, main_blocker_per_playbook};
+pub use check_report::{CheckReport, ProbeResultJson, build_check_report};
+pub use command_request::{API_PATH_PREFIX, CONFIG_MISMATCH_HINT, OperatorCommandRequest, control_socket_path};
+pub use command_response::{CommandOutcome, CommandResponse, OfferedPlanJson, recovery_preview_to_json};
+pub(crate) use headline::{
+    CAUSE_HINT_SEPARATOR, CAUSE_NOT_IDENTIFIED, UNKNOWN_IMPACT_TEXT, is_awaiting_confirmation, is_only_symptom,
 };
-pub use level::HealthLevel;
+pub use headline::{
+    CauseConfidence, ClusterHeadline, OutagePeriodJson, RECOVER_STEP_PREFIX, build_headline, next_steps_for_finding,
+};
+pub use health_level::HealthLevel;
 pub use missing_credentials::{MissingCredential, missing_credentials};
 pub use node_metrics::NodeMetricsJson;
-pub use postmortem::{IncidentBrief, IncidentReport, ReportStatement};
+pub use postmortem::{IncidentKeyFacts, IncidentReport, ReportStatement};
 pub use reason::{UnblockConditionJson, UnknownReasonJson};
-pub use response::{CommandOutcome, CommandResponse, OfferedPlanJson, preview_to_json};
 pub(crate) use restore_plan::build_restore_plan;
 pub use restore_plan::{EtcdDataCopyJson, RestoreCommand, RestorePlanJson};
 pub use state::{
-    ActiveRunJson, ApiRouteJson, ClusterStateJson, EventRecordJson, HarmJson, IncidentJson, OpenFindingJson,
-    ProposedRunJson, RunLimitJson, StateContext, StateSource, build_cluster_state, record_to_json,
+    ActiveRunJson, ApiRouteJson, ClusterStateContext, ClusterStateJson, ClusterStateSource, EventRecordJson,
+    HarmfulRepairJson, IncidentJson, OpenFindingJson, ProposedRunJson, RunLimitJson, build_cluster_state,
+    record_to_json,
 };
+pub(crate) use status_cell::{StatusCell, is_layer_fault};
+pub(crate) use text_context::ClusterTextContext;
+pub use text_context::WatchedCluster;
 pub use workers::WorkersJson;
 
 /// The API version. Within a version, fields may be added, but never renamed or removed.
@@ -74,7 +77,7 @@ pub struct FindingKeyJson {
 
 impl From<&FindingKey> for FindingKeyJson {
     fn from(key: &FindingKey) -> FindingKeyJson {
-        FindingKeyJson { finding: key.rule.to_owned(), scope: key.subject.to_string() }
+        FindingKeyJson { finding: key.rule_name.to_owned(), scope: key.subject.to_string() }
     }
 }
 
@@ -95,7 +98,8 @@ pub struct UnknownFindingJson {
     pub layer: String,
     /// The finding's class: `outage`, `degraded`, `risk` or `advice`.
     #[serde(default)]
-    pub class: String,
+    #[serde(rename = "class")]
+    pub severity: String,
     /// Why its state is unknown.
     #[serde(rename = "why")]
     pub message: String,
@@ -107,7 +111,7 @@ pub struct UnknownFindingJson {
 impl UnknownFindingJson {
     /// Returns whether the condition would be degraded or an outage, not only a risk.
     pub(crate) fn is_degraded_or_worse(&self) -> bool {
-        is_degraded_or_worse(&self.class)
+        is_degraded_or_worse(&self.severity)
     }
 }
 
@@ -126,16 +130,18 @@ pub struct PlaybookPlanJson {
     pub node: String,
     /// Only an operator's permission is missing.
     #[serde(rename = "would")]
-    pub would_run: bool,
+    pub lacks_only_permission: bool,
     /// The playbook is not expected to run because it is not allowed, is read-only, or does not apply to this node.
     #[serde(default)]
     #[serde(rename = "aside")]
-    pub inapplicable: bool,
+    pub is_inapplicable: bool,
     /// The playbook has never been tested on real components.
     #[serde(default)]
-    pub unproven: bool,
+    #[serde(rename = "unproven")]
+    pub is_playbook_unproven: bool,
     /// The checks that passed.
-    pub passed: Vec<PassedCheckJson>,
+    #[serde(rename = "passed")]
+    pub passed_checks: Vec<PassedCheckJson>,
     /// The checks that block it.
     #[serde(rename = "holds")]
     pub blockers: Vec<BlockerJson>,
@@ -166,16 +172,17 @@ pub struct BlockerJson {
     /// The machine-readable values, by name. Values whose name ends in `_ms` are milliseconds.
     #[serde(default)]
     #[serde(rename = "figures")]
-    pub values: Value,
+    pub message_values: Value,
     /// The unblock condition as text.
     #[serde(rename = "lifts")]
     pub unblock_text: String,
     /// The machine-readable category of the event that unblocks it.
     #[serde(rename = "lifted_by")]
-    pub unblocked_by: UnblockCategory,
+    pub unblock_category: UnblockCategory,
     /// The machine-readable unblock condition: its `kind`, and the related finding, probe or time.
     #[serde(default)]
-    pub until: UnblockConditionJson,
+    #[serde(rename = "until")]
+    pub unblock_condition: UnblockConditionJson,
 }
 
 /// The category of the event that clears a blocker.
@@ -184,69 +191,75 @@ pub struct BlockerJson {
 #[serde(rename = "LiftedBy")]
 pub enum UnblockCategory {
     /// Only time must pass.
-    Time,
+    #[serde(rename = "time")]
+    TimePasses,
     /// The state of the cluster or of defib must change.
-    Change,
+    #[serde(rename = "change")]
+    StateChanges,
     /// An operator must act.
     #[serde(rename = "person")]
-    Operator,
+    OperatorActs,
 }
 
 impl From<&UnblockCondition> for UnblockCategory {
     fn from(condition: &UnblockCondition) -> UnblockCategory {
         match condition {
-            UnblockCondition::At(_) => UnblockCategory::Time,
+            UnblockCondition::AtTime(_) => UnblockCategory::TimePasses,
             UnblockCondition::FindingCloses(_)
             | UnblockCondition::FreshProbe(_)
             | UnblockCondition::RunEnds
             | UnblockCondition::JournalWritable
             | UnblockCondition::NodeStateChange
-            | UnblockCondition::NotApplicable => UnblockCategory::Change,
+            | UnblockCondition::NotApplicable => UnblockCategory::StateChanges,
             UnblockCondition::OperatorChange
-            | UnblockCondition::ModeChange
-            | UnblockCondition::Approval
-            | UnblockCondition::Ack
+            | UnblockCondition::LeavesObserveMode
+            | UnblockCondition::OperatorApproval
+            | UnblockCondition::OperatorAck
             | UnblockCondition::ProbeConfigured(_)
-            | UnblockCondition::PlaybookAllowed => UnblockCategory::Operator,
+            | UnblockCondition::PlaybookAllowed => UnblockCategory::OperatorActs,
         }
     }
 }
 
-fn unknown_to_json(unknown: &defib_engine::interface::status::UnknownCondition) -> UnknownFindingJson {
+fn unknown_finding_to_json(unknown: &defib_engine::interface::status::UnknownCondition) -> UnknownFindingJson {
     UnknownFindingJson {
         key: FindingKeyJson::from(&unknown.key),
         layer: unknown.layer.name().to_owned(),
-        class: unknown.class.name().to_owned(),
+        severity: unknown.severity.name().to_owned(),
         message: unknown.reason.to_string(),
         reason: (&unknown.reason).into(),
     }
 }
 
 fn decision_to_json(decision: &PlaybookDecision, now: MonotonicTime) -> PlaybookPlanJson {
-    let passed = decision.check_results.passed.iter();
+    let passed = decision.check_results.passed_checks.iter();
     PlaybookPlanJson {
         playbook: decision.playbook.clone(),
         node: decision.node.clone(),
-        would_run: decision.would_run(),
-        inapplicable: false,
-        unproven: !decision.proof.is_sufficient(),
-        passed: passed.map(passed_check_to_json).collect(),
+        lacks_only_permission: decision.would_run_if_permitted(),
+        is_inapplicable: false,
+        is_playbook_unproven: !decision.proof.is_sufficient_to_arm(),
+        passed_checks: passed.map(passed_check_to_json).collect(),
         blockers: decision.check_results.blockers.iter().map(|blocker| blocker_to_json(blocker, now)).collect(),
     }
 }
 
 fn passed_check_to_json((check, message): &(&'static str, engine::ReasonMessage)) -> PassedCheckJson {
-    PassedCheckJson { check: (*check).to_owned(), text: message.to_string(), values: reason::values_to_json(message) }
+    PassedCheckJson {
+        check: (*check).to_owned(),
+        text: message.to_string(),
+        values: reason::message_values_to_json(message),
+    }
 }
 
 fn blocker_to_json(blocker: &Blocker, now: MonotonicTime) -> BlockerJson {
     BlockerJson {
-        check: blocker.check.to_owned(),
+        check: blocker.check_name.to_owned(),
         text: blocker.reason.to_string(),
-        values: reason::values_to_json(&blocker.reason),
+        message_values: reason::message_values_to_json(&blocker.reason),
         unblock_text: blocker.unblock_condition.describe(now),
-        unblocked_by: (&blocker.unblock_condition).into(),
-        until: UnblockConditionJson::from_condition(&blocker.unblock_condition, now),
+        unblock_category: (&blocker.unblock_condition).into(),
+        unblock_condition: UnblockConditionJson::from_condition(&blocker.unblock_condition, now),
     }
 }
 

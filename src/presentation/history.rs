@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use defib_engine::finding::FindingKey;
 use defib_engine::interface::record::{IncidentState, RunOutcome};
 use defib_journal::body::{
-    self, BlockerBody, CommandBody, CommandKind, ConditionChange, DecisionBody, FindingBody, HarmBody, IncidentBody,
-    OutcomeBody, RouteBody,
+    self, ApiRouteBody, BlockerBody, ConditionChange, FindingBody, HarmfulRepairBody, IncidentBody,
+    OperatorCommandBody, OperatorCommandKind, RunDecisionBody, StepOutcomeBody,
 };
-use defib_journal::successors::ClusterSuccessor;
+use defib_journal::rename_inheritance::ClusterSuccessor;
 use defib_journal::{IntentOutcome, RecordBody, RecordRow, restore};
 pub(crate) use state::{RaisedFinding, causal_graph, empty_status, to_engine_finding};
 
@@ -23,28 +23,28 @@ use crate::api::{FindingKeyJson, HealthLevel};
 
 /// The sequence number and time of a journal record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RecordStamp {
+pub struct RecordSeqAndTime {
     /// 0 if none has been assigned yet.
     pub seq: i64,
     /// Unix milliseconds.
     pub at_ms: i64,
 }
 
-impl From<&RecordRow> for RecordStamp {
-    fn from(row: &RecordRow) -> RecordStamp {
-        RecordStamp { seq: row.seq, at_ms: row.at_ms }
+impl From<&RecordRow> for RecordSeqAndTime {
+    fn from(row: &RecordRow) -> RecordSeqAndTime {
+        RecordSeqAndTime { seq: row.seq, at_ms: row.at_ms }
     }
 }
 
 /// A record body with its stamp.
-pub(crate) type Stamped<T> = (RecordStamp, T);
+pub(crate) type WithSeqAndTime<T> = (RecordSeqAndTime, T);
 
 /// What a record signifies, given the records before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotableEvent {
     FindingRaised {
         /// Time of the previous record about this finding, in Unix milliseconds.
-        last_seen_ms: Option<i64>,
+        previous_record_at_ms: Option<i64>,
     },
     /// An action was done, or may have been.
     ActionTaken,
@@ -65,7 +65,7 @@ pub struct JournalHistory {
     pub clusters: BTreeMap<String, ClusterHistory>,
     /// The latest finished action or run that may have changed something, with its cluster. It may be from an earlier
     /// process.
-    pub last_action: Option<(String, Stamped<RecordBody>)>,
+    pub last_action: Option<(String, WithSeqAndTime<RecordBody>)>,
     empty_cluster: ClusterHistory,
 }
 
@@ -73,29 +73,29 @@ pub struct JournalHistory {
 #[derive(Debug, Default)]
 pub struct ClusterHistory {
     /// The state that the daemon last recorded.
-    pub last_state: Option<Stamped<body::StateBody>>,
+    pub last_state: Option<WithSeqAndTime<body::ClusterStateBody>>,
     /// A daemon is running and has evaluated the cluster.
-    pub(crate) watched: bool,
+    pub(crate) is_being_monitored: bool,
     /// Each layer's level by name. `None` while no daemon runs.
-    pub(crate) layers: Option<BTreeMap<String, String>>,
+    pub(crate) layer_levels: Option<BTreeMap<String, String>>,
     /// The open findings, by name and scope.
-    pub findings: BTreeMap<[String; 2], Stamped<FindingBody>>,
+    pub open_finding_rows: BTreeMap<[String; 2], WithSeqAndTime<FindingBody>>,
     /// Time of the latest record about each finding, in Unix milliseconds.
     finding_last_seen: BTreeMap<[String; 2], i64>,
     /// The open incidents, by id.
-    pub incidents: BTreeMap<String, Stamped<IncidentBody>>,
+    pub open_incidents: BTreeMap<String, WithSeqAndTime<IncidentBody>>,
     /// Active blockers, by playbook, node and check.
-    pub blockers: BTreeMap<[String; 3], Stamped<BlockerBody>>,
+    pub active_blockers: BTreeMap<[String; 3], WithSeqAndTime<BlockerBody>>,
     /// The route while it bypasses the VIP.
-    pub route: Option<Stamped<RouteBody>>,
+    pub vip_bypass_route: Option<WithSeqAndTime<ApiRouteBody>>,
     /// Unacknowledged harm after an action, by the current names of playbook and node.
-    pub harms: BTreeMap<[String; 2], Stamped<HarmBody>>,
+    pub unacknowledged_harmful_repairs: BTreeMap<[String; 2], WithSeqAndTime<HarmfulRepairBody>>,
     /// The latest pause that was not resumed. It may have expired.
-    pub(crate) pause: Option<Stamped<CommandBody>>,
+    pub(crate) latest_pause: Option<WithSeqAndTime<OperatorCommandBody>>,
     /// All rows of each incident so far, by id.
-    pub incident_rows: BTreeMap<String, Vec<Stamped<IncidentBody>>>,
+    pub incident_rows: BTreeMap<String, Vec<WithSeqAndTime<IncidentBody>>>,
     /// Cleared blockers, each with its end time in Unix milliseconds.
-    pub(crate) cleared_blockers: Vec<(Stamped<BlockerBody>, i64)>,
+    pub(crate) cleared_blockers: Vec<(WithSeqAndTime<BlockerBody>, i64)>,
     /// All runs so far, the oldest first.
     pub runs: Vec<RunHistory>,
 }
@@ -103,12 +103,12 @@ pub struct ClusterHistory {
 /// A run, from its decision to its end.
 #[derive(Debug)]
 pub struct RunHistory {
-    pub decision: Stamped<DecisionBody>,
+    pub decision: WithSeqAndTime<RunDecisionBody>,
     /// Its actions and their outcomes.
-    pub steps: Vec<Stamped<OutcomeBody>>,
+    pub step_outcomes: Vec<WithSeqAndTime<StepOutcomeBody>>,
     /// `None` if the run is in progress or was interrupted.
-    pub result: Option<Stamped<body::RunBody>>,
-    pub(crate) harm: Option<Stamped<HarmBody>>,
+    pub result: Option<WithSeqAndTime<body::RunEndBody>>,
+    pub(crate) harmful_repair: Option<WithSeqAndTime<HarmfulRepairBody>>,
 }
 
 impl JournalHistory {
@@ -129,12 +129,12 @@ impl JournalHistory {
         let mut first_seq = None;
         let mut now_ms = i64::MIN;
         while let Some(row) = rows.next() {
-            if let RecordBody::Start(start) = &row.body {
+            if let RecordBody::ProcessStart(start) = &row.body {
                 // Only the liveness timestamp shows how long a killed process ran after its last record.
                 history.mark_stopped();
                 on_change(
                     &history,
-                    start.last_heartbeat_ms.unwrap_or(now_ms).clamp(now_ms, row.at_ms.max(now_ms)),
+                    start.last_heartbeat_at_ms.unwrap_or(now_ms).clamp(now_ms, row.at_ms.max(now_ms)),
                     row.seq,
                 );
             }
@@ -163,7 +163,12 @@ impl JournalHistory {
 
     /// Like [`JournalHistory::apply_row`], but discards finished entries, so that a long-running reader uses bounded
     /// memory.
-    pub fn apply_and_prune(&mut self, stamp: RecordStamp, cluster: &str, body: &RecordBody) -> Option<NotableEvent> {
+    pub fn apply_and_prune(
+        &mut self,
+        stamp: RecordSeqAndTime,
+        cluster: &str,
+        body: &RecordBody,
+    ) -> Option<NotableEvent> {
         let event = self.apply(stamp, cluster, body);
         if let Some(cluster) = self.clusters.get_mut(cluster) {
             cluster.prune_finished();
@@ -171,34 +176,35 @@ impl JournalHistory {
         event
     }
 
-    fn apply(&mut self, stamp: RecordStamp, cluster: &str, body: &RecordBody) -> Option<NotableEvent> {
+    fn apply(&mut self, stamp: RecordSeqAndTime, cluster: &str, body: &RecordBody) -> Option<NotableEvent> {
         match body {
-            RecordBody::Start(start) => {
+            RecordBody::ProcessStart(start) => {
                 self.mode.clone_from(&start.mode);
-                self.simulated = start.model;
+                self.simulated = start.simulated;
                 self.clusters.values_mut().for_each(|cluster| cluster.reset(stamp.at_ms));
             }
-            RecordBody::Stop(_) => self.mark_stopped(),
-            RecordBody::Reload(reload) if !reload.refused => {
+            RecordBody::ProcessExit(_) => self.mark_stopped(),
+            RecordBody::ConfigReload(reload) if !reload.refused => {
                 self.mode.clone_from(&reload.mode);
-                for (_, removed) in self.clusters.iter_mut().filter(|(name, _)| !reload.watched.contains(name)) {
+                for (_, removed) in self.clusters.iter_mut().filter(|(name, _)| !reload.watched_clusters.contains(name))
+                {
                     removed.reset(stamp.at_ms);
-                    removed.route = None;
-                    removed.harms.clear();
+                    removed.vip_bypass_route = None;
+                    removed.unacknowledged_harmful_repairs.clear();
                 }
             }
-            RecordBody::Successors(record) => {
+            RecordBody::Renames(record) => {
                 self.apply_successors(&record.successors);
                 // The engine reports its findings again under the new name.
-                for name in record.renamed.values() {
+                for name in record.new_cluster_names.values() {
                     self.clusters.entry(name.clone()).or_default().reset(stamp.at_ms);
                 }
             }
             _ if cluster.is_empty() => {}
             _ => {
                 let acted = match body {
-                    RecordBody::Run(run) => run.outcome() != Some(RunOutcome::InstructionsIssued),
-                    RecordBody::Outcome(step) => !step.is_evidence(),
+                    RecordBody::RunEnd(run) => run.outcome() != Some(RunOutcome::InstructionsIssued),
+                    RecordBody::StepOutcome(step) => !step.is_evidence_collection(),
                     _ => false,
                 };
                 if acted {
@@ -215,27 +221,33 @@ impl JournalHistory {
 
     fn mark_stopped(&mut self) {
         for cluster in self.clusters.values_mut() {
-            cluster.watched = false;
-            cluster.layers = None;
+            cluster.is_being_monitored = false;
+            cluster.layer_levels = None;
         }
     }
 
     /// Moves harms and pauses to the successor clusters. A harm stays until it is acknowledged under its new names.
     fn apply_successors(&mut self, successors: &[ClusterSuccessor]) {
-        let from = successors.iter().map(|successor| self.cluster(&successor.from));
-        let inherited: Vec<_> = from.map(|from| (from.harms.clone(), from.pause.clone())).collect();
-        for successor in successors.iter().filter(|successor| successor.certain) {
-            if let Some(from) = self.clusters.get_mut(&successor.from) {
-                from.harms.clear();
-                from.pause = None;
+        let from = successors.iter().map(|successor| self.cluster(&successor.old_cluster));
+        let inherited: Vec<_> =
+            from.map(|from| (from.unacknowledged_harmful_repairs.clone(), from.latest_pause.clone())).collect();
+        for successor in successors.iter().filter(|successor| successor.is_confirmed_rename) {
+            if let Some(from) = self.clusters.get_mut(&successor.old_cluster) {
+                from.unacknowledged_harmful_repairs.clear();
+                from.latest_pause = None;
             }
         }
         for (successor, (harms, pause)) in successors.iter().zip(inherited) {
-            let to = self.clusters.entry(successor.to.clone()).or_default();
-            to.pause = to.pause.take().or(pause);
+            let to = self.clusters.entry(successor.new_cluster.clone()).or_default();
+            to.latest_pause = to.latest_pause.take().or(pause);
             for ([playbook, old_node], harm) in harms {
-                let node = successor.nodes.get(&old_node).and_then(|names| names.first()).cloned().unwrap_or(old_node);
-                to.harms.entry([playbook, node]).or_insert(harm);
+                let node = successor
+                    .node_successors
+                    .get(&old_node)
+                    .and_then(|names| names.first())
+                    .cloned()
+                    .unwrap_or(old_node);
+                to.unacknowledged_harmful_repairs.entry([playbook, node]).or_insert(harm);
             }
         }
     }
@@ -245,11 +257,12 @@ impl ClusterHistory {
     /// Clears the state that a new process records again. The route, harm and pause carry over.
     fn reset(&mut self, at_ms: i64) {
         self.last_state = None;
-        self.watched = false;
-        self.layers = None;
-        self.findings.clear();
-        self.incidents.clear();
-        self.cleared_blockers.extend(std::mem::take(&mut self.blockers).into_values().map(|blocker| (blocker, at_ms)));
+        self.is_being_monitored = false;
+        self.layer_levels = None;
+        self.open_finding_rows.clear();
+        self.open_incidents.clear();
+        self.cleared_blockers
+            .extend(std::mem::take(&mut self.active_blockers).into_values().map(|blocker| (blocker, at_ms)));
     }
 
     /// Discards history, except the latest record of each incident that is not closed.
@@ -264,23 +277,23 @@ impl ClusterHistory {
 
     /// Returns what this record would signify if it were applied now.
     fn classify(&self, body: &RecordBody) -> Option<NotableEvent> {
-        let exhausted = |incident: &IncidentBody| incident.has_state(IncidentState::Exhausted);
+        let exhausted = |incident: &IncidentBody| incident.has_state(IncidentState::PlaybookExhausted);
         match body {
             RecordBody::Finding(finding) if finding.change == ConditionChange::Raised => {
                 Some(NotableEvent::FindingRaised {
-                    last_seen_ms: self
+                    previous_record_at_ms: self
                         .finding_last_seen
                         .get(&[finding.finding.clone(), finding.scope.clone()])
                         .copied(),
                 })
             }
-            RecordBody::Outcome(outcome) if outcome.is_evidence() => None,
-            RecordBody::Outcome(outcome)
+            RecordBody::StepOutcome(outcome) if outcome.is_evidence_collection() => None,
+            RecordBody::StepOutcome(outcome)
                 if matches!(outcome.outcome(), Some(IntentOutcome::Done | IntentOutcome::Unknown)) =>
             {
                 Some(NotableEvent::ActionTaken)
             }
-            RecordBody::Run(run)
+            RecordBody::RunEnd(run)
                 if matches!(
                     run.outcome(),
                     Some(RunOutcome::Failed | RunOutcome::Recurred | RunOutcome::Interrupted)
@@ -288,7 +301,7 @@ impl ClusterHistory {
             {
                 Some(NotableEvent::RunFailed)
             }
-            RecordBody::Harm(_) => Some(NotableEvent::NeedsOperator),
+            RecordBody::HarmfulRepair(_) => Some(NotableEvent::NeedsOperator),
             RecordBody::Incident(incident) if exhausted(incident) => {
                 let before = self.incident_rows.get(&incident.incident).and_then(|rows| rows.last());
                 let was_exhausted = before.is_some_and(|(_, before)| exhausted(before));
@@ -298,70 +311,73 @@ impl ClusterHistory {
         }
     }
 
-    fn apply(&mut self, stamp: RecordStamp, body: &RecordBody) {
+    fn apply(&mut self, stamp: RecordSeqAndTime, body: &RecordBody) {
         match body {
-            RecordBody::State(state) => {
+            RecordBody::ClusterState(state) => {
                 self.last_state = Some((stamp, (**state).clone()));
-                self.watched = true;
+                self.is_being_monitored = true;
             }
-            RecordBody::Layers(levels) => {
-                self.layers = Some(levels.clone());
-                self.watched |= levels.values().all(|level| level != HealthLevel::Unknown.name());
+            RecordBody::LayerLevels(levels) => {
+                self.layer_levels = Some(levels.clone());
+                self.is_being_monitored |= levels.values().all(|level| level != HealthLevel::Unknown.name());
             }
             RecordBody::Finding(finding) => {
                 let key = [finding.finding.clone(), finding.scope.clone()];
                 self.finding_last_seen.insert(key.clone(), stamp.at_ms);
-                self.findings.remove(&key);
+                self.open_finding_rows.remove(&key);
                 if finding.change == ConditionChange::Raised {
-                    self.findings.insert(key, (stamp, finding.clone()));
-                    self.watched |= restore::parse_finding_key(&finding.finding, &finding.scope).is_some();
+                    self.open_finding_rows.insert(key, (stamp, finding.clone()));
+                    self.is_being_monitored |= restore::parse_finding_key(&finding.finding, &finding.scope).is_some();
                 }
             }
             RecordBody::Incident(incident) => {
                 self.incident_rows.entry(incident.incident.clone()).or_default().push((stamp, incident.clone()));
-                self.incidents.remove(&incident.incident);
+                self.open_incidents.remove(&incident.incident);
                 if !incident.has_state(IncidentState::Closed) {
-                    self.incidents.insert(incident.incident.clone(), (stamp, incident.clone()));
+                    self.open_incidents.insert(incident.incident.clone(), (stamp, incident.clone()));
                 }
             }
             RecordBody::Blocker(blocker) => {
                 let key = [blocker.playbook.clone(), blocker.node.clone(), blocker.check.clone()];
-                if let Some(cleared) = self.blockers.remove(&key) {
+                if let Some(cleared) = self.active_blockers.remove(&key) {
                     self.cleared_blockers.push((cleared, stamp.at_ms));
                 }
                 if blocker.change == ConditionChange::Raised {
-                    self.blockers.insert(key, (stamp, blocker.clone()));
+                    self.active_blockers.insert(key, (stamp, blocker.clone()));
                 }
             }
-            RecordBody::Route(route) => self.route = if route.direct { Some((stamp, route.clone())) } else { None },
-            RecordBody::Command(command) => match (&command.command, &command.playbook, &command.node) {
-                (CommandKind::Pause, ..) => self.pause = Some((stamp, command.clone())),
-                (CommandKind::Resume, ..) => self.pause = None,
-                (CommandKind::Ack, Some(playbook), Some(node)) => {
-                    _ = self.harms.remove(&[playbook.clone(), node.clone()])
+            RecordBody::ApiRoute(route) => {
+                self.vip_bypass_route = if route.bypasses_vip { Some((stamp, route.clone())) } else { None }
+            }
+            RecordBody::OperatorCommand(command) => match (&command.command_kind, &command.playbook, &command.node) {
+                (OperatorCommandKind::Pause, ..) => self.latest_pause = Some((stamp, command.clone())),
+                (OperatorCommandKind::Resume, ..) => self.latest_pause = None,
+                (OperatorCommandKind::Ack, Some(playbook), Some(node)) => {
+                    _ = self.unacknowledged_harmful_repairs.remove(&[playbook.clone(), node.clone()])
                 }
                 _ => {}
             },
-            RecordBody::Decision(decision) => self.runs.push(RunHistory {
+            RecordBody::RunDecision(decision) => self.runs.push(RunHistory {
                 decision: (stamp, decision.clone()),
-                steps: Vec::new(),
+                step_outcomes: Vec::new(),
                 result: None,
-                harm: None,
+                harmful_repair: None,
             }),
-            RecordBody::Outcome(outcome) => {
+            RecordBody::StepOutcome(outcome) => {
                 if let Some(run) = self.run_mut(&outcome.run) {
-                    run.steps.push((stamp, outcome.clone()));
+                    run.step_outcomes.push((stamp, outcome.clone()));
                 }
             }
-            RecordBody::Run(result) => {
+            RecordBody::RunEnd(result) => {
                 if let Some(run) = self.run_mut(&result.run) {
                     run.result = Some((stamp, result.clone()));
                 }
             }
-            RecordBody::Harm(harm) => {
-                self.harms = BTreeMap::from([([harm.playbook.clone(), harm.node.clone()], (stamp, harm.clone()))]);
+            RecordBody::HarmfulRepair(harm) => {
+                self.unacknowledged_harmful_repairs =
+                    BTreeMap::from([([harm.playbook.clone(), harm.node.clone()], (stamp, harm.clone()))]);
                 if let Some(run) = self.run_mut(&harm.run) {
-                    run.harm = Some((stamp, harm.clone()));
+                    run.harmful_repair = Some((stamp, harm.clone()));
                 }
             }
             _ => {}
@@ -374,21 +390,21 @@ impl ClusterHistory {
 
     /// Returns the open findings whose rules this version knows.
     pub(crate) fn open_findings(&self) -> BTreeMap<FindingKey, RaisedFinding> {
-        let parse = |(stamp, finding): &Stamped<FindingBody>| {
+        let parse = |(stamp, finding): &WithSeqAndTime<FindingBody>| {
             let raised = RaisedFinding {
                 seq: stamp.seq,
-                at_ms: stamp.at_ms,
-                text: finding.text.clone(),
-                intermittent: finding.flapping,
+                raised_at_ms: stamp.at_ms,
+                evidence: finding.evidence.clone(),
+                is_flapping: finding.flapping,
             };
             Some((restore::parse_finding_key(&finding.finding, &finding.scope)?, raised))
         };
-        self.findings.values().filter_map(parse).collect()
+        self.open_finding_rows.values().filter_map(parse).collect()
     }
 
     /// Returns the blockers of this playbook on this node.
     pub(crate) fn blockers_for(&self, playbook: &str, node: &str) -> Vec<&BlockerBody> {
-        self.blockers
+        self.active_blockers
             .values()
             .map(|(_, blocker)| blocker)
             .filter(|blocker| blocker.playbook == playbook && blocker.node == node)
@@ -396,22 +412,22 @@ impl ClusterHistory {
     }
 
     /// Returns an open incident's root cause and severity. For the worst incident, both come from the recorded state.
-    pub(crate) fn root_cause(&self, incident: &str) -> Option<(FindingKeyJson, Option<HealthLevel>)> {
+    pub(crate) fn root_cause_and_level(&self, incident: &str) -> Option<(FindingKeyJson, Option<HealthLevel>)> {
         if let Some((_, recorded)) = &self.last_state
-            && recorded.incident.as_deref() == Some(incident)
+            && recorded.worst_incident.as_deref() == Some(incident)
         {
-            let root = FindingKeyJson::from(recorded.root.as_ref()?);
+            let root = FindingKeyJson::from(recorded.root_cause.as_ref()?);
             // Just before defib detects that it is isolated, it sees an outage. Isolation must not rank above that.
-            let level = if root.finding == state::OBSERVER_ISOLATED {
+            let level = if root.finding == state::OBSERVER_ISOLATED_FINDING {
                 Some(HealthLevel::Outage)
             } else {
-                HealthLevel::from_name(&recorded.state)
+                HealthLevel::from_name(&recorded.health_level)
             };
             return Some((root, level));
         }
-        let (_, record) = self.incidents.get(incident)?;
-        let level = record.findings.iter().filter_map(|named| HealthLevel::from_rule(&named.finding)).max();
-        Some((FindingKeyJson { finding: record.root.clone()?, scope: record.root_scope.clone()? }, level))
+        let (_, record) = self.open_incidents.get(incident)?;
+        let level = record.open_findings.iter().filter_map(|named| HealthLevel::from_rule(&named.finding)).max();
+        Some((FindingKeyJson { finding: record.root_finding.clone()?, scope: record.root_scope.clone()? }, level))
     }
 }
 
@@ -419,12 +435,12 @@ impl ClusterHistory {
 fn changes_state(body: &RecordBody) -> bool {
     matches!(
         body,
-        RecordBody::State(_)
-            | RecordBody::Layers(_)
+        RecordBody::ClusterState(_)
+            | RecordBody::LayerLevels(_)
             | RecordBody::Finding(_)
             | RecordBody::Incident(_)
-            | RecordBody::Start(_)
-            | RecordBody::Stop(_)
+            | RecordBody::ProcessStart(_)
+            | RecordBody::ProcessExit(_)
     )
 }
 
@@ -449,12 +465,12 @@ mod tests {
                 ("incident", json!({"incident": id, "state": if number == 99 { "exhausted" } else { "closed" }})),
             ];
             let events = rows.map(|(kind, body)| {
-                history.apply_and_prune(RecordStamp::default(), "prod", &RecordBody::from_columns(kind, &body))
+                history.apply_and_prune(RecordSeqAndTime::default(), "prod", &RecordBody::from_columns(kind, &body))
             });
             assert_eq!(events, [None, None, None, None, Some(NotableEvent::NeedsOperator), None]);
         }
         let prod = history.cluster("prod");
         assert_eq!(Vec::from_iter(prod.incident_rows.values().map(Vec::len)), [1]);
-        assert!(prod.cleared_blockers.is_empty() && prod.runs.is_empty() && prod.incidents.len() == 1);
+        assert!(prod.cleared_blockers.is_empty() && prod.runs.is_empty() && prod.open_incidents.len() == 1);
     }
 }

@@ -5,9 +5,9 @@
 #[warn(missing_docs)]
 pub mod api;
 pub mod history;
-pub mod hub;
 pub mod metrics;
 pub mod notify;
 mod recent_changes;
 pub mod report;
+pub mod status_hub;
 pub mod web;

@@ -2,8 +2,8 @@
 //!
 //! Label values are bounded by the configuration and the engine's tables: cluster, node, probe kind, outcome, finding,
 //! playbook. A three-node cluster produces less than 10 KB, even after an outage, because Prometheus may scrape 500
-//! clusters every few seconds. `metrics: full` yields about ten times as many series (see [`enable_full_metrics`]). The
-//! metrics are served in `web`.
+//! clusters every few seconds. `metrics: full` yields about ten times as many series (see
+//! [`enable_high_cardinality_metrics`]). The metrics are served in `web`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,8 +30,8 @@ const BLOCKER: &str = "defib_hold";
 const PROBE_OUTCOME: &str = "defib_probe_outcome_total";
 const SUSPICIONS: &str = "defib_suspicions_total";
 const CLUSTER_STATE: &str = "defib_cluster_state";
-pub(crate) const FINDING: &str = "defib_finding";
-pub(crate) const INCIDENT: &str = "defib_incident";
+pub(crate) const FINDING_METRIC: &str = "defib_finding";
+pub(crate) const INCIDENT_METRIC: &str = "defib_incident";
 const BUDGET_REMAINING: &str = "defib_budget_remaining";
 const RUNS: &str = "defib_runs_total";
 const JOURNAL_UP: &str = "defib_journal_up";
@@ -61,12 +61,12 @@ const DURATION_BUCKETS: [(f64, &str); 12] = [
     (f64::INFINITY, "+Inf"),
 ];
 
-/// See [`enable_full_metrics`]. Process-wide, like the recorder.
+/// See [`enable_high_cardinality_metrics`]. Process-wide, like the recorder.
 static FULL_METRICS: AtomicBool = AtomicBool::new(false);
 
 /// Enables the high-cardinality series for the rest of the process: a latency histogram per probe, outcomes by probe
 /// kind, every limit, and every blocker.
-pub fn enable_full_metrics() {
+pub fn enable_high_cardinality_metrics() {
     describe_counter!(DURATION_BUCKET, "Number of probes by duration in seconds, including connection setup.");
     describe_gauge!(DURATION_SUM, "Total duration of all timed probes in seconds.");
     describe_counter!(DURATION_COUNT, "Number of timed probes.");
@@ -82,7 +82,7 @@ fn is_full() -> bool {
 ///
 /// # Errors
 /// A recorder is installed already.
-pub fn install_recorder() -> Result<PrometheusHandle, BuildError> {
+pub fn install_prometheus_recorder() -> Result<PrometheusHandle, BuildError> {
     let handle = PrometheusBuilder::new().install_recorder()?;
     describe_gauge!(
         PROBE_DURATION,
@@ -97,8 +97,8 @@ pub fn install_recorder() -> Result<PrometheusHandle, BuildError> {
         CLUSTER_STATE,
         "1 for the current cluster state (well, unknown, risk, degraded or outage). The state well means healthy."
     );
-    describe_gauge!(FINDING, "1 while the finding is open.");
-    describe_gauge!(INCIDENT, "1 while an incident with this root cause is open.");
+    describe_gauge!(FINDING_METRIC, "1 while the finding is open.");
+    describe_gauge!(INCIDENT_METRIC, "1 while an incident with this root cause is open.");
     describe_gauge!(
         BUDGET_REMAINING,
         "Runs left within the playbook's rate limit, for each scope where it has run. NaN while the journal is \
@@ -131,12 +131,12 @@ pub fn mark_simulated() {
 }
 
 /// Records an engine input event: a probe, or a suspicion between probes.
-pub fn record_event(event: &EngineEvent) {
+pub fn record_engine_event(event: &EngineEvent) {
     match event {
         // This probe only reads defib's own memory, so it has no duration and never fails.
-        EngineEvent::Observed(observation) if observation.kind == ProbeKind::SafetyNets => {}
-        EngineEvent::Observed(observation) => record_observation(observation),
-        EngineEvent::ConnectionLost { target, kind } => record_suspicion(target, *kind),
+        EngineEvent::ProbeCompleted(observation) if observation.kind == ProbeKind::SafetyNets => {}
+        EngineEvent::ProbeCompleted(observation) => record_observation(observation),
+        EngineEvent::ConnectionLost { target, probe_kind: kind } => record_suspicion(target, *kind),
         _ => {}
     }
 }
@@ -155,26 +155,26 @@ fn record_observation(observation: &Observation) {
         ProbeOutcome::Unknown(_) => "unknown",
         ProbeOutcome::Unhealthy(failure) => failure.name(),
     };
-    if let ProbeOutcome::Healthy(ProbeData::Snapshots(SnapshotStatus { newest: Some(newest), .. })) =
+    if let ProbeOutcome::Healthy(ProbeData::Snapshots(SnapshotStatus { newest_snapshot: Some(newest), .. })) =
         &observation.outcome
     {
         gauge!(SNAPSHOT_TIMESTAMP, "cluster" => cluster.clone()).set(newest.taken_at.0 as f64 / 1000.0);
-        gauge!(SNAPSHOT_BYTES, "cluster" => cluster.clone()).set(newest.bytes as f64);
+        gauge!(SNAPSHOT_BYTES, "cluster" => cluster.clone()).set(newest.size_bytes as f64);
     }
     if let ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) = &observation.outcome {
-        for (name, percent) in [(HOST_MEMORY, host.memory_percent()), (HOST_CPU, host.cpu_percent)] {
+        for (name, percent) in [(HOST_MEMORY, host.memory_used_percent()), (HOST_CPU, host.cpu_percent)] {
             let gauge = gauge!(name, "cluster" => cluster.clone(), "host" => host.name.clone());
             gauge.set(percent.unwrap_or(f64::NAN));
         }
     }
-    let seconds = observation.finished_at.since(observation.sent_at).as_secs_f64();
-    if is_full() && observation.path != ProbePath::Watch {
+    let seconds = observation.finished_at.duration_since(observation.sent_at).as_secs_f64();
+    if is_full() && observation.path != ProbePath::TalosWatch {
         record_latency(&[("cluster", cluster.clone()), ("target", target.clone()), ("kind", kind.to_owned())], seconds);
     }
     // A refused connection is fast, but not healthy.
     let seconds = if matches!(observation.outcome, ProbeOutcome::Healthy(_)) { seconds } else { f64::NAN };
     // A hypervisor host is probed once for all its nodes, and a cached response has no latency.
-    if observation.kind.spec().scope != ProbeScope::NodesOfHost && observation.path != ProbePath::Watch {
+    if observation.kind.spec().scope != ProbeScope::NodesOfHost && observation.path != ProbePath::TalosWatch {
         gauge!(PROBE_DURATION, "cluster" => cluster.clone(), "target" => target.clone(), "kind" => kind).set(seconds);
     }
     // Never both: a sum would count each probe twice.
@@ -197,9 +197,9 @@ fn record_latency(labels: &[(&'static str, String); 3], seconds: f64) {
 }
 
 /// Counts the runs that ended in this batch.
-pub fn record_batch(batch: &JournalBatch) {
+pub fn count_finished_runs(batch: &JournalBatch) {
     for record in &batch.records {
-        if let JournalRecord::Run { state, .. } = record {
+        if let JournalRecord::RunEnded { outcome: state, .. } = record {
             counter!(RUNS, "cluster" => batch.cluster.clone(), "state" => state.to_string()).increment(1);
         }
     }
@@ -207,7 +207,7 @@ pub fn record_batch(batch: &JournalBatch) {
 
 /// Sets the time of the loop's last turn, from Unix milliseconds.
 #[expect(clippy::cast_precision_loss, reason = "a Unix time in milliseconds fits a double exactly for ages")]
-pub fn record_heartbeat(unix_ms: i64) {
+pub fn record_loop_heartbeat(unix_ms: i64) {
     gauge!(HEARTBEAT).set(unix_ms as f64 / 1000.0);
 }
 
@@ -237,7 +237,7 @@ impl ClusterGauges {
     pub fn retain_clusters(&mut self, is_watched: impl Fn(&ClusterId) -> bool) {
         let removed: Vec<ClusterId> = self.0.keys().filter(|cluster| !is_watched(cluster)).cloned().collect();
         for cluster in removed {
-            self.update(&cluster, &ClusterStatus { journal_available: true, ..ClusterStatus::default() });
+            self.update(&cluster, &ClusterStatus { is_journal_available: true, ..ClusterStatus::default() });
             for level in HealthLevel::ALL {
                 gauge!(CLUSTER_STATE, "cluster" => cluster.clone(), "state" => level.name()).set(0.0);
             }
@@ -260,28 +260,28 @@ impl ClusterGauges {
                 gauge!(CLUSTER_STATE, "cluster" => cluster.clone(), "state" => level.name()).set(value);
             }
         }
-        gauge!(JOURNAL_UP, "cluster" => cluster.clone()).set(if status.journal_available { 1.0 } else { 0.0 });
-        gauge!(ROUTE_DIRECT, "cluster" => cluster.clone()).set(if status.route.direct { 1.0 } else { 0.0 });
-        let ready = u32::try_from(status.route.ready.len()).unwrap_or(u32::MAX);
+        gauge!(JOURNAL_UP, "cluster" => cluster.clone()).set(if status.is_journal_available { 1.0 } else { 0.0 });
+        gauge!(ROUTE_DIRECT, "cluster" => cluster.clone()).set(if status.api_route.bypasses_vip { 1.0 } else { 0.0 });
+        let ready = u32::try_from(status.api_route.ready_nodes.len()).unwrap_or(u32::MAX);
         gauge!(ROUTE_READY, "cluster" => cluster.clone()).set(f64::from(ready));
         let is_unchanged = |(limits, known): &(Arc<[LimitUsage]>, bool)| {
-            Arc::ptr_eq(limits, &status.limits) && *known == status.journal_available
+            Arc::ptr_eq(limits, &status.limit_usage) && *known == status.is_journal_available
         };
         if !published.limits.as_ref().is_some_and(is_unchanged) {
             update_budgets(cluster, status, &mut published.used_budgets);
-            published.limits = Some((Arc::clone(&status.limits), status.journal_available));
+            published.limits = Some((Arc::clone(&status.limit_usage), status.is_journal_available));
         }
         let findings = status.findings.iter().map(|finding| {
-            (finding.key.rule.to_owned(), finding.key.subject.to_string(), finding.class.name().to_owned())
+            (finding.key.rule_name.to_owned(), finding.key.subject.to_string(), finding.severity.name().to_owned())
         });
         sync_gauges(&mut published.findings, findings.collect(), |(finding, scope, class), value| {
             let [finding, scope, class] = [finding, scope, class].map(String::clone);
-            gauge!(FINDING, "cluster" => cluster.clone(), "finding" => finding, "scope" => scope, "class" => class)
+            gauge!(FINDING_METRIC, "cluster" => cluster.clone(), "finding" => finding, "scope" => scope, "class" => class)
                 .set(value);
         });
-        let roots = status.incidents.iter().map(|incident| incident.root.rule).collect();
+        let roots = status.open_incidents.iter().map(|incident| incident.root_cause.rule_name).collect();
         sync_gauges(&mut published.roots, roots, |root, value| {
-            gauge!(INCIDENT, "cluster" => cluster.clone(), "root" => *root).set(value);
+            gauge!(INCIDENT_METRIC, "cluster" => cluster.clone(), "root" => *root).set(value);
         });
         if is_full() {
             update_blockers(cluster, status, &mut published.blockers);
@@ -292,12 +292,12 @@ impl ClusterGauges {
 
 /// Publishes which check blocks which playbook on which node.
 fn update_blockers(cluster: &ClusterId, status: &ClusterStatus, published: &mut BTreeSet<GaugeLabels>) {
-    let blockers = status.decisions.iter().flat_map(|decision| {
+    let blockers = status.playbook_decisions.iter().flat_map(|decision| {
         decision
             .check_results
             .blockers
             .iter()
-            .map(|blocker| (decision.playbook.clone(), decision.node.clone(), blocker.check.to_owned()))
+            .map(|blocker| (decision.playbook.clone(), decision.node.clone(), blocker.check_name.to_owned()))
     });
     sync_gauges(published, blockers.collect(), |(playbook, node, check), value| {
         let [playbook, node, check] = [playbook, node, check].map(String::clone);
@@ -307,18 +307,19 @@ fn update_blockers(cluster: &ClusterId, status: &ClusterStatus, published: &mut 
 }
 
 /// Publishes the remaining budget wherever a playbook ran. The untouched budgets are published only with
-/// [`enable_full_metrics`].
+/// [`enable_high_cardinality_metrics`].
 fn update_budgets(cluster: &ClusterId, status: &ClusterStatus, used_budgets: &mut BTreeSet<(String, FindingSubject)>) {
-    let used = status.limits.iter().filter(|limit| limit.used > 0 || limit.exhausted || is_full());
+    let used =
+        status.limit_usage.iter().filter(|limit| limit.run_count > 0 || limit.is_playbook_exhausted || is_full());
     used_budgets.extend(used.map(|limit| (limit.playbook.clone(), limit.subject.clone())));
-    for limit in status.limits.iter() {
+    for limit in status.limit_usage.iter() {
         if !used_budgets.contains(&(limit.playbook.clone(), limit.subject.clone())) {
             continue;
         }
         let labels =
             [("cluster", cluster.clone()), ("playbook", limit.playbook.clone()), ("scope", limit.subject.to_string())];
         // Without a journal, the use is unknown, so there is no value.
-        let remaining = if status.journal_available { f64::from(limit.remaining()) } else { f64::NAN };
+        let remaining = if status.is_journal_available { f64::from(limit.remaining_runs()) } else { f64::NAN };
         gauge!(BUDGET_REMAINING, &labels).set(remaining);
     }
 }
@@ -344,16 +345,16 @@ mod tests {
         let recorder = PrometheusBuilder::new().build_recorder();
         let incident = |rule, node: &str| Incident {
             id: "I-1".to_owned(),
-            opened_at: MonotonicTime(0),
-            root: FindingKey { rule, subject: FindingSubject::Node(node.to_owned()) },
-            findings: BTreeSet::new(),
+            last_opened_at: MonotonicTime(0),
+            root_cause: FindingKey { rule_name: rule, subject: FindingSubject::Node(node.to_owned()) },
+            open_findings: BTreeSet::new(),
             state: IncidentState::Open,
-            open_count: 1,
+            times_opened: 1,
             first_opened_at: MonotonicTime(0),
         };
         let mut gauges = ClusterGauges::default();
         let mut incident_lines = |incidents| {
-            let status = ClusterStatus { incidents, ..ClusterStatus::default() };
+            let status = ClusterStatus { open_incidents: incidents, ..ClusterStatus::default() };
             metrics::with_local_recorder(&recorder, || gauges.update(&"prod".to_owned(), &status));
             let text = recorder.handle().render();
             let mut lines: Vec<String> =

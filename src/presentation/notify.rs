@@ -19,13 +19,14 @@
 
 pub mod acknowledge;
 mod alertmanager;
-mod command;
 mod connect;
 mod discord;
+mod external_command;
+mod grouping;
 mod heartbeat;
 mod http;
 mod length;
-mod merge;
+pub mod notification_thread;
 mod ntfy;
 mod outbox;
 mod pagerduty;
@@ -36,7 +37,6 @@ mod slack;
 mod teams;
 mod telegram;
 mod text;
-pub mod thread;
 mod webhook;
 
 use std::collections::BTreeMap;
@@ -44,21 +44,22 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use defib_config::{ReceiverConfig, ReceiverKind};
+use defib_config::{NotificationReceiverConfig, NotificationReceiverKind};
 use defib_engine::time::ClockReading;
 use defib_journal::{Journal, JournalReader, NoticeBody, NoticeEvent, RecordBody, RecordRow};
+use notification_thread::{NotificationThread, to_monotonic};
 use outbox::{NotificationOutbox, append_records};
 pub use receiver::{
-    SendError, send_notification, validate_ack_topic, validate_ca_file, validate_program, validate_proxy, validate_url,
+    NotificationSendError, find_ack_topic_error, find_ca_file_error, find_program_error, find_proxy_error,
+    find_url_error, send_notification,
 };
-pub use response::ResponseError;
+pub use response::DeliveryConfirmationError;
 pub(crate) use text::activity_sentence;
-use thread::{NotificationThread, to_monotonic};
 use tokio::sync::watch;
 
 use crate::api::{HealthLevel, WatchedCluster};
-use crate::history::{JournalHistory, RecordStamp};
-use crate::hub::StatusHub;
+use crate::history::{JournalHistory, RecordSeqAndTime};
+use crate::status_hub::StatusHub;
 
 /// How often the clusters' states are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -68,33 +69,38 @@ const JOURNAL_ROW_KINDS: [&str; 8] = ["notice", "delivered", "heirs", "decision"
 const MAX_ROWS: usize = 10_000;
 
 /// The receivers of the current configuration, and of every later one.
-pub type ReceiversWatch = watch::Receiver<Vec<ReceiverConfig>>;
+pub type ReceiverConfigWatch = watch::Receiver<Vec<NotificationReceiverConfig>>;
 
 /// Sends notifications about the hub's state until the future is dropped. `journal_dir` is the journal directory. A
 /// configuration change restarts only the affected receivers.
-pub async fn run(mut receivers: ReceiversWatch, hub: Arc<StatusHub>, journal: Weak<Journal>, journal_dir: PathBuf) {
+pub async fn run_notifier(
+    mut receivers: ReceiverConfigWatch,
+    hub: Arc<StatusHub>,
+    journal: Weak<Journal>,
+    journal_dir: PathBuf,
+) {
     let heartbeats = heartbeat::run_heartbeats(receivers.clone(), &hub, &journal);
     let messages = async {
-        while receivers.wait_for(|configured| configured.iter().any(accepts_messages)).await.is_ok() {
+        while receivers.wait_for(|configured| configured.iter().any(accepts_notifications)).await.is_ok() {
             send_notifications(&mut receivers, &hub, &journal, &journal_dir).await;
         }
     };
     tokio::join!(heartbeats, messages);
 }
 
-fn accepts_messages(receiver: &ReceiverConfig) -> bool {
-    receiver.kind != ReceiverKind::Heartbeat
+fn accepts_notifications(receiver: &NotificationReceiverConfig) -> bool {
+    receiver.kind != NotificationReceiverKind::Heartbeat
 }
 
 /// Sends messages for as long as any configured receiver accepts them.
 async fn send_notifications(
-    receivers: &mut ReceiversWatch,
+    receivers: &mut ReceiverConfigWatch,
     hub: &Arc<StatusHub>,
     journal: &Weak<Journal>,
     journal_dir: &Path,
 ) {
     // Everything up to now is read from the journal, together with the messages about it.
-    let mut last_revision = hub.revision("");
+    let mut last_revision = hub.latest_revision("");
     let journal_rows = load_rows(journal, journal_dir).await;
     let now = hub.clock().now();
     let mut threads = NotificationThreads::default();
@@ -108,27 +114,31 @@ async fn send_notifications(
         let now = hub.clock().now();
         for (revision, record) in hub.records_after(last_revision) {
             last_revision = revision;
-            threads.apply_row(RecordStamp { seq: 0, at_ms: record.at_ms }, &record.cluster, &record.body, now);
-            if let RecordBody::Reload(reload) = &record.body {
-                due.extend(threads.close_unwatched(&reload.watched, now));
+            threads.apply_row(RecordSeqAndTime { seq: 0, at_ms: record.at_ms }, &record.cluster, &record.body, now);
+            if let RecordBody::ConfigReload(reload) = &record.body {
+                due.extend(threads.close_unwatched(&reload.watched_clusters, now));
             }
         }
         let threads = &mut threads.by_cluster;
         if changed {
-            let configured: Vec<ReceiverConfig> =
-                receivers.borrow_and_update().iter().filter(|receiver| accepts_messages(receiver)).cloned().collect();
+            let configured: Vec<NotificationReceiverConfig> = receivers
+                .borrow_and_update()
+                .iter()
+                .filter(|receiver| accepts_notifications(receiver))
+                .cloned()
+                .collect();
             if configured.is_empty() {
                 return hub.set_open_outages(&[]);
             }
             let open = open_notices(hub, threads);
             hub.set_open_outages(&open);
-            outbox.stop_changed(&configured, watched_names(hub));
+            outbox.stop_outdated_receivers(&configured, watched_names(hub));
             let journal_rows = if let Some(journal_rows) = journal_rows.take() {
                 journal_rows
             } else {
                 load_rows(journal, journal_dir).await
             };
-            outbox.start_missing(&configured, &journal_rows, &open, hub).await;
+            outbox.start_missing_receivers(&configured, &journal_rows, &open, hub).await;
         }
         due.extend(due_notices(hub, threads, now, &[]));
         if !due.is_empty() {
@@ -150,12 +160,12 @@ struct NotificationThreads {
 
 impl NotificationThreads {
     /// Applies the next row of the journal.
-    fn apply_row(&mut self, row: RecordStamp, cluster: &str, body: &RecordBody, now: ClockReading) {
-        if let RecordBody::Successors(successors) = body {
-            successors.rename_keys(&mut self.history.clusters);
-            successors.rename_keys(&mut self.by_cluster);
-            for name in successors.renamed.values() {
-                self.by_cluster.entry(name.clone()).or_default().rename(name);
+    fn apply_row(&mut self, row: RecordSeqAndTime, cluster: &str, body: &RecordBody, now: ClockReading) {
+        if let RecordBody::Renames(successors) = body {
+            successors.rename_cluster_keys(&mut self.history.clusters);
+            successors.rename_cluster_keys(&mut self.by_cluster);
+            for name in successors.new_cluster_names.values() {
+                self.by_cluster.entry(name.clone()).or_default().rename_cluster(name);
             }
             return;
         }
@@ -167,7 +177,7 @@ impl NotificationThreads {
     /// Ends the open threads of all clusters that are not `watched`, and returns their last messages.
     fn close_unwatched(&mut self, watched: &[String], now: ClockReading) -> Vec<NoticeBody> {
         let unwatched = self.by_cluster.iter_mut().filter(|(name, _)| !watched.contains(name));
-        unwatched.filter_map(|(_, thread)| thread.close(now)).collect()
+        unwatched.filter_map(|(_, thread)| thread.close_with_final_notice(now)).collect()
     }
 }
 
@@ -177,7 +187,11 @@ fn watched_names(hub: &StatusHub) -> Vec<String> {
 
 /// Returns the latest notice of each watched cluster with an open outage.
 fn open_notices(hub: &StatusHub, threads: &BTreeMap<String, NotificationThread>) -> Vec<NoticeBody> {
-    hub.settings().clusters.iter().filter_map(|cluster| threads.get(&cluster.name)?.open_notice().cloned()).collect()
+    hub.settings()
+        .clusters
+        .iter()
+        .filter_map(|cluster| threads.get(&cluster.name)?.unresolved_notice().cloned())
+        .collect()
 }
 
 /// Returns the notices that are due now, and those that are due soon for one of the events in `merge_events`.
@@ -190,9 +204,9 @@ fn due_notices(
     let due = |cluster: &WatchedCluster| {
         let thread = threads.entry(cluster.name.clone()).or_default();
         let level =
-            hub.latest(&cluster.name).1.map_or(HealthLevel::Unknown, |status| HealthLevel::from_status(&status));
-        let is_idle = thread.is_idle(level) && hub.loop_lag() <= POLL_INTERVAL * 10;
-        if is_idle { None } else { thread.poll_notice(&hub.state(cluster), now, merge_events) }
+            hub.latest_status(&cluster.name).1.map_or(HealthLevel::Unknown, |status| HealthLevel::from_status(&status));
+        let is_idle = thread.is_idle(level) && hub.loop_iteration_age() <= POLL_INTERVAL * 10;
+        if is_idle { None } else { thread.take_due_notice(&hub.cluster_state(cluster), now, merge_events) }
     };
     hub.settings().clusters.iter().filter_map(due).collect()
 }

@@ -21,44 +21,44 @@ const UNAFFECTED_BY_WORKLOADS: [Component; 9] = [
     Component::VmNetwork,
     Component::Clock,
     Component::EtcdCerts,
-    Component::ApiCerts,
+    Component::ApiserverCerts,
     Component::EtcdPeers,
 ];
 
 /// The root cause of a fault, and when the fault began.
 pub(crate) struct FaultOnset<'a> {
     /// The root finding's name.
-    pub(crate) finding: &'a str,
+    pub(crate) root_finding: &'a str,
     /// The nodes that have it; empty if it is the cluster's.
     pub(crate) nodes: Vec<&'a str>,
-    pub(crate) began: UnixMs,
+    pub(crate) began_at: UnixMs,
 }
 
 impl FaultOnset<'_> {
     /// Returns whether a change of this kind, on this node, can cause the root finding.
-    pub(crate) fn is_suspect(&self, change: &ClusterChange) -> bool {
-        let Some(rule) = diagnosis::find_rule(self.finding) else { return false };
+    pub(crate) fn may_be_caused_by(&self, change: &ClusterChange) -> bool {
+        let Some(rule) = diagnosis::find_rule(self.root_finding) else { return false };
         if rule.layer() == StackLayer::Observer {
             return false;
         }
         let same_node = self.nodes.is_empty() || change.node.as_deref().is_none_or(|node| self.nodes.contains(&node));
         let workload_independent = UNAFFECTED_BY_WORKLOADS.contains(&rule.component);
         match change.kind {
-            ChangeKind::Workloads => !workload_independent,
-            ChangeKind::Member => rule.layer() >= StackLayer::Etcd,
-            ChangeKind::Configuration | ChangeKind::Version => same_node && rule.layer() != StackLayer::Host,
+            ChangeKind::NewWorkloads => !workload_independent,
+            ChangeKind::EtcdMembership => rule.layer() >= StackLayer::Etcd,
+            ChangeKind::MachineConfig | ChangeKind::SoftwareVersion => same_node && rule.layer() != StackLayer::Host,
             // A task for one guest loads the disks of all.
-            ChangeKind::Task => {
+            ChangeKind::HypervisorTask => {
                 rule.layer() <= StackLayer::Machine
-                    || rule.component == Component::Wal
+                    || rule.component == Component::EtcdWal
                     || same_node && change.node.is_some()
             }
-            ChangeKind::Action => true,
+            ChangeKind::DefibAction => true,
         }
     }
 
     /// Returns the change to examine first: the latest suspect, or else the latest change.
-    pub(crate) fn most_relevant<'c, T>(
+    pub(crate) fn most_relevant_change<'c, T>(
         &self,
         changes: &'c [T],
         change_of: impl Fn(&T) -> &ClusterChange,
@@ -66,14 +66,18 @@ impl FaultOnset<'_> {
         let rank = |item: &&T| {
             let change = change_of(item);
             // A change that certainly preceded the fault outranks one that may be a reaction to it.
-            (self.is_suspect(change), change.latest <= self.began, Reverse(self.began.since(change.latest)))
+            (
+                self.may_be_caused_by(change),
+                change.latest_at <= self.began_at,
+                Reverse(self.began_at.duration_since(change.latest_at)),
+            )
         };
         changes.iter().max_by_key(rank)
     }
 
     /// Formats how long before the fault a change happened, such as `12m earlier`.
-    pub(crate) fn format_lead_time(&self, change: &ClusterChange) -> String {
-        match self.began.since(change.latest).as_secs() {
+    pub(crate) fn format_time_before_fault(&self, change: &ClusterChange) -> String {
+        match self.began_at.duration_since(change.latest_at).as_secs() {
             0 => "at about the same time".to_owned(),
             seconds @ ..60 => format!("{seconds}s earlier"),
             seconds => format!("{} earlier", HumanDuration(Duration::from_secs(seconds / 60 * 60))),
@@ -90,18 +94,20 @@ pub(crate) fn summarize_changes(
 ) -> Option<String> {
     let root = root?;
     let began = UnixMs(since_ms?);
-    let keys = status.findings.iter().map(|finding| &finding.key).filter(|key| key.rule == root.rule).chain([root]);
+    let keys =
+        status.findings.iter().map(|finding| &finding.key).filter(|key| key.rule_name == root.rule_name).chain([root]);
     let nodes = keys.filter_map(|key| key.subject.node()).map(String::as_str).collect();
-    let fault = FaultOnset { finding: root.rule, nodes, began };
-    let before: Vec<&ClusterChange> = status.changes.iter().filter(|change| change.may_precede(began)).collect();
-    let first = fault.most_relevant(&before, |change| *change)?;
-    let suspect = if fault.is_suspect(first) { "possible trigger, " } else { "" };
+    let fault = FaultOnset { root_finding: root.rule_name, nodes, began_at: began };
+    let before: Vec<&ClusterChange> =
+        status.recent_changes.iter().filter(|change| change.may_be_in_hour_before(began)).collect();
+    let first = fault.most_relevant_change(&before, |change| *change)?;
+    let suspect = if fault.may_be_caused_by(first) { "possible trigger, " } else { "" };
     let others = match before.len() - 1 {
         0 => String::new(),
         1 => "; 1 other change".to_owned(),
         count => format!("; {count} other changes"),
     };
-    Some(format!("{suspect}{}: {}{others}", fault.format_lead_time(first), first.text))
+    Some(format!("{suspect}{}: {}{others}", fault.format_time_before_fault(first), first.description))
 }
 
 #[cfg(test)]
@@ -116,14 +122,14 @@ mod tests {
         let at = |after_s: i64| UnixMs((BEGAN_S + after_s) * 1_000);
         let node = node.map(str::to_owned);
         let text = kind.name().to_owned();
-        ClusterChange { kind, node, earliest: at(from_s), latest: at(until_s), text }
+        ClusterChange { kind, node, earliest_at: at(from_s), latest_at: at(until_s), description: text }
     }
 
     fn summary_for(root: &'static str, changes: &[ClusterChange]) -> Option<String> {
         assert!(diagnosis::find_rule(root).is_some(), "{root}");
-        let root = FindingKey { rule: root, subject: FindingSubject::Node("cp1".to_owned()) };
+        let root = FindingKey { rule_name: root, subject: FindingSubject::Node("cp1".to_owned()) };
         summarize_changes(
-            &ClusterStatus { changes: changes.into(), ..ClusterStatus::default() },
+            &ClusterStatus { recent_changes: changes.into(), ..ClusterStatus::default() },
             Some(&root),
             Some(BEGAN_S * 1_000),
         )
@@ -131,8 +137,10 @@ mod tests {
 
     #[test]
     fn suspect_outranks_later_unrelated_change() {
-        let changes =
-            [change(ChangeKind::Workloads, None, -800, -740), change(ChangeKind::Version, Some("cp2"), -40, -30)];
+        let changes = [
+            change(ChangeKind::NewWorkloads, None, -800, -740),
+            change(ChangeKind::SoftwareVersion, Some("cp2"), -40, -30),
+        ];
         assert_eq!(
             summary_for("apiserver-oom-killed", &changes).unwrap(),
             "suspect, 12m before: workloads; 1 other change"
@@ -143,13 +151,15 @@ mod tests {
 
     #[test]
     fn only_changes_in_the_preceding_hour_count() {
-        let old = change(ChangeKind::Action, None, -3_700, -3_601);
-        let later = change(ChangeKind::Action, None, 1, 1);
+        let old = change(ChangeKind::DefibAction, None, -3_700, -3_601);
+        let later = change(ChangeKind::DefibAction, None, 1, 1);
         assert_eq!(summary_for("apiserver-down", &[old, later]), None);
-        let upgrade = change(ChangeKind::Version, Some("cp1"), -2, 200);
+        let upgrade = change(ChangeKind::SoftwareVersion, Some("cp1"), -2, 200);
         assert_eq!(summary_for("apiserver-down", &[upgrade]).unwrap(), "suspect, at about that time: version");
-        let status =
-            ClusterStatus { changes: [change(ChangeKind::Action, None, -1, -1)].into(), ..ClusterStatus::default() };
+        let status = ClusterStatus {
+            recent_changes: [change(ChangeKind::DefibAction, None, -1, -1)].into(),
+            ..ClusterStatus::default()
+        };
         assert_eq!(summarize_changes(&status, None, None), None, "all is well");
     }
 }

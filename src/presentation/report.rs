@@ -3,14 +3,14 @@
 //! Everything is rendered from journal records and `api` types, so that the daemon's log, `history`, `status` and
 //! `check` use the same wording. The CLI does the printing.
 
-pub mod blocked;
+pub mod blocked_playbooks;
 pub mod incidents;
-pub mod layers;
-pub mod line;
-mod page;
+pub mod layer_levels;
 pub mod postmortem;
-pub mod recorded;
+pub mod record_line;
+pub mod state_recorder;
 pub mod status_screen;
+mod terminal_page;
 pub mod timeline;
 
 use std::collections::BTreeMap;
@@ -19,28 +19,31 @@ use std::ops::RangeInclusive;
 use defib_engine::diagnosis;
 use defib_engine::finding::{Severity, StackLayer};
 use defib_journal::{RecordBody, RecordRow};
-pub use page::{COLUMNS, terminal_rows, wrap};
-pub use status_screen::{finding_title, with_invocation};
+pub use status_screen::{finding_title, substitute_cli_invocation};
+pub use terminal_page::{TERMINAL_COLUMNS, count_terminal_rows, wrap_words};
 
 use crate::api::{self, HealthLevel};
 
 /// Words the root finding's `title` as a cause. A symptom is not a cause.
 fn cause_text(finding: &str, title: String) -> String {
-    if api::is_symptom(finding) { format!("not identified (the symptom was that {title})") } else { title }
+    if api::is_only_symptom(finding) { format!("not identified (the symptom was that {title})") } else { title }
 }
 
 /// Returns who was affected longest while the cluster was at its worst, and the first record that says so. `rows`
 /// belong to one cluster, and `time` is in Unix milliseconds.
-fn longest_affected(rows: &[RecordRow], time: RangeInclusive<i64>) -> Option<(&str, i64)> {
-    let states =
-        rows.iter().filter_map(|row| if let RecordBody::State(state) = &row.body { Some((row, state)) } else { None });
+fn longest_lasting_impact(rows: &[RecordRow], time: RangeInclusive<i64>) -> Option<(&str, i64)> {
+    let states = rows
+        .iter()
+        .filter_map(|row| if let RecordBody::ClusterState(state) = &row.body { Some((row, state)) } else { None });
     let mut states = states.filter(|(row, _)| time.contains(&row.at_ms)).peekable();
     let mut durations = BTreeMap::new();
     while let Some((row, state)) = states.next() {
         let until_ms = states.peek().map_or(*time.end(), |(next, _)| next.at_ms);
-        if let Some(affected) = &state.affected {
-            durations.entry((HealthLevel::from_name(&state.state), affected.as_str())).or_insert((0, row.seq)).0 +=
-                until_ms - row.at_ms;
+        if let Some(affected) = &state.impact {
+            durations
+                .entry((HealthLevel::from_name(&state.health_level), affected.as_str()))
+                .or_insert((0, row.seq))
+                .0 += until_ms - row.at_ms;
         }
     }
     durations.into_iter().max_by_key(|((level, _), (ms, _))| (*level, *ms)).map(|((_, text), (_, seq))| (text, seq))
@@ -53,6 +56,6 @@ pub fn is_underlying_cause(finding: &str, symptom: &str) -> bool {
     let (Some(cause), Some(effect)) = (diagnosis::find_rule(finding), diagnosis::find_rule(symptom)) else {
         return false;
     };
-    let lost = matches!(cause.class, Severity::Degraded(_)) && cause.layer() != StackLayer::Observer;
-    lost && effect.class == Severity::Outage && cause.layer() < effect.layer()
+    let lost = matches!(cause.severity, Severity::Degraded(_)) && cause.layer() != StackLayer::Observer;
+    lost && effect.severity == Severity::Outage && cause.layer() < effect.layer()
 }

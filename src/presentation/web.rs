@@ -2,27 +2,27 @@
 //! configured, a second listener for other hosts serves only the monitoring endpoints (`scrape`).
 //!
 //! Limits: [`MAX_CONNECTIONS`] connections, with the oldest evicted for the newest (`connections`), so that slow
-//! clients never lock out a scrape; [`HEADER_TIMEOUT`] for a request head; [`MAX_CONNECTION_AGE`] for a whole
+//! clients never lock out a scrape; [`HEADER_READ_TIMEOUT`] for a request head; [`MAX_CONNECTION_AGE`] for a whole
 //! connection; stalled writes (`write_timeout`); slow work (`workers`); form size (`guard`); and event streams
 //! (`events`).
 
 mod ack;
-mod archive;
+pub mod api_routes;
 mod assets;
-mod connections;
-mod events;
+mod blocking_pool;
+mod connection_limit;
+pub mod control_socket;
+mod dashboard;
 mod forms;
-mod guard;
-mod history;
+mod layer_history;
 mod login;
+mod long_term_history;
+mod metrics_listener;
 mod monitoring;
 mod openapi;
 mod page;
-pub mod routes;
-mod scrape;
-mod site;
-pub mod socket;
-mod workers;
+mod request_guard;
+mod server_sent_events;
 mod write_timeout;
 
 use std::convert::Infallible;
@@ -30,9 +30,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use connections::ConnectionLimiter;
+use connection_limit::ConnectionLimiter;
+pub use dashboard::DashboardSite;
 use defib_config::MetricsListenerConfig;
-pub use guard::RequestGuard;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
@@ -40,16 +40,16 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 pub use login::LoginTokens;
 use metrics_exporter_prometheus::PrometheusHandle;
+pub use metrics_listener::serve_metrics;
 pub use monitoring::MonitoringEndpoints;
-pub use page::render_state as page_of_state;
-pub use scrape::serve_metrics;
-pub use site::DashboardSite;
+pub use page::render_state_only_page as page_of_state;
+pub use request_guard::RequestGuard;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Leaves room for scrapes, probes and users besides the event streams.
-const MAX_CONNECTIONS: usize = 4 * events::MAX_STREAMS;
-const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_CONNECTIONS: usize = 4 * server_sent_events::MAX_EVENT_STREAMS;
+const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Every connection is closed after this time. Event streams reconnect automatically.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(10 * 60);
 
@@ -58,13 +58,13 @@ const MAX_CONNECTION_AGE: Duration = Duration::from_secs(10 * 60);
 pub struct WebListener {
     /// The bound socket. It belongs to no runtime yet, because the serving thread has its own.
     pub listener: std::net::TcpListener,
-    pub metrics: PrometheusHandle,
+    pub prometheus_handle: PrometheusHandle,
     /// Which requests are accepted.
-    pub guard: RequestGuard,
+    pub request_guard: RequestGuard,
     /// Which browsers may submit commands.
-    pub logins: Arc<LoginTokens>,
+    pub login_tokens: Arc<LoginTokens>,
     /// The optional second listener, for scrapes from other hosts.
-    pub metrics_listen: Option<MetricsListenerConfig>,
+    pub metrics_listener_config: Option<MetricsListenerConfig>,
 }
 
 impl WebListener {
@@ -77,7 +77,13 @@ impl WebListener {
         let guard = RequestGuard::new(address.ip(), names);
         let guard = guard.ok_or_else(|| std::io::Error::other("the system's random number generator failed"))?;
         let logins = Arc::new(LoginTokens::new(address));
-        Ok(WebListener { listener: listener.into_std()?, metrics, guard, logins, metrics_listen: None })
+        Ok(WebListener {
+            listener: listener.into_std()?,
+            prometheus_handle: metrics,
+            request_guard: guard,
+            login_tokens: logins,
+            metrics_listener_config: None,
+        })
     }
 }
 
@@ -90,10 +96,10 @@ pub async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
 }
 
 /// A response with a complete body or an event stream.
-type HttpResponse = routes::ApiResponse;
+type HttpResponse = api_routes::ApiResponse;
 
 /// Serves until it is dropped.
-pub async fn serve(listener: std::net::TcpListener, site: Arc<DashboardSite>) {
+pub async fn serve_dashboard(listener: std::net::TcpListener, site: Arc<DashboardSite>) {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "cannot serve the dashboard and metrics"),
@@ -138,7 +144,7 @@ async fn serve_connection<A: Future<Output = HttpResponse>>(
     });
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEADER_TIMEOUT)
+        .header_read_timeout(HEADER_READ_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service);
     if let Ok(Err(error)) = tokio::time::timeout(MAX_CONNECTION_AGE, connection).await {
         tracing::debug!(%error, "HTTP connection failed");

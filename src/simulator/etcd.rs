@@ -18,15 +18,15 @@ use crate::rng::SplitMix64;
 pub struct SimulatedEtcd {
     /// The leader, while it has a majority.
     pub leader: Option<NodeName>,
-    pub term: u64,
+    pub raft_term: u64,
     /// The index of the last entry that a majority accepted: one entry each millisecond, and none without a leader.
-    pub index: u64,
+    pub commit_index: u64,
     /// How many elections there were.
-    pub elections: u64,
+    pub election_count: u64,
     /// Members whose peer port is unreachable. Each follows the leader but gets no response to its own requests.
-    pub peer_port_closed: BTreeSet<NodeName>,
+    pub closed_peer_port_members: BTreeSet<NodeName>,
     /// The members that reach each other and form a majority.
-    pub majority: BTreeSet<NodeName>,
+    pub quorum_members: BTreeSet<NodeName>,
     election_deadline: Option<MonotonicTime>,
     next_flap: MonotonicTime,
 }
@@ -36,28 +36,28 @@ impl SimulatedEtcd {
     pub fn with_leader(leader: NodeName) -> SimulatedEtcd {
         SimulatedEtcd {
             leader: Some(leader),
-            term: 2,
-            index: 0,
-            elections: 1,
-            peer_port_closed: BTreeSet::new(),
-            majority: BTreeSet::new(),
+            raft_term: 2,
+            commit_index: 0,
+            election_count: 1,
+            closed_peer_port_members: BTreeSet::new(),
+            quorum_members: BTreeSet::new(),
             election_deadline: None,
             next_flap: MonotonicTime(0),
         }
     }
 
     /// Whether a linearizable read through this member succeeds.
-    pub fn is_serving(&self, node: &NodeName) -> bool {
-        self.leader.is_some() && self.majority.contains(node)
+    pub fn serves_linearizable_reads(&self, node: &NodeName) -> bool {
+        self.leader.is_some() && self.quorum_members.contains(node)
     }
 
     /// Moves the leadership from one member to another.
     pub fn move_leader(&mut self, from: &NodeName, to: Option<&NodeName>) -> (Duration, StepOutcome) {
         match to {
-            Some(to) if self.leader.as_ref() == Some(from) && self.is_serving(to) => {
+            Some(to) if self.leader.as_ref() == Some(from) && self.serves_linearizable_reads(to) => {
                 self.leader = Some(to.clone());
-                self.term += 1;
-                self.elections += 1;
+                self.raft_term += 1;
+                self.election_count += 1;
                 (Duration::from_millis(50), StepOutcome::Done(format!("{to} is now the leader")))
             }
             _ => (Duration::from_millis(5), StepOutcome::Failed(format!("{from} is no longer the leader"))),
@@ -74,11 +74,16 @@ impl SimulatedEtcd {
     ) {
         // A member that misses every heartbeat cannot lead or follow.
         let is_alive = |node: &SimulatedNode| {
-            node.is_up() && node.etcd.is_running() && !node.faults.overcommitted && !node.faults.host_starves
+            node.is_up()
+                && node.etcd.is_running()
+                && !node.faults.is_host_overcommitted
+                && !node.faults.is_starved_by_host
         };
         let connected = |a: &NodeName, b: &NodeName| {
             let pair = |(from, to): &(NodeName, NodeName)| (from, to) == (a, b) || (from, to) == (b, a);
-            !partitions.iter().any(pair) && !self.peer_port_closed.contains(a) && !self.peer_port_closed.contains(b)
+            !partitions.iter().any(pair)
+                && !self.closed_peer_port_members.contains(a)
+                && !self.closed_peer_port_members.contains(b)
         };
         let group = |origin: &NodeName| -> BTreeSet<NodeName> {
             reachable_members(nodes, origin, is_alive, connected).cloned().collect()
@@ -90,31 +95,31 @@ impl SimulatedEtcd {
         };
         // A leader whose disk or CPU is too slow loses its followers every few seconds.
         let is_slow =
-            |name: &NodeName| nodes.get(name).is_some_and(|node| node.faults.starved || node.faults.slow_disk);
+            |name: &NodeName| nodes.get(name).is_some_and(|node| node.faults.is_cpu_starved || node.faults.slow_disk);
         let flaps = self.leader.as_ref().is_some_and(is_slow) && now >= self.next_flap;
         if self.leader.as_ref().is_some_and(|leader| !may_lead(leader)) || flaps {
             self.leader = None;
-            self.next_flap = now + Duration::from_millis(rng.between(4_000, 9_000));
+            self.next_flap = now + Duration::from_millis(rng.next_in_range(4_000, 9_000));
         }
         if let Some(leader) = &self.leader {
-            if !reachable_members(nodes, leader, is_alive, connected).eq(&self.majority) {
-                self.majority = group(leader);
+            if !reachable_members(nodes, leader, is_alive, connected).eq(&self.quorum_members) {
+                self.quorum_members = group(leader);
             }
-            self.index = now.0;
+            self.commit_index = now.0;
             return;
         }
         let candidates: Vec<NodeName> = nodes.keys().filter(|name| may_lead(name)).cloned().collect();
         match self.election_deadline {
             _ if candidates.is_empty() => {
-                self.majority.clear();
+                self.quorum_members.clear();
                 self.election_deadline = None;
             }
-            None => self.election_deadline = Some(now + Duration::from_millis(rng.between(1_000, 2_000))),
+            None => self.election_deadline = Some(now + Duration::from_millis(rng.next_in_range(1_000, 2_000))),
             Some(deadline) if now >= deadline => {
                 self.leader = rng.choose(&candidates).cloned();
-                self.majority = self.leader.as_ref().map(group).unwrap_or_default();
-                self.term += 1;
-                self.elections += 1;
+                self.quorum_members = self.leader.as_ref().map(group).unwrap_or_default();
+                self.raft_term += 1;
+                self.election_count += 1;
                 self.election_deadline = None;
             }
             Some(_) => {}

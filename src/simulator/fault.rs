@@ -21,7 +21,7 @@ pub enum FaultKind {
     /// A member's disk is slow.
     SlowDisk,
     /// A member's database is full.
-    NoSpace,
+    EtcdNoSpace,
     /// An API server exits once.
     KillApiserver,
     /// An API server exits two seconds after each start.
@@ -33,17 +33,17 @@ pub enum FaultKind {
     /// An operator stops a kubelet.
     StopKubelet,
     /// A kubelet runs and reports that it is healthy, but does nothing.
-    WedgeKubelet,
+    StallKubelet,
     /// An API server exits, and the kubelet does not restart it until the machine reboots.
-    LosePods,
+    StaticPodsNotRestarted,
     /// A container runtime hangs.
     HangRuntime,
     /// An API server exits, and its image cannot be pulled again. The kubelet logs the error.
     ImageUnavailable,
     /// A machine hangs, including its kernel.
-    FreezeMachine,
+    FreezeKernel,
     /// A machine's kernel responds, but no process does.
-    HangMachine,
+    HangUserspace,
     /// A machine is switched off.
     PowerOff,
     /// A machine reboots.
@@ -51,17 +51,17 @@ pub enum FaultKind {
     /// A machine gets a tenth of the CPU that it needs.
     StarveCpu,
     /// A machine's hypervisor is overcommitted: its etcd misses every heartbeat.
-    Overcommit,
+    HostOvercommitted,
     /// A machine has 3 GiB: the kernel kills its API server again and again.
-    SmallMachine,
+    UndersizedMemory,
     /// Almost all of a machine's memory is in use.
     LowMemory,
     /// A machine's clock is wrong by ten seconds.
     ClockSkew,
     /// defib cannot reach a healthy node.
-    HideNode,
+    NodeUnreachableFromDefib,
     /// defib reaches nothing.
-    Isolate,
+    IsolateDefib,
     /// The other nodes cannot reach a node.
     PartitionPeers,
     /// The VIP's agent on a node hangs.
@@ -69,11 +69,11 @@ pub enum FaultKind {
     /// A node refuses defib's credentials.
     RejectCredentials,
     /// An operator upgrades a machine: its services stop, and it reboots.
-    Upgrade,
+    MachineUpgrade,
     /// Something between defib and a node accepts connections to its API server, but does not forward them.
     BlackholeApiserver,
     /// defib reaches only this machine.
-    HideOthers,
+    OthersUnreachableFromDefib,
     /// defib's own probes of a node's etcd and API server hang: they neither complete nor fail.
     StallProbes,
     /// The machine's VM stops by itself.
@@ -87,33 +87,33 @@ pub enum FaultKind {
     /// An operator paused the machine's VM and reset it: it waits to be resumed.
     VmPrelaunch,
     /// An operator shuts the machine down from inside.
-    VmShutDown,
+    GuestShutdown,
     /// The machine's VM is in an endless loop and does not respond.
     VmFrozen,
     /// The QEMU process of the machine's VM waits for its storage, and so everything in the VM hangs.
     QemuHung,
     /// A backup holds a lock on the machine's VM.
-    VmBackup,
+    VmLockedByBackup,
     /// The host is off, with every machine on it. When it boots, it starts them.
     HostDown,
     /// The host has no free CPU time, and the machine's share is no larger than that of other guests.
-    HostBusy,
-    /// Like [`FaultKind::HostBusy`], and the machine gets almost no CPU time.
-    HostStarves,
+    HostCpuSaturated,
+    /// Like [`FaultKind::HostCpuSaturated`], and the machine gets almost no CPU time.
+    HostStarvesGuest,
     /// The host's API does not respond.
-    HypervisorHung,
+    HypervisorApiHung,
     /// The host reports no metrics for itself or its guests.
     HostWithoutMetrics,
     /// A node's address leads to another node's machine, and the other way round.
-    SwapAddresses,
+    SwapNodeAddresses,
     /// The API servers report that they are ready, but refuse the writes of kubelets.
-    RefuseWrites,
+    RefuseKubeletWrites,
     /// Port 2380 of a member is closed to its peers. It still names the right leader, but is not part of the quorum.
-    ClosePeerPort,
+    CloseEtcdPeerPort,
     /// An API server's certificate has expired, so clients refuse it.
-    ApiserverExpired,
+    ApiserverCertExpired,
     /// A member's certificate has expired. API servers keep their open connections, but cannot open new ones.
-    EtcdExpired,
+    EtcdCertExpired,
     /// An API server has too many requests and rejects them.
     ApiserverOverloaded,
 }
@@ -124,32 +124,32 @@ pub const BASIC_FAULTS: [(FaultKind, &str); 31] = [
     (FaultKind::EtcdCannotStart, "etcd-cannot-start"),
     (FaultKind::HangEtcd, "hang-etcd"),
     (FaultKind::SlowDisk, "slow-disk"),
-    (FaultKind::NoSpace, "no-space"),
+    (FaultKind::EtcdNoSpace, "no-space"),
     (FaultKind::KillApiserver, "kill-apiserver"),
     (FaultKind::ApiserverCannotStart, "apiserver-cannot-start"),
     (FaultKind::HangApiserver, "hang-apiserver"),
     (FaultKind::KillKubelet, "kill-kubelet"),
     (FaultKind::StopKubelet, "stop-kubelet"),
-    (FaultKind::WedgeKubelet, "wedge-kubelet"),
-    (FaultKind::FreezeMachine, "freeze-machine"),
-    (FaultKind::HangMachine, "hang-machine"),
+    (FaultKind::StallKubelet, "wedge-kubelet"),
+    (FaultKind::FreezeKernel, "freeze-machine"),
+    (FaultKind::HangUserspace, "hang-machine"),
     (FaultKind::PowerOff, "power-off"),
     (FaultKind::Reboot, "reboot"),
     (FaultKind::StarveCpu, "starve"),
-    (FaultKind::Overcommit, "overcommit"),
-    (FaultKind::SmallMachine, "small-machine"),
+    (FaultKind::HostOvercommitted, "overcommit"),
+    (FaultKind::UndersizedMemory, "small-machine"),
     (FaultKind::LowMemory, "short-memory"),
     (FaultKind::ClockSkew, "wrong-clock"),
-    (FaultKind::HideNode, "hide-node"),
-    (FaultKind::Isolate, "isolate"),
+    (FaultKind::NodeUnreachableFromDefib, "hide-node"),
+    (FaultKind::IsolateDefib, "isolate"),
     (FaultKind::PartitionPeers, "cut-peers"),
     (FaultKind::KillVipAgent, "kill-vip-agent"),
     (FaultKind::RejectCredentials, "refuse-us"),
-    (FaultKind::Upgrade, "upgrade"),
+    (FaultKind::MachineUpgrade, "upgrade"),
     (FaultKind::BlackholeApiserver, "swallow-apiserver"),
-    (FaultKind::HideOthers, "hide-others"),
+    (FaultKind::OthersUnreachableFromDefib, "hide-others"),
     (FaultKind::StallProbes, "stall-probes"),
-    (FaultKind::LosePods, "lose-pods"),
+    (FaultKind::StaticPodsNotRestarted, "lose-pods"),
     (FaultKind::HangRuntime, "hang-runtime"),
 ];
 
@@ -163,43 +163,43 @@ pub const HYPERVISOR_FAULTS: [(FaultKind, &str); 14] = [
     (FaultKind::VmPaused, "vm-paused"),
     (FaultKind::VmDiskFailed, "vm-disk-failed"),
     (FaultKind::VmFrozen, "vm-frozen"),
-    (FaultKind::VmBackup, "vm-backup"),
+    (FaultKind::VmLockedByBackup, "vm-backup"),
     (FaultKind::HostDown, "host-down"),
-    (FaultKind::HostBusy, "host-busy"),
-    (FaultKind::HypervisorHung, "hypervisor-hung"),
+    (FaultKind::HostCpuSaturated, "host-busy"),
+    (FaultKind::HypervisorApiHung, "hypervisor-hung"),
     (FaultKind::VmPrelaunch, "vm-prelaunch"),
-    (FaultKind::VmShutDown, "vm-shut-down"),
+    (FaultKind::GuestShutdown, "vm-shut-down"),
     (FaultKind::QemuHung, "qemu-hung"),
-    (FaultKind::HostStarves, "host-starves"),
+    (FaultKind::HostStarvesGuest, "host-starves"),
     (FaultKind::HostWithoutMetrics, "host-figureless"),
 ];
 
 /// Faults that most probes do not show, with their names. No playbook repairs them, and none must try. The simulation
 /// draws them separately.
-pub const SUBTLE_FAULTS: [(FaultKind, &str); 2] =
-    [(FaultKind::RefuseWrites, "refuse-writes"), (FaultKind::ClosePeerPort, "close-peer-port")];
+pub const HARD_TO_DETECT_FAULTS: [(FaultKind, &str); 2] =
+    [(FaultKind::RefuseKubeletWrites, "refuse-writes"), (FaultKind::CloseEtcdPeerPort, "close-peer-port")];
 
 /// Faults in which a running server is refused, or refuses requests, with their names. No playbook repairs them, and
 /// none must try. The simulation draws them separately.
-pub const REFUSAL_FAULTS: [(FaultKind, &str); 3] = [
-    (FaultKind::ApiserverExpired, "apiserver-expired"),
-    (FaultKind::EtcdExpired, "etcd-expired"),
+pub const REJECTED_REQUEST_FAULTS: [(FaultKind, &str); 3] = [
+    (FaultKind::ApiserverCertExpired, "apiserver-expired"),
+    (FaultKind::EtcdCertExpired, "etcd-expired"),
     (FaultKind::ApiserverOverloaded, "apiserver-overloaded"),
 ];
 
 /// Errors in the configuration, with their names. Nothing is broken, but a node's address leads to another machine.
-pub const CONFIG_FAULTS: [(FaultKind, &str); 1] = [(FaultKind::SwapAddresses, "swap-addresses")];
+pub const CONFIG_FAULTS: [(FaultKind, &str); 1] = [(FaultKind::SwapNodeAddresses, "swap-addresses")];
 
 impl FaultKind {
     /// Every kind with its name.
-    pub fn all() -> impl Iterator<Item = (FaultKind, &'static str)> {
+    pub fn all_with_names() -> impl Iterator<Item = (FaultKind, &'static str)> {
         BASIC_FAULTS
             .into_iter()
             .chain(UNREPAIRABLE_FAULTS)
             .chain(HYPERVISOR_FAULTS)
             .chain(CONFIG_FAULTS)
-            .chain(SUBTLE_FAULTS)
-            .chain(REFUSAL_FAULTS)
+            .chain(HARD_TO_DETECT_FAULTS)
+            .chain(REJECTED_REQUEST_FAULTS)
     }
 
     /// Whether the fault affects the VM or its host.
@@ -209,7 +209,7 @@ impl FaultKind {
 
     /// The public name.
     pub fn name(self) -> &'static str {
-        FaultKind::all().find(|(kind, _)| *kind == self).map_or("", |(_, name)| name)
+        FaultKind::all_with_names().find(|(kind, _)| *kind == self).map_or("", |(_, name)| name)
     }
 
     /// A short description that a node name can follow.
@@ -219,74 +219,80 @@ impl FaultKind {
             FaultKind::EtcdCannotStart => "etcd crashes on every start",
             FaultKind::HangEtcd => "etcd hangs",
             FaultKind::SlowDisk => "the etcd disk is slow",
-            FaultKind::NoSpace => "etcd exceeds its space quota (NOSPACE)",
+            FaultKind::EtcdNoSpace => "etcd exceeds its space quota (NOSPACE)",
             FaultKind::KillApiserver => "the API server crashes once",
             FaultKind::ApiserverCannotStart => "the API server crashes two seconds after every start",
             FaultKind::HangApiserver => "the API server hangs",
             FaultKind::KillKubelet => "the kubelet crashes once",
             FaultKind::StopKubelet => "an operator stops the kubelet",
-            FaultKind::WedgeKubelet => "the kubelet hangs but still reports healthy",
-            FaultKind::LosePods => "the API server crashes and the kubelet does not restart it until the node reboots",
+            FaultKind::StallKubelet => "the kubelet hangs but still reports healthy",
+            FaultKind::StaticPodsNotRestarted => {
+                "the API server crashes and the kubelet does not restart it until the node reboots"
+            }
             FaultKind::ImageUnavailable => "the API server crashes and its image cannot be pulled",
             FaultKind::HangRuntime => "the container runtime hangs, so pods cannot start or stop",
-            FaultKind::FreezeMachine => "the node freezes completely, including the kernel",
-            FaultKind::HangMachine => "all processes on the node hang; only the kernel responds",
+            FaultKind::FreezeKernel => "the node freezes completely, including the kernel",
+            FaultKind::HangUserspace => "all processes on the node hang; only the kernel responds",
             FaultKind::PowerOff => "the node is powered off",
             FaultKind::Reboot => "the node reboots",
             FaultKind::StarveCpu => "the node gets only 10% of the CPU time it needs",
-            FaultKind::Overcommit => "the hypervisor is overcommitted, so etcd misses every heartbeat",
-            FaultKind::SmallMachine => "the node has only 3 GiB of memory, so the API server is repeatedly OOM-killed",
+            FaultKind::HostOvercommitted => "the hypervisor is overcommitted, so etcd misses every heartbeat",
+            FaultKind::UndersizedMemory => {
+                "the node has only 3 GiB of memory, so the API server is repeatedly OOM-killed"
+            }
             FaultKind::LowMemory => "the node is almost out of memory",
             FaultKind::ClockSkew => "the node's clock is off by ten seconds",
-            FaultKind::HideNode => "the node is healthy but unreachable from defib",
-            FaultKind::Isolate => "defib loses all network connectivity",
+            FaultKind::NodeUnreachableFromDefib => "the node is healthy but unreachable from defib",
+            FaultKind::IsolateDefib => "defib loses all network connectivity",
             FaultKind::PartitionPeers => "the node is partitioned from its peers",
             FaultKind::KillVipAgent => "the VIP agent hangs",
             FaultKind::RejectCredentials => "the node rejects defib's credentials",
-            FaultKind::Upgrade => "an operator upgrades the node, which stops its services and reboots it",
+            FaultKind::MachineUpgrade => "an operator upgrades the node, which stops its services and reboots it",
             FaultKind::BlackholeApiserver => {
                 "a middlebox accepts defib's connections to the API server but drops the traffic"
             }
-            FaultKind::HideOthers => "defib can reach only this node, although the other nodes are healthy",
+            FaultKind::OthersUnreachableFromDefib => {
+                "defib can reach only this node, although the other nodes are healthy"
+            }
             FaultKind::StallProbes => "defib's own etcd and API server probes hang",
             FaultKind::VmStopped => "the VM stops unexpectedly",
             FaultKind::VmStoppedByOperator => "an operator stops the VM",
             FaultKind::VmPaused => "the VM is left paused",
             FaultKind::VmDiskFailed => "the hypervisor pauses the VM after a disk error",
             FaultKind::VmPrelaunch => "an operator pauses and resets the VM but does not resume it",
-            FaultKind::VmShutDown => "an operator shuts down the node from inside the VM",
+            FaultKind::GuestShutdown => "an operator shuts down the node from inside the VM",
             FaultKind::QemuHung => "QEMU hangs on storage I/O, which freezes the VM",
-            FaultKind::HostStarves => {
+            FaultKind::HostStarvesGuest => {
                 "other VMs use almost all of the host's CPU, and the node's VM has no CPU priority"
             }
             FaultKind::HostWithoutMetrics => "the host reports no metrics for itself or the VM",
             FaultKind::VmFrozen => "the VM freezes; it accepts connections but no process responds",
-            FaultKind::VmBackup => "a backup locks the VM",
+            FaultKind::VmLockedByBackup => "a backup locks the VM",
             FaultKind::HostDown => "the host goes down with all of its VMs",
-            FaultKind::HostBusy => "other VMs saturate the host's CPU, and the node's VM has no CPU priority",
-            FaultKind::SwapAddresses => "the addresses of two nodes are swapped in the configuration",
-            FaultKind::RefuseWrites => "the API servers report ready but reject writes from kubelets",
-            FaultKind::ClosePeerPort => {
+            FaultKind::HostCpuSaturated => "other VMs saturate the host's CPU, and the node's VM has no CPU priority",
+            FaultKind::SwapNodeAddresses => "the addresses of two nodes are swapped in the configuration",
+            FaultKind::RefuseKubeletWrites => "the API servers report ready but reject writes from kubelets",
+            FaultKind::CloseEtcdPeerPort => {
                 "etcd peer port 2380 is blocked, but the member still reports the correct leader"
             }
-            FaultKind::ApiserverExpired => "the API server certificate expires, so clients reject it",
-            FaultKind::EtcdExpired => "the etcd certificate expires, so API servers cannot open new connections",
+            FaultKind::ApiserverCertExpired => "the API server certificate expires, so clients reject it",
+            FaultKind::EtcdCertExpired => "the etcd certificate expires, so API servers cannot open new connections",
             FaultKind::ApiserverOverloaded => "the API server is overloaded and rejects requests (HTTP 429)",
-            FaultKind::HypervisorHung => "the hypervisor API hangs while the node stays healthy",
+            FaultKind::HypervisorApiHung => "the hypervisor API hangs while the node stays healthy",
         }
     }
 
     /// Returns a second fault that makes this one visible. Without it, running containers keep running without a
     /// kubelet or a runtime.
-    pub fn revealing_fault(self) -> Option<FaultKind> {
+    pub fn fault_that_exposes_it(self) -> Option<FaultKind> {
         match self {
-            FaultKind::WedgeKubelet | FaultKind::HangRuntime => Some(FaultKind::KillApiserver),
+            FaultKind::StallKubelet | FaultKind::HangRuntime => Some(FaultKind::KillApiserver),
             _ => None,
         }
     }
 
     pub fn from_name(name: &str) -> Option<FaultKind> {
-        FaultKind::all().find(|(_, known)| *known == name).map(|(kind, _)| kind)
+        FaultKind::all_with_names().find(|(_, known)| *known == name).map(|(kind, _)| kind)
     }
 }
 
@@ -300,7 +306,7 @@ pub struct Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
-            FaultKind::Isolate | FaultKind::RefuseWrites => f.write_str(self.kind.name()),
+            FaultKind::IsolateDefib | FaultKind::RefuseKubeletWrites => f.write_str(self.kind.name()),
             kind => write!(f, "{} {}", kind.name(), self.node),
         }
     }
@@ -308,15 +314,15 @@ impl fmt::Display for Fault {
 
 impl ClusterModel {
     /// Starts the fault.
-    pub fn inject(&mut self, fault: &Fault) {
+    pub fn inject_fault(&mut self, fault: &Fault) {
         self.set_fault(fault, true);
-        self.sync_hypervisor();
+        self.apply_host_states();
     }
 
     /// Clears the fault, as an operator or a hypervisor would.
     pub fn clear_fault(&mut self, fault: &Fault) {
         self.set_fault(fault, false);
-        self.sync_hypervisor();
+        self.apply_host_states();
     }
 
     /// Swaps a node's address with that of the next node. Does nothing in a cluster with a single node.
@@ -326,9 +332,9 @@ impl ClusterModel {
         if next == *node {
             return;
         }
-        self.misrouted.clear();
+        self.misrouted_nodes.clear();
         if active {
-            self.misrouted.extend([(node.clone(), next.clone()), (next, node.clone())]);
+            self.misrouted_nodes.extend([(node.clone(), next.clone()), (next, node.clone())]);
         }
     }
 
@@ -351,20 +357,26 @@ impl ClusterModel {
     fn set_network_fault(&mut self, fault: &Fault, active: bool) -> bool {
         let other_nodes = self.nodes.keys().filter(|name| **name != fault.node).cloned();
         match fault.kind {
-            FaultKind::Isolate => self.isolated = active,
+            FaultKind::IsolateDefib => self.is_defib_isolated = active,
             FaultKind::PartitionPeers => {
                 for peer in other_nodes {
-                    set_membership(&mut self.partitions, (fault.node.clone(), peer), active);
+                    set_membership(&mut self.partitioned_node_pairs, (fault.node.clone(), peer), active);
                 }
             }
-            FaultKind::RefuseWrites => self.writes_refused = active,
-            FaultKind::SwapAddresses => self.swap_addresses(&fault.node, active),
-            FaultKind::HideOthers if active => self.hidden = other_nodes.collect(),
-            FaultKind::HideOthers => self.hidden.clear(),
-            FaultKind::HideNode => set_membership(&mut self.hidden, fault.node.clone(), active),
-            FaultKind::BlackholeApiserver => set_membership(&mut self.blackholed, fault.node.clone(), active),
-            FaultKind::StallProbes => set_membership(&mut self.stalled, fault.node.clone(), active),
-            FaultKind::ClosePeerPort => set_membership(&mut self.etcd.peer_port_closed, fault.node.clone(), active),
+            FaultKind::RefuseKubeletWrites => self.refuses_kubelet_writes = active,
+            FaultKind::SwapNodeAddresses => self.swap_addresses(&fault.node, active),
+            FaultKind::OthersUnreachableFromDefib if active => self.unreachable_from_defib = other_nodes.collect(),
+            FaultKind::OthersUnreachableFromDefib => self.unreachable_from_defib.clear(),
+            FaultKind::NodeUnreachableFromDefib => {
+                set_membership(&mut self.unreachable_from_defib, fault.node.clone(), active)
+            }
+            FaultKind::BlackholeApiserver => {
+                set_membership(&mut self.blackholed_apiservers, fault.node.clone(), active)
+            }
+            FaultKind::StallProbes => set_membership(&mut self.nodes_with_hung_probes, fault.node.clone(), active),
+            FaultKind::CloseEtcdPeerPort => {
+                set_membership(&mut self.etcd.closed_peer_port_members, fault.node.clone(), active)
+            }
             _ => return false,
         }
         true
@@ -382,7 +394,7 @@ fn set_membership<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
 
 /// Starts or ends a fault of a node's processes.
 fn set_process_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, now: MonotonicTime) {
-    let running = ProcessState::Running(now);
+    let running = ProcessState::RunningSince(now);
     match kind {
         FaultKind::KillEtcd if active => node.kill_etcd(now),
         FaultKind::EtcdCannotStart => {
@@ -396,7 +408,7 @@ fn set_process_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, no
         FaultKind::HangEtcd if !active && node.etcd == ProcessState::Hung => node.etcd = running,
         FaultKind::HangEtcd => {}
         FaultKind::SlowDisk => node.faults.slow_disk = active,
-        FaultKind::NoSpace => node.faults.no_space = active,
+        FaultKind::EtcdNoSpace => node.faults.etcd_quota_reached = active,
         FaultKind::KillApiserver if active => node.kill_apiserver(now),
         FaultKind::ApiserverCannotStart => {
             node.faults.apiserver_cannot_start = active;
@@ -408,15 +420,15 @@ fn set_process_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, no
         FaultKind::HangApiserver if node.apiserver == ProcessState::Hung => node.apiserver = running,
         FaultKind::KillKubelet if active => node.kill_kubelet(now),
         FaultKind::StopKubelet => {
-            node.faults.kubelet_stopped = active;
+            node.faults.is_kubelet_stopped = active;
             if active {
                 node.kill_kubelet(now);
             }
         }
-        FaultKind::WedgeKubelet if active && node.kubelet.is_running() => node.kubelet = ProcessState::Hung,
-        FaultKind::WedgeKubelet if node.kubelet == ProcessState::Hung => node.kubelet = running,
-        FaultKind::LosePods => {
-            node.faults.pods_lost = active;
+        FaultKind::StallKubelet if active && node.kubelet.is_running() => node.kubelet = ProcessState::Hung,
+        FaultKind::StallKubelet if node.kubelet == ProcessState::Hung => node.kubelet = running,
+        FaultKind::StaticPodsNotRestarted => {
+            node.faults.static_pods_not_restarted = active;
             if active {
                 node.kill_apiserver(now);
             }
@@ -434,35 +446,39 @@ fn set_process_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, no
 
 /// Starts or ends a fault of the whole machine, or of what it reports.
 fn set_machine_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, now: MonotonicTime) {
-    let running = ProcessState::Running(now);
+    let running = ProcessState::RunningSince(now);
     match kind {
-        FaultKind::FreezeMachine if active && node.machine == MachineState::Up => node.machine = MachineState::Frozen,
-        FaultKind::HangMachine if active && node.machine == MachineState::Up => node.machine = MachineState::Hung,
-        FaultKind::FreezeMachine | FaultKind::HangMachine
-            if !active && matches!(node.machine, MachineState::Frozen | MachineState::Hung) =>
+        FaultKind::FreezeKernel if active && node.machine_state == MachineState::Up => {
+            node.machine_state = MachineState::KernelFrozen
+        }
+        FaultKind::HangUserspace if active && node.machine_state == MachineState::Up => {
+            node.machine_state = MachineState::UserspaceHung
+        }
+        FaultKind::FreezeKernel | FaultKind::HangUserspace
+            if !active && matches!(node.machine_state, MachineState::KernelFrozen | MachineState::UserspaceHung) =>
         {
-            node.machine = MachineState::Up;
+            node.machine_state = MachineState::Up;
         }
         FaultKind::PowerOff if active => node.power_off(now),
-        FaultKind::PowerOff if node.machine == MachineState::Off => node.reboot(now),
+        FaultKind::PowerOff if node.machine_state == MachineState::Off => node.reboot(now),
         // A machine that is off stays off until it is switched on.
-        FaultKind::Reboot if active && node.machine != MachineState::Off => node.reboot(now),
-        FaultKind::StarveCpu => node.faults.starved = active,
-        FaultKind::Overcommit => node.faults.overcommitted = active,
-        FaultKind::SmallMachine => node.set_small(active, now),
+        FaultKind::Reboot if active && node.machine_state != MachineState::Off => node.reboot(now),
+        FaultKind::StarveCpu => node.faults.is_cpu_starved = active,
+        FaultKind::HostOvercommitted => node.faults.is_host_overcommitted = active,
+        FaultKind::UndersizedMemory => node.set_memory_undersized(active, now),
         FaultKind::LowMemory => node.faults.low_memory = active,
         FaultKind::ClockSkew => node.faults.clock_offset_ms = if active { 10_000 } else { 0 },
         FaultKind::KillVipAgent if active && node.vip_agent.is_running() => node.vip_agent = ProcessState::Hung,
         FaultKind::KillVipAgent if !active && node.vip_agent == ProcessState::Hung => node.vip_agent = running,
         FaultKind::RejectCredentials => node.faults.rejects_credentials = active,
-        FaultKind::ApiserverExpired => node.faults.apiserver_expired = active,
+        FaultKind::ApiserverCertExpired => node.faults.apiserver_cert_expired = active,
         FaultKind::ApiserverOverloaded => node.faults.apiserver_overloaded = active,
-        FaultKind::EtcdExpired => node.faults.etcd_expired_at = if active { Some(now) } else { None },
-        FaultKind::Upgrade => {
+        FaultKind::EtcdCertExpired => node.faults.etcd_cert_expired_at = if active { Some(now) } else { None },
+        FaultKind::MachineUpgrade => {
             node.faults.upgrading = active;
             if active {
                 node.kill_apiserver(now);
-            } else if node.machine != MachineState::Off {
+            } else if node.machine_state != MachineState::Off {
                 node.reboot(now);
             }
         }
@@ -474,20 +490,20 @@ fn set_machine_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, no
 /// stopped the VM.
 fn hypervisor_effect(kind: FaultKind, has_hypervisor: bool) -> Option<VmFault> {
     Some(match kind {
-        FaultKind::PowerOff if has_hypervisor => VmFault::Stopped { on_purpose: true },
-        FaultKind::VmStopped => VmFault::Stopped { on_purpose: false },
-        FaultKind::VmStoppedByOperator => VmFault::Stopped { on_purpose: true },
-        FaultKind::VmPaused => VmFault::Halted(MachineState::Paused),
-        FaultKind::VmDiskFailed => VmFault::Halted(MachineState::DiskFailed),
-        FaultKind::VmPrelaunch => VmFault::Reset,
-        FaultKind::VmShutDown => VmFault::ShutDown,
-        FaultKind::VmFrozen => VmFault::Spinning,
+        FaultKind::PowerOff if has_hypervisor => VmFault::Stopped { by_operator: true },
+        FaultKind::VmStopped => VmFault::Stopped { by_operator: false },
+        FaultKind::VmStoppedByOperator => VmFault::Stopped { by_operator: true },
+        FaultKind::VmPaused => VmFault::Paused(MachineState::Paused),
+        FaultKind::VmDiskFailed => VmFault::Paused(MachineState::PausedOnDiskError),
+        FaultKind::VmPrelaunch => VmFault::PausedAndReset,
+        FaultKind::GuestShutdown => VmFault::GuestShutdown,
+        FaultKind::VmFrozen => VmFault::GuestBusyLoop,
         FaultKind::QemuHung => VmFault::QemuHung,
-        FaultKind::VmBackup => VmFault::Backup,
+        FaultKind::VmLockedByBackup => VmFault::LockedByBackup,
         FaultKind::HostDown => VmFault::Host(HostFault::Down),
-        FaultKind::HostBusy => VmFault::Host(HostFault::Busy),
-        FaultKind::HostStarves => VmFault::Host(HostFault::StarvesGuests),
-        FaultKind::HypervisorHung => VmFault::Host(HostFault::ApiHung),
+        FaultKind::HostCpuSaturated => VmFault::Host(HostFault::CpuSaturated),
+        FaultKind::HostStarvesGuest => VmFault::Host(HostFault::StarvesGuests),
+        FaultKind::HypervisorApiHung => VmFault::Host(HostFault::ApiHung),
         FaultKind::HostWithoutMetrics => VmFault::Host(HostFault::NoMetrics),
         _ => return None,
     })
@@ -501,15 +517,15 @@ mod tests {
     #[test]
     fn recovers_within_minutes_after_any_fault_is_cleared() {
         for vip_mode in [VipMode::KubeVip, VipMode::Talos] {
-            for (kind, name) in FaultKind::all() {
-                let mut model = ClusterModel::healthy(3, vip_mode, 3).on_hypervisor(1);
-                model.advance(MonotonicTime(20_000));
+            for (kind, name) in FaultKind::all_with_names() {
+                let mut model = ClusterModel::healthy(3, vip_mode, 3).with_hypervisor(1);
+                model.advance_to(MonotonicTime(20_000));
                 let fault = Fault { kind, node: "cp1".to_owned() };
-                model.inject(&fault);
-                model.advance(MonotonicTime(80_000));
+                model.inject_fault(&fault);
+                model.advance_to(MonotonicTime(80_000));
                 model.clear_fault(&fault);
                 let healthy = (80..900).any(|second| {
-                    model.advance(MonotonicTime(second * 1_000));
+                    model.advance_to(MonotonicTime(second * 1_000));
                     model.is_healthy()
                 });
                 assert!(healthy, "{name} with {vip_mode:?}: {model:?}");
@@ -519,7 +535,7 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_found() {
-        for (kind, name) in FaultKind::all() {
+        for (kind, name) in FaultKind::all_with_names() {
             assert_eq!(FaultKind::from_name(name), Some(kind));
             assert_eq!(kind.name(), name);
         }

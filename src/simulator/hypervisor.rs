@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use defib_engine::action::{PRIORITY_CPU_UNITS, VmOperation};
+use defib_engine::action::{CONTROL_PLANE_CPU_WEIGHT, VmOperation};
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::{
     GuestUsage, HostTask, HypervisorHost, NodeName, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage,
@@ -30,7 +30,7 @@ const HOST_THREADS: u64 = 16;
 const HOST_MEMORY_BYTES: u64 = 64 << 30;
 /// The vCPUs and the memory of each guest, and of all other guests of a host together.
 const GUEST_THREADS: u64 = 4;
-const GUEST_BYTES: u64 = crate::memory::DEFAULT_BYTES;
+const GUEST_BYTES: u64 = crate::memory::DEFAULT_MEMORY_BYTES;
 const OTHERS_THREADS: u64 = 8;
 const OTHERS_BYTES: u64 = 16 << 30;
 /// A node's VM ID is this value plus the node's number.
@@ -67,11 +67,11 @@ pub struct SimulatedHost {
 pub struct SimulatedGuest {
     pub host: String,
     /// An operator stopped the VM.
-    pub stopped_on_purpose: bool,
+    pub stopped_by_operator: bool,
     /// The operator shut it down from inside, so no host task shows the stop.
-    pub stopped_from_inside: bool,
+    pub stopped_from_guest_os: bool,
     /// The lock on the VM's configuration.
-    pub lock: Option<String>,
+    pub config_lock: Option<String>,
     /// The VM's CPU weight on its host.
     pub cpu_units: u64,
     /// The VM hangs in a busy loop, rather than without using CPU.
@@ -100,10 +100,10 @@ impl SimulatedHypervisor {
             hypervisor.hosts.entry(host.clone()).or_default();
             let guest = SimulatedGuest {
                 host,
-                stopped_on_purpose: false,
-                stopped_from_inside: false,
-                lock: None,
-                cpu_units: PRIORITY_CPU_UNITS,
+                stopped_by_operator: false,
+                stopped_from_guest_os: false,
+                config_lock: None,
+                cpu_units: CONTROL_PLANE_CPU_WEIGHT,
                 spinning: false,
                 qemu_hung: false,
                 was_reset: false,
@@ -129,20 +129,20 @@ impl SimulatedHypervisor {
 pub(super) enum VmFault {
     /// The VM stops.
     Stopped {
-        on_purpose: bool,
+        by_operator: bool,
     },
     /// An operator shuts the machine down from inside.
-    ShutDown,
+    GuestShutdown,
     /// The VM is paused; the value says how.
-    Halted(MachineState),
+    Paused(MachineState),
     /// An operator paused the VM and reset it.
-    Reset,
+    PausedAndReset,
     /// The guest is in an endless loop.
-    Spinning,
+    GuestBusyLoop,
     /// The VM's QEMU waits for its disk, and so everything in the VM hangs.
     QemuHung,
     /// A backup locks the VM.
-    Backup,
+    LockedByBackup,
     Host(HostFault),
 }
 
@@ -152,8 +152,8 @@ pub(super) enum HostFault {
     /// The host is off.
     Down,
     /// The host has no free CPU time, and the VM's share is no larger than that of other guests.
-    Busy,
-    /// Like `Busy`, and the VM gets almost no CPU time.
+    CpuSaturated,
+    /// Like `CpuSaturated`, and the VM gets almost no CPU time.
     StarvesGuests,
     ApiHung,
     NoMetrics,
@@ -176,13 +176,13 @@ impl ClusterModel {
         let Some(hypervisor) = &mut self.hypervisor else { return };
         let Some(guest) = hypervisor.guests.get_mut(name) else { return };
         let host_name = guest.host.clone();
-        if active && matches!(fault, HostFault::Busy | HostFault::StarvesGuests) {
+        if active && matches!(fault, HostFault::CpuSaturated | HostFault::StarvesGuests) {
             guest.cpu_units = DEFAULT_CPU_UNITS;
         }
         let Some(host) = hypervisor.hosts.get_mut(&host_name) else { return };
         match fault {
             HostFault::Down => host.down = active,
-            HostFault::Busy => host.busy = active,
+            HostFault::CpuSaturated => host.busy = active,
             HostFault::StarvesGuests => {
                 host.busy = active;
                 host.starves_guests = active;
@@ -192,10 +192,10 @@ impl ClusterModel {
         }
         if fault == HostFault::Down && !active {
             let started =
-                hypervisor.guests.iter().filter(|(_, guest)| guest.host == host_name && !guest.stopped_on_purpose);
+                hypervisor.guests.iter().filter(|(_, guest)| guest.host == host_name && !guest.stopped_by_operator);
             for (name, _) in started {
                 if let Some(node) = self.nodes.get_mut(name)
-                    && node.machine == MachineState::Off
+                    && node.machine_state == MachineState::Off
                 {
                     node.reboot(now);
                 }
@@ -205,16 +205,17 @@ impl ClusterModel {
 
     /// Applies the state of the hosts to their machines. A machine is off while its host is off, and lacks the CPU time
     /// that its host denies it. When a machine no longer hangs, the cause of the hang is cleared.
-    pub(super) fn sync_hypervisor(&mut self) {
+    pub(super) fn apply_host_states(&mut self) {
         let Some(hypervisor) = &mut self.hypervisor else { return };
         for (name, node) in &mut self.nodes {
             let host = hypervisor.host(name);
-            node.faults.host_contended = hypervisor.is_cpu_contended(name);
-            node.faults.host_starves = node.faults.host_contended && host.is_some_and(|host| host.starves_guests);
-            if host.is_some_and(|host| host.down) && node.machine != MachineState::Off {
+            node.faults.is_host_cpu_saturated = hypervisor.is_cpu_contended(name);
+            node.faults.is_starved_by_host =
+                node.faults.is_host_cpu_saturated && host.is_some_and(|host| host.starves_guests);
+            if host.is_some_and(|host| host.down) && node.machine_state != MachineState::Off {
                 node.power_off(self.now);
             }
-            if node.machine != MachineState::Hung
+            if node.machine_state != MachineState::UserspaceHung
                 && let Some(guest) = hypervisor.guests.get_mut(name)
             {
                 guest.spinning = false;
@@ -225,9 +226,8 @@ impl ClusterModel {
 
     /// Returns the latency and the outcome of a probe of a node's hypervisor.
     pub(super) fn probe_hypervisor(&self, name: &NodeName, kind: ProbeKind) -> (Duration, ProbeOutcome) {
-        let timeout = |stage, delay: Duration| {
-            (delay.min(kind.deadline()), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(stage)))
-        };
+        let timeout =
+            |stage, delay: Duration| (delay.min(kind.timeout()), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(stage)));
         let Some(hypervisor) = &self.hypervisor else { return timeout(TimeoutStage::Connect, CONNECT_TIMEOUT) };
         let (Some(guest), Some(host), Some(node)) =
             (hypervisor.guests.get(name), hypervisor.host(name), self.nodes.get(name))
@@ -237,13 +237,13 @@ impl ClusterModel {
         if host.down {
             // Another host of the cluster responds and reports this one as unreachable.
             if kind == ProbeKind::HypervisorVm && hypervisor.hosts.values().any(|host| !host.down) {
-                let no_route = ProbeFailure::Status { code: 595, detail: "No route to host".to_owned() };
+                let no_route = ProbeFailure::ErrorStatus { code: 595, detail: "No route to host".to_owned() };
                 return (PEER_PROXY_TIMEOUT, ProbeOutcome::Unhealthy(no_route));
             }
             return timeout(TimeoutStage::Connect, CONNECT_TIMEOUT);
         }
         if host.api_hung {
-            return timeout(TimeoutStage::Response, kind.deadline());
+            return timeout(TimeoutStage::Response, kind.timeout());
         }
         if kind == ProbeKind::HypervisorHost {
             let facts = self.host_facts(hypervisor, &guest.host, host);
@@ -265,7 +265,8 @@ impl ClusterModel {
         }
         let guests_on_host = || hypervisor.guests.iter().filter(|(_, guest)| guest.host == name);
         let nodes: Vec<&SimulatedNode> = guests_on_host().filter_map(|(node, _)| self.nodes.get(node)).collect();
-        let running = u64::try_from(nodes.iter().filter(|node| node.machine != MachineState::Off).count()).unwrap_or(0);
+        let running =
+            u64::try_from(nodes.iter().filter(|node| node.machine_state != MachineState::Off).count()).unwrap_or(0);
         let busy = host.busy || nodes.iter().any(|node| node.faults.lacks_cpu());
         let allocated_bytes = OTHERS_BYTES + running * GUEST_BYTES;
         let neighbour = |id: u64, cpus_used| GuestUsage {
@@ -273,23 +274,23 @@ impl ClusterModel {
             name: format!("worker{id}"),
             cpus_used,
             pressure_cpu_percent: None,
-            container: false,
-            can_be_limited: true,
+            is_container: false,
+            can_be_cpu_limited: true,
         };
         let backup = |(node, _): (&NodeName, &SimulatedGuest)| HostTask {
             kind: "vzdump".to_owned(),
-            guest: self.nodes.get(node).map(|node| VM_ID_BASE + node.number),
+            guest_id: self.nodes.get(node).map(|node| VM_ID_BASE + node.number),
         };
         HypervisorHost {
             cpu_percent: Some(if busy { 99.0 } else { 30.0 }),
-            cpus: Some(HOST_THREADS),
-            cpus_allocated: Some(OTHERS_THREADS + running * GUEST_THREADS + if busy { 4 * HOST_THREADS } else { 0 }),
+            cpu_thread_count: Some(HOST_THREADS),
+            allocated_vcpus: Some(OTHERS_THREADS + running * GUEST_THREADS + if busy { 4 * HOST_THREADS } else { 0 }),
             memory_total_bytes: Some(HOST_MEMORY_BYTES),
             memory_used_bytes: Some(allocated_bytes),
             memory_allocated_bytes: Some(allocated_bytes),
-            guests: if host.busy { vec![neighbour(1, 9.5), neighbour(2, 5.0)] } else { Vec::new() },
-            tasks: guests_on_host().filter(|(_, guest)| guest.lock.is_some()).map(backup).collect(),
-            other_hosts: hypervisor
+            busiest_guests: if host.busy { vec![neighbour(1, 9.5), neighbour(2, 5.0)] } else { Vec::new() },
+            running_tasks: guests_on_host().filter(|(_, guest)| guest.config_lock.is_some()).map(backup).collect(),
+            other_online_hosts: hypervisor
                 .hosts
                 .iter()
                 .filter(|(other_name, other_host)| **other_name != name && !other_host.down)
@@ -311,7 +312,7 @@ impl ClusterModel {
         let (Some(node), Some(guest)) = (self.nodes.get_mut(name), hypervisor.guests.get_mut(name)) else {
             return failed(1, format!("unknown node {name}"));
         };
-        if self.isolated || host.down {
+        if self.is_defib_isolated || host.down {
             return failed(1_000, format!("cannot connect to {} (connect-timeout)", guest.host));
         }
         if host.api_hung {
@@ -321,36 +322,36 @@ impl ClusterModel {
             );
         }
         let result = apply_vm_operation(node, guest, operation, now);
-        self.sync_hypervisor();
+        self.apply_host_states();
         result
     }
 }
 
 fn inject_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: VmFault, now: MonotonicTime) {
     match fault {
-        VmFault::Stopped { on_purpose } => {
+        VmFault::Stopped { by_operator: on_purpose } => {
             node.power_off(now);
-            guest.stopped_on_purpose = on_purpose;
-            guest.stopped_from_inside = false;
+            guest.stopped_by_operator = on_purpose;
+            guest.stopped_from_guest_os = false;
         }
-        VmFault::ShutDown if node.is_up() => {
+        VmFault::GuestShutdown if node.is_up() => {
             node.faults.shuts_down_at = Some(now + SHUTDOWN_DURATION);
-            guest.stopped_on_purpose = true;
-            guest.stopped_from_inside = true;
+            guest.stopped_by_operator = true;
+            guest.stopped_from_guest_os = true;
         }
-        VmFault::Backup => guest.lock = Some("backup".to_owned()),
+        VmFault::LockedByBackup => guest.config_lock = Some("backup".to_owned()),
         // A machine that is off cannot be paused, and a paused machine cannot hang.
-        VmFault::Halted(state) if node.machine != MachineState::Off => {
-            node.machine = state;
+        VmFault::Paused(state) if node.machine_state != MachineState::Off => {
+            node.machine_state = state;
             guest.was_reset = false;
         }
-        VmFault::Reset if node.machine != MachineState::Off => reset_paused(node, guest, now),
-        VmFault::Spinning if node.machine == MachineState::Up => {
-            node.machine = MachineState::Hung;
+        VmFault::PausedAndReset if node.machine_state != MachineState::Off => reset_paused(node, guest, now),
+        VmFault::GuestBusyLoop if node.machine_state == MachineState::Up => {
+            node.machine_state = MachineState::UserspaceHung;
             guest.spinning = true;
         }
-        VmFault::QemuHung if node.machine == MachineState::Up => {
-            node.machine = MachineState::Hung;
+        VmFault::QemuHung if node.machine_state == MachineState::Up => {
+            node.machine_state = MachineState::UserspaceHung;
             guest.qemu_hung = true;
         }
         _ => {}
@@ -360,18 +361,20 @@ fn inject_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: 
 /// Clears a VM fault, as an operator would.
 fn clear_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: VmFault, now: MonotonicTime) {
     match fault {
-        VmFault::Stopped { .. } | VmFault::ShutDown => {
-            guest.stopped_on_purpose = false;
-            guest.stopped_from_inside = false;
+        VmFault::Stopped { .. } | VmFault::GuestShutdown => {
+            guest.stopped_by_operator = false;
+            guest.stopped_from_guest_os = false;
             node.faults.shuts_down_at = None;
-            if node.machine == MachineState::Off {
+            if node.machine_state == MachineState::Off {
                 node.reboot(now);
             }
         }
-        VmFault::Backup => guest.lock = None,
-        VmFault::Halted(state) if node.machine == state => resume(node, guest, now),
-        VmFault::Reset if node.machine == MachineState::Paused => resume(node, guest, now),
-        VmFault::Spinning if node.machine == MachineState::Hung => node.machine = MachineState::Up,
+        VmFault::LockedByBackup => guest.config_lock = None,
+        VmFault::Paused(state) if node.machine_state == state => resume(node, guest, now),
+        VmFault::PausedAndReset if node.machine_state == MachineState::Paused => resume(node, guest, now),
+        VmFault::GuestBusyLoop if node.machine_state == MachineState::UserspaceHung => {
+            node.machine_state = MachineState::Up
+        }
         // The operator stops and starts the VM.
         VmFault::QemuHung if guest.qemu_hung => node.reboot(now),
         _ => {}
@@ -381,13 +384,13 @@ fn clear_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: V
 /// Resets a paused machine. Everything that ran in it is gone, and it stays paused until it is resumed.
 fn reset_paused(node: &mut SimulatedNode, guest: &mut SimulatedGuest, now: MonotonicTime) {
     node.reboot(now);
-    node.machine = MachineState::Paused;
+    node.machine_state = MachineState::Paused;
     guest.was_reset = true;
 }
 
 /// Resumes a machine. It continues where it was paused; after a reset it boots.
 fn resume(node: &mut SimulatedNode, guest: &mut SimulatedGuest, now: MonotonicTime) {
-    if std::mem::take(&mut guest.was_reset) { node.reboot(now) } else { node.machine = MachineState::Up }
+    if std::mem::take(&mut guest.was_reset) { node.reboot(now) } else { node.machine_state = MachineState::Up }
 }
 
 /// Applies an operation on a responsive host. Returns its duration and outcome.
@@ -401,7 +404,7 @@ fn apply_vm_operation(
     let refused = |reason: String| (Duration::from_secs(1), StepOutcome::Refused(reason));
     let done = |detail: &str| (Duration::from_millis(300), StepOutcome::Done(detail.to_owned()));
     // On Proxmox VE, the refusal is in the result of the task.
-    if let Some(lock) = &guest.lock
+    if let Some(lock) = &guest.config_lock
         && (operation != VmOperation::Resume || lock != "backup")
     {
         return refused(format!("VM is locked ({lock})"));
@@ -413,14 +416,16 @@ fn apply_vm_operation(
             StepOutcome::Refused(reason),
         );
     }
-    match (operation, node.machine) {
-        (VmOperation::Prioritise, _) => {
-            let before = std::mem::replace(&mut guest.cpu_units, PRIORITY_CPU_UNITS);
-            done(&format!("cpuunits {before} → {PRIORITY_CPU_UNITS}; undo with `qm set {id} --cpuunits {before}`"))
+    match (operation, node.machine_state) {
+        (VmOperation::RaiseCpuWeight, _) => {
+            let before = std::mem::replace(&mut guest.cpu_units, CONTROL_PLANE_CPU_WEIGHT);
+            done(&format!(
+                "cpuunits {before} → {CONTROL_PLANE_CPU_WEIGHT}; undo with `qm set {id} --cpuunits {before}`"
+            ))
         }
         (VmOperation::Start, MachineState::Off) => {
-            guest.stopped_on_purpose = false;
-            guest.stopped_from_inside = false;
+            guest.stopped_by_operator = false;
+            guest.stopped_from_guest_os = false;
             guest.was_reset = false;
             node.reboot(now);
             done("started")
@@ -438,7 +443,7 @@ fn apply_vm_operation(
             done("reset")
         }
         // The CPUs are reset but stay halted.
-        (VmOperation::Reset, MachineState::DiskFailed) => done("reset"),
+        (VmOperation::Reset, MachineState::PausedOnDiskError) => done("reset"),
         (VmOperation::Reset, _) => {
             node.reboot(now);
             done("reset")
@@ -447,22 +452,24 @@ fn apply_vm_operation(
 }
 
 fn vm_facts(guest: &SimulatedGuest, node: &SimulatedNode) -> VirtualMachine {
-    let state = match node.machine {
+    let state = match node.machine_state {
         MachineState::Off => VmState::Stopped,
         MachineState::Paused if guest.was_reset => VmState::Prelaunch,
         MachineState::Paused => VmState::Paused,
-        MachineState::DiskFailed => VmState::IoError,
-        MachineState::Up | MachineState::Frozen | MachineState::Hung | MachineState::Booting(_) => VmState::Running,
+        MachineState::PausedOnDiskError => VmState::IoError,
+        MachineState::Up | MachineState::KernelFrozen | MachineState::UserspaceHung | MachineState::BootingUntil(_) => {
+            VmState::Running
+        }
     };
-    let cpu_percent = match node.machine {
+    let cpu_percent = match node.machine_state {
         MachineState::Up if node.faults.lacks_cpu() => Some(12.0),
         MachineState::Up => Some(20.0),
-        MachineState::Booting(_) => Some(60.0),
-        MachineState::Hung if guest.spinning => Some(100.0),
-        MachineState::Hung | MachineState::Frozen => Some(0.2),
-        MachineState::Off | MachineState::Paused | MachineState::DiskFailed => None,
+        MachineState::BootingUntil(_) => Some(60.0),
+        MachineState::UserspaceHung if guest.spinning => Some(100.0),
+        MachineState::UserspaceHung | MachineState::KernelFrozen => Some(0.2),
+        MachineState::Off | MachineState::Paused | MachineState::PausedOnDiskError => None,
     };
-    let stopped_by = if guest.stopped_on_purpose && !guest.stopped_from_inside {
+    let stopped_by = if guest.stopped_by_operator && !guest.stopped_from_guest_os {
         VmStopInitiator::User(OPERATOR_USER.to_owned())
     } else {
         VmStopInitiator::Guest
@@ -474,11 +481,11 @@ fn vm_facts(guest: &SimulatedGuest, node: &SimulatedNode) -> VirtualMachine {
         qmp_responds: if off { None } else { Some(!guest.qemu_hung) },
         stopped_by: if off { Some(stopped_by) } else { None },
         state,
-        lock: guest.lock.clone(),
-        task: guest.lock.as_ref().map(|_| "vzdump".to_owned()),
+        config_lock: guest.config_lock.clone(),
+        running_task: guest.config_lock.as_ref().map(|_| "vzdump".to_owned()),
         cpu_units: Some(guest.cpu_units),
         cpu_units_default: Some(DEFAULT_CPU_UNITS),
-        neighbour_cpu_units: Some(DEFAULT_CPU_UNITS),
+        max_neighbour_cpu_units: Some(DEFAULT_CPU_UNITS),
         cpu_percent,
         pressure_cpu_percent: cpu_percent.map(|_| if node.faults.lacks_cpu() { 85.0 } else { 1.0 }),
         memory_bytes: Some(node.memory_bytes),
@@ -492,8 +499,8 @@ mod tests {
     use crate::vip::VipMode;
 
     fn new_model(colocated: usize) -> ClusterModel {
-        let mut model = ClusterModel::healthy(3, VipMode::KubeVip, 5).on_hypervisor(colocated);
-        model.advance(MonotonicTime(10_000));
+        let mut model = ClusterModel::healthy(3, VipMode::KubeVip, 5).with_hypervisor(colocated);
+        model.advance_to(MonotonicTime(10_000));
         model
     }
 
@@ -511,25 +518,25 @@ mod tests {
     #[test]
     fn operations_repair_vm_and_backup_lock_allows_only_resume() {
         let cases = [
-            (VmFault::Stopped { on_purpose: false }, VmOperation::Start),
-            (VmFault::Reset, VmOperation::Resume),
-            (VmFault::Spinning, VmOperation::Reset),
+            (VmFault::Stopped { by_operator: false }, VmOperation::Start),
+            (VmFault::PausedAndReset, VmOperation::Resume),
+            (VmFault::GuestBusyLoop, VmOperation::Reset),
         ];
         for (fault, operation) in cases {
             let mut model = new_model(1);
             model.set_vm_fault(&"cp1".to_owned(), fault, true);
             assert!(vm(&model, "cp1").describe_problem().is_some(), "{fault:?}");
-            model.set_vm_fault(&"cp1".to_owned(), VmFault::Backup, true);
+            model.set_vm_fault(&"cp1".to_owned(), VmFault::LockedByBackup, true);
             assert!(vm(&model, "cp1").active_operations().next().is_some(), "{operation:?}");
             let resumed = succeeds(&mut model, operation);
             assert_eq!(resumed, operation == VmOperation::Resume);
-            model.set_vm_fault(&"cp1".to_owned(), VmFault::Backup, false);
+            model.set_vm_fault(&"cp1".to_owned(), VmFault::LockedByBackup, false);
             assert!(resumed || succeeds(&mut model, operation), "{operation:?}");
-            model.advance(MonotonicTime(200_000));
+            model.advance_to(MonotonicTime(200_000));
             assert!(model.is_healthy() && vm(&model, "cp1").describe_problem().is_none(), "{operation:?}: {model:?}");
         }
         let mut model = new_model(1);
-        model.set_vm_fault(&"cp1".to_owned(), VmFault::Halted(MachineState::DiskFailed), true);
+        model.set_vm_fault(&"cp1".to_owned(), VmFault::Paused(MachineState::PausedOnDiskError), true);
         assert!(succeeds(&mut model, VmOperation::Resume) && vm(&model, "cp1").state == VmState::IoError);
     }
 
@@ -537,17 +544,17 @@ mod tests {
     fn reset_keeps_vm_paused_and_fails_on_hung_qemu() {
         let cp1 = "cp1".to_owned();
         let mut paused = new_model(1);
-        paused.set_vm_fault(&cp1, VmFault::Halted(MachineState::Paused), true);
+        paused.set_vm_fault(&cp1, VmFault::Paused(MachineState::Paused), true);
         assert!(succeeds(&mut paused, VmOperation::Reset) && vm(&paused, "cp1").state == VmState::Prelaunch);
-        paused.advance(MonotonicTime(200_000));
+        paused.advance_to(MonotonicTime(200_000));
         assert_eq!(vm(&paused, "cp1").state, VmState::Prelaunch, "it waits for ever");
         // A VM that is being backed up can be resumed.
-        paused.set_vm_fault(&cp1, VmFault::Backup, true);
+        paused.set_vm_fault(&cp1, VmFault::LockedByBackup, true);
         assert!(succeeds(&mut paused, VmOperation::Resume) && vm(&paused, "cp1").state == VmState::Running);
 
         let mut hung = new_model(1);
         hung.set_vm_fault(&cp1, VmFault::QemuHung, true);
-        assert!(vm(&hung, "cp1").qmp_responds == Some(false) && hung.nodes["cp1"].is_reachable());
+        assert!(vm(&hung, "cp1").qmp_responds == Some(false) && hung.nodes["cp1"].is_kernel_responsive());
         assert!(hung.probe_hypervisor(&cp1, ProbeKind::HypervisorVm).0 > Duration::from_secs(3));
         assert!(!succeeds(&mut hung, VmOperation::Reset) && !hung.nodes["cp1"].is_up());
     }
@@ -555,25 +562,25 @@ mod tests {
     #[test]
     fn higher_cpu_weight_ends_contention() {
         let mut model = new_model(1);
-        model.set_vm_fault(&"cp1".to_owned(), VmFault::Host(HostFault::Busy), true);
-        model.sync_hypervisor();
+        model.set_vm_fault(&"cp1".to_owned(), VmFault::Host(HostFault::CpuSaturated), true);
+        model.apply_host_states();
         assert!(model.nodes["cp1"].faults.lacks_cpu() && !model.nodes["cp2"].faults.lacks_cpu());
-        assert!(succeeds(&mut model, VmOperation::Prioritise) && !model.nodes["cp1"].faults.lacks_cpu());
+        assert!(succeeds(&mut model, VmOperation::RaiseCpuWeight) && !model.nodes["cp1"].faults.lacks_cpu());
     }
 
     #[test]
     fn host_reboot_restarts_vms_except_manually_stopped() {
         let mut model = new_model(2);
-        model.set_vm_fault(&"cp2".to_owned(), VmFault::Stopped { on_purpose: true }, true);
+        model.set_vm_fault(&"cp2".to_owned(), VmFault::Stopped { by_operator: true }, true);
         model.set_vm_fault(&"cp1".to_owned(), VmFault::Host(HostFault::Down), true);
-        model.sync_hypervisor();
-        assert!(["cp1", "cp2"].iter().all(|name| model.nodes[*name].machine == MachineState::Off));
+        model.apply_host_states();
+        assert!(["cp1", "cp2"].iter().all(|name| model.nodes[*name].machine_state == MachineState::Off));
         assert!(model.nodes["cp3"].is_up() && !succeeds(&mut model, VmOperation::Start));
         let (_, outcome) = model.probe_hypervisor(&"cp1".to_owned(), ProbeKind::HypervisorHost);
         assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect)));
         model.set_vm_fault(&"cp1".to_owned(), VmFault::Host(HostFault::Down), false);
-        model.advance(MonotonicTime(200_000));
-        assert!(model.nodes["cp1"].is_up() && model.nodes["cp2"].machine == MachineState::Off);
+        model.advance_to(MonotonicTime(200_000));
+        assert!(model.nodes["cp1"].is_up() && model.nodes["cp2"].machine_state == MachineState::Off);
         assert_eq!(vm(&model, "cp2").stopped_by, Some(VmStopInitiator::User(OPERATOR_USER.to_owned())));
     }
 }

@@ -9,8 +9,8 @@ pub mod fault;
 pub mod hypervisor;
 mod memory;
 pub mod metrics;
+pub mod model_events;
 pub mod node;
-pub mod observer;
 pub mod probes;
 pub mod rng;
 pub mod scenario;
@@ -21,7 +21,7 @@ pub mod world;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use defib_engine::observation::{LeaderLeases, NodeLeases, NodeName};
+use defib_engine::observation::{LeaderElectionLeases, NodeLeases, NodeName};
 use defib_engine::time::MonotonicTime;
 use etcd::SimulatedEtcd;
 use hypervisor::SimulatedHypervisor;
@@ -30,7 +30,7 @@ use rng::SplitMix64;
 use vip::{SimulatedVip, VipMode};
 
 /// The model moves in steps of this length.
-pub const STEP: Duration = Duration::from_millis(100);
+pub const MODEL_TIME_STEP: Duration = Duration::from_millis(100);
 
 /// The number of worker nodes.
 const WORKER_COUNT: u64 = 3;
@@ -45,24 +45,24 @@ pub struct ClusterModel {
     /// The nodes' hosts; `None` if there is no hypervisor that defib can probe.
     pub hypervisor: Option<SimulatedHypervisor>,
     /// Nodes that defib cannot reach.
-    pub hidden: BTreeSet<NodeName>,
+    pub unreachable_from_defib: BTreeSet<NodeName>,
     /// Nodes whose API server responses are lost on their way to defib.
-    pub blackholed: BTreeSet<NodeName>,
+    pub blackholed_apiservers: BTreeSet<NodeName>,
     /// Nodes for which defib's own probes hang.
-    pub stalled: BTreeSet<NodeName>,
+    pub nodes_with_hung_probes: BTreeSet<NodeName>,
     /// Pairs of nodes that cannot reach each other.
-    pub partitions: BTreeSet<(NodeName, NodeName)>,
+    pub partitioned_node_pairs: BTreeSet<(NodeName, NodeName)>,
     /// Nodes whose address leads to another node's machine.
-    pub misrouted: BTreeMap<NodeName, NodeName>,
+    pub misrouted_nodes: BTreeMap<NodeName, NodeName>,
     /// The API servers report that they are ready, but refuse the writes of kubelets.
-    pub writes_refused: bool,
+    pub refuses_kubelet_writes: bool,
     /// When each node last renewed its lease, workers included.
     leases: BTreeMap<NodeName, MonotonicTime>,
     flapping_worker: workers::FlappingWorker,
     /// defib reaches nothing at all, not even a network check address.
-    pub isolated: bool,
+    pub is_defib_isolated: bool,
     /// Kubelets probe their API servers, as kubeadm's and Talos 1.14's do.
-    pub liveness_probes: bool,
+    pub has_liveness_probes: bool,
     /// Randomness of events.
     pub rng: SplitMix64,
     /// Randomness of response times. Separate, so that the cluster behaves the same however often defib probes it.
@@ -79,16 +79,16 @@ impl ClusterModel {
             etcd: SimulatedEtcd::with_leader("cp1".to_owned()),
             vip: SimulatedVip::held_by("cp1".to_owned(), vip_mode),
             hypervisor: None,
-            hidden: BTreeSet::new(),
-            blackholed: BTreeSet::new(),
-            stalled: BTreeSet::new(),
-            partitions: BTreeSet::new(),
-            misrouted: BTreeMap::new(),
-            writes_refused: false,
+            unreachable_from_defib: BTreeSet::new(),
+            blackholed_apiservers: BTreeSet::new(),
+            nodes_with_hung_probes: BTreeSet::new(),
+            partitioned_node_pairs: BTreeSet::new(),
+            misrouted_nodes: BTreeMap::new(),
+            refuses_kubelet_writes: false,
             leases: BTreeMap::new(),
             flapping_worker: workers::FlappingWorker::default(),
-            isolated: false,
-            liveness_probes: true,
+            is_defib_isolated: false,
+            has_liveness_probes: true,
             rng: SplitMix64::new(seed),
             latency_rng: SplitMix64::new(!seed),
             now: MonotonicTime(0),
@@ -96,7 +96,7 @@ impl ClusterModel {
     }
 
     /// The same cluster on a hypervisor with three hosts. The first host runs `colocated` of the nodes.
-    pub fn on_hypervisor(self, colocated: usize) -> ClusterModel {
+    pub fn with_hypervisor(self, colocated: usize) -> ClusterModel {
         let hypervisor = Some(SimulatedHypervisor::new(self.nodes.keys(), colocated));
         ClusterModel { hypervisor, ..self }
     }
@@ -107,25 +107,25 @@ impl ClusterModel {
     }
 
     /// Returns the node whose machine responds at `name`'s address.
-    pub fn resolve<'a>(&'a self, name: &'a NodeName) -> &'a NodeName {
-        self.misrouted.get(name).unwrap_or(name)
+    pub fn node_at_address_of<'a>(&'a self, name: &'a NodeName) -> &'a NodeName {
+        self.misrouted_nodes.get(name).unwrap_or(name)
     }
 
     /// Advances the time.
-    pub fn advance(&mut self, to: MonotonicTime) {
-        while self.now + STEP <= to {
-            self.now = self.now + STEP;
+    pub fn advance_to(&mut self, to: MonotonicTime) {
+        while self.now + MODEL_TIME_STEP <= to {
+            self.now = self.now + MODEL_TIME_STEP;
             let now = self.now;
-            self.etcd.advance(&self.nodes, &self.partitions, &mut self.rng, now);
-            let member_lost = self.etcd.majority.len() < self.nodes.len();
+            self.etcd.advance(&self.nodes, &self.partitioned_node_pairs, &mut self.rng, now);
+            let member_lost = self.etcd.quorum_members.len() < self.nodes.len();
             for (name, node) in &mut self.nodes {
-                let etcd_serving = self.etcd.is_serving(name);
+                let etcd_serving = self.etcd.serves_linearizable_reads(name);
                 if etcd_serving && member_lost {
                     node.counters.peer_send_failures += 1.0;
                 }
                 node.advance(etcd_serving, now);
-                if self.liveness_probes {
-                    node.probe_liveness(node.apiserver != ProcessState::Hung && etcd_serving, now);
+                if self.has_liveness_probes {
+                    node.run_liveness_probe(node.apiserver != ProcessState::Hung && etcd_serving, now);
                 }
             }
             self.renew_leases();
@@ -136,10 +136,10 @@ impl ClusterModel {
 
     /// Every kubelet that runs renews its lease through any API server that is ready.
     fn renew_leases(&mut self) {
-        if self.writes_refused || !self.nodes.keys().any(|name| self.is_ready(name)) {
+        if self.refuses_kubelet_writes || !self.nodes.keys().any(|name| self.is_apiserver_ready(name)) {
             return;
         }
-        let kubelet_runs = |node: &SimulatedNode| node.is_up() && !matches!(node.kubelet, ProcessState::Exited(_));
+        let kubelet_runs = |node: &SimulatedNode| node.is_up() && !matches!(node.kubelet, ProcessState::ExitedAt(_));
         let control_planes = self.nodes.iter().filter(|(_, node)| kubelet_runs(node)).map(|(name, _)| name.clone());
         let workers = (1..=WORKER_COUNT).map(|number| format!("worker{number}"));
         self.leases.extend(control_planes.chain(workers).map(|name| (name, self.now)));
@@ -148,40 +148,42 @@ impl ClusterModel {
     /// Which node leases are renewed, as etcd has them.
     pub(crate) fn node_leases(&self) -> NodeLeases {
         NodeLeases::from_renewal_ages(
-            self.leases.iter().map(|(name, renewed)| (self.now.since(*renewed), name.as_str())),
+            self.leases.iter().map(|(name, renewed)| (self.now.duration_since(*renewed), name.as_str())),
         )
     }
 
     /// The leases of the scheduler and the controller manager. In the model these never fail by themselves. They renew
     /// their leases while the API servers accept writes.
-    pub(crate) fn leaders(&self) -> LeaderLeases {
-        let ago = self.leases.get("worker1").map(|renewed| self.now.since(*renewed));
-        LeaderLeases { scheduler: ago, controller_manager: ago }
+    pub(crate) fn leader_election_leases(&self) -> LeaderElectionLeases {
+        let ago = self.leases.get("worker1").map(|renewed| self.now.duration_since(*renewed));
+        LeaderElectionLeases { scheduler_renewal_age: ago, controller_manager_renewal_age: ago }
     }
 
     /// Whether the API server of this node is ready.
-    pub fn is_ready(&self, name: &NodeName) -> bool {
-        self.nodes.get(name).is_some_and(|node| node.is_ready(self.etcd.is_serving(name), self.now))
+    pub fn is_apiserver_ready(&self, name: &NodeName) -> bool {
+        self.nodes
+            .get(name)
+            .is_some_and(|node| node.is_apiserver_ready(self.etcd.serves_linearizable_reads(name), self.now))
     }
 
     /// Whether users reach the cluster at its VIP.
-    pub fn is_serving(&self) -> bool {
-        self.vip.holder.as_ref().is_some_and(|holder| self.is_ready(holder))
+    pub fn is_serving_at_vip(&self) -> bool {
+        self.vip.holder.as_ref().is_some_and(|holder| self.is_apiserver_ready(holder))
     }
 
     /// Whether users reach the cluster, and their writes are accepted.
     pub fn accepts_writes(&self) -> bool {
-        self.is_serving() && !self.nodes.values().any(|node| node.faults.no_space)
+        self.is_serving_at_vip() && !self.nodes.values().any(|node| node.faults.etcd_quota_reached)
     }
 
     /// Whether the cluster is healthy and needs no operator attention.
     pub fn is_healthy(&self) -> bool {
-        self.is_serving()
-            && self.nodes.keys().all(|name| self.is_ready(name))
+        self.is_serving_at_vip()
+            && self.nodes.keys().all(|name| self.is_apiserver_ready(name))
             && self
                 .nodes
                 .values()
-                .all(|node| node.kubelet.is_running() && !node.faults.no_space && !node.faults.runtime_hangs)
+                .all(|node| node.kubelet.is_running() && !node.faults.etcd_quota_reached && !node.faults.runtime_hangs)
     }
 }
 
@@ -194,34 +196,34 @@ mod tests {
         for vip_mode in [VipMode::KubeVip, VipMode::Talos] {
             let mut model = ClusterModel::healthy(3, vip_mode, 7);
             for second in 1..600 {
-                model.advance(MonotonicTime(second * 1_000));
+                model.advance_to(MonotonicTime(second * 1_000));
                 assert!(second < 4 || model.is_healthy(), "{vip_mode:?} at {second} s: {model:?}");
             }
-            assert_eq!(model.etcd.term, 2);
+            assert_eq!(model.etcd.raft_term, 2);
         }
     }
 
     #[test]
     fn incident_a_recovers_slowly_without_repair() {
         let mut model = ClusterModel::healthy(3, VipMode::KubeVip, 1);
-        model.advance(MonotonicTime(10_000));
+        model.advance_to(MonotonicTime(10_000));
         let freeze = |model: &mut ClusterModel, name: &str, machine| {
             if let Some(node) = model.nodes.get_mut(name) {
-                node.machine = machine;
+                node.machine_state = machine;
             }
         };
-        freeze(&mut model, "cp3", node::MachineState::Frozen);
+        freeze(&mut model, "cp3", node::MachineState::KernelFrozen);
         if let Some(node) = model.nodes.get_mut("cp2") {
             node.etcd = ProcessState::Hung;
         }
-        model.advance(MonotonicTime(500_000));
-        assert!(!model.is_serving());
+        model.advance_to(MonotonicTime(500_000));
+        assert!(!model.is_serving_at_vip());
         if let Some(node) = model.nodes.get_mut("cp2") {
-            node.etcd = ProcessState::Running(MonotonicTime(500_000));
+            node.etcd = ProcessState::RunningSince(MonotonicTime(500_000));
         }
         let recovered_at = (500..1_200).find(|second| {
-            model.advance(MonotonicTime(second * 1_000));
-            model.is_serving()
+            model.advance_to(MonotonicTime(second * 1_000));
+            model.is_serving_at_vip()
         });
         assert!(recovered_at.is_some_and(|second| second > 520), "{recovered_at:?}");
     }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{APISERVER, KernelLog, MemoryConsumer, OomKill, OomReport, OomScope};
+use defib_engine::observation::{APISERVER_POD_NAME, KernelLog, MemoryConsumer, OomKill, OomReport, OomScope};
 use defib_engine::time::MonotonicTime;
 
 use crate::node::SimulatedNode;
@@ -13,8 +13,8 @@ use crate::node::SimulatedNode;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 /// A machine's memory: by default, when too small, and after an operator enlarged it.
-pub(super) const DEFAULT_BYTES: u64 = 8 * GIB;
-pub(super) const SMALL_BYTES: u64 = 3 * GIB;
+pub(super) const DEFAULT_MEMORY_BYTES: u64 = 8 * GIB;
+pub(super) const UNDERSIZED_MEMORY_BYTES: u64 = 3 * GIB;
 pub(super) const ENLARGED_BYTES: u64 = 5 * GIB;
 /// The free memory of a small machine before its API server grows.
 const SMALL_FREE_BYTES: u64 = GIB;
@@ -25,7 +25,7 @@ const MAX_OOM_KILLS: usize = 32;
 
 /// The table of tasks at a kill, the largest first: name, MiB, `oom_score_adj`.
 const TASKS: [(&str, u64, i64); 6] = [
-    (APISERVER, 1_536, 827),
+    (APISERVER_POD_NAME, 1_536, 827),
     ("etcd", 410, -998),
     ("prometheus", 330, 914),
     ("kube-controller", 190, 914),
@@ -39,19 +39,19 @@ const FIRST_VICTIMS: [usize; 3] = [0, 2, 3];
 
 impl SimulatedNode {
     /// Makes the machine too small for its workload, or enlarges it as an operator would.
-    pub(super) fn set_small(&mut self, small: bool, now: MonotonicTime) {
-        self.faults.small_since = if small { Some(now) } else { None };
-        self.memory_bytes = if small { SMALL_BYTES } else { self.memory_bytes.max(ENLARGED_BYTES) };
+    pub(super) fn set_memory_undersized(&mut self, small: bool, now: MonotonicTime) {
+        self.faults.memory_undersized_since = if small { Some(now) } else { None };
+        self.memory_bytes = if small { UNDERSIZED_MEMORY_BYTES } else { self.memory_bytes.max(ENLARGED_BYTES) };
     }
 
     pub(super) fn memory_available_bytes(&self, now: MonotonicTime) -> u64 {
-        match self.oom_at() {
+        match self.next_oom_kill_at() {
             _ if self.faults.low_memory => GIB / 10,
             None => self.memory_bytes.saturating_sub(USED_BYTES).max(SMALL_FREE_BYTES),
             Some(at) => {
                 // The free memory falls evenly to zero. Then the kernel kills the largest process.
                 let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).max(1);
-                let remaining = millis(at.since(now));
+                let remaining = millis(at.duration_since(now));
                 let total = millis(self.time_to_oom());
                 SMALL_FREE_BYTES / total * remaining.min(total)
             }
@@ -60,30 +60,33 @@ impl SimulatedNode {
 
     /// The kernel logs that it kills the API server.
     pub(super) fn log_oom_kill(&mut self, now: MonotonicTime) {
-        if self.oom_kills.len() == MAX_OOM_KILLS {
-            self.oom_kills.remove(0);
+        if self.oom_kill_times.len() == MAX_OOM_KILLS {
+            self.oom_kill_times.remove(0);
         }
-        self.oom_kills.push(now);
+        self.oom_kill_times.push(now);
     }
 
     /// Returns the OOM kills since boot. As with the real probe, the newest one carries the kernel's report.
     pub(super) fn kernel_log(&self, now: MonotonicTime) -> KernelLog {
         let kill = |at: &MonotonicTime| OomKill {
-            process: APISERVER.to_owned(),
+            process_name: APISERVER_POD_NAME.to_owned(),
             rss_bytes: TASKS[0].1 * MIB,
-            age: now.since(*at),
-            report: if self.oom_kills.last() == Some(at) { Some(oom_report()) } else { None },
+            age: now.duration_since(*at),
+            kernel_report: if self.oom_kill_times.last() == Some(at) { Some(oom_report()) } else { None },
         };
-        KernelLog { oom_kills: self.oom_kills.iter().map(kill).collect(), ..KernelLog::default() }
+        KernelLog { oom_kills: self.oom_kill_times.iter().map(kill).collect(), ..KernelLog::default() }
     }
 }
 
 fn oom_report() -> OomReport {
-    let consumers =
-        TASKS.map(|(name, mib, score_adj)| MemoryConsumer { name: name.to_owned(), bytes: mib * MIB, score_adj });
+    let consumers = TASKS.map(|(name, mib, score_adj)| MemoryConsumer {
+        name: name.to_owned(),
+        resident_bytes: mib * MIB,
+        oom_score_adj: score_adj,
+    });
     OomReport {
         scope: OomScope::Machine,
-        limit_bytes: Some(SMALL_BYTES),
+        limit_bytes: Some(UNDERSIZED_MEMORY_BYTES),
         used_bytes: TASKS_MIB * MIB,
         kill_order: FIRST_VICTIMS.map(|row| consumers[row].clone()).into(),
         top_consumers: consumers.into(),

@@ -6,8 +6,8 @@ use defib_engine::observation::{
 use defib_engine::time::MonotonicTime;
 
 use crate::node::SimulatedNode;
-use crate::world::START_TIME;
-use crate::{ClusterModel, STEP};
+use crate::world::SIMULATION_START_TIME;
+use crate::{ClusterModel, MODEL_TIME_STEP};
 
 /// How often a member writes its log in one step.
 const WRITES_PER_STEP: f64 = 2.0;
@@ -32,8 +32,8 @@ pub struct NodeCounters {
 
 impl NodeCounters {
     /// Counts one step.
-    pub fn advance(&mut self, slow_disk: bool, starved: bool) {
-        let step_s = STEP.as_secs_f64();
+    pub fn advance_one_step(&mut self, slow_disk: bool, starved: bool) {
+        let step_s = MODEL_TIME_STEP.as_secs_f64();
         if slow_disk || starved {
             self.slow_writes += WRITES_PER_STEP;
             self.heartbeat_failures += 0.2;
@@ -52,7 +52,7 @@ impl ClusterModel {
         let member = |(name, node): (&NodeName, &SimulatedNode)| EtcdMember {
             id: node.number,
             name: name.clone(),
-            learner: false,
+            is_learner: false,
             peer_urls: vec![format!("https://{name}:2380")],
             client_urls: vec![format!("https://{name}:2379")],
         };
@@ -67,28 +67,28 @@ impl ClusterModel {
         let buckets = bounds.map(|bound| (bound, fast + if bound > 0.5 { slow } else { 0.0 })).collect();
         let writes = HistogramSample { buckets, sum: fast * 0.001 + slow * 0.5, count: fast + slow };
         EtcdMetrics {
-            fsync: writes.clone(),
-            commit: writes,
-            has_leader: Some(self.etcd.is_serving(name)),
+            wal_fsync_duration: writes.clone(),
+            backend_commit_duration: writes,
+            has_leader: Some(self.etcd.serves_linearizable_reads(name)),
             is_leader: Some(self.etcd.leader.as_ref() == Some(name)),
-            leader_changes: Some(to_f64(self.etcd.elections)),
+            leader_changes: Some(to_f64(self.etcd.election_count)),
             heartbeat_send_failures: Some(node.counters.heartbeat_failures.floor()),
             peer_sent_failures: Some(node.counters.peer_send_failures),
             // In the model, every lost member shows in the failed messages.
-            received_bytes: Vec::new(),
+            received_bytes_by_peer: Vec::new(),
             proposals_failed: Some(0.0),
-            slow_apply: Some(0.0),
-            peer_round_trip: HistogramSample::default(),
+            slow_apply_count: Some(0.0),
+            peer_round_trip_time: HistogramSample::default(),
             quota_bytes: Some(2.0e9),
-            db_size_bytes: Some(if node.faults.no_space { 2.0e9 } else { 4.0e7 }),
-            db_in_use_bytes: Some(if node.faults.no_space { 1.99e9 } else { 3.0e7 }),
+            db_size_bytes: Some(if node.faults.etcd_quota_reached { 2.0e9 } else { 4.0e7 }),
+            db_in_use_bytes: Some(if node.faults.etcd_quota_reached { 1.99e9 } else { 3.0e7 }),
             resident_bytes: None,
-            process_start_s: Some(to_f64(node.booted_at.0) / 1_000.0),
+            process_start_time_s: Some(to_f64(node.booted_at.0) / 1_000.0),
         }
     }
 
     fn boot_time_s(&self, node: &SimulatedNode) -> u64 {
-        let start_s = u64::try_from(START_TIME.0 / 1_000).unwrap_or(0);
+        let start_s = u64::try_from(SIMULATION_START_TIME.0 / 1_000).unwrap_or(0);
         if node.booted_at == MonotonicTime(0) { start_s - INITIAL_UPTIME_S } else { start_s + node.booted_at.0 / 1_000 }
     }
 
@@ -98,24 +98,24 @@ impl ClusterModel {
             memory_total_bytes: node.memory_bytes,
             memory_available_bytes: node.memory_available_bytes(self.now),
             boot_time_s: self.boot_time_s(node),
-            cpu: CpuTimes {
+            cpu_times: CpuTimes {
                 user_s: counters.busy_s,
                 idle_s: counters.idle_s,
                 steal_s: counters.steal_s,
                 ..CpuTimes::default()
             },
-            load1: if node.faults.lacks_cpu() { 12.0 } else { 0.4 },
-            load5: 0.4,
-            load15: 0.4,
+            load_average_1m: if node.faults.lacks_cpu() { 12.0 } else { 0.4 },
+            load_average_5m: 0.4,
+            load_average_15m: 0.4,
             processes_running: 1,
             processes_blocked: 0,
             disks: Vec::new(),
             filesystems: vec![FilesystemUsage {
-                mounted_on: "/var".to_owned(),
+                mount_point: "/var".to_owned(),
                 size_bytes: 100 * GIB,
                 available_bytes: 60 * GIB,
             }],
-            watchdog: Some(true),
+            has_hardware_watchdog: Some(true),
             clock_offset_ms: Some(node.faults.clock_offset_ms),
             clock_uncertainty_ms: 2,
         }

@@ -39,30 +39,30 @@ const BOOT_DURATION: Duration = Duration::from_secs(45);
 pub enum MachineState {
     Up,
     /// Nothing runs, not even the kernel.
-    Frozen,
+    KernelFrozen,
     /// The kernel responds, but no process runs.
-    Hung,
+    UserspaceHung,
     /// Paused by the hypervisor until it is resumed.
     Paused,
     /// Paused by the hypervisor after a disk failure, until the disk is repaired.
-    DiskFailed,
+    PausedOnDiskError,
     Off,
     /// Booting until this time.
-    Booting(MonotonicTime),
+    BootingUntil(MonotonicTime),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProcessState {
     /// Running since this time.
-    Running(MonotonicTime),
+    RunningSince(MonotonicTime),
     /// Exited at this time.
-    Exited(MonotonicTime),
+    ExitedAt(MonotonicTime),
     Hung,
 }
 
 impl ProcessState {
     pub fn is_running(self) -> bool {
-        matches!(self, ProcessState::Running(_))
+        matches!(self, ProcessState::RunningSince(_))
     }
 }
 
@@ -76,42 +76,42 @@ pub struct NodeFaults {
     /// The API server exits 2 s after each start.
     pub apiserver_cannot_start: bool,
     /// The kubelet was stopped, so Talos does not start it again.
-    pub kubelet_stopped: bool,
+    pub is_kubelet_stopped: bool,
     /// The kubelet was not stopped on purpose: the caller of a Talos restart disconnected before Talos started it
     /// again.
-    pub kubelet_left_stopped: bool,
+    pub kubelet_restart_interrupted: bool,
     /// The hypervisor gives the node a tenth of the CPU that it needs.
-    pub starved: bool,
+    pub is_cpu_starved: bool,
     /// The hypervisor is overcommitted. Processes respond late, and etcd misses every heartbeat.
-    pub overcommitted: bool,
+    pub is_host_overcommitted: bool,
     /// The host has no free CPU time, and the node's share is no larger than that of other guests.
-    pub host_contended: bool,
-    /// Like `host_contended`, and the node gets almost no CPU time. etcd misses every heartbeat.
-    pub host_starves: bool,
+    pub is_host_cpu_saturated: bool,
+    /// Like `is_host_cpu_saturated`, and the node gets almost no CPU time. etcd misses every heartbeat.
+    pub is_starved_by_host: bool,
     /// An operator is shutting the node down from inside. It is off at this time.
     pub shuts_down_at: Option<MonotonicTime>,
     /// The node has had 3 GiB since this time. The kernel kills its API server whenever that has grown too large.
-    pub small_since: Option<MonotonicTime>,
+    pub memory_undersized_since: Option<MonotonicTime>,
     /// Almost all of its memory is in use.
     pub low_memory: bool,
     /// Its clock is wrong by this many milliseconds.
     pub clock_offset_ms: i64,
     /// Its database has reached its quota.
-    pub no_space: bool,
+    pub etcd_quota_reached: bool,
     /// It refuses defib's credentials.
     pub rejects_credentials: bool,
     /// Its API server's certificate has expired.
-    pub apiserver_expired: bool,
+    pub apiserver_cert_expired: bool,
     /// Its API server rejects requests because it has too many.
     pub apiserver_overloaded: bool,
     /// When its etcd's certificate expired.
-    pub etcd_expired_at: Option<MonotonicTime>,
+    pub etcd_cert_expired_at: Option<MonotonicTime>,
     /// An operator is upgrading the node. Its kubelet is stopping and starts nothing.
     pub upgrading: bool,
     /// Its container runtime hangs until it reboots. No pod starts or stops, and neither does the kubelet.
     pub runtime_hangs: bool,
     /// Until it reboots, no kubelet on it starts a static pod, not even a restarted kubelet.
-    pub pods_lost: bool,
+    pub static_pods_not_restarted: bool,
     /// The API server's image is missing, and no registry provides it.
     pub image_unavailable: bool,
 }
@@ -119,7 +119,7 @@ pub struct NodeFaults {
 impl NodeFaults {
     /// Whether other guests take the node's CPU time.
     pub fn lacks_cpu(&self) -> bool {
-        self.starved || self.overcommitted || self.host_contended
+        self.is_cpu_starved || self.is_host_overcommitted || self.is_host_cpu_saturated
     }
 }
 
@@ -129,32 +129,32 @@ pub struct SimulatedNode {
     pub number: u64,
     /// Whether one process is the kubelet, the API server and etcd, as on k3s.
     pub is_single_process: bool,
-    pub machine: MachineState,
+    pub machine_state: MachineState,
     /// When it last booted.
     pub booted_at: MonotonicTime,
     pub etcd: ProcessState,
     pub kubelet: ProcessState,
     /// When the kubelet last ran.
-    pub kubelet_ran_at: MonotonicTime,
+    pub kubelet_last_ran_at: MonotonicTime,
     /// The API server's container.
     pub apiserver: ProcessState,
     /// Why the last API server exited, according to its log.
-    pub exit_cause: ExitCause,
+    pub apiserver_exit_cause: ExitCause,
     /// The number of API server containers so far. Each gets its own name.
-    pub container_count: u64,
+    pub apiserver_container_count: u64,
     /// The agent that holds the VIP: kube-vip's container, or a part of Talos.
     pub vip_agent: ProcessState,
     /// The number of the agent's containers so far.
-    pub vip_agent_count: u64,
+    pub vip_agent_container_count: u64,
     /// The API server exits that count toward the kubelet's back-off.
     exit_count: u32,
     /// The kubelet's current back-off: its length, and when it began.
-    pub back_off: Option<(Duration, MonotonicTime)>,
+    pub apiserver_back_off: Option<(Duration, MonotonicTime)>,
     /// Since when the API server fails its liveness probe.
     liveness_failing_since: Option<MonotonicTime>,
     pub memory_bytes: u64,
     /// When its kernel killed the API server for lack of memory, since it booted.
-    pub(super) oom_kills: Vec<MonotonicTime>,
+    pub(super) oom_kill_times: Vec<MonotonicTime>,
     pub faults: NodeFaults,
     /// The counters behind the node's metrics.
     pub counters: NodeCounters,
@@ -166,21 +166,21 @@ impl SimulatedNode {
         SimulatedNode {
             number,
             is_single_process: false,
-            machine: MachineState::Up,
+            machine_state: MachineState::Up,
             booted_at: now,
-            etcd: ProcessState::Running(now),
-            kubelet: ProcessState::Running(now),
-            kubelet_ran_at: now,
-            apiserver: ProcessState::Running(now),
-            exit_cause: ExitCause::NoErrorLogged,
-            container_count: 1,
-            vip_agent: ProcessState::Running(now),
-            vip_agent_count: 1,
+            etcd: ProcessState::RunningSince(now),
+            kubelet: ProcessState::RunningSince(now),
+            kubelet_last_ran_at: now,
+            apiserver: ProcessState::RunningSince(now),
+            apiserver_exit_cause: ExitCause::NoErrorLogged,
+            apiserver_container_count: 1,
+            vip_agent: ProcessState::RunningSince(now),
+            vip_agent_container_count: 1,
             exit_count: 0,
-            back_off: None,
+            apiserver_back_off: None,
             liveness_failing_since: None,
-            memory_bytes: crate::memory::DEFAULT_BYTES,
-            oom_kills: Vec::new(),
+            memory_bytes: crate::memory::DEFAULT_MEMORY_BYTES,
+            oom_kill_times: Vec::new(),
             faults: NodeFaults::default(),
             counters: NodeCounters::default(),
         }
@@ -188,29 +188,29 @@ impl SimulatedNode {
 
     /// Whether the node's processes run.
     pub fn is_up(&self) -> bool {
-        self.machine == MachineState::Up
+        self.machine_state == MachineState::Up
     }
 
     /// Whether the node's kernel responds.
-    pub fn is_reachable(&self) -> bool {
-        matches!(self.machine, MachineState::Up | MachineState::Hung)
+    pub fn is_kernel_responsive(&self) -> bool {
+        matches!(self.machine_state, MachineState::Up | MachineState::UserspaceHung)
     }
 
     /// Whether the API server accepts connections.
-    pub fn is_listening(&self, now: MonotonicTime) -> bool {
+    pub fn is_apiserver_listening(&self, now: MonotonicTime) -> bool {
         match self.apiserver {
-            ProcessState::Running(since) => now.since(since) >= LISTENS_AFTER,
+            ProcessState::RunningSince(since) => now.duration_since(since) >= LISTENS_AFTER,
             ProcessState::Hung => true,
-            ProcessState::Exited(_) => false,
+            ProcessState::ExitedAt(_) => false,
         }
     }
 
     /// Whether the API server is ready.
-    pub fn is_ready(&self, etcd_serving: bool, now: MonotonicTime) -> bool {
-        let ProcessState::Running(since) = self.apiserver else { return false };
+    pub fn is_apiserver_ready(&self, etcd_serving: bool, now: MonotonicTime) -> bool {
+        let ProcessState::RunningSince(since) = self.apiserver else { return false };
         // An API server that connected to etcd before the certificate expired stays connected.
-        let connected = self.faults.etcd_expired_at.is_none_or(|expiry| since < expiry);
-        self.is_up() && now.since(since) >= READY_AFTER && connected && etcd_serving
+        let connected = self.faults.etcd_cert_expired_at.is_none_or(|expiry| since < expiry);
+        self.is_up() && now.duration_since(since) >= READY_AFTER && connected && etcd_serving
     }
 
     /// How long an API server can grow on a machine that is too small. It differs by node, so that the API servers do
@@ -220,25 +220,25 @@ impl SimulatedNode {
     }
 
     /// When the kernel will kill the current API server because of its memory use.
-    pub fn oom_at(&self) -> Option<MonotonicTime> {
-        let ProcessState::Running(since) = self.apiserver else { return None };
-        Some(self.faults.small_since?.max(since) + self.time_to_oom())
+    pub fn next_oom_kill_at(&self) -> Option<MonotonicTime> {
+        let ProcessState::RunningSince(since) = self.apiserver else { return None };
+        Some(self.faults.memory_undersized_since?.max(since) + self.time_to_oom())
     }
 
     /// Kills the etcd process. Talos restarts it.
     pub fn kill_etcd(&mut self, now: MonotonicTime) {
-        self.etcd = ProcessState::Exited(now);
+        self.etcd = ProcessState::ExitedAt(now);
     }
 
     pub fn kill_apiserver(&mut self, now: MonotonicTime) {
-        if let ProcessState::Running(since) = self.apiserver {
-            let back_off_reset = now.since(since) >= BACK_OFF_RESET_AFTER;
+        if let ProcessState::RunningSince(since) = self.apiserver {
+            let back_off_reset = now.duration_since(since) >= BACK_OFF_RESET_AFTER;
             self.exit_count = if back_off_reset { 1 } else { self.exit_count + 1 };
         }
-        self.apiserver = ProcessState::Exited(now);
-        self.exit_cause = ExitCause::NoErrorLogged;
+        self.apiserver = ProcessState::ExitedAt(now);
+        self.apiserver_exit_cause = ExitCause::NoErrorLogged;
         self.liveness_failing_since = None;
-        self.back_off = None;
+        self.apiserver_back_off = None;
     }
 
     /// Kills the kubelet. Talos restarts it, unless an operator stopped it.
@@ -247,46 +247,46 @@ impl SimulatedNode {
             self.kill_etcd(now);
             self.kill_apiserver(now);
         }
-        self.kubelet = ProcessState::Exited(now);
+        self.kubelet = ProcessState::ExitedAt(now);
         self.exit_count = 0;
-        self.back_off = None;
+        self.apiserver_back_off = None;
     }
 
     /// Kills the agent that holds the VIP. The kubelet restarts it.
     pub fn kill_vip_agent(&mut self, now: MonotonicTime) {
-        self.vip_agent = ProcessState::Exited(now);
+        self.vip_agent = ProcessState::ExitedAt(now);
     }
 
     /// Restarts the kubelet, as Talos's `ServiceRestart` does, even if it was stopped.
     pub fn restart_kubelet(&mut self, now: MonotonicTime) {
         self.kill_kubelet(now);
-        self.kubelet = ProcessState::Running(now + Duration::from_millis(500));
-        self.faults.kubelet_stopped = false;
+        self.kubelet = ProcessState::RunningSince(now + Duration::from_millis(500));
+        self.faults.is_kubelet_stopped = false;
     }
 
     /// The caller of a restart disconnected after the stop, so Talos does not start the kubelet again.
     pub fn leave_kubelet_stopped(&mut self, now: MonotonicTime) {
         self.kill_kubelet(now);
-        self.faults.kubelet_stopped = true;
-        self.faults.kubelet_left_stopped = true;
+        self.faults.is_kubelet_stopped = true;
+        self.faults.kubelet_restart_interrupted = true;
     }
 
     /// Stops everything and reboots.
     pub fn reboot(&mut self, now: MonotonicTime) {
-        self.machine = MachineState::Booting(now + BOOT_DURATION);
+        self.machine_state = MachineState::BootingUntil(now + BOOT_DURATION);
         self.kill_kubelet(now);
-        self.etcd = ProcessState::Exited(now);
-        self.apiserver = ProcessState::Exited(now);
-        self.vip_agent = ProcessState::Exited(now);
+        self.etcd = ProcessState::ExitedAt(now);
+        self.apiserver = ProcessState::ExitedAt(now);
+        self.vip_agent = ProcessState::ExitedAt(now);
         self.faults.runtime_hangs = false;
-        self.faults.pods_lost = false;
-        self.oom_kills.clear();
+        self.faults.static_pods_not_restarted = false;
+        self.oom_kill_times.clear();
     }
 
     /// Stops everything and stays off.
     pub fn power_off(&mut self, now: MonotonicTime) {
         self.reboot(now);
-        self.machine = MachineState::Off;
+        self.machine_state = MachineState::Off;
     }
 
     /// Advances the time to `now`. `etcd_serving`: a linearizable read through this node's member succeeds.
@@ -295,107 +295,111 @@ impl SimulatedNode {
             self.faults.shuts_down_at = None;
             self.power_off(now);
         }
-        if let MachineState::Booting(until) = self.machine
+        if let MachineState::BootingUntil(until) = self.machine_state
             && now >= until
         {
-            self.machine = MachineState::Up;
+            self.machine_state = MachineState::Up;
             self.booted_at = now;
-            self.etcd = ProcessState::Running(now);
-            self.kubelet = ProcessState::Running(now);
+            self.etcd = ProcessState::RunningSince(now);
+            self.kubelet = ProcessState::RunningSince(now);
             // A boot starts every service, even one that an operator stopped.
-            self.faults.kubelet_stopped = false;
+            self.faults.is_kubelet_stopped = false;
         }
         if !self.is_up() {
             return;
         }
-        self.counters.advance(self.faults.slow_disk, self.faults.lacks_cpu());
+        self.counters.advance_one_step(self.faults.slow_disk, self.faults.lacks_cpu());
         self.advance_services(now);
         self.advance_apiserver(etcd_serving, now);
         self.advance_kubelet(now);
     }
 
     fn advance_services(&mut self, now: MonotonicTime) {
-        if let ProcessState::Exited(at) = self.etcd
-            && now.since(at) >= SERVICE_RESTART_DELAY
+        if let ProcessState::ExitedAt(at) = self.etcd
+            && now.duration_since(at) >= SERVICE_RESTART_DELAY
         {
-            let is_process_down = self.is_single_process && matches!(self.kubelet, ProcessState::Exited(_));
+            let is_process_down = self.is_single_process && matches!(self.kubelet, ProcessState::ExitedAt(_));
             let stays_down = self.faults.etcd_cannot_start || is_process_down;
-            self.etcd = if stays_down { ProcessState::Exited(now) } else { ProcessState::Running(now) };
+            self.etcd = if stays_down { ProcessState::ExitedAt(now) } else { ProcessState::RunningSince(now) };
         }
-        if let ProcessState::Exited(at) = self.kubelet
-            && now.since(at) >= SERVICE_RESTART_DELAY
-            && !self.faults.kubelet_stopped
+        if let ProcessState::ExitedAt(at) = self.kubelet
+            && now.duration_since(at) >= SERVICE_RESTART_DELAY
+            && !self.faults.is_kubelet_stopped
             && !self.faults.runtime_hangs
         {
-            self.kubelet = ProcessState::Running(now);
+            self.kubelet = ProcessState::RunningSince(now);
         }
         // Talos also reports a process that hangs as running.
-        if !matches!(self.kubelet, ProcessState::Exited(_)) {
-            self.kubelet_ran_at = now;
-            self.faults.kubelet_left_stopped = false;
+        if !matches!(self.kubelet, ProcessState::ExitedAt(_)) {
+            self.kubelet_last_ran_at = now;
+            self.faults.kubelet_restart_interrupted = false;
         }
     }
 
     fn advance_apiserver(&mut self, etcd_serving: bool, now: MonotonicTime) {
-        let ProcessState::Running(since) = self.apiserver else { return };
-        let age = now.since(since);
+        let ProcessState::RunningSince(since) = self.apiserver else { return };
+        let age = now.duration_since(since);
         let crashes_on_start = self.faults.apiserver_cannot_start && age >= Duration::from_secs(2);
         let etcd_timeout = !etcd_serving && age >= ETCD_CONNECT_TIMEOUT && age < ETCD_CONNECT_TIMEOUT * 2;
-        let out_of_memory = self.oom_at().is_some_and(|at| now >= at);
+        let out_of_memory = self.next_oom_kill_at().is_some_and(|at| now >= at);
         if out_of_memory {
             self.log_oom_kill(now);
         }
         if crashes_on_start || etcd_timeout || out_of_memory {
             self.kill_apiserver(now);
             // The other causes take effect after some time, and no log names them.
-            self.exit_cause =
-                if etcd_timeout && !crashes_on_start { ExitCause::Etcd } else { ExitCause::NoErrorLogged };
+            self.apiserver_exit_cause =
+                if etcd_timeout && !crashes_on_start { ExitCause::EtcdUnreachable } else { ExitCause::NoErrorLogged };
         }
     }
 
     fn advance_kubelet(&mut self, now: MonotonicTime) {
-        let ProcessState::Running(since) = self.kubelet else { return };
-        let starts_nothing = self.faults.upgrading || self.faults.runtime_hangs || self.faults.pods_lost;
-        if now.since(since) < KUBELET_SYNC_DELAY || now < since || starts_nothing {
+        let ProcessState::RunningSince(since) = self.kubelet else { return };
+        let starts_nothing =
+            self.faults.upgrading || self.faults.runtime_hangs || self.faults.static_pods_not_restarted;
+        if now.duration_since(since) < KUBELET_SYNC_DELAY || now < since || starts_nothing {
             return;
         }
-        if let ProcessState::Exited(exited_at) = self.vip_agent
-            && now.since(exited_at) >= back_off_after(1)
+        if let ProcessState::ExitedAt(exited_at) = self.vip_agent
+            && now.duration_since(exited_at) >= back_off_after(1)
         {
-            self.vip_agent = ProcessState::Running(now);
-            self.vip_agent_count += 1;
+            self.vip_agent = ProcessState::RunningSince(now);
+            self.vip_agent_container_count += 1;
         }
-        if let ProcessState::Exited(exited_at) = self.apiserver
+        if let ProcessState::ExitedAt(exited_at) = self.apiserver
             && !self.faults.image_unavailable
         {
-            let (length, started) = *self.back_off.get_or_insert((back_off_after(self.exit_count), exited_at));
-            if now.since(started) >= length {
-                self.apiserver = ProcessState::Running(now);
-                self.container_count += 1;
-                self.back_off = None;
+            let (length, started) =
+                *self.apiserver_back_off.get_or_insert((back_off_after(self.exit_count), exited_at));
+            if now.duration_since(started) >= length {
+                self.apiserver = ProcessState::RunningSince(now);
+                self.apiserver_container_count += 1;
+                self.apiserver_back_off = None;
                 self.liveness_failing_since = None;
             }
         }
     }
 
     /// The kubelet's liveness probe, if there is one.
-    pub fn probe_liveness(&mut self, healthy: bool, now: MonotonicTime) {
+    pub fn run_liveness_probe(&mut self, healthy: bool, now: MonotonicTime) {
         if !self.is_up()
             || !self.kubelet.is_running()
             || self.faults.runtime_hangs
-            || matches!(self.apiserver, ProcessState::Exited(_))
+            || matches!(self.apiserver, ProcessState::ExitedAt(_))
         {
             return;
         }
-        if healthy || matches!(self.apiserver, ProcessState::Running(since) if now.since(since) < READY_AFTER) {
+        if healthy
+            || matches!(self.apiserver, ProcessState::RunningSince(since) if now.duration_since(since) < READY_AFTER)
+        {
             self.liveness_failing_since = None;
             return;
         }
         let since = *self.liveness_failing_since.get_or_insert(now);
-        if now.since(since) >= LIVENESS_KILL_AFTER {
+        if now.duration_since(since) >= LIVENESS_KILL_AFTER {
             if self.apiserver == ProcessState::Hung {
                 // A hanging API server counts as one that ran.
-                self.apiserver = ProcessState::Running(since);
+                self.apiserver = ProcessState::RunningSince(since);
             }
             self.kill_apiserver(now);
         }
@@ -425,11 +429,11 @@ mod tests {
         let mut node = SimulatedNode::healthy(1, MonotonicTime(0));
         node.kill_apiserver(MonotonicTime(0));
         run_until(&mut node, 0, 300, false);
-        let (length, _) = node.back_off.unwrap();
+        let (length, _) = node.apiserver_back_off.unwrap();
         assert!(length >= Duration::from_secs(80), "{length:?}");
         node.restart_kubelet(MonotonicTime(300_000));
         run_until(&mut node, 300, 305, true);
-        assert!(node.is_ready(true, MonotonicTime(305_000)));
+        assert!(node.is_apiserver_ready(true, MonotonicTime(305_000)));
     }
 
     #[test]
@@ -438,7 +442,7 @@ mod tests {
         node.kill_kubelet(MonotonicTime(0));
         run_until(&mut node, 0, 6, true);
         assert!(node.kubelet.is_running());
-        node.faults.kubelet_stopped = true;
+        node.faults.is_kubelet_stopped = true;
         node.kill_kubelet(MonotonicTime(6_000));
         run_until(&mut node, 6, 60, true);
         assert!(!node.kubelet.is_running());
@@ -453,22 +457,24 @@ mod tests {
             node.kill_vip_agent(MonotonicTime(0));
             run_until(&mut node, 0, 60, true);
             assert!(
-                !node.is_ready(true, MonotonicTime(60_000)) && !node.vip_agent.is_running() && node.back_off.is_none()
+                !node.is_apiserver_ready(true, MonotonicTime(60_000))
+                    && !node.vip_agent.is_running()
+                    && node.apiserver_back_off.is_none()
             );
             node.restart_kubelet(MonotonicTime(60_000));
             run_until(&mut node, 60, 70, true);
             node
         };
         let wedged = restart_after(|node| node.kubelet = ProcessState::Hung);
-        assert!(wedged.is_ready(true, MonotonicTime(70_000)) && wedged.vip_agent.is_running());
-        for inject in
-            [(|node| node.faults.pods_lost = true) as fn(&mut SimulatedNode), |node| node.faults.runtime_hangs = true]
-        {
+        assert!(wedged.is_apiserver_ready(true, MonotonicTime(70_000)) && wedged.vip_agent.is_running());
+        for inject in [(|node| node.faults.static_pods_not_restarted = true) as fn(&mut SimulatedNode), |node| {
+            node.faults.runtime_hangs = true
+        }] {
             let mut node = restart_after(inject);
-            assert!(!node.is_ready(true, MonotonicTime(70_000)));
+            assert!(!node.is_apiserver_ready(true, MonotonicTime(70_000)));
             node.reboot(MonotonicTime(70_000));
             run_until(&mut node, 70, 125, true);
-            assert!(node.is_ready(true, MonotonicTime(125_000)) && node.vip_agent.is_running());
+            assert!(node.is_apiserver_ready(true, MonotonicTime(125_000)) && node.vip_agent.is_running());
         }
     }
 }

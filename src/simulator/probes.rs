@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use defib_engine::action::RestartableContainer;
 use defib_engine::observation::{
-    APISERVER, ApiserverStatus, BootStage, ContainerExit, CrashLoopBackOff, EtcdStatus, KubeletLog, MachineIdentity,
-    NodeName, NodeService, NodeServices, PodContainer, PodStartFailure, PodStartProblem, ProbeData, ProbeFailure,
-    ProbeKind, ProbeOutcome, ProbeRequirement, ProbeTarget, ServiceRole, TimeoutStage, TlsFault, UnknownCause,
-    VipStatus,
+    APISERVER_POD_NAME, ApiserverStatus, BootStage, ContainerExit, CrashLoopBackOff, EtcdStatus, KubeletLog,
+    MachineIdentity, NodeName, NodeService, NodeServices, PodContainer, PodStartFailure, PodStartProblem, ProbeData,
+    ProbeFailure, ProbeKind, ProbeOutcome, ProbeRequirement, ProbeTarget, ServiceRole, TimeoutStage, TlsFault,
+    UnknownCause, VipStatus,
 };
 use defib_engine::platform::talos;
 use defib_engine::time::{MonotonicTime, UnixMs};
@@ -15,7 +15,7 @@ use defib_engine::time::{MonotonicTime, UnixMs};
 use crate::ClusterModel;
 use crate::node::{ProcessState, SimulatedNode};
 use crate::vip::VipMode;
-use crate::world::START_TIME;
+use crate::world::SIMULATION_START_TIME;
 
 /// The interval at which the kubelet repeats its back-off log line.
 const BACK_OFF_LOG_INTERVAL: Duration = Duration::from_secs(14);
@@ -29,14 +29,14 @@ const SLOW_DISK_DELAY: Duration = Duration::from_millis(600);
 /// Whether this kind was added after the first seeds were stored. This kind and all later ones draw no random numbers
 /// and have their own rounds, so stored seeds still give the same result. A new kind is the last row of the table, so
 /// it is one of them.
-pub(super) fn is_newer_than_seeds(kind: ProbeKind) -> bool {
+pub(super) fn postdates_stored_seeds(kind: ProbeKind) -> bool {
     kind >= ProbeKind::BootStage
 }
 
 impl ClusterModel {
     /// Returns the latency and the outcome of a probe that is sent now.
     pub fn probe(&mut self, target: &ProbeTarget, kind: ProbeKind) -> (Duration, ProbeOutcome) {
-        let latency = if is_newer_than_seeds(kind) { 2 } else { self.latency_rng.between(1, 5) };
+        let latency = if postdates_stored_seeds(kind) { 2 } else { self.latency_rng.next_in_range(1, 5) };
         let latency = Duration::from_millis(latency);
         let (delay, outcome) = self.probe_outcome(target, kind);
         (latency + delay, outcome)
@@ -45,26 +45,26 @@ impl ClusterModel {
     fn probe_outcome(&self, target: &ProbeTarget, kind: ProbeKind) -> (Duration, ProbeOutcome) {
         let timeout = |stage| {
             let delay =
-                if stage == TimeoutStage::Connect { CONNECT_TIMEOUT.min(kind.deadline()) } else { kind.deadline() };
+                if stage == TimeoutStage::Connect { CONNECT_TIMEOUT.min(kind.timeout()) } else { kind.timeout() };
             (delay, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(stage)))
         };
-        if self.isolated {
+        if self.is_defib_isolated {
             return timeout(TimeoutStage::Connect);
         }
         match target {
             ProbeTarget::NetworkCheck(_) => (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::Canary)),
             ProbeTarget::Vip(_) => {
                 match self.vip.holder.as_ref().and_then(|name| Some((name, self.nodes.get(name)?))) {
-                    Some((name, _)) if self.hidden.contains(name) => timeout(TimeoutStage::Connect),
-                    Some((name, node)) if node.is_reachable() => self.probe_apiserver(name, node, kind),
+                    Some((name, _)) if self.unreachable_from_defib.contains(name) => timeout(TimeoutStage::Connect),
+                    Some((name, node)) if node.is_kernel_responsive() => self.probe_apiserver(name, node, kind),
                     _ => timeout(TimeoutStage::Connect),
                 }
             }
-            ProbeTarget::Node(_, name) if kind.spec().requires == ProbeRequirement::Hypervisor => {
+            ProbeTarget::Node(_, name) if kind.spec().config_requirement == ProbeRequirement::Hypervisor => {
                 self.probe_hypervisor(name, kind)
             }
-            ProbeTarget::Node(_, name) => match self.nodes.get_key_value(self.resolve(name)) {
-                Some((name, node)) if node.is_reachable() && !self.hidden.contains(name) => {
+            ProbeTarget::Node(_, name) => match self.nodes.get_key_value(self.node_at_address_of(name)) {
+                Some((name, node)) if node.is_kernel_responsive() && !self.unreachable_from_defib.contains(name) => {
                     if !node.is_up() {
                         return timeout(TimeoutStage::Response);
                     }
@@ -72,13 +72,13 @@ impl ClusterModel {
                 }
                 _ => timeout(TimeoutStage::Connect),
             },
-            ProbeTarget::Local(_) if kind == ProbeKind::Workers => {
-                (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::Workers(self.workers())))
+            ProbeTarget::LocalCredentials(_) if kind == ProbeKind::Workers => {
+                (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::Workers(self.worker_pool())))
             }
-            ProbeTarget::Local(_) if kind == ProbeKind::EtcdWorkloads => {
+            ProbeTarget::LocalCredentials(_) if kind == ProbeKind::EtcdWorkloads => {
                 (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::EtcdWorkloads(self.new_workloads())))
             }
-            ProbeTarget::Local(_) => (Duration::ZERO, ProbeOutcome::Healthy(kind.empty_facts())),
+            ProbeTarget::LocalCredentials(_) => (Duration::ZERO, ProbeOutcome::Healthy(kind.empty_probe_data())),
         }
     }
 
@@ -102,14 +102,14 @@ impl ClusterModel {
             ProbeKind::MachineMetrics => {
                 (delay, ProbeOutcome::Healthy(ProbeData::MachineMetrics(Box::new(self.machine_metrics(node)))))
             }
-            ProbeKind::EtcdMembers if self.etcd.is_serving(name) => {
+            ProbeKind::EtcdMembers if self.etcd.serves_linearizable_reads(name) => {
                 (delay, ProbeOutcome::Healthy(ProbeData::EtcdMembers(self.member_list())))
             }
             ProbeKind::EtcdMembers | ProbeKind::EtcdMetrics if !node.etcd.is_running() => {
                 self.probe_etcd(name, node, kind)
             }
             ProbeKind::EtcdMembers => {
-                (kind.deadline(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)))
+                (kind.timeout(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)))
             }
             ProbeKind::EtcdMetrics => {
                 (delay, ProbeOutcome::Healthy(ProbeData::EtcdMetrics(Box::new(self.etcd_metrics(name, node)))))
@@ -121,7 +121,9 @@ impl ClusterModel {
                 failed => failed,
             },
             ProbeKind::EtcdLeaders => match self.probe_etcd(name, node, ProbeKind::EtcdReadLinearizable) {
-                (_, ProbeOutcome::Healthy(_)) => (delay, ProbeOutcome::Healthy(ProbeData::EtcdLeaders(self.leaders()))),
+                (_, ProbeOutcome::Healthy(_)) => {
+                    (delay, ProbeOutcome::Healthy(ProbeData::EtcdLeaders(self.leader_election_leases())))
+                }
                 failed => failed,
             },
             ProbeKind::BootStage => (delay, ProbeOutcome::Healthy(ProbeData::BootStage(boot_stage(node)))),
@@ -129,30 +131,34 @@ impl ClusterModel {
                 (delay, ProbeOutcome::Healthy(ProbeData::MachineIdentity(machine_identity(name, node))))
             }
             // An API server responds to every other request as it does to `/readyz`.
-            _ if kind.spec().requires == ProbeRequirement::Kubernetes => match self.probe_apiserver(name, node, kind) {
-                (_, ProbeOutcome::Healthy(_)) => (delay, ProbeOutcome::Healthy(kind.empty_facts())),
-                failed => failed,
-            },
+            _ if kind.spec().config_requirement == ProbeRequirement::KubernetesCredential => {
+                match self.probe_apiserver(name, node, kind) {
+                    (_, ProbeOutcome::Healthy(_)) => (delay, ProbeOutcome::Healthy(kind.empty_probe_data())),
+                    failed => failed,
+                }
+            }
             // Nothing in the model changes these.
-            _ => (delay, ProbeOutcome::Healthy(kind.empty_facts())),
+            _ => (delay, ProbeOutcome::Healthy(kind.empty_probe_data())),
         }
     }
 
     fn probe_etcd(&self, name: &NodeName, node: &SimulatedNode, kind: ProbeKind) -> (Duration, ProbeOutcome) {
         match node.etcd {
-            ProcessState::Exited(_) => return (Duration::ZERO, ProbeOutcome::Unhealthy(ProbeFailure::Refused)),
-            ProcessState::Hung => {
-                return (kind.deadline(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+            ProcessState::ExitedAt(_) => {
+                return (Duration::ZERO, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
             }
-            ProcessState::Running(_) => {}
+            ProcessState::Hung => {
+                return (kind.timeout(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+            }
+            ProcessState::RunningSince(_) => {}
         }
-        if node.faults.etcd_expired_at.is_some() {
+        if node.faults.etcd_cert_expired_at.is_some() {
             return (Duration::ZERO, ProbeOutcome::Unhealthy(expired_certificate()));
         }
         let latency = if node.faults.slow_disk { SLOW_DISK_DELAY } else { Duration::from_millis(1) };
         match kind {
-            ProbeKind::EtcdReadLinearizable if !self.etcd.is_serving(name) => {
-                (kind.deadline(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)))
+            ProbeKind::EtcdReadLinearizable if !self.etcd.serves_linearizable_reads(name) => {
+                (kind.timeout(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)))
             }
             ProbeKind::EtcdReadLinearizable => (latency, ProbeOutcome::Healthy(ProbeData::EtcdRead { latency })),
             ProbeKind::EtcdReadSerializable => {
@@ -163,23 +169,23 @@ impl ClusterModel {
     }
 
     fn etcd_status(&self, name: &NodeName, node: &SimulatedNode) -> EtcdStatus {
-        let follows = self.etcd.is_serving(name) || self.etcd.peer_port_closed.contains(name);
+        let follows = self.etcd.serves_linearizable_reads(name) || self.etcd.closed_peer_port_members.contains(name);
         let leader = if follows { self.etcd.leader.as_ref() } else { None };
         let leader = leader.and_then(|leader| self.nodes.get(leader)).map_or(0, |node| node.number);
         let mut errors = Vec::new();
         if leader == 0 {
             errors.push("etcdserver: no leader".to_owned());
         }
-        if node.faults.no_space {
+        if node.faults.etcd_quota_reached {
             errors.push("memberID:1 alarm:NOSPACE".to_owned());
         }
         EtcdStatus {
             cluster_id: 1,
             member_id: node.number,
-            leader,
-            term: self.etcd.term,
-            index: self.etcd.index,
-            applied_index: self.etcd.index,
+            leader_id: leader,
+            raft_term: self.etcd.raft_term,
+            raft_index: self.etcd.commit_index,
+            raft_applied_index: self.etcd.commit_index,
             db_size_bytes: 40_000_000,
             db_in_use_bytes: 30_000_000,
             errors,
@@ -192,28 +198,31 @@ impl ClusterModel {
         if node.faults.rejects_credentials {
             return (Duration::ZERO, ProbeOutcome::Unknown(UnknownCause::Unauthorized("status 401".to_owned())));
         }
-        if !node.is_up() || node.apiserver == ProcessState::Hung || self.blackholed.contains(name) {
-            return (kind.deadline(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+        if !node.is_up() || node.apiserver == ProcessState::Hung || self.blackholed_apiservers.contains(name) {
+            return (kind.timeout(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
         }
-        if !node.is_listening(self.now) {
-            return (Duration::ZERO, ProbeOutcome::Unhealthy(ProbeFailure::Refused));
+        if !node.is_apiserver_listening(self.now) {
+            return (Duration::ZERO, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
         }
-        if node.faults.apiserver_expired {
+        if node.faults.apiserver_cert_expired {
             return (Duration::ZERO, ProbeOutcome::Unhealthy(expired_certificate()));
         }
         if node.faults.apiserver_overloaded {
-            let failure =
-                ProbeFailure::Status { code: 429, detail: "Too many requests, please try again later.".to_owned() };
+            let failure = ProbeFailure::ErrorStatus {
+                code: 429,
+                detail: "Too many requests, please try again later.".to_owned(),
+            };
             return (Duration::ZERO, ProbeOutcome::Unhealthy(failure));
         }
-        let ready = node.is_ready(self.etcd.is_serving(name), self.now);
+        let ready = node.is_apiserver_ready(self.etcd.serves_linearizable_reads(name), self.now);
         let certificate_sha256 = format!("{:064x}", node.number);
         if kind == ProbeKind::Vip {
             let certificate_not_after = Some(CERTIFICATE_EXPIRY);
-            let facts = VipStatus { ready, certificate_sha256, certificate_not_after, ..VipStatus::default() };
+            let facts =
+                VipStatus { is_ready: ready, certificate_sha256, certificate_not_after, ..VipStatus::default() };
             return (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::Vip(facts)));
         }
-        let failing_checks = match (ready, self.etcd.is_serving(name)) {
+        let failing_checks = match (ready, self.etcd.serves_linearizable_reads(name)) {
             (true, _) => Vec::new(),
             (false, true) => vec!["poststarthook/start-apiextensions-controllers".to_owned()],
             (false, false) => vec!["etcd".to_owned(), "etcd-readiness".to_owned()],
@@ -221,10 +230,10 @@ impl ClusterModel {
         let delay = if ready { Duration::ZERO } else { Duration::from_secs(2) };
         let certificate_not_after = Some(CERTIFICATE_EXPIRY);
         let facts = ApiserverStatus {
-            ready,
-            live: true,
+            is_ready: ready,
+            is_live: true,
             failing_checks,
-            latency: delay,
+            readyz_latency: delay,
             certificate_sha256,
             certificate_not_after,
         };
@@ -233,16 +242,16 @@ impl ClusterModel {
 
     /// The back-off that the kubelet's log shows. A hung kubelet logs nothing.
     fn logged_back_off(&self, node: &SimulatedNode) -> Option<CrashLoopBackOff> {
-        let (length, started) = node.back_off?;
+        let (length, started) = node.apiserver_back_off?;
         if length < Duration::from_secs(10) || !node.kubelet.is_running() {
             return None;
         }
-        let elapsed = self.now.since(started);
+        let elapsed = self.now.duration_since(started);
         let last_ms = elapsed.as_millis() % BACK_OFF_LOG_INTERVAL.as_millis();
         Some(CrashLoopBackOff {
-            length,
-            first_logged_ago: elapsed,
-            last_logged_ago: Duration::from_millis(u64::try_from(last_ms).unwrap_or(0)),
+            wait_duration: length,
+            first_log_line_age: elapsed,
+            last_log_line_age: Duration::from_millis(u64::try_from(last_ms).unwrap_or(0)),
         })
     }
 
@@ -250,10 +259,10 @@ impl ClusterModel {
         let back_off = self.logged_back_off(node);
         let pull_fails = node.faults.image_unavailable
             && node.kubelet.is_running()
-            && matches!(node.apiserver, ProcessState::Exited(_));
+            && matches!(node.apiserver, ProcessState::ExitedAt(_));
         let pod_failure = if pull_fails {
             Some(PodStartFailure {
-                kind: PodStartProblem::Image,
+                kind: PodStartProblem::ImageUnavailable,
                 message: "Back-off pulling image \"registry.k8s.io/kube-apiserver:v1.34.4\"".to_owned(),
                 age: Duration::ZERO,
             })
@@ -261,12 +270,14 @@ impl ClusterModel {
             None
         };
         let last_exit = match node.apiserver {
-            ProcessState::Exited(at) => {
-                Some(ContainerExit { cause: node.exit_cause, log_line: String::new(), age: self.now.since(at) })
-            }
+            ProcessState::ExitedAt(at) => Some(ContainerExit {
+                cause: node.apiserver_exit_cause,
+                log_line: String::new(),
+                age: self.now.duration_since(at),
+            }),
             _ => None,
         };
-        KubeletLog { back_off, pod_failure, last_exit }
+        KubeletLog { back_off, pod_start_failure: pod_failure, last_container_exit: last_exit }
     }
 }
 
@@ -282,7 +293,12 @@ fn boot_stage(node: &SimulatedNode) -> BootStage {
 
 fn machine_identity(name: &NodeName, node: &SimulatedNode) -> MachineIdentity {
     let member_id = if node.etcd.is_running() { Some(node.number) } else { None };
-    MachineIdentity { host_name: name.clone(), certificate_name: name.clone(), member_id, ..MachineIdentity::default() }
+    MachineIdentity {
+        host_name: name.clone(),
+        certificate_name: name.clone(),
+        etcd_member_id: member_id,
+        ..MachineIdentity::default()
+    }
 }
 
 fn expired_certificate() -> ProbeFailure {
@@ -291,41 +307,46 @@ fn expired_certificate() -> ProbeFailure {
 
 fn services(node: &SimulatedNode) -> NodeServices {
     let service = |id: &str, process: ProcessState, healthy: bool| {
-        talos::translate_service(NodeService {
+        talos::with_role_and_state(NodeService {
             id: id.to_owned(),
-            state_name: if matches!(process, ProcessState::Exited(_)) { "Finished" } else { "Running" }.to_owned(),
-            healthy: Some(healthy),
-            was_healthy: !matches!(process, ProcessState::Exited(_)),
+            state_name: if matches!(process, ProcessState::ExitedAt(_)) { "Finished" } else { "Running" }.to_owned(),
+            is_healthy: Some(healthy),
+            was_healthy_since_start: !matches!(process, ProcessState::ExitedAt(_)),
             ..NodeService::default()
         })
     };
     // When the running kubelet started, or when the last one exited.
     let ran = match node.kubelet {
-        ProcessState::Running(since) => since,
-        _ => node.kubelet_ran_at,
+        ProcessState::RunningSince(since) => since,
+        _ => node.kubelet_last_ran_at,
     };
-    let ran_at =
-        Some(UnixMs(START_TIME.0.saturating_add(node.faults.clock_offset_ms)).after(ran.since(MonotonicTime(0))));
+    let ran_at = Some(
+        UnixMs(SIMULATION_START_TIME.0.saturating_add(node.faults.clock_offset_ms))
+            .later_by(ran.duration_since(MonotonicTime(0))),
+    );
     let mut services = vec![
         if node.faults.upgrading {
-            talos::translate_service(NodeService {
+            talos::with_role_and_state(NodeService {
                 id: "kubelet".to_owned(),
                 state_name: "Stopping".to_owned(),
-                ran_at,
+                started_or_exited_at: ran_at,
                 ..NodeService::default()
             })
         } else {
             // The health check only tests whether the main loop runs, which it still does in a wedged kubelet.
-            NodeService { ran_at, ..service("kubelet", node.kubelet, !matches!(node.kubelet, ProcessState::Exited(_))) }
+            NodeService {
+                started_or_exited_at: ran_at,
+                ..service("kubelet", node.kubelet, !matches!(node.kubelet, ProcessState::ExitedAt(_)))
+            }
         },
         service("etcd", node.etcd, node.etcd.is_running()),
-        service("cri", ProcessState::Running(node.booted_at), !node.faults.runtime_hangs),
+        service("cri", ProcessState::RunningSince(node.booted_at), !node.faults.runtime_hangs),
     ];
     if node.is_single_process {
         services.retain(|service| service.role != ServiceRole::Etcd);
         services[0] = NodeService { id: "k3s".to_owned(), role: ServiceRole::AllInOne, ..services[0].clone() };
     }
-    NodeServices { version: "v1.13.2".to_owned(), services }
+    NodeServices { os_version: "v1.13.2".to_owned(), services }
 }
 
 /// The containers of the static pods. A VIP agent that hangs still has a running container. Talos's own agent has none.
@@ -335,13 +356,15 @@ fn containers(name: &NodeName, node: &SimulatedNode, vip_mode: VipMode) -> Vec<P
         pod: format!("kube-system/{component}-{name}"),
         pod_uid,
         id: format!("{component}-{number}"),
-        running: !matches!(process, ProcessState::Exited(_)),
+        is_running: !matches!(process, ProcessState::ExitedAt(_)),
     };
-    let apiserver = container(APISERVER, format!("uid-{}", node.number), node.container_count, node.apiserver);
+    let apiserver =
+        container(APISERVER_POD_NAME, format!("uid-{}", node.number), node.apiserver_container_count, node.apiserver);
     if vip_mode != VipMode::KubeVip {
         return vec![apiserver];
     }
     let name = RestartableContainer::KubeVip.name();
-    let kube_vip = container(name, format!("uid-{name}-{}", node.number), node.vip_agent_count, node.vip_agent);
+    let kube_vip =
+        container(name, format!("uid-{name}-{}", node.number), node.vip_agent_container_count, node.vip_agent);
     vec![apiserver, kube_vip]
 }

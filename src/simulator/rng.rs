@@ -18,18 +18,18 @@ impl SplitMix64 {
     }
 
     /// A number from `low` to `high`, both included; `low` if `high` is lower.
-    pub fn between(&mut self, low: u64, high: u64) -> u64 {
+    pub fn next_in_range(&mut self, low: u64, high: u64) -> u64 {
         low + self.next_u64() % (high.saturating_sub(low) + 1)
     }
 
     /// True in one of `n` draws on average.
-    pub fn one_in(&mut self, n: u64) -> bool {
+    pub fn chance_one_in(&mut self, n: u64) -> bool {
         self.next_u64().is_multiple_of(n.max(1))
     }
 
     /// Returns a random item; `None` if the slice is empty.
     pub fn choose<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
         let last = u64::try_from(items.len()).ok()?.checked_sub(1)?;
-        items.get(usize::try_from(self.between(0, last)).ok()?)
+        items.get(usize::try_from(self.next_in_range(0, last)).ok()?)
     }
 }

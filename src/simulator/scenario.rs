@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::ClusterModel;
 use crate::fault::{Fault, FaultKind};
-use crate::memory::SMALL_BYTES;
+use crate::memory::UNDERSIZED_MEMORY_BYTES;
 use crate::vip::VipMode;
 
 /// A single fault is cleared after this long. Faults that clear by themselves do so sooner.
@@ -24,9 +24,9 @@ const ESCALATION_DURATION: Duration = Duration::from_secs(1_500);
 #[derive(Clone, Debug)]
 pub struct ScenarioEvent {
     /// The time since the first event.
-    pub at: Duration,
+    pub offset_from_start: Duration,
     /// `true` if the faults are injected, `false` if they are cleared.
-    pub injects: bool,
+    pub injects_faults: bool,
     pub faults: Vec<Fault>,
     /// The event in one sentence.
     pub text: String,
@@ -34,7 +34,7 @@ pub struct ScenarioEvent {
 
 impl fmt::Display for ScenarioEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", if self.injects { "BREAK" } else { "FIX  " }, self.text)
+        write!(f, "{} {}", if self.injects_faults { "BREAK" } else { "FIX  " }, self.text)
     }
 }
 
@@ -47,15 +47,15 @@ pub struct Scenario {
     /// How the VIP is held.
     pub vip_mode: VipMode,
     /// How many nodes share the first host; `None` if there is no hypervisor that defib probes.
-    pub on_hypervisor: Option<usize>,
+    pub colocated_node_count: Option<usize>,
     /// The events, in order. The first is at time zero.
     pub events: Vec<ScenarioEvent>,
     /// The index of the event from which the recovery time is measured. From then on, nothing prevents recovery.
-    pub recovery_from: usize,
+    pub recovery_start_event_index: usize,
     /// The findings that defib must report.
     pub expected_findings: &'static [&'static str],
     /// An operator can prevent the outage, so the summary names the first step against its cause.
-    pub preventable: bool,
+    pub is_outage_preventable: bool,
 }
 
 impl Scenario {
@@ -64,42 +64,47 @@ impl Scenario {
         let mut model = ClusterModel::healthy(3, self.vip_mode, seed);
         // A machine that turns out too small has been so from the start.
         for fault in self.events.iter().flat_map(|event| &event.faults) {
-            if fault.kind == FaultKind::SmallMachine
+            if fault.kind == FaultKind::UndersizedMemory
                 && let Some(node) = model.nodes.get_mut(&fault.node)
             {
-                node.memory_bytes = SMALL_BYTES;
+                node.memory_bytes = UNDERSIZED_MEMORY_BYTES;
             }
         }
-        match self.on_hypervisor {
-            Some(colocated) => model.on_hypervisor(colocated),
+        match self.colocated_node_count {
+            Some(colocated) => model.with_hypervisor(colocated),
             None => model,
         }
     }
 
     /// The time from the first event to the last.
     pub fn duration(&self) -> Duration {
-        self.events.last().map_or(Duration::ZERO, |event| event.at)
+        self.events.last().map_or(Duration::ZERO, |event| event.offset_from_start)
     }
 
     /// The time from the first event to the one from which the recovery time is measured.
-    pub fn recovery_start(&self) -> Duration {
-        self.events.get(self.recovery_from).map_or(Duration::ZERO, |event| event.at)
+    pub fn recovery_start_offset(&self) -> Duration {
+        self.events.get(self.recovery_start_event_index).map_or(Duration::ZERO, |event| event.offset_from_start)
     }
 }
 
 /// Returns all scenarios: first the four with several events, then the single faults.
-pub fn all() -> Vec<Scenario> {
-    let faults = FaultKind::all().map(|(kind, name)| single_fault(kind, name));
+pub fn all_scenarios() -> Vec<Scenario> {
+    let faults = FaultKind::all_with_names().map(|(kind, name)| single_fault(kind, name));
     [incident_a(), incident_b(), back_off(), vip_lost()].into_iter().chain(faults).collect()
 }
 
-pub fn find(name: &str) -> Option<Scenario> {
-    all().into_iter().find(|scenario| scenario.name == name)
+pub fn find_scenario(name: &str) -> Option<Scenario> {
+    all_scenarios().into_iter().find(|scenario| scenario.name == name)
 }
 
 fn event(at_s: u64, injects: bool, kind: FaultKind, nodes: &[&str], text: &str) -> ScenarioEvent {
     let faults = nodes.iter().map(|node| Fault { kind, node: (*node).to_owned() }).collect();
-    ScenarioEvent { at: Duration::from_secs(at_s), injects, faults, text: text.to_owned() }
+    ScenarioEvent {
+        offset_from_start: Duration::from_secs(at_s),
+        injects_faults: injects,
+        faults,
+        text: text.to_owned(),
+    }
 }
 
 const ALL_NODES: &[&str] = &["cp1", "cp2", "cp3"];
@@ -112,34 +117,34 @@ fn incident_a() -> Scenario {
              down and one node freezes (based on a real outage on 2026-02-17)"
                 .to_owned(),
         vip_mode: VipMode::KubeVip,
-        on_hypervisor: Some(ALL_NODES.len()),
+        colocated_node_count: Some(ALL_NODES.len()),
         events: vec![
             event(
                 0,
                 true,
-                FaultKind::HostStarves,
+                FaultKind::HostStarvesGuest,
                 ALL_NODES,
                 "worker VMs saturate the host's CPU, starving cp1, cp2 and cp3",
             ),
             event(10, true, FaultKind::VmFrozen, &["cp3"], "cp3 freezes; only its kernel still responds"),
-            event(420, false, FaultKind::HostStarves, ALL_NODES, "the worker load drops, but cp3 stays frozen"),
+            event(420, false, FaultKind::HostStarvesGuest, ALL_NODES, "the worker load drops, but cp3 stays frozen"),
             event(900, false, FaultKind::VmFrozen, &["cp3"], "end of the scenario"),
         ],
-        recovery_from: 0,
+        recovery_start_event_index: 0,
         expected_findings: &["host-starved", "etcd-quorum-lost", "vip-lost"],
-        preventable: true,
+        is_outage_preventable: true,
     }
 }
 
 fn incident_b() -> Scenario {
-    let small = FaultKind::SmallMachine;
+    let small = FaultKind::UndersizedMemory;
     Scenario {
         name: "incident-b".to_owned(),
         description: "3 GiB nodes run out of memory, so the API servers are repeatedly OOM-killed; the API flaps \
                       until an operator adds memory (based on a real outage on 2025-04-22)"
             .to_owned(),
         vip_mode: VipMode::KubeVip,
-        on_hypervisor: Some(1),
+        colocated_node_count: Some(1),
         events: vec![
             event(
                 0,
@@ -151,14 +156,14 @@ fn incident_b() -> Scenario {
             ),
             event(900, false, small, ALL_NODES, "an operator resizes the nodes to 5 GiB"),
         ],
-        recovery_from: 1,
+        recovery_start_event_index: 1,
         expected_findings: &[
             "machine-memory-short",
             "apiserver-oom-killed",
             "apiserver-crash-looping",
             "nodes-flapping",
         ],
-        preventable: true,
+        is_outage_preventable: true,
     }
 }
 
@@ -169,15 +174,15 @@ fn back_off() -> Scenario {
             "etcd loses quorum for so long that the API servers are stuck in CrashLoopBackOff (based on a lab drill)"
                 .to_owned(),
         vip_mode: VipMode::KubeVip,
-        on_hypervisor: None,
+        colocated_node_count: None,
         events: vec![
-            event(0, true, FaultKind::FreezeMachine, &["cp3"], "cp3 freezes completely, including the kernel"),
+            event(0, true, FaultKind::FreezeKernel, &["cp3"], "cp3 freezes completely, including the kernel"),
             event(5, true, FaultKind::HangEtcd, &["cp2"], "etcd on cp2 hangs, so quorum is lost"),
             event(345, false, FaultKind::HangEtcd, &["cp2"], "etcd on cp2 recovers; cp3 stays frozen"),
         ],
-        recovery_from: 2,
+        recovery_start_event_index: 2,
         expected_findings: &["etcd-quorum-lost", "vip-lost"],
-        preventable: false,
+        is_outage_preventable: false,
     }
 }
 
@@ -189,14 +194,14 @@ fn vip_lost() -> Scenario {
                       clients must bypass the VIP until kube-vip is restarted"
             .to_owned(),
         vip_mode: VipMode::KubeVip,
-        on_hypervisor: None,
+        colocated_node_count: None,
         events: vec![
             event(0, true, dead, ALL_NODES, "kube-vip hangs on cp1, cp2 and cp3"),
             event(300, false, dead, ALL_NODES, "kube-vip recovers on any node where defib has not restarted it"),
         ],
-        recovery_from: 0,
+        recovery_start_event_index: 0,
         expected_findings: &["vip-lost"],
-        preventable: false,
+        is_outage_preventable: false,
     }
 }
 
@@ -207,8 +212,8 @@ fn fault_duration(kind: FaultKind) -> Duration {
         FaultKind::VmStopped | FaultKind::VmPaused | FaultKind::VmPrelaunch | FaultKind::VmFrozen => {
             SLOW_REPAIR_DURATION
         }
-        FaultKind::WedgeKubelet | FaultKind::HangRuntime => SLOW_REPAIR_DURATION,
-        FaultKind::LosePods => ESCALATION_DURATION,
+        FaultKind::StallKubelet | FaultKind::HangRuntime => SLOW_REPAIR_DURATION,
+        FaultKind::StaticPodsNotRestarted => ESCALATION_DURATION,
         _ => DEFAULT_FAULT_DURATION,
     }
 }
@@ -217,15 +222,15 @@ fn fault_duration(kind: FaultKind) -> Duration {
 /// those that only the hypervisor can show.
 fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
     match kind {
-        FaultKind::WedgeKubelet | FaultKind::LosePods => &["kubelet-wedged"],
+        FaultKind::StallKubelet | FaultKind::StaticPodsNotRestarted => &["kubelet-wedged"],
         FaultKind::HangRuntime => &["runtime-unhealthy"],
-        FaultKind::VmStopped | FaultKind::VmStoppedByOperator | FaultKind::VmShutDown => &["vm-stopped"],
+        FaultKind::VmStopped | FaultKind::VmStoppedByOperator | FaultKind::GuestShutdown => &["vm-stopped"],
         FaultKind::VmPaused | FaultKind::VmPrelaunch | FaultKind::VmDiskFailed => &["vm-paused"],
         FaultKind::VmFrozen => &["machine-frozen"],
         FaultKind::QemuHung => &["vm-hung"],
-        FaultKind::VmBackup => &["vm-busy"],
+        FaultKind::VmLockedByBackup => &["vm-busy"],
         FaultKind::HostDown => &["host-unreachable"],
-        FaultKind::HostBusy | FaultKind::HostStarves => &["host-starved"],
+        FaultKind::HostCpuSaturated | FaultKind::HostStarvesGuest => &["host-starved"],
         _ => &[],
     }
 }
@@ -234,10 +239,10 @@ fn single_fault(kind: FaultKind, name: &str) -> Scenario {
     let duration_s = fault_duration(kind).as_secs();
     // defib does not reboot a machine whose member leads etcd.
     let (node, role) = match kind {
-        FaultKind::LosePods | FaultKind::HangRuntime => ("cp2", "an etcd follower"),
+        FaultKind::StaticPodsNotRestarted | FaultKind::HangRuntime => ("cp2", "an etcd follower"),
         _ => ("cp1", "the VIP holder and etcd leader"),
     };
-    let revealing = kind.revealing_fault().map(|kind| Fault { kind, node: node.to_owned() });
+    let revealing = kind.fault_that_exposes_it().map(|kind| Fault { kind, node: node.to_owned() });
     let suffix = revealing.as_ref().map_or(String::new(), |fault| format!("; {}", fault.kind.description()));
     let mut injection = event(0, true, kind, &[node], &format!("{name} on {node}: {}{suffix}", kind.description()));
     injection.faults.extend(revealing);
@@ -245,14 +250,14 @@ fn single_fault(kind: FaultKind, name: &str) -> Scenario {
         name: name.to_owned(),
         description: format!("{}{suffix} (on {node}, {role})", kind.description()),
         vip_mode: VipMode::KubeVip,
-        on_hypervisor: if kind.is_hypervisor_fault() { Some(1) } else { None },
+        colocated_node_count: if kind.is_hypervisor_fault() { Some(1) } else { None },
         events: vec![
             injection,
             event(duration_s, false, kind, &[node], &format!("the simulation removes the fault {name} from {node}")),
         ],
-        recovery_from: 0,
+        recovery_start_event_index: 0,
         expected_findings: expected_findings(kind),
-        preventable: false,
+        is_outage_preventable: false,
     }
 }
 
@@ -262,17 +267,29 @@ mod tests {
 
     #[test]
     fn names_are_unique_events_are_ordered_and_expected_findings_exist() {
-        let scenarios = all();
+        let scenarios = all_scenarios();
         let names: std::collections::BTreeSet<_> = scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
         assert_eq!(names.len(), scenarios.len());
         for scenario in &scenarios {
-            assert!(scenario.events.first().is_some_and(|event| event.at.is_zero()), "{}", scenario.name);
-            assert!(scenario.events.windows(2).all(|pair| pair[0].at <= pair[1].at), "{}", scenario.name);
-            assert!(scenario.recovery_from < scenario.events.len(), "{}", scenario.name);
+            assert!(
+                scenario.events.first().is_some_and(|event| event.offset_from_start.is_zero()),
+                "{}",
+                scenario.name
+            );
+            assert!(
+                scenario.events.windows(2).all(|pair| pair[0].offset_from_start <= pair[1].offset_from_start),
+                "{}",
+                scenario.name
+            );
+            assert!(scenario.recovery_start_event_index < scenario.events.len(), "{}", scenario.name);
             for rule in scenario.expected_findings {
                 assert!(defib_engine::diagnosis::find_rule(rule).is_some(), "{}: {rule}", scenario.name);
             }
         }
-        assert!(find("incident-a").is_some() && find("kill-etcd").is_some() && find("nothing").is_none());
+        assert!(
+            find_scenario("incident-a").is_some()
+                && find_scenario("kill-etcd").is_some()
+                && find_scenario("nothing").is_none()
+        );
     }
 }

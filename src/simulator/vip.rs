@@ -27,7 +27,7 @@ pub enum VipMode {
 
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 /// How long kube-vip's lease lasts.
-pub const LEASE_DURATION: Duration = Duration::from_secs(15);
+pub const KUBE_VIP_LEASE_DURATION: Duration = Duration::from_secs(15);
 const SESSION_TTL: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
@@ -63,26 +63,26 @@ impl SimulatedVip {
         now: MonotonicTime,
     ) {
         let can_hold = |name: &NodeName| {
-            nodes.get(name).is_some_and(|node| can_hold_vip(self.mode, node, etcd.is_serving(name), now))
+            nodes.get(name).is_some_and(|node| can_hold_vip(self.mode, node, etcd.serves_linearizable_reads(name), now))
         };
         let agent_runs =
             |name: &NodeName| nodes.get(name).is_some_and(|node| node.is_up() && node.vip_agent.is_running());
         if can_hold(&self.owner) {
             self.renewed_at = now;
             self.holder = Some(self.owner.clone());
-            self.takeover_at = now + self.takeover_delay() + Duration::from_millis(rng.between(0, 2_000));
+            self.takeover_at = now + self.takeover_delay() + Duration::from_millis(rng.next_in_range(0, 2_000));
             return;
         }
         // A running agent gives the VIP up by itself. An agent that does not run leaves the VIP on its node.
         let agent_dead = nodes.get(&self.owner).is_some_and(|node| node.is_up() && !node.vip_agent.is_running());
         let releases = match self.mode {
-            VipMode::KubeVip => now.since(self.renewed_at) >= RENEW_DEADLINE && agent_runs(&self.owner),
+            VipMode::KubeVip => now.duration_since(self.renewed_at) >= RENEW_DEADLINE && agent_runs(&self.owner),
             VipMode::Talos => agent_runs(&self.owner),
         };
         if releases || agent_dead {
             self.holder = None;
             if self.mode == VipMode::Talos && releases {
-                self.takeover_at = self.takeover_at.min(now + Duration::from_millis(rng.between(1_000, 2_000)));
+                self.takeover_at = self.takeover_at.min(now + Duration::from_millis(rng.next_in_range(1_000, 2_000)));
             }
         }
         if now >= self.takeover_at {
@@ -97,7 +97,7 @@ impl SimulatedVip {
 
     fn takeover_delay(&self) -> Duration {
         match self.mode {
-            VipMode::KubeVip => LEASE_DURATION,
+            VipMode::KubeVip => KUBE_VIP_LEASE_DURATION,
             VipMode::Talos => SESSION_TTL,
         }
     }
@@ -107,12 +107,12 @@ impl SimulatedVip {
 fn can_hold_vip(mode: VipMode, node: &SimulatedNode, etcd_serving: bool, now: MonotonicTime) -> bool {
     let agent_runs = node.is_up() && node.vip_agent.is_running();
     match mode {
-        VipMode::KubeVip => agent_runs && node.is_ready(etcd_serving, now),
+        VipMode::KubeVip => agent_runs && node.is_apiserver_ready(etcd_serving, now),
         VipMode::Talos => {
             agent_runs
                 && etcd_serving
                 && node.kubelet.is_running()
-                && !matches!(node.apiserver, ProcessState::Exited(_))
+                && !matches!(node.apiserver, ProcessState::ExitedAt(_))
         }
     }
 }

@@ -20,7 +20,8 @@ impl ClusterModel {
     /// Counts the state changes of the first worker.
     pub(super) fn advance_workers(&mut self) {
         let small = self.small_since();
-        let lost = small.is_some_and(|since| self.now.since(since).as_secs() / FLAP_HALF_PERIOD.as_secs() % 2 == 1);
+        let lost =
+            small.is_some_and(|since| self.now.duration_since(since).as_secs() / FLAP_HALF_PERIOD.as_secs() % 2 == 1);
         self.flapping_worker.small = small.is_some();
         if lost != self.flapping_worker.is_lost() {
             self.flapping_worker.changes += 1;
@@ -31,44 +32,44 @@ impl ClusterModel {
     /// Returns incident B's monitoring stack, in the one probe result after it was installed.
     pub(crate) fn new_workloads(&self) -> NewWorkloads {
         let within = ProbeKind::EtcdWorkloads.interval();
-        let is_new = self.small_since().is_some_and(|since| self.now.since(since) < within);
+        let is_new = self.small_since().is_some_and(|since| self.now.duration_since(since) < within);
         let names = if is_new { vec!["Helm release monitoring/stack".to_owned()] } else { Vec::new() };
-        NewWorkloads { names, more: 0, within }
+        NewWorkloads { names, unnamed_count: 0, max_age: within }
     }
 
     fn small_since(&self) -> Option<MonotonicTime> {
-        self.nodes.values().filter_map(|node| node.faults.small_since).min()
+        self.nodes.values().filter_map(|node| node.faults.memory_undersized_since).min()
     }
 
-    pub(crate) fn workers(&self) -> WorkerPool {
+    pub(crate) fn worker_pool(&self) -> WorkerPool {
         let FlappingWorker { changes, changed_at, small } = self.flapping_worker;
         let lost = self.flapping_worker.is_lost();
-        let changed_ago = self.now.since(changed_at);
+        let changed_ago = self.now.duration_since(changed_at);
         let ago = if lost { changed_ago } else { changed_ago + FLAP_HALF_PERIOD };
-        let kill = OomKill { process: "kubelet".to_owned(), age: ago, ..OomKill::default() };
+        let kill = OomKill { process_name: "kubelet".to_owned(), age: ago, ..OomKill::default() };
         let machine = WorkerMachine {
             memory_total_bytes: if small { 2 * GIB } else { 4 * GIB },
             memory_available_bytes: if small { GIB / 4 } else { 2 * GIB },
-            booted_ago: WorkerPool::HISTORY_WINDOW,
+            uptime: WorkerPool::HISTORY_WINDOW,
             oom_kills: if small { vec![kill] } else { Vec::new() },
-            status_versions: Some((STATUS_VERSION, STATUS_VERSION + changes)),
+            first_and_latest_status_versions: Some((STATUS_VERSION, STATUS_VERSION + changes)),
         };
         let name = "worker1".to_owned();
         let address = Some("192.0.2.21".to_owned());
         let first = WorkerNode {
             name,
             address,
-            lost,
-            transitions: changes,
-            changed_ago,
+            is_lost: lost,
+            readiness_change_count: changes,
+            last_change_age: changed_ago,
             machine: Some(machine),
             ..WorkerNode::default()
         };
         let changed_recently = changes > 0 && changed_ago < WorkerPool::HISTORY_WINDOW;
         WorkerPool {
-            total: Some(WORKER_COUNT),
-            lost: lost.into(),
-            unhealthy: if changed_recently { vec![first] } else { Vec::new() },
+            total_count: Some(WORKER_COUNT),
+            lost_count: lost.into(),
+            unhealthy_workers: if changed_recently { vec![first] } else { Vec::new() },
             ..WorkerPool::default()
         }
     }

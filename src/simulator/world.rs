@@ -19,18 +19,18 @@ use defib_engine::observation::{
 };
 use defib_engine::platform::Platform;
 use defib_engine::playbook::Playbook;
-use defib_engine::time::schedule::ProbeSchedule;
+use defib_engine::time::probe_schedule::ProbeSchedule;
 use defib_engine::time::{MonotonicTime, UnixMs};
 
 use crate::ClusterModel;
 use crate::node::{ProcessState, SimulatedNode};
-use crate::probes::is_newer_than_seeds;
+use crate::probes::postdates_stored_seeds;
 use crate::vip::VipMode;
 
 /// The name of the modelled cluster.
-pub const CLUSTER: &str = "model";
+pub const MODEL_CLUSTER_NAME: &str = "model";
 /// The wall clock at tick 0: 2026-02-17, the day of incident A.
-pub const START_TIME: UnixMs = UnixMs(1_771_286_400_000);
+pub const SIMULATION_START_TIME: UnixMs = UnixMs(1_771_286_400_000);
 /// Always responds, unless defib is isolated.
 const NETWORK_CHECK_ADDRESS: &str = "192.0.2.254:53";
 
@@ -53,7 +53,7 @@ pub struct SimulatedStep {
 impl SimulatedStep {
     /// Whether the step stops or pauses its node's etcd. Invariants use this, not the table that the guards use.
     pub fn stops_etcd(&self) -> bool {
-        self.stops_everything() || matches!(self.action, Action::ReclaimSpace { .. })
+        self.stops_everything() || matches!(self.action, Action::ReclaimEtcdSpace { .. })
     }
 
     /// Whether the step stops its node's API server.
@@ -64,8 +64,8 @@ impl SimulatedStep {
 
     fn stops_everything(&self) -> bool {
         match self.action {
-            Action::RebootNode { .. } | Action::ReplaceMember { .. } => true,
-            Action::Vm { operation, .. } => operation == VmOperation::Reset,
+            Action::RebootNode { .. } | Action::ReplaceEtcdMember { .. } => true,
+            Action::OperateVm { operation, .. } => operation == VmOperation::Reset,
             Action::RestartService { .. } => self.on_single_process_node,
             _ => false,
         }
@@ -77,7 +77,7 @@ impl SimulatedStep {
 pub struct SimulatedWorld {
     pub model: ClusterModel,
     now: MonotonicTime,
-    /// The kinds that were added later are last and have their own rounds; see [`is_newer_than_seeds`].
+    /// The kinds that were added later are last and have their own rounds; see [`postdates_stored_seeds`].
     probes: Vec<(ProbeTarget, ProbeKind)>,
     /// The probes in flight, by index. `true` if requested again since.
     in_flight: BTreeMap<usize, bool>,
@@ -90,7 +90,7 @@ pub struct SimulatedWorld {
     /// Kubelet restarts in progress, and when each ends. Without its caller, Talos does not start what it has stopped.
     restarts: Vec<(NodeName, MonotonicTime)>,
     /// The next restart loses its connection.
-    pub drop_next_restart: bool,
+    pub disconnect_next_restart: bool,
     /// See [`restrict_to_talos_probes`].
     talos_only: bool,
 }
@@ -105,7 +105,7 @@ enum QueuedEvent {
 /// be allowed is allowed.
 pub fn model_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>) -> FleetSettings {
     // Not every model has a hypervisor; see `enable_hypervisor_probes`.
-    let probes = ProbeKind::common().filter(|kind| *kind != ProbeKind::Canary);
+    let probes = ProbeKind::standard_kinds().filter(|kind| *kind != ProbeKind::Canary);
     let cluster = ClusterSettings {
         platform: Platform::Talos,
         nodes: (1..=nodes).map(|number| format!("cp{number}")).collect(),
@@ -119,8 +119,8 @@ pub fn model_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>)
     };
     FleetSettings {
         mode,
-        clusters: BTreeMap::from([(CLUSTER.to_owned(), cluster)]),
-        network_checks: vec![NETWORK_CHECK_ADDRESS.to_owned()],
+        clusters: BTreeMap::from([(MODEL_CLUSTER_NAME.to_owned(), cluster)]),
+        network_check_addresses: vec![NETWORK_CHECK_ADDRESS.to_owned()],
         playbooks,
         ..FleetSettings::default()
     }
@@ -129,14 +129,15 @@ pub fn model_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>)
 /// Adds the probes of the hypervisor to these clusters. Only for models that have one.
 pub fn enable_hypervisor_probes(settings: &mut FleetSettings) {
     for cluster in settings.clusters.values_mut() {
-        cluster.enabled_probes.extend(ProbeKind::requiring(ProbeRequirement::Hypervisor));
+        cluster.enabled_probes.extend(ProbeKind::with_requirement(ProbeRequirement::Hypervisor));
     }
 }
 
 /// Keeps only the probes that a talosconfig alone enables. defib then queries etcd through Talos.
 pub fn restrict_to_talos_probes(settings: &mut FleetSettings) {
-    let needs_etcd_credential =
-        |kind: &ProbeKind| matches!(kind.spec().requires, ProbeRequirement::Etcd | ProbeRequirement::EtcdMetrics);
+    let needs_etcd_credential = |kind: &ProbeKind| {
+        matches!(kind.spec().config_requirement, ProbeRequirement::EtcdCredential | ProbeRequirement::EtcdMetricsPort)
+    };
     for cluster in settings.clusters.values_mut() {
         cluster.enabled_probes.retain(|kind| !needs_etcd_credential(kind));
     }
@@ -147,7 +148,7 @@ impl SimulatedWorld {
     pub fn new(settings: &FleetSettings, model: ClusterModel, seed: u64) -> SimulatedWorld {
         let cluster = settings.clusters.keys().next().cloned().unwrap_or_default();
         let (newer, mut probes): (Vec<_>, Vec<_>) =
-            enabled_probes(&cluster, settings).into_iter().partition(|(_, kind)| is_newer_than_seeds(*kind));
+            enabled_probes(&cluster, settings).into_iter().partition(|(_, kind)| postdates_stored_seeds(*kind));
         let intervals = |probes: &[(ProbeTarget, ProbeKind)]| probes.iter().map(|(_, kind)| kind.interval()).collect();
         let newer_intervals = intervals(&newer);
         let first_newer = probes.len();
@@ -165,7 +166,7 @@ impl SimulatedWorld {
             queue: BTreeMap::new(),
             sequence: 0,
             restarts: Vec::new(),
-            drop_next_restart: false,
+            disconnect_next_restart: false,
             talos_only,
         }
     }
@@ -173,13 +174,13 @@ impl SimulatedWorld {
     /// The time of the next event if the daemon does nothing.
     pub fn next_event_at(&self) -> Option<MonotonicTime> {
         let queued = self.queue.keys().next().map(|(at, _)| *at);
-        [queued, self.schedule.next_due(), self.newer_schedule.next_due()].into_iter().flatten().min()
+        [queued, self.schedule.next_due_at(), self.newer_schedule.next_due_at()].into_iter().flatten().min()
     }
 
     /// Advances the time and returns the events for the daemon. Sends no probes unless `listening` is set.
-    pub fn advance(&mut self, to: MonotonicTime, listening: bool) -> Vec<EngineEvent> {
+    pub fn advance_to(&mut self, to: MonotonicTime, listening: bool) -> Vec<EngineEvent> {
         self.now = to.max(self.now);
-        self.model.advance(self.now);
+        self.model.advance_to(self.now);
         while let Some(index) = self.take_due() {
             if listening && !self.in_flight.contains_key(&index) {
                 self.send(index);
@@ -195,7 +196,7 @@ impl SimulatedWorld {
                     self.enqueue(self.now + STALL_RETRY_INTERVAL, QueuedEvent::ProbeResult(index, observation));
                 }
                 QueuedEvent::ProbeResult(index, observation) => {
-                    events.push(EngineEvent::Observed(observation));
+                    events.push(EngineEvent::ProbeCompleted(observation));
                     if self.in_flight.remove(&index) == Some(true) {
                         self.send(index);
                     }
@@ -224,17 +225,20 @@ impl SimulatedWorld {
             on_single_process_node,
         };
         let (delay, outcome) = self.perform(&simulated);
-        self.emit(delay, EngineEvent::StepEnded { cluster: step.cluster().clone(), step: step.id().clone(), outcome });
+        self.schedule_event(
+            delay,
+            EngineEvent::StepEnded { cluster: step.cluster().clone(), step_id: step.id().clone(), outcome },
+        );
         simulated
     }
 
     /// Sends an event to the daemon after a delay.
-    pub fn emit(&mut self, delay: Duration, event: EngineEvent) {
+    pub fn schedule_event(&mut self, delay: Duration, event: EngineEvent) {
         self.enqueue(self.now + delay, QueuedEvent::Engine(event));
     }
 
     /// Simulates the daemon's exit. Events in flight are lost, and a step that needs its caller stays incomplete.
-    pub fn disconnect(&mut self) {
+    pub fn simulate_daemon_exit(&mut self) {
         for (name, _) in self.restarts.drain(..).filter(|(_, until)| *until > self.now) {
             if let Some(node) = self.model.nodes.get_mut(&name) {
                 node.leave_kubelet_stopped(self.now);
@@ -246,7 +250,9 @@ impl SimulatedWorld {
 
     fn take_due(&mut self) -> Option<usize> {
         let to_index = |due: usize| self.first_newer + due;
-        self.schedule.take_due(self.now).or_else(|| self.newer_schedule.take_due(self.now).map(to_index))
+        self.schedule
+            .take_due_probe_index(self.now)
+            .or_else(|| self.newer_schedule.take_due_probe_index(self.now).map(to_index))
     }
 
     fn send(&mut self, index: usize) {
@@ -254,11 +260,11 @@ impl SimulatedWorld {
         self.in_flight.insert(index, false);
         let sent_at = self.now;
         let (mut delay, mut outcome) = self.model.probe(&target, kind);
-        let relayed = self.talos_only && kind.spec().requires == ProbeRequirement::EtcdOrTalos;
+        let relayed = self.talos_only && kind.spec().config_requirement == ProbeRequirement::EtcdOrTalosCredential;
         if relayed {
             (delay, outcome) = self.relay_through_talos(&target, kind, delay, outcome);
         }
-        let path = if relayed { ProbePath::Talos } else { kind.spec().path };
+        let path = if relayed { ProbePath::TalosApi } else { kind.spec().path };
         let finished_at = sent_at + delay;
         let observation = Observation { target, path, kind, sent_at, finished_at, outcome };
         self.enqueue(finished_at, QueuedEvent::ProbeResult(index, observation));
@@ -273,33 +279,33 @@ impl SimulatedWorld {
         delay: Duration,
         outcome: ProbeOutcome,
     ) -> (Duration, ProbeOutcome) {
-        let name = target.node().map(|node| self.model.resolve(node).clone()).unwrap_or_default();
+        let name = target.node().map(|node| self.model.node_at_address_of(node).clone()).unwrap_or_default();
         if self.model.nodes.get(&name).is_some_and(|node| node.faults.rejects_credentials) {
             return (delay, ProbeOutcome::Unknown(UnknownCause::Unauthorized("not authorized".to_owned())));
         }
-        let leaderless = kind == ProbeKind::EtcdMembers && !self.model.etcd.is_serving(&name);
+        let leaderless = kind == ProbeKind::EtcdMembers && !self.model.etcd.serves_linearizable_reads(&name);
         match outcome {
             ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect) | ProbeFailure::Unreachable) => {
                 (delay, outcome)
             }
             ProbeOutcome::Healthy(_) if !leaderless => (delay, outcome),
-            _ => (kind.deadline(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response))),
+            _ => (kind.timeout(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response))),
         }
     }
 
     /// Whether the response has arrived but defib's own side does not receive it.
     fn is_stalled(&self, observation: &Observation) -> bool {
-        let exempt = matches!(observation.kind.spec().path, ProbePath::Talos | ProbePath::Hypervisor);
-        !exempt && observation.target.node().is_some_and(|node| self.model.stalled.contains(node))
+        let exempt = matches!(observation.kind.spec().path, ProbePath::TalosApi | ProbePath::Hypervisor);
+        !exempt && observation.target.node().is_some_and(|node| self.model.nodes_with_hung_probes.contains(node))
     }
 
     fn perform(&mut self, step: &SimulatedStep) -> (Duration, StepOutcome) {
         let now = self.now;
-        let hidden = self.model.isolated || self.model.hidden.contains(&step.node);
-        if let Action::Vm { operation, .. } = &step.action {
+        let hidden = self.model.is_defib_isolated || self.model.unreachable_from_defib.contains(&step.node);
+        if let Action::OperateVm { operation, .. } = &step.action {
             return self.model.run_vm_operation(&step.node, *operation);
         }
-        let step = &SimulatedStep { node: self.model.resolve(&step.node).clone(), ..step.clone() };
+        let step = &SimulatedStep { node: self.model.node_at_address_of(&step.node).clone(), ..step.clone() };
         let node = match self.model.nodes.get_mut(&step.node) {
             Some(node) if node.is_up() && !hidden => node,
             _ => {
@@ -312,14 +318,14 @@ impl SimulatedWorld {
             || (Duration::from_millis(5), StepOutcome::Refused("PermissionDenied: not authorized".to_owned()));
         match &step.action {
             Action::CollectEvidence => (Duration::from_millis(200), StepOutcome::Done("collected".to_owned())),
-            Action::ReclaimSpace { .. } | Action::MoveLeader { .. } if self.talos_only => (
+            Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } if self.talos_only => (
                 Duration::ZERO,
                 StepOutcome::Failed("no etcd credential is configured; add `etcd` to the cluster".to_owned()),
             ),
             // defib contacts each member directly, with its own etcd credential.
-            Action::ReclaimSpace { .. } => self.reclaim_space(),
-            Action::MoveLeader { to, .. } => self.model.etcd.move_leader(&step.node, to.as_ref()),
-            Action::ReplaceMember { .. } => {
+            Action::ReclaimEtcdSpace { .. } => self.reclaim_space(),
+            Action::MoveEtcdLeader { new_leader: to, .. } => self.model.etcd.move_leader(&step.node, to.as_ref()),
+            Action::ReplaceEtcdMember { .. } => {
                 let reason = "simulated etcd members never lose data and cannot be replaced";
                 (Duration::from_millis(5), StepOutcome::Failed(reason.to_owned()))
             }
@@ -330,7 +336,7 @@ impl SimulatedWorld {
             {
                 (Duration::from_secs(15), StepOutcome::Failed("the container runtime is not responding".to_owned()))
             }
-            Action::RestartService { .. } if std::mem::take(&mut self.drop_next_restart) => {
+            Action::RestartService { .. } if std::mem::take(&mut self.disconnect_next_restart) => {
                 node.leave_kubelet_stopped(now);
                 (RESTART_LATENCY / 2, StepOutcome::Unknown("no definite response: connection reset".to_owned()))
             }
@@ -347,7 +353,7 @@ impl SimulatedWorld {
                 (Duration::from_millis(300), StepOutcome::Done("started".to_owned()))
             }
             Action::RestartContainer { container, .. } => stop_container(node, container, self.model.vip.mode, now),
-            Action::Vm { operation, .. } => self.model.run_vm_operation(&step.node, *operation),
+            Action::OperateVm { operation, .. } => self.model.run_vm_operation(&step.node, *operation),
             Action::RebootNode { .. } => {
                 node.reboot(now);
                 (Duration::from_millis(300), StepOutcome::Done("rebooting".to_owned()))
@@ -357,13 +363,15 @@ impl SimulatedWorld {
 
     /// Clears the NOSPACE state of all members. Every member must respond to defib and follow a leader.
     fn reclaim_space(&mut self) -> (Duration, StepOutcome) {
-        let unresponsive = |name: &&NodeName| self.model.hidden.contains(*name) || !self.model.etcd.is_serving(name);
+        let unresponsive = |name: &&NodeName| {
+            self.model.unreachable_from_defib.contains(*name) || !self.model.etcd.serves_linearizable_reads(name)
+        };
         if let Some(name) = self.model.nodes.keys().find(unresponsive) {
             let reason = format!("etcd on {name} is not responding (response-timeout); no changes were made");
             return (Duration::from_secs(5), StepOutcome::Failed(reason));
         }
         for node in self.model.nodes.values_mut() {
-            node.faults.no_space = false;
+            node.faults.etcd_quota_reached = false;
         }
         (Duration::from_secs(20), StepOutcome::Done("compacted, defragmented, disarmed the NOSPACE alarm".to_owned()))
     }
@@ -386,7 +394,7 @@ fn stop_container(
         // No container holds Talos's own VIP.
         RestartableContainer::KubeVip => (node.vip_agent, vip_mode == VipMode::KubeVip),
     };
-    if !listed || matches!(process, ProcessState::Exited(_)) {
+    if !listed || matches!(process, ProcessState::ExitedAt(_)) {
         let reason = format!("container {} is not running", container.name());
         return (Duration::from_millis(200), StepOutcome::Failed(reason));
     }
@@ -403,7 +411,9 @@ fn enabled_probes(cluster: &ClusterId, settings: &FleetSettings) -> Vec<(ProbeTa
     let with_targets = |&kind: &ProbeKind| {
         kind.targets(cluster, &cluster_settings.nodes).into_iter().map(move |target| (target, kind))
     };
-    let network_checks =
-        settings.network_checks.iter().map(|address| (ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary));
+    let network_checks = settings
+        .network_check_addresses
+        .iter()
+        .map(|address| (ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary));
     cluster_settings.enabled_probes.iter().flat_map(with_targets).chain(network_checks).collect()
 }

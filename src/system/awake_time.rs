@@ -8,7 +8,7 @@
 //! start an action, which expires by the real clock.
 //!
 //! An overloaded process never stalls, but it reads every response late. Code that queries many servers therefore runs
-//! a [`run_heartbeat`]: a timer that is scheduled like every other task. While that heartbeat is late, time does not
+//! a [`run_awake_clock`]: a timer that is scheduled like every other task. While that heartbeat is late, time does not
 //! count either.
 
 use std::convert::Infallible;
@@ -61,7 +61,7 @@ fn sample_clock(update: impl FnOnce(&mut ClockSample)) -> AwakeInstant {
 }
 
 /// Runs the heartbeat until the future is dropped.
-pub async fn run_heartbeat() -> Infallible {
+pub async fn run_awake_clock() -> Infallible {
     struct HeartbeatGuard;
     impl Drop for HeartbeatGuard {
         fn drop(&mut self) {

@@ -9,17 +9,17 @@ use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 
 /// An instant expressed as boot ID and uptime, which clock changes do not affect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BootTime {
-    pub id: String,
+pub struct BootRelativeTime {
+    pub boot_id: String,
     /// The time since that boot, including sleep.
     pub uptime: Duration,
 }
 
-impl BootTime {
+impl BootRelativeTime {
     /// Returns the time since `earlier`, or `None` if the machine has rebooted since. Zero if the uptime went
     /// backwards.
-    pub fn duration_since(&self, earlier: &BootTime) -> Option<Duration> {
-        if self.id != earlier.id {
+    pub fn duration_since(&self, earlier: &BootRelativeTime) -> Option<Duration> {
+        if self.boot_id != earlier.boot_id {
             return None;
         }
         Some(self.uptime.saturating_sub(earlier.uptime))
@@ -28,13 +28,13 @@ impl BootTime {
 
 /// The machine's boot id and uptime, including sleep. They show how much time passed between two processes, even if the
 /// wall clock was changed. `None` if the kernel does not report them.
-pub fn current_boot_time() -> Option<BootTime> {
+pub fn boot_relative_now() -> Option<BootRelativeTime> {
     static ID: OnceLock<Option<String>> = OnceLock::new();
     let read_id = || Some(std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned());
     let id = ID.get_or_init(read_id).clone()?;
     let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
     let seconds: f64 = uptime.split(' ').next()?.parse().ok()?;
-    Some(BootTime { id, uptime: Duration::try_from_secs_f64(seconds).ok()? })
+    Some(BootRelativeTime { boot_id: id, uptime: Duration::try_from_secs_f64(seconds).ok()? })
 }
 
 /// A monotonic origin that observations and the driver share.
@@ -51,7 +51,7 @@ pub struct SimulatedClockHandle(&'static AtomicU64);
 
 impl SimulatedClockHandle {
     /// Sets the time.
-    pub fn set(self, tick: MonotonicTime) {
+    pub fn set_time(self, tick: MonotonicTime) {
         self.0.store(tick.0, Ordering::Relaxed);
     }
 }
@@ -70,7 +70,7 @@ impl Clock {
     }
 
     /// Milliseconds since the start; in a rehearsal, of virtual time.
-    pub fn tick(&self) -> MonotonicTime {
+    pub fn monotonic_now(&self) -> MonotonicTime {
         if let Some((handle, _)) = self.simulated {
             return MonotonicTime(handle.0.load(Ordering::Relaxed));
         }
@@ -80,11 +80,11 @@ impl Clock {
     /// The monotonic and the wall-clock time.
     pub fn now(&self) -> ClockReading {
         if let Some((_, start_time)) = self.simulated {
-            let mono = self.tick();
-            return ClockReading { mono, wall: start_time.after(Duration::from_millis(mono.0)) };
+            let mono = self.monotonic_now();
+            return ClockReading { monotonic: mono, wall: start_time.later_by(Duration::from_millis(mono.0)) };
         }
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
-        ClockReading { mono: self.tick(), wall: UnixMs(i64::try_from(wall).unwrap_or(i64::MAX)) }
+        ClockReading { monotonic: self.monotonic_now(), wall: UnixMs(i64::try_from(wall).unwrap_or(i64::MAX)) }
     }
 
     /// Converts a tick to an instant, for timers. Meaningless for a simulated clock.
@@ -99,10 +99,10 @@ mod tests {
 
     #[test]
     fn boot_time_is_readable_here_and_in_the_systemd_unit() {
-        let first = current_boot_time().unwrap();
-        let second = current_boot_time().unwrap();
+        let first = boot_relative_now().unwrap();
+        let second = boot_relative_now().unwrap();
         assert!(
-            !first.id.is_empty()
+            !first.boot_id.is_empty()
                 && second.duration_since(&first).is_some_and(|passed| passed < Duration::from_secs(60))
         );
         let unit = include_str!("../../deploy/defib.service");

@@ -2,10 +2,10 @@
 
 pub mod awake_time;
 pub mod clock;
-pub mod file;
+pub mod input_file;
 pub mod listener;
+pub mod operator_name;
 pub mod private_files;
 pub mod secret;
 pub mod subsystem_health;
-pub mod user;
 pub mod wall_clock;

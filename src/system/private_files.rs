@@ -12,7 +12,7 @@ pub const ROOT_UID: u32 = 0;
 ///
 /// # Errors
 /// The system's error.
-pub fn create_dir_all(path: &Path) -> io::Result<()> {
+pub fn create_private_dir_all(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
@@ -20,7 +20,7 @@ pub fn create_dir_all(path: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// The system's error; `AlreadyExists` if something has that name, even a broken link.
-pub fn create_new(path: &Path) -> io::Result<File> {
+pub fn create_new_private_file(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)
 }
 
@@ -71,7 +71,7 @@ pub fn write_atomic(path: &Path, text: &str) -> io::Result<File> {
 ///
 /// # Errors
 /// The system's error, and its file.
-pub fn write_files(files: &[(PathBuf, &str)]) -> Result<(), (PathBuf, io::Error)> {
+pub fn write_all_or_none(files: &[(PathBuf, &str)]) -> Result<(), (PathBuf, io::Error)> {
     if let Some((path, _)) = files.iter().find(|(path, _)| path.is_dir()) {
         return Err((path.clone(), io::ErrorKind::IsADirectory.into()));
     }
@@ -100,7 +100,7 @@ impl SiblingTempFile {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let mut file = create_new(&temp.0)?;
+        let mut file = create_new_private_file(&temp.0)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         Ok((temp, file))
@@ -124,13 +124,13 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
         let dir = root.path().join("a/b");
-        create_dir_all(&dir).unwrap();
+        create_private_dir_all(&dir).unwrap();
         assert_eq!((mode(&dir), mode(&root.path().join("a"))), (0o700, 0o700));
         let file = dir.join("file");
         let victim = root.path().join("victim");
         std::fs::write(&victim, "mine").unwrap();
         std::os::unix::fs::symlink(&victim, &file).unwrap();
-        assert_eq!(create_new(&file).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(create_new_private_file(&file).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
         write_atomic(&file, "text").unwrap();
         assert!(!is_world_readable(&file) && !is_world_readable(&root.path().join("absent")));
         std::fs::set_permissions(&victim, std::fs::Permissions::from_mode(0o644)).unwrap();
@@ -144,12 +144,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path_of = |name: &str| dir.path().join(name);
         std::fs::write(path_of("key"), "old").unwrap();
-        let (failed_path, _) = write_files(&[(path_of("key"), "new"), (path_of("absent/crt"), "new")]).unwrap_err();
+        let (failed_path, _) =
+            write_all_or_none(&[(path_of("key"), "new"), (path_of("absent/crt"), "new")]).unwrap_err();
         assert_eq!(
             (failed_path, std::fs::read_to_string(path_of("key")).unwrap()),
             (path_of("absent/crt"), "old".to_owned())
         );
-        write_files(&[(path_of("key"), "new"), (path_of("crt"), "new")]).unwrap();
+        write_all_or_none(&[(path_of("key"), "new"), (path_of("crt"), "new")]).unwrap();
         assert_eq!(std::fs::read_to_string(path_of("key")).unwrap(), "new");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2, "nothing is left beside them");
     }

@@ -7,15 +7,15 @@
 use std::io;
 use std::path::Path;
 
-use crate::file;
+use crate::input_file;
 
 /// What the line is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecretKind {
     /// Sent in an HTTP header, so it must be ASCII.
-    Token,
+    HttpHeaderToken,
     /// A URL or a signing secret. May contain non-ASCII characters.
-    Text,
+    UnicodeText,
 }
 
 /// Why a file has no usable line.
@@ -25,7 +25,7 @@ pub enum SecretError {
     #[error(transparent)]
     Read(#[from] io::Error),
     /// The file is encrypted with SOPS.
-    #[error("{}", file::DECRYPT_HINT)]
+    #[error("{}", input_file::SOPS_DECRYPT_HINT)]
     Encrypted,
     /// The file contains a table, as `pveum` prints it.
     #[error("the file contains a table; it must contain only the value")]
@@ -63,11 +63,11 @@ const MIN_VARIABLE_BYTES: usize = 3;
 /// # Errors
 /// [`SecretError`]: the file cannot be read, or the line is more than a value.
 pub fn read_secret(path: &Path, kind: SecretKind) -> Result<String, SecretError> {
-    let text = file::read_head(path)?;
-    if file::is_sops_encrypted(&text) {
+    let text = input_file::read_leading_text(path)?;
+    if input_file::is_sops_encrypted(&text) {
         return Err(SecretError::Encrypted);
     }
-    let line = file::first_line(&text)?;
+    let line = input_file::first_line(&text)?;
     match find_error(line, kind) {
         Some(error) => Err(error),
         None => Ok(line.to_owned()),
@@ -77,7 +77,9 @@ pub fn read_secret(path: &Path, kind: SecretKind) -> Result<String, SecretError>
 fn find_error(line: &str, kind: SecretKind) -> Option<SecretError> {
     let has_prefix = |prefix: &&str| line.get(..prefix.len()).is_some_and(|first| first.eq_ignore_ascii_case(prefix));
     let quotes = [('"', '"'), ('\'', '\''), ('`', '`'), ('“', '”'), ('„', '“'), ('‘', '’')];
-    let is_invalid = |c: char| c.is_control() || file::is_invisible(c) || kind == SecretKind::Token && !c.is_ascii();
+    let is_invalid = |c: char| {
+        c.is_control() || input_file::is_invisible_character(c) || kind == SecretKind::HttpHeaderToken && !c.is_ascii()
+    };
     if line.starts_with(|c| ('\u{2500}'..='\u{257f}').contains(&c)) || line.starts_with("+---") {
         Some(SecretError::Table)
     } else if line.starts_with("# ") {
@@ -127,16 +129,16 @@ mod tests {
             utf16("\u{feff}tk_abc123\r\n", u16::to_be_bytes),
             utf16("tk_abc123\n", u16::to_le_bytes),
         ] {
-            assert_eq!(read_bytes(&bytes, SecretKind::Token).as_deref(), Ok("tk_abc123"), "{bytes:?}");
+            assert_eq!(read_bytes(&bytes, SecretKind::HttpHeaderToken).as_deref(), Ok("tk_abc123"), "{bytes:?}");
         }
     }
 
     #[test]
     fn accepts_unusual_but_valid_values() {
         for line in ["QUJD==", "ABCD=", "K=8f!a", "it's three words", "#1", "\"", "https://a.example/t?token=1"] {
-            assert_eq!(read_bytes(line, SecretKind::Token).as_deref(), Ok(line));
+            assert_eq!(read_bytes(line, SecretKind::HttpHeaderToken).as_deref(), Ok(line));
         }
-        assert_eq!(read_bytes("Grüße", SecretKind::Text).as_deref(), Ok("Grüße"));
+        assert_eq!(read_bytes("Grüße", SecretKind::UnicodeText).as_deref(), Ok("Grüße"));
     }
 
     #[test]
@@ -157,12 +159,12 @@ mod tests {
             ("\ns3cret", "is empty"),
             (&"s3cret".repeat(2_000), "longer than 8 KiB"),
         ] {
-            for kind in [SecretKind::Token, SecretKind::Text] {
+            for kind in [SecretKind::HttpHeaderToken, SecretKind::UnicodeText] {
                 let error = read_bytes(text, kind).unwrap_err();
                 assert!(error.contains(cause) && !error.contains("s3cret"), "{text}: {error}");
             }
         }
-        assert!(read_bytes("Grüße", SecretKind::Token).unwrap_err().contains("U+00FC"));
-        assert!(read_bytes(b"s3\xffcret", SecretKind::Text).unwrap_err().contains("no text"));
+        assert!(read_bytes("Grüße", SecretKind::HttpHeaderToken).unwrap_err().contains("U+00FC"));
+        assert!(read_bytes(b"s3\xffcret", SecretKind::UnicodeText).unwrap_err().contains("no text"));
     }
 }

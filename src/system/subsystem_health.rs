@@ -18,11 +18,11 @@ pub enum SubsystemKind {
     /// The kubeconfig that defib writes for a cluster.
     Kubeconfig,
     /// A receiver of notifications or heartbeats.
-    Receiver,
+    NotificationReceiver,
     /// The listener for a Prometheus on another host.
-    MetricsListen,
+    MetricsListener,
     /// The receiver of the machines' logs.
-    Logs,
+    LogReceiver,
 }
 
 impl SubsystemKind {
@@ -31,9 +31,9 @@ impl SubsystemKind {
         match self {
             SubsystemKind::ApiFallback => "lifeline.listen",
             SubsystemKind::Kubeconfig => "lifeline.kubeconfig",
-            SubsystemKind::Receiver => "notify",
-            SubsystemKind::MetricsListen => "metrics-listen",
-            SubsystemKind::Logs => "logs.listen",
+            SubsystemKind::NotificationReceiver => "notify",
+            SubsystemKind::MetricsListener => "metrics-listen",
+            SubsystemKind::LogReceiver => "logs.listen",
         }
     }
 }
@@ -70,7 +70,7 @@ fn lock_failures() -> MutexGuard<'static, BTreeMap<u64, SubsystemFailure>> {
 }
 
 /// Returns the failed subsystems of this process that affect `cluster`.
-pub fn failures_for(cluster: &str) -> SubsystemHealth {
+pub fn failed_subsystems_for_cluster(cluster: &str) -> SubsystemHealth {
     SubsystemHealth {
         problems: lock_failures()
             .values()
@@ -96,7 +96,7 @@ impl SubsystemHealthReporter {
     }
 
     /// Reports a failure, or health for `None`. Returns whether the state changed.
-    pub fn report(&self, reason: Option<String>) -> bool {
+    pub fn set_failure_reason(&self, reason: Option<String>) -> bool {
         let current = reason.map(|reason| SubsystemFailure { kind: self.kind, name: self.name.clone(), reason });
         let mut failures = lock_failures();
         let before = failures.remove(&self.id);
@@ -110,7 +110,7 @@ impl SubsystemHealthReporter {
 
 impl Drop for SubsystemHealthReporter {
     fn drop(&mut self) {
-        self.report(None);
+        self.set_failure_reason(None);
     }
 }
 
@@ -120,17 +120,18 @@ mod tests {
 
     #[test]
     fn failure_persists_until_recovery_or_drop() {
-        let test_failures =
-            |cluster: &str| failures_for(cluster).problems.into_iter().filter(|message| message.contains("this-test"));
+        let test_failures = |cluster: &str| {
+            failed_subsystems_for_cluster(cluster).problems.into_iter().filter(|message| message.contains("this-test"))
+        };
         let test_failures = |cluster| test_failures(cluster).collect::<Vec<_>>();
         let old = SubsystemHealthReporter::new(SubsystemKind::ApiFallback, "this-test");
         let new = SubsystemHealthReporter::new(SubsystemKind::ApiFallback, "this-test");
-        assert!(old.report(Some("old".to_owned())) && new.report(Some("new".to_owned())));
-        assert!(!new.report(Some("new".to_owned())), "it is known");
+        assert!(old.set_failure_reason(Some("old".to_owned())) && new.set_failure_reason(Some("new".to_owned())));
+        assert!(!new.set_failure_reason(Some("new".to_owned())), "it is known");
         drop(old);
         assert_eq!(test_failures("this-test"), ["`lifeline.listen` of this-test does not work: new"]);
         assert_eq!(test_failures("another"), [""; 0]);
-        new.report(None);
+        new.set_failure_reason(None);
         assert_eq!(test_failures("this-test"), [""; 0]);
     }
 }

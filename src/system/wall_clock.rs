@@ -3,13 +3,13 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// `2026-11-23T01:02:03Z`; the epoch for earlier times.
-pub fn format_date_time(unix_ms: i64) -> String {
+pub fn format_utc_date_time(unix_ms: i64) -> String {
     humantime::format_rfc3339_seconds(system_time(unix_ms)).to_string()
 }
 
 /// `01:02:03Z`.
-pub fn format_time(unix_ms: i64) -> String {
-    let formatted = format_date_time(unix_ms);
+pub fn format_utc_time_of_day(unix_ms: i64) -> String {
+    let formatted = format_utc_date_time(unix_ms);
     match formatted.split_once('T') {
         Some((_, time)) => time.to_owned(),
         None => formatted,

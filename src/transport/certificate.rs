@@ -7,7 +7,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use defib_engine::time::UnixMs;
-use defib_formats::sanitize::sanitize_detail;
+use defib_formats::sanitize::sanitize_server_text;
 use x509_parser::asn1_rs::Tag;
 use x509_parser::certificate::TbsCertificate;
 use x509_parser::extensions::ParsedExtension;
@@ -15,17 +15,17 @@ use x509_parser::time::ASN1Time;
 use x509_parser::x509::AttributeTypeAndValue;
 
 // DER tags and object identifiers, for code that encodes certificates.
-pub const INTEGER: u8 = 0x02;
-pub const OCTET_STRING: u8 = 0x04;
-pub const UTC_TIME: u8 = 0x17;
-pub const GENERALIZED_TIME: u8 = 0x18;
-pub const SEQUENCE: u8 = 0x30;
-pub const SET: u8 = 0x31;
-pub const OBJECT_IDENTIFIER: u8 = 0x06;
+pub const DER_INTEGER: u8 = 0x02;
+pub const DER_OCTET_STRING: u8 = 0x04;
+pub const DER_UTC_TIME: u8 = 0x17;
+pub const DER_GENERALIZED_TIME: u8 = 0x18;
+pub const DER_SEQUENCE: u8 = 0x30;
+pub const DER_SET: u8 = 0x31;
+pub const DER_OBJECT_IDENTIFIER: u8 = 0x06;
 /// 2.5.4.10, organizationName.
-pub const ORGANIZATION: &[u8] = &[0x55, 0x04, 0x0a];
+pub const OID_ORGANIZATION: &[u8] = &[0x55, 0x04, 0x0a];
 /// 2.5.4.3, commonName.
-pub const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
+pub const OID_COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 /// The string types that are read from a name. `AttributeTypeAndValue::as_str` would reject TeletexString.
 const STRING_TAGS: [Tag; 4] = [Tag::Utf8String, Tag::PrintableString, Tag::TeletexString, Tag::Ia5String];
 /// At most this many values of one attribute are kept.
@@ -33,7 +33,7 @@ const MAX_VALUES: usize = 16;
 
 /// The end of a certificate's validity. None if the bytes are not a certificate.
 pub fn not_after(certificate: &[u8]) -> Option<SystemTime> {
-    Some(validity(certificate)?.1)
+    Some(validity_period(certificate)?.1)
 }
 
 /// Converts a certificate time to the engine's representation. `None` before 1970.
@@ -42,13 +42,13 @@ pub fn to_unix_ms(at: SystemTime) -> Option<UnixMs> {
 }
 
 /// The beginning and the end of a certificate's validity. None if the bytes are not a certificate.
-pub fn validity(certificate: &[u8]) -> Option<(SystemTime, SystemTime)> {
+pub fn validity_period(certificate: &[u8]) -> Option<(SystemTime, SystemTime)> {
     let validity = parse(certificate)?.validity;
     Some((to_system_time(validity.not_before)?, to_system_time(validity.not_after)?))
 }
 
 /// The organizations of a certificate's subject, in order, at most 16. Empty if the bytes are not a certificate.
-pub fn organizations(certificate: &[u8]) -> Vec<String> {
+pub fn subject_organizations(certificate: &[u8]) -> Vec<String> {
     let Some(parsed) = parse(certificate) else { return Vec::new() };
     parsed.subject.iter_organization().filter_map(attribute_text).take(MAX_VALUES).collect()
 }
@@ -104,7 +104,7 @@ fn parse(certificate: &[u8]) -> Option<TbsCertificate<'_>> {
 
 fn attribute_text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let text = std::str::from_utf8(attribute.as_slice()).ok()?;
-    STRING_TAGS.contains(&attribute.attr_value().tag()).then(|| sanitize_detail(text))
+    STRING_TAGS.contains(&attribute.attr_value().tag()).then(|| sanitize_server_text(text))
 }
 
 /// `None` before 1970, and for a time that is not in UTC, which RFC 5280 forbids.
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn both_forms_of_time_are_read() {
         for year in [2026, 2049, 2050, 2125] {
-            let (from, until) = validity(&self_signed_until(year)).unwrap();
+            let (from, until) = validity_period(&self_signed_until(year)).unwrap();
             assert_eq!(humantime::format_rfc3339_seconds(from).to_string(), "2020-01-31T00:00:00Z");
             assert_eq!(humantime::format_rfc3339_seconds(until).to_string(), format!("{year}-02-28T00:00:00Z"));
         }
@@ -144,11 +144,11 @@ mod tests {
         let key = rcgen::KeyPair::generate().unwrap();
         let issuer = rcgen::Issuer::new(params_for("of the issuer"), rcgen::KeyPair::generate().unwrap());
         let certificate = params_for("os:reader").signed_by(&key, &issuer).unwrap();
-        assert_eq!(organizations(certificate.der()), ["os:reader"]);
+        assert_eq!(subject_organizations(certificate.der()), ["os:reader"]);
         assert_eq!(describe_issuer(certificate.der()).as_deref(), Some("defib"));
         assert_eq!(common_name(certificate.der()).as_deref(), Some("defib"));
-        assert_eq!(organizations(&self::self_signed_until(2030)), Vec::<String>::new());
-        assert_eq!(organizations(b"\x30\x03\x02\x01\x01"), Vec::<String>::new());
+        assert_eq!(subject_organizations(&self::self_signed_until(2030)), Vec::<String>::new());
+        assert_eq!(subject_organizations(b"\x30\x03\x02\x01\x01"), Vec::<String>::new());
     }
 
     #[test]
@@ -168,7 +168,7 @@ mod tests {
             let _ = not_after(&der[..end]);
             let mut flipped = der.clone();
             flipped[end] ^= 0xff;
-            let _ = (not_after(&flipped), organizations(&flipped), organizations(&der[..end]));
+            let _ = (not_after(&flipped), subject_organizations(&flipped), subject_organizations(&der[..end]));
         }
         assert_eq!(not_after(b""), None);
     }

@@ -37,7 +37,7 @@ pub trait CredentialSource: Debug + Send + Sync + 'static {
     /// Reads the current credential. Implementations cache the parts that have not changed.
     ///
     /// # Errors
-    /// [`ProbeError::Unknown`] for a local problem.
+    /// [`ProbeError::ServerStateUnknown`] for a local problem.
     fn read(&self) -> Result<ClientAuth, ProbeError>;
 
     /// Returns the metadata of the most recently read credential, even if it has expired.
@@ -48,21 +48,21 @@ pub trait CredentialSource: Debug + Send + Sync + 'static {
 #[derive(Clone, Debug)]
 pub struct ClientAuth {
     /// The client certificate, if any, and the trusted CAs.
-    pub tls: Arc<ClientConfig>,
+    pub tls_config: Arc<ClientConfig>,
     /// The `Authorization` header of every HTTP request, if the credential is a token.
-    pub authorization: Option<HeaderValue>,
+    pub authorization_header: Option<HeaderValue>,
 }
 
 impl From<Arc<ClientConfig>> for ClientAuth {
     fn from(tls: Arc<ClientConfig>) -> ClientAuth {
-        ClientAuth { tls, authorization: None }
+        ClientAuth { tls_config: tls, authorization_header: None }
     }
 }
 
 impl ClientAuth {
     /// Returns whether the credential is unchanged since `other` was read.
     pub fn is_same_as(&self, other: &ClientAuth) -> bool {
-        Arc::ptr_eq(&self.tls, &other.tls) && self.authorization == other.authorization
+        Arc::ptr_eq(&self.tls_config, &other.tls_config) && self.authorization_header == other.authorization_header
     }
 }
 
@@ -74,11 +74,11 @@ pub struct CredentialMetadata {
     /// Total validity period of the certificate.
     pub lifetime: Option<Duration>,
     /// The certificate's organizations, in order: Talos roles or Kubernetes groups.
-    pub groups: Vec<String>,
+    pub roles_or_groups: Vec<String>,
     /// The endpoints listed in the credential file, if any.
     pub endpoints: Vec<String>,
     /// Paths of the certificate file and the CA file.
-    pub files: Option<(PathBuf, PathBuf)>,
+    pub certificate_and_ca_paths: Option<(PathBuf, PathBuf)>,
     /// The latest expiry time among the trusted CAs.
     pub ca_not_after: Option<SystemTime>,
 }
@@ -116,7 +116,7 @@ pub struct CredentialStatus {
     /// Empty if the credential was never read.
     pub metadata: CredentialMetadata,
     /// Why the credential cannot be used or reloaded.
-    pub problem: Option<String>,
+    pub load_error: Option<String>,
 }
 
 impl CredentialCache {
@@ -131,13 +131,14 @@ impl CredentialCache {
     /// # Errors
     /// As [`CredentialCache::client_auth`].
     pub async fn client_config(&self, deadline: awake_time::AwakeInstant) -> Result<Arc<ClientConfig>, ProbeError> {
-        Ok(self.client_auth(deadline).await?.tls)
+        Ok(self.client_auth(deadline).await?.tls_config)
     }
 
     /// Returns the cached credential, reloading it if it is stale.
     ///
     /// # Errors
-    /// [`ProbeError::Unknown`] if the credential is unusable, or the first read did not finish by `deadline`.
+    /// [`ProbeError::ServerStateUnknown`] if the credential is unusable, or the first read did not finish by
+    /// `deadline`.
     pub async fn client_auth(&self, deadline: awake_time::AwakeInstant) -> Result<ClientAuth, ProbeError> {
         let now = Instant::now();
         let (last, started_at) = {
@@ -158,13 +159,15 @@ impl CredentialCache {
             if last.is_some() { deadline.min(awake_time::AwakeInstant::now() + remaining) } else { deadline };
         match (self.wait_for_read(wait_until).await, last) {
             (Some(read), _) | (None, Some(read)) => read.auth,
-            (None, None) => Err(ProbeError::Unknown(UnknownCause::LocalError(hung_read_message(started_at)))),
+            (None, None) => {
+                Err(ProbeError::ServerStateUnknown(UnknownCause::LocalError(hung_read_message(started_at))))
+            }
         }
     }
 
     /// Reloads the credential and returns its status. A read that does not finish by `deadline` is reported as a
     /// problem.
-    pub async fn check_status(&self, deadline: awake_time::AwakeInstant) -> CredentialStatus {
+    pub async fn reload_and_get_status(&self, deadline: awake_time::AwakeInstant) -> CredentialStatus {
         let now = Instant::now();
         let reading_since = self.state.borrow().reading_since;
         let started = match reading_since {
@@ -176,7 +179,7 @@ impl CredentialCache {
             Err(error) => {
                 return CredentialStatus {
                     metadata: CredentialMetadata::default(),
-                    problem: Some(error_message(&error)),
+                    load_error: Some(error_message(&error)),
                 };
             }
         };
@@ -191,7 +194,7 @@ impl CredentialCache {
         let problem = last.as_ref().and_then(describe_problem);
         CredentialStatus {
             metadata: last.map(|last| last.metadata).unwrap_or_default(),
-            problem: hang_problem.or(problem),
+            load_error: hang_problem.or(problem),
         }
     }
 
@@ -216,7 +219,7 @@ impl CredentialCache {
         });
         if let Err(error) = spawned {
             self.state.send_modify(|state| state.reading_since = None);
-            return Err(ProbeError::Unknown(UnknownCause::LocalError(format!(
+            return Err(ProbeError::ServerStateUnknown(UnknownCause::LocalError(format!(
                 "cannot start a thread to read the credential: {error}"
             ))));
         }
@@ -268,7 +271,7 @@ fn hung_read_message(started_at: Instant) -> String {
 
 fn error_message(error: &ProbeError) -> String {
     match error {
-        ProbeError::Unknown(UnknownCause::LocalError(text)) => text.clone(),
+        ProbeError::ServerStateUnknown(UnknownCause::LocalError(text)) => text.clone(),
         error => error.to_string(),
     }
 }
@@ -290,7 +293,7 @@ mod tests {
         fn read(&self) -> Result<ClientAuth, ProbeError> {
             let result = self.results.lock().unwrap().recv();
             result
-                .unwrap_or(Err(ProbeError::Unknown(UnknownCause::LocalError("gone".to_owned()))))
+                .unwrap_or(Err(ProbeError::ServerStateUnknown(UnknownCause::LocalError("gone".to_owned()))))
                 .map(ClientAuth::from)
         }
 
@@ -328,7 +331,7 @@ mod tests {
     }
 
     fn local_error(text: &str) -> ProbeError {
-        ProbeError::Unknown(UnknownCause::LocalError(text.to_owned()))
+        ProbeError::ServerStateUnknown(UnknownCause::LocalError(text.to_owned()))
     }
 
     #[tokio::test]
@@ -336,21 +339,23 @@ mod tests {
         let (cache, sender) = blocking_cache();
         for _ in 0..3 {
             let deadline = short_deadline();
-            let Err(ProbeError::Unknown(UnknownCause::LocalError(reason))) = cache.client_config(deadline).await else {
+            let Err(ProbeError::ServerStateUnknown(UnknownCause::LocalError(reason))) =
+                cache.client_config(deadline).await
+            else {
                 unreachable!()
             };
             assert!(reason.contains("does not answer"), "{reason}");
             assert!(awake_time::AwakeInstant::now() >= deadline);
         }
-        let status = cache.check_status(short_deadline()).await;
-        assert!(status.problem.unwrap().contains("does not answer"));
+        let status = cache.reload_and_get_status(short_deadline()).await;
+        assert!(status.load_error.unwrap().contains("does not answer"));
         assert_eq!(status.metadata.not_after, None);
         sender.send(Ok(empty_tls_config())).unwrap();
         cache.client_config(awake_time::AwakeInstant::now() + Duration::from_secs(10)).await.unwrap();
         // Only one thread reads, however many callers wait, so no second result is consumed.
         drop(sender);
-        let status = cache.check_status(awake_time::AwakeInstant::now() + Duration::from_secs(10)).await;
-        assert_eq!(status.problem.as_deref(), Some("gone; the one that was read before still serves"));
+        let status = cache.reload_and_get_status(awake_time::AwakeInstant::now() + Duration::from_secs(10)).await;
+        assert_eq!(status.load_error.as_deref(), Some("gone; the one that was read before still serves"));
     }
 
     #[tokio::test]
@@ -364,9 +369,9 @@ mod tests {
             let again = cache.client_config(awake_time::AwakeInstant::now() + Duration::from_secs(600)).await.unwrap();
             assert!(Arc::ptr_eq(&first, &again));
         }
-        let status = cache.check_status(short_deadline()).await;
+        let status = cache.reload_and_get_status(short_deadline()).await;
         assert_eq!(status.metadata.not_after, Some(in_an_hour()));
-        assert!(status.problem.unwrap().contains("does not answer"));
+        assert!(status.load_error.unwrap().contains("does not answer"));
     }
 
     /// Polls until the cache returns `expected`. On a busy machine a reload can take longer than the caller waits, and
@@ -391,9 +396,9 @@ mod tests {
         assert!(cache.client_config(long_deadline()).await.is_err());
         wait_for_config(&cache, &fixed).await;
         sender.send(Err(local_error("no pair"))).unwrap();
-        let status = cache.check_status(long_deadline()).await;
+        let status = cache.reload_and_get_status(long_deadline()).await;
         assert_eq!(status.metadata.not_after, Some(in_an_hour()));
-        assert_eq!(status.problem.as_deref(), Some("no pair; the one that was read before still serves"));
+        assert_eq!(status.load_error.as_deref(), Some("no pair; the one that was read before still serves"));
         assert!(
             Arc::ptr_eq(&cache.client_config(long_deadline()).await.unwrap(), &fixed),
             "half a rotation takes no sight away"

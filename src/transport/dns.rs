@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::ProbeError;
-use crate::failure::dial;
+use crate::io_errors::dial;
 
 /// At most this many addresses of a name are tried.
 const ADDRESSES_MAX: usize = 9;
@@ -39,7 +39,7 @@ pub async fn resolve_host(host: &str, port: u16) -> Result<Vec<SocketAddr>, Erro
 ///
 /// # Errors
 /// [`ProbeError`] with the address that failed last.
-pub async fn dial_first(addresses: &[SocketAddr], deadline: AwakeInstant) -> Result<TcpStream, ProbeError> {
+pub async fn dial_first_reachable(addresses: &[SocketAddr], deadline: AwakeInstant) -> Result<TcpStream, ProbeError> {
     if let [address] = addresses {
         return dial(*address, deadline).await;
     }
@@ -55,7 +55,7 @@ pub async fn dial_first(addresses: &[SocketAddr], deadline: AwakeInstant) -> Res
         match timeout_at(next_at, attempts.join_next()).await {
             Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
             Ok(Some(Ok(Err(error)))) => last_error = error,
-            Ok(Some(Err(error))) => last_error = ProbeError::local(error),
+            Ok(Some(Err(error))) => last_error = ProbeError::from_local_error(error),
             Ok(None) => return Err(last_error),
             Err(_) => {}
         }
@@ -80,7 +80,7 @@ impl DnsCache {
     /// different resolver.
     pub async fn resolve(&self, name: &str, deadline: AwakeInstant) -> LookupResult {
         let resolve_error = |reason: &dyn Display| {
-            ProbeError::Unknown(UnknownCause::LocalError(format!("cannot resolve {name} ({reason})")))
+            ProbeError::ServerStateUnknown(UnknownCause::LocalError(format!("cannot resolve {name} ({reason})")))
         };
         let DnsCacheState { running, newest } = &mut *self.0.lock().await;
         if let Some((result, valid_until)) = newest.as_ref()

@@ -3,8 +3,8 @@
 pub mod certificate;
 pub mod credential_cache;
 pub mod dns;
-pub mod exchange;
-pub mod failure;
+pub mod http_request;
+pub mod io_errors;
 pub mod metrics_auth;
 #[cfg(any(test, feature = "testing"))]
 #[cfg_attr(not(test), expect(clippy::unwrap_used, reason = "a test helper fails by panicking"))]
@@ -24,37 +24,37 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 pub enum ProbeError {
     /// The server failed.
     #[error("{0}")]
-    Failed(ProbeFailure),
+    ServerFailed(ProbeFailure),
     /// The state of the server is unknown.
     #[error("{0}")]
-    Unknown(UnknownCause),
+    ServerStateUnknown(UnknownCause),
 }
 
 impl ProbeError {
     /// Creates an error for a local failure before the request was sent. The text includes the causes, because the
     /// error itself is not shown again.
-    pub fn local(error: impl std::error::Error) -> ProbeError {
+    pub fn from_local_error(error: impl std::error::Error) -> ProbeError {
         let mut message = error.to_string();
         let mut source = error.source();
         while let Some(error) = source {
             message = format!("{message}: {error}");
             source = error.source();
         }
-        ProbeError::Unknown(UnknownCause::LocalError(message))
+        ProbeError::ServerStateUnknown(UnknownCause::LocalError(message))
     }
 }
 
 impl From<ProbeFailure> for ProbeError {
     fn from(failure: ProbeFailure) -> ProbeError {
-        ProbeError::Failed(failure)
+        ProbeError::ServerFailed(failure)
     }
 }
 
 impl From<ProbeError> for ProbeOutcome {
     fn from(error: ProbeError) -> ProbeOutcome {
         match error {
-            ProbeError::Failed(failure) => ProbeOutcome::Unhealthy(failure),
-            ProbeError::Unknown(cause) => ProbeOutcome::Unknown(cause),
+            ProbeError::ServerFailed(failure) => ProbeOutcome::Unhealthy(failure),
+            ProbeError::ServerStateUnknown(cause) => ProbeOutcome::Unknown(cause),
         }
     }
 }

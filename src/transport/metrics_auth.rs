@@ -14,7 +14,7 @@ use rustls::ServerConfig;
 use rustls::sign::SingleCertAndKey;
 use thiserror::Error;
 
-use crate::certificate::validity;
+use crate::certificate::validity_period;
 use crate::tls::{PemSource, TlsCredentialError, load_certified_key};
 
 /// How often the files are checked without a connection.
@@ -24,9 +24,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub struct MetricsAuth {
     /// `None` for plain HTTP.
-    pub tls: Option<Arc<ServerConfig>>,
+    pub tls_config: Option<Arc<ServerConfig>>,
     /// `None` if no token is required.
-    pub token: Option<String>,
+    pub bearer_token: Option<String>,
 }
 
 /// Why no request is served: a file cannot be used.
@@ -52,19 +52,19 @@ pub fn load_metrics_auth(listen: &MetricsListenerConfig) -> Result<MetricsAuth, 
     let token = listen
         .token_file
         .as_deref()
-        .map(|token| secret::read_secret(token, SecretKind::Token).map_err(MetricsAuthError::Token));
-    Ok(MetricsAuth { tls: tls.transpose()?, token: token.transpose()? })
+        .map(|token| secret::read_secret(token, SecretKind::HttpHeaderToken).map_err(MetricsAuthError::Token));
+    Ok(MetricsAuth { tls_config: tls.transpose()?, bearer_token: token.transpose()? })
 }
 
 /// Returns why Prometheus cannot scrape the metrics now: a file is unusable, or the certificate is outside its validity
 /// period.
-pub fn check_metrics_auth(listen: &MetricsListenerConfig) -> Option<MetricsAuthError> {
+pub fn find_metrics_auth_error(listen: &MetricsListenerConfig) -> Option<MetricsAuthError> {
     if let Err(error) = load_metrics_auth(listen) {
         return Some(error);
     }
     let (file, key) = listen.tls_files.clone()?;
     let pair = load_certified_key(PemSource::File(file.clone()), PemSource::File(key)).ok()?;
-    let (not_before, not_after) = validity(pair.cert.first()?)?;
+    let (not_before, not_after) = validity_period(pair.cert.first()?)?;
     let now = SystemTime::now();
     if now < not_before {
         Some(TlsCredentialError::NotYetValid { file, not_before }.into())
@@ -75,14 +75,14 @@ pub fn check_metrics_auth(listen: &MetricsListenerConfig) -> Option<MetricsAuthE
     }
 }
 
-/// Periodically reports the result of [`check_metrics_auth`] as subsystem health, until the future is dropped.
+/// Periodically reports the result of [`find_metrics_auth_error`] as subsystem health, until the future is dropped.
 pub async fn monitor_metrics_auth(listen: MetricsListenerConfig) {
-    let health = SubsystemHealthReporter::new(SubsystemKind::MetricsListen, &listen.address.to_string());
+    let health = SubsystemHealthReporter::new(SubsystemKind::MetricsListener, &listen.address.to_string());
     loop {
         let files = listen.clone();
-        let Ok(error) = tokio::task::spawn_blocking(move || check_metrics_auth(&files)).await else { return };
+        let Ok(error) = tokio::task::spawn_blocking(move || find_metrics_auth_error(&files)).await else { return };
         let message = error.map(|error| format_error_chain(&error));
-        let has_changed = health.report(message.clone());
+        let has_changed = health.set_failure_reason(message.clone());
         if has_changed && let Some(message) = message {
             tracing::warn!("`metrics-listen` is not working: {message}");
         }
@@ -95,7 +95,7 @@ fn server_config(certificate: PemSource, key: PemSource) -> Result<Arc<ServerCon
     let pair = load_certified_key(certificate, key)?;
     let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
-        .map_err(|_| TlsCredentialError::Provider)?
+        .map_err(|_| TlsCredentialError::CryptoProvider)?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
     Ok(Arc::new(config))

@@ -20,7 +20,7 @@ use tokio_rustls::server::TlsStream;
 /// A CA generated for one test.
 pub struct TestCa {
     issuer: Issuer<'static, KeyPair>,
-    pub pem: String,
+    pub certificate_pem: String,
 }
 
 impl TestCa {
@@ -29,11 +29,11 @@ impl TestCa {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
         let pem = params.self_signed(&key).unwrap().pem();
-        TestCa { issuer: Issuer::new(params, key), pem }
+        TestCa { issuer: Issuer::new(params, key), certificate_pem: pem }
     }
 
     /// Issues a PEM certificate and key for `address`, valid until the end of `until_year`.
-    pub fn issue(&self, address: IpAddr, until_year: i32) -> (String, String) {
+    pub fn issue_for_address(&self, address: IpAddr, until_year: i32) -> (String, String) {
         self.issue_with_algorithm(address, until_year, &rcgen::PKCS_ECDSA_P256_SHA256)
     }
 
@@ -61,20 +61,20 @@ impl TestCa {
     }
 
     /// Writes a client credential to files in `directory`.
-    pub fn write_credential(&self, directory: &Path) -> PemFilePaths {
-        let (certificate, key) = self.issue(LOOPBACK, 2100);
+    pub fn write_client_credential(&self, directory: &Path) -> PemFilePaths {
+        let (certificate, key) = self.issue_for_address(LOOPBACK, 2100);
         PemFilePaths {
-            ca: write_file(directory, "ca.crt", &self.pem),
-            certificate: write_file(directory, "client.crt", &certificate),
-            key: write_file(directory, "client.key", &key),
+            ca_file: write_file(directory, "ca.crt", &self.certificate_pem),
+            certificate_file: write_file(directory, "client.crt", &certificate),
+            key_file: write_file(directory, "client.key", &key),
         }
     }
 
     /// Returns a TLS acceptor with a certificate for `address` that accepts only clients of this CA.
     pub fn mtls_acceptor(&self, address: IpAddr, until_year: i32) -> TlsAcceptor {
-        let (certificate, key) = self.issue(address, until_year);
+        let (certificate, key) = self.issue_for_address(address, until_year);
         let mut client_roots = RootCertStore::empty();
-        client_roots.add(CertificateDer::from_pem_slice(self.pem.as_bytes()).unwrap()).unwrap();
+        client_roots.add(CertificateDer::from_pem_slice(self.certificate_pem.as_bytes()).unwrap()).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::new(client_roots), Arc::clone(&provider)).build().unwrap();
@@ -121,7 +121,7 @@ pub struct LoopbackServer {
 
 impl LoopbackServer {
     /// Passes every connection to `serve`, one after the other.
-    pub async fn tcp<F: Future<Output = ()> + Send>(
+    pub async fn start_tcp<F: Future<Output = ()> + Send>(
         serve: impl Fn(TcpStream) -> F + Send + Sync + 'static,
     ) -> LoopbackServer {
         let listener = TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
@@ -135,12 +135,12 @@ impl LoopbackServer {
     }
 
     /// Like `tcp`, behind TLS. Drops connections whose handshake fails.
-    pub async fn tls<F: Future<Output = ()> + Send>(
+    pub async fn start_tls<F: Future<Output = ()> + Send>(
         acceptor: TlsAcceptor,
         serve: impl Fn(TlsStream<TcpStream>) -> F + Send + Sync + 'static,
     ) -> LoopbackServer {
         let serve = Arc::new(serve);
-        LoopbackServer::tcp(move |stream| {
+        LoopbackServer::start_tcp(move |stream| {
             let acceptor = acceptor.clone();
             let serve = Arc::clone(&serve);
             async move {

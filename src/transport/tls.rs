@@ -30,7 +30,8 @@ mod key_pair;
 mod pem_source;
 
 pub use errors::{
-    as_rustls_error, classify_tls_error, client_rejection, client_rejection_from_message, unpinned_certificate_error,
+    as_rustls_error, classify_tls_error, client_cert_rejection_in_message, client_cert_rejection_reason,
+    unpinned_certificate_error,
 };
 pub use pem_source::PemSource;
 
@@ -54,22 +55,22 @@ pub enum TlsCredentialError {
         "{} is binary, not PEM; convert it with openssl (x509 -inform der, pkey -inform der, or pkcs12 -nodes)",
         .0.display()
     )]
-    Binary(PathBuf),
+    DerEncoded(PathBuf),
     /// A PEM block is truncated or corrupt, or the text is encrypted with SOPS.
     #[error("{} contains invalid PEM data", .file.display())]
     MalformedPem { file: PathBuf, source: PemError },
     /// The PEM lacks the certificate or the key.
-    #[error("{} contains no {expected} (found only {found})", .file.display())]
-    MissingBlock {
+    #[error("{} contains no {expected_label} (found only {found_labels})", .file.display())]
+    MissingPemBlock {
         file: PathBuf,
         /// `certificate` or `private key`.
-        expected: &'static str,
+        expected_label: &'static str,
         /// The labels of the blocks that the file has instead.
-        found: String,
+        found_labels: String,
     },
     /// A block is labelled as a certificate but cannot be parsed as one.
     #[error("cannot parse the certificate in {}", .0.display())]
-    BadCertificate(PathBuf),
+    UnparsableCertificate(PathBuf),
     /// The client certificate has expired.
     #[error("the certificate in {} expired at {}", .file.display(), humantime::format_rfc3339_seconds(*.not_after))]
     Expired {
@@ -101,16 +102,16 @@ pub enum TlsCredentialError {
         key_type: String,
     },
     /// The key does not match the certificate.
-    #[error("the key in {} does not match the certificate in {}", .key.display(), .certificate.display())]
+    #[error("the key in {} does not match the certificate in {}", .key_file.display(), .certificate.display())]
     KeyMismatch {
         /// The certificate's file.
         certificate: PathBuf,
         /// The key's file.
-        key: PathBuf,
+        key_file: PathBuf,
     },
     /// ring does not offer what rustls needs. This cannot happen with the features that defib builds with.
     #[error("no usable cryptography provider")]
-    Provider,
+    CryptoProvider,
 }
 
 /// A client certificate, its key and the server's CA, from files that may change or from memory.
@@ -122,7 +123,7 @@ pub struct PemCredentialLoader {
 
 impl CredentialSource for PemCredentialLoader {
     fn read(&self) -> Result<ClientAuth, ProbeError> {
-        self.client_config().map(ClientAuth::from).map_err(ProbeError::local)
+        self.client_config().map(ClientAuth::from).map_err(ProbeError::from_local_error)
     }
 
     fn metadata(&self) -> CredentialMetadata {
@@ -141,15 +142,15 @@ struct LoadedCredential {
 
 /// The modification time and length of each file; `None` for an in-memory source. If any of them changes, all files are
 /// reloaded.
-type FileStamps = [Option<defib_system::file::FileStamp>; 3];
+type FileStamps = [Option<defib_system::input_file::FileMtimeAndSize>; 3];
 
 /// Loads a certificate and its key, such as those of a signing CA.
 ///
 /// # Errors
 /// [`TlsCredentialError`] if they cannot be read or do not match.
 pub fn load_certified_key(certificate: PemSource, key: PemSource) -> Result<CertifiedKey, TlsCredentialError> {
-    let chain = certificate.certificates()?;
-    let blocks = key.blocks()?;
+    let chain = certificate.read_certificates()?;
+    let blocks = key.read_pem_blocks()?;
     build_certified_key(chain, blocks, &certificate, &key)
 }
 
@@ -157,11 +158,11 @@ pub fn load_certified_key(certificate: PemSource, key: PemSource) -> Result<Cert
 ///
 /// # Errors
 /// [`TlsCredentialError`] if the CAs cannot be read.
-pub fn load_verifier(
+pub fn load_ca_verifier(
     ca_source: &PemSource,
 ) -> Result<(Arc<dyn ServerCertVerifier>, Option<SystemTime>), TlsCredentialError> {
-    let bad_certificate = || TlsCredentialError::BadCertificate(ca_source.path().clone());
-    let ca_certs = ca_source.certificates()?;
+    let bad_certificate = || TlsCredentialError::UnparsableCertificate(ca_source.path().clone());
+    let ca_certs = ca_source.read_certificates()?;
     let not_after = ca_certs.iter().filter_map(|ca| certificate::not_after(ca)).max();
     let mut roots = RootCertStore::empty();
     ca_certs.iter().try_for_each(|ca| roots.add(ca.clone())).map_err(|_| bad_certificate())?;
@@ -170,7 +171,7 @@ pub fn load_verifier(
 
 /// Builds a configuration without a client certificate that trusts a large CA bundle. Skips CAs that rustls cannot
 /// parse, and returns `None` if none is left.
-pub fn web_client_config(ca_certs: Vec<CertificateDer<'static>>) -> Option<Arc<ClientConfig>> {
+pub fn ca_bundle_client_config(ca_certs: Vec<CertificateDer<'static>>) -> Option<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(ca_certs.iter().cloned());
     anonymous_client_config(build_verifier(roots, ca_certs)?).ok()
@@ -180,7 +181,7 @@ pub fn web_client_config(ca_certs: Vec<CertificateDer<'static>>) -> Option<Arc<C
 fn build_verifier(roots: RootCertStore, ca_certs: Vec<CertificateDer<'static>>) -> Option<Arc<dyn ServerCertVerifier>> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().ok()?;
-    Some(custom_verifier::from_fn(move |leaf, intermediates, name, now| {
+    Some(custom_verifier::verifier_from_fn(move |leaf, intermediates, name, now| {
         if ca_certs.contains(leaf) && certificate::is_ca(leaf) {
             return check_validity_period(leaf, now);
         }
@@ -194,7 +195,7 @@ fn build_verifier(roots: RootCertStore, ca_certs: Vec<CertificateDer<'static>>) 
 /// name, so only the validity period is checked.
 fn check_validity_period(leaf: &CertificateDer<'_>, now: UnixTime) -> Result<(), rustls::Error> {
     let now = SystemTime::UNIX_EPOCH + Duration::from_secs(now.as_secs());
-    match certificate::validity(leaf).ok_or(CertificateError::BadEncoding)? {
+    match certificate::validity_period(leaf).ok_or(CertificateError::BadEncoding)? {
         (not_before, _) if now < not_before => Err(CertificateError::NotValidYet.into()),
         (_, not_after) if now > not_after => Err(CertificateError::Expired.into()),
         _ => Ok(()),
@@ -204,7 +205,7 @@ fn check_validity_period(leaf: &CertificateDer<'_>, now: UnixTime) -> Result<(),
 /// Builds a configuration without a client certificate that accepts the servers which `verifier` accepts.
 ///
 /// # Errors
-/// [`TlsCredentialError::Provider`].
+/// [`TlsCredentialError::CryptoProvider`].
 pub fn anonymous_client_config(verifier: Arc<dyn ServerCertVerifier>) -> Result<Arc<ClientConfig>, TlsCredentialError> {
     let mut config = config_builder(verifier)?.with_no_client_auth();
     config.resumption = Resumption::disabled();
@@ -216,7 +217,7 @@ fn config_builder(
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsCredentialError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    Ok(builder.map_err(|_| TlsCredentialError::Provider)?.dangerous().with_custom_certificate_verifier(verifier))
+    Ok(builder.map_err(|_| TlsCredentialError::CryptoProvider)?.dangerous().with_custom_certificate_verifier(verifier))
 }
 
 /// Matches the key with its certificate, and moves that certificate to the front of the chain.
@@ -228,12 +229,14 @@ fn build_certified_key(
 ) -> Result<CertifiedKey, TlsCredentialError> {
     let certificate = certificate.path().clone();
     let key = key.path().clone();
-    let found = pem::join_labels(&blocks);
+    let found = pem::join_distinct_labels(&blocks);
     key_pair::match_key_pair(chain, blocks).map_err(|error| match error {
-        KeyPairError::NoKey => TlsCredentialError::MissingBlock { file: key, expected: "private key", found },
+        KeyPairError::NoKey => {
+            TlsCredentialError::MissingPemBlock { file: key, expected_label: "private key", found_labels: found }
+        }
         KeyPairError::Encrypted => TlsCredentialError::EncryptedKey(key),
         KeyPairError::Unsupported(key_type) => TlsCredentialError::UnsupportedKey { file: key, key_type },
-        KeyPairError::Mismatch => TlsCredentialError::KeyMismatch { certificate, key },
+        KeyPairError::Mismatch => TlsCredentialError::KeyMismatch { certificate, key_file: key },
     })
 }
 
@@ -247,7 +250,7 @@ impl std::fmt::Debug for PemCredentialLoader {
 impl PemCredentialLoader {
     /// Creates a credential from three PEM files, without opening them.
     pub fn new(credential: &PemFilePaths) -> PemCredentialLoader {
-        let PemFilePaths { ca, certificate, key } = credential;
+        let PemFilePaths { ca_file: ca, certificate_file: certificate, key_file: key } = credential;
         PemCredentialLoader::from_sources([ca, certificate, key].map(|file| PemSource::File(file.clone())))
     }
 
@@ -296,9 +299,9 @@ impl PemCredentialLoader {
         CredentialMetadata {
             not_after: validity.map(|(_, not_after)| not_after),
             lifetime: validity.and_then(|(not_before, not_after)| not_after.duration_since(not_before).ok()),
-            groups: loaded.map(|loaded| loaded.groups.clone()).unwrap_or_default(),
+            roles_or_groups: loaded.map(|loaded| loaded.groups.clone()).unwrap_or_default(),
             endpoints: Vec::new(),
-            files: Some((self.source_path(1), self.source_path(0))),
+            certificate_and_ca_paths: Some((self.source_path(1), self.source_path(0))),
             ca_not_after: loaded.and_then(|loaded| loaded.ca_not_after),
         }
     }
@@ -318,11 +321,11 @@ impl PemCredentialLoader {
     }
 
     /// Returns all current problems of the credential, each with its file. Empty if it is usable.
-    pub fn validate(&self) -> Vec<TlsCredentialError> {
+    pub fn validation_errors(&self) -> Vec<TlsCredentialError> {
         let [ca, certificate, key] = &self.sources;
         let mut errors: Vec<TlsCredentialError> = Vec::new();
-        errors.extend(ca.certificates().err());
-        let chain = match certificate.certificates() {
+        errors.extend(ca.read_certificates().err());
+        let chain = match certificate.read_certificates() {
             Ok(chain) => chain,
             Err(error) => {
                 errors.push(error);
@@ -330,7 +333,7 @@ impl PemCredentialLoader {
             }
         };
         let has_certificate = !chain.is_empty();
-        match key.blocks().and_then(|blocks| build_certified_key(chain, blocks, certificate, key)) {
+        match key.read_pem_blocks().and_then(|blocks| build_certified_key(chain, blocks, certificate, key)) {
             // Without a certificate it is not known whether the key fits.
             Err(TlsCredentialError::KeyMismatch { .. }) if !has_certificate => {}
             result => errors.extend(result.err()),
@@ -348,15 +351,17 @@ impl PemCredentialLoader {
 
     fn stamps(&self) -> Result<FileStamps, TlsCredentialError> {
         let [ca, certificate, key] = &self.sources;
-        Ok([ca.stamp()?, certificate.stamp()?, key.stamp()?])
+        Ok([ca.mtime_and_size()?, certificate.mtime_and_size()?, key.mtime_and_size()?])
     }
 
     fn load(&self, stamps: FileStamps) -> Result<LoadedCredential, TlsCredentialError> {
         let [ca, certificate, key] = &self.sources;
-        let (verifier, ca_not_after) = load_verifier(ca)?;
-        let certified_key = build_certified_key(certificate.certificates()?, key.blocks()?, certificate, key)?;
-        let validity = certified_key.cert.first().and_then(|leaf| certificate::validity(leaf));
-        let groups = certified_key.cert.first().map(|leaf| certificate::organizations(leaf)).unwrap_or_default();
+        let (verifier, ca_not_after) = load_ca_verifier(ca)?;
+        let certified_key =
+            build_certified_key(certificate.read_certificates()?, key.read_pem_blocks()?, certificate, key)?;
+        let validity = certified_key.cert.first().and_then(|leaf| certificate::validity_period(leaf));
+        let groups =
+            certified_key.cert.first().map(|leaf| certificate::subject_organizations(leaf)).unwrap_or_default();
         let resolver = Arc::new(SingleCertAndKey::from(certified_key));
         let mut config = config_builder(verifier)?.with_client_cert_resolver(resolver);
         config.resumption = Resumption::disabled();

@@ -7,8 +7,8 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test says what went wrong by panicking")]
 #![expect(clippy::print_stderr, reason = "the seed is said")]
 
-mod good;
 mod targets;
+mod valid_inputs;
 
 use std::alloc::System;
 use std::path::Path;
@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use defib_simulator::rng::SplitMix64;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
-use targets::TARGETS;
+use targets::FUZZ_TARGETS;
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
@@ -76,12 +76,12 @@ fn regression_inputs(name: &str) -> Vec<Vec<u8>> {
 
 fn mutate(rng: &mut SplitMix64, seeds: &[Vec<u8>]) -> Vec<u8> {
     let mut bytes = rng.choose(seeds).cloned().unwrap_or_default();
-    for _ in 0..rng.between(1, 6) {
-        let mut random_offset = |length: usize| usize::try_from(rng.between(0, length as u64)).unwrap();
+    for _ in 0..rng.next_in_range(1, 6) {
+        let mut random_offset = |length: usize| usize::try_from(rng.next_in_range(0, length as u64)).unwrap();
         let from = random_offset(bytes.len());
         let to = random_offset(bytes.len());
         let (from, to) = (from.min(to), from.max(to).min(from.min(to) + 64));
-        match rng.between(0, 5) {
+        match rng.next_in_range(0, 5) {
             0 => drop(bytes.drain(from..to)),
             1 => {
                 let piece = bytes[from..to].to_vec();
@@ -93,12 +93,12 @@ fn mutate(rng: &mut SplitMix64, seeds: &[Vec<u8>]) -> Vec<u8> {
             }
             3 => {
                 if let Some(byte) = bytes.get_mut(from) {
-                    *byte ^= 1 << rng.between(0, 7);
+                    *byte ^= 1 << rng.next_in_range(0, 7);
                 }
             }
             4 => {
                 let donor = rng.choose(seeds).cloned().unwrap_or_default();
-                let cut = usize::try_from(rng.between(0, donor.len() as u64)).unwrap();
+                let cut = usize::try_from(rng.next_in_range(0, donor.len() as u64)).unwrap();
                 bytes.splice(from..to, donor[cut..].iter().copied().take(256));
             }
             _ => {
@@ -126,8 +126,8 @@ fn no_input_panics_and_every_error_has_a_location() {
     let seed = number("SEED").unwrap_or(SEED);
     let rounds = number("ROUNDS").unwrap_or(ROUNDS);
     eprintln!("SEED={seed}");
-    for (name, target) in TARGETS {
-        let seeds = good::seed_inputs(name);
+    for (name, target) in FUZZ_TARGETS {
+        let seeds = valid_inputs::seed_inputs(name);
         if let Some(dir) = std::env::var_os("CORPUS") {
             let dir = Path::new(&dir).join(name);
             std::fs::create_dir_all(&dir).unwrap();
@@ -159,7 +159,7 @@ fn nothing_grows_without_bound() {
     let long = [b'a', b'\n', 0, 0xff].map(|byte| vec![byte; 2 * 1024 * 1024]);
     let deep = ["[", "{", "- ", "? ", "{a: ", "{\"a\":", "a:\n ", "\"", "&a *a "]
         .map(|open| open.repeat(100_000).into_bytes());
-    for (name, target) in TARGETS {
+    for (name, target) in FUZZ_TARGETS {
         // Warm up, so that one-time initialization is not counted.
         target(b"");
         for (number, bytes) in long.iter().chain(&deep).enumerate() {

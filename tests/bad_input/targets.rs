@@ -8,8 +8,8 @@ use std::io::{BufReader, Write};
 use std::path::Path;
 use std::sync::LazyLock;
 
-use defib::compose;
 use defib::daemon::replay;
+use defib::fleet_settings;
 use defib_clusters::client::talos;
 use defib_clusters::client::talos::CredentialError;
 use defib_clusters::hypervisor::proxmox::api::{
@@ -19,14 +19,14 @@ use defib_clusters::hypervisor::proxmox::api::{
 use defib_config::playbook;
 use defib_engine::action::ActionClass;
 use defib_engine::time::UnixMs;
-use defib_formats::promtext::MetricsScanner;
+use defib_formats::prometheus_text::MetricsScanner;
 use defib_formats::yaml;
 use defib_formats::yaml::{YamlErrors, YamlNode, YamlReader, YamlValue};
 use defib_journal::recording::{Recording, RecordingError};
 use defib_journal::{Journal, JournalError, JournalReader, UnreadableRows, restore};
 use defib_node_logs::parsers::klog;
-use defib_presentation::report::line;
-use defib_presentation::web::routes;
+use defib_presentation::report::record_line;
+use defib_presentation::web::api_routes;
 use defib_transport::certificate;
 use defib_transport::tls::PemCredentialLoader;
 use ring::digest::{SHA256, digest};
@@ -36,7 +36,7 @@ use rusqlite::{Connection, params};
 type FuzzTarget = fn(&[u8]);
 
 /// The fuzz targets by name.
-pub(crate) const TARGETS: [(&str, FuzzTarget); 12] = [
+pub(crate) const FUZZ_TARGETS: [(&str, FuzzTarget); 12] = [
     ("playbook", fuzz_playbook),
     ("configuration", fuzz_config),
     ("scenario", fuzz_scenario),
@@ -96,7 +96,9 @@ fn fuzz_config(bytes: &[u8]) {
     let file = dir.path().join("defib.yaml");
     std::fs::write(&file, bytes).unwrap();
     let text = String::from_utf8_lossy(bytes);
-    match compose::load_config(&file, |_| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None)) {
+    match fleet_settings::load_config_and_playbooks(&file, |_| {
+        playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None)
+    }) {
         Ok((config, _)) => assert!(!config.clusters.is_empty()),
         Err(problems) => {
             let in_file = problems.0.into_iter().filter(|problem| problem.file == file).collect::<Vec<_>>();
@@ -113,11 +115,14 @@ const MAX_TASK_IDS: usize = 256;
 /// Asserts that reported metrics are finite and that a task ID round-trips.
 fn fuzz_proxmox(bytes: &[u8]) {
     if let Ok(ProxmoxResources { guests, hosts }) = serde_json::from_slice(bytes) {
-        let values = guests.iter().flat_map(|guest| [guest.cpu, guest.cpus]).chain(hosts.iter().map(|host| host.cpu));
+        let values = guests
+            .iter()
+            .flat_map(|guest| [guest.cpu_utilization, guest.vcpu_count])
+            .chain(hosts.iter().map(|host| host.cpu_utilization));
         assert!(values.flatten().all(|value| value.is_finite() && value != 0.0), "{guests:?} {hosts:?}");
     }
     if let Ok(vm) = serde_json::from_slice::<ProxmoxVmStatus>(bytes) {
-        assert!(vm.qemu_responds.is_some() || vm.cpu.is_none_or(f64::is_finite), "{vm:?}");
+        assert!(vm.is_qemu_responding.is_some() || vm.cpu_utilization.is_none_or(f64::is_finite), "{vm:?}");
     }
     let _ = serde_json::from_slice::<ProxmoxClusterStatus>(bytes);
     let _ = serde_json::from_slice::<ProxmoxHostStatus>(bytes);
@@ -139,7 +144,10 @@ fn fuzz_scenario(bytes: &[u8]) {
     } else {
         // It must also play with fewer credentials, and only mutating actions are counted.
         let stage = defib_scenarios::play_to_end(&text, "; credentials kubernetes").unwrap();
-        assert!(stage.status().is_some() && stage.actions().iter().all(|action| action.class != ActionClass::Harmless));
+        assert!(
+            stage.status().is_some()
+                && stage.mutating_step_intents().iter().all(|action| action.action_class != ActionClass::ReadOnly)
+        );
     }
 }
 
@@ -160,9 +168,10 @@ fn fuzz_recording(bytes: &[u8]) {
                 assert_error_line(&error, bytes);
             }
             Ok(recording) => {
-                let texts: Vec<_> = recording.header.playbooks.iter().map(|(name, text)| (&**name, &**text)).collect();
-                if let Ok(playbooks) = playbook::load_recorded(&texts, None) {
-                    let settings = replay::recorded_settings(&recording.header, playbooks);
+                let texts: Vec<_> =
+                    recording.header.playbook_sources.iter().map(|(name, text)| (&**name, &**text)).collect();
+                if let Ok(playbooks) = playbook::load_recorded_playbooks(&texts, None) {
+                    let settings = replay::settings_from_recording(&recording.header, playbooks);
                     let _ = replay::replay_recording(&recording, &settings, &settings);
                 }
             }
@@ -175,7 +184,7 @@ fn fuzz_recording(bytes: &[u8]) {
 fn assert_error_line(error: &RecordingError, bytes: &[u8]) {
     let lines = bytes.split(|byte| *byte == b'\n').count();
     match error {
-        RecordingError::Damaged { line, .. } => {
+        RecordingError::DamagedLine { line, .. } => {
             assert!((1..=lines).contains(line), "{lines} lines: {error}");
             assert!(error.to_string().starts_with(&format!("r.recording:{line}: ")), "{error}");
         }
@@ -187,7 +196,7 @@ fn assert_error_line(error: &RecordingError, bytes: &[u8]) {
                 "{error}"
             );
         }
-        RecordingError::NewerFormat { .. } | RecordingError::TooLong(_) => {}
+        RecordingError::NewerFormat { .. } | RecordingError::FileTooLarge(_) => {}
         RecordingError::Unreadable(..) => panic!("bytes can be read: {error}"),
     }
 }
@@ -247,22 +256,22 @@ fn write_row(connection: &Connection, kind: &str, number: i64, body: &str) {
 
 fn read_journal(dir: &Path) {
     if let Ok(reader) = JournalReader::open(dir) {
-        let _ = reader.is_model();
+        let _ = reader.is_simulated();
         if let Ok(records) = reader.recent_records(100, None, &[]) {
-            assert_bad_rows_listed(&records.unreadable);
+            assert_bad_rows_listed(&records.unreadable_rows);
             for row in &records.rows {
-                let _ = line::from_body(&row.body);
+                let _ = record_line::render_record_line(&row.body);
             }
         }
-        if let Ok(intents) = reader.intents(100) {
-            assert_bad_rows_listed(&intents.unreadable);
+        if let Ok(intents) = reader.recent_intents(100) {
+            assert_bad_rows_listed(&intents.unreadable_rows);
         }
     }
 }
 
 /// Asserts that up to five unparsable rows are listed.
 fn assert_bad_rows_listed(bad: &UnreadableRows) {
-    assert_eq!(bad.newest.len() as u64, bad.count.min(5));
+    assert_eq!(bad.newest_row_ids.len() as u64, bad.count.min(5));
     assert_eq!(bad.describe("record", "seq").is_some(), bad.count > 0);
 }
 
@@ -301,7 +310,7 @@ fn fuzz_metrics(bytes: &[u8]) {
 }
 
 fn fuzz_credentials(bytes: &[u8]) {
-    let _ = (certificate::validity(bytes), certificate::organizations(bytes));
+    let _ = (certificate::validity_period(bytes), certificate::subject_organizations(bytes));
     let files = PemCredentialLoader::from_pem("them", bytes.to_vec(), bytes.to_vec(), bytes.to_vec());
     if let Err(error) = files.client_config() {
         assert_printable(&error.to_string());
@@ -309,12 +318,14 @@ fn fuzz_credentials(bytes: &[u8]) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("talosconfig");
     std::fs::write(&file, bytes).unwrap();
-    if let Err(error) = talos::read_summary(&file, None) {
+    if let Err(error) = talos::read_talosconfig_summary(&file, None) {
         assert_printable(&error.to_string());
     }
     // The error must not quote the line, which may hold a key.
-    let talos = defib_config::TalosCredential { talosconfig: file, context: None };
-    if let Err(error @ CredentialError::Content(_)) = talos::ConfigFileCredential::new(&talos).client_config() {
+    let talos = defib_config::TalosCredential { talosconfig_file: file, context: None };
+    if let Err(error @ CredentialError::InvalidContent(_)) =
+        talos::ConfigFileCredential::new(&talos).tls_client_config()
+    {
         assert!(!error.to_string().contains(" | "), "{error}");
     }
 }
@@ -326,11 +337,11 @@ fn fuzz_kubelet_log(bytes: &[u8]) {
 fn fuzz_yaml(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let walk = YamlReader::new(Path::new("any.yaml"), &text);
-    let root = yaml::parse(&walk);
+    let root = yaml::parse_yaml(&walk);
     if let Some(root) = &root {
         assert_within_bounds(root, text.split('\n').count(), 1);
     }
-    if let Err(problems) = walk.finish(root) {
+    if let Err(problems) = walk.into_result(root) {
         assert_located(&problems, &text);
     }
 }
@@ -351,6 +362,6 @@ fn assert_within_bounds(node: &YamlNode, lines: usize, depth: usize) {
 /// Fuzzes the query string of a dashboard request.
 fn fuzz_query(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let fields = routes::parse_query(Some(&text));
+    let fields = api_routes::parse_query(Some(&text));
     assert!(fields.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= text.len());
 }

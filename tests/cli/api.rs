@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{ChildGuard, CliEnv, decode_output, http_exchange, reserve_port, wait_until};
+use super::{ChildGuard, CliTestEnv, exit_code_stdout_stderr, reserve_port, send_raw_http, wait_until};
 
 /// Prints one line per violation. Stricter than the document, which allows the keys and kinds of later versions.
 const VALIDATOR_SCRIPT: &str = r"
@@ -39,10 +39,11 @@ fn get(port: u16, path: &str) -> Option<(String, Value)> {
 
 #[test]
 fn responses_during_an_outage_match_the_openapi_document() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let port = reserve_port();
-    let mut rehearse = env.command(&["rehearse", "incident-a", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
-    let _rehearsal = ChildGuard(rehearse.env("TMPDIR", env.dir.path()).stdout(Stdio::null()).spawn().unwrap());
+    let mut rehearse =
+        env.defib_command(&["rehearse", "incident-a", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
+    let _rehearsal = ChildGuard(rehearse.env("TMPDIR", env.temp_dir.path()).stdout(Stdio::null()).spawn().unwrap());
     wait_until("it listens", || get(port, "/api/v1/status").is_some());
     let mut responses = Vec::new();
     let mut states = Vec::new();
@@ -73,21 +74,25 @@ fn responses_during_an_outage_match_the_openapi_document() {
     let document = fetch("/api/v1/openapi.json", "");
 
     // This outage lasts, so outage responses are always among those validated.
-    let outage = CliEnv::with_outage();
+    let outage = CliTestEnv::with_outage();
     let _daemon = outage.start_daemon();
     wait_until("there is an outage", || {
-        get(outage.port, "/api/v1/status").is_some_and(|(_, status)| status[0]["state"] == "outage")
+        get(outage.daemon_port, "/api/v1/status").is_some_and(|(_, status)| status[0]["state"] == "outage")
     });
     for documented in ["/api/v1/status", "/api/v1/clusters/{cluster}/plans"] {
-        let (status, response) = get(outage.port, &documented.replace("{cluster}", "prod")).unwrap();
+        let (status, response) = get(outage.daemon_port, &documented.replace("{cluster}", "prod")).unwrap();
         responses.push(json!([documented, status, response]));
     }
 
-    let Some(python) = defib_harness::python_with("jsonschema") else { return };
+    let Some(python) = defib_harness::find_python_or_skip("jsonschema") else { return };
     let validate = |responses: &[Value]| {
-        std::fs::write(env.path("judged.json"), json!([document, responses]).to_string()).unwrap();
-        decode_output(
-            Command::new(python).args(["-c", VALIDATOR_SCRIPT]).arg(env.path("judged.json")).output().unwrap(),
+        std::fs::write(env.path_in_temp_dir("judged.json"), json!([document, responses]).to_string()).unwrap();
+        exit_code_stdout_stderr(
+            Command::new(python)
+                .args(["-c", VALIDATOR_SCRIPT])
+                .arg(env.path_in_temp_dir("judged.json"))
+                .output()
+                .unwrap(),
         )
     };
     let (code, violations, stderr) = validate(&responses);
@@ -100,10 +105,10 @@ fn responses_during_an_outage_match_the_openapi_document() {
 
 #[test]
 fn a_monitor_may_send_head() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let _daemon = env.start_daemon();
     let head =
-        |path: &str| http_exchange(&env, &format!("HEAD {path} HTTP/1.1\r\nHost: any\r\nConnection: close\r\n\r\n"));
+        |path: &str| send_raw_http(&env, &format!("HEAD {path} HTTP/1.1\r\nHost: any\r\nConnection: close\r\n\r\n"));
     for path in ["/healthz", "/readyz", "/metrics"] {
         wait_until(path, || head(path).starts_with("HTTP/1.1 200"));
         assert!(head(path).ends_with("\r\n\r\n"), "it has no body: {}", head(path));

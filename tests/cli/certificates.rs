@@ -3,17 +3,18 @@
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use super::{CliEnv, read_file, wait_until};
+use super::{CliTestEnv, read_file, wait_until};
 
 /// Runs openssl in the test directory and returns its output.
-fn openssl(env: &CliEnv, line: &str) -> String {
-    let output = Command::new("openssl").args(line.split_whitespace()).current_dir(env.dir.path()).output().unwrap();
+fn openssl(env: &CliTestEnv, line: &str) -> String {
+    let output =
+        Command::new("openssl").args(line.split_whitespace()).current_dir(env.temp_dir.path()).output().unwrap();
     assert!(output.status.success(), "openssl {line}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
 /// Creates a CA, and returns its `ca:` block for a machine configuration.
-fn create_ca(env: &CliEnv, name: &str) -> String {
+fn create_ca(env: &CliTestEnv, name: &str) -> String {
     openssl(env, &format!("ecparam -name prime256v1 -genkey -noout -out {name}.key"));
     openssl(env, &format!("req -x509 -new -key {name}.key -subj /O={name} -days 3650 -out {name}.crt"));
     let base64 = |extension: &str| openssl(env, &format!("base64 -A -in {name}.{extension}"));
@@ -22,10 +23,10 @@ fn create_ca(env: &CliEnv, name: &str) -> String {
 
 #[test]
 fn client_certificates_are_issued_from_a_machine_configuration() {
-    if !defib_harness::has_program("openssl") {
+    if !defib_harness::has_program_or_skip("openssl") {
         return;
     }
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let openssl = |line: &str| openssl(&env, line);
     let kubernetes = create_ca(&env, "kubernetes");
     let etcd = create_ca(&env, "etcd");
@@ -34,13 +35,13 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
          apiVersion: v1alpha1\nkind: HostnameConfig\nauto: stable\n",
         etcd.replace("\n            ", "\n              ")
     );
-    std::fs::write(env.path("controlplane.yaml"), &text).unwrap();
-    let from = env.path("controlplane.yaml");
-    let out = env.path("pki");
+    std::fs::write(env.path_in_temp_dir("controlplane.yaml"), &text).unwrap();
+    let from = env.path_in_temp_dir("controlplane.yaml");
+    let out = env.path_in_temp_dir("pki");
     let issue = |extra_args: &[&str]| {
         let mut line = vec!["credentials", "issue", "--from", from.to_str().unwrap(), "--out", out.to_str().unwrap()];
         line.extend(extra_args);
-        env.run(&line)
+        env.run_defib(&line)
     };
     let (code, stdout, stderr) = issue(&[]);
     assert_eq!(code, 0, "{stderr}");
@@ -54,14 +55,14 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
         assert!(verified.contains("OK"), "{verified}");
         let actual_subject = openssl(&format!("x509 -in pki/{name}.crt -noout -subject -nameopt RFC2253"));
         assert_eq!(actual_subject, format!("subject={subject}\n"));
-        let mode = std::fs::metadata(env.path(&format!("pki/{name}.key"))).unwrap().permissions().mode();
+        let mode = std::fs::metadata(env.path_in_temp_dir(&format!("pki/{name}.key"))).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
     std::fs::write(&from, text.replace(&format!("        {kubernetes}"), "") + &kubernetes_ca_document(&env)).unwrap();
     let (code, _, stderr) = issue(&["--force"]);
     assert_eq!(code, 0, "{stderr}");
     openssl("verify -purpose sslclient -CAfile kubernetes.crt pki/kubernetes.crt");
-    let secret = read_file(&env.path("etcd.key")).lines().nth(1).unwrap().to_owned();
+    let secret = read_file(&env.path_in_temp_dir("etcd.key")).lines().nth(1).unwrap().to_owned();
     for file in std::fs::read_dir(&out).unwrap() {
         assert!(!read_file(&file.unwrap().path()).contains(&secret), "an authority's key is written nowhere");
     }
@@ -72,8 +73,9 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
     // The lines that it prints for defib.yaml must be valid.
     let lines: String =
         stdout.lines().filter(|line| line.starts_with("    ")).map(|line| format!("{line}\n")).collect();
-    std::fs::write(env.path("defib.yaml"), read_file(&env.path("defib.yaml")) + &lines).unwrap();
-    let (code, stdout, stderr) = env.run(&["check"]);
+    std::fs::write(env.path_in_temp_dir("defib.yaml"), read_file(&env.path_in_temp_dir("defib.yaml")) + &lines)
+        .unwrap();
+    let (code, stdout, stderr) = env.run_defib(&["check"]);
     // Every port closes its connections immediately, which is inconclusive and not a credential's fault.
     assert_eq!((code, stderr.as_str()), (4, ""), "{stdout}");
     assert!(
@@ -90,38 +92,38 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
 
 #[test]
 fn etcd_ca_given_for_kubernetes_gets_a_warning() {
-    if !defib_harness::has_program("openssl") {
+    if !defib_harness::has_program_or_skip("openssl") {
         return;
     }
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let request = "req -x509 -newkey ed25519 -nodes -keyout ca.key -out ca.crt -subj /CN=etcd-ca";
-    let output = Command::new("openssl").args(request.split(' ')).current_dir(env.dir.path()).output();
+    let output = Command::new("openssl").args(request.split(' ')).current_dir(env.temp_dir.path()).output();
     assert!(output.unwrap().status.success());
     for (component, warns) in [("kubernetes", true), ("etcd", false)] {
-        let mut issue = env.command(&["credentials", "issue", &format!("--{component}"), "ca.crt", "ca.key"]);
-        issue.args(["--out", component]).current_dir(env.dir.path());
-        let (code, _, stderr) = super::decode_output(issue.output().unwrap());
+        let mut issue = env.defib_command(&["credentials", "issue", &format!("--{component}"), "ca.crt", "ca.key"]);
+        issue.args(["--out", component]).current_dir(env.temp_dir.path());
+        let (code, _, stderr) = super::exit_code_stdout_stderr(issue.output().unwrap());
         assert_eq!((code, stderr.contains("has the name \"etcd-ca\"")), (0, warns), "{stderr}");
     }
 }
 
 #[test]
 fn all_credential_errors_are_reported_together_with_locations() {
-    let env = CliEnv::new();
-    let file = env.path("defib.yaml");
+    let env = CliTestEnv::new();
+    let file = env.path_in_temp_dir("defib.yaml");
     let mut text = std::fs::read_to_string(&file).unwrap();
     text.push_str("    kubernetes: { ca: ca.crt, certificate: our.crt, key: our.key }\n");
     text.push_str(
         "    etcd: { ca: absent.crt, certificate: our.crt, key: our.key }\n    talos: { talosconfig: gone }\n",
     );
     std::fs::write(&file, text).unwrap();
-    std::fs::write(env.path("ca.crt"), "not PEM at all").unwrap();
+    std::fs::write(env.path_in_temp_dir("ca.crt"), "not PEM at all").unwrap();
     let key = rcgen::KeyPair::generate().unwrap();
-    std::fs::write(env.path("our.crt"), key.serialize_pem()).unwrap();
-    std::fs::write(env.path("our.key"), "-----BEGIN PRIVATE KEY-----\nAA\n").unwrap();
+    std::fs::write(env.path_in_temp_dir("our.crt"), key.serialize_pem()).unwrap();
+    std::fs::write(env.path_in_temp_dir("our.key"), "-----BEGIN PRIVATE KEY-----\nAA\n").unwrap();
     let faults =
         ["9:23: kubernetes", "ca.crt is not PEM", "our.crt holds no certificate", "our.key", "absent.crt", "gone"];
-    let (code, _, stderr) = env.run(&["check"]);
+    let (code, _, stderr) = env.run_defib(&["check"]);
     assert_eq!(code, 4, "{stderr}");
     for fault in faults {
         assert!(stderr.contains(fault), "{fault}: {stderr}");
@@ -130,9 +132,9 @@ fn all_credential_errors_are_reported_together_with_locations() {
     // The daemon reports the same and observes with what it has. It starts nothing until the credentials are readable.
     let mut daemon = env.start_daemon();
     wait_until("the cluster is only observed", || {
-        env.run(&["status"]).1.contains("observing only: defib's own credential for")
+        env.run_defib(&["status"]).1.contains("observing only: defib's own credential for")
     });
-    let (_, explained, _) = env.run(&["explain"]);
+    let (_, explained, _) = env.run_defib(&["explain"]);
     assert!(explained.contains("nothing, until that is mended: defib's own credential"), "{explained}");
     daemon.signal(nix::sys::signal::Signal::SIGTERM);
     let stderr = daemon.read_stderr();
@@ -142,8 +144,8 @@ fn all_credential_errors_are_reported_together_with_locations() {
 }
 
 /// From Talos 1.14 on, the CA of Kubernetes is a document of its own, in plain PEM.
-fn kubernetes_ca_document(env: &CliEnv) -> String {
-    let plain = |name: &str| read_file(&env.path(name)).replace('\n', "\n        ");
+fn kubernetes_ca_document(env: &CliTestEnv) -> String {
+    let plain = |name: &str| read_file(&env.path_in_temp_dir(name)).replace('\n', "\n        ");
     let cert = plain("kubernetes.crt");
     let key = plain("kubernetes.key");
     format!("---\nkind: KubeAPIServerCAConfig\nissuingCA:\n    cert: |\n        {cert}\n    key: |\n        {key}")

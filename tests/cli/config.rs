@@ -3,49 +3,49 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::{CliEnv, DEFIB_BIN, decode_output, read_file};
+use crate::{CliTestEnv, DEFIB_BIN, exit_code_stdout_stderr, read_file};
 
 #[test]
 fn config_check_reports_every_error_or_a_summary() {
-    let env = CliEnv::new();
-    let (code, stdout, stderr) = env.run(&["config", "check"]);
+    let env = CliTestEnv::new();
+    let (code, stdout, stderr) = env.run_defib(&["config", "check"]);
     assert_eq!((code, stderr.as_str()), (0, ""));
     assert!(stdout.ends_with("defib.yaml is right: mode act; prod (1 nodes, allowed: restart-kubelet)\n"), "{stdout}");
 
-    let other_file = env.path("other.yaml");
-    let text = read_file(&env.path("defib.yaml")) + "    talos: { talosconfig: gone }\n";
+    let other_file = env.path_in_temp_dir("other.yaml");
+    let text = read_file(&env.path_in_temp_dir("defib.yaml")) + "    talos: { talosconfig: gone }\n";
     std::fs::write(&other_file, &text).unwrap();
-    let (code, stdout, stderr) = env.run(&["config", "check", other_file.to_str().unwrap()]);
+    let (code, stdout, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
     assert!(code == 2 && stdout.is_empty() && stderr.contains("other.yaml:9:27: talos of prod: "), "{stderr}");
-    let (code, _, stderr) = env.run(&["config", "check", "--without-credentials", other_file.to_str().unwrap()]);
+    let (code, _, stderr) = env.run_defib(&["config", "check", "--without-credentials", other_file.to_str().unwrap()]);
     assert_eq!((code, stderr.as_str()), (0, ""), "as in CI");
     std::fs::write(&other_file, text.replace("mode: act", "mode: atc") + "jurnal: x\n").unwrap();
-    let (code, _, stderr) = env.run(&["config", "check", other_file.to_str().unwrap()]);
+    let (code, _, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
     assert!(code == 2 && stderr.contains("other.yaml:1:7: ") && stderr.contains("other.yaml:10:1: "), "{stderr}");
     let receivers = "notify:\n  - { name: phone, to: ntfy, url-file: topic }\n";
-    std::fs::write(&other_file, read_file(&env.path("defib.yaml")) + receivers).unwrap();
-    let (code, _, stderr) = env.run(&["config", "check", other_file.to_str().unwrap()]);
+    std::fs::write(&other_file, read_file(&env.path_in_temp_dir("defib.yaml")) + receivers).unwrap();
+    let (code, _, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
     assert!(code == 2 && stderr.contains("other.yaml:10:40: notify phone: the file cannot be used"), "{stderr}");
     assert!(!env.journal_dir().exists(), "nothing was begun");
 }
 
 #[test]
 fn config_path_precedence_is_flag_then_env_then_current_dir() {
-    let env = CliEnv::new();
-    let dir = env.path("");
+    let env = CliTestEnv::new();
+    let dir = env.path_in_temp_dir("");
     let check = |extra_args: &[&str], variable: &str| {
         let mut command = Command::new(DEFIB_BIN);
         command.args(["config", "check"]).args(extra_args).current_dir(&dir).env("DEFIB_CONFIG", variable);
-        decode_output(command.stdin(Stdio::null()).output().unwrap())
+        exit_code_stdout_stderr(command.stdin(Stdio::null()).output().unwrap())
     };
-    std::fs::copy(env.path("defib.yaml"), env.path("a.yaml")).unwrap();
-    std::fs::copy(env.path("defib.yaml"), env.path("b.yaml")).unwrap();
+    std::fs::copy(env.path_in_temp_dir("defib.yaml"), env.path_in_temp_dir("a.yaml")).unwrap();
+    std::fs::copy(env.path_in_temp_dir("defib.yaml"), env.path_in_temp_dir("b.yaml")).unwrap();
     assert!(check(&[], "").1.starts_with("defib.yaml is right"));
     assert!(check(&[], "a.yaml").1.starts_with("a.yaml is right"));
     assert!(check(&["--config", "b.yaml"], "a.yaml").1.starts_with("b.yaml is right"));
     let (code, _, stderr) = check(&[], "gone.yaml");
     assert!(code == 2 && stderr.starts_with("gone.yaml: cannot be read: "), "{stderr}");
-    std::fs::remove_file(env.path("defib.yaml")).unwrap();
+    std::fs::remove_file(env.path_in_temp_dir("defib.yaml")).unwrap();
     if !Path::new("/etc/defib/defib.yaml").exists() {
         let (code, _, stderr) = check(&[], "");
         for part in
@@ -74,16 +74,19 @@ for error in Validator(schema).iter_errors(yaml.load(open(sys.argv[2]), Core)):
 
 #[test]
 fn external_validator_accepts_the_example_and_rejects_errors() {
-    let env = CliEnv::new();
-    let (code, schema, _) = env.run(&["config", "schema"]);
+    let env = CliTestEnv::new();
+    let (code, schema, _) = env.run_defib(&["config", "schema"]);
     assert_eq!(code, 0);
-    let Some(python) = defib_harness::python_with("jsonschema, yaml") else { return };
-    std::fs::write(env.path("schema.json"), &schema).unwrap();
+    let Some(python) = defib_harness::find_python_or_skip("jsonschema, yaml") else { return };
+    std::fs::write(env.path_in_temp_dir("schema.json"), &schema).unwrap();
     let validate = |text: &str| {
-        std::fs::write(env.path("judged.yaml"), text).unwrap();
+        std::fs::write(env.path_in_temp_dir("judged.yaml"), text).unwrap();
         let mut python = Command::new(python);
-        python.args(["-c", VALIDATOR_SCRIPT]).arg(env.path("schema.json")).arg(env.path("judged.yaml"));
-        decode_output(python.output().unwrap())
+        python
+            .args(["-c", VALIDATOR_SCRIPT])
+            .arg(env.path_in_temp_dir("schema.json"))
+            .arg(env.path_in_temp_dir("judged.yaml"));
+        exit_code_stdout_stderr(python.output().unwrap())
     };
     let example = read_file(&Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/defib.example.yaml"));
     let (code, violations, stderr) = validate(&example);
@@ -106,64 +109,70 @@ fn external_validator_accepts_the_example_and_rejects_errors() {
 
 #[test]
 fn windows_files_are_read_and_stray_characters_are_reported() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     env.append_config("notify:\n  - { name: phone, to: ntfy, url-file: url, token-file: token }\n");
-    let text = read_file(&env.path("defib.yaml"));
+    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
     let write = |name: &str, text: &str| {
         let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-        std::fs::write(env.path(name), utf16).unwrap();
+        std::fs::write(env.path_in_temp_dir(name), utf16).unwrap();
     };
     write("defib.yaml", &text.replace('\n', "\r\n"));
     write("url", "http://127.0.0.1:8080/topic\r\n");
     write("token", "tk_abc123\r\n");
-    let (code, _, stderr) = env.run(&["config", "check"]);
+    let (code, _, stderr) = env.run_defib(&["config", "check"]);
     assert_eq!((code, stderr.as_str()), (0, ""));
 
     write("url", "http://127.0.0.1:180800/topic");
     write("token", "Bearer tk_abc123");
-    let (code, _, stderr) = env.run(&["config", "check"]);
+    let (code, _, stderr) = env.run_defib(&["config", "check"]);
     for part in ["10:40: notify phone: the port of the address", "10:57: notify phone: ", "begins with `Bearer`"] {
         assert!(code == 2 && stderr.contains(part) && !stderr.contains("abc123"), "{part}: {stderr}");
     }
     write("defib.yaml", &text.replace("name: cp1", "name:\u{a0}cp1"));
-    let (_, _, stderr) = env.run(&["config", "check"]);
+    let (_, _, stderr) = env.run_defib(&["config", "check"]);
     assert!(stderr.contains("column 20 has a no-break space"), "{stderr}");
 }
 
 #[test]
 fn every_file_in_the_playbook_dir_is_loaded_or_reported() {
-    let env = CliEnv::new();
-    let strict = env.run(&["playbook", "show", "start-kubelet"]).1.replace("name: start", "# Ours.\nname: start");
-    std::fs::create_dir_all(env.path("mine/old")).unwrap();
+    let env = CliTestEnv::new();
+    let strict = env.run_defib(&["playbook", "show", "start-kubelet"]).1.replace("name: start", "# Ours.\nname: start");
+    std::fs::create_dir_all(env.path_in_temp_dir("mine/old")).unwrap();
     for name in ["start-kubelet.YAML", "start-kubelet.yaml.txt", ".start-kubelet.yaml.swp"] {
-        std::fs::write(env.path("mine").join(name), &strict).unwrap();
+        std::fs::write(env.path_in_temp_dir("mine").join(name), &strict).unwrap();
     }
     env.append_config("playbooks: mine\n");
-    assert!(env.run(&["playbook", "show", "start-kubelet"]).1.contains("# Ours."));
+    assert!(env.run_defib(&["playbook", "show", "start-kubelet"]).1.contains("# Ours."));
     for command in [["config", "check"], ["playbook", "lint"], ["playbook", "list"]] {
-        let (code, _, stderr) = env.run(&command);
+        let (code, _, stderr) = env.run_defib(&command);
         assert!(code == 0 && stderr.contains("mine: old, start-kubelet.yaml.txt. The name"), "{stderr}");
     }
 }
 
 #[test]
 fn a_name_that_a_browser_or_a_command_cannot_use_is_warned_of() {
-    let env = CliEnv::new();
-    let text = read_file(&env.path("defib.yaml"));
+    let env = CliTestEnv::new();
+    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
     for (name, cause) in [("..", "a browser takes it for a folder"), ("-prod", "begins with a dash")] {
-        std::fs::write(env.path("defib.yaml"), text.replace("name: prod", &format!("name: '{name}'"))).unwrap();
-        let (code, _, stderr) = env.run(&["config", "check"]);
+        std::fs::write(env.path_in_temp_dir("defib.yaml"), text.replace("name: prod", &format!("name: '{name}'")))
+            .unwrap();
+        let (code, _, stderr) = env.run_defib(&["config", "check"]);
         assert!(code == 0 && stderr.contains("needs another name") && stderr.contains(cause), "{stderr}");
     }
 }
 
 #[test]
 fn init_writes_or_names_every_machine_of_a_talosconfig() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let init = |keys: &str| {
-        std::fs::write(env.path("talosconfig"), format!("context: lab\ncontexts: {{ lab: {{ {keys} }} }}\n")).unwrap();
-        let file = env.path("talosconfig");
-        let (code, text, stderr) = env.run(&["init", "--offline", "-o", "-", "--talosconfig", file.to_str().unwrap()]);
+        std::fs::write(
+            env.path_in_temp_dir("talosconfig"),
+            format!("context: lab\ncontexts: {{ lab: {{ {keys} }} }}\n"),
+        )
+        .unwrap();
+        let file = env.path_in_temp_dir("talosconfig");
+        let (code, text, stderr) =
+            env.run_defib(&["init", "--offline", "-o", "-", "--talosconfig", file.to_str().unwrap()]);
         assert_eq!(code, 0, "{stderr}");
         let nodes = text.lines().filter_map(|line| line.split("address: \"127.0.1.").nth(1)?.split('"').next());
         (nodes.collect::<Vec<_>>().join(" "), stderr)
@@ -182,11 +191,11 @@ fn init_writes_or_names_every_machine_of_a_talosconfig() {
 
 #[test]
 fn ineffective_arm_entry_fails_the_check_with_a_fix() {
-    let env = CliEnv::new();
-    let text = read_file(&env.path("defib.yaml"));
+    let env = CliTestEnv::new();
+    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
     let check = |lines: &str| {
-        std::fs::write(env.path("defib.yaml"), text.replace("arm: [restart-kubelet]", lines)).unwrap();
-        env.run(&["config", "check", "--without-credentials"])
+        std::fs::write(env.path_in_temp_dir("defib.yaml"), text.replace("arm: [restart-kubelet]", lines)).unwrap();
+        env.run_defib(&["config", "check", "--without-credentials"])
     };
     let (code, stdout, stderr) = check("arm: [start-kubelet, restart-kubelet]");
     assert!(code == 2 && stdout.is_empty() && stderr.contains("What to do: "), "{stderr}");
@@ -197,21 +206,21 @@ fn ineffective_arm_entry_fails_the_check_with_a_fix() {
 
 #[test]
 fn a_pipe_gets_one_line_for_each_story() {
-    let env = CliEnv::new();
-    let (_, listed) = env.run_json(&["rehearse", "--list", "--output", "json"]);
+    let env = CliTestEnv::new();
+    let (_, listed) = env.run_defib_json(&["rehearse", "--list", "--output", "json"]);
     let names: Vec<&str> =
         listed["stories"].as_array().unwrap().iter().map(|story| story["story"].as_str().unwrap()).collect();
-    let (_, text, _) = env.run(&["rehearse", "--list"]);
+    let (_, text, _) = env.run_defib(&["rehearse", "--list"]);
     assert_eq!(text.lines().skip(1).map(|line| line.split(' ').next().unwrap()).collect::<Vec<_>>(), names);
 }
 
 #[test]
 fn a_value_that_yaml_reads_as_a_comment_gets_a_warning() {
-    let env = CliEnv::new();
-    let text = read_file(&env.path("defib.yaml"));
+    let env = CliTestEnv::new();
+    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
     let check = |owner: &str| {
-        std::fs::write(env.path("defib.yaml"), format!("{text}    owner: {owner}\n")).unwrap();
-        let (code, _, stderr) = env.run(&["config", "check"]);
+        std::fs::write(env.path_in_temp_dir("defib.yaml"), format!("{text}    owner: {owner}\n")).unwrap();
+        let (code, _, stderr) = env.run_defib(&["config", "check"]);
         assert_eq!(code, 0, "{stderr}");
         stderr
     };

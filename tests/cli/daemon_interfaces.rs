@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 
 use super::{
-    ChildGuard, CliEnv, DEFIB_BIN, decode_output, has_root, http_exchange, http_exchange_at, reserve_port, wait_until,
+    ChildGuard, CliTestEnv, DEFIB_BIN, exit_code_stdout_stderr, has_root_or_skip, reserve_port, send_raw_http,
+    send_raw_http_to_port, wait_until,
 };
 
 /// A right-to-left override: it makes a terminal show what follows backwards.
@@ -19,9 +20,9 @@ const RTL_OVERRIDE: char = '\u{202e}';
 
 #[test]
 fn monitoring_endpoints_respond_despite_many_open_connections() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let _daemon = env.start_daemon();
-    let connect = || TcpStream::connect(("127.0.0.1", env.port)).unwrap();
+    let connect = || TcpStream::connect(("127.0.0.1", env.daemon_port)).unwrap();
     for request in ["", "GET / HTTP/1.1\r\nX: ", "GET /events?cluster=prod HTTP/1.1\r\nHost: localhost\r\n\r\n"] {
         let connections: Vec<TcpStream> = (0..500)
             .map(|_| {
@@ -33,10 +34,10 @@ fn monitoring_endpoints_respond_despite_many_open_connections() {
             .collect();
         for path in ["/metrics", "/healthz", "/readyz"] {
             let began = Instant::now();
-            let response = http_exchange(&env, &format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"));
+            let response = send_raw_http(&env, &format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"));
             assert!(response.starts_with("HTTP/1.1 "), "{request:?} {path}: {response}");
             // The other connections time out after five seconds.
-            defib_harness::nightly_time_limit(began.elapsed(), Duration::from_secs(3));
+            defib_harness::assert_nightly_time_limit(began.elapsed(), Duration::from_secs(3));
         }
         drop(connections);
     }
@@ -44,7 +45,7 @@ fn monitoring_endpoints_respond_despite_many_open_connections() {
 
 #[test]
 fn pause_succeeds_despite_many_socket_connections() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let _daemon = env.start_daemon();
     let follow = b"GET /api/v1/events HTTP/1.1\r\nHost: x\r\n\r\n";
     let connections: Vec<UnixStream> = (0..100)
@@ -55,40 +56,40 @@ fn pause_succeeds_despite_many_socket_connections() {
         })
         .collect();
     let began = Instant::now();
-    let (code, _, stderr) = env.run(&["pause", "--reason", "racks", "--for", "1h"]);
+    let (code, _, stderr) = env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]);
     assert_eq!(code, 0, "{stderr}");
-    defib_harness::nightly_time_limit(began.elapsed(), Duration::from_secs(4));
+    defib_harness::assert_nightly_time_limit(began.elapsed(), Duration::from_secs(4));
     drop(connections);
 }
 
 #[test]
 fn fatal_signals_shut_down_cleanly() {
     for signal in [Signal::SIGUSR1, Signal::SIGUSR2] {
-        let env = CliEnv::new();
+        let env = CliTestEnv::new();
         let mut daemon = env.start_daemon();
         daemon.signal(signal);
         assert_eq!(daemon.0.wait().unwrap().code(), Some(0), "{signal}");
-        let (_, history, _) = env.run(&["history"]);
+        let (_, history, _) = env.run_defib(&["history"]);
         assert!(history.contains(&format!("ended by {signal}")), "{history}");
     }
     // `nohup` is respected.
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let mut command = Command::new("nohup");
-    command.arg(DEFIB_BIN).arg("--config").arg(env.path("defib.yaml")).arg("run");
+    command.arg(DEFIB_BIN).arg("--config").arg(env.path_in_temp_dir("defib.yaml")).arg("run");
     let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let daemon = ChildGuard(child);
-    wait_until("it runs", || env.run(&["status"]).1.contains("defib runs"));
+    wait_until("it runs", || env.run_defib(&["status"]).1.contains("defib runs"));
     daemon.signal(Signal::SIGHUP);
-    assert_eq!(env.run(&["pause", "--reason", "racks", "--for", "1h"]).0, 0, "it still runs");
+    assert_eq!(env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]).0, 0, "it still runs");
     assert_eq!(daemon.terminate().1, 0);
 }
 
 #[test]
 fn socket_is_private_under_any_umask() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     std::fs::create_dir(env.journal_dir()).unwrap();
     let mut command = Command::new("sh");
-    command.args(["-c", "umask 0; exec \"$0\" --config \"$1\" run", DEFIB_BIN]).arg(env.path("defib.yaml"));
+    command.args(["-c", "umask 0; exec \"$0\" --config \"$1\" run", DEFIB_BIN]).arg(env.path_in_temp_dir("defib.yaml"));
     let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let _daemon = ChildGuard(child);
     let socket = env.journal_dir().join("defib.sock");
@@ -99,39 +100,39 @@ fn socket_is_private_under_any_umask() {
 
 #[test]
 fn socket_of_another_user_is_rejected_and_the_user_is_named() {
-    if !has_root() {
+    if !has_root_or_skip() {
         return;
     }
-    let env = CliEnv::new();
-    let other_env = CliEnv::new();
+    let env = CliTestEnv::new();
+    let other_env = CliTestEnv::new();
     let nobody = 65_534;
-    std::os::unix::fs::chown(other_env.dir.path(), Some(nobody), Some(nobody)).unwrap();
-    std::os::unix::fs::chown(other_env.path("defib.yaml"), Some(nobody), Some(nobody)).unwrap();
+    std::os::unix::fs::chown(other_env.temp_dir.path(), Some(nobody), Some(nobody)).unwrap();
+    std::os::unix::fs::chown(other_env.path_in_temp_dir("defib.yaml"), Some(nobody), Some(nobody)).unwrap();
     // Use a copy, because the binary may be in a directory that only we can access.
-    let binary = other_env.path("defib");
+    let binary = other_env.path_in_temp_dir("defib");
     std::fs::copy(DEFIB_BIN, &binary).unwrap();
     let mut command = Command::new(&binary);
-    command.arg("--config").arg(other_env.path("defib.yaml")).arg("run").uid(nobody).gid(nobody);
+    command.arg("--config").arg(other_env.path_in_temp_dir("defib.yaml")).arg("run").uid(nobody).gid(nobody);
     let _daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
     wait_until("root believes the owner of the journal's folder", || {
-        other_env.run(&["status"]).1.contains("defib runs")
+        other_env.run_defib(&["status"]).1.contains("defib runs")
     });
 
     std::fs::create_dir(env.journal_dir()).unwrap();
     std::os::unix::fs::symlink(other_env.journal_dir().join("defib.sock"), env.journal_dir().join("defib.sock"))
         .unwrap();
     for args in [&["pause", "--reason", "secret", "--for", "1h"][..], &["status"], &["explain"]] {
-        let (code, stdout, stderr) = env.run(args);
+        let (code, stdout, stderr) = env.run_defib(args);
         assert_eq!((code, stdout.contains("defib runs")), (4, false), "{args:?}: {stdout}{stderr}");
         let named = stderr.contains("nobody@") || stderr.contains("uid 65534@");
         assert!(named && stderr.contains("neither root, nor you"), "{args:?}: {stderr}");
     }
-    assert!(other_env.pauses().is_empty());
+    assert!(other_env.pauses_from_status().is_empty());
 }
 
 #[test]
 fn write_error_fails_but_a_closed_pipe_does_not() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     env.start_daemon().terminate();
     let commands: [&[&str]; 8] = [
         &["history"],
@@ -145,11 +146,11 @@ fn write_error_fails_but_a_closed_pipe_does_not() {
     ];
     for args in commands {
         let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
-        let (code, _, stderr) = decode_output(env.command(args).stdout(full).output().unwrap());
+        let (code, _, stderr) = exit_code_stdout_stderr(env.defib_command(args).stdout(full).output().unwrap());
         assert_eq!(code, 4, "{args:?}: {stderr}");
         assert_eq!(stderr.matches("cannot be written").count(), 1, "{args:?}: {stderr}");
 
-        let mut child = env.command(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut child = env.defib_command(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         drop(child.stdout.take());
         let mut stderr = String::new();
         child.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
@@ -159,24 +160,24 @@ fn write_error_fails_but_a_closed_pipe_does_not() {
 
 #[test]
 fn terminal_control_characters_are_escaped_everywhere() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let mut daemon = env.start_daemon();
     let reason = format!("racks{RTL_OVERRIDE}\u{9b}\u{200b}\u{2028}moved");
-    let (code, _, stderr) = env.run(&["pause", "--reason", &reason, "--for", "1h"]);
+    let (code, _, stderr) = env.run_defib(&["pause", "--reason", &reason, "--for", "1h"]);
     assert_eq!(code, 0, "{stderr}");
-    let page = http_exchange(&env, "GET /clusters/prod HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    let api = http_exchange(&env, "GET /api/v1/status HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    let (_, status, _) = env.run(&["status"]);
-    let (_, history, _) = env.run(&["history"]);
-    let (_, json, _) = env.run(&["history", "--output", "json"]);
+    let page = send_raw_http(&env, "GET /clusters/prod HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    let api = send_raw_http(&env, "GET /api/v1/status HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    let (_, status, _) = env.run_defib(&["status"]);
+    let (_, history, _) = env.run_defib(&["history"]);
+    let (_, json, _) = env.run_defib(&["history", "--output", "json"]);
     for output in [&page, &api, &status, &history, &json] {
         assert!(output.contains("racks\\u202e"), "{output}");
         let hidden = |ch: char| ch == RTL_OVERRIDE || ('\u{80}'..'\u{a0}').contains(&ch);
         assert!(!output.contains(hidden) && !output.contains(['\u{200b}', '\u{2028}']), "{output}");
     }
-    let stored = env.pauses()[0]["reason"].as_str().unwrap().to_owned();
+    let stored = env.pauses_from_status()[0]["reason"].as_str().unwrap().to_owned();
     assert!(stored.starts_with(&format!("racks{RTL_OVERRIDE}")), "JSON says what it was: {stored}");
-    let (code, _, stderr) = env.run(&["explain", &format!("pr{RTL_OVERRIDE}od")]);
+    let (code, _, stderr) = env.run_defib(&["explain", &format!("pr{RTL_OVERRIDE}od")]);
     assert!(code == 2 && stderr.contains("pr\\u202eod"), "{stderr}");
     daemon.signal(Signal::SIGTERM);
     assert!(!daemon.read_stderr().contains(RTL_OVERRIDE));
@@ -193,9 +194,10 @@ fn closed_incident_has_a_url_with_the_cli_report() {
     let mut daemon = ChildGuard(command.spawn().unwrap());
     let mut lines = BufReader::new(daemon.0.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap().contains("it goes on")));
-    let defib =
-        |args: &[&str]| decode_output(Command::new(DEFIB_BIN).args(args).current_dir(&journal_dir).output().unwrap());
-    let get = |path: &str| http_exchange_at(port, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"));
+    let defib = |args: &[&str]| {
+        exit_code_stdout_stderr(Command::new(DEFIB_BIN).args(args).current_dir(&journal_dir).output().unwrap())
+    };
+    let get = |path: &str| send_raw_http_to_port(port, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"));
     let address = "/clusters/model/incidents/I-1";
     wait_until("the healthy page links to the last outage", || get("/clusters/model").contains(address));
     wait_until("the uptime is counted", || get("/clusters/model").contains(" of outage in the "));
@@ -214,13 +216,14 @@ fn closed_incident_has_a_url_with_the_cli_report() {
 
 #[test]
 fn other_hosts_read_the_metrics_with_the_token_and_see_nothing_else() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let port = reserve_port();
-    std::fs::write(env.path("token"), "one\n").unwrap();
+    std::fs::write(env.path_in_temp_dir("token"), "one\n").unwrap();
     env.append_config(&format!("metrics-listen: {{ address: 127.0.0.1:{port}, token-file: token }}\n"));
     let _daemon = env.start_daemon();
     let status_of = |line: &str, token: &str| {
-        let response = http_exchange_at(port, &format!("{line} HTTP/1.0\r\nAuthorization: Bearer {token}\r\n\r\n"));
+        let response =
+            send_raw_http_to_port(port, &format!("{line} HTTP/1.0\r\nAuthorization: Bearer {token}\r\n\r\n"));
         response.split(' ').nth(1).unwrap_or_default().to_owned()
     };
     wait_until("every cluster was judged", || status_of("GET /readyz", "one") == "200");
@@ -232,19 +235,19 @@ fn other_hosts_read_the_metrics_with_the_token_and_see_nothing_else() {
             "{path}"
         );
     }
-    assert!(http_exchange_at(port, "GET /metrics HTTP/1.0\r\n\r\n").contains("401 Unauthorized"));
+    assert!(send_raw_http_to_port(port, "GET /metrics HTTP/1.0\r\n\r\n").contains("401 Unauthorized"));
     for line in ["GET /", "GET /clusters/prod", "GET /api/v1/status", "POST /clusters/prod/pause"] {
         assert_eq!(status_of(line, "one"), "404", "{line}");
     }
-    std::fs::write(env.path("token"), "two\n").unwrap();
+    std::fs::write(env.path_in_temp_dir("token"), "two\n").unwrap();
     assert_eq!(
         [status_of("GET /metrics", "two"), status_of("GET /metrics", "one")],
         ["200", "401"],
         "a new token is read"
     );
-    std::fs::remove_file(env.path("token")).unwrap();
+    std::fs::remove_file(env.path_in_temp_dir("token")).unwrap();
     assert_eq!(status_of("GET /metrics", "two"), "", "without its token nobody is served");
-    let (_, _, stderr) = env.run(&["check"]);
+    let (_, _, stderr) = env.run_defib(&["check"]);
     let expected = "metrics-listen serves nobody: the file that `token-file` names cannot be read: No such file";
     assert!(stderr.contains("defib.yaml:9:") && stderr.contains(expected), "{stderr}");
 }

@@ -41,7 +41,7 @@ impl FakeApiServer {
     }
 
     /// Changes the status of all later responses.
-    pub(super) fn set_status(&self, status: u16) {
+    pub(super) fn set_http_status(&self, status: u16) {
         self.status.store(status, Ordering::SeqCst);
     }
 }

@@ -2,27 +2,27 @@
 
 use std::process::Command;
 
-use super::{CliEnv, DEFIB_BIN, decode_output, read_file};
+use super::{CliTestEnv, DEFIB_BIN, exit_code_stdout_stderr, read_file};
 
 #[test]
 fn no_arguments_prints_the_next_step_for_this_host() {
-    let env = CliEnv::new();
-    let (code, text, _) = env.run(&[]);
+    let env = CliTestEnv::new();
+    let (code, text, _) = env.run_defib(&[]);
     assert!(code == 2 && text.contains("does not run") && text.contains("defib.yaml check "), "{text}");
     let daemon = env.start_daemon();
-    assert!(env.run(&[]).1.contains("defib.yaml top "));
+    assert!(env.run_defib(&[]).1.contains("defib.yaml top "));
     drop(daemon);
-    std::fs::remove_file(env.path("defib.yaml")).unwrap();
-    let text = env.run(&[]).1;
+    std::fs::remove_file(env.path_in_temp_dir("defib.yaml")).unwrap();
+    let text = env.run_defib(&[]).1;
     assert!(text.contains("\n  defib rehearse ") && text.contains("\n  defib init "), "{text}");
 }
 
 #[test]
 fn help_is_a_command_and_lists_every_command_in_a_group() {
-    let env = CliEnv::new();
-    assert_eq!(env.run(&["help", "check"]), env.run(&["check", "--help"]));
-    let (code, text, _) = env.run(&["help"]);
-    assert_eq!((code, &text), (0, &env.run(&["--help"]).1));
+    let env = CliTestEnv::new();
+    assert_eq!(env.run_defib(&["help", "check"]), env.run_defib(&["check", "--help"]));
+    let (code, text, _) = env.run_defib(&["help"]);
+    assert_eq!((code, &text), (0, &env.run_defib(&["--help"]).1));
     let order =
         [" LOOK", "  top ", "  audit ", " ACT", "  recover ", " SET UP", "  init ", "  completions ", "Options:"];
     let positions = order.map(|begin| text.find(&format!("\n{begin}")));
@@ -34,13 +34,14 @@ fn help_is_a_command_and_lists_every_command_in_a_group() {
 fn bash_completes_the_stories() {
     let script = "source <(\"$0\" completions bash); COMP_WORDS=(defib rehearse inc); COMP_CWORD=2; \
         _defib defib inc rehearse; echo \"${COMPREPLY[@]}\"";
-    let (_, offered, stderr) = decode_output(Command::new("bash").args(["-c", script, DEFIB_BIN]).output().unwrap());
+    let (_, offered, stderr) =
+        exit_code_stdout_stderr(Command::new("bash").args(["-c", script, DEFIB_BIN]).output().unwrap());
     assert_eq!(offered, "incident-a incident-b\n", "{stderr}");
 }
 
 #[test]
 fn colour_is_chosen_by_the_flag_then_by_no_color_then_by_clicolor_force() {
-    let env = CliEnv::with_outage();
+    let env = CliTestEnv::with_outage();
     for (flag, no_color, force, coloured) in [
         ("auto", "", "", false),
         ("auto", "", "0", false),
@@ -49,20 +50,21 @@ fn colour_is_chosen_by_the_flag_then_by_no_color_then_by_clicolor_force() {
         ("always", "1", "", true),
         ("never", "", "1", false),
     ] {
-        let mut command = env.command(&["check", "--color", flag]);
-        let (_, text, _) =
-            decode_output(command.envs([("NO_COLOR", no_color), ("CLICOLOR_FORCE", force)]).output().unwrap());
+        let mut command = env.defib_command(&["check", "--color", flag]);
+        let (_, text, _) = exit_code_stdout_stderr(
+            command.envs([("NO_COLOR", no_color), ("CLICOLOR_FORCE", force)]).output().unwrap(),
+        );
         assert_eq!(text.contains("\x1b[1;31m✗"), coloured, "{flag} {no_color:?} {force:?}: {text}");
     }
-    assert!(!env.run(&["check", "--color", "always", "--output", "json"]).1.contains('\x1b'));
+    assert!(!env.run_defib(&["check", "--color", "always", "--output", "json"]).1.contains('\x1b'));
 }
 
 #[test]
 fn init_finds_the_talosconfig_and_takes_only_the_vip_from_the_clusters_kubeconfig() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let write = |file: &str, text: String| {
-        std::fs::create_dir_all(env.path(file).parent().unwrap()).unwrap();
-        std::fs::write(env.path(file), text).unwrap();
+        std::fs::create_dir_all(env.path_in_temp_dir(file).parent().unwrap()).unwrap();
+        std::fs::write(env.path_in_temp_dir(file), text).unwrap();
     };
     let talos =
         |name: &str| format!("context: {name}\ncontexts: {{ {name}: {{ endpoints: [127.0.1.1, 127.0.1.2] }} }}\n");
@@ -73,8 +75,10 @@ fn init_finds_the_talosconfig_and_takes_only_the_vip_from_the_clusters_kubeconfi
         )
     };
     let init = |variables: &[(&str, &str)]| {
-        let mut command = env.command(&["init", "--offline", "--output", "-"]);
-        decode_output(command.envs(variables.iter().map(|(name, file)| (name, env.path(file)))).output().unwrap())
+        let mut command = env.defib_command(&["init", "--offline", "--output", "-"]);
+        exit_code_stdout_stderr(
+            command.envs(variables.iter().map(|(name, file)| (name, env.path_in_temp_dir(file)))).output().unwrap(),
+        )
     };
     let (code, _, stderr) = init(&[]);
     assert!(code == 2 && stderr.contains("TALOSCONFIG") && stderr.contains("--talosconfig"), "{stderr}");
@@ -98,16 +102,16 @@ fn init_finds_the_talosconfig_and_takes_only_the_vip_from_the_clusters_kubeconfi
 
 #[test]
 fn init_writes_a_config_and_overwrites_only_with_force() {
-    let env = CliEnv::new();
-    let talosconfig = env.path("talosconfig");
+    let env = CliTestEnv::new();
+    let talosconfig = env.path_in_temp_dir("talosconfig");
     let text = "context: lab\ncontexts:\n  lab:\n    endpoints: [192.0.2.1, 192.0.2.2]\n    ca: \"\"\n    crt: \"\"\n    key: \"\"\n";
     std::fs::write(&talosconfig, text).unwrap();
-    let output = env.path("new.yaml");
+    let output = env.path_in_temp_dir("new.yaml");
     let init = |extra_args: &[&str]| {
-        let mut command = env.command(&["init", "--offline"]);
+        let mut command = env.defib_command(&["init", "--offline"]);
         command.arg("--talosconfig").arg(&talosconfig).arg("--output").arg(&output);
         command.args(extra_args);
-        decode_output(command.output().unwrap())
+        exit_code_stdout_stderr(command.output().unwrap())
     };
     let (code, stdout, stderr) = init(&[]);
     assert_eq!(code, 0, "{stderr}");
@@ -116,7 +120,7 @@ fn init_writes_a_config_and_overwrites_only_with_force() {
     // An editor finds the schema beside it, without a network.
     let schema_path =
         read_file(&output).lines().next().unwrap().strip_prefix("# yaml-language-server: $schema=").unwrap().to_owned();
-    assert_eq!(read_file(&env.path(&schema_path)), env.run(&["config", "schema"]).1);
+    assert_eq!(read_file(&env.path_in_temp_dir(&schema_path)), env.run_defib(&["config", "schema"]).1);
     std::fs::write(&output, "mine").unwrap();
     let (code, _, stderr) = init(&[]);
     assert!(code == 2 && stderr.contains("--force"), "{stderr}");
@@ -129,16 +133,18 @@ fn init_writes_a_config_and_overwrites_only_with_force() {
 
 /// Returns the VIP that `init` writes for the cluster `prod`, and its stderr. `explicit` passes `--kubeconfig`.
 fn init_vip(kubeconfig: &str, explicit: bool) -> (Option<String>, String) {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let talosconfig = "context: prod\ncontexts: { prod: { endpoints: [192.0.2.1, 192.0.2.2] } }\n";
-    std::fs::write(env.path("talosconfig"), talosconfig).unwrap();
-    std::fs::write(env.path("kubeconfig"), kubeconfig).unwrap();
-    let mut command = env.command(&["init", "--offline", "--output", "-"]);
-    command.env("TALOSCONFIG", env.path("talosconfig")).env("KUBECONFIG", env.path("kubeconfig"));
+    std::fs::write(env.path_in_temp_dir("talosconfig"), talosconfig).unwrap();
+    std::fs::write(env.path_in_temp_dir("kubeconfig"), kubeconfig).unwrap();
+    let mut command = env.defib_command(&["init", "--offline", "--output", "-"]);
+    command
+        .env("TALOSCONFIG", env.path_in_temp_dir("talosconfig"))
+        .env("KUBECONFIG", env.path_in_temp_dir("kubeconfig"));
     if explicit {
-        command.arg("--kubeconfig").arg(env.path("kubeconfig"));
+        command.arg("--kubeconfig").arg(env.path_in_temp_dir("kubeconfig"));
     }
-    let (code, text, stderr) = decode_output(command.output().unwrap());
+    let (code, text, stderr) = exit_code_stdout_stderr(command.output().unwrap());
     assert_eq!(code, 0, "{stderr}");
     (text.lines().find_map(|line| Some(line.strip_prefix("    vip: \"")?.split('"').next()?.to_owned())), stderr)
 }

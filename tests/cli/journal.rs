@@ -8,53 +8,60 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::{ChildGuard, CliEnv, DEFIB_BIN, has_root, read_file, wait_until};
+use crate::{ChildGuard, CliTestEnv, DEFIB_BIN, has_root_or_skip, read_file, wait_until};
 
 /// Waits until the daemon reports that it only observes, for this reason.
-fn wait_for_observe_only(env: &CliEnv, reason: &str) {
+fn wait_for_observe_only(env: &CliTestEnv, reason: &str) {
     wait_until(reason, || {
-        let listens = std::net::TcpStream::connect(("127.0.0.1", env.port)).is_ok();
-        listens && env.readyz().contains("observing only") && env.readyz().contains(reason)
+        let listens = std::net::TcpStream::connect(("127.0.0.1", env.daemon_port)).is_ok();
+        listens && env.fetch_readyz().contains("observing only") && env.fetch_readyz().contains(reason)
     });
 }
 
 #[test]
 fn daemon_stops_acting_after_its_journal_is_moved_until_acknowledged() {
-    let env = CliEnv::new();
-    let log = std::fs::File::create(env.path("log")).unwrap();
-    let child = env.command(&["run"]).stdout(Stdio::null()).stderr(log).spawn().unwrap();
+    let env = CliTestEnv::new();
+    let log = std::fs::File::create(env.path_in_temp_dir("log")).unwrap();
+    let child = env.defib_command(&["run"]).stdout(Stdio::null()).stderr(log).spawn().unwrap();
     let daemon = ChildGuard(child);
-    let pause = |reason: &str| env.run(&["pause", "--reason", reason, "--for", "1h"]).0;
+    let pause = |reason: &str| env.run_defib(&["pause", "--reason", reason, "--for", "1h"]).0;
     wait_until("a pause is durable", || pause("racks") == 0);
 
-    std::fs::rename(env.journal_dir(), env.path("moved")).unwrap();
+    std::fs::rename(env.journal_dir(), env.path_in_temp_dir("moved")).unwrap();
     wait_for_observe_only(&env, "is gone, with 1 entries that bind");
     assert_ne!(pause("nothing durable can be promised"), 0);
-    let stderr = env.run(&["resume"]).2;
+    let stderr = env.run_defib(&["resume"]).2;
     assert!(stderr.contains("only observes") && !stderr.contains("start it"), "{stderr}");
-    let (code, stdout, stderr) = env.run(&["status"]);
+    let (code, stdout, stderr) = env.run_defib(&["status"]);
     assert!(code == 4 && stderr.contains("defib ack --journal"), "{code}: {stdout}{stderr}");
-    let (code, _, stderr) = env.run(&["recover", "--dry-run"]);
+    let (code, _, stderr) = env.run_defib(&["recover", "--dry-run"]);
     assert!(code != 0 && stderr.contains("defib ack --journal"), "{code}: {stderr}");
 
-    let (code, stdout, stderr) = env.run(&["ack", "--journal"]);
+    let (code, stdout, stderr) = env.run_defib(&["ack", "--journal"]);
     assert!(code == 0 && stdout.contains("is gone, with 1 entries"), "{stdout}{stderr}");
-    assert!(env.run(&["ack", "--journal"]).1.contains("nothing"), "once is enough");
+    assert!(env.run_defib(&["ack", "--journal"]).1.contains("nothing"), "once is enough");
     wait_until("the daemon keeps a journal again", || pause("racks again") == 0);
-    assert!(env.run(&["history"]).1.contains("acknowledged by"));
-    assert!(std::fs::read_to_string(env.path("log")).unwrap().contains("defib ack --journal"), "the log says it, too");
+    assert!(env.run_defib(&["history"]).1.contains("acknowledged by"));
+    assert!(
+        std::fs::read_to_string(env.path_in_temp_dir("log")).unwrap().contains("defib ack --journal"),
+        "the log says it, too"
+    );
     assert_eq!(daemon.terminate().1, 0);
 }
 
-fn edit_config(env: &CliEnv, from: &str, to: &str) {
-    std::fs::write(env.path("defib.yaml"), read_file(&env.path("defib.yaml")).replace(from, to)).unwrap();
+fn edit_config(env: &CliTestEnv, from: &str, to: &str) {
+    std::fs::write(
+        env.path_in_temp_dir("defib.yaml"),
+        read_file(&env.path_in_temp_dir("defib.yaml")).replace(from, to),
+    )
+    .unwrap();
 }
 
 /// Returns the reason of a cluster's pause and how often the playbook has run on a node.
-fn pause_and_usage(env: &CliEnv, cluster: &str, (playbook, node): (&str, &str)) -> (Value, Value) {
+fn pause_and_usage(env: &CliTestEnv, cluster: &str, (playbook, node): (&str, &str)) -> (Value, Value) {
     let mut state = Value::Null;
     wait_until("the cluster is judged", || {
-        let (_, status) = env.run_json(&["status", "--output", "json"]);
+        let (_, status) = env.run_defib_json(&["status", "--output", "json"]);
         let mut clusters = status["clusters"].as_array().into_iter().flatten();
         state = clusters.find(|entry| entry["cluster"] == cluster).cloned().unwrap_or_default();
         state["limits"].as_array().is_some_and(|limits| limits.iter().any(|entry| entry["scope"] == node))
@@ -65,7 +72,7 @@ fn pause_and_usage(env: &CliEnv, cluster: &str, (playbook, node): (&str, &str)) 
 }
 
 /// Installs the journal of a released version, as if its restart on cp2 and its pause were a minute old.
-fn install_released_journal(env: &CliEnv, commit: &str) {
+fn install_released_journal(env: &CliTestEnv, commit: &str) {
     std::fs::create_dir(env.journal_dir()).unwrap();
     let file = env.journal_dir().join("journal.sqlite");
     std::fs::copy(format!("{}/tests/older/{commit}/journal/journal.sqlite", env!("CARGO_MANIFEST_DIR")), &file)
@@ -87,7 +94,7 @@ fn install_released_journal(env: &CliEnv, commit: &str) {
 fn pause_and_limits_of_released_versions_apply_with_or_without_renames() {
     for commit in ["360212b", "bdcaaef6"] {
         for (cluster, node) in [("lab", "cp2"), ("lab", "second"), ("production", "cp2"), ("production", "second")] {
-            let env = CliEnv::new();
+            let env = CliTestEnv::new();
             install_released_journal(&env, commit);
             edit_config(&env, "name: prod", &format!("name: {cluster}"));
             edit_config(&env, "name: cp1", &format!("name: {node}"));
@@ -104,7 +111,7 @@ fn pause_and_limits_of_released_versions_apply_with_or_without_renames() {
 
 #[test]
 fn a_name_that_is_reused_during_an_upgrade_takes_nothing_from_the_renamed_cluster() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     install_released_journal(&env, "bdcaaef6");
     edit_config(&env, "name: prod", "name: lab-old");
     edit_config(&env, "name: cp1", "name: cp2");
@@ -113,14 +120,17 @@ fn a_name_that_is_reused_during_an_upgrade_takes_nothing_from_the_renamed_cluste
         let daemon = env.start_daemon();
         let restored = pause_and_usage(&env, "lab-old", ("restart-apiserver", "cp2"));
         assert_eq!(restored, ("change of disks in rack 2".into(), 1.into()));
-        assert_eq!(env.run_json(&["report", "I-1", "--cluster", "lab-old", "--output", "json"]).1["incident"], "I-1");
+        assert_eq!(
+            env.run_defib_json(&["report", "I-1", "--cluster", "lab-old", "--output", "json"]).1["incident"],
+            "I-1"
+        );
         assert_eq!(daemon.terminate().1, 0);
     }
 }
 
 #[test]
 fn reload_and_restart_keep_pauses_and_limits_across_renames() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     install_released_journal(&env, "bdcaaef6");
     edit_config(&env, "name: prod", "name: lab");
     edit_config(&env, "name: cp1", "name: cp2");
@@ -128,9 +138,9 @@ fn reload_and_restart_keep_pauses_and_limits_across_renames() {
     let state_of = |cluster: &str, node: &str| pause_and_usage(&env, cluster, ("restart-apiserver", node));
     let reload = |from: &str, to: &str| {
         edit_config(&env, from, to);
-        assert_eq!(env.run(&["reload"]).0, 0);
+        assert_eq!(env.run_defib(&["reload"]).0, 0);
     };
-    assert_eq!(env.run(&["pause", "--reason", "racks", "--for", "2h"]).0, 0);
+    assert_eq!(env.run_defib(&["pause", "--reason", "racks", "--for", "2h"]).0, 0);
     let spent = ("racks".into(), 1.into());
     let unspent = ("racks".into(), 0.into());
     reload("name: lab", "name: production");
@@ -139,14 +149,14 @@ fn reload_and_restart_keep_pauses_and_limits_across_renames() {
     assert_eq!(state_of("production", "second"), spent);
     reload("clusters:\n", "clusters:\n  - { name: staging, nodes: [{ name: second, address: 127.0.0.2 }] }\n");
     assert_eq!(state_of("staging", "second"), unspent, "a pause of all");
-    assert_eq!(env.run(&["resume", "--cluster", "production"]).0, 0);
+    assert_eq!(env.run_defib(&["resume", "--cluster", "production"]).0, 0);
     reload("name: production", "name: lab");
     assert_eq!(state_of("lab", "second"), (Value::Null, 1.into()), "the pause under that name has ended, too");
     assert_eq!(daemon.terminate().1, 0);
 
     // Without a daemon, a command for one cluster leaves the others as they are.
     edit_config(&env, "name: staging", "name: test");
-    env.run(&["recover", "--cluster", "test", "--dry-run"]);
+    env.run_defib(&["recover", "--cluster", "test", "--dry-run"]);
     let daemon = env.start_daemon();
     assert_eq!((state_of("lab", "second"), state_of("test", "second")), ((Value::Null, 1.into()), unspent));
     assert_eq!(daemon.terminate().1, 0);
@@ -154,23 +164,23 @@ fn reload_and_restart_keep_pauses_and_limits_across_renames() {
 
 #[test]
 fn a_volume_of_root_that_only_its_group_may_write_holds_a_journal() {
-    if !has_root() {
+    if !has_root_or_skip() {
         return;
     }
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let nobody = 65_534;
     let mode = |path: &Path, mode| std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
     std::fs::create_dir(env.journal_dir()).unwrap();
     std::os::unix::fs::chown(env.journal_dir(), None, Some(nobody)).unwrap();
-    mode(env.dir.path(), 0o755);
-    mode(&env.path("defib.yaml"), 0o644);
+    mode(env.temp_dir.path(), 0o755);
+    mode(&env.path_in_temp_dir("defib.yaml"), 0o644);
     mode(&env.journal_dir(), 0o2775);
     // The binary may be in a directory that only root can access.
-    let binary = env.path("defib");
+    let binary = env.path_in_temp_dir("defib");
     std::fs::hard_link(DEFIB_BIN, &binary).or_else(|_| std::fs::copy(DEFIB_BIN, &binary).map(drop)).unwrap();
     let as_nobody = |args: &[&str]| {
         let mut command = Command::new(&binary);
-        command.args(env.command(args).get_args()).uid(nobody).gid(nobody);
+        command.args(env.defib_command(args).get_args()).uid(nobody).gid(nobody);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         command
     };
@@ -185,17 +195,17 @@ fn a_volume_of_root_that_only_its_group_may_write_holds_a_journal() {
 
 #[test]
 fn a_socket_that_was_deleted_is_made_again() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let daemon = env.start_daemon();
     std::fs::remove_file(env.journal_dir().join("defib.sock")).unwrap();
-    assert_eq!(env.run(&["pause", "--reason", "racks"]).0, 0);
+    assert_eq!(env.run_defib(&["pause", "--reason", "racks"]).0, 0);
     assert_eq!(daemon.terminate().1, 0);
     assert!(!env.journal_dir().join("defib.sock").exists());
 }
 
 #[test]
 fn commands_report_an_older_daemon() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     install_released_journal(&env, "360212b");
     let listener = std::os::unix::net::UnixListener::bind(env.journal_dir().join("defib.sock")).unwrap();
     std::thread::spawn(move || {
@@ -206,7 +216,7 @@ fn commands_report_an_older_daemon() {
         }
     });
     for command in [&["status"][..], &["explain"], &["recover", "--dry-run"]] {
-        let (code, stdout, stderr) = env.run(command);
+        let (code, stdout, stderr) = env.run_defib(command);
         let reports_version = stderr.contains("of another version") && stderr.contains("systemctl restart defib");
         assert!(code == 4 && reports_version && !stdout.contains("does not"), "{command:?} {code}: {stdout}{stderr}");
     }
@@ -214,15 +224,16 @@ fn commands_report_an_older_daemon() {
 
 #[test]
 fn outage_minutes_accumulate_across_restarts() {
-    let env = CliEnv::with_outage();
+    let env = CliTestEnv::with_outage();
     let mut before = 0.0;
     for _ in 0..2 {
         let daemon = env.start_daemon();
-        wait_until("the outage is known", || env.run(&["status"]).0 == 1);
+        wait_until("the outage is known", || env.run_defib(&["status"]).0 == 1);
         // A command makes the event loop run, which accounts for the time so far.
-        assert_eq!(env.run(&["pause", "--reason", "racks"]).0, 0);
+        assert_eq!(env.run_defib(&["pause", "--reason", "racks"]).0, 0);
         assert_eq!(daemon.terminate().1, 0);
-        let days = defib_journal::JournalReader::open(&env.journal_dir()).unwrap().days("prod", 0).unwrap();
+        let days =
+            defib_journal::JournalReader::open(&env.journal_dir()).unwrap().daily_uptime_since("prod", 0).unwrap();
         let outage: f64 = days.iter().map(|day| day.outage_minutes).sum();
         assert!(outage > before && days.iter().all(|day| day.outage_minutes <= day.watched_minutes), "{days:?}");
         before = outage;

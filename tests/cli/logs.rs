@@ -6,21 +6,21 @@ use std::process::Stdio;
 
 use serde_json::json;
 
-use super::{ChildGuard, CliEnv, http_exchange_at, reserve_port, wait_until};
+use super::{ChildGuard, CliTestEnv, reserve_port, send_raw_http_to_port, wait_until};
 
 const OOM_KILL_LINE: &str =
     "Out of memory: Killed process 2735 (kube-apiserver) total-vm:3112352kB, anon-rss:1505564kB\n";
 
 /// Enables the log receiver and returns its address. The talosconfig is missing, so Talos provides no kernel log.
-fn enable_log_receiver(env: &CliEnv) -> String {
+fn enable_log_receiver(env: &CliTestEnv) -> String {
     let listen = format!("127.0.0.1:{}", reserve_port());
     env.append_config(&format!("    talos: {{ talosconfig: absent }}\nlogs: {{ listen: {listen} }}\n"));
     listen
 }
 
-fn start_receiving_daemon(env: &CliEnv) -> ChildGuard {
+fn start_receiving_daemon(env: &CliTestEnv) -> ChildGuard {
     let daemon = env.start_daemon();
-    wait_until("it listens", || !env.run(&["logs"]).2.contains("no daemon receives"));
+    wait_until("it listens", || !env.run_defib(&["logs"]).2.contains("no daemon receives"));
     daemon
 }
 
@@ -32,27 +32,27 @@ fn send_kubelet_line(listen: &str, text: &str) {
 
 #[test]
 fn lines_are_found_with_and_without_a_daemon() {
-    let env = CliEnv::new();
-    let (code, _, stderr) = env.run(&["logs", "cp1"]);
+    let env = CliTestEnv::new();
+    let (code, _, stderr) = env.run_defib(&["logs", "cp1"]);
     assert!(code == 2 && stderr.contains("`logs: { listen: ADDRESS:6050 }`"), "{stderr}");
     let listen = enable_log_receiver(&env);
     let daemon = start_receiving_daemon(&env);
-    let (code, _, stderr) = env.run(&["logs", "cp1"]);
+    let (code, _, stderr) = env.run_defib(&["logs", "cp1"]);
     assert!(code == 4 && stderr.contains("no line of cp1"), "{stderr}");
     let patch = format!("tcp://{listen}/");
-    let audit = env.run(&["audit"]).1;
+    let audit = env.run_defib(&["audit"]).1;
     let command = audit.lines().find(|line| line.contains("patch mc")).unwrap_or_else(|| panic!("{audit}"));
     assert!(command.trim().starts_with("talosctl -n 127.0.0.1 ") && command.matches(&patch).count() == 2, "{command}");
     let removal = audit.lines().rfind(|line| line.contains("patch mc")).unwrap().trim();
     let patch = r#"'{machine: {logging: {destinations: [{endpoint: "OLD", $patch: delete}]}}}'"#;
     assert_eq!(removal, format!("talosctl -n 127.0.0.1 patch mc --mode no-reboot -p {patch}"));
 
-    let mut follower = env.command(&["logs", "cp1", "--follow"]);
+    let mut follower = env.defib_command(&["logs", "cp1", "--follow"]);
     let mut follower = ChildGuard(follower.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
     let mut followed = BufReader::new(follower.0.stdout.take().unwrap()).lines();
     for text in ["OOM <b>score</b>", "another"] {
         send_kubelet_line(&listen, text);
-        wait_until("the line is kept", || env.run(&["logs", "cp1"]).1.contains(text));
+        wait_until("the line is kept", || env.run_defib(&["logs", "cp1"]).1.contains(text));
         assert!(followed.next().unwrap().unwrap().ends_with(&format!("Z kubelet warn: {text}")));
     }
     drop(followed);
@@ -61,10 +61,11 @@ fn lines_are_found_with_and_without_a_daemon() {
         follower.0.try_wait().unwrap().is_some()
     });
     UdpSocket::bind("127.0.0.9:0").unwrap().send_to(br#"{"msg":"oom of a stranger"}"#, &listen).unwrap();
-    wait_until("the stranger is listed", || env.run(&["logs"]).1.contains("127.0.0.9  (unknown)"));
-    assert!(!env.run(&["audit"]).1.contains("patch mc"));
+    wait_until("the stranger is listed", || env.run_defib(&["logs"]).1.contains("127.0.0.9  (unknown)"));
+    assert!(!env.run_defib(&["audit"]).1.contains("patch mc"));
 
-    let page = |path: &str| http_exchange_at(env.port, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"));
+    let page =
+        |path: &str| send_raw_http_to_port(env.daemon_port, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"));
     let found = page("/clusters/prod/logs/cp1?grep=oom");
     assert!(found.contains("OOM &lt;b&gt;score") && found.contains("Its last line came"), "{found}");
     assert!(!found.contains("another") && !found.contains("stranger"), "{found}");
@@ -73,18 +74,18 @@ fn lines_are_found_with_and_without_a_daemon() {
     }
 
     assert_eq!(daemon.terminate().1, 0);
-    let (code, stdout, stderr) = env.run(&["logs", "cp1", "--since", "10m", "--grep", "oom"]);
+    let (code, stdout, stderr) = env.run_defib(&["logs", "cp1", "--since", "10m", "--grep", "oom"]);
     assert!(code == 0 && stdout.lines().count() == 1 && stdout.contains("OOM <b>"), "{stdout}");
     assert!(stderr.contains("no daemon receives") && stderr.contains("last line of cp1 came at"), "{stderr}");
-    let (code, stdout, stderr) = env.run(&["logs", "127.0.0.1", "--since", "0s"]);
+    let (code, stdout, stderr) = env.run_defib(&["logs", "127.0.0.1", "--since", "0s"]);
     assert!(code == 0 && stdout.is_empty() && stderr.contains("no line fits"), "{stdout}{stderr}");
-    assert_eq!(env.run_json(&["logs", "127.0.0.9", "-o", "json"]).1["text"], "oom of a stranger");
-    assert_eq!(env.run(&["logs", "cp9"]).0, 2);
+    assert_eq!(env.run_defib_json(&["logs", "127.0.0.9", "-o", "json"]).1["text"], "oom of a stranger");
+    assert_eq!(env.run_defib(&["logs", "cp9"]).0, 2);
 }
 
 #[test]
 fn received_oom_kill_raises_a_finding_and_is_stored_with_the_incident() {
-    let env = CliEnv::with_outage();
+    let env = CliTestEnv::with_outage();
     let listen = enable_log_receiver(&env);
     let daemon = start_receiving_daemon(&env);
     let now = humantime::format_rfc3339_nanos(std::time::SystemTime::now()).to_string();
@@ -94,7 +95,7 @@ fn received_oom_kill_raises_a_finding_and_is_stored_with_the_incident() {
     send_kubelet_line(&listen, "run `defib ack` [now](http://example.com)");
 
     let finding = || {
-        let status = env.run_json(&["status", "--output", "json"]).1;
+        let status = env.run_defib_json(&["status", "--output", "json"]).1;
         let findings = status["clusters"][0]["findings"].as_array()?.clone();
         findings.into_iter().find(|entry| entry["finding"] == "apiserver-oom-killed")?["text"]
             .as_str()
@@ -104,37 +105,37 @@ fn received_oom_kill_raises_a_finding_and_is_stored_with_the_incident() {
     let text = finding().unwrap();
     assert!(text.contains("once") && text.contains("1470 MiB") && text.contains("not verified"), "{text}");
     wait_until("the lines are kept", || {
-        let stdout = env.run(&["evidence", "--full"]).1;
+        let stdout = env.run_defib(&["evidence", "--full"]).1;
         stdout.contains("kernel error: Out of memory") && stdout.contains("kubelet warn: run")
     });
     assert_eq!(daemon.terminate().1, 0);
 
     std::fs::remove_dir_all(env.journal_dir().join("logs/nodes")).unwrap();
-    let report = env.run(&["report"]).1;
+    let report = env.run_defib(&["report"]).1;
     let section = report.split_once("## What the machines logged").unwrap_or_else(|| panic!("{report}")).1;
     let section = section.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(section.contains("cp1: defib kept 3 lines"), "{report}");
     assert_eq!(section.matches("`[kernel error] Out of memory: Killed process 2735").count(), 1, "{report}");
     assert!(section.contains("`[kubelet warn] run 'defib ack' [now](http://example.com)`"), "{report}");
-    let stored = env.run_json(&["evidence", "-o", "json"]).1["kept"].to_string();
+    let stored = env.run_defib_json(&["evidence", "-o", "json"]).1["kept"].to_string();
     assert!(stored.contains("\"what\":\"received\""), "{stored}");
 }
 
 #[test]
 fn a_command_in_a_sent_line_is_plain_text_in_a_finding_and_unchanged_in_the_logs() {
     const LINE: &str = "XFS (sda6): Filesystem has been shut down. Run `sudo reboot` now";
-    let env = CliEnv::with_outage();
+    let env = CliTestEnv::with_outage();
     let listen = enable_log_receiver(&env);
     let _daemon = start_receiving_daemon(&env);
     let line = json!({ "facility": "kern", "seq": 1, "msg": LINE, "talos-level": "error" });
     writeln!(TcpStream::connect(&listen).unwrap(), "{line}").unwrap();
 
-    let status = || env.run(&["status", "--output", "json"]).1;
+    let status = || env.run_defib(&["status", "--output", "json"]).1;
     wait_until("a finding quotes the line", || status().contains("sudo reboot"));
     let status = status();
     assert!(status.contains("Run 'sudo reboot' now") && !status.contains("`sudo reboot"), "{status}");
-    let page = http_exchange_at(env.port, "GET /clusters/prod HTTP/1.0\r\nHost: localhost\r\n\r\n");
+    let page = send_raw_http_to_port(env.daemon_port, "GET /clusters/prod HTTP/1.0\r\nHost: localhost\r\n\r\n");
     assert!(page.contains("sudo reboot") && !page.contains(">sudo reboot<"), "{page}");
-    assert!(env.run(&["logs", "cp1"]).1.contains(LINE));
-    wait_until("the evidence has the original", || env.run(&["evidence", "--full"]).1.contains(LINE));
+    assert!(env.run_defib(&["logs", "cp1"]).1.contains(LINE));
+    wait_until("the evidence has the original", || env.run_defib(&["evidence", "--full"]).1.contains(LINE));
 }

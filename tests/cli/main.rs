@@ -10,11 +10,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use defib_harness::{has_root, nightly_time_limit, reserve_port};
+use defib_harness::{assert_nightly_time_limit, has_root_or_skip, reserve_port};
 use serde_json::Value;
 
 mod api;
 mod certificates;
+mod command_responder;
 mod config;
 mod daemon_interfaces;
 mod fake_apiserver;
@@ -25,26 +26,25 @@ mod notify;
 mod outage;
 mod prometheus;
 mod proxmox;
+mod public_interface;
 mod recover;
 mod rehearse;
 mod reload;
 mod replay;
 mod report;
-mod responder;
 mod self_check;
-mod surface;
 mod top;
-mod wait;
+mod watch_and_wait;
 
 const DEFIB_BIN: &str = env!("CARGO_BIN_EXE_defib");
 
-struct CliEnv {
-    dir: tempfile::TempDir,
-    port: u16,
+struct CliTestEnv {
+    temp_dir: tempfile::TempDir,
+    daemon_port: u16,
 }
 
-impl CliEnv {
-    fn new() -> CliEnv {
+impl CliTestEnv {
+    fn new() -> CliTestEnv {
         let dir = tempfile::tempdir().unwrap();
         let port = reserve_port();
         let [apiserver, etcd, talos] = [(); 3].map(|()| spawn_listener());
@@ -53,73 +53,75 @@ impl CliEnv {
              nodes: [{{ name: cp1, address: 127.0.0.1 }}]\n    ports: {{ apiserver: {apiserver}, etcd: {etcd}, talos: {talos} }}\n"
         );
         std::fs::write(dir.path().join("defib.yaml"), text).unwrap();
-        CliEnv { dir, port }
+        CliTestEnv { temp_dir: dir, daemon_port: port }
     }
 
     /// Creates an environment in an outage: its only API server has a closed port.
-    fn with_outage() -> CliEnv {
-        let env = CliEnv::new();
-        let text = read_file(&env.path("defib.yaml"));
+    fn with_outage() -> CliTestEnv {
+        let env = CliTestEnv::new();
+        let text = read_file(&env.path_in_temp_dir("defib.yaml"));
         let (before, after) = text.split_once("apiserver: ").unwrap();
         let (_, after) = after.split_once(',').unwrap();
-        std::fs::write(env.path("defib.yaml"), format!("{before}apiserver: {},{after}", reserve_port())).unwrap();
+        std::fs::write(env.path_in_temp_dir("defib.yaml"), format!("{before}apiserver: {},{after}", reserve_port()))
+            .unwrap();
         env
     }
 
     /// Appends lines to the configuration.
     fn append_config(&self, lines: &str) {
-        std::fs::write(self.path("defib.yaml"), read_file(&self.path("defib.yaml")) + lines).unwrap();
+        std::fs::write(self.path_in_temp_dir("defib.yaml"), read_file(&self.path_in_temp_dir("defib.yaml")) + lines)
+            .unwrap();
     }
 
-    fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
+    fn path_in_temp_dir(&self, name: &str) -> PathBuf {
+        self.temp_dir.path().join(name)
     }
 
     fn journal_dir(&self) -> PathBuf {
-        self.path("journal")
+        self.path_in_temp_dir("journal")
     }
 
-    fn command(&self, args: &[&str]) -> Command {
+    fn defib_command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(DEFIB_BIN);
-        command.arg("--config").arg(self.path("defib.yaml")).args(args).stdin(Stdio::null());
+        command.arg("--config").arg(self.path_in_temp_dir("defib.yaml")).args(args).stdin(Stdio::null());
         // Isolate the command from the files and environment of the user who runs the tests.
-        command.env("HOME", self.dir.path()).env_remove("TALOSCONFIG").env_remove("KUBECONFIG");
+        command.env("HOME", self.temp_dir.path()).env_remove("TALOSCONFIG").env_remove("KUBECONFIG");
         command.env_remove("CLICOLOR_FORCE");
         command
     }
 
     /// Runs defib and returns its exit code, stdout and stderr.
-    fn run(&self, args: &[&str]) -> (i32, String, String) {
-        decode_output(self.command(args).output().unwrap())
+    fn run_defib(&self, args: &[&str]) -> (i32, String, String) {
+        exit_code_stdout_stderr(self.defib_command(args).output().unwrap())
     }
 
-    fn run_json(&self, args: &[&str]) -> (i32, Value) {
-        let (code, stdout, stderr) = self.run(args);
+    fn run_defib_json(&self, args: &[&str]) -> (i32, Value) {
+        let (code, stdout, stderr) = self.run_defib(args);
         let value = serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
         (code, value)
     }
 
     fn start_daemon(&self) -> ChildGuard {
         // If the tests run under `nohup`, the daemon would inherit an ignored SIGHUP.
-        let run = self.command(&["run"]);
+        let run = self.defib_command(&["run"]);
         let mut command = Command::new("env");
         command.arg("--default-signal=HUP").arg(run.get_program()).args(run.get_args());
         let mut daemon = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
         wait_until("the socket is there", || {
             assert!(daemon.0.try_wait().unwrap().is_none(), "{}", daemon.read_stderr());
-            self.journal_dir().join("defib.sock").exists() && self.run(&["status"]).1.contains("defib runs")
+            self.journal_dir().join("defib.sock").exists() && self.run_defib(&["status"]).1.contains("defib runs")
         });
         daemon
     }
 
-    fn pauses(&self) -> Vec<Value> {
-        let (_, status) = self.run_json(&["status", "--output", "json"]);
+    fn pauses_from_status(&self) -> Vec<Value> {
+        let (_, status) = self.run_defib_json(&["status", "--output", "json"]);
         status["clusters"][0]["pauses"].as_array().cloned().unwrap_or_default()
     }
 
-    fn readyz(&self) -> String {
+    fn fetch_readyz(&self) -> String {
         let request = || {
-            let mut stream = std::net::TcpStream::connect(("127.0.0.1", self.port))?;
+            let mut stream = std::net::TcpStream::connect(("127.0.0.1", self.daemon_port))?;
             write!(stream, "GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
             let mut response = String::new();
             stream.read_to_string(&mut response).map(|_| response)
@@ -138,7 +140,7 @@ fn spawn_listener() -> u16 {
     port
 }
 
-fn decode_output(output: Output) -> (i32, String, String) {
+fn exit_code_stdout_stderr(output: Output) -> (i32, String, String) {
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
@@ -184,7 +186,7 @@ fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
 
 #[test]
 fn usage_errors_exit_with_2_and_give_a_hint() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let cases: [(&[&str], &str); 10] = [
         (&["recover"], "--yes"),
         (&["recover", "--output", "json"], "--yes"),
@@ -198,7 +200,7 @@ fn usage_errors_exit_with_2_and_give_a_hint() {
         (&["explain", "staging"], "it has prod"),
     ];
     for (args, hint) in cases {
-        let (code, stdout, stderr) = env.run(args);
+        let (code, stdout, stderr) = env.run_defib(args);
         assert_eq!((code, stdout.as_str()), (2, ""), "{args:?}: {stderr}");
         assert!(stderr.contains(hint), "{args:?}: {stderr}");
     }
@@ -207,7 +209,7 @@ fn usage_errors_exit_with_2_and_give_a_hint() {
 
 #[test]
 fn help_has_examples_for_every_command() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     for command in [
         "check",
         "run",
@@ -226,80 +228,82 @@ fn help_has_examples_for_every_command() {
         "init",
         "credentials",
     ] {
-        let (code, stdout, _) = env.run(&[command, "--help"]);
+        let (code, stdout, _) = env.run_defib(&[command, "--help"]);
         assert!(code == 0 && stdout.contains("Examples:"), "{command}: {stdout}");
-        assert!(env.run(&["completions", "bash"]).1.contains(command), "{command} is completed");
+        assert!(env.run_defib(&["completions", "bash"]).1.contains(command), "{command} is completed");
     }
 }
 
 #[test]
 fn commands_exit_with_4_without_a_daemon() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     for args in [&["pause", "--reason", "racks", "--for", "1h"][..], &["resume"], &["status"]] {
-        let (code, _, stderr) = env.run(args);
+        let (code, _, stderr) = env.run_defib(args);
         assert_eq!(code, 4, "{args:?}: {stderr}");
         assert!(stderr.contains("defib run"), "{stderr}");
     }
-    let (code, _, stderr) = env.run(&["explain"]);
+    let (code, _, stderr) = env.run_defib(&["explain"]);
     assert_eq!(code, 4);
     assert!(stderr.contains("seen once") && !stderr.contains("ignores"), "{stderr}");
-    let (_, _, stderr) = env.run(&["explain", "--playbook", "restart-kubelet", "--node", "cp1"]);
+    let (_, _, stderr) = env.run_defib(&["explain", "--playbook", "restart-kubelet", "--node", "cp1"]);
     assert!(stderr.contains("recover --dry-run --playbook restart-kubelet --node cp1\n"), "{stderr}");
 }
 
 #[test]
 fn pause_is_active_when_the_command_returns() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let daemon = env.start_daemon();
     let mode = std::fs::metadata(env.journal_dir().join("defib.sock")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
-    assert!(env.pauses().is_empty());
-    let (code, stdout, stderr) = env.run(&["pause", "--reason", "moving racks", "--for", "1h"]);
+    assert!(env.pauses_from_status().is_empty());
+    let (code, stdout, stderr) = env.run_defib(&["pause", "--reason", "moving racks", "--for", "1h"]);
     assert_eq!(code, 0, "{stdout}{stderr}");
-    let pauses = env.pauses();
+    let pauses = env.pauses_from_status();
     assert_eq!(pauses[0]["reason"], "moving racks");
     assert!(pauses[0]["by"].as_str().unwrap().contains('@') && pauses[0]["until_ms"].is_i64(), "{pauses:?}");
     for command in ["status", "explain"] {
-        let stdout = env.run(&[command]).1;
+        let stdout = env.run_defib(&[command]).1;
         assert!(stdout.split_whitespace().collect::<Vec<_>>().join(" ").contains("moving racks"), "{stdout}");
     }
-    assert_eq!(env.run(&["pause", "--reason", "x", "--for", "8d"]).0, 3, "longer than a pause may last");
+    assert_eq!(env.run_defib(&["pause", "--reason", "x", "--for", "8d"]).0, 3, "longer than a pause may last");
 
-    let (code, response) = env.run_json(&["resume", "--output", "json"]);
+    let (code, response) = env.run_defib_json(&["resume", "--output", "json"]);
     assert_eq!((code, response["answer"].as_str()), (0, Some("done")));
-    assert!(env.pauses().is_empty());
-    let (code, response) = env.run_json(&["resume", "--output", "json"]);
+    assert!(env.pauses_from_status().is_empty());
+    let (code, response) = env.run_defib_json(&["resume", "--output", "json"]);
     assert_eq!((code, response["answer"].as_str()), (0, Some("nothing")));
 
     std::fs::write(env.journal_dir().join("pause"), "by hand\n").unwrap();
-    wait_until("the pause file is heeded", || env.pauses().first().is_some_and(|pause| pause["reason"] == "by hand"));
+    wait_until("the pause file is heeded", || {
+        env.pauses_from_status().first().is_some_and(|pause| pause["reason"] == "by hand")
+    });
     std::fs::remove_file(env.journal_dir().join("pause")).unwrap();
-    wait_until("its end is heeded", || env.pauses().is_empty());
+    wait_until("its end is heeded", || env.pauses_from_status().is_empty());
     drop(daemon);
 }
 
 #[test]
 fn sigterm_exits_promptly_and_a_stale_socket_is_replaced() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let daemon = env.start_daemon();
     daemon.signal(nix::sys::signal::Signal::SIGKILL);
     drop(daemon);
     assert!(env.journal_dir().join("defib.sock").exists(), "a killed daemon leaves its socket");
-    assert_eq!(env.run(&["resume"]).0, 4);
+    assert_eq!(env.run_defib(&["resume"]).0, 4);
     let daemon = env.start_daemon();
     let (took, code) = daemon.terminate();
     assert_eq!(code, 0);
-    nightly_time_limit(took, Duration::from_secs(2));
+    assert_nightly_time_limit(took, Duration::from_secs(2));
     assert!(!env.journal_dir().join("defib.sock").exists());
 }
 
 /// Sends a raw HTTP request to the daemon and returns the head and body of the response.
-fn http_exchange(env: &CliEnv, request: &str) -> String {
-    http_exchange_at(env.port, request)
+fn send_raw_http(env: &CliTestEnv, request: &str) -> String {
+    send_raw_http_to_port(env.daemon_port, request)
 }
 
-/// Like [`http_exchange`], for any loopback port.
-fn http_exchange_at(port: u16, request: &str) -> String {
+/// Like [`send_raw_http`], for any loopback port.
+fn send_raw_http_to_port(port: u16, request: &str) -> String {
     let mut stream = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     let mut response = String::new();
@@ -310,18 +314,18 @@ fn http_exchange_at(port: u16, request: &str) -> String {
 
 #[test]
 fn dashboard_is_public_but_commands_need_a_login_link() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let daemon = env.start_daemon();
-    let host = format!("127.0.0.1:{}", env.port);
+    let host = format!("127.0.0.1:{}", env.daemon_port);
     let get = |path: &str, cookie: &str| {
-        http_exchange(
+        send_raw_http(
             &env,
             &format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nCookie: {cookie}\r\nConnection: close\r\n\r\n"),
         )
     };
     let post = |body: &str, cookie: &str| {
         let length = body.len();
-        http_exchange(
+        send_raw_http(
             &env,
             &format!(
                 "POST /clusters/prod/pause HTTP/1.1\r\nHost: {host}\r\nOrigin: http://{host}\r\nCookie: {cookie}\r\n\
@@ -337,7 +341,7 @@ fn dashboard_is_public_but_commands_need_a_login_link() {
         get(&format!("/assets/page.{style}"), "").contains("immutable") && page.contains("cache-control: no-store")
     );
 
-    let (code, link, stderr) = env.run(&["dashboard"]);
+    let (code, link, stderr) = env.run_defib(&["dashboard"]);
     assert_eq!(code, 0, "{stderr}");
     let path = link.trim().strip_prefix(&format!("http://{host}")).unwrap();
     let opened = get(path, "");
@@ -351,7 +355,7 @@ fn dashboard_is_public_but_commands_need_a_login_link() {
     );
     assert!(post("reason=x&for=1h&number=1&token=0", cookie).starts_with("HTTP/1.1 403"), "the cookie alone");
     let is_compressed = |cookie: &str| {
-        let mut stream = std::net::TcpStream::connect(("127.0.0.1", env.port)).unwrap();
+        let mut stream = std::net::TcpStream::connect(("127.0.0.1", env.daemon_port)).unwrap();
         let headers = "Accept-Encoding: gzip\r\nConnection: close";
         write!(stream, "GET /clusters/prod HTTP/1.1\r\nHost: {host}\r\nCookie: {cookie}\r\n{headers}\r\n\r\n").unwrap();
         let mut response = Vec::new();
@@ -359,46 +363,46 @@ fn dashboard_is_public_but_commands_need_a_login_link() {
         String::from_utf8_lossy(&response).contains("content-encoding: gzip")
     };
     assert!(!is_compressed(cookie), "the length of what is packed would tell of the token");
-    assert_eq!(env.pauses().len(), 0);
+    assert_eq!(env.pauses_from_status().len(), 0);
     assert!(post(&format!("reason=x&for=1h&number=1&token={token}"), cookie).starts_with("HTTP/1.1 303"));
-    let by = env.pauses()[0]["by"].as_str().unwrap().to_owned();
+    let by = env.pauses_from_status()[0]["by"].as_str().unwrap().to_owned();
     assert!(by.ends_with(" on the dashboard"), "{by}");
     drop(daemon);
 }
 
 #[test]
 fn a_second_daemon_is_refused_and_the_first_is_named() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let daemon = env.start_daemon();
     let pid = daemon.0.id().to_string();
-    let (code, _, stderr) = env.run(&["run"]);
+    let (code, _, stderr) = env.run_defib(&["run"]);
     assert_eq!(code, 3);
     assert!(stderr.contains(&pid), "{stderr}");
 }
 
 #[test]
 fn recover_without_observations_cannot_tell_with_or_without_a_daemon() {
-    let env = CliEnv::new();
-    let (code, result) = env.run_json(&["recover", "--dry-run", "--wait", "1s", "--output", "json"]);
+    let env = CliTestEnv::new();
+    let (code, result) = env.run_defib_json(&["recover", "--dry-run", "--wait", "1s", "--output", "json"]);
     assert_eq!((code, result["result"].as_str()), (4, Some("cannot-tell")), "{result}");
     let _daemon = env.start_daemon();
-    let (code, result) = env.run_json(&["recover", "--yes", "--output", "json"]);
+    let (code, result) = env.run_defib_json(&["recover", "--yes", "--output", "json"]);
     assert_eq!((code, result["result"].as_str()), (4, Some("cannot-tell")), "{result}");
-    let (_, history) = env.run_json(&["history", "--output", "json"]);
+    let (_, history) = env.run_defib_json(&["history", "--output", "json"]);
     assert_eq!(history["intents"], serde_json::json!([]));
 }
 
 #[test]
 fn unparsable_rows_are_reported_by_sequence_number() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     env.start_daemon().terminate();
-    let before = env.run_json(&["history", "--output", "json"]).1["records"].as_array().unwrap().clone();
+    let before = env.run_defib_json(&["history", "--output", "json"]).1["records"].as_array().unwrap().clone();
     let newest = before.last().unwrap()["seq"].as_i64().unwrap();
     let journal = rusqlite::Connection::open(env.journal_dir().join("journal.sqlite")).unwrap();
     journal.execute("UPDATE record SET body = '{' WHERE seq = ?1", [newest]).unwrap();
     drop(journal);
     for output in ["text", "json"] {
-        let (code, _, stderr) = env.run(&["history", "--output", output]);
+        let (code, _, stderr) = env.run_defib(&["history", "--output", output]);
         let expected = format!("were not understood: 1 of `record` (seq {newest})");
         assert!(code == 0 && stderr.contains(&expected), "{output}: {stderr}");
         assert!(stderr.contains(env.journal_dir().to_str().unwrap()), "{output}: {stderr}");
@@ -407,22 +411,22 @@ fn unparsable_rows_are_reported_by_sequence_number() {
 
 #[test]
 fn all_flag_lists_every_playbook() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     let names = |list: &Value| -> Vec<String> {
         let playbooks = list["playbooks"].as_array().unwrap().iter();
         playbooks.map(|playbook| playbook["name"].as_str().unwrap().to_owned()).collect()
     };
-    let shipped = names(&env.run_json(&["playbook", "list", "--output", "json"]).1);
+    let shipped = names(&env.run_defib_json(&["playbook", "list", "--output", "json"]).1);
     assert!(shipped.len() > 5, "{shipped:?}");
     for (extra_args, hint) in [(&[][..], "--dry-run"), (&["--yes"], "--yes")] {
-        let (code, stdout, stderr) = env.run(&[&["recover", "--all"], extra_args].concat());
+        let (code, stdout, stderr) = env.run_defib(&[&["recover", "--all"], extra_args].concat());
         assert!(code == 2 && stdout.is_empty() && stderr.contains(hint), "{stderr}");
     }
     let _daemon = env.start_daemon();
     for command in [&["explain"][..], &["recover", "--dry-run"]] {
         let with_args = |extra_args: &[&'static str]| [command, extra_args].concat();
-        let (_, stdout, _) = env.run(&with_args(&["--all"]));
-        let (_, document) = env.run_json(&with_args(&["--all", "--output", "json"]));
+        let (_, stdout, _) = env.run_defib(&with_args(&["--all"]));
+        let (_, document) = env.run_defib_json(&with_args(&["--all", "--output", "json"]));
         let plans = document.get("plans").unwrap_or(&document[0]["plans"]).as_array().unwrap();
         for name in &shipped {
             let stdout = stdout.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -432,10 +436,10 @@ fn all_flag_lists_every_playbook() {
             let plan = plans.iter().find(|plan| plan["playbook"] == name.as_str() && plan["node"] == "cp1");
             assert!(plan.is_some_and(|plan| plan["holds"][0]["check"] == "when"), "{command:?} {name}: {document:#}");
         }
-        let (_, stdout, _) = env.run(&with_args(&[]));
+        let (_, stdout, _) = env.run_defib(&with_args(&[]));
         let hidden_note = format!("{} other playbooks and nodes are hidden: --all", shipped.len());
         assert!(stdout.contains(&hidden_note) && !stdout.contains("restart-kubelet on cp1"), "{command:?}: {stdout}");
-        let (_, stdout, _) = env.run(&with_args(&["--playbook", "restart-kubelet"]));
+        let (_, stdout, _) = env.run_defib(&with_args(&["--playbook", "restart-kubelet"]));
         assert!(
             stdout.contains("BLOCKED  restart-kubelet on cp1") && !stdout.contains("--all"),
             "{command:?}: {stdout}"
@@ -444,14 +448,14 @@ fn all_flag_lists_every_playbook() {
 }
 
 /// Asserts that a daemon with an unusable journal logs that once, only observes, and reports it at `/readyz`.
-fn assert_observe_only(env: &CliEnv, mut command: Command, reason: &str) {
+fn assert_observe_only(env: &CliTestEnv, mut command: Command, reason: &str) {
     let child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut daemon = ChildGuard(child);
     wait_until("readyz tells", || {
         assert!(daemon.0.try_wait().unwrap().is_none(), "it ended: {}", daemon.read_stderr());
-        env.readyz().contains("observing only")
+        env.fetch_readyz().contains("observing only")
     });
-    assert!(env.readyz().contains(reason), "{}", env.readyz());
+    assert!(env.fetch_readyz().contains(reason), "{}", env.fetch_readyz());
     daemon.signal(nix::sys::signal::Signal::SIGTERM);
     let stderr = daemon.read_stderr();
     assert_eq!(stderr.matches("observing only").count(), 1, "{stderr}");
@@ -460,48 +464,48 @@ fn assert_observe_only(env: &CliEnv, mut command: Command, reason: &str) {
 
 #[test]
 fn uncreatable_or_corrupt_journal_only_disables_actions() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     std::fs::write(env.journal_dir(), "a file where a folder should be").unwrap();
-    assert_observe_only(&env, env.command(&["run"]), "cannot create folder");
+    assert_observe_only(&env, env.defib_command(&["run"]), "cannot create folder");
     std::fs::remove_file(env.journal_dir()).unwrap();
     std::fs::create_dir(env.journal_dir()).unwrap();
     let damaged = vec![0x5a; 20_000];
     std::fs::write(env.journal_dir().join("journal.sqlite"), &damaged).unwrap();
-    assert_observe_only(&env, env.command(&["run"]), "journal.sqlite");
+    assert_observe_only(&env, env.defib_command(&["run"]), "journal.sqlite");
     assert_eq!(std::fs::read(env.journal_dir().join("journal.sqlite")).unwrap(), damaged, "it is left as it was");
 }
 
 #[test]
 fn repaired_journal_is_reopened() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     std::fs::write(env.journal_dir(), "a file where a folder should be").unwrap();
-    let child = env.command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let child = env.defib_command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let mut daemon = ChildGuard(child);
-    wait_until("it observes only", || env.readyz().contains("observing only"));
-    let (code, _, stderr) = env.run(&["pause", "--reason", "racks", "--for", "1h"]);
+    wait_until("it observes only", || env.fetch_readyz().contains("observing only"));
+    let (code, _, stderr) = env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]);
     assert_eq!(code, 4, "nothing durable can be promised: {stderr}");
     std::fs::remove_file(env.journal_dir()).unwrap();
     wait_until("it keeps a journal", || {
         assert!(daemon.0.try_wait().unwrap().is_none(), "it starts itself anew, as the same process");
-        env.run(&["pause", "--reason", "racks", "--for", "1h"]).0 == 0
+        env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]).0 == 0
     });
-    assert!(!env.readyz().contains("observing only"), "{}", env.readyz());
+    assert!(!env.fetch_readyz().contains("observing only"), "{}", env.fetch_readyz());
     assert_eq!(daemon.terminate().1, 0);
 }
 
 #[test]
 fn full_or_read_only_disk_only_disables_actions() {
-    let env = CliEnv::new();
+    let env = CliTestEnv::new();
     std::fs::create_dir(env.journal_dir()).unwrap();
     let mounted = |options: &str| {
         // Use a private mount namespace, so that the mount disappears with the process.
         let script = format!("mount -t tmpfs -o {options} none \"$1\" && exec \"$2\" --config \"$3\" run");
         let mut command = Command::new("unshare");
         command.args(["--mount", "sh", "-c", &script, "sh"]);
-        command.arg(env.journal_dir()).arg(DEFIB_BIN).arg(env.path("defib.yaml")).stdin(Stdio::null());
+        command.arg(env.journal_dir()).arg(DEFIB_BIN).arg(env.path_in_temp_dir("defib.yaml")).stdin(Stdio::null());
         command
     };
-    if !has_root() {
+    if !has_root_or_skip() {
         return;
     }
     assert_observe_only(&env, mounted("size=8k"), "journal");
@@ -510,34 +514,35 @@ fn full_or_read_only_disk_only_disables_actions() {
 
 #[test]
 fn playbooks_are_listed_shown_and_linted() {
-    let env = CliEnv::new();
-    let (code, list) = env.run_json(&["playbook", "list", "--output", "json"]);
+    let env = CliTestEnv::new();
+    let (code, list) = env.run_defib_json(&["playbook", "list", "--output", "json"]);
     assert_eq!(code, 0);
     let listed =
         list["playbooks"].as_array().unwrap().iter().find(|playbook| playbook["name"] == "restart-kubelet").unwrap();
     assert_eq!(listed["armed"], serde_json::json!(["prod"]));
-    let (code, text, _) = env.run(&["playbook", "show", "restart-kubelet"]);
+    let (code, text, _) = env.run_defib(&["playbook", "show", "restart-kubelet"]);
     assert!(
         code == 0 && text.starts_with("# Proof: it ended its outage on a real etcd, kubelet or API server: "),
         "{text}"
     );
     assert!(text.contains("\n# Restart a kubelet") && text.contains("\nname: restart-kubelet\n"), "{text}");
-    let (code, _, stderr) = env.run(&["playbook", "show", "restart-kubelt"]);
+    let (code, _, stderr) = env.run_defib(&["playbook", "show", "restart-kubelt"]);
     assert!(code == 2 && stderr.contains("did you mean \"restart-kubelet\""), "{stderr}");
-    let (code, schema) = env.run_json(&["playbook", "schema"]);
+    let (code, schema) = env.run_defib_json(&["playbook", "schema"]);
     assert!(code == 0 && schema["properties"]["when"].is_object(), "{schema}");
 
-    std::fs::write(env.path("one.yaml"), text.replace("service: kubelet", "service: etcd")).unwrap();
-    std::fs::write(env.path("two.yaml"), text.replace("name: restart-kubelet", "name: two")).unwrap();
-    std::fs::write(env.path("three.yaml"), text.replace("name: restart-kubelet", "name: three")).unwrap();
-    let files = ["one.yaml", "two.yaml", "three.yaml"].map(|name| env.path(name));
-    let (code, stdout, stderr) = decode_output(env.command(&["playbook", "lint"]).args(&files).output().unwrap());
+    std::fs::write(env.path_in_temp_dir("one.yaml"), text.replace("service: kubelet", "service: etcd")).unwrap();
+    std::fs::write(env.path_in_temp_dir("two.yaml"), text.replace("name: restart-kubelet", "name: two")).unwrap();
+    std::fs::write(env.path_in_temp_dir("three.yaml"), text.replace("name: restart-kubelet", "name: three")).unwrap();
+    let files = ["one.yaml", "two.yaml", "three.yaml"].map(|name| env.path_in_temp_dir(name));
+    let (code, stdout, stderr) =
+        exit_code_stdout_stderr(env.defib_command(&["playbook", "lint"]).args(&files).output().unwrap());
     assert!(code == 2 && stdout.is_empty(), "{stdout}");
     assert!(stderr.contains(":33: service \"etcd\" is not one of kubelet"), "{stderr}");
     assert!(stderr.contains("three and two both answer apiserver-down, and nothing says"), "{stderr}");
-    let (code, _, stderr) = env.run(&["playbook", "lint", files[1].to_str().unwrap()]);
+    let (code, _, stderr) = env.run_defib(&["playbook", "lint", files[1].to_str().unwrap()]);
     assert!(code == 0 && stderr.contains("two and restart-kubelet both answer apiserver-down"), "{stderr}");
-    let (code, stdout, _) = env.run(&["playbook", "lint"]);
+    let (code, stdout, _) = env.run_defib(&["playbook", "lint"]);
     assert!(code == 0 && stdout.starts_with("nothing is wrong: 0 own playbooks"), "{stdout}");
 }
 

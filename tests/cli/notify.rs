@@ -1,10 +1,10 @@
 //! Tests notifications with a real daemon: across kills, despite hanging receivers, and through a real Alertmanager.
 
-mod access;
 mod acknowledge;
-mod chats;
-mod rename;
-mod services;
+mod chat_services;
+mod cluster_rename;
+mod fake_services;
+mod receiver_connections;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -17,27 +17,27 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use defib_config::{ReceiverConfig, ReceiverKind};
+use defib_config::{NotificationReceiverConfig, NotificationReceiverKind};
 use defib_engine::time::UnixMs;
 use defib_journal::{
-    DeliveredBody, Journal, JournalReader, NewRecord, NoticeBody, NoticeEvent, RecordBody, WriteBatch,
+    Journal, JournalReader, NewRecord, NoticeBody, NoticeDeliveredBody, NoticeEvent, RecordBody, WriteBatch,
 };
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use super::{ChildGuard, CliEnv, reserve_port, wait_until};
+use super::{ChildGuard, CliTestEnv, reserve_port, wait_until};
 
 /// An HTTP request received by the mock receiver.
 #[derive(Clone, Debug)]
 struct ReceivedRequest {
     /// Unix milliseconds.
-    at_ms: i64,
+    received_at_ms: i64,
     path: String,
     headers: BTreeMap<String, String>,
     body: String,
 }
 
-fn now() -> UnixMs {
+fn wall_clock_now() -> UnixMs {
     defib_system::clock::Clock::start().now().wall
 }
 
@@ -60,7 +60,12 @@ fn read_request(reader: &mut BufReader<impl Read>) -> std::io::Result<Option<Rec
     let mut body = vec![0; length];
     reader.read_exact(&mut body)?;
     let path = lines.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default().to_owned();
-    Ok(Some(ReceivedRequest { at_ms: now().0, path, headers, body: String::from_utf8(body).unwrap() }))
+    Ok(Some(ReceivedRequest {
+        received_at_ms: wall_clock_now().0,
+        path,
+        headers,
+        body: String::from_utf8(body).unwrap(),
+    }))
 }
 
 /// Requests to this path get no response.
@@ -72,7 +77,7 @@ struct MockReceiver {
     port: u16,
     status: Arc<AtomicU16>,
     /// Overrides the response body of a real receiver.
-    body_override: Arc<Mutex<Option<&'static str>>>,
+    response_body_override: Arc<Mutex<Option<&'static str>>>,
     requests: Arc<Mutex<Vec<ReceivedRequest>>>,
 }
 
@@ -83,7 +88,7 @@ impl MockReceiver {
         let inbox = MockReceiver {
             port,
             status: Arc::new(AtomicU16::new(status)),
-            body_override: Arc::default(),
+            response_body_override: Arc::default(),
             requests: Arc::default(),
         };
         let server = inbox.clone();
@@ -98,7 +103,7 @@ impl MockReceiver {
         let path = &received.path;
         let hangs = path.starts_with(HANGING_PATH);
         let default_body = if path == "/topic" { "{\"id\":\"hwQ2YpKdmg\",\"event\":\"message\"}" } else { "" };
-        let body = self.body_override.lock().unwrap().unwrap_or(default_body);
+        let body = self.response_body_override.lock().unwrap().unwrap_or(default_body);
         self.requests.lock().unwrap().push(received);
         if hangs {
             // Open until the test ends.
@@ -121,11 +126,11 @@ impl MockReceiver {
 
 /// Creates a cluster whose only API server has a closed port, with these receivers, each given as kind and path on the
 /// mock.
-fn env_with_receivers(inbox: &MockReceiver, receivers: &[(&str, &str)]) -> CliEnv {
-    let env = CliEnv::with_outage();
+fn env_with_receivers(inbox: &MockReceiver, receivers: &[(&str, &str)]) -> CliTestEnv {
+    let env = CliTestEnv::with_outage();
     let mut text = "notify:\n".to_owned();
     for (kind, path) in receivers {
-        std::fs::write(env.path(kind), format!("http://127.0.0.1:{}{path}\n", inbox.port)).unwrap();
+        std::fs::write(env.path_in_temp_dir(kind), format!("http://127.0.0.1:{}{path}\n", inbox.port)).unwrap();
         text.push_str(&format!("  - {{ name: {kind}, to: {kind}, url-file: {kind} }}\n"));
     }
     env.append_config(&text);
@@ -144,20 +149,20 @@ fn outage_notice_matches_status_and_notify_test_reports_each_response() {
     assert_eq!((&notice["event"], &notice["state"]), (&"outage".into(), &"outage".into()), "{notice:#}");
     assert_eq!((phone.headers["title"].as_str(), phone.headers["priority"].as_str()), ("prod: Outage", "5"));
     assert_eq!(phone.body, notice["text"]);
-    let (_, status) = env.run_json(&["status", "--output", "json"]);
+    let (_, status) = env.run_defib_json(&["status", "--output", "json"]);
     let status = &status["clusters"][0];
     for expected in [&status["sentence"], &status["next"][0]] {
         assert!(phone.body.contains(expected.as_str().unwrap()), "{expected}: {}", phone.body);
     }
     let start = &inbox.requests_to("/uuid/start")[0];
     assert!(start.body.starts_with("prod: "), "{start:?}");
-    assert!(env.run(&["history"]).1.contains("notice    prod: Outage"));
+    assert!(env.run_defib(&["history"]).1.contains("notice    prod: Outage"));
 
-    let (code, stdout, _) = env.run(&["notify", "test"]);
+    let (code, stdout, _) = env.run_defib(&["notify", "test"]);
     assert_eq!((code, stdout.matches(" took it").count()), (0, 3), "{stdout}");
     assert_eq!(inbox.requests_to("/uuid/log").len(), 1);
     inbox.status.store(403, Ordering::Relaxed);
-    let (code, stdout, _) = env.run(&["notify", "test"]);
+    let (code, stdout, _) = env.run_defib(&["notify", "test"]);
     assert_eq!((code, stdout.matches("did not take it: it answers with status 403").count()), (4, 3), "{stdout}");
     assert_eq!(daemon.terminate().1, 0);
 }
@@ -167,11 +172,11 @@ fn delivery_counts_only_if_the_response_body_confirms_it() {
     let inbox = MockReceiver::new(200);
     let env =
         env_with_receivers(&inbox, &[("ntfy", "/topic"), ("alertmanager", "/api/v2/alerts/"), ("heartbeat", "/uuid")]);
-    assert_eq!(env.run(&["notify", "test"]).0, 0);
+    assert_eq!(env.run_defib(&["notify", "test"]).0, 0);
     assert_eq!(inbox.requests_to("/api/v2/alerts").len(), 1, "the path is not added again: {:#?}", inbox.requests());
     for body in ["<html>Sign in</html>", "{\"error\":\"forbidden\"}", "OK (not found)"] {
-        *inbox.body_override.lock().unwrap() = Some(body);
-        let (code, stdout, _) = env.run(&["notify", "test"]);
+        *inbox.response_body_override.lock().unwrap() = Some(body);
+        let (code, stdout, _) = env.run_defib(&["notify", "test"]);
         assert_eq!((code, stdout.matches("did not take it").count()), (4, 3), "{stdout}");
     }
 }
@@ -181,8 +186,8 @@ fn rehearsal_is_notified_to_its_end_and_labelled() {
     let inbox = MockReceiver::new(200);
     let env = env_with_receivers(&inbox, &[("ntfy", "/topic")]);
     // A rehearsal needs no cluster.
-    std::fs::write(env.path("defib.yaml"), "notify: [{ name: ntfy, to: ntfy, url-file: ntfy }]\n").unwrap();
-    let rehearse = || env.run(&["rehearse", "vip-lost", "--notify"]);
+    std::fs::write(env.path_in_temp_dir("defib.yaml"), "notify: [{ name: ntfy, to: ntfy, url-file: ntfy }]\n").unwrap();
+    let rehearse = || env.run_defib(&["rehearse", "vip-lost", "--notify"]);
     let (code, stdout, stderr) = rehearse();
     assert_eq!(code, 0, "{stdout}{stderr}");
     let requests = inbox.requests_to("/topic");
@@ -193,7 +198,7 @@ fn rehearsal_is_notified_to_its_end_and_labelled() {
     let last = requests.last().unwrap();
     assert!(format!("{} {}", last.headers["title"], last.body).contains("recovered after"), "{last:#?}");
 
-    std::fs::remove_file(env.path("ntfy")).unwrap();
+    std::fs::remove_file(env.path_in_temp_dir("ntfy")).unwrap();
     let (code, stdout, stderr) = rehearse();
     assert!(code == 2 && stdout.is_empty() && stderr.contains("notify ntfy: the file cannot be used"), "{stderr}");
 }
@@ -202,7 +207,7 @@ fn rehearsal_is_notified_to_its_end_and_labelled() {
 fn simultaneous_outages_are_one_message_except_for_alertmanager() {
     let inbox = MockReceiver::new(200);
     let env = env_with_receivers(&inbox, &[("ntfy", "/topic"), ("alertmanager", "/team")]);
-    let file = env.path("defib.yaml");
+    let file = env.path_in_temp_dir("defib.yaml");
     let text = std::fs::read_to_string(&file).unwrap();
     let (clusters, receivers) = text.split_once("notify:").unwrap();
     let edge = clusters.split_once("- name: prod").unwrap().1.replace("127.0.0.1", "127.0.0.2");
@@ -226,10 +231,10 @@ fn a_receiver_that_hangs_delays_nobody_and_its_address_is_in_no_log() {
     let mut daemon = env.start_daemon();
     wait_until("the phone rings", || !inbox.requests_to("/topic").is_empty());
     let written = JournalReader::open(&env.journal_dir()).unwrap().recent_records(1, None, &["notice"]).unwrap();
-    let took = inbox.requests_to("/topic")[0].at_ms - written.rows[0].at_ms;
+    let took = inbox.requests_to("/topic")[0].received_at_ms - written.rows[0].at_ms;
     assert!((0..=1_000).contains(&took), "{took} ms from the journal's row to the phone");
     wait_until("who hangs is asked again", || inbox.requests_to(HANGING_PATH).len() > 1);
-    let (_, status) = env.run_json(&["status", "--output", "json"]);
+    let (_, status) = env.run_defib_json(&["status", "--output", "json"]);
     assert!(status["clusters"][0]["age_ms"].as_u64().unwrap() < 5_000, "the loop goes round: {status:#}");
     daemon.signal(Signal::SIGTERM);
     let log = daemon.read_stderr();
@@ -240,11 +245,11 @@ fn a_receiver_that_hangs_delays_nobody_and_its_address_is_in_no_log() {
 fn an_address_can_be_a_credential_that_systemd_hands_over() {
     let inbox = MockReceiver::new(200);
     let env = env_with_receivers(&inbox, &[("ntfy", "/topic")]);
-    let file = env.path("defib.yaml");
+    let file = env.path_in_temp_dir("defib.yaml");
     let text = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, text.replace("url-file: ntfy", "url-file: $CREDENTIALS_DIRECTORY/ntfy")).unwrap();
-    let mut test = env.command(&["notify", "test"]);
-    assert!(test.env("CREDENTIALS_DIRECTORY", env.dir.path()).output().unwrap().status.success());
+    let mut test = env.defib_command(&["notify", "test"]);
+    assert!(test.env("CREDENTIALS_DIRECTORY", env.temp_dir.path()).output().unwrap().status.success());
     assert_eq!(inbox.requests_to("/topic").len(), 1);
     let stdout = String::from_utf8(test.env_remove("CREDENTIALS_DIRECTORY").output().unwrap().stdout).unwrap();
     assert!(stdout.contains("systemd hands it to the service alone"), "{stdout}");
@@ -258,8 +263,8 @@ fn kill_count() -> u64 {
 }
 
 /// Starts a daemon without waiting for it, to be killed.
-fn spawn_daemon(env: &CliEnv) -> ChildGuard {
-    ChildGuard(env.command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
+fn spawn_daemon(env: &CliTestEnv) -> ChildGuard {
+    ChildGuard(env.defib_command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
 }
 
 /// An earlier process left many messages undelivered. They must arrive while one process after another is killed.
@@ -268,16 +273,20 @@ fn every_message_arrives_through_every_kill_in_order() {
     let inbox = MockReceiver::new(200);
     let env = env_with_receivers(&inbox, &[("webhook", "/hook")]);
     let kills = kill_count();
-    let began = now();
+    let began = wall_clock_now();
     let key = |number: i64| format!("left/{number}");
     let count = i64::try_from(kills * 10).unwrap().min(1_000);
     let notice = |number: i64| {
         let cluster = "prod".to_owned();
         let at_ms = began.0 - count + number;
-        let notice = NoticeBody { key: key(number), cluster: cluster.clone(), at_ms, ..NoticeBody::default() };
-        NewRecord { at_ms, cluster, body: RecordBody::Notice(notice) }
+        let notice =
+            NoticeBody { idempotency_key: key(number), cluster: cluster.clone(), at_ms, ..NoticeBody::default() };
+        NewRecord { at_ms, cluster, body: RecordBody::Notification(notice) }
     };
-    let delivered = RecordBody::Delivered(DeliveredBody { receiver: "webhook".to_owned(), key: String::new() });
+    let delivered = RecordBody::NotificationDelivered(NoticeDeliveredBody {
+        receiver: "webhook".to_owned(),
+        idempotency_key: String::new(),
+    });
     let delivered = NewRecord { at_ms: began.0 - count, cluster: String::new(), body: delivered };
     let records = [delivered].into_iter().chain((0..count).map(notice)).collect();
     let journal = Journal::open(&env.journal_dir(), began).unwrap().journal;
@@ -339,7 +348,7 @@ fn a_message_arrives_through_every_kill_and_always_with_the_same_key() {
         } else if number <= kills / 2 {
             wait_until("it is sent", || inbox.requests().len() > before);
         } else {
-            wait_until("it runs", || env.run(&["status"]).1.contains("defib runs"));
+            wait_until("it runs", || env.run_defib(&["status"]).1.contains("defib runs"));
         }
         std::thread::sleep(Duration::from_micros(number * 7_919 % 20_000));
         daemon.signal(Signal::SIGKILL);
@@ -353,8 +362,8 @@ fn a_message_arrives_through_every_kill_and_always_with_the_same_key() {
 
 #[test]
 fn systemd_gets_watchdog_and_status_notifications() {
-    let env = CliEnv::with_outage();
-    let socket_path = env.path("notify.sock");
+    let env = CliTestEnv::with_outage();
+    let socket_path = env.path_in_temp_dir("notify.sock");
     let socket = UnixDatagram::bind(&socket_path).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let receive = || {
@@ -362,7 +371,7 @@ fn systemd_gets_watchdog_and_status_notifications() {
         let length = socket.recv(&mut bytes).unwrap();
         String::from_utf8(bytes[..length].to_vec()).unwrap()
     };
-    let mut command = env.command(&["run"]);
+    let mut command = env.defib_command(&["run"]);
     command.env("NOTIFY_SOCKET", &socket_path).stdout(Stdio::null()).stderr(Stdio::null());
     let daemon = ChildGuard(command.spawn().unwrap());
     let first = std::iter::repeat_with(receive).find(|message| message.starts_with("READY=1")).unwrap();
@@ -392,7 +401,7 @@ fn start_alertmanager(dir: &Path, inbox: &MockReceiver) -> (ChildGuard, u16) {
 
 #[test]
 fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
-    if !defib_harness::has_program("prometheus-alertmanager") {
+    if !defib_harness::has_program_or_skip("prometheus-alertmanager") {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
@@ -400,22 +409,27 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
     let (_alertmanager, port) = start_alertmanager(dir.path(), &inbox);
     let url = dir.path().join("url");
     std::fs::write(&url, format!("http://127.0.0.1:{port}/")).unwrap();
-    let kind = ReceiverKind::Alertmanager;
-    let to = ReceiverConfig { name: "team".to_owned(), kind, url_file: Some(url), ..ReceiverConfig::default() };
+    let kind = NotificationReceiverKind::Alertmanager;
+    let to = NotificationReceiverConfig {
+        name: "team".to_owned(),
+        kind,
+        url_file: Some(url),
+        ..NotificationReceiverConfig::default()
+    };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let began = now();
+    let began = wall_clock_now();
     let deliver = |event: NoticeEvent, state: &str| {
         let notice = NoticeBody {
             event,
             cluster: "prod".to_owned(),
-            thread: "I-1".to_owned(),
-            since_ms: began.0,
-            state: state.to_owned(),
+            thread_id: "I-1".to_owned(),
+            thread_started_at_ms: began.0,
+            health_level: state.to_owned(),
             title: format!("prod: {state}"),
-            critical: event != NoticeEvent::Degraded,
+            is_critical: event != NoticeEvent::Degraded,
             ..NoticeBody::default()
         };
-        runtime.block_on(defib_presentation::notify::send_notification(&to, &notice, now())).unwrap();
+        runtime.block_on(defib_presentation::notify::send_notification(&to, &notice, wall_clock_now())).unwrap();
     };
     // Whether Alertmanager has forwarded an alert with this severity and status.
     let has_alert = |wanted: &str| {
@@ -450,11 +464,15 @@ fn a_reload_restarts_only_the_receivers_that_it_changes() {
     });
     let began = std::time::Instant::now();
     for (file, path) in [("moved", "/topic"), ("second", "/second")] {
-        std::fs::write(env.path(file), format!("http://127.0.0.1:{}{path}\n", inbox.port)).unwrap();
+        std::fs::write(env.path_in_temp_dir(file), format!("http://127.0.0.1:{}{path}\n", inbox.port)).unwrap();
     }
-    let text = super::read_file(&env.path("defib.yaml")).replace("url-file: ntfy", "url-file: moved");
-    std::fs::write(env.path("defib.yaml"), text + "  - { name: second, to: heartbeat, url-file: second }\n").unwrap();
-    assert_eq!(env.run(&["reload"]).0, 0);
+    let text = super::read_file(&env.path_in_temp_dir("defib.yaml")).replace("url-file: ntfy", "url-file: moved");
+    std::fs::write(
+        env.path_in_temp_dir("defib.yaml"),
+        text + "  - { name: second, to: heartbeat, url-file: second }\n",
+    )
+    .unwrap();
+    assert_eq!(env.run_defib(&["reload"]).0, 0);
     wait_until("the changed receiver gets what it lacks", || inbox.requests_to("/topic").len() == 1);
     wait_until("the new heartbeat begins", || inbox.requests_to("/second/start").len() == 1);
     assert_eq!(inbox.requests_to("/uuid/start").len(), 1, "the old heartbeat goes on");

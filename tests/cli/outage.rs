@@ -5,18 +5,18 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use super::{DEFIB_BIN, decode_output};
+use super::{DEFIB_BIN, exit_code_stdout_stderr};
 
 fn rehearse(journal: &Path, arguments: &[&str]) {
     let mut command = Command::new(DEFIB_BIN);
     command.arg("rehearse").args(arguments).args(["--speed", "max", "--journal"]).arg(journal);
-    let (_, output, errors) = decode_output(command.stdin(Stdio::null()).output().unwrap());
+    let (_, output, errors) = exit_code_stdout_stderr(command.stdin(Stdio::null()).output().unwrap());
     assert!(output.contains(" report\n"), "{output}{errors}");
 }
 
 fn run_json(journal: &Path, arguments: &[&str]) -> Value {
     let output = Command::new(DEFIB_BIN).args(arguments).args(["-o", "json"]).current_dir(journal).output().unwrap();
-    let (code, output, errors) = decode_output(output);
+    let (code, output, errors) = exit_code_stdout_stderr(output);
     assert_eq!(code, 0, "{errors}");
     serde_json::from_str(&output).unwrap()
 }

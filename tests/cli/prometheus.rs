@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 
-use super::{ChildGuard, CliEnv, DEFIB_BIN, http_exchange_at, read_file, reserve_port, wait_until};
+use super::{ChildGuard, CliTestEnv, DEFIB_BIN, read_file, reserve_port, send_raw_http_to_port, wait_until};
 
 /// The size limit of /metrics for one cluster of three nodes.
 const MAX_METRICS_BYTES: usize = 10_000;
@@ -30,7 +30,7 @@ fn promtool(arguments: &[&str], input: &str) -> (bool, String) {
 
 #[test]
 fn promtool_accepts_the_alert_rules_and_their_tests_pass() {
-    if !defib_harness::has_program("promtool") {
+    if !defib_harness::has_program_or_skip("promtool") {
         return;
     }
     for arguments in [["check", "rules", "defib.rules.yaml"], ["test", "rules", "defib.rules.test.yaml"]] {
@@ -87,7 +87,7 @@ impl PrometheusServer {
     /// Returns the `data` of an API response; null while the API is unavailable.
     fn get(&self, path: &str) -> Value {
         // HTTP/1.0 avoids chunked encoding.
-        let response = http_exchange_at(self.port, &format!("GET /api/v1/{path} HTTP/1.0\r\n\r\n"));
+        let response = send_raw_http_to_port(self.port, &format!("GET /api/v1/{path} HTTP/1.0\r\n\r\n"));
         let body = response.split_once("\r\n\r\n").map_or("", |(_, body)| body);
         serde_json::from_str::<Value>(body).map(|mut response| response["data"].take()).unwrap_or_default()
     }
@@ -146,18 +146,19 @@ fn assert_dashboard_has_data(prometheus: &PrometheusServer, start: f64) {
 /// Scrapes an outage over TLS with a token, and a rehearsal.
 #[test]
 fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
-    if !defib_harness::has_program("prometheus")
-        || !defib_harness::has_program("promtool")
-        || !defib_harness::has_program("openssl")
+    if !defib_harness::has_program_or_skip("prometheus")
+        || !defib_harness::has_program_or_skip("promtool")
+        || !defib_harness::has_program_or_skip("openssl")
     {
         return;
     }
-    let stage = CliEnv::with_outage();
+    let stage = CliTestEnv::with_outage();
     let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -keyout metrics.key -out metrics.crt \
                    -subj /CN=defib -addext subjectAltName=IP:127.0.0.1";
-    let generated = Command::new("openssl").args(request.split_whitespace()).current_dir(stage.dir.path()).output();
+    let generated =
+        Command::new("openssl").args(request.split_whitespace()).current_dir(stage.temp_dir.path()).output();
     assert!(generated.unwrap().status.success());
-    std::fs::write(stage.path("token"), "a-token\n").unwrap();
+    std::fs::write(stage.path_in_temp_dir("token"), "a-token\n").unwrap();
     let port = reserve_port();
     let files = "certificate: metrics.crt, key: metrics.key, token-file: token";
     stage.append_config(&format!("metrics-listen: {{ address: 127.0.0.1:{port}, {files} }}\n"));
@@ -171,10 +172,10 @@ fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
          authorization: {{ credentials_file: token }}\n    static_configs: [{{ targets: ['127.0.0.1:{port}'] }}]\n",
         rehearsal.port
     );
-    let prometheus = PrometheusServer::start(stage.dir.path(), &scrape_configs);
+    let prometheus = PrometheusServer::start(stage.temp_dir.path(), &scrape_configs);
 
     wait_until("the outage fires", || !prometheus.firing_alerts().is_empty());
-    let status = &stage.run_json(&["status", "--output", "json"]).1["clusters"][0];
+    let status = &stage.run_defib_json(&["status", "--output", "json"]).1["clusters"][0];
     let root = status["root"]["finding"].as_str().unwrap();
     rehearsal.await_story_end();
     let alerts = prometheus.firing_alerts();
@@ -188,12 +189,12 @@ fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
     let summary = annotations["summary"].as_str().unwrap();
     assert!(summary.starts_with("prod: ") && summary.contains("cp1") && !summary.contains("error"), "{summary}");
     let runbook = annotations["runbook_url"].as_str().unwrap().strip_prefix("http://127.0.0.1:9870/findings").unwrap();
-    let page = http_exchange_at(stage.port, "GET /findings HTTP/1.0\r\nHost: localhost\r\n\r\n");
+    let page = send_raw_http_to_port(stage.daemon_port, "GET /findings HTTP/1.0\r\nHost: localhost\r\n\r\n");
     assert!(page.contains(&format!("id=\"{}\"", runbook.trim_start_matches('#'))), "{runbook}");
 
     assert_dashboard_has_data(&prometheus, start);
 
-    let response = http_exchange_at(rehearsal.port, "GET /metrics HTTP/1.0\r\n\r\n");
+    let response = send_raw_http_to_port(rehearsal.port, "GET /metrics HTTP/1.0\r\n\r\n");
     let metrics = response.split_once("\r\n\r\n").unwrap().1;
     let bytes: usize =
         metrics.lines().filter(|line| line.contains("cluster=\"model\"")).map(|line| line.len() + 1).sum();
@@ -204,12 +205,13 @@ fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
 
 #[test]
 fn the_full_metrics_have_the_series_of_every_released_version() {
-    let stage = CliEnv::with_outage();
-    let text = read_file(&stage.path("defib.yaml")).replace("arm: [restart-kubelet]", "arm-unproven: [mine]");
+    let stage = CliTestEnv::with_outage();
+    let text =
+        read_file(&stage.path_in_temp_dir("defib.yaml")).replace("arm: [restart-kubelet]", "arm-unproven: [mine]");
     let playbook = "{ name: mine, when: { finding: apiserver-down, for: 1h }, steps: [collect-evidence] }";
-    std::fs::create_dir(stage.path("mine")).unwrap();
-    std::fs::write(stage.path("mine/mine.yaml"), playbook).unwrap();
-    std::fs::write(stage.path("defib.yaml"), text + "metrics: full\nplaybooks: mine\n").unwrap();
+    std::fs::create_dir(stage.path_in_temp_dir("mine")).unwrap();
+    std::fs::write(stage.path_in_temp_dir("mine/mine.yaml"), playbook).unwrap();
+    std::fs::write(stage.path_in_temp_dir("defib.yaml"), text + "metrics: full\nplaybooks: mine\n").unwrap();
     let _daemon = stage.start_daemon();
     let probe = "cluster=\"prod\",target=\"cp1\",kind=\"apiserver\"";
     for series in [
@@ -222,6 +224,8 @@ fn the_full_metrics_have_the_series_of_every_released_version() {
         "defib_budget_remaining{cluster=\"prod\",playbook=\"reclaim-space\",scope=\"cp1\"}".to_owned(),
         "defib_hold{cluster=\"prod\",playbook=\"mine\",node=\"cp1\",check=\"when\"} 1".to_owned(),
     ] {
-        wait_until(&series, || http_exchange_at(stage.port, "GET /metrics HTTP/1.0\r\n\r\n").contains(&series));
+        wait_until(&series, || {
+            send_raw_http_to_port(stage.daemon_port, "GET /metrics HTTP/1.0\r\n\r\n").contains(&series)
+        });
     }
 }

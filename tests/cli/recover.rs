@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 
-use super::{ChildGuard, DEFIB_BIN, decode_output, wait_until};
+use super::{ChildGuard, DEFIB_BIN, exit_code_stdout_stderr, wait_until};
 
 /// A playbook for a lost VIP that can run on every node, and always counts as a success: the finding that it
 /// verifies never opens.
@@ -59,7 +59,8 @@ impl RecoverRehearsal {
     }
 
     fn json(&self, line: &str) -> (i32, Value) {
-        let (code, stdout, _) = decode_output(self.spawn(&format!("{line} -o json")).wait_with_output().unwrap());
+        let (code, stdout, _) =
+            exit_code_stdout_stderr(self.spawn(&format!("{line} -o json")).wait_with_output().unwrap());
         (code, serde_json::from_str(&stdout).unwrap_or_default())
     }
 
@@ -76,8 +77,9 @@ impl RecoverRehearsal {
 
     /// Returns the runs that an operator requested, such as `placebo on cp1`.
     fn requested_runs(&self) -> Vec<String> {
-        let history =
-            collapse_whitespace(&decode_output(self.spawn("history --limit 1000").wait_with_output().unwrap()).1);
+        let history = collapse_whitespace(
+            &exit_code_stdout_stderr(self.spawn("history --limit 1000").wait_with_output().unwrap()).1,
+        );
         let run = |after: &str| after.split([' ', ',']).skip(1).take(3).collect::<Vec<_>>().join(" ");
         let mut runs = Vec::from_iter(history.split("asked for R-").skip(1).map(run));
         runs.sort();
@@ -147,7 +149,7 @@ fn yes_flag_runs_one_action_and_skips_nodes_not_in_the_plan() {
     // cp1 cools down while the plan is printed, and could run again before the command ends.
     let finished = rehearsal.spawn(&format!("{RECOVER_PLACEBO} --yes --until-well")).wait_with_output().unwrap();
     let code = finished.status.code();
-    let output = collapse_whitespace(&decode_output(finished).1);
+    let output = collapse_whitespace(&exit_code_stdout_stderr(finished).1);
     assert!(code == Some(1) && output.contains("placebo on cp1 was not in the plan, and needs a new yes"), "{output}");
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1", "placebo on cp2", "placebo on cp3"]);
 }
@@ -158,10 +160,12 @@ fn pause_revokes_the_confirmation() {
     rehearsal.await_plans(RECOVER_PLACEBO, 3);
     let recovering = rehearsal.spawn(&format!("{RECOVER_PLACEBO} --yes --until-well"));
     wait_until("the first action is done", || {
-        decode_output(rehearsal.spawn("history --limit 1000").wait_with_output().unwrap()).1.contains("acted ")
+        exit_code_stdout_stderr(rehearsal.spawn("history --limit 1000").wait_with_output().unwrap())
+            .1
+            .contains("acted ")
     });
     assert_eq!(rehearsal.json("pause --reason racks").0, 0);
-    let (code, output, _) = decode_output(recovering.wait_with_output().unwrap());
+    let (code, output, _) = exit_code_stdout_stderr(recovering.wait_with_output().unwrap());
     assert!(
         code == 1 && collapse_whitespace(&output).contains("paused defib: racks; nothing more was done"),
         "{code}: {output}"
@@ -217,7 +221,7 @@ fn regression_revokes_the_confirmation() {
         listener.incoming().for_each(|client| relay(client.unwrap(), &journal_dir.join("defib.sock"), &mut regressed));
     });
     let recovering = rehearsal.spawn(&format!("--config relayed/defib.yaml {RECOVER_PLACEBO} --yes --until-well"));
-    let (code, output, stderr) = decode_output(recovering.wait_with_output().unwrap());
+    let (code, output, stderr) = exit_code_stdout_stderr(recovering.wait_with_output().unwrap());
     let output = collapse_whitespace(&output);
     assert!(code == 1 && output.contains("got worse after an action: 2 of 3 voters serve"), "{output}{stderr}");
     assert!(output.contains("THEN placebo on cp2") && output.contains("DEFIB HAS STOPPED ACTING"), "{output}");

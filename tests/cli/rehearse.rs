@@ -8,13 +8,13 @@ use std::sync::Mutex;
 
 use serde_json::Value;
 
-use super::{ChildGuard, DEFIB_BIN, decode_output};
+use super::{ChildGuard, DEFIB_BIN, exit_code_stdout_stderr};
 
 /// Runs a rehearsal at maximum speed, and returns the exit code and the JSON output.
 fn rehearse(arguments: &[&str]) -> (i32, Value) {
     let mut command = Command::new(DEFIB_BIN);
     command.arg("rehearse").args(arguments).args(["--speed", "max", "--output", "json"]).stdin(Stdio::null());
-    let (code, stdout, stderr) = decode_output(command.output().unwrap());
+    let (code, stdout, stderr) = exit_code_stdout_stderr(command.output().unwrap());
     let value = serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
     (code, value)
 }
@@ -99,7 +99,7 @@ fn broken_playbook_is_reported_with_its_location() {
     std::fs::write(dir.path().join("mine.yaml"), "name: mine\nwhen: { finding: apiserver-gone, for: 20s }\n").unwrap();
     let mut command = Command::new(DEFIB_BIN);
     command.args(["rehearse", "incident-a", "--speed", "max", "--playbooks"]).arg(dir.path());
-    let (code, stdout, stderr) = decode_output(command.output().unwrap());
+    let (code, stdout, stderr) = exit_code_stdout_stderr(command.output().unwrap());
     assert_eq!((code, stdout.as_str()), (2, ""));
     assert!(stderr.contains("mine.yaml:2:18") && stderr.contains("apiserver-gone"), "{stderr}");
 }
@@ -114,7 +114,9 @@ fn rehearsal_journal_is_marked_as_a_model_and_refuses_probes_and_actions() {
     let config = journal.join("defib.yaml");
     let defib = |arguments: &[&str]| {
         let mut command = Command::new(DEFIB_BIN);
-        decode_output(command.arg("--config").arg(&config).args(arguments).stdin(Stdio::null()).output().unwrap())
+        exit_code_stdout_stderr(
+            command.arg("--config").arg(&config).args(arguments).stdin(Stdio::null()).output().unwrap(),
+        )
     };
     for (arguments, expected) in [(["history"], 0), (["status"], 4)] {
         let (code, stdout, stderr) = defib(&arguments);
@@ -146,7 +148,7 @@ fn rehearsal_journal_is_marked_as_a_model_and_refuses_probes_and_actions() {
     assert_eq!(rows(), before, "nothing was written");
     let (code, _, stderr) = defib(&["run"]);
     assert!(code == 2 && stderr.contains("a rehearsal's"), "{code}: {stderr}");
-    let (code, _, stderr) = decode_output(
+    let (code, _, stderr) = exit_code_stdout_stderr(
         Command::new(DEFIB_BIN)
             .args(["rehearse", "kill-kubelet", "--journal", name])
             .stdin(Stdio::null())
@@ -158,7 +160,8 @@ fn rehearsal_journal_is_marked_as_a_model_and_refuses_probes_and_actions() {
 
 #[test]
 fn story_list_is_marked_as_a_model() {
-    let (code, text, _) = decode_output(Command::new(DEFIB_BIN).args(["rehearse", "--list"]).output().unwrap());
+    let (code, text, _) =
+        exit_code_stdout_stderr(Command::new(DEFIB_BIN).args(["rehearse", "--list"]).output().unwrap());
     assert!(code == 0 && text.starts_with("MODEL: ") && text.contains("\nincident-a "), "{text}");
     let (code, listed) = rehearse(&["--list"]);
     assert_eq!((code, &listed["model"]), (0, &Value::Bool(true)));
@@ -194,12 +197,13 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_a_model() {
     let config = journal.join("defib.yaml");
     for command in ["status", "explain"] {
         let mut client = Command::new(DEFIB_BIN);
-        let (code, stdout, stderr) = decode_output(client.arg("--config").arg(&config).arg(command).output().unwrap());
+        let (code, stdout, stderr) =
+            exit_code_stdout_stderr(client.arg("--config").arg(&config).arg(command).output().unwrap());
         assert!(code == 0 && stdout.contains("MODEL"), "{command} {code}: {stdout}{stderr}");
     }
     let mut pause = Command::new(DEFIB_BIN);
     pause.arg("--config").arg(&config).args(["pause", "--reason", "a word", "--for", "1h", "--output", "json"]);
-    let paused: Value = serde_json::from_str(&decode_output(pause.output().unwrap()).1).unwrap();
+    let paused: Value = serde_json::from_str(&exit_code_stdout_stderr(pause.output().unwrap()).1).unwrap();
     assert_eq!((&paused["model"], &paused["answer"]), (&Value::Bool(true), &Value::from("done")), "{paused:#}");
     let get = |path: &str| {
         let mut stream = std::net::TcpStream::connect(&listen).unwrap();
@@ -225,7 +229,7 @@ fn status_looks_the_same_with_and_without_a_daemon() {
         let mut lines = std::io::BufRead::lines(std::io::BufReader::new(daemon.0.stdout.take().unwrap()));
         assert!(lines.any(|line| line.unwrap().contains("it goes on")));
         let defib = |arguments: &[&str]| {
-            decode_output(
+            exit_code_stdout_stderr(
                 Command::new(DEFIB_BIN).args(arguments).current_dir(dir.path().join("kept")).output().unwrap(),
             )
         };
@@ -296,7 +300,7 @@ fn assert_fits_on_terminal(arguments: &[&str], commands: &[&str]) {
         };
         let mut client = Command::new(DEFIB_BIN);
         let output = client.arg("--config").arg(&config).arg(command).args(flag).output();
-        let (code, stdout, stderr) = decode_output(output.unwrap());
+        let (code, stdout, stderr) = exit_code_stdout_stderr(output.unwrap());
         assert_eq!(code, expected, "{command}: {stdout}{stderr}");
         assert!(fits(&stdout) && stdout.lines().count() <= max_lines, "{command}: {stdout}");
         assert!(stdout.contains("✗ OUTAGE model for ") && stdout.contains("  why     "), "{command}: {stdout}");
@@ -409,7 +413,7 @@ fn printed_approve_command_works_verbatim() {
         std::io::BufRead::lines(std::io::BufReader::new(child.0.stdout.take().unwrap())).map(Result::unwrap);
     let printed = lines.find(|line| line.contains(" approve R-")).unwrap();
     let run_in_shell = |line: &str| {
-        decode_output(
+        exit_code_stdout_stderr(
             Command::new("sh")
                 .args(["-c", &format!("defib() {{ \"$0\" \"$@\"; }}; {line}"), DEFIB_BIN])
                 .output()
@@ -441,8 +445,9 @@ fn stories_are_grouped_by_symptom() {
 #[test]
 fn a_summary_names_what_defib_saw_or_could_not_check_even_without_an_incident() {
     for (story, cause) in [("wrong-clock", "cause the clock of cp1"), ("hypervisor-hung", "defib could not check")] {
-        let (_, text, _) =
-            decode_output(Command::new(DEFIB_BIN).args(["rehearse", story, "--speed", "max"]).output().unwrap());
+        let (_, text, _) = exit_code_stdout_stderr(
+            Command::new(DEFIB_BIN).args(["rehearse", story, "--speed", "max"]).output().unwrap(),
+        );
         assert!(text.split_whitespace().collect::<Vec<_>>().join(" ").contains(cause), "{text}");
     }
 }

@@ -5,10 +5,10 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use super::{DEFIB_BIN, decode_output};
+use super::{DEFIB_BIN, exit_code_stdout_stderr};
 
 fn run(arguments: &[&str]) -> (i32, String, String) {
-    decode_output(Command::new(DEFIB_BIN).args(arguments).stdin(Stdio::null()).output().unwrap())
+    exit_code_stdout_stderr(Command::new(DEFIB_BIN).args(arguments).stdin(Stdio::null()).output().unwrap())
 }
 
 /// Returns the recordings of a rehearsal, ordered by incident.

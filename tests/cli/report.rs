@@ -9,21 +9,23 @@ use defib_engine::time::UnixMs;
 use defib_journal::{Journal, NewRecord, RecordBody, WriteBatch};
 use serde_json::{Value, json};
 
-use super::{DEFIB_BIN, decode_output};
+use super::{DEFIB_BIN, exit_code_stdout_stderr};
 
 /// Runs a rehearsal, and returns its journal in a new directory.
 fn rehearsal_journal(dir: &Path, arguments: &[&str]) -> PathBuf {
     let journal = dir.join(arguments.join(""));
     let mut command = Command::new(DEFIB_BIN);
     command.arg("rehearse").args(arguments).args(["--speed", "max", "--journal"]).arg(&journal);
-    let (code, stdout, stderr) = decode_output(command.stdin(Stdio::null()).output().unwrap());
+    let (code, stdout, stderr) = exit_code_stdout_stderr(command.stdin(Stdio::null()).output().unwrap());
     assert!(code == 0 && stdout.contains(" report\n"), "{code}: {stdout}{stderr}");
     journal
 }
 
 /// Runs defib in the journal directory, so that no command needs `--config`.
 fn defib(journal: &Path, arguments: &[&str]) -> (i32, String, String) {
-    decode_output(Command::new(DEFIB_BIN).args(arguments).current_dir(journal).stdin(Stdio::null()).output().unwrap())
+    exit_code_stdout_stderr(
+        Command::new(DEFIB_BIN).args(arguments).current_dir(journal).stdin(Stdio::null()).output().unwrap(),
+    )
 }
 
 fn run_json(journal: &Path, arguments: &[&str]) -> Value {

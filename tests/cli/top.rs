@@ -7,22 +7,22 @@ use std::sync::{Arc, Mutex};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::{ChildGuard, CliEnv, DEFIB_BIN, read_file, wait_until};
+use super::{ChildGuard, CliTestEnv, DEFIB_BIN, read_file, wait_until};
 
 /// Runs `defib top`, and saves the terminal's settings before and after.
 const SESSION: &str = "stty cols 80 rows 24; tty > tty; stty -g > before; \
     sh -c 'echo $$ > pid; exec \"$DEFIB\" top'; echo $? > code; stty -g > after";
 
 struct Pty<'a> {
-    stage: &'a CliEnv,
+    stage: &'a CliTestEnv,
     script: ChildGuard,
     received: Arc<Mutex<Vec<u8>>>,
 }
 
 impl Pty<'_> {
-    fn open<'a>(stage: &'a CliEnv, no_color: &str) -> Pty<'a> {
+    fn open<'a>(stage: &'a CliTestEnv, no_color: &str) -> Pty<'a> {
         let mut command = Command::new("script");
-        command.args(["--quiet", "--command", SESSION, "/dev/null"]).current_dir(stage.path(""));
+        command.args(["--quiet", "--command", SESSION, "/dev/null"]).current_dir(stage.path_in_temp_dir(""));
         command.envs([("DEFIB", DEFIB_BIN), ("SHELL", "/bin/sh"), ("TERM", "xterm"), ("NO_COLOR", no_color)]);
         let mut script = ChildGuard(
             command.env_remove("DEFIB_CONFIG").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap(),
@@ -79,7 +79,7 @@ impl Pty<'_> {
     /// Asserts exit code 0 and restored terminal settings. Returns all output.
     fn assert_clean_exit(mut self) -> String {
         wait_until("it ends", || self.script.0.try_wait().unwrap().is_some());
-        let file = |name: &str| read_file(&self.stage.path(name));
+        let file = |name: &str| read_file(&self.stage.path_in_temp_dir(name));
         assert_eq!((file("code").trim(), file("after")), ("0", file("before")));
         wait_until("the cursor and the first screen are back", || self.received().ends_with("\x1b[?25h\x1b[?1049l"));
         self.received()
@@ -88,16 +88,16 @@ impl Pty<'_> {
 
 #[test]
 fn top_follows_a_daemon_restart_and_restores_the_terminal() {
-    if !defib_harness::has_program("script") {
+    if !defib_harness::has_program_or_skip("script") {
         return;
     }
-    let stage = CliEnv::with_outage();
+    let stage = CliTestEnv::with_outage();
     let mut pty = Pty::open(&stage, "");
     pty.await_text("defib does not run");
     let daemon = stage.start_daemon();
     pty.await_text("✗ OUTAGE  prod for ");
     wait_until("the keys are in the last row", || pty.rows()[23].ends_with("q quit"));
-    let tty = read_file(&stage.path("tty"));
+    let tty = read_file(&stage.path_in_temp_dir("tty"));
     assert!(Command::new("stty").args(["-F", tty.trim(), "cols", "120", "rows", "40"]).status().unwrap().success());
     wait_until("it fills the larger terminal", || pty.rows()[39].chars().count() == 119);
     pty.send_keys("3");
@@ -112,16 +112,18 @@ fn top_follows_a_daemon_restart_and_restores_the_terminal() {
 
 #[test]
 fn top_restores_the_terminal_after_ctrl_c_and_signals_and_honours_no_color() {
-    if !defib_harness::has_program("script") {
+    if !defib_harness::has_program_or_skip("script") {
         return;
     }
-    let stage = CliEnv::with_outage();
+    let stage = CliTestEnv::with_outage();
     let _daemon = stage.start_daemon();
     for signal in [None, Some(Signal::SIGTERM), Some(Signal::SIGQUIT)] {
         let mut pty = Pty::open(&stage, "1");
         pty.await_text("OUTAGE");
         match signal {
-            Some(signal) => kill(Pid::from_raw(read_file(&stage.path("pid")).trim().parse().unwrap()), signal).unwrap(),
+            Some(signal) => {
+                kill(Pid::from_raw(read_file(&stage.path_in_temp_dir("pid")).trim().parse().unwrap()), signal).unwrap()
+            }
             None => pty.send_keys("\x03"),
         }
         let received = pty.assert_clean_exit();
@@ -131,6 +133,6 @@ fn top_restores_the_terminal_after_ctrl_c_and_signals_and_honours_no_color() {
 
 #[test]
 fn top_without_a_terminal_suggests_status_watch() {
-    let (code, stdout, stderr) = CliEnv::new().run(&["top"]);
+    let (code, stdout, stderr) = CliTestEnv::new().run_defib(&["top"]);
     assert!(code == 2 && stdout.is_empty() && stderr.contains("status --watch"), "{stderr}");
 }

@@ -5,15 +5,15 @@
 
 #![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
 
-mod listed;
-mod printed;
-mod room;
-mod shell;
+mod printed_commands;
+mod sandbox;
+mod shell_parsing;
+mod synopses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use room::CommandSandbox;
+use sandbox::CommandSandbox;
 
 /// Most binaries wait for their connection, so more run at once than there are CPUs.
 const CONCURRENCY: usize = 4;
@@ -39,8 +39,8 @@ fn has_bare_ipv6_host(arg: &str) -> bool {
 /// Validates a command, and returns why it is wrong.
 fn validate(sandbox: &CommandSandbox, args: &[String]) -> Result<(), String> {
     let program = args[0].as_str();
-    if listed::PROGRAMS.contains(&program) {
-        return listed::validate(args);
+    if synopses::PROGRAMS_WITH_SYNOPSIS.contains(&program) {
+        return synopses::validate_against_synopsis(args);
     }
     if let Some(url) = args.iter().find(|arg| has_bare_ipv6_host(arg)) {
         return Err(format!("{url}: an IPv6 address in a URL needs brackets"));
@@ -62,15 +62,16 @@ fn validate(sandbox: &CommandSandbox, args: &[String]) -> Result<(), String> {
 
 #[test]
 fn every_printed_command_is_accepted_by_its_binary() {
-    if !defib_harness::has_root() {
+    if !defib_harness::has_root_or_skip() {
         return;
     }
     let mut calls = BTreeMap::new();
-    for (line, origin) in printed::all_commands() {
-        calls.extend(shell::parse_calls(&line).into_iter().map(|args| (args, origin.clone())));
+    for (line, origin) in printed_commands::command_lines_with_origin() {
+        calls.extend(shell_parsing::parse_program_invocations(&line).into_iter().map(|args| (args, origin.clone())));
     }
     let programs: BTreeSet<&str> = calls.keys().map(|args| args[0].as_str()).collect();
-    let unused: Vec<_> = printed::PROGRAMS.iter().filter(|program| !programs.contains(**program)).collect();
+    let unused: Vec<_> =
+        printed_commands::RECOGNIZED_PROGRAMS.iter().filter(|program| !programs.contains(**program)).collect();
     assert!(unused.is_empty(), "no command was found for {unused:?}");
 
     let sandbox = CommandSandbox::new();
@@ -90,11 +91,11 @@ fn every_printed_command_is_accepted_by_its_binary() {
 
 #[test]
 fn deliberately_wrong_commands_fail() {
-    if !defib_harness::has_root() {
+    if !defib_harness::has_root_or_skip() {
         return;
     }
     let sandbox = CommandSandbox::new();
-    let flags = printed::PROGRAMS.map(|program| format!("{program} --no-such-flag"));
+    let flags = printed_commands::RECOGNIZED_PROGRAMS.map(|program| format!("{program} --no-such-flag"));
     let others = [
         "talosctl -n 127.0.0.1 logs etcd --last 5",
         "talosctl -n 127.0.0.1 etcd defragment",
@@ -109,6 +110,7 @@ fn deliberately_wrong_commands_fail() {
         "ha-manager set vm:101 --state running",
     ];
     let lines = flags.iter().map(String::as_str).chain(others);
-    let passed: Vec<_> = lines.filter(|line| validate(&sandbox, &shell::parse_calls(line)[0]).is_ok()).collect();
+    let passed: Vec<_> =
+        lines.filter(|line| validate(&sandbox, &shell_parsing::parse_program_invocations(line)[0]).is_ok()).collect();
     assert!(passed.is_empty(), "{passed:#?}");
 }

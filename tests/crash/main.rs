@@ -8,8 +8,8 @@
 #![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
 #![expect(clippy::print_stdout, reason = "a child tells its parent what it found")]
 
-mod boundaries;
-mod kills;
+mod batch_boundaries;
+mod random_kills;
 
 use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
@@ -18,7 +18,7 @@ use std::process::Command;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use defib::driver::{EngineDriver, EnginePorts};
+use defib::engine_driver::{EngineDriver, EnginePorts};
 use defib_engine::action::ActionClass;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::command::{CommandReply, OperatorAction, OperatorCommand as Asked};
@@ -32,13 +32,13 @@ use defib_engine::observation::{
     ProbeOutcome, ProbePath as Way, ProbeTarget,
 };
 use defib_engine::platform::talos;
-use defib_engine::state::route::ApiRoute;
+use defib_engine::state::api_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_journal::{IntentOutcome as Row, Journal, JournalReader, records, restore};
 
 const CLUSTER: &str = "prod";
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
-const BASE_MS: i64 = 1_700_000_000_000;
+const START_UNIX_MS: i64 = 1_700_000_000_000;
 
 #[derive(Clone, Copy, PartialEq)]
 enum CrashPoint {
@@ -103,14 +103,14 @@ struct CrashingPorts {
 }
 
 impl EnginePorts for CrashingPorts {
-    fn write_batch(&mut self, batch: JournalBatch) {
+    fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.batches += 1;
         if self.crash == CrashPoint::Before(self.batches) {
             die();
         }
         let last = self.crash == CrashPoint::After(self.batches);
         let crash = self.crash;
-        let intents = !batch.intents.is_empty();
+        let intents = !batch.step_intents.is_empty();
         let sender = self.stored.0.clone();
         let cluster = batch.cluster.clone();
         let id = batch.id;
@@ -119,7 +119,7 @@ impl EnginePorts for CrashingPorts {
                 die();
             }
             let result = result.map_err(|error| error.to_string());
-            sender.send(EngineEvent::BatchStored { cluster, batch: id, result }).unwrap();
+            sender.send(EngineEvent::BatchStored { cluster, batch_id: id, result }).unwrap();
         });
         // Waits for the journal's thread, so that virtual time stands still during disk writes.
         let answer = self.stored.1.recv().unwrap();
@@ -129,7 +129,7 @@ impl EnginePorts for CrashingPorts {
     fn request_probe(&mut self, _: ProbeTarget, _: ProbeKind) {}
 
     fn start_step(&mut self, step: StepPermit) {
-        if step.action().class() > ActionClass::Harmless {
+        if step.action().action_class() > ActionClass::ReadOnly {
             writeln!(self.calls, "{} {}", step.id(), step.action()).unwrap();
             self.calls.sync_all().unwrap();
             if self.crash == CrashPoint::Started {
@@ -139,15 +139,15 @@ impl EnginePorts for CrashingPorts {
         let outcome = StepOutcome::Done("restarted".to_owned());
         self.pending_events.push(EngineEvent::StepEnded {
             cluster: step.cluster().clone(),
-            step: step.id().clone(),
+            step_id: step.id().clone(),
             outcome,
         });
     }
 
-    fn route(&mut self, _: &ClusterId, _: ApiRoute) {}
+    fn set_api_route(&mut self, _: &ClusterId, _: ApiRoute) {}
     fn publish_status(&mut self, _: &ClusterId, _: &ClusterStatus) {}
 
-    fn reply(&mut self, _: u64, reply: CommandReply) {
+    fn reply_to_command(&mut self, _: u64, reply: CommandReply) {
         std::fs::write(self.dir.join("reply"), format!("{reply:?}")).unwrap();
     }
 }
@@ -157,13 +157,13 @@ fn probe_outcome(node: &str, kind: ProbeKind, faulty: bool) -> ProbeOutcome {
     let dead = faulty && node == "cp1";
     ProbeOutcome::Healthy(match kind {
         ProbeKind::NodeServices => ProbeData::NodeServices(NodeServices {
-            version: "v1.13.0".to_owned(),
+            os_version: "v1.13.0".to_owned(),
             services: ["kubelet", "etcd"]
                 .map(|id| {
-                    talos::translate_service(NodeService {
+                    talos::with_role_and_state(NodeService {
                         id: id.to_owned(),
                         state_name: "Running".to_owned(),
-                        healthy: Some(true),
+                        is_healthy: Some(true),
                         ..NodeService::default()
                     })
                 })
@@ -174,39 +174,46 @@ fn probe_outcome(node: &str, kind: ProbeKind, faulty: bool) -> ProbeOutcome {
             pod: format!("kube-system/kube-apiserver-{node}"),
             pod_uid: "1".to_owned(),
             id: "a".to_owned(),
-            running: !dead,
+            is_running: !dead,
         }]),
         ProbeKind::KubeletLog => {
             let wait = Duration::from_secs(160);
-            let back_off =
-                CrashLoopBackOff { length: wait, first_logged_ago: Duration::ZERO, last_logged_ago: Duration::ZERO };
+            let back_off = CrashLoopBackOff {
+                wait_duration: wait,
+                first_log_line_age: Duration::ZERO,
+                last_log_line_age: Duration::ZERO,
+            };
             // A transient cause: no other cause permits a second restart.
-            let ended = ContainerExit { cause: ExitCause::Etcd, log_line: String::new(), age: Duration::from_secs(1) };
+            let ended = ContainerExit {
+                cause: ExitCause::EtcdUnreachable,
+                log_line: String::new(),
+                age: Duration::from_secs(1),
+            };
             ProbeData::KubeletLog(KubeletLog {
                 back_off: dead.then_some(back_off),
-                pod_failure: None,
-                last_exit: dead.then_some(ended),
+                pod_start_failure: None,
+                last_container_exit: dead.then_some(ended),
             })
         }
         ProbeKind::EtcdStatus => {
-            ProbeData::EtcdStatus(EtcdStatus { cluster_id: 1, leader: 1, term: 2, ..EtcdStatus::default() })
+            ProbeData::EtcdStatus(EtcdStatus { cluster_id: 1, leader_id: 1, raft_term: 2, ..EtcdStatus::default() })
         }
-        ProbeKind::Apiserver if dead => return ProbeOutcome::Unhealthy(ProbeFailure::Refused),
+        ProbeKind::Apiserver if dead => return ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused),
         ProbeKind::Apiserver => {
-            ProbeData::Apiserver(ApiserverStatus { ready: !faulty, live: true, ..ApiserverStatus::default() })
+            ProbeData::Apiserver(ApiserverStatus { is_ready: !faulty, is_live: true, ..ApiserverStatus::default() })
         }
         ProbeKind::BootStage => ProbeData::BootStage(BootStage::Running),
         ProbeKind::MachineIdentity => {
             ProbeData::MachineIdentity(MachineIdentity { host_name: node.to_owned(), ..MachineIdentity::default() })
         }
-        _ => kind.empty_facts(),
+        _ => kind.empty_probe_data(),
     })
 }
 
 fn run_driver(config: &ChildConfig) {
     let now = |s: u64| ClockReading {
-        mono: MonotonicTime((s - config.starts_at_s) * 1_000),
-        wall: UnixMs(BASE_MS + i64::try_from(s * 1_000).unwrap()),
+        monotonic: MonotonicTime((s - config.starts_at_s) * 1_000),
+        wall: UnixMs(START_UNIX_MS + i64::try_from(s * 1_000).unwrap()),
     };
     let opened = Journal::open(&config.dir.join("journal"), now(config.starts_at_s).wall).unwrap();
     let saved = restore::load_saved_state(&opened, None);
@@ -243,12 +250,12 @@ fn run_driver(config: &ChildConfig) {
         let mut events = std::mem::take(&mut driver.ports.pending_events);
         for node in NODES {
             for &kind in &kinds {
-                events.push(EngineEvent::Observed(Observation {
+                events.push(EngineEvent::ProbeCompleted(Observation {
                     target: ProbeTarget::Node(CLUSTER.to_owned(), node.to_owned()),
-                    path: Way::Direct,
+                    path: Way::NodeAddress,
                     kind,
-                    sent_at: now(s).mono,
-                    finished_at: now(s).mono,
+                    sent_at: now(s).monotonic,
+                    finished_at: now(s).monotonic,
                     outcome: probe_outcome(node, kind, faulty),
                 }));
             }
@@ -257,7 +264,11 @@ fn run_driver(config: &ChildConfig) {
             let cluster = Some(CLUSTER.to_owned());
             let reason = "maintenance".to_owned();
             let request = OperatorAction::Pause { cluster, reason, duration: Duration::from_secs(3_600) };
-            events.push(EngineEvent::CommandReceived(Asked { id: 1, by: "somebody@here".to_owned(), kind: request }));
+            events.push(EngineEvent::CommandReceived(Asked {
+                request_id: 1,
+                requested_by: "somebody@here".to_owned(),
+                action: request,
+            }));
         }
         driver.run_turn(events, now(s));
     }
@@ -271,11 +282,11 @@ fn as_child() {
 }
 
 fn run_child(dir: &Path, crash: &str, start_s: u64, run_s: u64) -> Option<i32> {
-    run_paused_child(dir, crash, start_s, run_s, None)
+    run_child_with_pause(dir, crash, start_s, run_s, None)
 }
 
 /// Like [`run_child`], with an operator who pauses the cluster at `pause_s`.
-fn run_paused_child(dir: &Path, crash: &str, start_s: u64, run_s: u64, pause_s: Option<u64>) -> Option<i32> {
+fn run_child_with_pause(dir: &Path, crash: &str, start_s: u64, run_s: u64, pause_s: Option<u64>) -> Option<i32> {
     let status = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "as_child", "--nocapture"])
         .env("CRASH_FOLDER", dir)
@@ -290,59 +301,63 @@ fn run_paused_child(dir: &Path, crash: &str, start_s: u64, run_s: u64, pause_s: 
     status.status.signal()
 }
 
-fn call_count(dir: &Path) -> usize {
+fn executed_step_count(dir: &Path) -> usize {
     std::fs::read_to_string(dir.join("calls")).map_or(0, |text| text.lines().count())
 }
 
 fn step_outcomes(dir: &Path) -> Vec<Option<Row>> {
-    let intents = JournalReader::open(&dir.join("journal")).unwrap().intents(100).unwrap();
+    let intents = JournalReader::open(&dir.join("journal")).unwrap().recent_intents(100).unwrap();
     intents.rows.into_iter().rev().map(|intent| intent.outcome).collect()
 }
 
-const KILLED: Option<i32> = Some(9);
+const KILLED_BY_SIGKILL: Option<i32> = Some(9);
 /// Long enough to settle, to fail and to act once.
-const FIRST_RUN_S: u64 = 400;
+const FIRST_PROCESS_DURATION_S: u64 = 400;
 /// Within the limit's window (2 per node and hour), after the cooldown and after the pod has settled.
-const SECOND_RUN_S: u64 = 2_400;
+const SECOND_PROCESS_DURATION_S: u64 = 2_400;
 
 #[test]
 fn without_a_crash_acts_exactly_twice_per_hour() {
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(run_child(dir.path(), "nowhere", 0, 3_500), None);
-    assert_eq!(call_count(dir.path()), 2);
+    assert_eq!(executed_step_count(dir.path()), 2);
     assert_eq!(step_outcomes(dir.path()), [Some(Row::Done), Some(Row::Done)]);
 }
 
 #[test]
 fn kill_between_reservation_and_step_repeats_nothing_and_keeps_limits() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(run_child(dir.path(), "durable", 0, FIRST_RUN_S), KILLED);
-    assert_eq!(call_count(dir.path()), 0, "nothing was started");
+    assert_eq!(run_child(dir.path(), "durable", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
+    assert_eq!(executed_step_count(dir.path()), 0, "nothing was started");
     assert_eq!(step_outcomes(dir.path()), [None], "the reservation is on the disk");
 
-    assert_eq!(run_child(dir.path(), "nowhere", FIRST_RUN_S, SECOND_RUN_S), None);
-    assert_eq!(call_count(dir.path()), 1, "one of two is left in the hour");
+    assert_eq!(run_child(dir.path(), "nowhere", FIRST_PROCESS_DURATION_S, SECOND_PROCESS_DURATION_S), None);
+    assert_eq!(executed_step_count(dir.path()), 1, "one of two is left in the hour");
     assert_eq!(step_outcomes(dir.path()), [Some(Row::Unknown), Some(Row::Done)]);
 }
 
 #[test]
 fn kill_between_step_and_outcome_repeats_nothing_and_keeps_limits() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(run_child(dir.path(), "started", 0, FIRST_RUN_S), KILLED);
-    assert_eq!(call_count(dir.path()), 1);
+    assert_eq!(run_child(dir.path(), "started", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
+    assert_eq!(executed_step_count(dir.path()), 1);
     assert_eq!(step_outcomes(dir.path()), [None]);
 
-    assert_eq!(run_child(dir.path(), "nowhere", FIRST_RUN_S, SECOND_RUN_S), None);
-    assert_eq!(call_count(dir.path()), 2, "one of two is left in the hour, and the first is not repeated at once");
+    assert_eq!(run_child(dir.path(), "nowhere", FIRST_PROCESS_DURATION_S, SECOND_PROCESS_DURATION_S), None);
+    assert_eq!(
+        executed_step_count(dir.path()),
+        2,
+        "one of two is left in the hour, and the first is not repeated at once"
+    );
     assert_eq!(step_outcomes(dir.path()), [Some(Row::Unknown), Some(Row::Done)]);
 }
 
 #[test]
 fn two_kills_exhaust_the_hourly_limit() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(run_child(dir.path(), "durable", 0, FIRST_RUN_S), KILLED);
-    assert_eq!(run_child(dir.path(), "durable", 800, FIRST_RUN_S), KILLED);
+    assert_eq!(run_child(dir.path(), "durable", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
+    assert_eq!(run_child(dir.path(), "durable", 800, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
     assert_eq!(run_child(dir.path(), "nowhere", 1_300, 2_200), None);
-    assert_eq!(call_count(dir.path()), 0, "both of the hour are spent, though nothing was ever started");
+    assert_eq!(executed_step_count(dir.path()), 0, "both of the hour are spent, though nothing was ever started");
     assert_eq!(step_outcomes(dir.path()), [Some(Row::Unknown), Some(Row::Unknown)]);
 }

@@ -1,4 +1,4 @@
-//! A headless Chromium on the ops host, driven by the DevTools protocol over two pipes: no port, no library.
+//! A headless Chromium on the defib host, driven by the DevTools protocol over two pipes: no port, no library.
 //!
 //! Messages are JSON, terminated by a zero byte, on the browser's descriptors 3 and 4. Its profile is a temporary
 //! directory. Console messages and policy violations are collected, so that tests can assert that there are none.
@@ -29,19 +29,20 @@ pub(crate) struct HeadlessBrowser {
 }
 
 /// Whether a browser is installed. Skips the test otherwise.
-pub(crate) fn has_browser() -> bool {
-    defib_harness::has_any_program(&Vec::from_iter(BROWSER_BINARIES.split(' ')))
+pub(crate) fn has_browser_or_skip() -> bool {
+    defib_harness::has_any_program_or_skip(&Vec::from_iter(BROWSER_BINARIES.split(' ')))
 }
 
 impl HeadlessBrowser {
     /// Opens a page of this size. What Chromium prints is in the test's output.
     pub(crate) fn open(stage: &E2eContext, width: u32, height: u32) -> HeadlessBrowser {
         let mut browser = HeadlessBrowser::start(stage);
-        let target = browser.call("Target.createTarget", json!({"url": "about:blank"}));
-        let session = browser.call("Target.attachToTarget", json!({"targetId": target["targetId"], "flatten": true}));
+        let target = browser.call_devtools("Target.createTarget", json!({"url": "about:blank"}));
+        let session =
+            browser.call_devtools("Target.attachToTarget", json!({"targetId": target["targetId"], "flatten": true}));
         browser.session = session["sessionId"].as_str().map(str::to_owned);
         for domain in ["Page.enable", "Runtime.enable", "Log.enable"] {
-            browser.call(domain, json!({}));
+            browser.call_devtools(domain, json!({}));
         }
         browser.set_viewport(width, height);
         browser
@@ -56,7 +57,7 @@ impl HeadlessBrowser {
              echo 'no Chromium: deploy/setup.sh judges installs it' >&2; exit 1",
             profile.path().display()
         );
-        let mut command = stage.lab.command_in_ops(std::path::Path::new("/bin/sh")).unwrap();
+        let mut command = stage.lab.command_on_defib_host(std::path::Path::new("/bin/sh")).unwrap();
         let command = command.args(["-c", &line]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
         let mut child = command.spawn().unwrap();
         let stdin = child.stdin.take().unwrap();
@@ -85,11 +86,11 @@ impl HeadlessBrowser {
     }
 
     /// Calls a DevTools method and returns its result.
-    pub(crate) fn call(&mut self, method: &str, parameters: Value) -> Value {
+    pub(crate) fn call_devtools(&mut self, method: &str, parameters: Value) -> Value {
         self.try_call(method, parameters).unwrap_or_else(|error| panic!("{method}: {error}"))
     }
 
-    /// Like [`HeadlessBrowser::call`], but returns an error if the browser has exited or does not respond.
+    /// Like [`HeadlessBrowser::call_devtools`], but returns an error if the browser has exited or does not respond.
     fn try_call(&mut self, method: &str, parameters: Value) -> Result<Value, RecvTimeoutError> {
         self.last_id += 1;
         let mut message = json!({"id": self.last_id, "method": method, "params": parameters});
@@ -119,7 +120,7 @@ impl HeadlessBrowser {
 
     /// Navigates to a URL and waits until the page has loaded.
     pub(crate) fn navigate(&mut self, url: &str) {
-        self.call("Page.navigate", json!({"url": url}));
+        self.call_devtools("Page.navigate", json!({"url": url}));
         self.wait_until(
             "the page is whole",
             RESPONSE_TIMEOUT,
@@ -128,9 +129,9 @@ impl HeadlessBrowser {
     }
 
     /// Evaluates a JavaScript expression.
-    pub(crate) fn evaluate(&mut self, expression: &str) -> Value {
+    pub(crate) fn evaluate_js(&mut self, expression: &str) -> Value {
         let params = json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
-        let result = self.call("Runtime.evaluate", params);
+        let result = self.call_devtools("Runtime.evaluate", params);
         assert!(result["exceptionDetails"].is_null(), "{expression}: {result}");
         result["result"]["value"].clone()
     }
@@ -138,13 +139,13 @@ impl HeadlessBrowser {
     /// Waits until an expression is true, and returns how long that took.
     pub(crate) fn wait_until(&mut self, description: &str, timeout: Duration, expression: &str) -> Duration {
         let started = Instant::now();
-        while self.evaluate(expression) != json!(true) {
+        while self.evaluate_js(expression) != json!(true) {
             let page_text = || "document.body ? document.body.innerText : ''";
             if started.elapsed() >= timeout {
                 panic!(
                     "not within {} s: {description}; the page says {}",
                     timeout.as_secs(),
-                    self.evaluate(page_text())
+                    self.evaluate_js(page_text())
                 );
             }
             std::thread::sleep(Duration::from_millis(100));
@@ -155,40 +156,41 @@ impl HeadlessBrowser {
     /// Sets the viewport size; narrow viewports emulate a phone.
     pub(crate) fn set_viewport(&mut self, width: u32, height: u32) {
         let size = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 500});
-        self.call("Emulation.setDeviceMetricsOverride", size);
+        self.call_devtools("Emulation.setDeviceMetricsOverride", size);
     }
 
     /// Asserts that the page does not scroll horizontally at this width.
     pub(crate) fn assert_fits_width(&mut self, width: u32) {
         self.set_viewport(width, 844);
-        let scroll_width = self.evaluate("document.documentElement.scrollWidth");
+        let scroll_width = self.evaluate_js("document.documentElement.scrollWidth");
         assert!(scroll_width.as_u64().unwrap() <= u64::from(width), "it scrolls sideways: {scroll_width} of {width}");
     }
 
     /// Asserts that axe-core finds no accessibility violation, in light and in dark mode.
     pub(crate) fn assert_accessible(&mut self, description: &str) {
         static SCRIPT: LazyLock<String> = LazyLock::new(|| {
-            let axe = defib_lab::provide_axe(&|line| eprintln!("lab: {line}")).unwrap();
+            let axe = defib_lab::provide_axe_core(&|line| eprintln!("lab: {line}")).unwrap();
             std::fs::read_to_string(axe.path).unwrap()
         });
         for scheme in ["light", "dark"] {
             let features = json!([{"name": "prefers-color-scheme", "value": scheme}]);
-            self.call("Emulation.setEmulatedMedia", json!({"features": features}));
-            self.evaluate(&format!("{}; true", *SCRIPT));
-            let violations = self.evaluate(
+            self.call_devtools("Emulation.setEmulatedMedia", json!({"features": features}));
+            self.evaluate_js(&format!("{}; true", *SCRIPT));
+            let violations = self.evaluate_js(
                 "axe.run({runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice']}).then((result) => JSON.stringify(\
                  result.violations.map((one) => [one.id, one.help, one.nodes.map((node) => node.html + node.failureSummary)]), null, 1))",
             );
             assert_eq!(violations, json!("[]"), "{description}, {scheme}");
         }
-        self.call("Emulation.setEmulatedMedia", json!({"features": []}));
+        self.call_devtools("Emulation.setEmulatedMedia", json!({"features": []}));
     }
 
     /// Saves a screenshot if `DEFIB_PICTURES` names a directory.
     pub(crate) fn screenshot(&mut self, name: &str) {
         use base64::Engine as _;
         let Some(dir) = std::env::var_os("DEFIB_PICTURES") else { return };
-        let shot = self.call("Page.captureScreenshot", json!({"format": "png", "captureBeyondViewport": true}));
+        let shot =
+            self.call_devtools("Page.captureScreenshot", json!({"format": "png", "captureBeyondViewport": true}));
         let bytes = base64::engine::general_purpose::STANDARD.decode(shot["data"].as_str().unwrap()).unwrap();
         std::fs::write(std::path::Path::new(&dir).join(format!("{name}.png")), bytes).unwrap();
     }

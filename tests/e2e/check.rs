@@ -6,47 +6,49 @@ use defib_lab::{LabFault, LabNode, fault};
 
 use crate::support::{E2eContext, wait_until};
 
-pub(crate) fn healthy(stage: &E2eContext) {
+pub(crate) fn reports_healthy_cluster(stage: &E2eContext) {
     let config = stage.write_config("healthy", &[]);
-    let (code, report) = stage.check(&config);
+    let (code, report) = stage.run_check_json(&config);
     assert_eq!((code, &report["verdict"]), (0, &"healthy".into()), "{report:#}");
     assert_eq!(report["nodes"], serde_json::json!(["cp1", "cp2", "cp3"]));
     let failed: Vec<_> =
         report["probes"].as_array().unwrap().iter().filter(|probe| probe["outcome"] != "healthy").collect();
     assert!(failed.is_empty(), "{failed:?}");
 
-    let text = String::from_utf8(stage.run(&config, &["check"]).stdout).unwrap();
+    let text = String::from_utf8(stage.run_defib(&config, &["check"]).stdout).unwrap();
     let first = text.lines().next().unwrap();
     assert!(first.starts_with("✓ HEALTHY lab") || first.starts_with("! AT RISK lab"), "{text}");
     assert!(text.lines().count() <= 30 && text.lines().all(|line| line.chars().count() <= 80), "{text}");
 }
 
-pub(crate) fn without_credentials(stage: &E2eContext) {
+pub(crate) fn unknown_without_credentials(stage: &E2eContext) {
     let config = stage.write_config("blind", &[("pki/defib-kubernetes.key", "pki/no-such.key")]);
-    let (code, report) = stage.check(&config);
+    let (code, report) = stage.run_check_json(&config);
     assert_eq!((code, &report["verdict"]), (4, &"unknown".into()), "{report:#}");
     let reasons = report["unknown"].to_string();
     assert!(reasons.contains("no-such.key"), "the missing file is named: {reasons}");
 }
 
 /// As on a kubeadm cluster: no Talos lists containers, so only the lease in etcd shows the fault.
-pub(crate) fn without_talos(stage: &E2eContext) {
+pub(crate) fn finds_stale_lease_without_talos(stage: &E2eContext) {
     let config = stage.write_config("kubeadm", &[("    talos: { talosconfig: talosconfig, context: lab }\n", "")]);
     let is_healthy = |report: &serde_json::Value| ["well", "risk"].iter().any(|state| report["state"] == *state);
-    wait_until("the cluster is well without Talos", Duration::from_secs(60), || is_healthy(&stage.check(&config).1));
+    wait_until("the cluster is well without Talos", Duration::from_secs(60), || {
+        is_healthy(&stage.run_check_json(&config).1)
+    });
     let faults =
         LabNode::CONTROL_PLANES.map(|node| LabFault::Hang(node, Some(defib_lab::LabComponent::KubeControllerManager)));
     faults.iter().for_each(|hung| stage.lab.inject_fault(*hung).unwrap());
     let root = serde_json::json!({"finding": "controller-manager-down", "scope": "cluster"});
     wait_until("nobody renews the controller manager's lease", Duration::from_secs(120), || {
-        let (code, report) = stage.check(&config);
+        let (code, report) = stage.run_check_json(&config);
         (code, &report["root"]) == (1, &root)
     });
     faults.iter().for_each(|hung| stage.lab.remove_fault(*hung).unwrap());
-    wait_until("it is renewed again", Duration::from_secs(60), || is_healthy(&stage.check(&config).1));
+    wait_until("it is renewed again", Duration::from_secs(60), || is_healthy(&stage.run_check_json(&config).1));
 }
 
-pub(crate) fn hung_member(stage: &E2eContext) {
+pub(crate) fn finds_hung_etcd_member(stage: &E2eContext) {
     let config = stage.write_config("hung", &[]);
     let hung = LabFault::Hang(LabNode::Cp2, Some(defib_lab::LabComponent::Etcd));
     stage.lab.inject_fault(hung).unwrap();
@@ -54,42 +56,44 @@ pub(crate) fn hung_member(stage: &E2eContext) {
     let known = [(5, "degraded".into()), (1, "outage".into())];
     let root = serde_json::json!({"finding": "etcd-member-hung", "scope": "cp2"});
     wait_until("the hung member is named as the root", Duration::from_secs(60), || {
-        let (code, report) = stage.check(&config);
+        let (code, report) = stage.run_check_json(&config);
         known.contains(&(code, report["state"].clone())) && report["root"] == root
     });
     stage.lab.remove_fault(hung).unwrap();
 }
 
-pub(crate) fn frozen_machine(stage: &E2eContext) {
+pub(crate) fn finds_frozen_machine(stage: &E2eContext) {
     let config = stage.write_config("frozen", &[]);
-    stage.lab.inject_fault(fault::LabFault::Freeze(LabNode::Cp3)).unwrap();
+    stage.lab.inject_fault(fault::LabFault::FreezeAndDisconnect(LabNode::Cp3)).unwrap();
     // The VIP may have been on the frozen node; it moves to another one when the lease expires.
     let mut last = serde_json::Value::Null;
     wait_until("the VIP is served by a living node", Duration::from_secs(90), || {
-        let (code, report) = stage.check(&config);
+        let (code, report) = stage.run_check_json(&config);
         last = report;
         let count_degraded = |findings: &Vec<serde_json::Value>| {
             findings.iter().filter(|finding| finding["class"] == "degraded").count()
         };
         code == 5 && last["findings"].as_array().is_some_and(|findings| count_degraded(findings) == 1)
     });
-    stage.lab.remove_fault(LabFault::Freeze(LabNode::Cp3)).unwrap();
+    stage.lab.remove_fault(LabFault::FreezeAndDisconnect(LabNode::Cp3)).unwrap();
     assert_eq!(last["root"], serde_json::json!({"finding": "machine-unreachable", "scope": "cp3"}), "{last:#}");
     let unknown = last["unknown"].to_string();
     assert!(unknown.contains("apiserver-down"), "what runs on a silent machine is unknown, not down: {unknown}");
 }
 
 /// An API server with an unknown flag: the cause of its exit is in the last lines of its dead container's log.
-pub(crate) fn exit_reason(stage: &E2eContext) {
+pub(crate) fn reports_apiserver_exit_reason(stage: &E2eContext) {
     let config = stage.write_config("last-words", &[]);
-    let manifest = stage.lab.layout().node(LabNode::Cp2).join("manifests/kube-apiserver.yaml");
+    let manifest = stage.lab.layout().node_dir(LabNode::Cp2).join("manifests/kube-apiserver.yaml");
     let valid = std::fs::read_to_string(&manifest).unwrap();
     let invalid = valid.replacen("    volumeMounts:\n", "    - --no-such-flag=1\n    volumeMounts:\n", 1);
     assert_ne!(valid, invalid, "{valid}");
     // A kubelet whose pod is replaced while it starts waits 123 s for the old pod's volumes, and lets it run.
     wait_until("the kubelet has its pods' volumes", Duration::from_secs(60), || {
-        let log =
-            std::fs::read_to_string(stage.lab.layout().log(LabNode::Cp2, defib_lab::LabComponent::Kubelet)).unwrap();
+        let log = std::fs::read_to_string(
+            stage.lab.layout().component_log_file(LabNode::Cp2, defib_lab::LabComponent::Kubelet),
+        )
+        .unwrap();
         log.rsplit_once("Started kubelet").is_some_and(|(_, since)| since.contains("Finished populating initial"))
     });
     // The kubelet must not read half a file.
@@ -102,7 +106,7 @@ pub(crate) fn exit_reason(stage: &E2eContext) {
     let mut last = serde_json::Value::Null;
     let quoted = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         wait_until("the unknown flag is quoted", Duration::from_secs(120), || {
-            last = stage.check(&config).1;
+            last = stage.run_check_json(&config).1;
             let findings = last["findings"].as_array().into_iter().flatten();
             findings
                 .into_iter()
@@ -114,12 +118,12 @@ pub(crate) fn exit_reason(stage: &E2eContext) {
 }
 
 /// As on kubeadm: the runtime stops, while the kubelet renews its lease and the API server runs on.
-pub(crate) fn not_ready_node(stage: &E2eContext) {
+pub(crate) fn finds_not_ready_node(stage: &E2eContext) {
     let talos = ("    talos: { talosconfig: talosconfig, context: lab }\n", "");
     let config = stage.write_config("not-ready", &[talos]);
     let only_kubernetes = stage.write_config("only-kubernetes", &[talos, ("    etcd: {", "    # etcd: {")]);
     wait_until("the cluster is healthy without a credential for etcd", Duration::from_secs(60), || {
-        let (code, report) = stage.check(&only_kubernetes);
+        let (code, report) = stage.run_check_json(&only_kubernetes);
         let is_named = report["sentence"].as_str().is_some_and(|text| text.contains("etcd is not monitored directly"));
         (code, &report["state"]) == (0, &"well".into()) && is_named
     });
@@ -136,7 +140,7 @@ pub(crate) fn not_ready_node(stage: &E2eContext) {
             // Each check makes new connections, and the kubelet reports only every 10 s.
             std::thread::sleep(Duration::from_secs(1));
             let code;
-            (code, report) = stage.check(&config);
+            (code, report) = stage.run_check_json(&config);
             (code, &report["root"]) == (5, &root)
         });
     }));
@@ -144,6 +148,6 @@ pub(crate) fn not_ready_node(stage: &E2eContext) {
     assert!(outcome.is_ok(), "{report:#}");
     wait_until("the node is Ready again", Duration::from_secs(180), || {
         std::thread::sleep(Duration::from_secs(1));
-        stage.check(&config).0 == 0
+        stage.run_check_json(&config).0 == 0
     });
 }

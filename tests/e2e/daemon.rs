@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use crate::support::{E2eContext, wait_until};
 
-pub(crate) fn endpoints(stage: &E2eContext) {
+pub(crate) fn serves_health_and_metrics(stage: &E2eContext) {
     let config = stage.write_config("endpoints", &[]);
     let mut daemon = stage.spawn_daemon(&config);
     let get = |path: &str| {
         let url = format!("http://127.0.0.1:9870{path}");
-        stage.in_ops(async move || fetch(&url).await)
+        stage.run_on_defib_host(async move || http_get(&url).await)
     };
     wait_until("every cluster was judged", Duration::from_secs(60), || {
         get("/readyz").is_some_and(|(code, _)| code == 200)
@@ -25,16 +25,16 @@ pub(crate) fn endpoints(stage: &E2eContext) {
         })
     });
     assert!(daemon.terminate().success());
-    let kinds: Vec<_> = ["start", "stop"].map(|kind| daemon.records(kind).len()).to_vec();
+    let kinds: Vec<_> = ["start", "stop"].map(|kind| daemon.journal_records(kind).len()).to_vec();
     assert_eq!(kinds, [1, 1]);
-    assert_eq!(daemon.intent_count(), 0);
+    assert_eq!(daemon.journal_intent_count(), 0);
 
-    let status = stage.run(&config, &["status"]);
+    let status = stage.run_defib(&config, &["status"]);
     assert!(String::from_utf8_lossy(&status.stdout).contains("does not run"));
 }
 
 /// Sends a GET request without using any of defib's own client code.
-pub(crate) async fn fetch(url: &str) -> Option<(u16, String)> {
+pub(crate) async fn http_get(url: &str) -> Option<(u16, String)> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let rest = url.strip_prefix("http://")?;
     let (host, path) = rest.split_at(rest.find('/')?);
@@ -49,11 +49,13 @@ pub(crate) async fn fetch(url: &str) -> Option<(u16, String)> {
     Some((code, body.to_owned()))
 }
 
-pub(crate) fn second_instance(stage: &E2eContext) {
+pub(crate) fn rejects_second_instance(stage: &E2eContext) {
     let config = stage.write_config("second", &[]);
     let mut first = stage.spawn_daemon(&config);
-    wait_until("the first daemon holds the journal", Duration::from_secs(30), || !first.records("start").is_empty());
-    let output = stage.run(&config, &["run"]);
+    wait_until("the first daemon holds the journal", Duration::from_secs(30), || {
+        !first.journal_records("start").is_empty()
+    });
+    let output = stage.run_defib(&config, &["run"]);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(3), "{stderr}");
     assert!(stderr.contains(&first.child.id().to_string()), "the holder's pid {} is named: {stderr}", first.child.id());

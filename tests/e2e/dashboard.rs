@@ -25,13 +25,13 @@ fn page_is_healthy() -> String {
     "/Healthy|At risk/.test(document.body?.innerText ?? '')".to_owned()
 }
 
-pub(crate) fn in_a_browser(stage: &E2eContext) {
-    if !crate::browser::has_browser() {
+pub(crate) fn works_in_browser(stage: &E2eContext) {
+    if !crate::browser::has_browser_or_skip() {
         return;
     }
     let config = stage.write_config("dashboard", &[]);
     let daemon = stage.spawn_daemon(&config);
-    wait_until("the daemon started", TIMEOUT, || !daemon.records("start").is_empty());
+    wait_until("the daemon started", TIMEOUT, || !daemon.journal_records("start").is_empty());
 
     let mut browser = HeadlessBrowser::open(stage, DESKTOP.0, DESKTOP.1);
     browser.navigate(PAGE);
@@ -47,16 +47,16 @@ pub(crate) fn in_a_browser(stage: &E2eContext) {
         TIMEOUT,
         &format!("{here} && {}", page_contains("ok on cp")),
     );
-    assert_eq!(browser.evaluate("document.querySelectorAll('meter').length"), json!(0), "no limit is in use");
+    assert_eq!(browser.evaluate_js("document.querySelectorAll('meter').length"), json!(0), "no limit is in use");
     browser.wait_until("the next certificate is named", TIMEOUT, &page_contains("Next API server certificate"));
     let days = "[...document.querySelectorAll('#days .days i')].slice(0, -2).map((day) => day.className)";
-    assert_eq!(browser.evaluate(days), json!(vec!["gap"; 28]), "days that defib did not watch");
+    assert_eq!(browser.evaluate_js(days), json!(vec!["gap"; 28]), "days that defib did not watch");
     browser.assert_accessible("healthy");
     browser.screenshot("healthy");
 
     // A fault shows on the open page, with its name.
     let fault: LabFaultKind = "hang-etcd".parse().unwrap();
-    let fault: LabFault = fault.on_node(Some(defib_lab::LabNode::Cp2)).unwrap();
+    let fault: LabFault = fault.to_fault_on_node(Some(defib_lab::LabNode::Cp2)).unwrap();
     stage.lab.inject_fault(fault).unwrap();
     browser.wait_until(
         "the open page shows the outage",
@@ -66,13 +66,13 @@ pub(crate) fn in_a_browser(stage: &E2eContext) {
     browser.screenshot("outage");
     // What matters most is seen without scrolling.
     let bottom = "Math.max(...['headline', 'grid', 'strips'].map((id) => document.getElementById(id).getBoundingClientRect().bottom))";
-    let bottom = browser.evaluate(bottom);
+    let bottom = browser.evaluate_js(bottom);
     assert!(bottom.as_f64().unwrap() <= f64::from(DESKTOP.1), "{bottom}");
     browser.assert_accessible("outage");
     browser.assert_fits_width(NARROW);
     browser.screenshot("outage-on-a-phone");
     check_steps_on_phone(&mut browser);
-    let report = browser.evaluate("document.querySelector('#headline a[href*=incidents]').href");
+    let report = browser.evaluate_js("document.querySelector('#headline a[href*=incidents]').href");
     browser.set_viewport(DESKTOP.0, DESKTOP.1);
     stage.lab.heal().unwrap();
     browser.wait_until("the open page shows that it is over", TIMEOUT, &page_is_healthy());
@@ -109,10 +109,10 @@ fn check_steps_on_phone(browser: &mut HeadlessBrowser) {
     let first = "document.querySelector('#now .steps li')?.getBoundingClientRect().bottom";
     browser.wait_until("the first step is in the first screen", TIMEOUT, &format!("{first} <= {}", PHONE.1));
     let permissions = json!({"permissions": ["clipboardReadWrite", "clipboardSanitizedWrite"]});
-    browser.call("Browser.grantPermissions", permissions);
-    browser.call("Emulation.setFocusEmulationEnabled", json!({"enabled": true}));
+    browser.call_devtools("Browser.grantPermissions", permissions);
+    browser.call_devtools("Emulation.setFocusEmulationEnabled", json!({"enabled": true}));
     let click = "{ const one = document.querySelector('#now .command'); one.lastChild.click(); one.textContent }";
-    let command = browser.evaluate(click);
+    let command = browser.evaluate_js(click);
     let copied = format!("navigator.clipboard.readText().then((text) => text === {command})");
     browser.wait_until("the command is in the clipboard", TIMEOUT, &copied);
 }
@@ -124,7 +124,7 @@ fn check_other_pages(browser: &mut HeadlessBrowser, report: &str) {
         // These pages do not update themselves, and defib may see late that healing has restarted the kubelets.
         wait_until(needle, TIMEOUT, || {
             browser.navigate(address);
-            browser.evaluate(&page_contains(needle)) == true
+            browser.evaluate_js(&page_contains(needle)) == true
         });
         browser.assert_accessible(address);
         browser.assert_fits_width(NARROW);
@@ -162,31 +162,31 @@ fn check_stale_page(stage: &E2eContext, config: &TestConfig, mut daemon: DaemonP
 fn check_phone_and_no_script(browser: &mut HeadlessBrowser) {
     browser.assert_fits_width(NARROW);
     browser.screenshot("phone");
-    browser.call("Emulation.setScriptExecutionDisabled", json!({"value": true}));
+    browser.call_devtools("Emulation.setScriptExecutionDisabled", json!({"value": true}));
     browser.navigate(PAGE);
     for shown in [page_is_healthy(), page_contains("as of"), page_contains("What happened"), page_contains("Over time")]
     {
         browser.wait_until("the page is whole without a script", TIMEOUT, &shown.replace("innerText", "textContent"));
     }
     let dead = "[...document.querySelectorAll('button[type=button]')].some((button) => button.offsetParent)";
-    assert_eq!(browser.evaluate(dead), json!(false), "a button that needs the script");
-    browser.call("Emulation.setScriptExecutionDisabled", json!({"value": false}));
+    assert_eq!(browser.evaluate_js(dead), json!(false), "a button that needs the script");
+    browser.call_devtools("Emulation.setScriptExecutionDisabled", json!({"value": false}));
     browser.set_viewport(DESKTOP.0, DESKTOP.1);
 }
 
 /// Anyone who reaches the address may read; the link from `defib dashboard` lets this browser act.
 fn check_pause_form(stage: &E2eContext, config: &TestConfig, daemon: &DaemonProcess, browser: &mut HeadlessBrowser) {
-    assert_eq!(browser.evaluate("document.querySelectorAll('form').length"), json!(0), "nothing can be sent");
-    let link = stage.run(config, &["dashboard"]).stdout;
+    assert_eq!(browser.evaluate_js("document.querySelectorAll('form').length"), json!(0), "nothing can be sent");
+    let link = stage.run_defib(config, &["dashboard"]).stdout;
     browser.navigate(String::from_utf8_lossy(&link).trim());
     browser.wait_until("the page has its forms", TIMEOUT, "document.querySelector('form.pause') !== null");
 
     // A pause through the form takes effect once, however often it is submitted.
     browser.navigate(PAGE);
-    browser.evaluate("document.querySelector('#pause').open = true");
+    browser.evaluate_js("document.querySelector('#pause').open = true");
     browser.assert_accessible("with its forms");
-    browser.evaluate("document.querySelector('form.pause input[name=reason]').value = 'a <b>drill</b>'");
-    browser.evaluate(
+    browser.evaluate_js("document.querySelector('form.pause input[name=reason]').value = 'a <b>drill</b>'");
+    browser.evaluate_js(
         "document.querySelector('form.pause button').click(); document.querySelector('form.pause button').click()",
     );
     browser.wait_until(
@@ -195,8 +195,8 @@ fn check_pause_form(stage: &E2eContext, config: &TestConfig, daemon: &DaemonProc
         &page_contains("on the dashboard: a <b>drill</b>"),
     );
     browser.screenshot("paused");
-    assert_eq!(daemon.records("command").len(), 1, "sent twice, done once");
-    browser.evaluate("document.querySelector('button.resume').click()");
+    assert_eq!(daemon.journal_records("command").len(), 1, "sent twice, done once");
+    browser.evaluate_js("document.querySelector('button.resume').click()");
     browser.wait_until(
         "it goes on",
         TIMEOUT,

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use defib_harness::nightly_time_limit;
+use defib_harness::assert_nightly_time_limit;
 use defib_lab::layout::LAB_NAME_VAR;
 
 use crate::support::E2eContext;
@@ -32,8 +32,8 @@ pub(crate) fn back_off(_: &E2eContext) {
     let node = &actions[0]["node"];
     assert!(action == "restart-service kubelet" || action == "ServiceRestart kubelet", "{verdict:#}");
     assert!(node == "cp1" || node == "cp2", "{verdict:#}");
-    nightly_time_limit(verdict_duration(&verdict, "api_ready_ms"), READY_WITHIN);
-    nightly_time_limit(verdict_duration(&verdict, "restored_ms"), RESTORED_WITHIN);
+    assert_nightly_time_limit(verdict_duration(&verdict, "api_ready_ms"), READY_WITHIN);
+    assert_nightly_time_limit(verdict_duration(&verdict, "restored_ms"), RESTORED_WITHIN);
     assert_replays(&keep_dir.join("drill-journal/recordings"), action);
 }
 
@@ -55,7 +55,7 @@ fn assert_replays(recordings: &Path, action: &serde_json::Value) {
 }
 
 /// Six kubelet restarts lose their caller, each at another instant and in another way.
-pub(crate) fn lost_caller(_: &E2eContext) {
+pub(crate) fn client_disconnect(_: &E2eContext) {
     let output = Command::new(defib_lab::find_lab_binary().unwrap())
         .args(["lost-caller", "--rounds", "6", "--output", "json", "--defib", env!("CARGO_BIN_EXE_defib")])
         .output()
@@ -79,7 +79,7 @@ pub(crate) fn host_starved(_: &E2eContext) {
     let actions = verdict["actions"].as_array().unwrap();
     let shares: Vec<_> = actions.iter().map(|entry| (entry["node"].as_str(), entry["action"].as_str())).collect();
     assert_eq!(shares, ["cp1", "cp2", "cp3"].map(|node| (Some(node), Some("prioritise-vm"))), "{verdict:#}");
-    nightly_time_limit(verdict_duration(&verdict, "restored_ms"), RESTORED_WITHIN);
+    assert_nightly_time_limit(verdict_duration(&verdict, "restored_ms"), RESTORED_WITHIN);
 }
 
 /// The whole outage of 2026-02: the CPU shares, a kubelet in back-off, and the frozen machine.
@@ -87,7 +87,7 @@ pub(crate) fn incident_a(_: &E2eContext) {
     let (verdict, log) = run_drill("incident-a", &[]);
     assert!(verdict["ok"] == true, "{verdict:#}\n{log}");
     assert_eq!(verdict["violations"], serde_json::json!([]), "{verdict:#}");
-    nightly_time_limit(verdict_duration(&verdict, "api_ready_ms"), READY_WITHIN);
+    assert_nightly_time_limit(verdict_duration(&verdict, "api_ready_ms"), READY_WITHIN);
 }
 
 /// The outage of 2025-04: the kernel kills an API server and a worker's kubelet, nodes flap, and more memory ends it.
@@ -100,7 +100,7 @@ pub(crate) fn incident_b(_: &E2eContext) {
     let memory = &verdict["memory"];
     assert!(memory["kills"]["kubelet on worker1"].is_u64(), "{verdict:#}");
     assert!(memory["ready_changes"]["worker1"].as_u64().is_some_and(|changes| changes >= 4), "{verdict:#}");
-    assert_eq!(crate::teardown::leftovers(&lab), Vec::<String>::new());
+    assert_eq!(crate::teardown::leftover_lab_resources(&lab), Vec::<String>::new());
 }
 
 pub(crate) fn vip_lost(_: &E2eContext) {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_clusters::client::channel::CachedConnection;
+use defib_clusters::client::grpc_connection::CachedGrpcConnection;
 use defib_engine::observation::ProbeFailure;
 use defib_lab::LabNode;
 use defib_transport::ProbeError;
@@ -24,18 +24,19 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// A client for one member, over defib's own connection code.
 pub(crate) struct EtcdTestClient {
     credential: Arc<CredentialCache>,
-    connection: CachedConnection,
+    connection: CachedGrpcConnection,
 }
 
 impl EtcdTestClient {
     pub(crate) fn new(stage: &E2eContext, node: LabNode) -> EtcdTestClient {
-        let config = defib_config::load_config(&stage.lab.layout().config()).unwrap();
+        let config = defib_config::load_config(&stage.lab.layout().observe_config_file()).unwrap();
         let cluster = &config.clusters[0];
-        let credential = Arc::new(CredentialCache::new(PemCredentialLoader::new(cluster.etcd.as_ref().unwrap())));
+        let credential =
+            Arc::new(CredentialCache::new(PemCredentialLoader::new(cluster.etcd_credential.as_ref().unwrap())));
         let node = cluster.nodes.iter().find(|candidate| candidate.name == node.to_string()).unwrap();
         EtcdTestClient {
             credential,
-            connection: CachedConnection::new(SocketAddr::new(node.address, cluster.ports.etcd)),
+            connection: CachedGrpcConnection::new(SocketAddr::new(node.address, cluster.ports.etcd)),
         }
     }
 
@@ -79,13 +80,13 @@ pub(crate) fn reclaims_space(stage: &E2eContext) {
         &[("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm: [reclaim-space]")],
     );
     let mut daemon = stage.spawn_daemon(&config);
-    wait_until("the daemon watches", Duration::from_secs(30), || !daemon.records("start").is_empty());
+    wait_until("the daemon watches", Duration::from_secs(30), || !daemon.journal_records("start").is_empty());
 
-    let full_size = stage.in_ops(async || {
+    let full_size = stage.run_on_defib_host(async || {
         let store = EtcdTestClient::new(stage, LabNode::Cp1);
         for _ in 0..MAX_WRITES {
             if let Err(refused) = store.put(VALUE_BYTES).await {
-                assert!(matches!(&refused, ProbeError::Failed(ProbeFailure::Status { .. })), "{refused}");
+                assert!(matches!(&refused, ProbeError::ServerFailed(ProbeFailure::ErrorStatus { .. })), "{refused}");
                 assert!(refused.to_string().contains("space exceeded"), "{refused}");
                 let (alarms, size) = store.alarms_and_size().await;
                 assert!(alarms > 0);
@@ -99,18 +100,18 @@ pub(crate) fn reclaims_space(stage: &E2eContext) {
     });
     // For five minutes after the lab starts, its machines count as freshly booted.
     wait_until("the run recovers it", Duration::from_secs(600), || {
-        daemon.records("run").iter().any(|row| row.json["state"] == "recovered")
+        daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
     });
 
-    let (alarms, size) = stage.in_ops(async || {
+    let (alarms, size) = stage.run_on_defib_host(async || {
         let store = EtcdTestClient::new(stage, LabNode::Cp1);
         store.put(1).await.unwrap();
         store.alarms_and_size().await
     });
     assert_eq!(alarms, 0, "no member tells of an alarm, and a write is taken");
     assert!(size < full_size / 2, "{size} of {full_size} bytes are left");
-    assert_eq!(daemon.intent_count(), 1);
-    let snapshots = std::fs::read_dir(config.journal.join("evidence")).unwrap().flatten();
+    assert_eq!(daemon.journal_intent_count(), 1);
+    let snapshots = std::fs::read_dir(config.journal_dir.join("evidence")).unwrap().flatten();
     let db_files: Vec<_> =
         snapshots.filter(|file| file.path().extension().is_some_and(|extension| extension == "db")).collect();
     assert!(db_files.len() == 1 && db_files[0].metadata().unwrap().len() > full_size as u64 / 2, "{db_files:?}");

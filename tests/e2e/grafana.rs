@@ -31,7 +31,7 @@ impl Prometheus {
         let scrapes = "global: { scrape_interval: 1s }\n\
                        scrape_configs: [{ job_name: defib, static_configs: [{ targets: ['127.0.0.1:9870'] }] }]\n";
         std::fs::write(&file, scrapes).unwrap();
-        let mut command = stage.lab.command_in_ops(Path::new("prometheus")).unwrap();
+        let mut command = stage.lab.command_on_defib_host(Path::new("prometheus")).unwrap();
         command.arg(format!("--config.file={}", file.display())).arg(format!("--web.listen-address={LISTEN_ADDRESS}"));
         command.arg(format!("--storage.tsdb.path={}", dir.path().join("data").display()));
         let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
@@ -52,7 +52,7 @@ impl Prometheus {
     }
 
     fn has_data(&self, stage: &E2eContext, query: &str) -> bool {
-        let mut promtool = stage.lab.command_in_ops(Path::new("promtool")).unwrap();
+        let mut promtool = stage.lab.command_on_defib_host(Path::new("promtool")).unwrap();
         promtool.args(["query", "range", "--format=json", "--step=1s"]);
         promtool.arg(format!("--start={}", self.started_s)).arg(format!("--end={}", now_s()));
         let output = promtool.arg(format!("http://{LISTEN_ADDRESS}")).arg(query).output().unwrap();

@@ -1,4 +1,4 @@
-//! The ops host is cut off while defib may act: defib reports its own isolation, and changes nothing.
+//! The defib host is cut off while defib may act: defib reports its own isolation, and changes nothing.
 
 use std::time::{Duration, Instant};
 
@@ -9,13 +9,13 @@ use crate::support::{E2eContext, wait_until};
 /// Longer than the playbook's `for` (20 s), so that defib would have acted if it mistook timeouts for failures.
 const WATCH_DURATION: Duration = Duration::from_secs(30);
 
-pub(crate) fn cut_off(stage: &E2eContext) {
+pub(crate) fn reports_own_isolation(stage: &E2eContext) {
     let config = stage.write_config("isolation", &[("mode: observe", "mode: act")]);
     let mut daemon = stage.spawn_daemon(&config);
-    wait_until("the daemon watches", Duration::from_secs(30), || !daemon.records("start").is_empty());
+    wait_until("the daemon watches", Duration::from_secs(30), || !daemon.journal_records("start").is_empty());
     let before = stage.mutating_call_count();
 
-    stage.lab.inject_fault(LabFault::IsolateOps).unwrap();
+    stage.lab.inject_fault(LabFault::IsolateDefibHost).unwrap();
     wait_until("observer-isolated is found", Duration::from_secs(60), || {
         daemon.has_finding_change("observer-isolated", "raised")
     });
@@ -25,15 +25,15 @@ pub(crate) fn cut_off(stage: &E2eContext) {
         since.elapsed() > WATCH_DURATION
     });
     // Findings from just before the isolation was detected are merged into its incident, and closed.
-    let incidents = daemon.records("incident");
-    let open = incidents.iter().find(|row| row.json["state"] != "closed");
-    let root = open.map(|row| row.json["root"].clone());
+    let incidents = daemon.journal_records("incident");
+    let open = incidents.iter().find(|row| row.raw_body["state"] != "closed");
+    let root = open.map(|row| row.raw_body["root"].clone());
     assert_eq!(root, Some("observer-isolated".into()), "the root is ourselves: {incidents:#?}");
 
-    stage.lab.remove_fault(LabFault::IsolateOps).unwrap();
+    stage.lab.remove_fault(LabFault::IsolateDefibHost).unwrap();
     wait_until("observer-isolated clears", Duration::from_secs(60), || {
         daemon.has_finding_change("observer-isolated", "cleared")
     });
-    assert_eq!((stage.mutating_call_count(), daemon.intent_count()), (before, 0));
+    assert_eq!((stage.mutating_call_count(), daemon.journal_intent_count()), (before, 0));
     assert!(daemon.terminate().success());
 }

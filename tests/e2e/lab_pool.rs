@@ -9,7 +9,7 @@ use defib_harness::{TestOutcome, TestResult};
 use defib_lab::layout::LAB_NAME_VAR;
 use libtest_mimic::Failed;
 
-use crate::{CASE_ENV, teardown};
+use crate::{CASE_NAME_VAR, teardown};
 
 /// The labs that no case uses at the moment.
 #[derive(Clone, Default)]
@@ -137,7 +137,7 @@ impl LabPool {
         let result = TestResult { name: case.to_owned(), outcome, duration: started.elapsed() };
         // The test harness has begun a line with its own progress marks.
         println!("\n{result}");
-        result.report()?;
+        result.append_to_results_file()?;
         run_result.map(drop).map_err(|_| "its output is above".into())
     }
 
@@ -154,7 +154,7 @@ impl LabPool {
         let mut leftovers = Vec::new();
         for lab in lock(&self.free).iter_mut().filter(|lab| lab.state != PooledLabState::Unknown && !lab.preexisting) {
             leftovers.extend(lab.run_lab_cli(&["down"]).err().map(|error| format!("{error:?}")));
-            leftovers.extend(teardown::leftovers(&lab.name));
+            leftovers.extend(teardown::leftover_lab_resources(&lab.name));
             lab.state = PooledLabState::Unknown;
         }
         if leftovers.is_empty() { Ok(()) } else { Err(format!("the labs left this behind: {leftovers:#?}").into()) }
@@ -192,7 +192,7 @@ impl PooledLab {
     }
 
     fn run_case(&self, case: &str) -> Result<String, Failed> {
-        self.run(Command::new(std::env::current_exe().unwrap()).env(CASE_ENV, case))
+        self.run(Command::new(std::env::current_exe().unwrap()).env(CASE_NAME_VAR, case))
     }
 
     /// Runs `defib-lab` on this lab.

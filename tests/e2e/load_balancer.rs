@@ -1,4 +1,4 @@
-//! Real HAProxy with round robin in front of the API servers, on the ops host.
+//! Real HAProxy with round robin in front of the API servers, on the defib host.
 
 use std::path::Path;
 use std::process::Child;
@@ -22,7 +22,7 @@ impl HaProxy {
         let text = format!("listen api\n  bind 127.0.0.1:6443\n  mode tcp\n  balance roundrobin\n{timeouts}{servers}");
         let file = stage.lab.layout().run_dir().join("e2e-haproxy.cfg");
         std::fs::write(&file, format!("global\n  maxconn 100\n{text}")).unwrap();
-        let mut command = stage.lab.command_in_ops(Path::new("/usr/sbin/haproxy")).unwrap();
+        let mut command = stage.lab.command_on_defib_host(Path::new("/usr/sbin/haproxy")).unwrap();
         HaProxy(command.arg("-db").arg("-f").arg(file).spawn().unwrap())
     }
 }
@@ -42,12 +42,12 @@ fn has_finding(state: &serde_json::Value, prefix: &str) -> bool {
 /// Waits until `check` finds the endpoint ready.
 fn await_endpoint(stage: &E2eContext, config: &TestConfig) {
     wait_until("the endpoint is ready", TIMEOUT, || {
-        let (code, report) = stage.check(config);
+        let (code, report) = stage.run_check_json(config);
         code == 0 && !has_finding(&report, "vip-")
     });
 }
 
-pub(crate) fn haproxy(stage: &E2eContext) {
+pub(crate) fn detects_haproxy_failure(stage: &E2eContext) {
     let endpoint = |name, endpoint: &str| stage.write_config(name, &[(&format!("vip: {VIP}:6443"), endpoint)]);
     let by_address = endpoint("haproxy", "vip: 127.0.0.1:6443");
     let by_name = endpoint("dns", "vip: localhost:6443");
@@ -57,7 +57,7 @@ pub(crate) fn haproxy(stage: &E2eContext) {
 
     // `vip-split` and `vip-flapping` would open after four changes of the backend, at one probe a second.
     let mut daemon = stage.spawn_daemon(&by_address);
-    let status = || stage.status(&by_address);
+    let status = || stage.run_status_json(&by_address);
     let first_evaluated_ms = std::cell::OnceCell::new();
     wait_until("the daemon has probed the endpoint for 10 s", TIMEOUT, || {
         let now_ms = status()["as_of_ms"].as_i64();
@@ -71,6 +71,6 @@ pub(crate) fn haproxy(stage: &E2eContext) {
     assert_eq!(status()["state"], "outage");
     let _haproxy = HaProxy::start(stage);
     wait_until("the outage is over", TIMEOUT, || daemon.has_finding_change("load-balancer-down", "cleared"));
-    assert_eq!(daemon.intent_count(), 0);
+    assert_eq!(daemon.journal_intent_count(), 0);
     assert!(daemon.terminate().success());
 }

@@ -8,27 +8,27 @@
 
 mod browser;
 mod check;
-mod command;
 mod daemon;
 mod dashboard;
-mod detect;
+mod defib_cpu_starvation;
 mod drill;
+mod etcd_leader_transfer;
+mod etcd_member_replacement;
 mod etcd_quota;
+mod etcd_snapshot;
+mod fault_detection;
 mod grafana;
-mod healthy;
+mod healthy_cluster;
 mod isolation;
 mod lab_pool;
-mod leader;
 mod load_balancer;
 mod metrics;
+mod operator_commands;
 mod playbooks;
 mod printed_commands;
 mod proxmox;
 mod reboot;
 mod reference_clients;
-mod replace;
-mod snapshot;
-mod starved;
 mod support;
 mod talos;
 mod talos_client;
@@ -46,20 +46,20 @@ type TestCase = (&'static str, fn(&E2eContext));
 
 /// These cases break and restart nothing, so the lab is not healed between them.
 const READ_ONLY: &[TestCase] = &[
-    ("talos_client::versions_services_and_containers_are_read_from_real_parts", talos_client::reads_node_state),
-    ("talos_client::a_reader_may_not_restart", talos_client::reader_may_not_restart),
-    ("talos_client::talos_refuses_to_restart_etcd", talos_client::etcd_is_not_restarted),
-    ("talos_client::a_stranger_is_turned_away_at_the_first_call", talos_client::rejects_foreign_certificate),
-    ("talos_client::the_kubelet_log_is_bounded_and_read", talos_client::kubelet_log),
-    ("figures::etcd_machines_and_credentials_tell_theirs", metrics::all_metrics_are_read),
-    ("check::a_healthy_cluster_is_healthy", check::healthy),
-    ("check::nothing_is_known_where_no_credential_can_be_read", check::without_credentials),
-    ("load_balancer::haproxy_is_healthy_and_its_failure_is_named", load_balancer::haproxy),
-    ("printed::commands_that_change_nothing_work_without_talos", printed_commands::without_talos),
-    ("snapshot::a_snapshot_holds_what_was_put", snapshot::contains_cluster_data),
-    ("snapshot::a_schedule_keeps_the_newest_and_tells_of_failures", snapshot::scheduled),
-    ("daemon::it_serves_its_health_and_metrics_and_ends_on_sigterm", daemon::endpoints),
-    ("daemon::a_second_one_says_who_holds_the_journal", daemon::second_instance),
+    ("talos_client::reads_node_state", talos_client::reads_node_state),
+    ("talos_client::reader_may_not_restart", talos_client::reader_may_not_restart),
+    ("talos_client::etcd_is_not_restarted", talos_client::etcd_is_not_restarted),
+    ("talos_client::rejects_foreign_certificate", talos_client::rejects_foreign_certificate),
+    ("talos_client::reads_kubelet_log", talos_client::reads_kubelet_log),
+    ("metrics::all_metrics_are_read", metrics::all_metrics_are_read),
+    ("check::reports_healthy_cluster", check::reports_healthy_cluster),
+    ("check::unknown_without_credentials", check::unknown_without_credentials),
+    ("load_balancer::detects_haproxy_failure", load_balancer::detects_haproxy_failure),
+    ("printed_commands::run_without_talos", printed_commands::run_without_talos),
+    ("etcd_snapshot::contains_cluster_data", etcd_snapshot::contains_cluster_data),
+    ("etcd_snapshot::takes_scheduled_snapshots", etcd_snapshot::takes_scheduled_snapshots),
+    ("daemon::serves_health_and_metrics", daemon::serves_health_and_metrics),
+    ("daemon::rejects_second_instance", daemon::rejects_second_instance),
 ];
 
 /// Waits for minutes with little CPU use, so it runs while real Talos boots, which needs a lot.
@@ -69,39 +69,39 @@ const MOSTLY_IDLE: &[TestCase] = &[("drill::back_off", drill::back_off)];
 /// because a guard blocks reboots within five minutes of another machine's boot, and all machines boot when the lab
 /// starts.
 const DESTRUCTIVE: &[TestCase] = &[
-    ("drill::lost_caller", drill::lost_caller),
-    ("workers::half_of_two_hundred_are_lost", workers::half_of_two_hundred),
-    ("replace::a_corrupt_member_joins_anew_by_a_persons_word", replace::replaces_corrupt_member),
-    ("reboot::a_call_reboots_one_machine", reboot::via_rpc),
-    ("talos_client::a_restart_without_its_caller_leaves_the_kubelet_stopped", talos_client::restart_without_its_caller),
-    ("talos_client::a_silent_etcd_is_silent_through_talos", talos_client::etcd_through_talos),
-    ("healthy::a_cluster_without_talos_stays_healthy", healthy::without_talos),
-    ("judges::taloss_client_understands_every_call", reference_clients::every_call),
-    ("judges::talosctl_works_of_one_node", reference_clients::talosctl_commands),
-    ("judges::a_first_talosconfig_is_enough", reference_clients::first_talosconfig),
-    ("talos_reference_node::a_node_of_taloss_own_is_read_and_restarted", talos_reference_node::is_read_and_restarted),
-    ("proxmox::a_machine_is_reset_and_started", proxmox::tasks_affect_machine),
-    ("figures::a_clock_that_is_off_is_seen", metrics::skewed_clock),
-    ("figures::a_starved_machine_shows_stolen_time", metrics::starved_machine),
-    ("check::without_talos_a_hung_controller_manager_is_found", check::without_talos),
-    ("check::without_talos_a_node_that_is_not_ready_is_found", check::not_ready_node),
-    ("check::a_hung_member_is_named", check::hung_member),
-    ("check::an_api_server_says_why_it_ended", check::exit_reason),
-    ("check::a_frozen_machine_is_named_and_explains_alone", check::frozen_machine),
-    ("detect::a_death_is_suspected_and_a_silence_is_not_and_both_are_found", detect::exit_and_hang),
-    ("command::nothing_to_recover_and_a_pause_round_trip", command::round_trip),
-    ("dashboard::it_is_live_says_when_it_is_not_and_acts_once", dashboard::in_a_browser),
-    ("traffic::two_hundred_connections_go_through_the_lifeline", traffic::through_api_fallback),
-    ("isolation::cut_off_it_names_itself_and_touches_nothing", isolation::cut_off),
-    ("playbooks::a_container_is_restarted_and_a_running_kubelet_left_alone", playbooks::restart_container),
-    ("playbooks::a_hung_api_server_is_restarted", playbooks::hung_apiserver),
-    ("playbooks::a_talosconfig_alone_is_enough_to_act", playbooks::acts_with_talosconfig_only),
-    ("leader::it_is_handed_over_once", leader::moves_leader),
-    ("etcd_quota::a_full_etcd_takes_writes_again", etcd_quota::reclaims_space),
-    ("proxmox::a_machine_that_stands_still_is_woken", proxmox::resumes_paused_vm),
-    ("proxmox::a_machine_that_crashed_is_started", proxmox::restarts_crashed_vm),
-    ("reboot::a_person_has_one_machine_rebooted", reboot::via_operator_request),
-    ("teardown::an_up_that_was_killed_is_cleared_away", teardown::cleans_up_after_killed_up),
+    ("drill::client_disconnect", drill::client_disconnect),
+    ("workers::detects_half_of_workers_lost", workers::detects_half_of_workers_lost),
+    ("etcd_member_replacement::replaces_corrupt_member", etcd_member_replacement::replaces_corrupt_member),
+    ("reboot::reboots_via_rpc", reboot::reboots_via_rpc),
+    ("talos_client::disconnect_leaves_kubelet_stopped", talos_client::disconnect_leaves_kubelet_stopped),
+    ("talos_client::reports_etcd_failures_through_talos", talos_client::reports_etcd_failures_through_talos),
+    ("healthy_cluster::stays_healthy_without_talos", healthy_cluster::stays_healthy_without_talos),
+    ("reference_clients::talos_client_decodes_every_call", reference_clients::talos_client_decodes_every_call),
+    ("reference_clients::talosctl_commands", reference_clients::talosctl_commands),
+    ("reference_clients::initial_talosconfig_suffices", reference_clients::initial_talosconfig_suffices),
+    ("talos_reference_node::is_read_and_restarted", talos_reference_node::is_read_and_restarted),
+    ("proxmox::tasks_affect_machine", proxmox::tasks_affect_machine),
+    ("metrics::detects_clock_skew", metrics::detects_clock_skew),
+    ("metrics::detects_cpu_steal", metrics::detects_cpu_steal),
+    ("check::finds_stale_lease_without_talos", check::finds_stale_lease_without_talos),
+    ("check::finds_not_ready_node", check::finds_not_ready_node),
+    ("check::finds_hung_etcd_member", check::finds_hung_etcd_member),
+    ("check::reports_apiserver_exit_reason", check::reports_apiserver_exit_reason),
+    ("check::finds_frozen_machine", check::finds_frozen_machine),
+    ("fault_detection::detects_exit_and_hang", fault_detection::detects_exit_and_hang),
+    ("operator_commands::recover_pause_and_resume", operator_commands::recover_pause_and_resume),
+    ("dashboard::works_in_browser", dashboard::works_in_browser),
+    ("traffic::works_through_api_fallback", traffic::works_through_api_fallback),
+    ("isolation::reports_own_isolation", isolation::reports_own_isolation),
+    ("playbooks::restarts_container_via_rpc", playbooks::restarts_container_via_rpc),
+    ("playbooks::restarts_hung_apiserver", playbooks::restarts_hung_apiserver),
+    ("playbooks::acts_with_talosconfig_only", playbooks::acts_with_talosconfig_only),
+    ("etcd_leader_transfer::transfers_leadership", etcd_leader_transfer::transfers_leadership),
+    ("etcd_quota::reclaims_space", etcd_quota::reclaims_space),
+    ("proxmox::resumes_paused_vm", proxmox::resumes_paused_vm),
+    ("proxmox::restarts_crashed_vm", proxmox::restarts_crashed_vm),
+    ("reboot::reboots_on_operator_request", reboot::reboots_on_operator_request),
+    ("teardown::cleans_up_after_killed_up", teardown::cleans_up_after_killed_up),
 ];
 
 /// Cases that are timed to the second or saturate the CPUs. No other case runs at the same time.
@@ -110,30 +110,27 @@ const EXCLUSIVE: &[TestCase] = &[
     ("drill::host_starved", drill::host_starved),
     ("drill::incident_a", drill::incident_a),
     ("drill::incident_b", drill::incident_b),
-    ("starved::without_processor_time_it_accuses_nobody", starved::raises_no_false_findings),
+    ("defib_cpu_starvation::raises_no_false_findings", defib_cpu_starvation::raises_no_false_findings),
 ];
 
 /// Cases that occupy the machine for minutes. `make nightly` runs them, with `--ignored`.
-const NIGHTLY: &[&str] =
-    &["drill::incident_a", "starved::without_processor_time_it_accuses_nobody", "talos::long_drills"];
+const NIGHTLY: &[&str] = &["drill::incident_a", "defib_cpu_starvation::raises_no_false_findings", "talos::long_drills"];
 
 /// On a lab whose etcd members write to the machine's disk. The other labs keep everything in memory, so that a busy
 /// disk is not mistaken for a fault.
-const ON_DISK: &[TestCase] = &[("figures::a_slow_disk_shows_in_fsyncs_and_is_found", metrics::slow_disk)];
+const ON_DISK: &[TestCase] = &[("metrics::detects_slow_disk", metrics::detects_slow_disk)];
 
 /// On a lab with two workers.
 const WITH_WORKERS: &[TestCase] =
-    &[("workers::their_host_starves_and_kills_them", workers::starved_and_killed_by_their_host)];
+    &[("workers::reports_starved_and_killed_workers", workers::reports_starved_and_killed_workers)];
 
 /// On real Talos nodes, which take minutes to come up. Each case has its own cluster.
-const ON_TALOS: &[TestCase] = &[
-    ("talos::real_nodes_stay_healthy_and_are_repaired", talos::real_nodes),
-    ("talos::long_drills", talos::long_drills),
-];
+const ON_TALOS: &[TestCase] =
+    &[("talos::repairs_real_nodes", talos::repairs_real_nodes), ("talos::long_drills", talos::long_drills)];
 
 /// Names the case that this process runs on the lab in `DEFIB_LAB`. If unset, the process runs all cases in child
 /// processes.
-const CASE_ENV: &str = "E2E_CASE";
+const CASE_NAME_VAR: &str = "E2E_CASE";
 /// Cases mostly wait for a cluster, so this many labs run one each.
 const LAB_COUNT: usize = 3;
 
@@ -141,13 +138,13 @@ fn main() {
     rustls::crypto::ring::default_provider().install_default().expect("no provider is installed yet");
     let cases =
         || [READ_ONLY, ON_TALOS, MOSTLY_IDLE, DESTRUCTIVE, EXCLUSIVE, ON_DISK, WITH_WORKERS].into_iter().flatten();
-    if let Ok(wanted) = std::env::var(CASE_ENV) {
+    if let Ok(wanted) = std::env::var(CASE_NAME_VAR) {
         let (_, case) = cases().find(|(name, _)| *name == wanted).expect("the case exists");
         return case(&E2eContext { lab: Lab::attach().expect("its lab is up") });
     }
     let mut arguments = Arguments::from_args();
-    let is_skipped = !arguments.list && !defib_harness::has_root();
-    let max_labs = if defib_harness::checks_time_limits() { 1 } else { LAB_COUNT };
+    let is_skipped = !arguments.list && !defib_harness::has_root_or_skip();
+    let max_labs = if defib_harness::are_time_limits_checked() { 1 } else { LAB_COUNT };
     let threads = arguments.test_threads.unwrap_or(LAB_COUNT).clamp(1, max_labs);
     arguments.test_threads = Some(threads);
     let labs = LabPool::new(threads);

@@ -9,20 +9,20 @@ use defib_lab::{LabComponent, LabFault, LabNode};
 
 use crate::grafana::Prometheus;
 use crate::support::{E2eContext, TestConfig, wait_until};
-use crate::talos_client::{TIMEOUT, deadline, leave_kubelet_stopped, talos_client};
+use crate::talos_client::{TALOS_CALL_TIMEOUT, leave_kubelet_stopped, talos_call_deadline, talos_client};
 
 async fn running_apiserver(talos: &TalosClient) -> Option<PodContainer> {
-    let containers = talos.containers(TIMEOUT).await.ok()?;
-    containers.into_iter().find(|container| container.name == "kube-apiserver" && container.running)
+    let containers = talos.kube_system_containers(TALOS_CALL_TIMEOUT).await.ok()?;
+    containers.into_iter().find(|container| container.name == "kube-apiserver" && container.is_running)
 }
 
 /// Tests the RPC alone: the running container is stopped, and the kubelet creates another. A running kubelet is left
 /// alone.
-pub(crate) fn restart_container(stage: &E2eContext) {
-    stage.in_ops(async || {
+pub(crate) fn restarts_container_via_rpc(stage: &E2eContext) {
+    stage.run_on_defib_host(async || {
         let talos = talos_client(stage, LabNode::Cp3, "lab");
         let before = running_apiserver(&talos).await.unwrap();
-        talos.restart_container(&before, deadline(), Duration::from_secs(30)).await.unwrap();
+        talos.restart_container(&before, talos_call_deadline(), Duration::from_secs(30)).await.unwrap();
         let started = std::time::Instant::now();
         loop {
             if running_apiserver(&talos).await.is_some_and(|current| current.id != before.id) {
@@ -31,25 +31,25 @@ pub(crate) fn restart_container(stage: &E2eContext) {
             assert!(started.elapsed() < Duration::from_secs(120), "the kubelet makes no other container");
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
-        let response = talos.start_service("kubelet", deadline(), TIMEOUT).await.unwrap();
+        let response = talos.start_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT).await.unwrap();
         assert!(response.contains("kubelet"), "{response}");
     });
-    let calls = stage.lab.call_log(LabNode::Cp3).unwrap();
+    let calls = stage.lab.read_talos_calls(LabNode::Cp3).unwrap();
     let restart = calls.iter().rfind(|call| call.rpc == "Restart").unwrap();
     assert!(
-        restart.mutating && restart.argument.starts_with("kube-system/kube-apiserver-cp3:kube-apiserver:"),
+        restart.is_mutating && restart.argument.starts_with("kube-system/kube-apiserver-cp3:kube-apiserver:"),
         "{restart:?}"
     );
 }
 
 /// A hung API server is detected, Talos stops its container, and a new one serves.
-pub(crate) fn hung_apiserver(stage: &E2eContext) {
+pub(crate) fn restarts_hung_apiserver(stage: &E2eContext) {
     let config = stage.write_config(
         "restart-apiserver",
         &[("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm: [restart-apiserver]")],
     );
     let mut daemon = stage.spawn_daemon(&config);
-    wait_until("the daemon watches", Duration::from_secs(30), || !daemon.records("start").is_empty());
+    wait_until("the daemon watches", Duration::from_secs(30), || !daemon.journal_records("start").is_empty());
     let prometheus = Prometheus::start(stage);
     let before = stage.mutating_call_count();
     stage.lab.inject_fault(LabFault::Hang(LabNode::Cp2, Some(LabComponent::KubeApiserver))).unwrap();
@@ -57,15 +57,20 @@ pub(crate) fn hung_apiserver(stage: &E2eContext) {
         daemon.has_node_finding_change("apiserver-hung", "cp2", "raised")
     });
     wait_until("the run recovers it", Duration::from_secs(240), || {
-        daemon.records("run").iter().any(|row| row.json["state"] == "recovered")
+        daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
     });
     assert_eq!(
-        (daemon.intent_count(), stage.mutating_call_count() - before),
+        (daemon.journal_intent_count(), stage.mutating_call_count() - before),
         (1, 1),
         "one intent, one call that changes something"
     );
-    let calls = stage.lab.call_log(LabNode::Cp2).unwrap();
-    assert!(calls.iter().rfind(|call| call.mutating).is_some_and(|call| call.rpc == "Restart" && call.result == "OK"));
+    let calls = stage.lab.read_talos_calls(LabNode::Cp2).unwrap();
+    assert!(
+        calls
+            .iter()
+            .rfind(|call| call.is_mutating)
+            .is_some_and(|call| call.rpc == "Restart" && call.grpc_status == "OK")
+    );
     prometheus.await_dashboard_data(stage);
     assert!(daemon.terminate().success());
 }
@@ -89,7 +94,7 @@ pub(crate) fn start_kubelet_with_talosconfig_only(stage: &E2eContext) {
     let _ = std::fs::remove_file(journal.with_extension("mark"));
     std::fs::create_dir_all(&playbooks).unwrap();
     // The shipped playbook, with a shorter wait.
-    let text = defib_config::playbook::builtin_text("start-kubelet").unwrap();
+    let text = defib_config::playbook::builtin_playbook_yaml("start-kubelet").unwrap();
     assert_eq!(text.matches("for: 5m").count(), 1);
     std::fs::write(playbooks.join("start-kubelet.yaml"), text.replace("for: 5m", "for: 20s")).unwrap();
     let nodes: String = LabNode::CONTROL_PLANES
@@ -102,14 +107,14 @@ pub(crate) fn start_kubelet_with_talosconfig_only(stage: &E2eContext) {
          talos: {{ talosconfig: talosconfig, context: lab }}\n"
     );
     std::fs::write(&file, text).unwrap();
-    let mut daemon = stage.spawn_daemon(&TestConfig { file, journal });
+    let mut daemon = stage.spawn_daemon(&TestConfig { config_file: file, journal_dir: journal });
     wait_until("the kubelet is started and stays", Duration::from_secs(180), || {
-        daemon.records("run").iter().any(|row| row.json["state"] == "recovered")
+        daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
     });
-    assert_eq!(daemon.intent_count(), 1);
-    let decision = daemon.records("decision");
+    assert_eq!(daemon.journal_intent_count(), 1);
+    let decision = daemon.journal_records("decision");
     let quorum =
-        decision[0].json["passed"].as_array().unwrap().iter().find(|check| check["check"] == "quorum").unwrap();
+        decision[0].raw_body["passed"].as_array().unwrap().iter().find(|check| check["check"] == "quorum").unwrap();
     assert!(quorum["text"].as_str().unwrap().contains("3 of 3 voters answer reads"), "{quorum}");
     assert!(daemon.terminate().success());
 }

@@ -9,10 +9,10 @@ use defib_lab::LabNode;
 use defib_lab::layout::VIP;
 
 use crate::support::E2eContext;
-use crate::talos_client::{TIMEOUT, talos_client};
+use crate::talos_client::{TALOS_CALL_TIMEOUT, talos_client};
 
 /// On real Talos. Its containers have no time server, no scheduler and no watchdog.
-pub(crate) fn on_talos(stage: &E2eContext) {
+pub(crate) fn run_on_talos(stage: &E2eContext) {
     let reads = [
         " logs ",
         " get ",
@@ -35,7 +35,7 @@ pub(crate) fn on_talos(stage: &E2eContext) {
 }
 
 /// As on kubeadm. Here etcd is no container, and there is neither a scheduler nor a container of kube-vip.
-pub(crate) fn without_talos(stage: &E2eContext) {
+pub(crate) fn run_without_talos(stage: &E2eContext) {
     let reads = ["crictl logs", "crictl ps", "etcdctl member list", "etcdctl endpoint", "kubectl ", "nc "];
     let absent = ["^etcd$", "scheduler", "kube-vip"];
     let wanted = |line: &str| {
@@ -56,17 +56,18 @@ fn run_commands(
     let vip = VIP.to_string();
     let vars = TemplateVars {
         node: Some("cp1"),
-        address: first_address,
-        addresses: Some(&addresses),
-        ready: first_address,
-        holder: first_address,
+        node_address: first_address,
+        control_plane_addresses: Some(&addresses),
+        ready_node_address: first_address,
+        vip_holder_address: first_address,
         vip: Some(&vip),
         ..TemplateVars::default()
     };
-    let containers =
-        stage.in_ops(async || talos_client(stage, LabNode::Cp1, "reader").containers(TIMEOUT).await.unwrap());
+    let containers = stage.run_on_defib_host(async || {
+        talos_client(stage, LabNode::Cp1, "reader").kube_system_containers(TALOS_CALL_TIMEOUT).await.unwrap()
+    });
     let container =
-        containers.iter().find(|container| container.name == "kube-apiserver" && container.running).unwrap();
+        containers.iter().find(|container| container.name == "kube-apiserver" && container.is_running).unwrap();
     let id = format!("-k {}:{}:{}", container.pod, container.name, &container.id[..12]);
     let filled = |step: &&str| {
         vars.render(step)
@@ -78,22 +79,24 @@ fn run_commands(
     let lines: BTreeSet<&str> =
         steps.iter().flat_map(|step| step.split('`').skip(1).step_by(2)).filter(|line| wanted(line)).collect();
     assert!(lines.len() > 5, "{lines:?}");
-    let clients = defib_lab::provide_clients(&|_| {}).unwrap();
+    let clients = defib_lab::provide_kubernetes_and_etcd_clis(&|_| {}).unwrap();
     let dirs: Vec<_> = clients.iter().map(|client| client.path.with_file_name("").display().to_string()).collect();
     for line in lines {
-        let mut shell = stage.lab.command_in_ops(Path::new("/bin/bash")).unwrap();
+        let mut shell = stage.lab.command_on_defib_host(Path::new("/bin/bash")).unwrap();
         shell.args(["-o", "pipefail", "-c", line]);
-        shell.env("PATH", format!("{}:{}:/usr/bin:/bin", dirs.join(":"), layout.binary("").display()));
+        shell.env("PATH", format!("{}:{}:/usr/bin:/bin", dirs.join(":"), layout.binary_symlink("").display()));
         shell.envs([
-            ("TALOSCONFIG", layout.talosconfig()),
-            ("KUBECONFIG", layout.kubeconfig()),
+            ("TALOSCONFIG", layout.talosconfig_file()),
+            ("KUBECONFIG", layout.kubeconfig_file()),
             ("HOME", layout.run_dir().to_owned()),
         ]);
         shell.env("CONTAINER_RUNTIME_ENDPOINT", format!("unix://{}", layout.containerd_socket(LabNode::Cp1).display()));
         shell
             .env("ETCDCTL_ENDPOINTS", format!("https://{}:2379", node_addresses[0]))
-            .env("ETCDCTL_CACERT", layout.certificate("etcd-ca"));
-        shell.env("ETCDCTL_CERT", layout.certificate("defib-etcd")).env("ETCDCTL_KEY", layout.key("defib-etcd"));
+            .env("ETCDCTL_CACERT", layout.certificate_file("etcd-ca"));
+        shell
+            .env("ETCDCTL_CERT", layout.certificate_file("defib-etcd"))
+            .env("ETCDCTL_KEY", layout.key_file("defib-etcd"));
         let output = shell.output().unwrap();
         assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     }

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use defib_lab::layout::LabHypervisorHost;
-use defib_lab::proxmox::{HypervisorFault, TOKENS};
+use defib_lab::proxmox::{HypervisorFault, LAB_API_TOKENS};
 use defib_lab::{LabFault, LabNode, ProvidedBinary, provide_proxmox_clients, status};
 use serde_json::{Value, json};
 
@@ -25,14 +25,14 @@ fn call_proxmox(stage: &E2eContext, calls: &[ProxmoxCall<'_>]) -> Vec<Value> {
     static CLIENTS: OnceLock<Vec<ProvidedBinary>> = OnceLock::new();
     // `make test-lab` has already fetched them, but these tests may also be run alone.
     let clients = CLIENTS.get_or_init(|| provide_proxmox_clients(&|line| eprintln!("lab: {line}")).unwrap());
-    let tokens: Value = TOKENS.into_iter().map(|(name, secret, _)| (name.to_owned(), json!(secret))).collect();
+    let tokens: Value = LAB_API_TOKENS.into_iter().map(|(name, secret, _)| (name.to_owned(), json!(secret))).collect();
     let calls = calls.iter().map(|(method, path, parameters)| {
         json!({ "address": LabHypervisorHost::Pve2.address().to_string(), "token": "defib@pve!act", "method": method, "path": path,
             "parameters": parameters, "wait": *method == "post" })
     });
-    let ca = stage.lab.layout().certificate("pve-root-ca");
+    let ca = stage.lab.layout().certificate_file("pve-root-ca");
     let request = json!({ "ca": ca, "tokens": tokens, "calls": calls.collect::<Value>() });
-    let mut command = stage.lab.command_in_ops("python3".as_ref()).unwrap();
+    let mut command = stage.lab.command_on_defib_host("python3".as_ref()).unwrap();
     command
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab/programs/pypi/ask.py"))
         .env("PYTHONPATH", &clients[1].path);
@@ -61,7 +61,7 @@ pub(crate) fn prioritise_control_planes(stage: &E2eContext) {
 
 /// How many API servers are ready.
 fn ready_apiservers(stage: &E2eContext) -> usize {
-    status::collect(&stage.lab).unwrap().nodes.iter().filter(|node| node.readyz == "200").count()
+    status::collect_lab_status(&stage.lab).unwrap().nodes.iter().filter(|node| node.readyz_result == "200").count()
 }
 
 /// Returns the configuration edits that make defib probe the hypervisor. They set the VM IDs, because a lab kubelet
@@ -92,7 +92,7 @@ fn playbook_config(
     let dir = format!("e2e-{playbook}-playbooks");
     let file = stage.lab.layout().run_dir().join(&dir).join(format!("{playbook}.yaml"));
     std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-    let shipped = defib_config::playbook::builtin_text(playbook).unwrap().to_owned();
+    let shipped = defib_config::playbook::builtin_playbook_yaml(playbook).unwrap().to_owned();
     let edited = playbook_edits.iter().fold(shipped, |text, (from, to)| {
         assert!(text.contains(from), "{text}");
         text.replace(from, to)
@@ -110,7 +110,7 @@ fn playbook_config(
 /// Waits until defib has observed the node's VM running and matched it to the node by its UUID.
 fn await_vm_observed(stage: &E2eContext, config: &TestConfig, node: LabNode) {
     wait_until("defib has seen the machine run", TIMEOUT, || {
-        let stdout = stage.run(config, &["status", "--output", "json"]).stdout;
+        let stdout = stage.run_defib(config, &["status", "--output", "json"]).stdout;
         let states: Value = serde_json::from_slice(&stdout).unwrap_or_default();
         states["clusters"][0]["figures"][node.name()]["vm"] == node.vm_id()
     });
@@ -125,7 +125,7 @@ pub(crate) fn resumes_paused_vm(stage: &E2eContext) {
     stage.lab.inject_fault(LabFault::Hypervisor(HypervisorFault::PauseVm, Some(node))).unwrap();
     // A guard waits for five minutes after any machine has booted.
     let line = "recover --playbook resume-vm --node cp3 --yes --confirm cp3 --wait 6m --output json";
-    let output = stage.run(&config, &line.split(' ').collect::<Vec<_>>());
+    let output = stage.run_defib(&config, &line.split(' ').collect::<Vec<_>>());
     let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{stdout}{stderr}");
@@ -146,9 +146,9 @@ pub(crate) fn restarts_crashed_vm(stage: &E2eContext) {
     stage.lab.inject_fault(LabFault::Hypervisor(HypervisorFault::KillQemu, Some(node))).unwrap();
     // A guard waits for five minutes after any machine has booted.
     wait_until("defib starts it", Duration::from_secs(8 * 60), || {
-        daemon.records("run").iter().any(|row| row.json["state"] == "recovered")
+        daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
     });
-    assert_eq!(daemon.intent_count(), 1);
+    assert_eq!(daemon.journal_intent_count(), 1);
     assert_ne!(vm_status(stage, node)["pid"], before, "its process is another one");
     wait_until("every API server is ready", TIMEOUT, || ready_apiservers(stage) == LabNode::CONTROL_PLANES.len());
     assert!(daemon.terminate().success());
@@ -181,7 +181,7 @@ pub(crate) fn tasks_affect_machine(stage: &E2eContext) {
     assert_eq!(vm_status(stage, node)["pid"], process, "its process is the same");
 
     act("stop");
-    assert!(!stage.lab.is_running(node, defib_lab::LabComponent::Machined));
+    assert!(!stage.lab.is_component_running(node, defib_lab::LabComponent::Machined));
     act("start");
     wait_until("every API server is ready", TIMEOUT, || ready_apiservers(stage) == LabNode::CONTROL_PLANES.len());
     assert_ne!(vm_status(stage, node)["pid"], process, "its process is another one");

@@ -11,7 +11,7 @@ use defib_transport::ProbeError;
 
 use crate::metrics::machine_metrics;
 use crate::support::{E2eContext, wait_until};
-use crate::talos_client::{TIMEOUT, deadline, talos_client};
+use crate::talos_client::{TALOS_CALL_TIMEOUT, talos_call_deadline, talos_client};
 
 /// The time for a node to come back, on a busy machine.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -31,7 +31,7 @@ on-failure: notify
 
 /// When each node booted, in seconds since 1970.
 fn boot_times(stage: &E2eContext) -> Vec<u64> {
-    stage.in_ops(async || {
+    stage.run_on_defib_host(async || {
         let mut times = Vec::new();
         for node in LabNode::CONTROL_PLANES {
             times.push(machine_metrics(stage, node).await.boot_time_s);
@@ -42,22 +42,27 @@ fn boot_times(stage: &E2eContext) -> Vec<u64> {
 
 /// The reboot calls that a node has received, as (mode, role, response).
 fn reboot_calls(stage: &E2eContext, node: LabNode) -> Vec<(String, String, String)> {
-    let calls = stage.lab.call_log(node).unwrap().into_iter().filter(|call| call.rpc == "Reboot");
-    calls.map(|call| (call.argument, call.role, call.result)).collect()
+    let calls = stage.lab.read_talos_calls(node).unwrap().into_iter().filter(|call| call.rpc == "Reboot");
+    calls.map(|call| (call.argument, call.caller_roles, call.grpc_status)).collect()
 }
 
-pub(crate) fn via_rpc(stage: &E2eContext) {
+pub(crate) fn reboots_via_rpc(stage: &E2eContext) {
     let node = LabNode::Cp2;
     let before = boot_times(stage);
     let earlier = reboot_calls(stage, node).len();
-    stage.in_ops(async || {
-        let error =
-            talos_client(stage, node, "reader").reboot(RebootMode::Default, deadline(), TIMEOUT).await.unwrap_err();
+    stage.run_on_defib_host(async || {
+        let error = talos_client(stage, node, "reader")
+            .reboot(RebootMode::Default, talos_call_deadline(), TALOS_CALL_TIMEOUT)
+            .await
+            .unwrap_err();
         assert!(
-            matches!(&error, TalosActionError::Refused(ProbeError::Unknown(UnknownCause::Unauthorized(_)))),
+            matches!(&error, TalosActionError::Refused(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_)))),
             "{error:?}"
         );
-        let actor = talos_client(stage, node, "lab").reboot(RebootMode::Powercycle, deadline(), TIMEOUT).await.unwrap();
+        let actor = talos_client(stage, node, "lab")
+            .reboot(RebootMode::Powercycle, talos_call_deadline(), TALOS_CALL_TIMEOUT)
+            .await
+            .unwrap();
         assert!(!actor.is_empty());
     });
     let received = reboot_calls(stage, node).split_off(earlier);
@@ -65,9 +70,10 @@ pub(crate) fn via_rpc(stage: &E2eContext) {
     assert_eq!(modes_and_roles, [("DEFAULT", "os:reader"), ("POWERCYCLE", "os:operator")]);
     assert!(received[0].2.contains("not authorized") && received[1].2 == "OK", "{received:?}");
     wait_until("the machine has booted and its services run", RECOVERY_TIMEOUT, || {
-        stage.in_ops(async || {
+        stage.run_on_defib_host(async || {
             let talos = talos_client(stage, node, "reader");
-            let (Ok(machine), Ok(services)) = (talos.machine_metrics(TIMEOUT).await, talos.services(TIMEOUT).await)
+            let (Ok(machine), Ok(services)) =
+                (talos.machine_metrics(TALOS_CALL_TIMEOUT).await, talos.services(TALOS_CALL_TIMEOUT).await)
             else {
                 return false;
             };
@@ -76,12 +82,12 @@ pub(crate) fn via_rpc(stage: &E2eContext) {
             machine.boot_time_s > before[1] && ["cri", "etcd", "kubelet"].into_iter().all(is_running)
         })
     });
-    stage.heal();
+    stage.heal_lab();
     let after = boot_times(stage);
     assert_eq!((after[0], after[2]), (before[0], before[2]), "the others went on");
 }
 
-pub(crate) fn via_operator_request(stage: &E2eContext) {
+pub(crate) fn reboots_on_operator_request(stage: &E2eContext) {
     let node = LabNode::Cp3;
     let dir = stage.lab.layout().run_dir().join("e2e-playbooks");
     std::fs::create_dir_all(&dir).unwrap();
@@ -93,16 +99,17 @@ pub(crate) fn via_operator_request(stage: &E2eContext) {
     let changes = stage.mutating_call_count();
 
     let fault: LabFaultKind = "hang-etcd".parse().unwrap();
-    let fault: LabFault = fault.on_node(Some(node)).unwrap();
+    let fault: LabFault = fault.to_fault_on_node(Some(node)).unwrap();
     stage.lab.inject_fault(fault).unwrap();
     // One source of evidence is not enough to take a machine down, and machined checks its etcd every 20 s.
     wait_until("the node's own Talos calls its etcd unhealthy", RECOVERY_TIMEOUT, || {
-        let services = stage.in_ops(async || talos_client(stage, node, "reader").services(TIMEOUT).await);
-        services.is_ok_and(|services| services.etcd().is_some_and(|etcd| etcd.healthy == Some(false)))
+        let services =
+            stage.run_on_defib_host(async || talos_client(stage, node, "reader").services(TALOS_CALL_TIMEOUT).await);
+        services.is_ok_and(|services| services.etcd().is_some_and(|etcd| etcd.is_healthy == Some(false)))
     });
     // A guard blocks while any machine has booted within five minutes; the command then waits.
     let line = "recover --playbook reboot-hung-etcd --node cp3 --yes --confirm cp3 --wait 6m --output json";
-    let output = stage.run(&config, &line.split(' ').collect::<Vec<_>>());
+    let output = stage.run_defib(&config, &line.split(' ').collect::<Vec<_>>());
     let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
     let result: serde_json::Value =

@@ -11,13 +11,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use defib_clusters::client::talos::{ConfigFileCredential, TalosClient};
-use defib_lab::layout::{API_PORT, TALOS_PORT, VIP};
-use defib_lab::{LabNode, provide_reference_clients};
+use defib_lab::layout::{API_SERVER_PORT, TALOS_PORT, VIP};
+use defib_lab::{LabNode, provide_talosctl};
 use defib_transport::credential_cache::CredentialCache;
 use serde_json::{Value, json};
 
 use crate::support::{DEFIB_BIN, E2eContext, TestConfig, wait_until};
-use crate::talos_client::{TIMEOUT, deadline};
+use crate::talos_client::{TALOS_CALL_TIMEOUT, talos_call_deadline};
 
 /// The gRPC service, the method, its request as JSON, and the code and message that a real Talos returns.
 type ExpectedCall = (&'static str, &'static str, Value, &'static str, &'static str);
@@ -26,12 +26,12 @@ type ExpectedCall = (&'static str, &'static str, Value, &'static str, &'static s
 pub(crate) fn call_talos(stage: &E2eContext, context: &str, node: LabNode, calls: &[Value]) -> Vec<Value> {
     let layout = stage.lab.layout();
     let input = json!({
-        "talosconfig": layout.talosconfig(),
+        "talosconfig": layout.talosconfig_file(),
         "context": context,
         "node": node.address().to_string(),
         "calls": calls,
     });
-    let mut command = stage.lab.command_in_ops(&layout.binary("lab-talos")).unwrap();
+    let mut command = stage.lab.command_on_defib_host(&layout.binary_symlink("lab-talos")).unwrap();
     let mut child = command.arg("ask").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input.to_string().as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
@@ -60,7 +60,7 @@ fn assert_calls(stage: &E2eContext, context: &str, node: LabNode, calls: &[Expec
 }
 
 /// Covers every call that the lab's machined serves, except a permitted reset.
-pub(crate) fn every_call(stage: &E2eContext) {
+pub(crate) fn talos_client_decodes_every_call(stage: &E2eContext) {
     const MACHINE: &str = "machine.MachineService";
     const STATE: &str = "cosi.resource.State";
     let empty = || json!({});
@@ -124,7 +124,7 @@ pub(crate) fn every_call(stage: &E2eContext) {
     assert_reboot_changes_boot_time(stage);
 }
 
-/// Checks a few fields of the responses in [`every_call`].
+/// Checks a few fields of the responses in [`talos_client_decodes_every_call`].
 fn assert_response_contents(responses: &[Value]) {
     let response_to =
         |call: &str| responses.iter().find(|response| response["method"].as_str().unwrap().ends_with(call)).unwrap();
@@ -152,16 +152,15 @@ fn assert_reboot_changes_boot_time(stage: &E2eContext) {
 fn talosctl(stage: &E2eContext, arguments: &[&str]) -> Output {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     // `make test-lab` has built it, but these tests may also be run alone.
-    let binary =
-        BINARY.get_or_init(|| provide_reference_clients(&|line| eprintln!("lab: {line}")).unwrap().remove(0).path);
-    let mut command = stage.lab.command_in_ops(binary).unwrap();
+    let binary = BINARY.get_or_init(|| provide_talosctl(&|line| eprintln!("lab: {line}")).unwrap().remove(0).path);
+    let mut command = stage.lab.command_on_defib_host(binary).unwrap();
     command.args(arguments).stdin(Stdio::null()).output().unwrap()
 }
 
 /// Runs common `talosctl` commands against one node, and checks a word of each output.
 pub(crate) fn talosctl_commands(stage: &E2eContext) {
     let address = LabNode::Cp2.address().to_string();
-    let talosconfig = stage.lab.layout().talosconfig().display().to_string();
+    let talosconfig = stage.lab.layout().talosconfig_file().display().to_string();
     let table: [(&[&str], &str); 14] = [
         (&["version"], "v1.13"),
         (&["services"], "kubelet"),
@@ -194,7 +193,7 @@ pub(crate) fn talosctl_commands(stage: &E2eContext) {
 /// Waits until every probe through Talos succeeds; on a busy machine one may time out at first.
 pub(crate) fn await_talos_probes(stage: &E2eContext, config: &TestConfig) {
     wait_until("every question through Talos is answered", Duration::from_secs(60), || {
-        let (_, report) = stage.check(config);
+        let (_, report) = stage.run_check_json(config);
         let talos = |probe: &&Value| probe["kind"].as_str().is_some_and(|kind| kind.starts_with("talos."));
         let mut probes = report["probes"].as_array().into_iter().flatten().filter(talos).peekable();
         probes.peek().is_some() && probes.all(|probe| probe["outcome"] == "healthy")
@@ -202,7 +201,7 @@ pub(crate) fn await_talos_probes(stage: &E2eContext, config: &TestConfig) {
 }
 
 /// A cluster's initial talosconfig, as generated, is enough for `init`, `check` and a restart.
-pub(crate) fn first_talosconfig(stage: &E2eContext) {
+pub(crate) fn initial_talosconfig_suffices(stage: &E2eContext) {
     let layout = stage.lab.layout();
     let path = |name: &str| layout.run_dir().join(format!("e2e-first-{name}"));
     let talosconfig = path("talosconfig");
@@ -212,8 +211,8 @@ pub(crate) fn first_talosconfig(stage: &E2eContext) {
         let combined = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
         (output.status.code().unwrap(), combined)
     };
-    let secrets = text(layout.pki().join("secrets.yaml"));
-    let api = format!("https://{VIP}:{API_PORT}");
+    let secrets = text(layout.pki_dir().join("secrets.yaml"));
+    let api = format!("https://{VIP}:{API_SERVER_PORT}");
     let file = text(talosconfig.clone());
     let gen_args =
         ["gen", "config", "lab", &api, "--with-secrets", &secrets, "-t", "talosconfig", "-o", &file, "--force"];
@@ -224,7 +223,7 @@ pub(crate) fn first_talosconfig(stage: &E2eContext) {
     let (code, combined) = code_and_output(talosctl(stage, &endpoints));
     assert_eq!(code, 0, "{combined}");
 
-    let mut init = stage.lab.command_in_ops(DEFIB_BIN.as_ref()).unwrap();
+    let mut init = stage.lab.command_on_defib_host(DEFIB_BIN.as_ref()).unwrap();
     init.args(["init", "--force", "--talosconfig", &file, "--output"]).arg(&written);
     let (code, combined) = code_and_output(init.output().unwrap());
     assert!(code == 0 && !combined.contains("guess"), "{combined}");
@@ -233,14 +232,14 @@ pub(crate) fn first_talosconfig(stage: &E2eContext) {
         assert!(generated.contains(&format!("{{ name: \"{node}\", address: \"{}\" }}", node.address())), "{generated}");
     }
 
-    let config = TestConfig { file: written, journal: path("journal") };
+    let config = TestConfig { config_file: written, journal_dir: path("journal") };
     await_talos_probes(stage, &config);
 
-    stage.in_ops(async || {
-        let source = defib_config::TalosCredential { talosconfig, context: None };
+    stage.run_on_defib_host(async || {
+        let source = defib_config::TalosCredential { talosconfig_file: talosconfig, context: None };
         let address = SocketAddr::from((LabNode::Cp1.address(), TALOS_PORT));
         let talos = TalosClient::new(Arc::new(CredentialCache::new(ConfigFileCredential::new(&source))), address);
-        let message = talos.restart_service("kubelet", deadline(), TIMEOUT * 3).await.unwrap();
+        let message = talos.restart_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT * 3).await.unwrap();
         assert_eq!(message, "Service \"kubelet\" restarted");
     });
 }

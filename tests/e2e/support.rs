@@ -1,4 +1,4 @@
-//! Test support: a case's lab, running defib on its ops host, and waiting for conditions.
+//! Test support: a case's lab, running defib on its defib host, and waiting for conditions.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -17,14 +17,14 @@ pub(crate) struct E2eContext {
 
 impl E2eContext {
     /// Heals the lab, so that it serves and nothing in it is broken.
-    pub(crate) fn heal(&self) {
+    pub(crate) fn heal_lab(&self) {
         self.lab.heal().expect("the lab heals");
     }
 
     /// Writes a copy of the lab's configuration, with its own journal and these replacements.
     pub(crate) fn write_config(&self, name: &str, edits: &[(&str, &str)]) -> TestConfig {
         let layout = self.lab.layout();
-        let mut text = std::fs::read_to_string(layout.config()).unwrap();
+        let mut text = std::fs::read_to_string(layout.observe_config_file()).unwrap();
         let journal = layout.run_dir().join(format!("e2e-{name}"));
         let _ = std::fs::remove_dir_all(&journal);
         let _ = std::fs::remove_file(journal.with_extension("mark"));
@@ -32,26 +32,26 @@ impl E2eContext {
             assert!(text.contains(from), "the lab's configuration has no {from:?}:\n{text}");
             text = text.replace(from, to);
         }
-        let file = layout.config().with_file_name(format!("e2e-{name}.yaml"));
+        let file = layout.observe_config_file().with_file_name(format!("e2e-{name}.yaml"));
         std::fs::write(&file, text).unwrap();
         let journal = file.with_file_name(format!("e2e-{name}"));
-        TestConfig { file, journal }
+        TestConfig { config_file: file, journal_dir: journal }
     }
 
-    /// Builds a defib command that runs on the ops host.
+    /// Builds a defib command that runs on the defib host.
     pub(crate) fn defib_command(&self, config: &TestConfig, arguments: &[&str]) -> Command {
-        let mut command = self.lab.command_in_ops(Path::new(DEFIB_BIN)).unwrap();
-        command.args(["--config".as_ref(), config.file.as_os_str()]).args(arguments);
+        let mut command = self.lab.command_on_defib_host(Path::new(DEFIB_BIN)).unwrap();
+        command.args(["--config".as_ref(), config.config_file.as_os_str()]).args(arguments);
         command
     }
 
-    pub(crate) fn run(&self, config: &TestConfig, arguments: &[&str]) -> Output {
+    pub(crate) fn run_defib(&self, config: &TestConfig, arguments: &[&str]) -> Output {
         self.defib_command(config, arguments).output().unwrap()
     }
 
     /// `check --output json`: the exit code and the first report.
-    pub(crate) fn check(&self, config: &TestConfig) -> (i32, serde_json::Value) {
-        let output = self.run(config, &["check", "--output", "json"]);
+    pub(crate) fn run_check_json(&self, config: &TestConfig) -> (i32, serde_json::Value) {
+        let output = self.run_defib(config, &["check", "--output", "json"]);
         let stdout = String::from_utf8_lossy(&output.stdout);
         let stderr = String::from_utf8_lossy(&output.stderr);
         let reports: serde_json::Value =
@@ -60,26 +60,26 @@ impl E2eContext {
     }
 
     /// Returns `status --output json` for the first cluster; null while there is none.
-    pub(crate) fn status(&self, config: &TestConfig) -> serde_json::Value {
-        let stdout = self.run(config, &["status", "--output", "json"]).stdout;
+    pub(crate) fn run_status_json(&self, config: &TestConfig) -> serde_json::Value {
+        let stdout = self.run_defib(config, &["status", "--output", "json"]).stdout;
         serde_json::from_slice::<serde_json::Value>(&stdout).unwrap_or_default()["clusters"][0].clone()
     }
 
     pub(crate) fn spawn_daemon(&self, config: &TestConfig) -> DaemonProcess {
         let child =
             self.defib_command(config, &["run"]).stdout(Stdio::null()).stderr(Stdio::inherit()).spawn().unwrap();
-        DaemonProcess { child, journal: config.journal.clone() }
+        DaemonProcess { child, journal: config.journal_dir.clone() }
     }
 
     /// Counts the mutating calls to all machineds since the lab came up.
     pub(crate) fn mutating_call_count(&self) -> usize {
-        let calls = |node| self.lab.call_log(node).unwrap().into_iter().filter(|call| call.mutating).count();
+        let calls = |node| self.lab.read_talos_calls(node).unwrap().into_iter().filter(|call| call.is_mutating).count();
         LabNode::CONTROL_PLANES.into_iter().map(calls).sum()
     }
 
-    /// Runs `work` in the network namespace of the ops host, on its own thread.
-    pub(crate) fn in_ops<T: Send>(&self, work: impl AsyncFnOnce() -> T + Send) -> T {
-        let namespace = self.lab.layout().namespace(defib_lab::LabNamespace::Ops);
+    /// Runs `work` in the network namespace of the defib host, on its own thread.
+    pub(crate) fn run_on_defib_host<T: Send>(&self, work: impl AsyncFnOnce() -> T + Send) -> T {
+        let namespace = self.lab.layout().namespace_file(defib_lab::LabNamespace::DefibHost);
         std::thread::scope(|scope| {
             let thread = scope.spawn(move || {
                 let file = std::fs::File::open(&namespace).unwrap();
@@ -93,8 +93,8 @@ impl E2eContext {
 }
 
 pub(crate) struct TestConfig {
-    pub(crate) file: PathBuf,
-    pub(crate) journal: PathBuf,
+    pub(crate) config_file: PathBuf,
+    pub(crate) journal_dir: PathBuf,
 }
 
 /// A daemon; killed when dropped, so that a failed test leaves none.
@@ -105,33 +105,35 @@ pub(crate) struct DaemonProcess {
 
 impl DaemonProcess {
     /// The newest records of a kind, newest first; empty while there is no journal.
-    pub(crate) fn records(&self, kind: &str) -> Vec<RecordRow> {
+    pub(crate) fn journal_records(&self, kind: &str) -> Vec<RecordRow> {
         let read = || JournalReader::open(&self.journal)?.recent_records(1000, None, &[kind]);
         read().map(|page| page.rows).unwrap_or_default()
     }
 
-    pub(crate) fn intent_count(&self) -> usize {
-        JournalReader::open(&self.journal).unwrap().intents(1000).unwrap().rows.len()
+    pub(crate) fn journal_intent_count(&self) -> usize {
+        JournalReader::open(&self.journal).unwrap().recent_intents(1000).unwrap().rows.len()
     }
 
     /// Whether the finding was `raised` or `cleared` (see `change`) at least once.
     pub(crate) fn has_finding_change(&self, finding: &str, change: &str) -> bool {
-        self.records("finding").iter().any(|row| row.json["finding"] == finding && row.json["change"] == change)
+        self.journal_records("finding")
+            .iter()
+            .any(|row| row.raw_body["finding"] == finding && row.raw_body["change"] == change)
     }
 
     /// Like `has_finding_change`, for one node.
     pub(crate) fn has_node_finding_change(&self, finding: &str, node: &str, change: &str) -> bool {
-        self.records("finding")
+        self.journal_records("finding")
             .iter()
-            .map(|row| &row.json)
+            .map(|row| &row.raw_body)
             .any(|body| body["finding"] == finding && body["scope"] == node && body["change"] == change)
     }
 
     /// Returns the latest change of a node's finding: `raised`, `cleared`, or empty if the journal has none.
-    pub(crate) fn last_change(&self, finding: &str, node: &str) -> String {
-        let rows = self.records("finding");
+    pub(crate) fn last_node_finding_change(&self, finding: &str, node: &str) -> String {
+        let rows = self.journal_records("finding");
         let is_match = |body: &&serde_json::Value| body["finding"] == finding && body["scope"] == node;
-        let changes = rows.iter().map(|row| &row.json).filter(is_match).filter_map(|body| body["change"].as_str());
+        let changes = rows.iter().map(|row| &row.raw_body).filter(is_match).filter_map(|body| body["change"].as_str());
         changes.into_iter().find(|change| ["raised", "cleared"].contains(change)).unwrap_or_default().to_owned()
     }
 

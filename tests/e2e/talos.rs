@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use defib_lab::{LabComponent, LabFault, LabNode, status};
 
-use crate::healthy::assert_stays_healthy;
+use crate::healthy_cluster::assert_stays_healthy;
 use crate::support::{DaemonProcess, E2eContext, TestConfig, wait_until};
 use crate::{playbooks, printed_commands, talos_client};
 
@@ -17,7 +17,7 @@ const MAX_CALLS_PER_MINUTE: usize = 20;
 /// The configuration edit that makes defib receive logs on every address of its host.
 const RECEIVE_LOGS: (&str, &str) = ("\nclusters:", "\nlogs: { listen: \"0.0.0.0:6050\" }\nclusters:");
 
-pub(crate) fn real_nodes(stage: &E2eContext) {
+pub(crate) fn repairs_real_nodes(stage: &E2eContext) {
     let layers = [("machine", "✓ ok"), ("etcd", "✓ ok"), ("apiserver", "✓ ok")];
     let config = stage.write_config("real-talos", &[RECEIVE_LOGS]);
     apply_log_patch(stage, &config);
@@ -32,7 +32,7 @@ pub(crate) fn real_nodes(stage: &E2eContext) {
     });
     assert!(daemon.terminate().success());
     check_worker_queries(stage);
-    printed_commands::on_talos(stage);
+    printed_commands::run_on_talos(stage);
     talos_client::watch_reports_exited_container(stage);
     check_vip_leaves_dead_apiserver(stage);
     playbooks::start_kubelet_with_talosconfig_only(stage);
@@ -46,20 +46,20 @@ fn check_worker_queries(stage: &E2eContext) {
         serde_json::from_str::<serde_json::Value>(&record).unwrap()["metadata"]["version"].as_u64()
     };
     let before = by_talosctl();
-    let version = stage.in_ops(async || {
+    let version = stage.run_on_defib_host(async || {
         let talos =
-            talos_client::talos_client(stage, LabNode::Cp1, "reader").proxying_to(LabNode::Cp3.address().into());
-        assert_eq!(talos.identity(talos_client::TIMEOUT).await.unwrap().host_name, "cp3");
-        let (total, available) = talos.memory(talos_client::TIMEOUT).await.unwrap();
+            talos_client::talos_client(stage, LabNode::Cp1, "reader").with_proxy_target(LabNode::Cp3.address().into());
+        assert_eq!(talos.machine_identity(talos_client::TALOS_CALL_TIMEOUT).await.unwrap().host_name, "cp3");
+        let (total, available) = talos.total_and_available_memory(talos_client::TALOS_CALL_TIMEOUT).await.unwrap();
         assert!(0 < available && available < total, "{available} of {total}");
-        assert!(talos.boot_time(talos_client::TIMEOUT).await.unwrap() > 0);
-        talos.node_status_version("cp3", talos_client::TIMEOUT).await.unwrap()
+        assert!(talos.boot_time_unix_s(talos_client::TALOS_CALL_TIMEOUT).await.unwrap() > 0);
+        talos.node_status_version("cp3", talos_client::TALOS_CALL_TIMEOUT).await.unwrap()
     });
     assert!(before.is_some() && (before..=by_talosctl()).contains(&version), "{before:?}, {version:?}");
 }
 
 fn stdout_of(stage: &E2eContext, config: &TestConfig, arguments: &[&str]) -> String {
-    String::from_utf8(stage.run(config, arguments).stdout).unwrap()
+    String::from_utf8(stage.run_defib(config, arguments).stdout).unwrap()
 }
 
 /// Runs the command that `defib audit` prints in a shell, with the administrator's talosconfig.
@@ -67,13 +67,13 @@ fn apply_log_patch(stage: &E2eContext, config: &TestConfig) {
     let audit = stdout_of(stage, config, &["audit"]);
     let layout = stage.lab.layout();
     let line = audit.lines().find(|line| line.contains("KmsgLogConfig")).unwrap_or_else(|| panic!("{audit}"));
-    let mut shell = stage.lab.command_in_ops(Path::new("/bin/bash")).unwrap();
+    let mut shell = stage.lab.command_on_defib_host(Path::new("/bin/bash")).unwrap();
     shell.args(["-c", &format!("{line} --context admin")]);
-    shell.env("PATH", format!("{}:/usr/bin:/bin", layout.binary("").display()));
-    let output = shell.env("TALOSCONFIG", layout.talosconfig()).env("HOME", layout.run_dir()).output().unwrap();
+    shell.env("PATH", format!("{}:/usr/bin:/bin", layout.binary_symlink("").display()));
+    let output = shell.env("TALOSCONFIG", layout.talosconfig_file()).env("HOME", layout.run_dir()).output().unwrap();
     assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     // defib detects a new configuration by this line. In a container it goes to the console, not to the kernel log.
-    let console = std::fs::read_to_string(layout.log(LabNode::Cp1, LabComponent::Machined)).unwrap();
+    let console = std::fs::read_to_string(layout.component_log_file(LabNode::Cp1, LabComponent::Machined)).unwrap();
     assert!(console.contains(" apply config request: mode "), "{console}");
 }
 
@@ -112,7 +112,7 @@ fn fewest_calls(stage: &E2eContext, node: LabNode) -> Option<usize> {
 
 /// Returns the node that holds the VIP; `None` while it moves.
 fn vip_holder(stage: &E2eContext) -> Option<LabNode> {
-    let holders = status::collect(&stage.lab).unwrap().vip_holders;
+    let holders = status::collect_lab_status(&stage.lab).unwrap().vip_holders;
     holders.first().filter(|_| holders.len() == 1).and_then(|name| name.parse().ok())
 }
 
@@ -122,7 +122,7 @@ fn check_vip_leaves_dead_apiserver(stage: &E2eContext) {
     let edits = [("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm: [release-vip]"), RECEIVE_LOGS];
     let config = stage.write_config("release-vip", &edits);
     let mut daemon = stage.spawn_daemon(&config);
-    wait_until("the daemon watches", TIMEOUT, || !daemon.records("start").is_empty());
+    wait_until("the daemon watches", TIMEOUT, || !daemon.journal_records("start").is_empty());
     let first = vip_holder(stage).expect("a node holds the VIP");
     wait_until("the VIP has left the node whose API server ends at each start", TIMEOUT, || {
         // Kill the API server as soon as it runs. Between two starts there is none to kill.
@@ -132,13 +132,16 @@ fn check_vip_leaves_dead_apiserver(stage: &E2eContext) {
         vip_holder(stage).is_some_and(|current| current != first)
     });
     wait_until("the repair is proven", TIMEOUT, || {
-        daemon.records("run").iter().any(|row| row.json["state"] == "recovered")
+        daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
     });
-    assert_eq!(status::collect(&stage.lab).unwrap().vip, "200");
-    let decisions = daemon.records("decision");
+    assert_eq!(status::collect_lab_status(&stage.lab).unwrap().vip_readyz_result, "200");
+    let decisions = daemon.journal_records("decision");
     let [decision] = decisions.as_slice() else { panic!("{decisions:?}") };
-    assert_eq!((&decision.json["playbook"], &decision.json["node"]), (&"release-vip".into(), &first.name().into()));
-    assert_eq!(daemon.intent_count(), 1);
+    assert_eq!(
+        (&decision.raw_body["playbook"], &decision.raw_body["node"]),
+        (&"release-vip".into(), &first.name().into())
+    );
+    assert_eq!(daemon.journal_intent_count(), 1);
     assert!(daemon.terminate().success());
     let report = stdout_of(stage, &config, &["report"]);
     let logged = report.split_once("## What the machines logged").map_or("", |(_, rest)| rest);
@@ -151,7 +154,7 @@ fn check_vip_leaves_dead_apiserver(stage: &E2eContext) {
 
 fn await_all_ready(stage: &E2eContext) {
     wait_until("every API server is ready", TIMEOUT, || {
-        status::collect(&stage.lab).unwrap().nodes.iter().all(|node| node.readyz == "200")
+        status::collect_lab_status(&stage.lab).unwrap().nodes.iter().all(|node| node.readyz_result == "200")
     });
 }
 
@@ -159,8 +162,9 @@ fn await_all_ready(stage: &E2eContext) {
 pub(crate) fn long_drills(stage: &E2eContext) {
     let playbooks = stage.lab.layout().run_dir().join("e2e-long-drills-playbooks");
     std::fs::create_dir_all(&playbooks).unwrap();
-    let shorter_wait =
-        defib_config::playbook::builtin_text("restart-kubelet").unwrap().replace("pod-settled: 5m", "pod-settled: 20s");
+    let shorter_wait = defib_config::playbook::builtin_playbook_yaml("restart-kubelet")
+        .unwrap()
+        .replace("pod-settled: 5m", "pod-settled: 20s");
     std::fs::write(playbooks.join("restart-kubelet.yaml"), shorter_wait).unwrap();
     let edits = [
         ("mode: observe", "mode: act\nplaybooks: e2e-long-drills-playbooks"),
@@ -168,7 +172,7 @@ pub(crate) fn long_drills(stage: &E2eContext) {
     ];
     let config = stage.write_config("long-drills", &edits);
     let mut daemon = stage.spawn_daemon(&config);
-    wait_until("the cluster is well", TIMEOUT, || stage.status(&config)["state"] == "well");
+    wait_until("the cluster is well", TIMEOUT, || stage.run_status_json(&config)["state"] == "well");
     drill_all_in_back_off(stage, &config, &daemon);
     drill_two_nodes_shut_down(stage, &config, &daemon);
     drill_kubelet_fails_at_boot(stage, &config);
@@ -177,7 +181,7 @@ pub(crate) fn long_drills(stage: &E2eContext) {
 
 /// Every API server is killed at each start. Then a restart of a kubelet brings one back, and the VIP is elsewhere.
 fn drill_all_in_back_off(stage: &E2eContext, config: &TestConfig, daemon: &DaemonProcess) {
-    assert!(stage.run(config, &["pause", "--reason", "drill"]).status.success());
+    assert!(stage.run_defib(config, &["pause", "--reason", "drill"]).status.success());
     wait_until("every kubelet waits for minutes", TIMEOUT * 2, || {
         let is_backing_off = |node| {
             // Between two starts there is no API server to kill.
@@ -187,32 +191,36 @@ fn drill_all_in_back_off(stage: &E2eContext, config: &TestConfig, daemon: &Daemo
         };
         LabNode::CONTROL_PLANES.map(is_backing_off) == [true; 3]
     });
-    wait_until("the exit code is quoted", TIMEOUT, || stage.status(config).to_string().contains("exit code 137"));
-    assert!(stage.run(config, &["resume"]).status.success());
-    wait_until("people reach the API", TIMEOUT, || {
-        let status = stage.status(config).to_string();
-        assert!(!status.contains("credential was refused"), "{status}");
-        daemon.records("run").iter().any(|row| row.json["state"] == "recovered")
+    wait_until("the exit code is quoted", TIMEOUT, || {
+        stage.run_status_json(config).to_string().contains("exit code 137")
     });
-    assert_eq!(status::collect(&stage.lab).unwrap().vip, "200");
+    assert!(stage.run_defib(config, &["resume"]).status.success());
+    wait_until("people reach the API", TIMEOUT, || {
+        let status = stage.run_status_json(config).to_string();
+        assert!(!status.contains("credential was refused"), "{status}");
+        daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
+    });
+    assert_eq!(status::collect_lab_status(&stage.lab).unwrap().vip_readyz_result, "200");
     // Talos decides how many broken nodes get the VIP first.
-    let runs = daemon.records("run");
-    assert!(runs[1..].iter().all(|row| row.json["state"] == "helped"), "{runs:#?}");
+    let runs = daemon.journal_records("run");
+    assert!(runs[1..].iter().all(|row| row.raw_body["state"] == "helped"), "{runs:#?}");
     assert!(!daemon.has_finding_change("node-leases-stopped", "raised"));
 }
 
 /// Minutes after a repair, somebody shuts the two other nodes down, and starts them again.
 fn drill_two_nodes_shut_down(stage: &E2eContext, config: &TestConfig, daemon: &DaemonProcess) {
-    let repaired = daemon.records("decision")[0].json["node"].clone();
+    let repaired = daemon.journal_records("decision")[0].raw_body["node"].clone();
     let others = || LabNode::CONTROL_PLANES.into_iter().filter(|node| repaired != node.name());
-    others().for_each(|node| stage.lab.shut_down_talos(node).unwrap());
-    wait_until("both are off", TIMEOUT, || !others().any(|node| stage.lab.is_running(node, LabComponent::Machined)));
-    let report = stage.check(config).1;
+    others().for_each(|node| stage.lab.shut_down_talos_node(node).unwrap());
+    wait_until("both are off", TIMEOUT, || {
+        !others().any(|node| stage.lab.is_component_running(node, LabComponent::Machined))
+    });
+    let report = stage.run_check_json(config).1;
     assert!(report["findings"].to_string().contains("\"finding\":\"etcd-quorum-lost\""), "{report:#}");
-    others().for_each(|node| stage.lab.start_talos(node).unwrap());
+    others().for_each(|node| stage.lab.start_talos_node(node).unwrap());
     await_all_ready(stage);
     assert!(daemon.has_finding_change("etcd-quorum-lost", "cleared"));
-    assert!(daemon.records("harm").is_empty(), "{:#?}", daemon.records("harm"));
+    assert!(daemon.journal_records("harm").is_empty(), "{:#?}", daemon.journal_records("harm"));
 }
 
 /// Talos gives up on a kubelet whose image it cannot pull, and the machine stays in the stage `booting`.
@@ -220,15 +228,17 @@ fn drill_kubelet_fails_at_boot(stage: &E2eContext, config: &TestConfig) {
     let talosctl = |args: &[&str]| stage.lab.talosctl(LabNode::Cp3, args).unwrap_or_default();
     let patch = r#"{"machine":{"kubelet":{"image":"lab.test/missing:v1.34.4"}}}"#;
     stage.lab.talosctl(LabNode::Cp3, &["patch", "mc", "--mode", "staged", "-p", patch]).unwrap();
-    stage.lab.shut_down_talos(LabNode::Cp3).unwrap();
-    wait_until("it is off", TIMEOUT, || !stage.lab.is_running(LabNode::Cp3, LabComponent::Machined));
-    stage.lab.start_talos(LabNode::Cp3).unwrap();
+    stage.lab.shut_down_talos_node(LabNode::Cp3).unwrap();
+    wait_until("it is off", TIMEOUT, || !stage.lab.is_component_running(LabNode::Cp3, LabComponent::Machined));
+    stage.lab.start_talos_node(LabNode::Cp3).unwrap();
     wait_until("Talos has given up", TIMEOUT * 2, || talosctl(&["service", "kubelet"]).contains("[Failed]"));
-    wait_until("the reason is quoted", TIMEOUT, || stage.status(config).to_string().contains("failed to pull image"));
+    wait_until("the reason is quoted", TIMEOUT, || {
+        stage.run_status_json(config).to_string().contains("failed to pull image")
+    });
     assert!(talosctl(&["get", "machinestatus"]).contains("booting"));
     wait_until("no guard blocks its start", TIMEOUT, || {
-        let plan =
-            stage.run(config, &["recover", "--playbook", "start-kubelet", "--waive-for", "--dry-run", "-o", "json"]);
+        let plan = stage
+            .run_defib(config, &["recover", "--playbook", "start-kubelet", "--waive-for", "--dry-run", "-o", "json"]);
         plan.status.success()
             && serde_json::from_slice::<serde_json::Value>(&plan.stdout).unwrap()["plan"]["node"] == "cp3"
     });

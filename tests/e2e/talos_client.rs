@@ -8,7 +8,7 @@ use defib_clusters::client::talos::{ConfigFileCredential, TalosActionError, Talo
 use defib_clusters::observe::{ClusterObserver, scheduler};
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{
-    CONTROLLER_MANAGER, ProbeData, ProbeFailure, ProbeOutcome, ProbePath, TimeoutStage as Phase, UnknownCause,
+    CONTROLLER_MANAGER_POD_NAME, ProbeData, ProbeFailure, ProbeOutcome, ProbePath, TimeoutStage as Phase, UnknownCause,
 };
 use defib_lab::layout::TALOS_PORT;
 use defib_lab::{LabComponent, LabFault, LabNode};
@@ -19,15 +19,15 @@ use nix::sys::signal::Signal;
 
 use crate::support::{E2eContext, wait_until};
 
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const TALOS_CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) fn deadline() -> tokio::time::Instant {
-    tokio::time::Instant::now() + TIMEOUT
+pub(crate) fn talos_call_deadline() -> tokio::time::Instant {
+    tokio::time::Instant::now() + TALOS_CALL_TIMEOUT
 }
 
 pub(crate) fn talos_client(stage: &E2eContext, node: LabNode, context: &str) -> TalosClient {
     let source = defib_config::TalosCredential {
-        talosconfig: stage.lab.layout().talosconfig(),
+        talosconfig_file: stage.lab.layout().talosconfig_file(),
         context: Some(context.to_owned()),
     };
     TalosClient::new(
@@ -37,51 +37,54 @@ pub(crate) fn talos_client(stage: &E2eContext, node: LabNode, context: &str) -> 
 }
 
 pub(crate) fn reads_node_state(stage: &E2eContext) {
-    stage.in_ops(async || {
+    stage.run_on_defib_host(async || {
         let talos = talos_client(stage, LabNode::Cp1, "reader");
-        let services = talos.services(TIMEOUT).await.unwrap();
-        assert!(services.version.starts_with('v'), "{services:?}");
+        let services = talos.services(TALOS_CALL_TIMEOUT).await.unwrap();
+        assert!(services.os_version.starts_with('v'), "{services:?}");
         for id in ["apid", "containerd", "cri", "etcd", "kubelet"] {
             assert!(
                 services.services.iter().any(|service| service.id == id && service.is_running()),
                 "{id}: {services:?}"
             );
         }
-        let containers = talos.containers(TIMEOUT).await.unwrap();
+        let containers = talos.kube_system_containers(TALOS_CALL_TIMEOUT).await.unwrap();
         let apiserver =
-            containers.iter().find(|container| container.name == "kube-apiserver" && container.running).unwrap();
+            containers.iter().find(|container| container.name == "kube-apiserver" && container.is_running).unwrap();
         assert_eq!(apiserver.pod, "kube-system/kube-apiserver-cp1");
         assert!(!apiserver.pod_uid.is_empty() && apiserver.id.len() == 64, "{apiserver:?}");
-        let etcd = talos.etcd_status(TIMEOUT).await.unwrap();
-        assert!(etcd.leader != 0 && etcd.member_id != 0 && etcd.index >= etcd.applied_index, "{etcd:?}");
+        let etcd = talos.etcd_status(TALOS_CALL_TIMEOUT).await.unwrap();
+        assert!(etcd.leader_id != 0 && etcd.member_id != 0 && etcd.raft_index >= etcd.raft_applied_index, "{etcd:?}");
     });
 }
 
 pub(crate) fn reader_may_not_restart(stage: &E2eContext) {
     let before = stage.mutating_call_count();
-    stage.in_ops(async || {
+    stage.run_on_defib_host(async || {
         let error = talos_client(stage, LabNode::Cp1, "reader")
-            .restart_service("kubelet", deadline(), TIMEOUT)
+            .restart_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT)
             .await
             .unwrap_err();
         assert!(
-            matches!(&error, TalosActionError::Refused(ProbeError::Unknown(UnknownCause::Unauthorized(_)))),
+            matches!(&error, TalosActionError::Refused(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_)))),
             "{error:?}"
         );
     });
-    let calls = stage.lab.call_log(LabNode::Cp1).unwrap();
+    let calls = stage.lab.read_talos_calls(LabNode::Cp1).unwrap();
     let denied = calls.iter().rfind(|call| call.rpc == "ServiceRestart").unwrap();
-    assert!(denied.result.contains("not authorized") && denied.role == "os:reader", "{denied:?}");
+    assert!(denied.grpc_status.contains("not authorized") && denied.caller_roles == "os:reader", "{denied:?}");
     assert!(stage.mutating_call_count() <= before + 1);
 }
 
 pub(crate) fn etcd_is_not_restarted(stage: &E2eContext) {
-    stage.in_ops(async || {
-        let error =
-            talos_client(stage, LabNode::Cp1, "lab").restart_service("etcd", deadline(), TIMEOUT).await.unwrap_err();
+    stage.run_on_defib_host(async || {
+        let error = talos_client(stage, LabNode::Cp1, "lab")
+            .restart_service("etcd", talos_call_deadline(), TALOS_CALL_TIMEOUT)
+            .await
+            .unwrap_err();
         // Talos returns the code Unknown, as for a restart that failed halfway. Only the text proves that nothing was
         // done.
-        let TalosActionError::Refused(ProbeError::Failed(ProbeFailure::Status { detail, .. })) = &error else {
+        let TalosActionError::Refused(ProbeError::ServerFailed(ProbeFailure::ErrorStatus { detail, .. })) = &error
+        else {
             panic!("{error:?}");
         };
         assert!(detail.contains(r#"service "etcd" doesn't support restart operation via API"#), "{detail}");
@@ -89,7 +92,7 @@ pub(crate) fn etcd_is_not_restarted(stage: &E2eContext) {
 }
 
 pub(crate) fn rejects_foreign_certificate(stage: &E2eContext) {
-    let before = stage.lab.call_log(LabNode::Cp1).unwrap().len();
+    let before = stage.lab.read_talos_calls(LabNode::Cp1).unwrap().len();
     // A client certificate from another CA: the Kubernetes CA, which Talos does not trust.
     let layout = stage.lab.layout();
     let pem = |path: std::path::PathBuf| std::fs::read(path).unwrap();
@@ -99,36 +102,36 @@ pub(crate) fn rejects_foreign_certificate(stage: &E2eContext) {
     };
     let text = format!(
         "context: lab\ncontexts:\n  lab:\n    endpoints: [192.0.2.1]\n    ca: {}\n    crt: {}\n    key: {}\n",
-        encode(pem(layout.certificate("talos-ca"))),
-        encode(pem(layout.certificate("defib-kubernetes"))),
-        encode(pem(layout.key("defib-kubernetes"))),
+        encode(pem(layout.certificate_file("talos-ca"))),
+        encode(pem(layout.certificate_file("defib-kubernetes"))),
+        encode(pem(layout.key_file("defib-kubernetes"))),
     );
     let file = layout.run_dir().join("e2e-stranger-talosconfig");
     std::fs::write(&file, text).unwrap();
-    stage.in_ops(async || {
-        let source = defib_config::TalosCredential { talosconfig: file, context: None };
+    stage.run_on_defib_host(async || {
+        let source = defib_config::TalosCredential { talosconfig_file: file, context: None };
         let address = SocketAddr::from((LabNode::Cp1.address(), TALOS_PORT));
         let error = TalosClient::new(Arc::new(CredentialCache::new(ConfigFileCredential::new(&source))), address)
-            .services(TIMEOUT)
+            .services(TALOS_CALL_TIMEOUT)
             .await
             .unwrap_err();
         // The alert may be overtaken by the reset of the connection that it ends.
         let refused = matches!(
             &error,
-            ProbeError::Unknown(UnknownCause::Unauthorized(_))
-                | ProbeError::Failed(ProbeFailure::Tls { .. } | ProbeFailure::Reset)
+            ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_))
+                | ProbeError::ServerFailed(ProbeFailure::Tls { .. } | ProbeFailure::ConnectionReset)
         );
         assert!(refused, "{error:?}");
     });
-    assert_eq!(stage.lab.call_log(LabNode::Cp1).unwrap().len(), before, "no call came through");
+    assert_eq!(stage.lab.read_talos_calls(LabNode::Cp1).unwrap().len(), before, "no call came through");
 }
 
-pub(crate) fn kubelet_log(stage: &E2eContext) {
-    stage.in_ops(async || {
+pub(crate) fn reads_kubelet_log(stage: &E2eContext) {
+    stage.run_on_defib_host(async || {
         let talos = talos_client(stage, LabNode::Cp1, "reader");
-        let log = talos.kubelet_log(5, TIMEOUT).await.unwrap();
+        let log = talos.kubelet_log(5, TALOS_CALL_TIMEOUT).await.unwrap();
         assert!((1..=5).contains(&log.lines().count()), "{log}");
-        let longer = talos.kubelet_log(400, TIMEOUT).await.unwrap();
+        let longer = talos.kubelet_log(400, TALOS_CALL_TIMEOUT).await.unwrap();
         assert!(longer.lines().count() <= 400 && longer.len() > log.len());
         assert!(longer.lines().any(|line| line.starts_with("{\"ts\":")), "Talos's kubelet writes JSON: {log}");
     });
@@ -136,7 +139,7 @@ pub(crate) fn kubelet_log(stage: &E2eContext) {
 
 /// Returns the kubelet's service state as Talos reports it.
 async fn kubelet_state(talos: &TalosClient) -> String {
-    let services = talos.services(TIMEOUT).await.unwrap();
+    let services = talos.services(TALOS_CALL_TIMEOUT).await.unwrap();
     services.kubelet().unwrap().state_name.clone()
 }
 
@@ -156,19 +159,19 @@ pub(crate) async fn await_kubelet_state(talos: &TalosClient, state: &str) {
 /// Requests a kubelet restart, and disconnects as soon as `watcher` sees that Talos has begun it.
 pub(crate) async fn restart_and_disconnect(caller: &TalosClient, watcher: &TalosClient) {
     tokio::select! {
-        result = caller.restart_service("kubelet", deadline(), Duration::from_secs(60)) => panic!("its caller heard the end: {result:?}"),
+        result = caller.restart_service("kubelet", talos_call_deadline(), Duration::from_secs(60)) => panic!("its caller heard the end: {result:?}"),
         () = await_kubelet_state(watcher, "Stopping") => {}
     }
 }
 
 /// How many calls of `ServiceRestart` a node has logged. Real and simulated Talos log a call when it has ended.
 fn finished_restart_count(stage: &E2eContext, node: LabNode) -> usize {
-    let is_real_talos = stage.lab.layout().binary("machined").exists();
+    let is_real_talos = stage.lab.layout().binary_symlink("machined").exists();
     if is_real_talos {
         let log = stage.lab.talosctl(node, &["logs", "machined"]).unwrap();
         log.lines().filter(|line| line.contains("/ServiceRestart] ") && line.contains(" unary ")).count()
     } else {
-        stage.lab.call_log(node).unwrap().iter().filter(|call| call.rpc == "ServiceRestart").count()
+        stage.lab.read_talos_calls(node).unwrap().iter().filter(|call| call.rpc == "ServiceRestart").count()
     }
 }
 
@@ -177,8 +180,8 @@ pub(crate) fn leave_kubelet_stopped(stage: &E2eContext, node: LabNode) {
     // A stopped kubelet exits only by SIGKILL, after 10 s, which leaves the caller time to disconnect. A frozen cgroup
     // would not do: runc 1.1 thaws it when it sends SIGTERM.
     let restarts_before = finished_restart_count(stage, node);
-    stage.lab.signal(node, LabComponent::Kubelet, Signal::SIGSTOP).unwrap();
-    stage.in_ops(async || {
+    stage.lab.signal_component(node, LabComponent::Kubelet, Signal::SIGSTOP).unwrap();
+    stage.run_on_defib_host(async || {
         restart_and_disconnect(&talos_client(stage, node, "lab"), &talos_client(stage, node, "lab")).await;
         // Every connection ends with this runtime, as with a process that dies.
     });
@@ -186,16 +189,16 @@ pub(crate) fn leave_kubelet_stopped(stage: &E2eContext, node: LabNode) {
     wait_until("Talos has cancelled the restart", Duration::from_secs(60), || {
         finished_restart_count(stage, node) > restarts_before
     });
-    if let Err(error) = stage.lab.signal(node, LabComponent::Kubelet, Signal::SIGCONT) {
-        assert!(!stage.lab.is_running(node, LabComponent::Kubelet), "{error}");
+    if let Err(error) = stage.lab.signal_component(node, LabComponent::Kubelet, Signal::SIGCONT) {
+        assert!(!stage.lab.is_component_running(node, LabComponent::Kubelet), "{error}");
     }
-    stage.in_ops(async || await_kubelet_state(&talos_client(stage, node, "lab"), "Finished").await);
+    stage.run_on_defib_host(async || await_kubelet_state(&talos_client(stage, node, "lab"), "Finished").await);
 }
 
 /// Talos starts a stopped service again only if the caller of the restart is still connected.
-pub(crate) fn restart_without_its_caller(stage: &E2eContext) {
+pub(crate) fn disconnect_leaves_kubelet_stopped(stage: &E2eContext) {
     leave_kubelet_stopped(stage, LabNode::Cp2);
-    stage.in_ops(async || {
+    stage.run_on_defib_host(async || {
         let talos = talos_client(stage, LabNode::Cp2, "lab");
         tokio::time::sleep(Duration::from_secs(7)).await;
         assert_eq!(
@@ -203,18 +206,18 @@ pub(crate) fn restart_without_its_caller(stage: &E2eContext) {
             "Finished",
             "Talos starts again what ends by itself, after 5 s, and not this"
         );
-        talos.start_service("kubelet", deadline(), TIMEOUT).await.unwrap();
+        talos.start_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT).await.unwrap();
         await_kubelet_state(&talos, "Running").await;
     });
-    let calls = stage.lab.call_log(LabNode::Cp2).unwrap();
+    let calls = stage.lab.read_talos_calls(LabNode::Cp2).unwrap();
     let cancelled = calls.iter().rfind(|call| call.rpc == "ServiceRestart").unwrap();
-    assert!(cancelled.result.starts_with("Cancelled"), "{cancelled:?}");
+    assert!(cancelled.grpc_status.starts_with("Cancelled"), "{cancelled:?}");
 }
 
 /// Queried through Talos, a hung etcd times out, and one without a leader reports that after Talos's own retries.
-pub(crate) fn etcd_through_talos(stage: &E2eContext) {
+pub(crate) fn reports_etcd_failures_through_talos(stage: &E2eContext) {
     let timeout = Duration::from_secs(5);
-    stage.in_ops(async || {
+    stage.run_on_defib_host(async || {
         let members = talos_client(stage, LabNode::Cp1, "reader").etcd_members(timeout).await.unwrap();
         assert_eq!(members.members.len(), 3);
     });
@@ -222,8 +225,8 @@ pub(crate) fn etcd_through_talos(stage: &E2eContext) {
     for fault in hung {
         stage.lab.inject_fault(fault).unwrap();
     }
-    stage.in_ops(async || {
-        let timed_out = ProbeError::Failed(ProbeFailure::Timeout(Phase::Response));
+    stage.run_on_defib_host(async || {
+        let timed_out = ProbeError::ServerFailed(ProbeFailure::Timeout(Phase::Response));
         let hung_node = talos_client(stage, LabNode::Cp2, "reader");
         assert_eq!(hung_node.etcd_status(Duration::from_secs(2)).await, Err(timed_out.clone()));
         assert_eq!(hung_node.etcd_members(Duration::from_secs(2)).await, Err(timed_out));
@@ -232,12 +235,12 @@ pub(crate) fn etcd_through_talos(stage: &E2eContext) {
         let started = std::time::Instant::now();
         loop {
             let error = survivor.etcd_members(timeout).await.unwrap_err();
-            if matches!(&error, ProbeError::Failed(ProbeFailure::Status { code: 2, detail }) if detail == "etcdserver: no leader") {
+            if matches!(&error, ProbeError::ServerFailed(ProbeFailure::ErrorStatus { code: 2, detail }) if detail == "etcdserver: no leader") {
                 break;
             }
             assert!(started.elapsed() < Duration::from_secs(60), "{error:?}");
         }
-        assert_eq!(survivor.etcd_status(timeout).await.unwrap().leader, 0);
+        assert_eq!(survivor.etcd_status(timeout).await.unwrap().leader_id, 0);
     });
     for fault in hung {
         stage.lab.remove_fault(fault).unwrap();
@@ -247,25 +250,25 @@ pub(crate) fn etcd_through_talos(stage: &E2eContext) {
 /// Only the Talos probe shows that a controller manager has exited. Its watch makes defib probe again before the last
 /// result is stale.
 pub(crate) fn watch_reports_exited_container(stage: &E2eContext) {
-    stage.in_ops(async || {
-        let clusters = defib_config::load_config(&stage.lab.layout().config()).unwrap().clusters;
+    stage.run_on_defib_host(async || {
+        let clusters = defib_config::load_config(&stage.lab.layout().observe_config_file()).unwrap().clusters;
         let observer = Arc::new(ClusterObserver::new(&clusters, &[], Clock::start()));
         let (_sender, requests) = tokio::sync::mpsc::channel(1);
         let (out, mut events) = tokio::sync::mpsc::channel(64);
-        tokio::spawn(scheduler::run(observer, requests, out));
+        tokio::spawn(scheduler::run_probe_scheduler(observer, requests, out));
         let detection = async {
             let mut killed = None;
             while let Some(event) = events.recv().await {
-                let EngineEvent::Observed(observation) = event else { continue };
+                let EngineEvent::ProbeCompleted(observation) = event else { continue };
                 let ProbeOutcome::Healthy(ProbeData::NodeContainers(containers)) = &observation.outcome else {
                     continue;
                 };
                 let running = containers
                     .iter()
-                    .find(|container| container.name == CONTROLLER_MANAGER && container.running)
+                    .find(|container| container.name == CONTROLLER_MANAGER_POD_NAME && container.is_running)
                     .cloned();
                 match &killed {
-                    None if observation.path == ProbePath::Watch => {
+                    None if observation.path == ProbePath::TalosWatch => {
                         let node = observation.target.node().unwrap().parse().unwrap();
                         stage.lab.inject_fault(LabFault::Kill(node, LabComponent::KubeControllerManager)).unwrap();
                         killed = Some((observation, running));
@@ -273,10 +276,11 @@ pub(crate) fn watch_reports_exited_container(stage: &E2eContext) {
                     Some((before, previous)) if before.target == observation.target && *previous != running => {
                         println!(
                             "a dead container was seen after {:?}",
-                            observation.finished_at.since(before.finished_at)
+                            observation.finished_at.duration_since(before.finished_at)
                         );
                         return assert!(
-                            Some(observation.sent_at.since(before.sent_at)) < observation.kind.watch_validity(),
+                            Some(observation.sent_at.duration_since(before.sent_at))
+                                < observation.kind.max_age_under_watch(),
                             "{observation:?}"
                         );
                     }

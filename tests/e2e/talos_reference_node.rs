@@ -13,9 +13,9 @@ use serde_json::json;
 
 use crate::reference_clients::await_talos_probes;
 use crate::support::{E2eContext, TestConfig, wait_until};
-use crate::talos_client::{TIMEOUT, await_kubelet_state, deadline, restart_and_disconnect};
+use crate::talos_client::{TALOS_CALL_TIMEOUT, await_kubelet_state, restart_and_disconnect, talos_call_deadline};
 
-/// The stand-in's port on the ops host's loopback address, for which the lab's certificates are valid.
+/// The stand-in's port on the defib host's loopback address, for which the lab's certificates are valid.
 const PORT: u16 = 50_001;
 /// How long the stand-in's kubelet takes to stop.
 const STOP_DURATION: Duration = Duration::from_secs(4);
@@ -28,10 +28,10 @@ struct TalosStandIn {
 impl TalosStandIn {
     fn start(stage: &E2eContext) -> Self {
         let layout = stage.lab.layout();
-        let mut command = stage.lab.command_in_ops(&layout.binary("lab-talos")).unwrap();
+        let mut command = stage.lab.command_on_defib_host(&layout.binary_symlink("lab-talos")).unwrap();
         let mut child = command.arg("stand-in").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let spec = json!({
-            "credentials": layout.pki(),
+            "credentials": layout.pki_dir(),
             "name": "machined-cp1",
             "listen": format!("127.0.0.1:{PORT}"),
             "hostname": "cp1",
@@ -67,7 +67,7 @@ fn write_config(stage: &E2eContext) -> TestConfig {
          talos: {{ talosconfig: talosconfig, context: lab }}\n"
     );
     std::fs::write(&file, text).unwrap();
-    TestConfig { file, journal }
+    TestConfig { config_file: file, journal_dir: journal }
 }
 
 pub(crate) fn is_read_and_restarted(stage: &E2eContext) {
@@ -77,28 +77,30 @@ pub(crate) fn is_read_and_restarted(stage: &E2eContext) {
 
     let daemon = stage.spawn_daemon(&config);
     let source = defib_config::TalosCredential {
-        talosconfig: stage.lab.layout().talosconfig(),
+        talosconfig_file: stage.lab.layout().talosconfig_file(),
         context: Some("lab".to_owned()),
     };
     let talos = || {
         let credential = Arc::new(CredentialCache::new(ConfigFileCredential::new(&source)));
         TalosClient::new(credential, SocketAddr::from(([127, 0, 0, 1], PORT)))
     };
-    stage.in_ops(async || {
-        let response = talos().restart_service("kubelet", deadline(), TIMEOUT).await.unwrap();
+    stage.run_on_defib_host(async || {
+        let response = talos().restart_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT).await.unwrap();
         assert_eq!(response, "Service \"kubelet\" restarted");
     });
     // The caller disconnects while the kubelet stops, so Talos does not start it again.
-    stage.in_ops(async || {
+    stage.run_on_defib_host(async || {
         restart_and_disconnect(&talos(), &talos()).await;
     });
     // A start request before the kubelet has exited has no effect.
-    stage.in_ops(async || await_kubelet_state(&talos(), "Finished").await);
+    stage.run_on_defib_host(async || await_kubelet_state(&talos(), "Finished").await);
     wait_until("a kubelet that was left stopped is found", Duration::from_secs(60), || {
-        daemon.last_change("kubelet-down", "cp1") == "raised"
+        daemon.last_node_finding_change("kubelet-down", "cp1") == "raised"
     });
-    stage.in_ops(async || talos().start_service("kubelet", deadline(), TIMEOUT).await.unwrap());
+    stage.run_on_defib_host(async || {
+        talos().start_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT).await.unwrap()
+    });
     wait_until("it is seen that the kubelet runs again", Duration::from_secs(60), || {
-        daemon.last_change("kubelet-down", "cp1") == "cleared"
+        daemon.last_node_finding_change("kubelet-down", "cp1") == "cleared"
     });
 }

@@ -21,14 +21,14 @@ pub(crate) fn cleans_up_after_killed_up(_: &E2eContext) {
     wait_until("a kubelet runs", Duration::from_secs(60), || kubelet.exists());
     up.kill().unwrap();
     up.wait().unwrap();
-    assert_ne!(leftovers(LAB), Vec::<String>::new(), "there was something to clear away");
+    assert_ne!(leftover_lab_resources(LAB), Vec::<String>::new(), "there was something to clear away");
 
     assert!(lab("down").status().unwrap().success());
-    assert_eq!(leftovers(LAB), Vec::<String>::new(), "after `down` of what was killed");
+    assert_eq!(leftover_lab_resources(LAB), Vec::<String>::new(), "after `down` of what was killed");
 }
 
 /// Lists the files, mounts, cgroups, namespaces and processes of the lab with this `DEFIB_LAB` name.
-pub(crate) fn leftovers(name: &str) -> Vec<String> {
+pub(crate) fn leftover_lab_resources(name: &str) -> Vec<String> {
     let lab = if name.is_empty() { "defib-lab".to_owned() } else { format!("defib-lab-{name}") };
     let run = format!("/run/{lab}/");
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap();

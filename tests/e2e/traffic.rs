@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use defib_lab::LabNode;
 use defib_lab::layout::API_FALLBACK_ADDRESS;
-use defib_lab::traffic::{CONNECTIONS, ClientPool, TrafficFixture};
+use defib_lab::traffic::{ListWatchClientPool, POOL_CONNECTION_COUNT, TrafficFixture};
 
-use crate::daemon::fetch;
+use crate::daemon::http_get;
 use crate::support::{E2eContext, wait_until};
 
 /// The time for the daemon to learn which API servers are ready.
@@ -16,36 +16,37 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of passes per route.
 const PASSES: usize = 2;
 
-pub(crate) fn through_api_fallback(stage: &E2eContext) {
+pub(crate) fn works_through_api_fallback(stage: &E2eContext) {
     let config = stage.write_config("traffic", &[]);
     let mut daemon = stage.spawn_daemon(&config);
     wait_until("the daemon knows that all is well", TIMEOUT, || {
-        stage.run(&config, &["status"]).status.code() == Some(0)
+        stage.run_defib(&config, &["status"]).status.code() == Some(0)
     });
-    stage.in_ops(async || {
-        let fixtures = TrafficFixture::create(stage.lab.layout(), LabNode::Cp1.api_address()).await.unwrap();
+    stage.run_on_defib_host(async || {
+        let fixtures = TrafficFixture::create(stage.lab.layout(), LabNode::Cp1.api_server_address()).await.unwrap();
         let mut client_groups = Vec::new();
-        for address in [SocketAddr::from(API_FALLBACK_ADDRESS), LabNode::Cp1.api_address()] {
-            client_groups.push(ClientPool::connect(&fixtures, address).await.unwrap());
+        for address in [SocketAddr::from(API_FALLBACK_ADDRESS), LabNode::Cp1.api_server_address()] {
+            client_groups.push(ListWatchClientPool::connect(&fixtures, address).await.unwrap());
         }
-        let (_, metrics) = fetch("http://127.0.0.1:9870/metrics").await.unwrap();
+        let (_, metrics) = http_get("http://127.0.0.1:9870/metrics").await.unwrap();
         let open = metrics.lines().find(|line| line.starts_with("defib_lifeline_connections{")).unwrap();
-        assert!(open.ends_with(&format!(" {CONNECTIONS}")), "{open}");
+        assert!(open.ends_with(&format!(" {POOL_CONNECTION_COUNT}")), "{open}");
 
         for pass in 0..PASSES {
             for (route, clients) in client_groups.iter_mut().enumerate() {
                 // The event is sent while the list responses saturate the route.
                 let event_number = 2 * pass + route + 1;
-                let (emitted, listed) = tokio::join!(fixtures.mark(event_number), clients.list(&fixtures));
+                let (emitted, listed) =
+                    tokio::join!(fixtures.create_marker(event_number), clients.list_on_all_connections(&fixtures));
                 emitted.unwrap();
                 let stats = listed.unwrap();
-                assert_eq!((stats.responses, stats.wrong), (CONNECTIONS, 0), "{stats:?}");
-                assert!(stats.bytes > 200_000_000, "{stats:?}");
+                assert_eq!((stats.response_count, stats.wrong_response_count), (POOL_CONNECTION_COUNT, 0), "{stats:?}");
+                assert!(stats.body_bytes > 200_000_000, "{stats:?}");
             }
         }
         for clients in &client_groups {
             clients.wait_for_marker(2 * PASSES).await.unwrap();
-            assert_eq!(clients.broken_watches(), 0);
+            assert_eq!(clients.broken_watch_count(), 0);
         }
         fixtures.delete_all().await.unwrap();
     });

@@ -18,7 +18,7 @@ const WORKER_COUNT: u64 = 200;
 
 /// The evidence of an open finding; empty while there is none.
 fn evidence(stage: &E2eContext, config: &TestConfig, finding: &str) -> String {
-    let status = stage.status(config);
+    let status = stage.run_status_json(config);
     let found = status["findings"].as_array().into_iter().flatten().find(|entry| entry["finding"] == finding);
     found.and_then(|entry| entry["text"].as_str()).unwrap_or_default().to_owned()
 }
@@ -31,7 +31,8 @@ struct FakeWorkers<'a> {
 
 impl FakeWorkers<'_> {
     fn new(stage: &E2eContext) -> FakeWorkers<'_> {
-        let kubectl = defib_lab::provide_clients(&|_| {}).unwrap().remove(0).path.with_file_name("kubectl");
+        let kubectl =
+            defib_lab::provide_kubernetes_and_etcd_clis(&|_| {}).unwrap().remove(0).path.with_file_name("kubectl");
         let objects = (1..=WORKER_COUNT).flat_map(|number| {
             let labels = json!({ "registered": if number <= WORKER_COUNT / 2 { "first" } else { "second" } });
             let name = format!("many-{number:03}");
@@ -52,8 +53,9 @@ impl FakeWorkers<'_> {
 
     fn try_run(&self, line: &str) -> std::io::Result<Output> {
         let layout = self.stage.lab.layout();
-        let mut kubectl = self.stage.lab.command_in_ops(Path::new(&self.kubectl)).map_err(std::io::Error::other)?;
-        kubectl.args(line.split(' ')).env("KUBECONFIG", layout.kubeconfig()).env("HOME", layout.run_dir()).output()
+        let mut kubectl =
+            self.stage.lab.command_on_defib_host(Path::new(&self.kubectl)).map_err(std::io::Error::other)?;
+        kubectl.args(line.split(' ')).env("KUBECONFIG", layout.kubeconfig_file()).env("HOME", layout.run_dir()).output()
     }
 
     fn run(&self, line: &str) {
@@ -83,36 +85,38 @@ impl Drop for FakeWorkers<'_> {
 }
 
 /// The half that stops has the last keys. Nothing marks these nodes NotReady here, so only the leases reveal it.
-pub(crate) fn half_of_two_hundred(stage: &E2eContext) {
+pub(crate) fn detects_half_of_workers_lost(stage: &E2eContext) {
     let workers = FakeWorkers::new(stage);
     let config = stage.write_config("many-workers", &[]);
     let mut daemon = stage.spawn_daemon(&config);
-    let reporting = |count: u64| stage.status(&config)["workers"]["reporting"] == count;
+    let reporting = |count: u64| stage.run_status_json(&config)["workers"]["reporting"] == count;
     workers.renew_until("registered", "all report", || reporting(WORKER_COUNT));
     let lost = || evidence(stage, &config, "nodes-lost");
     workers.renew_until("registered=first", "half are lost", || lost().starts_with("100 of 200"));
     let names = "many-101, many-102, many-103, many-104, many-105 and 95 more";
     assert_eq!(lost(), format!("100 of 200 workers: {names}. At least 32 of them stopped in the same minute"));
     workers.renew_until("registered", "all are back", || reporting(WORKER_COUNT) && lost().is_empty());
-    assert_eq!(daemon.intent_count(), 0);
+    assert_eq!(daemon.journal_intent_count(), 0);
     assert!(daemon.terminate().success());
 
     // A one-shot check cannot see leases being renewed. It needs the role that `credentials issue` prints.
-    assert_eq!(stage.check(&config).1["workers"], Value::Null);
+    assert_eq!(stage.run_check_json(&config).1["workers"], Value::Null);
     workers.run("create clusterrole defib --verb=list --resource=nodes");
     workers.run("create clusterrolebinding defib --clusterrole=defib --user=defib");
-    wait_until("one look lists them", TIMEOUT, || stage.check(&config).1["workers"]["reporting"] == WORKER_COUNT);
+    wait_until("one look lists them", TIMEOUT, || {
+        stage.run_check_json(&config).1["workers"]["reporting"] == WORKER_COUNT
+    });
 }
 
 /// Their host starves one worker, and then kills both. defib may start VMs, and leaves these alone.
-pub(crate) fn starved_and_killed_by_their_host(stage: &E2eContext) {
+pub(crate) fn reports_starved_and_killed_workers(stage: &E2eContext) {
     let hypervisor_edits = proxmox::hypervisor_config_edits();
     let mut edits: Vec<(&str, &str)> = hypervisor_edits.iter().map(|(from, to)| (from.as_str(), to.as_str())).collect();
     edits.extend([("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm-unproven: [revive-vm]")]);
     let config = stage.write_config("workers", &edits);
     let mut daemon = stage.spawn_daemon(&config);
     let evidence_of = |finding| evidence(stage, &config, finding);
-    wait_until("both report", TIMEOUT, || stage.status(&config)["workers"]["reporting"] == 2);
+    wait_until("both report", TIMEOUT, || stage.run_status_json(&config)["workers"]["reporting"] == 2);
 
     // A kubelet keeps reporting with a hundredth of a CPU, so this one is stopped as well.
     let noisy = LabFault::Hypervisor(HypervisorFault::NoisyNeighbours, None);
@@ -129,8 +133,8 @@ pub(crate) fn starved_and_killed_by_their_host(stage: &E2eContext) {
     let expected = "worker1 (VM 201 on pve1) is stopped, worker2 (VM 202 on pve1) is stopped, and nobody stopped it";
     wait_until("both VMs have ended", TIMEOUT, || evidence_of("workers-vm-ended") == expected);
     wait_until("what they share is named", TIMEOUT, || evidence_of("nodes-lost").contains("They run on pve1"));
-    let screen = String::from_utf8(stage.run(&config, &["status"]).stdout).unwrap();
+    let screen = String::from_utf8(stage.run_defib(&config, &["status"]).stdout).unwrap();
     assert!(screen.contains("qm start 201"), "{screen}");
-    assert_eq!(daemon.intent_count(), 0);
+    assert_eq!(daemon.journal_intent_count(), 0);
     assert!(daemon.terminate().success());
 }

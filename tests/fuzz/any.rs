@@ -1,4 +1,4 @@
-//! One kind of bad input, named by `TARGET`: what must hold is said in `tests/bad_input/targets.rs`.
+//! Fuzzes the input format that `TARGET` names. `tests/bad_input/targets.rs` defines the invariants.
 
 #![no_main]
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a fuzz target says what it found by panicking")]
@@ -11,8 +11,8 @@ use libfuzzer_sys::fuzz_target;
 
 static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| {
     let name = std::env::var("TARGET").unwrap_or_default();
-    let names: Vec<&str> = targets::TARGETS.iter().map(|(name, _)| *name).collect();
-    let found = targets::TARGETS.iter().find(|(target, _)| *target == name);
+    let names: Vec<&str> = targets::FUZZ_TARGETS.iter().map(|(name, _)| *name).collect();
+    let found = targets::FUZZ_TARGETS.iter().find(|(target, _)| *target == name);
     found.unwrap_or_else(|| panic!("TARGET={name} is not one of {}", names.join(", "))).1
 });
 

@@ -7,7 +7,7 @@ use std::fmt::Write;
 use defib_engine::diagnosis::{self, DiagnosisRule, TemplateVars};
 
 /// Relative to the repository root.
-pub(crate) const RULES_FILE: &str = "deploy/prometheus/defib.rules.yaml";
+pub(crate) const ALERT_RULES_FILE: &str = "deploy/prometheus/defib.rules.yaml";
 const GENERATED_MARKER: &str = "      # The rest is generated from the findings: `UPDATE_REFERENCE=1 cargo test -p defib --test tidy` writes it.\n";
 /// Where the dashboard explains a finding.
 const RUNBOOK_URL: &str = "http://127.0.0.1:9870/findings#";
@@ -16,10 +16,10 @@ const NODES_TEMPLATE: &str = "{{ range $i, $one := query (printf \"defib_finding
                      {{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}";
 
 /// Returns the expected file contents, given the current ones.
-pub(crate) fn generate_rules(current: &str) -> Result<String, String> {
+pub(crate) fn generate_alert_rules(current: &str) -> Result<String, String> {
     let (handwritten, _) = current
         .split_once(GENERATED_MARKER)
-        .ok_or_else(|| format!("{RULES_FILE} lacks the line {GENERATED_MARKER}"))?;
+        .ok_or_else(|| format!("{ALERT_RULES_FILE} lacks the line {GENERATED_MARKER}"))?;
     let mut text = format!("{handwritten}{GENERATED_MARKER}");
     diagnosis::ALL_RULES.iter().filter(|rule| can_be_root_cause(rule)).for_each(|rule| write_alert(&mut text, rule));
     Ok(text)
@@ -27,11 +27,13 @@ pub(crate) fn generate_rules(current: &str) -> Result<String, String> {
 
 /// Returns whether the finding opens incidents or explains them.
 fn can_be_root_cause(rule: &DiagnosisRule) -> bool {
-    let explains =
-        |effect: &&DiagnosisRule| effect.class.is_failure() && diagnosis::map::causal_link(rule, effect).is_some();
-    let explains_indirectly =
-        |effect: &&DiagnosisRule| diagnosis::map::causal_link(rule, effect).is_some() && can_be_root_cause(effect);
-    rule.class.is_failure()
+    let explains = |effect: &&DiagnosisRule| {
+        effect.severity.is_failure() && diagnosis::causal_map::causal_link(rule, effect).is_some()
+    };
+    let explains_indirectly = |effect: &&DiagnosisRule| {
+        diagnosis::causal_map::causal_link(rule, effect).is_some() && can_be_root_cause(effect)
+    };
+    rule.severity.is_failure()
         || diagnosis::ALL_RULES.iter().any(explains)
         || diagnosis::ALL_RULES.iter().any(explains_indirectly)
 }

@@ -2,7 +2,7 @@
 //!
 //! They match text, not syntax: a name in a comment does not count, a name in a string does.
 
-use super::tokens::{Token, tokenize};
+use super::rust_tokenizer::{Token, tokenize};
 
 pub(crate) struct SourceFile {
     /// Relative to the repository root, with `/`.
@@ -91,7 +91,7 @@ const ENGINE_LAYERS: &[&str] = &[
 ];
 
 /// Engine modules that only group others. They have no layer, and each of their children must have one.
-pub(crate) const ENGINE_GROUPS: [&str; 3] = ["interface", "safety", "state"];
+pub(crate) const ENGINE_GROUPING_MODULES: [&str; 3] = ["interface", "safety", "state"];
 
 /// Returns all modules of [`ENGINE_LAYERS`] in order.
 pub(crate) fn modules_by_layer() -> impl Iterator<Item = &'static str> {
@@ -99,7 +99,7 @@ pub(crate) fn modules_by_layer() -> impl Iterator<Item = &'static str> {
 }
 
 /// The only allowed cycle: a check evaluates a playbook, and a playbook lists the checks it requires.
-pub(crate) const ALLOWED_CYCLE: [&str; 2] = ["check", "playbook"];
+pub(crate) const ALLOWED_MODULE_CYCLE: [&str; 2] = ["check", "playbook"];
 
 pub(crate) struct ModuleDependency<'a> {
     pub(crate) from: String,
@@ -132,7 +132,7 @@ fn referenced_modules(path: &str) -> Vec<String> {
 }
 
 /// Returns every dependency between engine modules, excluding tests.
-pub(crate) fn engine_dependencies(sources: &[SourceFile]) -> Vec<ModuleDependency<'_>> {
+pub(crate) fn engine_module_dependencies(sources: &[SourceFile]) -> Vec<ModuleDependency<'_>> {
     let mut dependencies = Vec::new();
     for source in sources.iter().filter(|source| !source.is_test()) {
         let Some(relative) = source.path.strip_prefix("src/engine/") else { continue };
@@ -158,11 +158,11 @@ pub(crate) fn engine_dependencies(sources: &[SourceFile]) -> Vec<ModuleDependenc
 pub(crate) fn engine_respects_layers(sources: &[SourceFile]) -> Vec<String> {
     let layer = |module: &str| modules_by_layer().position(|listed| listed == module);
     let is_allowed = |dependency: &ModuleDependency<'_>| {
-        let in_cycle =
-            ALLOWED_CYCLE.contains(&dependency.from.as_str()) && ALLOWED_CYCLE.contains(&dependency.to.as_str());
+        let in_cycle = ALLOWED_MODULE_CYCLE.contains(&dependency.from.as_str())
+            && ALLOWED_MODULE_CYCLE.contains(&dependency.to.as_str());
         in_cycle || matches!((layer(&dependency.from), layer(&dependency.to)), (Some(from), Some(to)) if to < from)
     };
-    let violations = engine_dependencies(sources).into_iter().filter(|dependency| !is_allowed(dependency));
+    let violations = engine_module_dependencies(sources).into_iter().filter(|dependency| !is_allowed(dependency));
     violations
         .map(|dependency| {
             format!("{}: crate::{} is not in a lower layer than {}", dependency.path, dependency.to, dependency.from)
@@ -185,15 +185,15 @@ pub(crate) fn presentation_does_not_depend_on_clusters(manifest: &str) -> Vec<St
 }
 
 /// Observers do not depend on the executor. Crate boundaries already separate them from storage and presentation.
-pub(crate) fn observers_only_observe(sources: &[SourceFile]) -> Vec<String> {
+pub(crate) fn observers_do_not_use_executor(sources: &[SourceFile]) -> Vec<String> {
     let modules = ["execute"];
     let observers = sources.iter().filter(|source| {
         source.is_under(&[
             "src/clusters/observe",
             "src/clusters/client",
-            "src/clusters/clients",
+            "src/clusters/fleet_clients",
             "src/clusters/hypervisor",
-            "src/clusters/node/talos/probes",
+            "src/clusters/node_driver/talos/probes",
         ])
     });
     observers.flat_map(|source| source.find_module_uses("crate", &modules)).collect()
@@ -203,7 +203,11 @@ pub(crate) fn observers_only_observe(sources: &[SourceFile]) -> Vec<String> {
 pub(crate) fn drivers_are_used_through_their_trait(sources: &[SourceFile]) -> Vec<String> {
     let others = sources.iter().filter(|source| source.is_under(&["src"]));
     let others = others.filter(|source| {
-        !source.is_under(&["src/clusters/hypervisor", "src/defib/file_checks", "src/defib/cli/credentials/proxmox"])
+        !source.is_under(&[
+            "src/clusters/hypervisor",
+            "src/defib/config_file_checks",
+            "src/defib/cli/credentials/proxmox",
+        ])
     });
     others.flat_map(|source| source.find_module_uses("hypervisor", &["proxmox"])).collect()
 }
@@ -222,7 +226,7 @@ pub(crate) fn presentation_avoids_engine_internals(sources: &[SourceFile]) -> Ve
 }
 
 /// Only the daemon and the command line put the parts together.
-pub(crate) fn only_daemon_and_cli_compose(sources: &[SourceFile]) -> Vec<String> {
+pub(crate) fn only_daemon_and_cli_wire_components(sources: &[SourceFile]) -> Vec<String> {
     let others = sources.iter().filter(|source| source.is_under(&["src"]) && !source.is_test());
     let others = others.filter(|source| !source.is_under(&["src/defib/daemon", "src/defib/cli", "src/defib/main"]));
     others.flat_map(|source| source.find_module_uses("crate", &["daemon", "driver", "cli"])).collect()
@@ -237,7 +241,7 @@ pub(crate) fn cli_does_not_use_web(sources: &[SourceFile]) -> Vec<String> {
 /// Only tests and replay may disable a guard; code that can act may not.
 pub(crate) fn guards_are_never_disabled(sources: &[SourceFile]) -> Vec<String> {
     let production =
-        sources.iter().filter(|source| source.is_under(&["src"]) && !source.is_under(&["src/engine/check"]));
+        sources.iter().filter(|source| source.is_under(&["src"]) && !source.is_under(&["src/engine/safety_check"]));
     let can_act = production.clone().filter(|source| !source.is_under(&["src/defib/daemon/replay"]));
     production
         .flat_map(|source| source.find_names(&["all_but"]))
@@ -366,7 +370,7 @@ pub(crate) fn engine_compares_no_talos_names(sources: &[SourceFile]) -> Vec<Stri
     let mut violations = Vec::new();
     for source in engine.filter(|source| !source.is_under(&["src/engine/platform/talos"])) {
         // Here, `etcd` is a playbook parameter and the name of an API server's health check.
-        let has_own_names = source.is_under(&["src/engine/action", "src/engine/state/etcd_access"]);
+        let has_own_names = source.is_under(&["src/engine/action", "src/engine/state/etcd_access_failures"]);
         for (number, line) in source.code_lines() {
             if has_talos_name(line) || !has_own_names && compares_service_name(line) {
                 violations.push(format!("{}:{number}: {}", source.path, line.trim()));
@@ -451,7 +455,7 @@ pub(crate) fn identifiers_are_standard(sources: &[SourceFile]) -> Vec<String> {
     let mut violations = Vec::new();
     for source in sources {
         let tokens = tokenize(&source.text);
-        for (index, Token { line, text }) in tokens.iter().enumerate() {
+        for (index, Token { line_number: line, text }) in tokens.iter().enumerate() {
             if is_published_key(&tokens, index) {
                 continue;
             }

@@ -1,7 +1,7 @@
 //! Applies the architecture rules to the repository, and to examples that violate them.
 
 use super::architecture::{self, SourceFile};
-use super::{read_file, read_sources, repo_root};
+use super::{read_file, read_rust_sources, repo_root};
 
 /// An architecture rule, a source that violates it, and one that does not.
 type ArchitectureRuleCase =
@@ -13,7 +13,11 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
         ("src/engine/x.rs", "//! X.\nuse std::time::Instant;\n"),
         ("src/engine/x.rs", "//! X.\n// No Instant here.\n"),
     ),
-    (architecture::engine_is_pure, ("src/engine/x.rs", "use std::{fmt, fs};"), ("src/defib/driver.rs", "use std::fs;")),
+    (
+        architecture::engine_is_pure,
+        ("src/engine/x.rs", "use std::{fmt, fs};"),
+        ("src/defib/engine_driver.rs", "use std::fs;"),
+    ),
     (
         architecture::engine_respects_layers,
         ("src/engine/state/view.rs", "use crate::time::MonotonicTime;\nuse crate::fleet::FleetEngine;\n"),
@@ -25,7 +29,7 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     (
         architecture::engine_respects_layers,
         ("src/engine/diagnosis/x.rs", "    crate::check::requirement(name)"),
-        ("src/engine/check/x.rs", "use crate::playbook::Playbook;"),
+        ("src/engine/safety_check/x.rs", "use crate::playbook::Playbook;"),
     ),
     (
         architecture::engine_respects_layers,
@@ -38,12 +42,12 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
         ("src/clusters/execute/x.rs", "use crate::hypervisor::Hypervisor;"),
     ),
     (
-        architecture::observers_only_observe,
+        architecture::observers_do_not_use_executor,
         ("src/clusters/observe/x.rs", "use crate::{client, execute};"),
         ("src/clusters/observe/x.rs", "use crate::client;"),
     ),
     (
-        architecture::observers_only_observe,
+        architecture::observers_do_not_use_executor,
         ("src/clusters/client/etcd.rs", "crate::execute::x()"),
         ("src/defib/cli/x.rs", "use crate::execute;"),
     ),
@@ -53,18 +57,18 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
         ("src/presentation/metrics.rs", "use defib_engine::interface::status::ClusterStatus;"),
     ),
     (
-        architecture::only_daemon_and_cli_compose,
-        ("src/defib/compose.rs", "use crate::driver::Driver;"),
+        architecture::only_daemon_and_cli_wire_components,
+        ("src/defib/fleet_settings.rs", "use crate::driver::Driver;"),
         ("src/defib/daemon.rs", "use crate::driver::Driver;"),
     ),
     (
         architecture::cli_does_not_use_web,
-        ("src/defib/cli/call.rs", "use defib_presentation::web::socket;"),
-        ("src/defib/cli/call.rs", "use defib_presentation::api::state;"),
+        ("src/defib/cli/daemon_client.rs", "use defib_presentation::web::socket;"),
+        ("src/defib/cli/daemon_client.rs", "use defib_presentation::api::state;"),
     ),
     (
         architecture::guards_are_never_disabled,
-        ("src/defib/compose.rs", "guards: GuardSet::all_but(\"quorum\"),"),
+        ("src/defib/fleet_settings.rs", "guards: GuardSet::all_but(\"quorum\"),"),
         ("tests/simulation/tests/simulation/main.rs", "GuardSet::all_but(name)"),
     ),
     (
@@ -136,13 +140,13 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     (architecture::modules_have_no_path_attribute, ("src/x.rs", r#"#[path = "y.rs"] mod x;"#), ("src/x.rs", "mod x;")),
     (
         architecture::engine_compares_no_talos_names,
-        ("src/engine/check/x.rs", r#""Running" => true,"#),
+        ("src/engine/safety_check/x.rs", r#""Running" => true,"#),
         ("src/engine/platform/talos.rs", r#""Running" => true,"#),
     ),
     (
         architecture::engine_compares_no_talos_names,
-        ("src/engine/check/x.rs", r#"service.id == "kubelet""#),
-        ("src/engine/check/x.rs", "service.role == ServiceRole::Kubelet"),
+        ("src/engine/safety_check/x.rs", r#"service.id == "kubelet""#),
+        ("src/engine/safety_check/x.rs", "service.role == ServiceRole::Kubelet"),
     ),
     (
         architecture::engine_compares_no_talos_names,
@@ -151,8 +155,8 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         architecture::engine_compares_no_talos_names,
-        ("src/engine/check/x.rs", "service.state_name != RUNNING"),
-        ("src/engine/check/x.rs", "let shown = &service.state_name;"),
+        ("src/engine/safety_check/x.rs", "service.state_name != RUNNING"),
+        ("src/engine/safety_check/x.rs", "let shown = &service.state_name;"),
     ),
     (
         architecture::identifiers_are_standard,
@@ -173,7 +177,7 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
 
 #[test]
 fn architecture_rules_hold() -> Result<(), String> {
-    let sources = read_sources()?;
+    let sources = read_rust_sources()?;
     assert!(sources.len() > 50, "only {} sources were found", sources.len());
     let mut violations: Vec<String> = RULE_CASES.iter().flat_map(|(rule, _, _)| rule(&sources)).collect();
     violations.extend(architecture::files_are_short(&sources));
@@ -212,7 +216,7 @@ fn every_path_in_a_rule_exists() {
     let modules = [
         "src/clusters/execute",
         "src/clusters/hypervisor/proxmox",
-        "src/defib/driver",
+        "src/defib/engine_driver",
         "src/presentation/web",
         "src/simulator",
     ];
@@ -224,7 +228,7 @@ fn every_path_in_a_rule_exists() {
 
 #[test]
 fn every_identifier_in_a_rule_exists() -> Result<(), String> {
-    let sources = read_sources()?;
+    let sources = read_rust_sources()?;
     let fields =
         architecture::MESSAGE_FIELDS.iter().chain(&[".state_name"]).map(|field| field.replace('.', " ") + ": ");
     for declaration in fields.chain(["fn all_but(", "fn of_recording("].map(str::to_owned)) {
@@ -249,7 +253,7 @@ fn every_engine_module_has_a_layer() -> Result<(), String> {
     let mut in_layers: Vec<&str> = architecture::modules_by_layer().collect();
     let mut modules = Vec::new();
     for parent in declared_modules("lib")? {
-        let is_group = architecture::ENGINE_GROUPS.contains(&parent.as_str());
+        let is_group = architecture::ENGINE_GROUPING_MODULES.contains(&parent.as_str());
         let children = declared_modules(&parent)?.into_iter().map(|child| format!("{parent}::{child}"));
         modules.extend(children.filter(|child| is_group || in_layers.contains(&child.as_str())));
         if !is_group {
@@ -259,13 +263,13 @@ fn every_engine_module_has_a_layer() -> Result<(), String> {
     modules.sort();
     in_layers.sort_unstable();
     assert_eq!(modules, in_layers, "the engine's modules differ from ENGINE_LAYERS in tests/tidy/architecture.rs");
-    let sources = read_sources()?;
-    let dependencies = architecture::engine_dependencies(&sources);
+    let sources = read_rust_sources()?;
+    let dependencies = architecture::engine_module_dependencies(&sources);
     for module in in_layers {
         let is_used = dependencies.iter().any(|dependency| dependency.from == module || dependency.to == module);
         assert!(is_used, "no dependency from or to {module} was found");
     }
-    let [first, second] = architecture::ALLOWED_CYCLE;
+    let [first, second] = architecture::ALLOWED_MODULE_CYCLE;
     for (from, to) in [(first, second), (second, first)] {
         assert!(
             dependencies.iter().any(|dependency| dependency.from == from && dependency.to == to),

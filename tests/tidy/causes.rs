@@ -3,12 +3,12 @@
 
 use std::fmt::Write;
 
-use defib_engine::diagnosis::map::{
-    self, COMPONENTS, CausalLink, DependencyKind, FailureMode, FaultScope, LINK_OVERRIDES,
+use defib_engine::diagnosis::causal_map::{
+    self, CAUSAL_LINK_OVERRIDES, COMPONENTS, CausalLink, DependencyKind, FailureMode, FaultScope,
 };
 use defib_engine::diagnosis::{self, DiagnosisRule};
 
-pub(crate) fn write_causes(page: &mut String) {
+pub(crate) fn write_causes_page(page: &mut String) {
     page.push_str(
         "\nEach [finding](findings.md) has a component and a failure mode, which determine its possible causes. See \
          [How defib finds the root cause](../diagnosis.md#how-defib-finds-the-root-cause).\n\n## Components\n\n| \
@@ -33,13 +33,13 @@ pub(crate) fn write_causes(page: &mut String) {
         let _ = writeln!(page, "| {} | {} | {reach} | {} |", row.name, needs.join(" | "), findings.join(", "));
     }
     page.push_str("\n## Overrides\n\n| cause | effect | applies | reason |\n|---|---|---|---|\n");
-    for row in LINK_OVERRIDES {
+    for row in CAUSAL_LINK_OVERRIDES {
         let causes = join_names(row.causes.iter().copied());
         let effects = join_names(row.effects.iter().copied());
         let _ = writeln!(
             page,
             "| {causes} | {effects} | {} | {} |",
-            row.link.map_or("never", describe_link),
+            row.replacement_link.map_or("never", describe_link),
             row.rationale
         );
     }
@@ -49,9 +49,11 @@ pub(crate) fn write_causes(page: &mut String) {
     );
     for rule in all_rules() {
         let _ = write!(page, "\n### {}\n\n", rule.name);
-        let causes =
-            || map::possible_causes(rule).filter(|(cause, _)| cause.component != map::Component::ObserverNetwork);
-        for link in [CausalLink::Always, CausalLink::IfEarlier, CausalLink::IfRecent] {
+        let causes = || {
+            causal_map::possible_causes(rule)
+                .filter(|(cause, _)| cause.component != causal_map::Component::ObserverNetwork)
+        };
+        for link in [CausalLink::Always, CausalLink::IfCauseEarlier, CausalLink::IfCauseRecentOrSevere] {
             let cause_names = join_names(causes().filter(|(_, kind)| *kind == link).map(|(cause, _)| cause));
             if !cause_names.is_empty() {
                 let _ = writeln!(page, "- {}: {cause_names}", describe_link(link));
@@ -80,14 +82,14 @@ fn describe_failure_mode(mode: FailureMode) -> &'static str {
         FailureMode::Exhausted => "exhausted",
         FailureMode::Slow => "slow",
         FailureMode::SymptomOnly => "symptom only",
-        FailureMode::Standalone => "standalone",
+        FailureMode::NoCauseOrEffect => "standalone",
     }
 }
 
 fn describe_link(link: CausalLink) -> &'static str {
     match link {
         CausalLink::Always => "always",
-        CausalLink::IfEarlier => "if it began first",
-        CausalLink::IfRecent => "if it began first and is recent or severe",
+        CausalLink::IfCauseEarlier => "if it began first",
+        CausalLink::IfCauseRecentOrSevere => "if it began first and is recent or severe",
     }
 }

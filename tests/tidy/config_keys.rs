@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use serde_json::Value;
 
-pub(crate) const CONFIG_DOC: &str = "docs/configuration.md";
+pub(crate) const CONFIG_DOC_PATH: &str = "docs/configuration.md";
 const BEGIN_MARKER: &str = "writes these tables. -->\n";
 const END_MARKER: &str = "<!-- End of the generated tables. -->";
 
@@ -15,10 +15,10 @@ const SEPARATE_TABLES: [(&str, &str); 3] =
     [("clusters", "Cluster keys"), ("notify", "Receiver keys"), ("hypervisors", "Hypervisor keys")];
 
 /// Regenerates the tables in the page, keeping the text around them.
-pub(crate) fn regenerate_page(current: &str) -> Result<String, String> {
+pub(crate) fn regenerate_key_tables(current: &str) -> Result<String, String> {
     let (before, rest) =
-        current.split_once(BEGIN_MARKER).ok_or_else(|| format!("{CONFIG_DOC} has no {BEGIN_MARKER:?}"))?;
-    let (_, after) = rest.split_once(END_MARKER).ok_or_else(|| format!("{CONFIG_DOC} has no {END_MARKER:?}"))?;
+        current.split_once(BEGIN_MARKER).ok_or_else(|| format!("{CONFIG_DOC_PATH} has no {BEGIN_MARKER:?}"))?;
+    let (_, after) = rest.split_once(END_MARKER).ok_or_else(|| format!("{CONFIG_DOC_PATH} has no {END_MARKER:?}"))?;
     let schema = defib_config::config_schema();
     let mut page = format!("{before}{BEGIN_MARKER}");
     let separate = SEPARATE_TABLES.map(|(key, title)| (title, &schema["properties"][key]));
@@ -75,11 +75,11 @@ fn describe_value(node: &Value) -> String {
 
 #[test]
 fn every_key_has_its_row() -> Result<(), String> {
-    let page = regenerate_page(&format!("before {BEGIN_MARKER}stale{END_MARKER} behind"))?;
+    let page = regenerate_key_tables(&format!("before {BEGIN_MARKER}stale{END_MARKER} behind"))?;
     assert!(page.starts_with("before ") && page.ends_with(" behind") && !page.contains("stale"), "{page}");
     // Each key has one description in the schema, at any depth.
     let keys = defib_config::config_schema()["properties"].to_string().matches("\"description\":").count();
     assert_eq!(page.lines().filter(|line| line.starts_with("| `")).count(), keys, "{page}");
-    assert!(self::regenerate_page("no marks").is_err());
+    assert!(self::regenerate_key_tables("no marks").is_err());
     Ok(())
 }

@@ -7,14 +7,14 @@ mod architecture;
 mod architecture_tests;
 mod causes;
 mod config_keys;
-mod coverage;
+mod doc_claims;
+mod markdown_wrap;
 mod openapi;
-mod pages;
-mod reference;
+mod reference_pages;
+mod rust_tokenizer;
+mod scenario_coverage;
 mod size_limits;
 mod stored_keys;
-mod tokens;
-mod wrap;
 
 use std::path::{Path, PathBuf};
 
@@ -27,31 +27,36 @@ const SAFETY_DESIGN_DOC: &str = "docs/development/safety-design.md";
 #[test]
 fn every_engine_output_has_a_scenario() -> Result<(), String> {
     let scenarios = read_scenarios()?;
-    let missing = coverage::uncovered_outputs(&scenarios)?;
+    let missing = scenario_coverage::uncovered_outputs(&scenarios)?;
     assert!(missing.is_empty(), "no scenario shows\n{}", missing.join("\n"));
-    let required = coverage::required_outputs()?;
+    let required = scenario_coverage::required_outputs()?;
     assert!(
         required.len() > 2 * (diagnosis::ALL_RULES.len() + defib_config::playbook::BUILTIN_PLAYBOOKS.len()),
         "only {} outputs are required",
         required.len()
     );
-    assert_eq!(coverage::uncovered_outputs("")?.len(), required.len(), "without scenarios, no output is covered");
+    assert_eq!(
+        scenario_coverage::uncovered_outputs("")?.len(),
+        required.len(),
+        "without scenarios, no output is covered"
+    );
     // Input lines do not count as coverage.
     let input_only = scenarios.lines().filter(|line| line.starts_with("> ")).collect::<Vec<_>>().join("\n");
-    assert_eq!(coverage::uncovered_outputs(&input_only)?.len(), required.len(), "input lines cover no output");
+    assert_eq!(scenario_coverage::uncovered_outputs(&input_only)?.len(), required.len(), "input lines cover no output");
     Ok(())
 }
 
 #[test]
 fn reference_docs_are_up_to_date() -> Result<(), String> {
     let dir = repo_root().join("docs/reference");
-    let pages = reference::generate_pages()?;
-    let rules = alerts::generate_rules(&read_file(&repo_root().join(alerts::RULES_FILE))?)?;
-    let manual = config_keys::regenerate_page(&read_file(&repo_root().join(config_keys::CONFIG_DOC))?)?;
+    let pages = reference_pages::generate_pages()?;
+    let rules = alerts::generate_alert_rules(&read_file(&repo_root().join(alerts::ALERT_RULES_FILE))?)?;
+    let manual = config_keys::regenerate_key_tables(&read_file(&repo_root().join(config_keys::CONFIG_DOC_PATH))?)?;
     let generated = pages.iter().map(|(name, page)| (dir.join(name), page));
-    for (file, page) in generated
-        .chain([(repo_root().join(alerts::RULES_FILE), &rules), (repo_root().join(config_keys::CONFIG_DOC), &manual)])
-    {
+    for (file, page) in generated.chain([
+        (repo_root().join(alerts::ALERT_RULES_FILE), &rules),
+        (repo_root().join(config_keys::CONFIG_DOC_PATH), &manual),
+    ]) {
         if std::env::var_os("UPDATE_REFERENCE").is_some_and(|value| value == "1") {
             assert!(std::env::var_os("CI").is_none(), "the reference is not rewritten in CI");
             std::fs::write(&file, page).map_err(|error| format!("{}: {error}", file.display()))?;
@@ -60,7 +65,11 @@ fn reference_docs_are_up_to_date() -> Result<(), String> {
         let differs = written.lines().zip(page.lines()).position(|(written, page)| written != page);
         assert!(written == *page, "{} differs near line {}", file.display(), differs.unwrap_or_default() + 1);
     }
-    assert_eq!(find_files(dir, "md")?.len(), pages.len(), "docs/reference must contain only generated pages");
+    assert_eq!(
+        find_files_by_extension(dir, "md")?.len(),
+        pages.len(),
+        "docs/reference must contain only generated pages"
+    );
     Ok(())
 }
 
@@ -72,7 +81,7 @@ fn every_drilled_playbook_names_its_drill() -> Result<(), String> {
     let named: Vec<&str> = shipped
         .iter()
         .filter_map(|playbook| match playbook.proof {
-            PlaybookProof::LabTested { test, .. } => Some(test),
+            PlaybookProof::LabTested { test_name: test, .. } => Some(test),
             _ => None,
         })
         .collect();
@@ -134,7 +143,7 @@ fn read_file(file: &Path) -> Result<String, String> {
 }
 
 /// Returns every file below a directory with this extension, sorted.
-fn find_files(dir: PathBuf, extension: &str) -> Result<Vec<PathBuf>, String> {
+fn find_files_by_extension(dir: PathBuf, extension: &str) -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
     let mut pending = vec![dir];
     while let Some(dir) = pending.pop() {
@@ -150,13 +159,13 @@ fn find_files(dir: PathBuf, extension: &str) -> Result<Vec<PathBuf>, String> {
 
 /// Returns all scenarios, concatenated.
 fn read_scenarios() -> Result<String, String> {
-    find_files(repo_root().join("tests/scenarios"), "txt")?.iter().map(|path| read_file(path)).collect()
+    find_files_by_extension(repo_root().join("tests/scenarios"), "txt")?.iter().map(|path| read_file(path)).collect()
 }
 
 /// Every Rust file of the workspace.
-fn read_sources() -> Result<Vec<SourceFile>, String> {
-    let mut paths = find_files(repo_root().join("src"), "rs")?;
-    paths.extend(find_files(repo_root().join("tests"), "rs")?);
+fn read_rust_sources() -> Result<Vec<SourceFile>, String> {
+    let mut paths = find_files_by_extension(repo_root().join("src"), "rs")?;
+    paths.extend(find_files_by_extension(repo_root().join("tests"), "rs")?);
     let source = |path: &PathBuf| {
         let relative = path.strip_prefix(repo_root()).unwrap_or(path).to_string_lossy().into_owned();
         Ok(SourceFile { path: relative, text: read_file(path)? })

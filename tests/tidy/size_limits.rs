@@ -5,7 +5,7 @@
 use super::architecture::SourceFile;
 
 /// rustfmt keeps code within this, and leaves comments as they are.
-pub(crate) const MAX_COLUMNS: usize = 120;
+pub(crate) const MAX_LINE_COLUMNS: usize = 120;
 /// More than a reader sees at once.
 const MAX_FUNCTION_LINES: usize = 70;
 
@@ -16,7 +16,7 @@ fn find_wide_lines(sources: &[SourceFile]) -> Vec<String> {
     for source in sources {
         for (index, line) in source.text.lines().enumerate() {
             let columns = line.chars().count();
-            if columns <= MAX_COLUMNS {
+            if columns <= MAX_LINE_COLUMNS {
                 continue;
             }
             let comment = line.trim_start().strip_prefix("//");
@@ -68,7 +68,7 @@ fn function_name(line: &str) -> Option<&str> {
 
 #[test]
 fn every_line_and_every_function_is_short() -> Result<(), String> {
-    let sources = super::read_sources()?;
+    let sources = super::read_rust_sources()?;
     let wide = find_wide_lines(&sources);
     assert!(wide.is_empty(), "{}", wide.join("\n"));
     let problems = find_long_functions(&sources);
@@ -79,7 +79,7 @@ fn every_line_and_every_function_is_short() -> Result<(), String> {
 #[test]
 fn detects_wide_lines_and_long_functions() {
     let source_of = |text: String| [SourceFile { path: "src/x.rs".to_owned(), text }];
-    let full = "x".repeat(MAX_COLUMNS);
+    let full = "x".repeat(MAX_LINE_COLUMNS);
     for (text, found) in [
         (full.clone(), 0),
         (format!("{full}x"), 1),

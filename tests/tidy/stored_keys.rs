@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use syn::{Attribute, Fields, Item, Meta};
 
-use super::{read_file, read_sources, repo_root};
+use super::{read_file, read_rust_sources, repo_root};
 
 const FILE: &str = "tests/tidy/stored_keys.txt";
 
@@ -112,7 +112,7 @@ fn lost_lines<'a>(pinned: &'a str, current: &[KeySet]) -> Vec<&'a str> {
 #[test]
 fn stored_and_published_keys_are_unchanged() -> Result<(), String> {
     let mut current = Vec::new();
-    for source in read_sources()?.iter().filter(|source| source.path.starts_with("src/")) {
+    for source in read_rust_sources()?.iter().filter(|source| source.path.starts_with("src/")) {
         current.extend(key_sets(&source.text).map_err(|error| format!("{}: {error}", source.path))?);
     }
     let file = repo_root().join(FILE);

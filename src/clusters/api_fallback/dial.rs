@@ -19,7 +19,7 @@ pub(super) type DialCandidate = (usize, SocketAddr);
 
 /// Connects to the first candidate that accepts, in order unless one is slow. Calls `on_failure` for each that fails,
 /// and cancels the remaining attempts.
-pub(super) async fn dial_candidates(
+pub(super) async fn connect_to_first_accepting(
     candidates: &[DialCandidate],
     mut on_failure: impl FnMut(usize),
 ) -> Option<(usize, TcpStream)> {

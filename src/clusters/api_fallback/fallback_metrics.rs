@@ -28,11 +28,11 @@ pub fn describe_metrics() {
 pub(super) struct FallbackMetrics {
     cluster: String,
     /// Open connections.
-    pub(super) open: Gauge,
+    pub(super) open_connections: Gauge,
     /// Bytes to the API servers.
-    pub(super) sent: Counter,
+    pub(super) sent_bytes: Counter,
     /// Bytes from the API servers.
-    pub(super) received: Counter,
+    pub(super) received_bytes: Counter,
 }
 
 impl std::fmt::Debug for FallbackMetrics {
@@ -46,9 +46,9 @@ impl FallbackMetrics {
         let bytes = |direction: &'static str| counter!(BYTES_FORWARDED, "cluster" => cluster.to_owned(), "direction" => direction);
         FallbackMetrics {
             cluster: cluster.to_owned(),
-            open: gauge!(OPEN_CONNECTIONS, "cluster" => cluster.to_owned()),
-            sent: bytes("sent"),
-            received: bytes("received"),
+            open_connections: gauge!(OPEN_CONNECTIONS, "cluster" => cluster.to_owned()),
+            sent_bytes: bytes("sent"),
+            received_bytes: bytes("received"),
         }
     }
 
@@ -58,12 +58,12 @@ impl FallbackMetrics {
     }
 
     /// Counts a connection that ended for this reason.
-    pub(super) fn record_ended(&self, reason: &'static str) {
+    pub(super) fn record_connection_end(&self, reason: &'static str) {
         counter!(CONNECTIONS_ENDED, "cluster" => self.cluster.clone(), "how" => reason).increment(1);
     }
 
     /// Counts a connection that `node` did not accept.
-    pub(super) fn record_refused(&self, node: &str) {
+    pub(super) fn record_refused_connection(&self, node: &str) {
         counter!(CONNECTIONS_REFUSED, "cluster" => self.cluster.clone(), "node" => node.to_owned()).increment(1);
     }
 }

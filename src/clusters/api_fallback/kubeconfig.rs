@@ -6,9 +6,9 @@
 //! route changes and every minute, and is written only if it differs. An error is reported as subsystem health and
 //! stops nothing. defib never overwrites a file that it did not write.
 
-mod emitter;
-mod file;
-mod source;
+mod atomic_file;
+mod source_context;
+mod yaml_emitter;
 
 #[cfg(test)]
 mod tests;
@@ -17,13 +17,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use defib_config::{ClusterConfig, FallbackKubeconfig, KubernetesCredential};
+use defib_config::{ClusterConfig, FallbackKubeconfigSettings, KubernetesCredential};
 use defib_engine::observation::NodeName;
-use defib_engine::state::route::ApiRoute;
-use defib_formats::kubeconfig::MAX_BYTES;
+use defib_engine::state::api_route::ApiRoute;
+use defib_formats::kubeconfig::MAX_KUBECONFIG_BYTES;
 use defib_formats::sanitize::format_error_chain;
 use defib_system::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
-use source::SourceContext;
+use source_context::SourceKubeconfigContext;
 use tokio::sync::watch;
 
 /// How often the file is checked without a new route: somebody may have removed it, or changed its source.
@@ -40,7 +40,7 @@ const OTHER_CLUSTER_HINT: &str =
 pub enum FallbackKubeconfigError {
     /// The source is missing, or may not be read.
     #[error("cannot read {}", .file.display())]
-    Read {
+    ReadSource {
         /// The source's file.
         file: PathBuf,
         /// The system's error.
@@ -61,10 +61,10 @@ pub enum FallbackKubeconfigError {
     /// There is a file that defib did not write.
     #[error("refusing to overwrite {} because defib did not create it; move the file or change \
              `lifeline.kubeconfig.file`", .0.display())]
-    ForeignFile(PathBuf),
+    NotWrittenByDefib(PathBuf),
     /// The file cannot be written.
     #[error("cannot write {}", .file.display())]
-    Write {
+    WriteDestination {
         /// The file, or the temporary one beside it.
         file: PathBuf,
         /// The system's error.
@@ -74,7 +74,7 @@ pub enum FallbackKubeconfigError {
 
 /// The server in the written kubeconfig.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum KubeconfigTarget {
+enum KubeconfigServerChoice {
     /// The usual server.
     AsConfigured,
     /// This address, with an explanation for the file's header comment.
@@ -85,7 +85,7 @@ enum KubeconfigTarget {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct KubeconfigWriter {
     cluster: String,
-    kubeconfig: FallbackKubeconfig,
+    kubeconfig: FallbackKubeconfigSettings,
     fallback_address: Option<SocketAddr>,
     vip: Option<defib_config::VipConfig>,
     nodes: Vec<(NodeName, SocketAddr)>,
@@ -103,10 +103,10 @@ impl KubeconfigWriter {
         Some(KubeconfigWriter {
             cluster: cluster.name.clone(),
             kubeconfig: fallback.kubeconfig.clone()?,
-            fallback_address: fallback.listen,
+            fallback_address: fallback.listen_address,
             vip: cluster.vip.clone(),
             nodes: cluster.nodes.iter().map(node).collect(),
-            ca_source: cluster.kubernetes.clone(),
+            ca_source: cluster.kubernetes_credential.clone(),
         })
     }
 
@@ -115,18 +115,18 @@ impl KubeconfigWriter {
         let mut target = None;
         let health = SubsystemHealthReporter::new(SubsystemKind::Kubeconfig, &self.cluster);
         loop {
-            target = Some(self.choose_target(&routes.borrow_and_update(), target));
+            target = Some(self.choose_server(&routes.borrow_and_update(), target));
             let writer = self.clone();
-            let current = target.clone().unwrap_or(KubeconfigTarget::AsConfigured);
-            let result = tokio::task::spawn_blocking(move || writer.write(&current)).await;
+            let current = target.clone().unwrap_or(KubeconfigServerChoice::AsConfigured);
+            let result = tokio::task::spawn_blocking(move || writer.write_if_outdated(&current)).await;
             let delay = match result {
                 Ok(Ok(())) => {
-                    health.report(None);
+                    health.set_failure_reason(None);
                     CHECK_INTERVAL
                 }
                 Ok(Err(error)) => {
                     let text = format_error_chain(&error);
-                    if health.report(Some(text.clone())) {
+                    if health.set_failure_reason(Some(text.clone())) {
                         tracing::error!(cluster = self.cluster, "failed to write the API fallback kubeconfig: {text}");
                     }
                     RETRY_DELAY
@@ -141,38 +141,49 @@ impl KubeconfigWriter {
     }
 
     /// Chooses the server. Keeps `previous` if no better one is known.
-    fn choose_target(&self, route: &ApiRoute, previous: Option<KubeconfigTarget>) -> KubeconfigTarget {
+    fn choose_server(&self, route: &ApiRoute, previous: Option<KubeconfigServerChoice>) -> KubeconfigServerChoice {
         if let Some(address) = self.fallback_address {
-            return KubeconfigTarget::Address(
+            return KubeconfigServerChoice::Address(
                 address,
                 "through the API fallback, which forwards to a ready API server".to_owned(),
             );
         }
-        let has_usual_server = self.vip.is_some() || self.kubeconfig.source.is_some();
-        if has_usual_server && !route.direct {
-            return KubeconfigTarget::AsConfigured;
+        let has_usual_server = self.vip.is_some() || self.kubeconfig.source_file.is_some();
+        if has_usual_server && !route.bypasses_vip {
+            return KubeconfigServerChoice::AsConfigured;
         }
         let find_node = |name: &NodeName| self.nodes.iter().find(|(node, _)| node == name);
-        match (route.ready.iter().find_map(find_node), previous) {
+        match (route.ready_nodes.iter().find_map(find_node), previous) {
             (Some((name, address)), _) if has_usual_server => {
-                KubeconfigTarget::Address(*address, format!("directly to {name} because the VIP is down"))
+                KubeconfigServerChoice::Address(*address, format!("directly to {name} because the VIP is down"))
             }
-            (Some((name, address)), _) => KubeconfigTarget::Address(*address, format!("to {name}, which is ready")),
+            (Some((name, address)), _) => {
+                KubeconfigServerChoice::Address(*address, format!("to {name}, which is ready"))
+            }
             (None, Some(previous)) => previous,
             (None, None) => match self.nodes.first() {
-                Some((name, address)) => KubeconfigTarget::Address(*address, format!("to {name}")),
-                None => KubeconfigTarget::AsConfigured,
+                Some((name, address)) => KubeconfigServerChoice::Address(*address, format!("to {name}")),
+                None => KubeconfigServerChoice::AsConfigured,
             },
         }
     }
 
     /// Loads the context to copy into the file, with an optional warning about it.
-    fn load_source(&self) -> Result<(SourceContext, Option<FallbackKubeconfigError>), FallbackKubeconfigError> {
-        let bare =
-            || SourceContext::without_user(&self.cluster, self.vip.as_ref(), &self.nodes, self.ca_source.as_ref());
-        let Some(from) = &self.kubeconfig.source else { return Ok((bare()?, None)) };
-        let source = SourceContext::read(from, self.kubeconfig.context.as_deref())?;
-        let address = source.host().and_then(|host| host.parse::<IpAddr>().ok()).map(|address| address.to_canonical());
+    fn load_source(
+        &self,
+    ) -> Result<(SourceKubeconfigContext, Option<FallbackKubeconfigError>), FallbackKubeconfigError> {
+        let bare = || {
+            SourceKubeconfigContext::without_user(
+                &self.cluster,
+                self.vip.as_ref(),
+                &self.nodes,
+                self.ca_source.as_ref(),
+            )
+        };
+        let Some(from) = &self.kubeconfig.source_file else { return Ok((bare()?, None)) };
+        let source = SourceKubeconfigContext::read(from, self.kubeconfig.source_context.as_deref())?;
+        let address =
+            source.server_host().and_then(|host| host.parse::<IpAddr>().ok()).map(|address| address.to_canonical());
         let vip = self.vip.as_ref().and_then(defib_config::VipConfig::socket_addr);
         let mut known_addresses = self.nodes.iter().map(|(_, node)| *node).chain(vip).chain(self.fallback_address);
         if known_addresses.any(|known| Some(known.ip()) == address) {
@@ -183,7 +194,7 @@ impl KubeconfigWriter {
         if cluster_cas.is_empty() || cluster_cas.iter().any(|key| source_cas.contains(key)) {
             return Ok((source, None));
         }
-        let by_name = address.is_none() || source.has_tls_server_name() || self.kubeconfig.server_name.is_some();
+        let by_name = address.is_none() || source.has_tls_server_name() || self.kubeconfig.tls_server_name.is_some();
         if by_name || source_cas.is_empty() {
             return Ok((source, Some(FallbackKubeconfigError::PossiblyWrongCluster(from.clone()))));
         }
@@ -191,15 +202,15 @@ impl KubeconfigWriter {
     }
 
     /// Writes the file, unless it is up to date.
-    fn write(&self, target: &KubeconfigTarget) -> Result<(), FallbackKubeconfigError> {
+    fn write_if_outdated(&self, target: &KubeconfigServerChoice) -> Result<(), FallbackKubeconfigError> {
         let (mut source, _) = self.load_source()?;
-        if let Some(name) = &self.kubeconfig.server_name {
+        if let Some(name) = &self.kubeconfig.tls_server_name {
             source.set_tls_server_name(name);
         }
         let explanation = match target {
-            KubeconfigTarget::AsConfigured => "as configured",
-            KubeconfigTarget::Address(address, explanation) => {
-                if let Some(usual_host) = source.host()
+            KubeconfigServerChoice::AsConfigured => "as configured",
+            KubeconfigServerChoice::Address(address, explanation) => {
+                if let Some(usual_host) = source.server_host()
                     && !source.has_tls_server_name()
                 {
                     source.set_tls_server_name(&usual_host);
@@ -210,17 +221,17 @@ impl KubeconfigWriter {
         };
         let header = format!(
             "{} for cluster {}. Connects {explanation}. Manual changes will be overwritten.\n",
-            file::HEADER_MARKER,
+            atomic_file::WRITTEN_BY_DEFIB_HEADER,
             self.cluster
         );
-        file::write_if_changed(&self.kubeconfig.file, &(header + &source.to_yaml()))
+        atomic_file::write_if_changed(&self.kubeconfig.output_file, &(header + &source.to_yaml()))
     }
 }
 
 /// Returns the problem with the source kubeconfig, or `None` if it is valid or not configured.
-pub fn check_source(cluster: &ClusterConfig) -> Option<FallbackKubeconfigError> {
+pub fn source_kubeconfig_error(cluster: &ClusterConfig) -> Option<FallbackKubeconfigError> {
     let writer = KubeconfigWriter::new(cluster)?;
-    let has_source = writer.kubeconfig.source.is_some();
+    let has_source = writer.kubeconfig.source_file.is_some();
     if !has_source {
         return None;
     }
@@ -231,6 +242,6 @@ pub fn check_source(cluster: &ClusterConfig) -> Option<FallbackKubeconfigError> 
 }
 
 /// Returns why the kubeconfig cannot be written, as far as that is detectable without writing.
-pub fn check_destination(cluster: &ClusterConfig) -> Option<FallbackKubeconfigError> {
-    file::check_writable(&cluster.api_fallback.as_ref()?.kubeconfig.as_ref()?.file)
+pub fn destination_file_error(cluster: &ClusterConfig) -> Option<FallbackKubeconfigError> {
+    atomic_file::predict_write_error(&cluster.api_fallback.as_ref()?.kubeconfig.as_ref()?.output_file)
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use defib_config::{ClusterConfig, NodeConfig};
 use defib_engine::observation::NodeName;
-use defib_engine::state::route::ApiRoute;
+use defib_engine::state::api_route::ApiRoute;
 use defib_system::listener::bind_with_retry;
 use defib_system::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use socket2::{SockRef, TcpKeepalive};
@@ -17,8 +17,8 @@ use tokio::time::timeout;
 use super::dial::{self, DialCandidate};
 use super::fallback_metrics::FallbackMetrics;
 use super::log_throttle::LogThrottle;
-use super::relay::LastActivity;
-use super::{relay, wait_closed};
+use super::tcp_relay::LastServerActivity;
+use super::{tcp_relay, wait_for_senders_dropped};
 
 /// The delay before accepting again after running out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -38,24 +38,24 @@ const KEEPALIVE: (Duration, Duration, u32) = (Duration::from_secs(60), Duration:
 
 /// Everything in the configuration that a listener depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ListenerSettings {
+pub(super) struct FallbackListenerSettings {
     pub(super) cluster: String,
     listen: SocketAddr,
     pub(super) max_connections: usize,
     /// The API servers, in the configuration's order.
-    pub(super) servers: Vec<(NodeName, SocketAddr)>,
+    pub(super) apiservers: Vec<(NodeName, SocketAddr)>,
 }
 
-impl ListenerSettings {
+impl FallbackListenerSettings {
     /// `None` if the cluster has no listener.
-    pub(super) fn from_cluster(cluster: &ClusterConfig) -> Option<ListenerSettings> {
+    pub(super) fn from_cluster(cluster: &ClusterConfig) -> Option<FallbackListenerSettings> {
         let fallback = cluster.api_fallback.as_ref()?;
         let server = |node: &NodeConfig| (node.name.clone(), SocketAddr::new(node.address, cluster.ports.apiserver));
-        Some(ListenerSettings {
+        Some(FallbackListenerSettings {
             cluster: cluster.name.clone(),
-            listen: fallback.listen?,
+            listen: fallback.listen_address?,
             max_connections: fallback.max_connections,
-            servers: cluster.nodes.iter().map(server).collect(),
+            apiservers: cluster.nodes.iter().map(server).collect(),
         })
     }
 }
@@ -79,7 +79,7 @@ struct UpstreamServer {
     node: NodeName,
     address: SocketAddr,
     /// When it last sent anything, over any of its connections.
-    last_activity: LastActivity,
+    last_activity: LastServerActivity,
 }
 
 /// How a connection ended.
@@ -94,7 +94,7 @@ enum ConnectionEnd {
 
 impl FallbackListener {
     pub(super) fn new(
-        ListenerSettings { cluster, listen, max_connections, servers }: ListenerSettings,
+        FallbackListenerSettings { cluster, listen, max_connections, apiservers: servers }: FallbackListenerSettings,
     ) -> FallbackListener {
         FallbackListener {
             metrics: FallbackMetrics::new(&cluster),
@@ -104,7 +104,7 @@ impl FallbackListener {
             max_connections,
             servers: servers
                 .into_iter()
-                .map(|(node, address)| UpstreamServer { node, address, last_activity: LastActivity::now() })
+                .map(|(node, address)| UpstreamServer { node, address, last_activity: LastServerActivity::now() })
                 .collect(),
             first_byte_timeout: FIRST_BYTE_TIMEOUT,
         }
@@ -112,7 +112,8 @@ impl FallbackListener {
 
     /// Returns the ready API servers, then those that failed one probe, then all others.
     fn candidates(&self, route: &ApiRoute) -> Vec<DialCandidate> {
-        let rank = |name: &NodeName| route.ready.iter().chain(&route.suspect).position(|ranked| ranked == name);
+        let rank =
+            |name: &NodeName| route.ready_nodes.iter().chain(&route.suspect_nodes).position(|ranked| ranked == name);
         let mut candidates: Vec<_> = self.servers.iter().enumerate().collect();
         candidates.sort_by_key(|(index, server)| (rank(&server.node).unwrap_or(usize::MAX), *index));
         candidates.into_iter().map(|(index, server)| (index, server.address)).collect()
@@ -120,15 +121,15 @@ impl FallbackListener {
 }
 
 /// Accepts connections until the route senders are dropped.
-pub(super) async fn serve(fallback: Arc<FallbackListener>, mut routes: watch::Receiver<ApiRoute>) {
+pub(super) async fn accept_connections(fallback: Arc<FallbackListener>, mut routes: watch::Receiver<ApiRoute>) {
     let accept_routes = routes.clone();
     let mut shutdown = routes.clone();
     tokio::select! {
-        () = wait_closed(&mut shutdown) => {}
+        () = wait_for_senders_dropped(&mut shutdown) => {}
         () = accept_loop(&fallback, &accept_routes) => {}
     }
     // The connections have their own receivers, and end with the senders.
-    wait_closed(&mut routes).await;
+    wait_for_senders_dropped(&mut routes).await;
 }
 
 async fn accept_loop(fallback: &Arc<FallbackListener>, routes: &watch::Receiver<ApiRoute>) {
@@ -141,14 +142,16 @@ async fn accept_loop(fallback: &Arc<FallbackListener>, routes: &watch::Receiver<
                 tracing::debug!(cluster = fallback.cluster, %error, "accept failed");
                 fallback
                     .warnings
-                    .warn("the API fallback cannot accept a connection (probably out of file descriptors)");
+                    .warn_throttled("the API fallback cannot accept a connection (probably out of file descriptors)");
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
         let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
-            fallback.warnings.warn("the API fallback reset a client connection (`lifeline.connections` limit reached)");
-            fallback.metrics.record_ended("full");
+            fallback
+                .warnings
+                .warn_throttled("the API fallback reset a client connection (`lifeline.connections` limit reached)");
+            fallback.metrics.record_connection_end("full");
             reset_on_drop(&stream);
             continue;
         };
@@ -164,7 +167,7 @@ async fn accept_loop(fallback: &Arc<FallbackListener>, routes: &watch::Receiver<
 async fn bind_listener(fallback: &FallbackListener) -> TcpListener {
     let health = SubsystemHealthReporter::new(SubsystemKind::ApiFallback, &fallback.cluster);
     let on_failure = |error: std::io::Error| {
-        health.report(Some(format!("cannot listen on {}: {error}", fallback.listen)));
+        health.set_failure_reason(Some(format!("cannot listen on {}: {error}", fallback.listen)));
         fallback.metrics.set_listening(false);
         tracing::error!(cluster = fallback.cluster, listen = %fallback.listen, %error, "API fallback cannot listen");
     };
@@ -182,31 +185,33 @@ async fn bind_listener(fallback: &FallbackListener) -> TcpListener {
 /// Forwards one connection, from its first bytes to its end.
 async fn forward_connection(fallback: &FallbackListener, mut client: TcpStream, mut routes: watch::Receiver<ApiRoute>) {
     if !matches!(timeout(fallback.first_byte_timeout, client.peek(&mut [0])).await, Ok(Ok(1..))) {
-        fallback.metrics.record_ended("silent");
+        fallback.metrics.record_connection_end("silent");
         return reset_on_drop(&client);
     }
     let candidates = fallback.candidates(&routes.borrow_and_update());
-    let on_failure = |index: usize| fallback.metrics.record_refused(&fallback.servers[index].node);
-    let Some((index, mut server)) = dial::dial_candidates(&candidates, on_failure).await else {
-        fallback.warnings.warn("the API fallback reset a client connection because no API server accepts connections");
-        fallback.metrics.record_ended("nobody");
+    let on_failure = |index: usize| fallback.metrics.record_refused_connection(&fallback.servers[index].node);
+    let Some((index, mut server)) = dial::connect_to_first_accepting(&candidates, on_failure).await else {
+        fallback
+            .warnings
+            .warn_throttled("the API fallback reset a client connection because no API server accepts connections");
+        fallback.metrics.record_connection_end("nobody");
         return reset_on_drop(&client);
     };
     let UpstreamServer { node, last_activity, .. } = &fallback.servers[index];
     set_socket_options(&client);
     set_socket_options(&server);
     let metrics = &fallback.metrics;
-    metrics.open.increment(1);
+    metrics.open_connections.increment(1);
     let end = tokio::select! {
         biased;
         () = wait_until_server_dead(&mut routes, node, last_activity) => ConnectionEnd::Cut,
-        end = relay::relay(&mut client, &mut server, (&metrics.sent, &metrics.received), last_activity) => match end {
+        end = tcp_relay::relay_bidirectional(&mut client, &mut server, (&metrics.sent_bytes, &metrics.received_bytes), last_activity) => match end {
             Ok(()) => ConnectionEnd::Closed,
             Err(_) => ConnectionEnd::Broken,
         },
     };
-    metrics.open.decrement(1);
-    metrics.record_ended(match end {
+    metrics.open_connections.decrement(1);
+    metrics.record_connection_end(match end {
         ConnectionEnd::Closed => "closed",
         ConnectionEnd::Broken => "broken",
         ConnectionEnd::Cut => "cut",
@@ -220,9 +225,14 @@ async fn forward_connection(fallback: &FallbackListener, mut client: TcpStream, 
 
 /// Waits until the API server is dead for its clients: its node has been out of the route while another is ready,
 /// either for [`CUT_ACTIVE_AFTER`], or for [`CUT_IDLE_AFTER`] without sending any data. Also returns on shutdown.
-async fn wait_until_server_dead(routes: &mut watch::Receiver<ApiRoute>, node: &str, last_activity: &LastActivity) {
+async fn wait_until_server_dead(
+    routes: &mut watch::Receiver<ApiRoute>,
+    node: &str,
+    last_activity: &LastServerActivity,
+) {
     let is_dropped = |route: &ApiRoute| {
-        !route.ready.is_empty() && !route.ready.iter().chain(&route.suspect).any(|routed| routed == node)
+        !route.ready_nodes.is_empty()
+            && !route.ready_nodes.iter().chain(&route.suspect_nodes).any(|routed| routed == node)
     };
     // An error means that the route senders were dropped.
     while routes.wait_for(is_dropped).await.is_ok() {
@@ -274,7 +284,7 @@ mod tests {
             servers: vec![UpstreamServer {
                 node: "cp1".to_owned(),
                 address: server.local_addr().unwrap(),
-                last_activity: LastActivity::now(),
+                last_activity: LastServerActivity::now(),
             }],
             metrics: FallbackMetrics::new("prod"),
             warnings: LogThrottle::new("prod"),

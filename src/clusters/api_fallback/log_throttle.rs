@@ -22,7 +22,7 @@ impl LogThrottle {
     }
 
     /// Counts an error, and logs it if it is the first.
-    pub(super) fn warn(&self, message: &'static str) {
+    pub(super) fn warn_throttled(&self, message: &'static str) {
         if let Some(more) = self.lock_suppressed().get_mut(message) {
             *more += 1;
             return;
@@ -78,7 +78,7 @@ mod tests {
         let _logs = tracing::subscriber::set_default(subscriber);
         let throttle = LogThrottle { interval: Duration::from_millis(50), ..LogThrottle::new("prod") };
         for _ in 0..1_000 {
-            throttle.warn("a client is reset");
+            throttle.warn_throttled("a client is reset");
         }
         assert_eq!(lines.to_vec().len(), 1, "{:?}", lines.to_vec());
         tokio::time::timeout(Duration::from_secs(20), async {
@@ -89,7 +89,7 @@ mod tests {
         .await
         .unwrap();
         assert!(lines.to_vec()[1].contains("a client is reset: 999 more"), "{:?}", lines.to_vec());
-        throttle.warn("a client is reset");
+        throttle.warn_throttled("a client is reset");
         assert_eq!(lines.to_vec().len(), 3, "what comes again later is said again");
     }
 }

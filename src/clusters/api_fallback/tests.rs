@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use defib_config::{ApiFallbackConfig, FallbackKubeconfig, NodeConfig, NodePorts, SnapshotSchedule};
+use defib_config::{ApiFallbackConfig, FallbackKubeconfigSettings, NodeConfig, NodePorts, SnapshotSchedule};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
@@ -57,24 +57,24 @@ impl FallbackFixture {
                 })
                 .collect(),
             ports: NodePorts { apiserver: port, etcd: 1, talos: 2 },
-            kubernetes: None,
-            etcd: None,
+            kubernetes_credential: None,
+            etcd_credential: None,
             etcd_metrics: None,
-            talos: None,
+            talos_credential: None,
             hypervisor: None,
             allowed_playbooks: Vec::new(),
-            allowed_unproven: Vec::new(),
-            snapshots: None,
-            maintenance: Vec::new(),
-            thresholds: defib_engine::finding::threshold::ThresholdOverrides::default(),
+            allowed_unproven_playbooks: Vec::new(),
+            snapshot_schedule: None,
+            maintenance_windows: Vec::new(),
+            threshold_overrides: defib_engine::finding::threshold::ThresholdOverrides::default(),
             api_fallback: Some(ApiFallbackConfig {
-                listen: Some(address),
+                listen_address: Some(address),
                 max_connections: connections,
                 kubeconfig: None,
             }),
-            logs_dir: None,
+            logs_parent_dir: None,
             cluster_api: None,
-            owner: None,
+            owner_contact: None,
             runbook: None,
         };
         let saved = BTreeMap::from([("prod".to_owned(), route)]);
@@ -118,7 +118,7 @@ impl FallbackFixture {
 
     fn reload(&mut self, change: impl FnOnce(&mut ClusterConfig)) {
         change(&mut self.cluster);
-        self.fallbacks = self.fallbacks.reconfigured(std::slice::from_ref(&self.cluster), &BTreeMap::new()).unwrap();
+        self.fallbacks = self.fallbacks.with_new_config(std::slice::from_ref(&self.cluster), &BTreeMap::new()).unwrap();
     }
 
     fn stop_node(&mut self, node: usize) {
@@ -128,7 +128,7 @@ impl FallbackFixture {
 
 fn route(ready: &[&str], suspect: &[&str]) -> ApiRoute {
     let names = |names: &[&str]| names.iter().map(ToString::to_string).collect();
-    ApiRoute { ready: names(ready), suspect: names(suspect), ..ApiRoute::default() }
+    ApiRoute { ready_nodes: names(ready), suspect_nodes: names(suspect), ..ApiRoute::default() }
 }
 
 /// Reads to the end of the stream, and returns the bytes or the error kind.
@@ -157,7 +157,7 @@ async fn supports_half_close() {
     assert_forwarded(&mut server, &mut client).await;
     client.shutdown().await.unwrap();
     assert_eq!(read_remaining(&mut server).await.as_deref(), Ok(&b""[..]));
-    let long = vec![7; 3 * relay::CHUNK_BYTES + 1];
+    let long = vec![7; 3 * tcp_relay::RELAY_BUFFER_BYTES + 1];
     server.write_all(&long).await.unwrap();
     drop(server);
     assert!(read_remaining(&mut client).await.as_deref() == Ok(&long), "all of it, after we said our last");
@@ -331,22 +331,28 @@ async fn a_reload_cuts_connections_only_if_the_listener_or_the_nodes_change() {
     let mut fixture = FallbackFixture::new(2, 8, route(&["n2"], &[])).await;
     let (mut client, mut server) = fixture.connect_pair(2).await;
     fixture.reload(|cluster| {
-        cluster.snapshots = Some(SnapshotSchedule { interval: TIMEOUT, keep: 1, dir: directory.path().into() });
+        cluster.snapshot_schedule =
+            Some(SnapshotSchedule { interval: TIMEOUT, retention_count: 1, dir: directory.path().into() });
         cluster.ports.etcd += 1;
         let file = directory.path().join("out");
-        let kubeconfig = FallbackKubeconfig { file, source: None, context: None, server_name: None };
+        let kubeconfig = FallbackKubeconfigSettings {
+            output_file: file,
+            source_file: None,
+            source_context: None,
+            tls_server_name: None,
+        };
         cluster.api_fallback.as_mut().unwrap().kubeconfig = Some(kubeconfig);
     });
     drop(fixture.connect_pair(2).await);
     assert_forwarded(&mut client, &mut server).await;
     assert_forwarded(&mut server, &mut client).await;
 
-    let mut old = fixture.fallbacks.clusters["prod"].listener.as_ref().unwrap().alive.clone();
+    let mut old = fixture.fallbacks.clusters["prod"].listener.as_ref().unwrap().task_alive_rx.clone();
     fixture.reload(|cluster| cluster.api_fallback.as_mut().unwrap().max_connections = 9);
     let end = read_remaining(&mut client).await;
     assert!(end == Ok(Vec::new()) || end == Err(ErrorKind::ConnectionReset), "{end:?}");
     // The old listener may close a moment after its connections.
-    super::wait_closed(&mut old).await;
+    super::wait_for_senders_dropped(&mut old).await;
     let (mut client, mut server) = fixture.connect_pair(2).await;
     assert_forwarded(&mut client, &mut server).await;
 }
@@ -359,16 +365,16 @@ async fn new_listener_starts_after_old_one_stops() {
     let mut fixture = FallbackFixture::new(1, 8, ApiRoute::default()).await;
     let address = fixture.nodes[0].as_ref().unwrap().local_addr().unwrap();
     fixture.stop_node(1);
-    fixture.cluster.api_fallback.as_mut().unwrap().listen = Some(address);
+    fixture.cluster.api_fallback.as_mut().unwrap().listen_address = Some(address);
     let listener = PendingFallbackTask {
-        settings: ListenerSettings::from_cluster(&fixture.cluster).unwrap(),
-        routes: routes.1,
-        alive: new.0,
+        settings: FallbackListenerSettings::from_cluster(&fixture.cluster).unwrap(),
+        route_rx: routes.1,
+        task_alive_tx: new.0,
     };
-    tokio::spawn(run_tasks(FallbackTaskChanges {
-        listeners: vec![listener],
-        writers: Vec::new(),
-        stopping: vec![old],
+    tokio::spawn(run_fallback_tasks(FallbackTaskChanges {
+        listeners_to_start: vec![listener],
+        kubeconfig_writers_to_start: Vec::new(),
+        stopping_tasks: vec![old],
     }));
     for _ in 0..10 {
         tokio::task::yield_now().await;

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::time::{self, Duration};
 
 use defib_engine::observation::{ClusterApiState, ProbeFailure, UnknownCause};
-use defib_formats::sanitize::sanitize_detail;
+use defib_formats::sanitize::sanitize_server_text;
 use defib_system::awake_time::{AwakeInstant, timeout_at};
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::{ProbeError, dns};
@@ -20,14 +20,14 @@ use objects::{CapiCluster, CapiMachineList};
 use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
 
-use super::credential::ConfigFileCredential;
+use super::config_file_credential::ConfigFileCredential;
 use super::kubeconfig::KubeconfigServer;
 use super::kubernetes::{self, ApiServerConnection, ApiServerResponse};
 
 /// The versions of `cluster.x-k8s.io` that defib reads. Cluster API serves the first from 1.11 on.
-const API_VERSIONS: [&str; 2] = ["v1beta2", "v1beta1"];
+const CAPI_VERSIONS: [&str; 2] = ["v1beta2", "v1beta1"];
 /// How long a response is cached for the scheduled probes of all nodes: slightly less than their interval.
-const CACHE_TTL: Duration = Duration::from_secs(9);
+const RESPONSE_CACHE_TTL: Duration = Duration::from_secs(9);
 /// The probes before an action are sent together, and share a response that is at most this old.
 const BYPASS_CACHE_TTL: Duration = Duration::from_millis(500);
 /// The maximum size of a response. A Machine with all its conditions and managed fields has about 10 KiB.
@@ -48,16 +48,17 @@ type CapiFetchResult = Result<(CapiCluster, CapiMachineList), ProbeError>;
 #[derive(Debug, Default)]
 struct CapiClientState {
     connection: Option<ApiServerConnection>,
-    /// The index in [`API_VERSIONS`] of the version that is tried first.
+    /// The index in [`CAPI_VERSIONS`] of the version that is tried first.
     version_index: usize,
     /// The last result, and when it arrived.
-    cached: Option<(time::Instant, CapiFetchResult)>,
+    last_fetch: Option<(time::Instant, CapiFetchResult)>,
 }
 
 impl ClusterApiClient {
     /// Does not open a file or dial yet.
     pub fn new(config: &defib_config::ClusterApiConfig) -> ClusterApiClient {
-        let credential = CredentialCache::new(ConfigFileCredential::with_server(&config.management));
+        let credential =
+            CredentialCache::new(ConfigFileCredential::from_kubeconfig_with_server(&config.management_cluster_user));
         ClusterApiClient {
             credential,
             namespace: config.namespace.clone(),
@@ -79,15 +80,15 @@ impl ClusterApiClient {
     ) -> Result<ClusterApiState, ProbeError> {
         let deadline = AwakeInstant::now() + timeout;
         let mut state = self.state.lock().await;
-        let ttl = if bypass_cache { BYPASS_CACHE_TTL } else { CACHE_TTL };
-        let last = match state.cached.take() {
+        let ttl = if bypass_cache { BYPASS_CACHE_TTL } else { RESPONSE_CACHE_TTL };
+        let last = match state.last_fetch.take() {
             Some((fetched_at, result)) if fetched_at.elapsed() < ttl => (fetched_at, result),
             _ => {
                 let result = self.fetch(&mut state, deadline).await;
                 (time::Instant::now(), result)
             }
         };
-        let (_, result) = state.cached.insert(last);
+        let (_, result) = state.last_fetch.insert(last);
         let now = time::SystemTime::now();
         match result {
             Ok((cluster, machines)) => Ok(objects::machine_status(cluster, machines, node, now)),
@@ -97,12 +98,12 @@ impl ClusterApiClient {
 
     async fn fetch(&self, state: &mut CapiClientState, deadline: AwakeInstant) -> CapiFetchResult {
         let ClusterApiClient { namespace, name, .. } = self;
-        for _ in API_VERSIONS {
+        for _ in CAPI_VERSIONS {
             let base_path =
-                format!("/apis/cluster.x-k8s.io/{}/namespaces/{namespace}", API_VERSIONS[state.version_index]);
+                format!("/apis/cluster.x-k8s.io/{}/namespaces/{namespace}", CAPI_VERSIONS[state.version_index]);
             let cluster = self.get(state, &format!("{base_path}/clusters/{name}"), deadline).await?;
             if cluster.status == 404 {
-                state.version_index = (state.version_index + 1) % API_VERSIONS.len();
+                state.version_index = (state.version_index + 1) % CAPI_VERSIONS.len();
                 continue;
             }
             let cluster = parse_response(cluster)?;
@@ -111,7 +112,7 @@ impl ClusterApiClient {
             return Ok((cluster, parse_response(machines)?));
         }
         let detail = format!("Cluster {name} not found in namespace {namespace} of the management cluster");
-        Err(ProbeFailure::Status { code: 404, detail }.into())
+        Err(ProbeFailure::ErrorStatus { code: 404, detail }.into())
     }
 
     /// Sends a request over the cached connection, or over a new one if the server has closed it.
@@ -126,17 +127,17 @@ impl ClusterApiClient {
             && cached.is_reusable(&access)
         {
             match cached.get(path, deadline).await {
-                Err(ProbeError::Failed(ProbeFailure::Reset)) => {}
+                Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) => {}
                 response => {
                     if response.is_ok() {
                         state.connection = Some(cached);
                     }
-                    return response?.check_authorized();
+                    return response?.error_if_unauthorized();
                 }
             }
         }
-        let local_error = |text: String| ProbeError::Unknown(UnknownCause::LocalError(text));
-        let endpoints = self.credential.check_status(deadline).await.metadata.endpoints;
+        let local_error = |text: String| ProbeError::ServerStateUnknown(UnknownCause::LocalError(text));
+        let endpoints = self.credential.reload_and_get_status(deadline).await.metadata.endpoints;
         let server = endpoints.first().and_then(|url| KubeconfigServer::parse(url));
         let KubeconfigServer { host, port } =
             server.ok_or_else(|| local_error("the kubeconfig has no server".to_owned()))?;
@@ -148,7 +149,7 @@ impl ClusterApiClient {
             kubernetes::connect_to_host(&host, &addresses, access, deadline).await?.with_body_limit(MAX_BODY_BYTES);
         let response = connection.get(path, deadline).await?;
         state.connection = Some(connection);
-        response.check_authorized()
+        response.error_if_unauthorized()
     }
 }
 
@@ -157,5 +158,5 @@ fn parse_response<T: DeserializeOwned>(response: ApiServerResponse) -> Result<T,
         return Err(response.into_failure().into());
     }
     serde_json::from_str(&response.body)
-        .map_err(|error| ProbeFailure::Malformed(sanitize_detail(&error.to_string())).into())
+        .map_err(|error| ProbeFailure::MalformedResponse(sanitize_server_text(&error.to_string())).into())
 }

@@ -30,12 +30,12 @@ impl ResolvesClientCert for NoClientCertificate {
 }
 
 /// Returns the host and the port of the published endpoint; `None` if the cluster publishes none.
-pub(super) async fn fetch_endpoint(
+pub(super) async fn fetch_control_plane_endpoint(
     apiserver: SocketAddr,
     access: ClientAuth,
     deadline: AwakeInstant,
 ) -> Result<Option<(String, u16)>, ProbeError> {
-    let mut tls = (*access.tls).clone();
+    let mut tls = (*access.tls_config).clone();
     tls.client_auth_cert_resolver = Arc::new(NoClientCertificate);
     tls.resumption = Resumption::disabled();
     let mut connection =

@@ -24,7 +24,7 @@ impl ConnectionAge {
     }
 
     /// Returns whether the connection may still be used, by the clock that rustls would use for a new handshake.
-    pub(super) fn is_current(self) -> bool {
+    pub(super) fn is_reusable(self) -> bool {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(UnixTime::now().as_secs());
         self.expires.is_none_or(|expires| now <= expires) && self.replace_at.is_none_or(|at| AwakeInstant::now() < at)
     }
@@ -36,9 +36,11 @@ pub(super) mod tests {
     use defib_transport::ProbeError;
 
     /// Repeats a request until it fails because the server's certificate has expired.
-    pub(crate) async fn await_expiry(request: impl AsyncFn() -> Option<ProbeError>) {
+    pub(crate) async fn wait_for_certificate_expiry(request: impl AsyncFn() -> Option<ProbeError>) {
         for _ in 0..600 {
-            if let Some(ProbeError::Failed(ProbeFailure::Tls { fault: TlsFault::Expired(_), .. })) = request().await {
+            if let Some(ProbeError::ServerFailed(ProbeFailure::Tls { fault: TlsFault::Expired(_), .. })) =
+                request().await
+            {
                 return;
             }
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;

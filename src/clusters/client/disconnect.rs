@@ -10,21 +10,21 @@ use std::sync::{Arc, OnceLock};
 
 /// The callback for when a cached connection ends unexpectedly. It must not block.
 #[derive(Clone, Default)]
-pub struct OnDisconnect(Option<Arc<dyn Fn() + Send + Sync>>);
+pub struct DisconnectCallback(Option<Arc<dyn Fn() + Send + Sync>>);
 
-impl OnDisconnect {
+impl DisconnectCallback {
     /// Calls `report` at every unexpected disconnect.
-    pub fn new(report: impl Fn() + Send + Sync + 'static) -> OnDisconnect {
-        OnDisconnect(Some(Arc::new(report)))
+    pub fn new(report: impl Fn() + Send + Sync + 'static) -> DisconnectCallback {
+        DisconnectCallback(Some(Arc::new(report)))
     }
 
     /// Creates the notifier for a new connection.
-    pub(crate) fn notifier(&self) -> DisconnectNotifier {
+    pub(crate) fn new_notifier(&self) -> DisconnectNotifier {
         DisconnectNotifier { on_disconnect: self.clone(), closed: Arc::default(), rejection: Arc::default() }
     }
 }
 
-impl fmt::Debug for OnDisconnect {
+impl fmt::Debug for DisconnectCallback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0.is_some() { "OnDisconnect" } else { "OnDisconnect (no listener)" })
     }
@@ -33,7 +33,7 @@ impl fmt::Debug for OnDisconnect {
 /// Links one connection to the callback. Clones belong to the same connection.
 #[derive(Clone, Debug)]
 pub(crate) struct DisconnectNotifier {
-    on_disconnect: OnDisconnect,
+    on_disconnect: DisconnectCallback,
     /// The connection has ended, or its end no longer matters.
     closed: Arc<AtomicBool>,
     rejection: Arc<OnceLock<&'static str>>,
@@ -51,22 +51,22 @@ impl DisconnectNotifier {
 
     /// Records that the server rejected the client certificate. The rejection arrives after the handshake, and a
     /// request sent slightly later only sees a closed connection.
-    pub(crate) fn set_rejection(&self, reason: &'static str) {
+    pub(crate) fn set_certificate_rejection(&self, reason: &'static str) {
         let _ = self.rejection.set(reason);
     }
 
-    /// See [`DisconnectNotifier::set_rejection`].
-    pub(crate) fn rejection(&self) -> Option<&'static str> {
+    /// See [`DisconnectNotifier::set_certificate_rejection`].
+    pub(crate) fn certificate_rejection(&self) -> Option<&'static str> {
         self.rejection.get().copied()
     }
 
     /// Returns whether the connection has ended or is no longer used.
-    pub(crate) fn is_closed(&self) -> bool {
+    pub(crate) fn is_connection_closed(&self) -> bool {
         self.closed.load(Ordering::Relaxed)
     }
 
     /// Suppresses the report, because defib closes the connection itself or the server announced the close.
-    pub(crate) fn suppress(&self) {
+    pub(crate) fn suppress_notification(&self) {
         self.closed.store(true, Ordering::Relaxed);
     }
 }

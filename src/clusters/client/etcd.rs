@@ -1,15 +1,16 @@
 //! A client for a single etcd member.
 //!
-//! etcd-client speaks the protocol over defib's own connection ([`CachedConnection`]), because its own would balance
-//! over several members and reconnect automatically. defib builds the client once per connection, because it contains a
-//! client for each of etcd's services. The size of a response is limited. Calls that modify etcd are in `maintenance`.
+//! etcd-client speaks the protocol over defib's own connection ([`CachedGrpcConnection`]), because its own would
+//! balance over several members and reconnect automatically. defib builds the client once per connection, because it
+//! contains a client for each of etcd's services. The size of a response is limited. Calls that modify etcd are in
+//! `maintenance`.
 
 mod leader_leases;
 mod maintenance;
 mod node_leases;
-mod node_objects;
-mod object;
-mod registry;
+mod node_object_reads;
+mod registry_prefix;
+mod storage_encoding;
 pub mod workloads;
 
 use std::net::SocketAddr;
@@ -18,7 +19,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use defib_engine::observation::{EtcdMember, EtcdMembers, EtcdStatus, ProbeFailure, TimeoutStage};
-use defib_formats::sanitize::sanitize_detail;
+use defib_formats::sanitize::sanitize_server_text;
 use defib_system::awake_time;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
@@ -30,11 +31,11 @@ use tonic::codegen::http;
 use tower::service_fn;
 use tower::util::{BoxCloneSyncService, ServiceExt};
 
-use super::channel::{CachedConnection, classify_status};
-use super::disconnect::OnDisconnect;
+use super::disconnect::DisconnectCallback;
+use super::grpc_connection::{CachedGrpcConnection, classify_grpc_status};
 
 /// The key that probes read. It need not exist: the response proves the same without it.
-const PROBE_KEY: &str = "defib/probe";
+const READ_PROBE_KEY: &str = "defib/probe";
 /// The maximum size of a response. A Node object that lists fifty images takes a quarter of it.
 const MAX_RESPONSE_BYTES: usize = 256 * 1024;
 /// At most this many errors of a member are kept.
@@ -57,28 +58,34 @@ pub enum ReadConsistency {
 #[derive(Debug)]
 pub struct EtcdMemberClient {
     credential: Arc<CredentialCache>,
-    connection: CachedConnection<Arc<Client>>,
-    leases: Mutex<node_leases::NodeLeaseTracker>,
-    leaders: Mutex<leader_leases::LeaderLeaseTracker>,
+    connection: CachedGrpcConnection<Arc<Client>>,
+    node_lease_tracker: Mutex<node_leases::NodeLeaseTracker>,
+    leader_lease_tracker: Mutex<leader_leases::LeaderLeaseTracker>,
     /// Whether Kubernetes keys were found under the default prefix.
-    has_registry: AtomicBool,
+    has_registry_keys: AtomicBool,
 }
 
 impl EtcdMemberClient {
     /// Creates a client for the member with this client address. Does not dial yet.
     pub fn new(credential: Arc<CredentialCache>, address: SocketAddr) -> EtcdMemberClient {
-        let connection = CachedConnection::with_client(address, |channel| Box::pin(build_client(channel)));
+        let connection = CachedGrpcConnection::with_client_factory(address, |channel| Box::pin(build_client(channel)));
         let has_registry = AtomicBool::new(false);
-        EtcdMemberClient { credential, connection, leases: Mutex::default(), leaders: Mutex::default(), has_registry }
+        EtcdMemberClient {
+            credential,
+            connection,
+            node_lease_tracker: Mutex::default(),
+            leader_lease_tracker: Mutex::default(),
+            has_registry_keys: has_registry,
+        }
     }
 
     /// Sets the callback for when the cached connection ends unexpectedly.
-    pub fn on_disconnect(self, on_disconnect: OnDisconnect) -> EtcdMemberClient {
-        EtcdMemberClient { connection: self.connection.on_disconnect(on_disconnect), ..self }
+    pub fn with_disconnect_callback(self, on_disconnect: DisconnectCallback) -> EtcdMemberClient {
+        EtcdMemberClient { connection: self.connection.with_disconnect_callback(on_disconnect), ..self }
     }
 
     /// Sends a request over the cached connection, or over a new one.
-    async fn call<T, F: Future<Output = Result<T, Status>>>(
+    async fn send_request<T, F: Future<Output = Result<T, Status>>>(
         &self,
         timeout: Duration,
         request: impl Fn(Arc<Client>) -> F,
@@ -91,21 +98,21 @@ impl EtcdMemberClient {
     /// # Errors
     /// [`ProbeError`].
     pub async fn status(&self, timeout: Duration) -> Result<EtcdStatus, ProbeError> {
-        self.call(timeout, |client| async move {
+        self.send_request(timeout, |client| async move {
             let response = client.maintenance_client().status().await.map_err(to_grpc_status)?;
             let header = response.header();
             Ok(EtcdStatus {
                 cluster_id: header.map_or(0, etcd_client::ResponseHeader::cluster_id),
                 member_id: header.map_or(0, etcd_client::ResponseHeader::member_id),
-                leader: response.leader(),
-                term: response.raft_term(),
-                index: response.raft_index(),
-                applied_index: response.raft_applied_index(),
+                leader_id: response.leader(),
+                raft_term: response.raft_term(),
+                raft_index: response.raft_index(),
+                raft_applied_index: response.raft_applied_index(),
                 db_size_bytes: u64::try_from(response.db_size()).unwrap_or(0),
                 db_in_use_bytes: u64::try_from(response.raft_used_db_size()).unwrap_or(0),
-                learner: response.is_learner(),
-                errors: sanitize_errors(response.errors()),
-                version: sanitize_detail(response.version()),
+                is_learner: response.is_learner(),
+                errors: truncate_member_errors(response.errors()),
+                version: sanitize_server_text(response.version()),
             })
         })
         .await
@@ -115,16 +122,16 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn members(&self, timeout: Duration) -> Result<EtcdMembers, ProbeError> {
-        self.call(timeout, |client| async move {
+    pub async fn list_members(&self, timeout: Duration) -> Result<EtcdMembers, ProbeError> {
+        self.send_request(timeout, |client| async move {
             // etcd-client asks for the serializable form.
             let response = client.cluster_client().member_list().await.map_err(to_grpc_status)?;
             let member = |member: &etcd_client::Member| EtcdMember {
                 id: member.id(),
-                name: sanitize_detail(member.name()),
-                learner: member.is_learner(),
-                peer_urls: sanitize_urls(member.peer_urls()),
-                client_urls: sanitize_urls(member.client_urls()),
+                name: sanitize_server_text(member.name()),
+                is_learner: member.is_learner(),
+                peer_urls: truncate_member_urls(member.peer_urls()),
+                client_urls: truncate_member_urls(member.client_urls()),
             };
             Ok(EtcdMembers {
                 cluster_id: response.header().map_or(0, etcd_client::ResponseHeader::cluster_id),
@@ -140,16 +147,16 @@ impl EtcdMemberClient {
     /// # Errors
     /// [`ProbeError`]. A lost quorum shows as a timeout or, if `timeout` is longer than etcd's own 7 s, as etcd's
     /// error.
-    pub async fn read(&self, read: ReadConsistency, timeout: Duration) -> Result<(), ProbeError> {
+    pub async fn read_probe_key(&self, read: ReadConsistency, timeout: Duration) -> Result<(), ProbeError> {
         let options = match read {
             ReadConsistency::Serializable => GetOptions::new().with_serializable(),
             ReadConsistency::Linearizable => GetOptions::new(),
         };
         // No value is needed: the response itself is the proof.
         let options = options.with_count_only();
-        self.call(timeout, |client| {
+        self.send_request(timeout, |client| {
             let options = Some(options.clone());
-            async move { client.kv_client().get(PROBE_KEY, options).await.map(drop).map_err(to_grpc_status) }
+            async move { client.kv_client().get(READ_PROBE_KEY, options).await.map(drop).map_err(to_grpc_status) }
         })
         .await
     }
@@ -158,10 +165,10 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn revision(&self, timeout: Duration) -> Result<i64, ProbeError> {
-        self.call(timeout, |client| async move {
+    pub async fn linearizable_revision(&self, timeout: Duration) -> Result<i64, ProbeError> {
+        self.send_request(timeout, |client| async move {
             let options = GetOptions::new().with_count_only();
-            let response = client.kv_client().get(PROBE_KEY, Some(options)).await.map_err(to_grpc_status)?;
+            let response = client.kv_client().get(READ_PROBE_KEY, Some(options)).await.map_err(to_grpc_status)?;
             Ok(response.header().map_or(0, etcd_client::ResponseHeader::revision))
         })
         .await
@@ -171,8 +178,8 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn hash(&self, revision: i64, timeout: Duration) -> Result<EtcdStoreHash, ProbeError> {
-        self.call(timeout, |client| async move {
+    pub async fn hash_store(&self, revision: i64, timeout: Duration) -> Result<EtcdStoreHash, ProbeError> {
+        self.send_request(timeout, |client| async move {
             let response = client.maintenance_client().hash_kv(revision).await.map_err(to_grpc_status)?;
             Ok(EtcdStoreHash { hash: response.hash(), compact_revision: response.compact_version() })
         })
@@ -184,9 +191,11 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn snapshot(&self, timeout: Duration) -> Result<EtcdSnapshotStream, ProbeError> {
+    pub async fn start_snapshot(&self, timeout: Duration) -> Result<EtcdSnapshotStream, ProbeError> {
         let stream = self
-            .call(timeout, |client| async move { client.maintenance_client().snapshot().await.map_err(to_grpc_status) })
+            .send_request(timeout, |client| async move {
+                client.maintenance_client().snapshot().await.map_err(to_grpc_status)
+            })
             .await?;
         Ok(EtcdSnapshotStream { stream })
     }
@@ -215,20 +224,20 @@ impl EtcdSnapshotStream {
     pub async fn next_chunk(&mut self, timeout: Duration) -> Result<Option<Vec<u8>>, ProbeError> {
         match awake_time::timeout(timeout, self.stream.message()).await {
             Ok(Ok(chunk)) => Ok(chunk.map(|chunk| chunk.blob().to_vec())),
-            Ok(Err(error)) => Err(classify_status(&to_grpc_status(error))),
+            Ok(Err(error)) => Err(classify_grpc_status(&to_grpc_status(error))),
             Err(_) => Err(ProbeFailure::Timeout(TimeoutStage::Response).into()),
         }
     }
 }
 
 /// Returns the first few errors that a member reports, each truncated.
-pub(crate) fn sanitize_errors(errors: &[String]) -> Vec<String> {
-    errors.iter().take(MAX_MEMBER_ERRORS).map(|error| sanitize_detail(error)).collect()
+pub(crate) fn truncate_member_errors(errors: &[String]) -> Vec<String> {
+    errors.iter().take(MAX_MEMBER_ERRORS).map(|error| sanitize_server_text(error)).collect()
 }
 
 /// Returns a member's URLs, each truncated.
-pub(super) fn sanitize_urls(urls: &[String]) -> Vec<String> {
-    urls.iter().take(MAX_URLS).map(|url| sanitize_detail(url)).collect()
+pub(super) fn truncate_member_urls(urls: &[String]) -> Vec<String> {
+    urls.iter().take(MAX_URLS).map(|url| sanitize_server_text(url)).collect()
 }
 
 async fn build_client(channel: tonic::transport::Channel) -> Result<Arc<Client>, Status> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_system::awake_time::{AwakeInstant, timeout, timeout_at};
-use defib_transport::{ProbeError, failure};
+use defib_transport::{ProbeError, io_errors};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::Connect;
@@ -30,14 +30,15 @@ pub(crate) struct HandshakeLimitError;
 ///
 /// # Errors
 /// [`ProbeError`]. It is a local error if no permit was free by `deadline`.
-pub(crate) async fn run_handshake(
+pub(crate) async fn run_queued_handshake(
     deadline: AwakeInstant,
     mut handshake: Connect<TcpStream>,
     on_start: impl FnOnce(),
 ) -> Result<TlsStream<TcpStream>, ProbeError> {
     // The semaphore is never closed.
-    let permit =
-        timeout_at(deadline, HANDSHAKE_PERMITS.acquire()).await.map_err(|_| ProbeError::local(HandshakeLimitError))?;
+    let permit = timeout_at(deadline, HANDSHAKE_PERMITS.acquire())
+        .await
+        .map_err(|_| ProbeError::from_local_error(HandshakeLimitError))?;
     on_start();
     let limited = async {
         if let Ok(result) = timeout(PERMIT_HOLD_MAX, &mut handshake).await {
@@ -47,7 +48,7 @@ pub(crate) async fn run_handshake(
         handshake.await
     };
     let result = timeout_at(deadline, limited).await.map_err(|_| ProbeFailure::Timeout(TimeoutStage::Handshake))?;
-    result.map_err(|error| failure::probe_error_from_io(&error, TimeoutStage::Handshake))
+    result.map_err(|error| io_errors::probe_error_from_io(&error, TimeoutStage::Handshake))
 }
 
 #[cfg(test)]
@@ -57,17 +58,17 @@ mod tests {
     use defib_transport::tls::PemCredentialLoader;
 
     use super::*;
-    use crate::client::channel::CachedConnection;
+    use crate::client::grpc_connection::CachedGrpcConnection;
 
     #[tokio::test]
     async fn missing_permit_is_a_local_error() {
         let ca = TestCa::new();
         let directory = tempfile::tempdir().unwrap();
-        let config = PemCredentialLoader::new(&ca.write_credential(directory.path())).client_config().unwrap();
-        let server = LoopbackServer::tls(ca.mtls_acceptor(LOOPBACK, 2100), |_| std::future::pending()).await;
+        let config = PemCredentialLoader::new(&ca.write_client_credential(directory.path())).client_config().unwrap();
+        let server = LoopbackServer::start_tls(ca.mtls_acceptor(LOOPBACK, 2100), |_| std::future::pending()).await;
         let all_permits =
             HANDSHAKE_PERMITS.acquire_many(u32::try_from(CONCURRENT_HANDSHAKES_MAX).unwrap()).await.unwrap();
-        let connection = CachedConnection::new(server.address);
+        let connection = CachedGrpcConnection::new(server.address);
         let query = connection.call(
             |_| std::future::ready(Ok(config.clone())),
             Duration::from_millis(50),
@@ -75,6 +76,6 @@ mod tests {
         );
         let result = query.await;
         drop(all_permits);
-        assert!(matches!(result, Err(ProbeError::Unknown(UnknownCause::LocalError(_)))), "{result:?}");
+        assert!(matches!(result, Err(ProbeError::ServerStateUnknown(UnknownCause::LocalError(_)))), "{result:?}");
     }
 }

@@ -8,13 +8,13 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use defib_formats::kubeconfig::{KubeconfigContext, MAX_BYTES, parse_bool, resolve_context};
+use defib_formats::kubeconfig::{KubeconfigContext, MAX_KUBECONFIG_BYTES, parse_bool, resolve_context};
 use defib_formats::yaml;
 use defib_formats::yaml::{YamlNode, YamlReader, YamlValue};
 use defib_transport::tls::{PemCredentialLoader, PemSource};
 use rustls::pki_types::ServerName;
 
-use super::credential::{ContextCredential, CredentialError};
+use super::config_file_credential::{CredentialError, CredentialWithEndpoints};
 
 /// User keys for authentication methods that defib does not support.
 const UNSUPPORTED_AUTH_KEYS: [&str; 5] = ["exec", "auth-provider", "token", "tokenFile", "username"];
@@ -49,7 +49,10 @@ impl KubeconfigServer {
 }
 
 /// Loads the credential of a context.
-pub(super) fn load_credential(file: &Path, context_name: Option<&str>) -> Result<ContextCredential, CredentialError> {
+pub(super) fn load_credential(
+    file: &Path,
+    context_name: Option<&str>,
+) -> Result<CredentialWithEndpoints, CredentialError> {
     load_context(file, context_name, |_, _| Some(Vec::new()))
 }
 
@@ -57,7 +60,7 @@ pub(super) fn load_credential(file: &Path, context_name: Option<&str>) -> Result
 pub(super) fn load_credential_with_server(
     file: &Path,
     context_name: Option<&str>,
-) -> Result<ContextCredential, CredentialError> {
+) -> Result<CredentialWithEndpoints, CredentialError> {
     load_context(file, context_name, server_endpoints)
 }
 
@@ -65,19 +68,21 @@ fn server_endpoints(reader: &YamlReader<'_>, context: &KubeconfigContext<'_>) ->
     let name = yaml::quote_value(context.cluster.0);
     let cluster = context.cluster.1;
     if let Some((key, node)) = UNSUPPORTED_CLUSTER_KEYS.iter().find_map(|key| Some((key, cluster.get(key)?))) {
-        reader
-            .error(node.position, format!("`{key}` is not supported; point cluster {name} directly at the API server"));
+        reader.report_error(
+            node.position,
+            format!("`{key}` is not supported; point cluster {name} directly at the API server"),
+        );
         return None;
     }
     let node = cluster.get("server");
     if let Some(node) = node
-        && let Some(url) = reader.text(node, "server")
+        && let Some(url) = reader.read_text(node, "server")
         && KubeconfigServer::parse(url).is_some()
     {
         return Some(vec![url.to_owned()]);
     }
     let text = format!("cluster {name} needs a `server` of the form https://HOST:PORT, without a path");
-    reader.error(node.unwrap_or(cluster).position, text);
+    reader.report_error(node.unwrap_or(cluster).position, text);
     None
 }
 
@@ -85,10 +90,10 @@ fn load_context(
     file: &Path,
     context_name: Option<&str>,
     read_endpoints: fn(&YamlReader<'_>, &KubeconfigContext<'_>) -> Option<Vec<String>>,
-) -> Result<ContextCredential, CredentialError> {
-    let source = yaml::read_text(file, MAX_BYTES)?;
+) -> Result<CredentialWithEndpoints, CredentialError> {
+    let source = yaml::read_text_file(file, MAX_KUBECONFIG_BYTES)?;
     let reader = YamlReader::new(file, &source);
-    let parts = yaml::parse(&reader).and_then(|root| {
+    let parts = yaml::parse_yaml(&reader).and_then(|root| {
         let context = resolve_context(&reader, &root, context_name)?;
         let ca = ca_source(&reader, file, &context);
         let key_pair = key_pair_sources(&reader, file, &context);
@@ -96,7 +101,7 @@ fn load_context(
         let (certificate, key) = key_pair?;
         Some(([ca?, certificate, key], endpoints?))
     });
-    let (parts, endpoints) = reader.finish(parts)?;
+    let (parts, endpoints) = reader.into_result(parts)?;
     Ok((PemCredentialLoader::from_sources(parts), endpoints))
 }
 
@@ -115,7 +120,7 @@ fn ca_source(reader: &YamlReader<'_>, file: &Path, context: &KubeconfigContext<'
         "cluster {} {reason}, but defib always verifies the server certificate; add `certificate-authority`",
         yaml::quote_value(name)
     );
-    reader.error(cluster.position, text);
+    reader.report_error(cluster.position, text);
     None
 }
 
@@ -128,7 +133,7 @@ fn key_pair_sources(
     let hint = "defib requires a client certificate (create one with `defib credentials issue`)";
     let Some((name, user)) = context.user else {
         let text = format!("context {} has no user; {hint}", yaml::quote_value(context.name));
-        reader.error(context.fields.position, text);
+        reader.report_error(context.fields.position, text);
         return None;
     };
     let certificate = pem_source(reader, file, user, "client-certificate");
@@ -141,7 +146,7 @@ fn key_pair_sources(
                 Some(method) => format!("user {name} authenticates with `{method}`, which is not supported; {hint}"),
                 None => format!("user {name} is missing `client-certificate` or `client-key`; {hint}"),
             };
-            reader.error(user.position, text);
+            reader.report_error(user.position, text);
             None
         }
     }
@@ -152,17 +157,17 @@ fn key_pair_sources(
 fn pem_source(reader: &YamlReader<'_>, file: &Path, map: &YamlNode, key: &str) -> Option<Option<PemSource>> {
     let data_key = format!("{key}-data");
     if let Some(node) = map.get(&data_key) {
-        let text = reader.text(node, &data_key);
+        let text = reader.read_text(node, &data_key);
         let encoded: Option<String> = text.map(|text| text.split_whitespace().collect());
         let bytes = encoded.and_then(|encoded| STANDARD.decode(encoded).ok());
         if bytes.is_none() {
-            reader.error(node.position, format!("`{data_key}` is not valid base64"));
+            reader.report_error(node.position, format!("`{data_key}` is not valid base64"));
         }
         return Some(bytes.map(|bytes| PemSource::Inline(file.to_owned(), bytes)));
     }
     let node = map.get(key)?;
     let directory = file.parent().unwrap_or(Path::new(""));
-    Some(reader.text(node, key).map(|path| PemSource::File(directory.join(path))))
+    Some(reader.read_text(node, key).map(|path| PemSource::File(directory.join(path))))
 }
 
 #[cfg(test)]
@@ -171,11 +176,12 @@ mod tests {
     use defib_transport::testing::{LOOPBACK, TestCa, write_file};
 
     use super::*;
-    use crate::client::credential::ConfigFileCredential;
+    use crate::client::config_file_credential::ConfigFileCredential;
 
     fn load_errors(directory: &Path, text: &str) -> Vec<String> {
         let kubeconfig = write_file(directory, "admin.conf", text);
-        let credential = ConfigFileCredential::from_kubeconfig(&KubeconfigUser { kubeconfig, context: None });
+        let credential =
+            ConfigFileCredential::from_kubeconfig(&KubeconfigUser { kubeconfig_file: kubeconfig, context: None });
         credential.errors().iter().map(ToString::to_string).collect()
     }
 
@@ -195,17 +201,17 @@ mod tests {
     fn loads_client_certificate_inline_or_from_files() {
         let directory = tempfile::tempdir().unwrap();
         let ca = TestCa::new();
-        let (certificate, key) = ca.issue(LOOPBACK, 2100);
+        let (certificate, key) = ca.issue_for_address(LOOPBACK, 2100);
         let encode = |text: &str| STANDARD.encode(text);
         let inline = kubeconfig_yaml(
-            &format!("certificate-authority-data: {}", encode(&ca.pem)),
+            &format!("certificate-authority-data: {}", encode(&ca.certificate_pem)),
             &format!("client-certificate-data: {}\n    client-key-data: {}", encode(&certificate), encode(&key)),
         );
         assert_eq!(load_errors(directory.path(), &inline), Vec::<String>::new());
         let files =
             kubeconfig_yaml("certificate-authority: ca.crt", "client-certificate: own.crt\n    client-key: own.key");
         assert!(load_errors(directory.path(), &files).iter().any(|error| error.contains("cannot read")));
-        for (name, text) in [("ca.crt", &ca.pem), ("own.crt", &certificate), ("own.key", &key)] {
+        for (name, text) in [("ca.crt", &ca.certificate_pem), ("own.crt", &certificate), ("own.key", &key)] {
             write_file(directory.path(), name, text);
         }
         assert_eq!(load_errors(directory.path(), &files), Vec::<String>::new());

@@ -3,7 +3,7 @@
 //! A request on a persistent connection costs a sixth of one on a new connection. HTTP/1.1 is cheaper than HTTP/2 and
 //! detects a closed connection equally well. An unresponsive connection does not show whether the process or the
 //! machine is down, so the client dials the address again before the deadline and reports the stage that failed.
-//! [`OnDisconnect`] is called when the persistent connection closes between requests.
+//! [`DisconnectCallback`] is called when the persistent connection closes between requests.
 //!
 //! One deadline covers the whole request, and a response body is limited to [`BODY_BYTES_MAX`]. A request that was sent
 //! is retried only on a new connection, when a caller's cached connection turns out to be closed
@@ -22,12 +22,12 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
 use defib_engine::time::UnixMs;
-use defib_formats::sanitize::sanitize_detail;
+use defib_formats::sanitize::sanitize_server_text;
 use defib_system::awake_time::{AwakeInstant, sleep_until, timeout_at};
 use defib_transport::certificate::{not_after, to_unix_ms};
 use defib_transport::credential_cache::{ClientAuth, CredentialCache};
-use defib_transport::exchange::{HEAD_BYTES_MAX, classify_hyper_error};
-use defib_transport::failure::{classify_io_error, dial};
+use defib_transport::http_request::{RESPONSE_HEAD_BYTES_MAX, classify_hyper_error};
+use defib_transport::io_errors::{classify_io_error, dial};
 use defib_transport::{CONNECT_TIMEOUT, ProbeError, dns};
 use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
 use hyper::body::Bytes;
@@ -41,7 +41,7 @@ use tokio::task::AbortHandle;
 use tokio_rustls::TlsConnector;
 
 use super::connection_age::ConnectionAge;
-use super::disconnect::{DisconnectNotifier, OnDisconnect};
+use super::disconnect::{DisconnectCallback, DisconnectNotifier};
 use super::handshake_queue;
 
 /// The reason reported when the server authenticates the client but no role permits the request.
@@ -65,7 +65,7 @@ pub struct ApiServerResponse {
     /// The body, within the connection's size limit. Invalid UTF-8 is replaced.
     pub body: String,
     /// The server certificate of the connection that carried the response.
-    pub certificate: PresentedCertificate,
+    pub server_certificate: PresentedCertificate,
     /// The `Retry-After` header, in whole seconds.
     pub retry_after: Option<Duration>,
 }
@@ -96,7 +96,7 @@ impl PresentedCertificate {
 pub struct ApiServerClient {
     address: SocketAddr,
     credential: Arc<CredentialCache>,
-    on_disconnect: OnDisconnect,
+    on_disconnect: DisconnectCallback,
     /// The most recent `Retry-After`, in milliseconds; 0 for none.
     retry_after_ms: AtomicU64,
     connection: Mutex<Option<ApiServerConnection>>,
@@ -108,14 +108,14 @@ impl ApiServerClient {
         ApiServerClient {
             address,
             credential,
-            on_disconnect: OnDisconnect::default(),
+            on_disconnect: DisconnectCallback::default(),
             retry_after_ms: AtomicU64::default(),
             connection: Mutex::default(),
         }
     }
 
     /// Sets the callback for when the persistent connection closes unexpectedly.
-    pub fn on_disconnect(self, on_disconnect: OnDisconnect) -> ApiServerClient {
+    pub fn with_disconnect_callback(self, on_disconnect: DisconnectCallback) -> ApiServerClient {
         ApiServerClient { on_disconnect, ..self }
     }
 
@@ -130,18 +130,18 @@ impl ApiServerClient {
         let cached = self.lock_connection().take().filter(|cached| cached.is_reusable(&auth));
         let mut connection = match cached {
             Some(cached) => cached,
-            None => open_connection(self.address, auth, deadline, self.on_disconnect.notifier()).await?,
+            None => open_connection(self.address, auth, deadline, self.on_disconnect.new_notifier()).await?,
         };
         let response = self.await_with_redial(connection.get(path, deadline), deadline).await?;
         *self.lock_connection() = Some(connection);
         let retry_after =
             response.retry_after.map_or(0, |retry_after| u64::try_from(retry_after.as_millis()).unwrap_or(u64::MAX));
         self.retry_after_ms.store(retry_after, Ordering::Relaxed);
-        response.check_authorized()
+        response.error_if_unauthorized()
     }
 
     /// Returns the `Retry-After` of the most recent response to [`ApiServerClient::get`], if any.
-    pub fn retry_after(&self) -> Option<Duration> {
+    pub fn last_retry_after(&self) -> Option<Duration> {
         match self.retry_after_ms.load(Ordering::Relaxed) {
             0 => None,
             millis => Some(Duration::from_millis(millis)),
@@ -152,9 +152,9 @@ impl ApiServerClient {
     ///
     /// # Errors
     /// As [`ApiServerClient::get`].
-    pub async fn connect(&self, deadline: AwakeInstant) -> Result<ApiServerConnection, ProbeError> {
+    pub async fn connect_uncached(&self, deadline: AwakeInstant) -> Result<ApiServerConnection, ProbeError> {
         let auth = self.credential.client_auth(deadline).await?;
-        open_connection(self.address, auth, deadline, OnDisconnect::default().notifier()).await
+        open_connection(self.address, auth, deadline, DisconnectCallback::default().new_notifier()).await
     }
 
     /// Requests `path` on the connection that the caller caches in `cached`. A closed connection is not a server
@@ -172,19 +172,19 @@ impl ApiServerClient {
             && connection.is_open()
         {
             match self.await_with_redial(connection.get(path, deadline), deadline).await {
-                Err(ProbeError::Failed(ProbeFailure::Reset)) => {}
+                Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) => {}
                 response => {
                     if response.is_ok() {
                         *cached = Some(connection);
                     }
-                    return response?.check_authorized();
+                    return response?.error_if_unauthorized();
                 }
             }
         }
-        let mut connection = self.connect(deadline).await?;
+        let mut connection = self.connect_uncached(deadline).await?;
         let response = self.await_with_redial(connection.get(path, deadline), deadline).await?;
         *cached = Some(connection);
-        response.check_authorized()
+        response.error_if_unauthorized()
     }
 
     fn lock_connection(&self) -> std::sync::MutexGuard<'_, Option<ApiServerConnection>> {
@@ -210,9 +210,10 @@ impl ApiServerClient {
             response = response => response,
         };
         match (response, dial_error) {
-            (Err(ProbeError::Failed(ProbeFailure::Timeout(_))), Some(dial_error @ ProbeError::Failed(_))) => {
-                Err(dial_error)
-            }
+            (
+                Err(ProbeError::ServerFailed(ProbeFailure::Timeout(_))),
+                Some(dial_error @ ProbeError::ServerFailed(_)),
+            ) => Err(dial_error),
             (response, _) => response,
         }
     }
@@ -232,16 +233,16 @@ pub struct ApiServerConnection {
     /// Maximum size of a response body.
     body_bytes_max: usize,
     /// Duration of the TCP connect.
-    pub connect_time: Duration,
+    pub tcp_connect_duration: Duration,
     /// Duration of the TLS handshake.
-    pub handshake_time: Duration,
+    pub tls_handshake_duration: Duration,
     /// The certificate that the server presented.
-    pub certificate: PresentedCertificate,
+    pub server_certificate: PresentedCertificate,
 }
 
 impl Drop for ApiServerConnection {
     fn drop(&mut self) {
-        self.disconnect_handle.suppress();
+        self.disconnect_handle.suppress_notification();
         self.driver.abort();
     }
 }
@@ -275,14 +276,21 @@ pub(super) async fn connect_to_host(
     deadline: AwakeInstant,
 ) -> Result<ApiServerConnection, ProbeError> {
     let started_at = AwakeInstant::now();
-    let name = ServerName::try_from(host.to_owned()).map_err(ProbeError::local)?;
-    let stream = dns::dial_first(addresses, deadline).await?;
+    let name = ServerName::try_from(host.to_owned()).map_err(ProbeError::from_local_error)?;
+    let stream = dns::dial_first_reachable(addresses, deadline).await?;
     let address = stream.peer_addr().map_err(|error| classify_io_error(&error, TimeoutStage::Connect))?;
     let host = match name {
         ServerName::DnsName(_) => format!("{host}:{}", address.port()),
         _ => address.to_string(),
     };
-    establish_connection(stream, (name, host), auth, (started_at, deadline), OnDisconnect::default().notifier()).await
+    establish_connection(
+        stream,
+        (name, host),
+        auth,
+        (started_at, deadline),
+        DisconnectCallback::default().new_notifier(),
+    )
+    .await
 }
 
 /// Performs the TLS and HTTP handshakes on a stream whose dial began at `started_at`. `host` is the `Host` header.
@@ -294,15 +302,16 @@ async fn establish_connection(
     disconnect_handle: DisconnectNotifier,
 ) -> Result<ApiServerConnection, ProbeError> {
     let connected_at = AwakeInstant::now();
-    let handshake = TlsConnector::from(Arc::clone(&auth.tls)).connect(name, stream);
+    let handshake = TlsConnector::from(Arc::clone(&auth.tls_config)).connect(name, stream);
     let mut handshake_start = connected_at;
-    let stream = handshake_queue::run_handshake(deadline, handshake, || handshake_start = AwakeInstant::now()).await?;
+    let stream =
+        handshake_queue::run_queued_handshake(deadline, handshake, || handshake_start = AwakeInstant::now()).await?;
     let handshake_end = AwakeInstant::now();
     let age = ConnectionAge::new(stream.get_ref().1.peer_certificates().unwrap_or_default(), Some(CONNECTION_AGE_MAX));
     let certificate =
         stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|leaf| PresentedCertificate::from_der(leaf));
     let (sender, connection) = Builder::new()
-        .max_buf_size(HEAD_BYTES_MAX)
+        .max_buf_size(RESPONSE_HEAD_BYTES_MAX)
         .handshake(TokioIo::new(stream))
         .await
         .map_err(|error| classify_hyper_error(&error))?;
@@ -320,7 +329,7 @@ async fn establish_connection(
         }
     });
     Ok(ApiServerConnection {
-        host: HeaderValue::from_maybe_shared(Bytes::from(host)).map_err(ProbeError::local)?,
+        host: HeaderValue::from_maybe_shared(Bytes::from(host)).map_err(ProbeError::from_local_error)?,
         auth,
         sender,
         driver: driver.abort_handle(),
@@ -328,9 +337,9 @@ async fn establish_connection(
         age,
         in_flight,
         body_bytes_max: BODY_BYTES_MAX,
-        connect_time: connected_at.saturating_duration_since(started_at),
-        handshake_time: handshake_end.saturating_duration_since(handshake_start),
-        certificate: certificate.unwrap_or_default(),
+        tcp_connect_duration: connected_at.saturating_duration_since(started_at),
+        tls_handshake_duration: handshake_end.saturating_duration_since(handshake_start),
+        server_certificate: certificate.unwrap_or_default(),
     })
 }
 
@@ -341,7 +350,7 @@ impl ApiServerConnection {
 
     /// Returns whether the connection is open, uses this credential, and still reflects what a new client would get.
     pub(super) fn is_reusable(&self, auth: &ClientAuth) -> bool {
-        self.is_open() && self.auth.is_same_as(auth) && self.age.is_current()
+        self.is_open() && self.auth.is_same_as(auth) && self.age.is_reusable()
     }
 
     /// Sets the maximum size of a response body.
@@ -370,8 +379,8 @@ impl ApiServerConnection {
             .header(USER_AGENT, HeaderValue::from_static(concat!("defib/", env!("CARGO_PKG_VERSION"))))
             .header(ACCEPT, HeaderValue::from_static(accept))
             .body(Empty::new())
-            .map_err(ProbeError::local)?;
-        if let Some(token) = &self.auth.authorization {
+            .map_err(ProbeError::from_local_error)?;
+        if let Some(token) = &self.auth.authorization_header {
             request.headers_mut().insert(AUTHORIZATION, token.clone());
         }
         self.in_flight.store(true, Ordering::Relaxed);
@@ -380,7 +389,7 @@ impl ApiServerConnection {
             let status = response.status().as_u16();
             let retry_after = parse_retry_after(response.headers());
             if response.headers().get(CONNECTION).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close")) {
-                self.disconnect_handle.suppress();
+                self.disconnect_handle.suppress_notification();
             }
             let body = Limited::new(response.into_body(), self.body_bytes_max).collect().await;
             let body = body.map_err(|error| classify_body_error(error.as_ref()))?.to_bytes();
@@ -391,7 +400,7 @@ impl ApiServerConnection {
             Ok(ApiServerResponse {
                 status,
                 body: String::from_utf8_lossy(&body).into_owned(),
-                certificate: self.certificate.clone(),
+                server_certificate: self.server_certificate.clone(),
                 retry_after,
             })
         };
@@ -409,26 +418,26 @@ impl ApiServerResponse {
     ///
     /// # Errors
     /// 401 and 403 are [`UnknownCause::Unauthorized`].
-    pub fn check_authorized(self) -> Result<ApiServerResponse, ProbeError> {
+    pub fn error_if_unauthorized(self) -> Result<ApiServerResponse, ProbeError> {
         match self.status {
-            401 => Err(ProbeError::Unknown(UnknownCause::Unauthorized("status 401".to_owned()))),
-            403 => Err(ProbeError::Unknown(UnknownCause::Unauthorized(FORBIDDEN_REASON.to_owned()))),
+            401 => Err(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized("status 401".to_owned()))),
+            403 => Err(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(FORBIDDEN_REASON.to_owned()))),
             _ => Ok(self),
         }
     }
 
     /// Converts the response to a failure, for callers that expected another status.
     pub fn into_failure(self) -> ProbeFailure {
-        ProbeFailure::Status { code: self.status, detail: sanitize_detail(&self.body) }
+        ProbeFailure::ErrorStatus { code: self.status, detail: sanitize_server_text(&self.body) }
     }
 }
 
 fn classify_body_error(error: &(dyn Error + Send + Sync + 'static)) -> ProbeError {
     if error.is::<LengthLimitError>() {
-        return ProbeFailure::TooLarge.into();
+        return ProbeFailure::ResponseTooLarge.into();
     }
     match error.downcast_ref::<hyper::Error>() {
         Some(error) => classify_hyper_error(error),
-        None => ProbeFailure::Protocol(sanitize_detail(&error.to_string())).into(),
+        None => ProbeFailure::ProtocolViolation(sanitize_server_text(&error.to_string())).into(),
     }
 }

@@ -1,25 +1,26 @@
-//! Talos API client for one machine, reached at its own address or [through a control plane](TalosClient::proxying_to).
+//! Talos API client for one machine, reached at its own address or [through a control
+//! plane](TalosClient::with_proxy_target).
 //!
 //! A reply is a list with one message per machine. A reply with status OK can still carry a failure in the message's
 //! metadata, which defib treats as a failure. The mutating calls are [`TalosClient::restart_service`],
 //! [`TalosClient::start_service`], [`TalosClient::restart_container`], [`TalosClient::reboot`] and
-//! [`TalosClient::reset_ephemeral`]. Each opens a dedicated connection, so that it is sent at most once.
+//! [`TalosClient::wipe_ephemeral_and_reboot`]. Each opens a dedicated connection, so that it is sent at most once.
 
-mod credential;
+pub mod cosi_resources;
 mod endpoint;
+mod etcd_quorum;
 mod hung_calls;
 mod identity;
 mod logs;
-mod machine;
+mod machine_metrics;
 mod mounts;
-mod quorum;
 mod refusal;
-pub mod state;
+mod talosconfig;
 mod transport;
 mod ttl_cache;
 pub(crate) mod watch;
 mod wire;
-mod worker;
+mod worker_queries;
 
 #[cfg(test)]
 mod tests;
@@ -29,30 +30,30 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use defib_engine::action::{MIN_RESTART_TIMEOUT, RebootMode};
+use cosi_resources::{CosiReadError, VolumeStatus};
+use defib_engine::action::{MIN_RESTART_RESPONSE_TIMEOUT, RebootMode};
 use defib_engine::observation::{
     EtcdMember, EtcdMembers, EtcdStatus, NodeService, NodeServices, PodContainer, ProbeFailure, TimeoutStage,
 };
 use defib_engine::platform::talos;
 use defib_engine::time::UnixMs;
-use defib_formats::sanitize::sanitize_detail;
+use defib_formats::sanitize::sanitize_server_text;
 use defib_system::awake_time;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
-use hung_calls::HungCallGuard;
-use state::{ResourceReadError, VolumeStatus};
+use hung_calls::HungCallLimiter;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 use transport::{ProxyTarget, TalosTransport};
 use ttl_cache::TtlCache;
 use wire::machine_service_client::MachineServiceClient;
 
-pub(super) use self::credential::load_credential;
-pub use self::credential::{TalosconfigSummary, read_summary};
 pub use self::endpoint::{TALOS_API_PORT, TalosEndpoint};
-use super::channel::{CachedConnection, classify_code};
-pub use super::credential::{ConfigFileCredential, CredentialError};
+pub(super) use self::talosconfig::load_credential;
+pub use self::talosconfig::{TalosconfigSummary, read_talosconfig_summary};
+pub use super::config_file_credential::{ConfigFileCredential, CredentialError};
 use super::etcd;
+use super::grpc_connection::{CachedGrpcConnection, classify_grpc_code};
 
 /// Maximum number of services or containers kept per machine.
 const ITEMS_MAX: usize = 1_024;
@@ -60,7 +61,7 @@ const ITEMS_MAX: usize = 1_024;
 /// machine sends, take two bytes on the wire and a hundred times that in memory.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 /// Maximum size of responses that grow with the machine's pod count.
-const LIST_BYTES_MAX: usize = 512 * 1024;
+const LIST_RESPONSE_BYTES_MAX: usize = 512 * 1024;
 /// The version changes only with a reboot, after which defib queries it again.
 const VERSION_TTL: Duration = Duration::from_secs(3_600);
 
@@ -77,13 +78,13 @@ const SHORT_ID_CHARS: usize = 12;
 
 /// Minimum wait for calls that Talos completes only while the caller stays connected. A kubelet has 10 s to exit and
 /// its volumes another 10 s; the rest is a margin for an overloaded machine.
-pub const BLOCKING_CALL_TIMEOUT: Duration = MIN_RESTART_TIMEOUT;
+pub const BLOCKING_CALL_TIMEOUT: Duration = MIN_RESTART_RESPONSE_TIMEOUT;
 
 /// Client for the Talos API of one machine.
 #[derive(Debug)]
 pub struct TalosClient {
     credential: Arc<CredentialCache>,
-    connection: CachedConnection,
+    connection: CachedGrpcConnection,
     /// The hostname that the machine must have. If `None`, any machine at the address is accepted.
     expected_hostname: Option<String>,
     /// The hostname that the machine first reported, which is also accepted.
@@ -91,26 +92,26 @@ pub struct TalosClient {
     /// The cluster's VIP, which one of its machines holds.
     vip: Option<IpAddr>,
     proxy_target: ProxyTarget,
-    hung_calls: Arc<HungCallGuard>,
+    hung_call_limiter: Arc<HungCallLimiter>,
     version: TtlCache<wire::VersionResponse>,
-    slow_metrics: machine::SlowMetricsCache,
+    slow_metrics_cache: machine_metrics::SlowMetricsCache,
 }
 
 /// Where a machine stores etcd's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EtcdDisk {
+pub enum EtcdDataLocation {
     /// In a directory on the EPHEMERAL partition.
-    Ephemeral,
+    EphemeralPartition,
     /// On a dedicated partition, which is configurable since Talos 1.14. It survives a wipe of EPHEMERAL.
     Dedicated,
 }
 
-impl EtcdDisk {
+impl EtcdDataLocation {
     /// Returns the partitions to wipe to erase the data. Talos rejects the name ETCD if it is not a partition.
-    fn partitions(self) -> &'static [&'static str] {
+    fn partitions_to_wipe(self) -> &'static [&'static str] {
         match self {
-            EtcdDisk::Ephemeral => &[EPHEMERAL_VOLUME],
-            EtcdDisk::Dedicated => &[ETCD_VOLUME, EPHEMERAL_VOLUME],
+            EtcdDataLocation::EphemeralPartition => &[EPHEMERAL_VOLUME],
+            EtcdDataLocation::Dedicated => &[ETCD_VOLUME, EPHEMERAL_VOLUME],
         }
     }
 }
@@ -122,12 +123,12 @@ pub enum TalosActionError {
     #[error("request not sent: {0}")]
     NotSent(ProbeError),
     /// The wrong machine responded: nothing was done.
-    #[error("request not sent because the address of {expected} belongs to {actual}")]
+    #[error("request not sent because the address of {expected_hostname} belongs to {actual_hostname}")]
     WrongMachine {
         /// The name under which defib knows the machine.
-        expected: String,
+        expected_hostname: String,
         /// The host name of the machine that answered.
-        actual: String,
+        actual_hostname: String,
     },
     /// Talos refused: nothing was done.
     #[error("request rejected: {0}")]
@@ -142,14 +143,14 @@ impl TalosClient {
     pub fn new(credential: Arc<CredentialCache>, address: SocketAddr) -> TalosClient {
         TalosClient {
             credential,
-            connection: CachedConnection::new(address),
+            connection: CachedGrpcConnection::new(address),
             expected_hostname: None,
             recorded_hostname: Mutex::default(),
             vip: None,
             proxy_target: ProxyTarget::default(),
-            hung_calls: HungCallGuard::for_address(address),
+            hung_call_limiter: HungCallLimiter::shared_for_address(address),
             version: TtlCache::default(),
-            slow_metrics: machine::SlowMetricsCache::default(),
+            slow_metrics_cache: machine_metrics::SlowMetricsCache::default(),
         }
     }
 
@@ -171,7 +172,7 @@ impl TalosClient {
     /// Makes the next requests also fetch the slowly changing values: version, load and clock.
     pub fn invalidate_caches(&self) {
         self.version.clear();
-        self.slow_metrics.clear();
+        self.slow_metrics_cache.clear();
     }
 
     /// Returns the machine's services and Talos version.
@@ -180,30 +181,38 @@ impl TalosClient {
     /// [`ProbeError`].
     pub async fn services(&self, timeout: Duration) -> Result<NodeServices, ProbeError> {
         let request = |mut machine: MachineServiceClient<TalosTransport>| async move {
-            let mut list_client = machine.clone().max_decoding_message_size(LIST_BYTES_MAX);
+            let mut list_client = machine.clone().max_decoding_message_size(LIST_RESPONSE_BYTES_MAX);
             let version = async { Ok(machine.version(wire::Empty {}).await?.into_inner()) };
             tokio::try_join!(list_client.service_list(wire::Empty {}), self.version.get_or_fetch(VERSION_TTL, version))
         };
-        let (list, version) = self.query(timeout, request).await?;
-        let list = single_message(list.into_inner().messages, |list| list.metadata.as_ref())?;
-        let version = single_message(version.messages, |version| version.metadata.as_ref())?;
-        let version = sanitize_detail(&version.version.unwrap_or_default().tag);
-        Ok(NodeServices { version, services: list.services.into_iter().take(ITEMS_MAX).map(parse_service).collect() })
+        let (list, version) = self.query_machine_service(timeout, request).await?;
+        let list = single_reply_message(list.into_inner().messages, |list| list.metadata.as_ref())?;
+        let version = single_reply_message(version.messages, |version| version.metadata.as_ref())?;
+        let version = sanitize_server_text(&version.version.unwrap_or_default().tag);
+        Ok(NodeServices {
+            os_version: version,
+            services: list.services.into_iter().take(ITEMS_MAX).map(parse_service).collect(),
+        })
     }
 
     /// Returns the ready sandboxes of the pods in `kube-system` and their containers, including exited ones.
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn containers(&self, timeout: Duration) -> Result<Vec<PodContainer>, ProbeError> {
+    pub async fn kube_system_containers(&self, timeout: Duration) -> Result<Vec<PodContainer>, ProbeError> {
         let messages = self
-            .query(timeout, |machine| async move {
+            .query_machine_service(timeout, |machine| async move {
                 let driver = wire::ContainerDriver::Cri.into();
                 let request = wire::ContainersRequest { namespace: CRI_NAMESPACE.to_owned(), driver };
-                Ok(machine.max_decoding_message_size(LIST_BYTES_MAX).containers(request).await?.into_inner().messages)
+                Ok(machine
+                    .max_decoding_message_size(LIST_RESPONSE_BYTES_MAX)
+                    .containers(request)
+                    .await?
+                    .into_inner()
+                    .messages)
             })
             .await?;
-        Ok(parse_containers(single_message(messages, |message| message.metadata.as_ref())?.containers))
+        Ok(parse_containers(single_reply_message(messages, |message| message.metadata.as_ref())?.containers))
     }
 
     /// Returns the `Status` of this machine's etcd member, as relayed by Talos. It lacks the cluster ID.
@@ -212,23 +221,24 @@ impl TalosClient {
     /// [`ProbeError`].
     pub async fn etcd_status(&self, timeout: Duration) -> Result<EtcdStatus, ProbeError> {
         let messages = self
-            .query(timeout, |mut machine| async move {
+            .query_machine_service(timeout, |mut machine| async move {
                 Ok(machine.etcd_status(wire::Empty {}).await?.into_inner().messages)
             })
             .await?;
-        let status = single_message(messages, |message| message.metadata.as_ref())?.member_status.unwrap_or_default();
+        let status =
+            single_reply_message(messages, |message| message.metadata.as_ref())?.member_status.unwrap_or_default();
         Ok(EtcdStatus {
             cluster_id: 0,
             member_id: status.member_id,
-            leader: status.leader,
-            term: status.raft_term,
-            index: status.raft_index,
-            applied_index: status.raft_applied_index,
+            leader_id: status.leader,
+            raft_term: status.raft_term,
+            raft_index: status.raft_index,
+            raft_applied_index: status.raft_applied_index,
             db_size_bytes: u64::try_from(status.db_size).unwrap_or(0),
             db_in_use_bytes: u64::try_from(status.db_size_in_use).unwrap_or(0),
-            learner: status.is_learner,
-            errors: etcd::sanitize_errors(&status.errors),
-            version: sanitize_detail(&status.protocol_version),
+            is_learner: status.is_learner,
+            errors: etcd::truncate_member_errors(&status.errors),
+            version: sanitize_server_text(&status.protocol_version),
         })
     }
 
@@ -239,18 +249,18 @@ impl TalosClient {
     /// [`ProbeError`].
     pub async fn etcd_members(&self, timeout: Duration) -> Result<EtcdMembers, ProbeError> {
         let messages = self
-            .query(timeout, |mut machine| async move {
+            .query_machine_service(timeout, |mut machine| async move {
                 let request = wire::EtcdMemberListRequest { query_local: true };
                 Ok(machine.etcd_member_list(request).await?.into_inner().messages)
             })
             .await?;
-        let list = single_message(messages, |message| message.metadata.as_ref())?;
+        let list = single_reply_message(messages, |message| message.metadata.as_ref())?;
         let member = |member: wire::EtcdMember| EtcdMember {
             id: member.id,
-            name: sanitize_detail(&member.hostname),
-            learner: member.is_learner,
-            peer_urls: etcd::sanitize_urls(&member.peer_urls),
-            client_urls: etcd::sanitize_urls(&member.client_urls),
+            name: sanitize_server_text(&member.hostname),
+            is_learner: member.is_learner,
+            peer_urls: etcd::truncate_member_urls(&member.peer_urls),
+            client_urls: etcd::truncate_member_urls(&member.client_urls),
         };
         let members = list.members.into_iter().take(etcd::MAX_MEMBERS).map(member).collect();
         Ok(EtcdMembers { cluster_id: 0, members, probed_address: Some(self.connection.host()) })
@@ -350,9 +360,9 @@ impl TalosClient {
     /// Returns where the machine stores etcd's data. Call this before erasing the machine.
     ///
     /// # Errors
-    /// [`ResourceReadError`] if the location is unknown. Nothing may be erased then.
-    pub async fn etcd_disk(&self, timeout: Duration) -> Result<EtcdDisk, ResourceReadError> {
-        etcd_disk_from_volume(self.read_resource(ETCD_VOLUME, timeout).await)
+    /// [`CosiReadError`] if the location is unknown. Nothing may be erased then.
+    pub async fn etcd_data_location(&self, timeout: Duration) -> Result<EtcdDataLocation, CosiReadError> {
+        etcd_location_from_volume(self.read_cosi_resource(ETCD_VOLUME, timeout).await)
     }
 
     /// Makes Talos wipe the EPHEMERAL partition, and the dedicated etcd partition if there is one, and reboot.
@@ -362,9 +372,9 @@ impl TalosClient {
     ///
     /// # Errors
     /// [`TalosActionError`] says whether the partitions may have been erased.
-    pub async fn reset_ephemeral(
+    pub async fn wipe_ephemeral_and_reboot(
         &self,
-        etcd: EtcdDisk,
+        etcd: EtcdDataLocation,
         send_before: Instant,
         timeout: Duration,
     ) -> Result<String, TalosActionError> {
@@ -372,7 +382,7 @@ impl TalosClient {
             .send_action(send_before, timeout, |mut machine| async move {
                 // If no partition is named, Talos erases all of them.
                 let wipe_spec = |label: &&str| wire::ResetPartitionSpec { label: (*label).to_owned(), wipe: true };
-                let system_partitions_to_wipe = etcd.partitions().iter().map(wipe_spec).collect();
+                let system_partitions_to_wipe = etcd.partitions_to_wipe().iter().map(wipe_spec).collect();
                 let request = wire::ResetRequest { graceful: false, reboot: true, system_partitions_to_wipe };
                 Ok(machine.reset(request).await?.into_inner().messages)
             })
@@ -381,8 +391,8 @@ impl TalosClient {
     }
 
     /// Returns the roles in defib's client certificate, or none if it cannot be read.
-    pub async fn roles(&self, deadline: awake_time::AwakeInstant) -> Vec<String> {
-        self.credential.check_status(deadline).await.metadata.groups
+    pub async fn certificate_roles(&self, deadline: awake_time::AwakeInstant) -> Vec<String> {
+        self.credential.reload_and_get_status(deadline).await.metadata.roles_or_groups
     }
 
     /// Sends one mutating call on a dedicated connection.
@@ -396,14 +406,18 @@ impl TalosClient {
         let deadline = now + timeout;
         let connect_by = deadline.min(now + send_before.saturating_duration_since(Instant::now()));
         let config = self.credential.client_config(connect_by).await.map_err(TalosActionError::NotSent)?;
-        let transport =
-            self.transport(self.connection.connect(config, connect_by).await.map_err(TalosActionError::NotSent)?);
+        let transport = self.transport_for_channel(
+            self.connection.connect_and_cache(config, connect_by).await.map_err(TalosActionError::NotSent)?,
+        );
         self.verify_hostname(&transport, connect_by).await?;
         // Deadlines are extended while defib itself is suspended, but the permission is not.
         if Instant::now() > send_before {
             return Err(TalosActionError::NotSent(ProbeFailure::Timeout(TimeoutStage::Handshake).into()));
         }
-        self.connection.await_response(deadline, call(machine_client(transport))).await.map_err(classify_action_error)
+        self.connection
+            .await_response(deadline, call(machine_service_client(transport)))
+            .await
+            .map_err(classify_action_error)
     }
 
     /// Like `send_action`, for calls that Talos completes only while the caller waits.
@@ -417,21 +431,25 @@ impl TalosClient {
         self.send_action(send_before, timeout, |machine| spawn_detached(timeout, call(machine))).await
     }
 
-    async fn query<T, F: Future<Output = Result<T, Status>>>(
+    async fn query_machine_service<T, F: Future<Output = Result<T, Status>>>(
         &self,
         timeout: Duration,
         request: impl Fn(MachineServiceClient<TalosTransport>) -> F,
     ) -> Result<T, ProbeError> {
-        self.query_transport(timeout, |transport| request(machine_client(transport))).await
+        self.query_with_transport(timeout, |transport| request(machine_service_client(transport))).await
     }
 
-    async fn query_transport<T, F: Future<Output = Result<T, Status>>>(
+    async fn query_with_transport<T, F: Future<Output = Result<T, Status>>>(
         &self,
         timeout: Duration,
         request: impl Fn(TalosTransport) -> F,
     ) -> Result<T, ProbeError> {
         self.connection
-            .call(|until| self.credential.client_config(until), timeout, |channel| request(self.transport(channel)))
+            .call(
+                |until| self.credential.client_config(until),
+                timeout,
+                |channel| request(self.transport_for_channel(channel)),
+            )
             .await
     }
 }
@@ -443,19 +461,19 @@ fn talos_container_id(container: &PodContainer) -> String {
     format!("{}:{}:{short_id}", container.pod, container.name)
 }
 
-fn machine_client(transport: TalosTransport) -> MachineServiceClient<TalosTransport> {
+fn machine_service_client(transport: TalosTransport) -> MachineServiceClient<TalosTransport> {
     MachineServiceClient::new(transport).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 /// Derives the location of etcd's data from the ETCD volume. Without this volume, Talos uses a directory.
-fn etcd_disk_from_volume(volume: Result<VolumeStatus, ResourceReadError>) -> Result<EtcdDisk, ResourceReadError> {
+fn etcd_location_from_volume(volume: Result<VolumeStatus, CosiReadError>) -> Result<EtcdDataLocation, CosiReadError> {
     match volume {
-        Ok(volume) if !volume.location.is_empty() => Ok(EtcdDisk::Dedicated),
-        Ok(volume) if volume.r#type == VOLUME_TYPE_DIRECTORY => Ok(EtcdDisk::Ephemeral),
-        Ok(_) => Err(ResourceReadError::Probe(
-            ProbeFailure::Protocol(format!("the {ETCD_VOLUME} partition has no location yet")).into(),
+        Ok(volume) if !volume.location.is_empty() => Ok(EtcdDataLocation::Dedicated),
+        Ok(volume) if volume.r#type == VOLUME_TYPE_DIRECTORY => Ok(EtcdDataLocation::EphemeralPartition),
+        Ok(_) => Err(CosiReadError::RequestFailed(
+            ProbeFailure::ProtocolViolation(format!("the {ETCD_VOLUME} partition has no location yet")).into(),
         )),
-        Err(ResourceReadError::Absent(_)) => Ok(EtcdDisk::Ephemeral),
+        Err(CosiReadError::NotFound(_)) => Ok(EtcdDataLocation::EphemeralPartition),
         Err(error) => Err(error),
     }
 }
@@ -476,16 +494,19 @@ fn spawn_detached<T: Send + 'static>(
 }
 
 /// Returns the single message of a reply, or the failure in its metadata.
-fn single_message<T>(messages: Vec<T>, metadata: impl Fn(&T) -> Option<&wire::Metadata>) -> Result<T, ProbeError> {
+fn single_reply_message<T>(
+    messages: Vec<T>,
+    metadata: impl Fn(&T) -> Option<&wire::Metadata>,
+) -> Result<T, ProbeError> {
     let Some(message) = messages.into_iter().next() else {
-        return Err(ProbeFailure::Protocol("the reply contains no message".to_owned()).into());
+        return Err(ProbeFailure::ProtocolViolation("the reply contains no message".to_owned()).into());
     };
     if let Some(metadata) = metadata(&message) {
         let status = metadata.status.clone().unwrap_or_default();
         let text = if metadata.error.is_empty() { &status.message } else { &metadata.error };
         let code = if status.code == 0 { Code::Unknown } else { Code::from_i32(status.code) };
         if !metadata.error.is_empty() || status.code != 0 {
-            return Err(classify_code(code, text));
+            return Err(classify_grpc_code(code, text));
         }
     }
     Ok(message)
@@ -500,7 +521,9 @@ fn acceptance_text<T>(
     if messages.is_empty() {
         return Ok(String::new());
     }
-    single_message(messages, metadata).map(|message| sanitize_detail(text(&message))).map_err(classify_action_error)
+    single_reply_message(messages, metadata)
+        .map(|message| sanitize_server_text(text(&message)))
+        .map_err(classify_action_error)
 }
 
 /// Only a refusal proves that nothing was done.
@@ -522,16 +545,16 @@ fn parse_service(info: wire::ServiceInfo) -> NodeService {
     let started_at = event_times(true).max();
     let stopped_at = event_times(false).filter(|at| started_at.is_some_and(|started_at| *at >= started_at)).min();
     let newest = events.iter().max_by_key(|event| event.ts.and_then(timestamp_to_unix_ms));
-    let last_event = newest.map(|event| sanitize_detail(&event.msg)).unwrap_or_default();
+    let last_event = newest.map(|event| sanitize_server_text(&event.msg)).unwrap_or_default();
     let mut this_run = events.iter().rev().take_while(|event| event.state == "Running");
     let was_healthy = this_run.any(|event| event.msg == "Health check successful");
-    talos::translate_service(NodeService {
-        was_healthy,
-        id: sanitize_detail(&info.id),
-        state_name: sanitize_detail(&info.state),
-        healthy,
-        ran_at: stopped_at.or(started_at).map(UnixMs),
-        last_event,
+    talos::with_role_and_state(NodeService {
+        was_healthy_since_start: was_healthy,
+        id: sanitize_server_text(&info.id),
+        state_name: sanitize_server_text(&info.state),
+        is_healthy: healthy,
+        started_or_exited_at: stopped_at.or(started_at).map(UnixMs),
+        last_event_message: last_event,
         ..NodeService::default()
     })
 }
@@ -549,11 +572,11 @@ fn parse_containers(rows: Vec<wire::ContainerInfo>) -> Vec<PodContainer> {
             uids.insert(row.pod_id.clone(), row.uid.clone());
         }
         PodContainer {
-            running: matches!(row.status.as_str(), "CONTAINER_RUNNING" | "SANDBOX_READY"),
-            name: sanitize_detail(&row.name),
-            pod: sanitize_detail(&row.pod_id),
-            pod_uid: uids.get(&row.pod_id).map(|uid| sanitize_detail(uid)).unwrap_or_default(),
-            id: sanitize_detail(&row.internal_id),
+            is_running: matches!(row.status.as_str(), "CONTAINER_RUNNING" | "SANDBOX_READY"),
+            name: sanitize_server_text(&row.name),
+            pod: sanitize_server_text(&row.pod_id),
+            pod_uid: uids.get(&row.pod_id).map(|uid| sanitize_server_text(uid)).unwrap_or_default(),
+            id: sanitize_server_text(&row.internal_id),
         }
     };
     let system_rows = rows.into_iter().filter(|row| row.pod_id.starts_with("kube-system/"));

@@ -6,16 +6,17 @@ use defib_engine::interface::event::StepPermit;
 use defib_engine::interface::record::StepOutcome;
 use defib_system::private_files;
 
-use crate::node::Node;
+use crate::node_driver::NodeDriver;
 
-pub(super) async fn run(node: &dyn Node, step: &StepPermit, directory: &Path) -> StepOutcome {
+pub(super) async fn run(node: &dyn NodeDriver, step: &StepPermit, directory: &Path) -> StepOutcome {
     let evidence = node.collect_evidence().await;
     let text = format!("evidence for step {} on {} in {}\n{evidence}", step.id(), step.node(), step.cluster());
     let file = super::evidence_path(directory, step, "txt");
     let path = file.clone();
     let directory = directory.to_owned();
     let write = move || {
-        private_files::create_dir_all(&directory).and_then(|()| private_files::write_atomic(&file, &text).map(drop))
+        private_files::create_private_dir_all(&directory)
+            .and_then(|()| private_files::write_atomic(&file, &text).map(drop))
     };
     match tokio::task::spawn_blocking(write).await {
         Ok(Ok(())) => StepOutcome::Done(format!("saved to {}", path.display())),

@@ -13,7 +13,7 @@ use defib_system::awake_time;
 use defib_system::awake_time::AwakeInstant;
 use defib_transport::ProbeError;
 
-use super::outcome::StepError;
+use super::step_outcome::StepError;
 use crate::client::etcd::EtcdMemberClient;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,10 +54,10 @@ pub(super) async fn run(
 
 /// Checks that the engine's conditions still hold.
 fn check_preconditions(from: &str, leader: &EtcdStatus, to: &str, successor: &EtcdStatus) -> Result<(), String> {
-    if leader.leader != leader.member_id {
+    if leader.leader_id != leader.member_id {
         return Err(format!("{from} is no longer the leader"));
     }
-    if successor.learner || successor.leader != leader.member_id || successor.cluster_id != leader.cluster_id {
+    if successor.is_learner || successor.leader_id != leader.member_id || successor.cluster_id != leader.cluster_id {
         return Err(format!("{to} is not a voting member that follows {from}"));
     }
     Ok(())
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     fn status(member_id: u64, leader: u64) -> EtcdStatus {
-        EtcdStatus { cluster_id: 1, member_id, leader, ..EtcdStatus::default() }
+        EtcdStatus { cluster_id: 1, member_id, leader_id: leader, ..EtcdStatus::default() }
     }
 
     #[test]
@@ -83,19 +83,21 @@ mod tests {
         assert_eq!(check(status(1, 1), status(2, 1)), None);
         assert_eq!(check(status(1, 2), status(2, 2)).as_deref(), Some("cp1 no longer leads"));
         let expected = "cp2 is no voter that follows cp1";
-        for successor in
-            [status(2, 3), EtcdStatus { learner: true, ..status(2, 1) }, EtcdStatus { cluster_id: 9, ..status(2, 1) }]
-        {
+        for successor in [
+            status(2, 3),
+            EtcdStatus { is_learner: true, ..status(2, 1) },
+            EtcdStatus { cluster_id: 9, ..status(2, 1) },
+        ] {
             assert_eq!(check(status(1, 1), successor).as_deref(), Some(expected));
         }
     }
 
     #[test]
     fn timed_out_call_has_unknown_outcome() {
-        let timeout = ProbeError::Failed(ProbeFailure::Timeout(TimeoutStage::Response));
+        let timeout = ProbeError::ServerFailed(ProbeFailure::Timeout(TimeoutStage::Response));
         assert!(matches!(failure_outcome("cp1", "cp2", &timeout), StepOutcome::Unknown(_)));
         assert!(matches!(
-            failure_outcome("cp1", "cp2", &ProbeError::Failed(ProbeFailure::Refused)),
+            failure_outcome("cp1", "cp2", &ProbeError::ServerFailed(ProbeFailure::ConnectionRefused)),
             StepOutcome::Failed(_)
         ));
     }

@@ -38,7 +38,7 @@ pub(super) struct PendingCallGuard {
 
 impl PendingTalosCalls {
     /// Registers the step as pending. Returns `None` if the step completes without a connected caller.
-    pub(super) fn register(&self, step: &StepPermit, address: Option<IpAddr>) -> Option<PendingCallGuard> {
+    pub(super) fn register_step(&self, step: &StepPermit, address: Option<IpAddr>) -> Option<PendingCallGuard> {
         let needs_caller = matches!(step.action(), Action::RestartService { .. } | Action::RestartContainer { .. });
         if !needs_caller {
             return None;

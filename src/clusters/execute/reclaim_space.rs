@@ -19,9 +19,9 @@ use defib_engine::observation::EtcdStatus;
 use defib_system::awake_time::AwakeInstant;
 use defib_system::private_files;
 
-use super::outcome::{self, StepError};
+use super::step_outcome::{self, StepError};
 use crate::client::etcd::EtcdMemberClient;
-use crate::snapshot;
+use crate::etcd_snapshot;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The largest database must shrink to this percentage of its earlier size.
@@ -32,7 +32,7 @@ type NodeMember = (String, Arc<EtcdMemberClient>);
 
 pub(super) async fn run(members: &[NodeMember], step: &StepPermit, directory: &Path, timeout: Duration) -> StepOutcome {
     let deadline = AwakeInstant::now() + timeout;
-    outcome::run_multi_part_step(timeout, async |completed| {
+    step_outcome::run_multi_part_step(timeout, async |completed| {
         reclaim(members, step, directory, deadline, completed).await
     })
     .await
@@ -46,14 +46,14 @@ async fn reclaim(
     completed: &mut Vec<String>,
 ) -> Result<(), StepError> {
     let before = fetch_statuses(members).await.map_err(StepError::Failed)?;
-    let source = snapshot::select_source_member(&before.iter().collect::<Vec<_>>());
+    let source = etcd_snapshot::select_snapshot_member(&before.iter().collect::<Vec<_>>());
     let (name, member) = source
         .and_then(|index| members.get(index))
         .ok_or_else(|| StepError::Failed("no etcd member can provide a snapshot".to_owned()))?;
     let file = super::evidence_path(directory, step, "db");
-    private_files::create_dir_all(directory)
+    private_files::create_private_dir_all(directory)
         .map_err(|error| StepError::Failed(format!("{}: {error}", directory.display())))?;
-    snapshot::save_snapshot(member, &file).await.map_err(|error| StepError::Failed(error.to_string()))?;
+    etcd_snapshot::save_snapshot(member, &file).await.map_err(|error| StepError::Failed(error.to_string()))?;
     completed.push(format!("saved a snapshot of {name} to {}", file.display()));
 
     // The snapshot may have taken minutes.
@@ -83,7 +83,7 @@ async fn reclaim(
     }
     completed.push(sizes);
     let disarmed = member
-        .disarm_no_space(deadline)
+        .disarm_no_space_alarms(deadline)
         .await
         .map_err(|error| StepError::from_etcd_error(&format!("disarming the NOSPACE alarm on {name}"), &error))?;
     completed.push(format!("disarmed the NOSPACE alarm on {disarmed} of the members"));
@@ -111,13 +111,13 @@ async fn fetch_statuses(members: &[NodeMember]) -> Result<Vec<EtcdStatus>, Strin
 }
 
 fn require_healthy(name: &str, status: EtcdStatus) -> Result<EtcdStatus, String> {
-    if let Some(error) = snapshot::corruption_error(&status) {
+    if let Some(error) = etcd_snapshot::corruption_error(&status) {
         return Err(format!("etcd on {name} reports an error ({error})"));
     }
-    if status.learner {
+    if status.is_learner {
         return Err(format!("etcd on {name} is a learner"));
     }
-    if status.leader == 0 {
+    if status.leader_id == 0 {
         return Err(format!("etcd on {name} has no leader"));
     }
     Ok(status)
@@ -126,7 +126,7 @@ fn require_healthy(name: &str, status: EtcdStatus) -> Result<EtcdStatus, String>
 /// Orders the followers first, because no write succeeds while the leader is being defragmented.
 fn leader_last<'a>(members: &'a [NodeMember], statuses: &[EtcdStatus]) -> Vec<&'a NodeMember> {
     let mut order: Vec<_> = members.iter().zip(statuses).collect();
-    order.sort_by_key(|(_, status)| status.member_id == status.leader);
+    order.sort_by_key(|(_, status)| status.member_id == status.leader_id);
     order.into_iter().map(|(member, _)| member).collect()
 }
 
@@ -142,13 +142,13 @@ mod tests {
         EtcdStatus {
             cluster_id: 1,
             member_id,
-            leader,
-            term: 2,
-            index: 9,
-            applied_index: 9,
+            leader_id: leader,
+            raft_term: 2,
+            raft_index: 9,
+            raft_applied_index: 9,
             db_size_bytes: member_id * MIB,
             db_in_use_bytes: 0,
-            learner: false,
+            is_learner: false,
             errors: Vec::new(),
             version: "3.6.0".to_owned(),
         }
@@ -159,7 +159,7 @@ mod tests {
         let corrupt = EtcdStatus { errors: vec!["memberID:1 alarm:CORRUPT ".to_owned()], ..status(1, 1) };
         let cases = [
             (corrupt, "cp1 complains: memberID:1 alarm:CORRUPT "),
-            (EtcdStatus { learner: true, ..status(1, 1) }, "cp1 is a learner"),
+            (EtcdStatus { is_learner: true, ..status(1, 1) }, "cp1 is a learner"),
             (status(1, 0), "cp1 follows no leader"),
         ];
         for (status, expected) in cases {

@@ -20,10 +20,10 @@ use defib_engine::observation::EtcdStatus;
 use defib_system::awake_time::AwakeInstant;
 use defib_system::private_files;
 
-use super::outcome::{self, StepError};
+use super::step_outcome::{self, StepError};
 use crate::client::etcd::{EtcdMemberClient, EtcdStoreHash};
 use crate::client::talos::TalosClient;
-use crate::snapshot;
+use crate::etcd_snapshot;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for hashing a member's whole store. etcd recommends at most 8 GiB.
@@ -61,7 +61,7 @@ pub(super) async fn run(
     timeout: Duration,
 ) -> StepOutcome {
     let deadline = AwakeInstant::now() + timeout;
-    outcome::run_multi_part_step(timeout, async |completed| {
+    step_outcome::run_multi_part_step(timeout, async |completed| {
         replace(members, talos, step, directory, deadline, completed).await
     })
     .await
@@ -76,14 +76,14 @@ async fn replace(
     completed: &mut Vec<String>,
 ) -> Result<(), StepError> {
     let target_node = step.node().as_str();
-    if !talos.roles(AwakeInstant::now() + STATUS_TIMEOUT).await.iter().any(|role| role == ADMIN_ROLE) {
+    if !talos.certificate_roles(AwakeInstant::now() + STATUS_TIMEOUT).await.iter().any(|role| role == ADMIN_ROLE) {
         return Err(StepError::Failed(format!(
             "wiping a node requires the Talos role {ADMIN_ROLE}, which defib's credential does not have"
         )));
     }
     let unknown_disk =
         |error| StepError::Failed(format!("cannot determine where {target_node} stores its etcd data ({error})"));
-    let disk = talos.etcd_disk(STATUS_TIMEOUT).await.map_err(unknown_disk)?;
+    let disk = talos.etcd_data_location(STATUS_TIMEOUT).await.map_err(unknown_disk)?;
     let membership = query_peers(members, target_node).await.map_err(StepError::Failed)?;
     let (name, peer) =
         membership.peers.first().ok_or_else(|| StepError::Failed("the etcd member has no peers".to_owned()))?;
@@ -94,9 +94,9 @@ async fn replace(
         verify_store_diverged(&membership.peers, target_node, target).await.map_err(StepError::Failed)?;
     }
     let file = super::evidence_path(directory, step, "db");
-    private_files::create_dir_all(directory)
+    private_files::create_private_dir_all(directory)
         .map_err(|error| StepError::Failed(format!("{}: {error}", directory.display())))?;
-    snapshot::save_snapshot(peer, &file).await.map_err(|error| StepError::Failed(error.to_string()))?;
+    etcd_snapshot::save_snapshot(peer, &file).await.map_err(|error| StepError::Failed(error.to_string()))?;
     completed.push(format!("saved a snapshot of {name} to {}", file.display()));
 
     // The snapshot may have taken minutes.
@@ -112,15 +112,16 @@ async fn replace(
     let mut corrupt_ids: Vec<u64> = Vec::from_iter(membership.target_id);
     corrupt_ids.extend_from_slice(&membership.removed_corrupt_ids);
     for id in corrupt_ids {
-        peer.disarm_corrupt(id, deadline).await.map_err(|error| {
+        peer.disarm_corrupt_alarm(id, deadline).await.map_err(|error| {
             StepError::from_etcd_error(&format!("disarming the CORRUPT alarm through {name}"), &error)
         })?;
         completed.push(format!("disarmed the CORRUPT alarm of member {id:x}"));
     }
     wait_for_leader(&membership.peers, deadline).await.map_err(StepError::Failed)?;
     let remaining = deadline.saturating_duration_since(AwakeInstant::now());
-    let actor_id =
-        talos.reset_ephemeral(disk, tokio::time::Instant::now() + remaining, RESET_TIMEOUT.min(remaining)).await?;
+    let actor_id = talos
+        .wipe_ephemeral_and_reboot(disk, tokio::time::Instant::now() + remaining, RESET_TIMEOUT.min(remaining))
+        .await?;
     completed.push(format!("Talos is wiping and rebooting {target_node}{}", actor_suffix(&actor_id)));
     Ok(())
 }
@@ -135,8 +136,8 @@ async fn query_peers(members: &[NamedMember], target_node: &str) -> Result<PeerM
     for (name, member) in members.iter().filter(|(node, _)| node != target_node) {
         let unresponsive = |error| format!("etcd on {name} is not responding ({error})");
         let status = member.status(STATUS_TIMEOUT).await.map_err(unresponsive)?;
-        let list = member.members(STATUS_TIMEOUT).await.map_err(unresponsive)?;
-        let mut ids: MemberIdList = list.members.iter().map(|member| (member.id, member.learner)).collect();
+        let list = member.list_members(STATUS_TIMEOUT).await.map_err(unresponsive)?;
+        let mut ids: MemberIdList = list.members.iter().map(|member| (member.id, member.is_learner)).collect();
         ids.sort_unstable();
         responses.push(((name.clone(), Arc::clone(member)), status, ids));
     }
@@ -148,7 +149,8 @@ async fn query_peers(members: &[NamedMember], target_node: &str) -> Result<PeerM
     let target_id = identify_target_member(&reports, reported_id)?;
     let removed_corrupt_ids = removed_corrupt_members(&reports);
     // A follower before the leader, the most up-to-date one first.
-    responses.sort_by_key(|(_, status, _)| (status.leader == status.member_id, u64::MAX - status.applied_index));
+    responses
+        .sort_by_key(|(_, status, _)| (status.leader_id == status.member_id, u64::MAX - status.raft_applied_index));
     Ok(PeerMembership {
         peers: responses.into_iter().map(|(named, ..)| named).collect(),
         target_id,
@@ -168,7 +170,7 @@ fn removed_corrupt_members(reports: &[PeerReport<'_>]) -> Vec<u64> {
 fn identify_target_member(reports: &[PeerReport<'_>], reported_id: Option<u64>) -> Result<Option<u64>, String> {
     let Some((_, first, list)) = reports.first() else { return Err("the etcd member has no peers".to_owned()) };
     for (name, status, peer_list) in reports {
-        if status.leader == 0 {
+        if status.leader_id == 0 {
             return Err(format!("etcd on {name} has no leader"));
         }
         if status.cluster_id != first.cluster_id || peer_list != list {
@@ -232,12 +234,12 @@ async fn fetch_hashes(
     target: &EtcdMemberClient,
 ) -> Result<(Vec<EtcdStoreHash>, EtcdStoreHash), String> {
     let (_, first) = peers.first().ok_or("the etcd member has no peers")?;
-    let revision = first.revision(STATUS_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let revision = first.linearizable_revision(STATUS_TIMEOUT).await.map_err(|error| error.to_string())?;
     let mut peer_hashes = Vec::new();
     for (name, member) in peers {
-        peer_hashes.push(member.hash(revision, HASH_TIMEOUT).await.map_err(|error| format!("{name}: {error}"))?);
+        peer_hashes.push(member.hash_store(revision, HASH_TIMEOUT).await.map_err(|error| format!("{name}: {error}"))?);
     }
-    let target_hash = target.hash(revision, HASH_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let target_hash = target.hash_store(revision, HASH_TIMEOUT).await.map_err(|error| error.to_string())?;
     Ok((peer_hashes, target_hash))
 }
 
@@ -262,7 +264,7 @@ async fn wait_for_leader(peers: &[NamedMember], deadline: AwakeInstant) -> Resul
         let mut member_ids = Vec::new();
         for (_, member) in peers {
             if let Ok(status) = member.status(STATUS_TIMEOUT).await {
-                leaders.push(status.leader);
+                leaders.push(status.leader_id);
                 member_ids.push(status.member_id);
             }
         }
@@ -286,7 +288,7 @@ mod tests {
 
     fn status(member_id: u64, alarms: &[&str]) -> EtcdStatus {
         let errors = alarms.iter().map(|&alarm| alarm.to_owned()).collect();
-        EtcdStatus { cluster_id: 1, member_id, leader: 1, errors, ..EtcdStatus::default() }
+        EtcdStatus { cluster_id: 1, member_id, leader_id: 1, errors, ..EtcdStatus::default() }
     }
 
     fn identify(
@@ -334,7 +336,7 @@ mod tests {
         assert_refused(healthy(1), healthy(2), &[1, 2], Some(3), "its peers do not list");
         assert_refused(healthy(1), healthy(2), &[1, 2, 3, 4], None, "1 members that are not configured");
         assert_refused(healthy(1), healthy(9), &[1, 2], None, "cp2 is not among");
-        assert_refused(EtcdStatus { leader: 0, ..healthy(1) }, healthy(2), &[1, 2], None, "cp1 follows no leader");
+        assert_refused(EtcdStatus { leader_id: 0, ..healthy(1) }, healthy(2), &[1, 2], None, "cp1 follows no leader");
         assert_refused(healthy(1), EtcdStatus { cluster_id: 7, ..healthy(2) }, &[1, 2], None, "another cluster");
         let learner = vec![(1, false), (2, true)];
         let result = identify_target_member(&[("cp1", &healthy(1), &learner), ("cp2", &healthy(2), &learner)], None);

@@ -8,16 +8,16 @@
 //! `api` talks to Proxmox, and the engine interprets the results.
 
 pub mod api;
-mod background;
-mod host;
-mod identity;
-mod operations;
-mod own_vm;
+mod background_tasks;
+mod defib_location;
+mod host_probe;
+mod inventory;
 mod privileges;
-mod round;
 mod stop_cause;
-mod vm;
-mod workers;
+mod vm_identity;
+mod vm_operations;
+mod vm_probe;
+mod worker_vms;
 
 #[cfg(test)]
 mod tests;
@@ -33,15 +33,15 @@ use defib_transport::ProbeError;
 use tokio::sync::Mutex as AsyncMutex;
 
 use self::api::ProxmoxClient;
-use self::background::CachedZfsScan;
-use self::host::HostDetail;
-use self::identity::VmIdentities;
-use self::own_vm::LocalMachineIdentity;
-use self::round::CachedRound;
-use super::{DriverFuture, HypervisorDriver, VmHandle, VmLookup, VmRequest};
+use self::background_tasks::CachedZfsScan;
+use self::defib_location::DefibMachineIdentity;
+use self::host_probe::DetailedHostStatus;
+use self::inventory::CachedProxmoxInventory;
+use self::vm_identity::VmIdentitiesById;
+use super::{DriverFuture, HypervisorDriver, VmHandle, VmLookup, VmOperationRequest};
 
 /// How long the result of a detailed query is cached.
-const DETAIL_TTL: Duration = Duration::from_secs(30);
+const DETAILED_STATUS_TTL: Duration = Duration::from_secs(30);
 
 /// The driver for one Proxmox cluster, with its cached responses.
 #[derive(Debug)]
@@ -50,17 +50,17 @@ pub(super) struct ProxmoxDriver {
     name: String,
     client: ProxmoxClient,
     /// Locked during a round, so that all waiting callers get the same result.
-    last_round: AsyncMutex<Option<CachedRound>>,
+    last_inventory: AsyncMutex<Option<CachedProxmoxInventory>>,
     /// Locked while the VM configurations are read.
-    identities: AsyncMutex<VmIdentities>,
+    vm_identities: AsyncMutex<VmIdentitiesById>,
     /// The last detailed status of each host, by name.
-    hosts: Mutex<BTreeMap<String, (AwakeInstant, HostDetail)>>,
+    host_details: Mutex<BTreeMap<String, (AwakeInstant, DetailedHostStatus)>>,
     /// Whether ZFS is scrubbing or resilvering a pool, by host name.
     zfs_scans: Mutex<BTreeMap<String, CachedZfsScan>>,
     /// The VMs that are nodes, and the cluster of each.
     node_vms: Mutex<BTreeMap<u64, String>>,
     /// The VM that defib runs on. Detected when the first VM configuration is read.
-    own_vm: OnceLock<LocalMachineIdentity>,
+    defib_machine: OnceLock<DefibMachineIdentity>,
 }
 
 impl ProxmoxDriver {
@@ -69,12 +69,12 @@ impl ProxmoxDriver {
         ProxmoxDriver {
             name,
             client,
-            last_round: AsyncMutex::default(),
-            identities: AsyncMutex::default(),
-            hosts: Mutex::default(),
+            last_inventory: AsyncMutex::default(),
+            vm_identities: AsyncMutex::default(),
+            host_details: Mutex::default(),
             zfs_scans: Mutex::default(),
             node_vms: Mutex::default(),
-            own_vm: OnceLock::new(),
+            defib_machine: OnceLock::new(),
         }
     }
 
@@ -84,21 +84,21 @@ impl ProxmoxDriver {
 }
 
 impl HypervisorDriver for ProxmoxDriver {
-    fn vm_handle(self: Arc<Self>, node: VmLookup) -> Arc<dyn VmHandle> {
-        Arc::new(ProxmoxVmHandle { driver: self, node, cache: Mutex::default() })
+    fn node_vm_handle(self: Arc<Self>, node: VmLookup) -> Arc<dyn VmHandle> {
+        Arc::new(ProxmoxVmHandle { driver: self, lookup: node, cache: Mutex::default() })
     }
 
-    fn probe_worker<'a>(
+    fn probe_worker_vm<'a>(
         &'a self,
         name: &'a str,
         uuid: Option<&'a str>,
         bypass_cache: bool,
         deadline: AwakeInstant,
     ) -> DriverFuture<'a, Option<WorkerVm>> {
-        Box::pin(self.worker_vm(name, uuid, bypass_cache, deadline))
+        Box::pin(self.find_worker_vm(name, uuid, bypass_cache, deadline))
     }
 
-    fn forget_cluster(&self, cluster: &str) {
+    fn forget_cluster_vms(&self, cluster: &str) {
         self.lock_node_vms().retain(|_, owner| owner != cluster);
     }
 
@@ -107,7 +107,7 @@ impl HypervisorDriver for ProxmoxDriver {
         settings: &'a defib_config::HypervisorConfig,
         vm_ids: &'a [u64],
     ) -> DriverFuture<'a, Vec<String>> {
-        Box::pin(privileges::find_missing(&self.client, settings, vm_ids))
+        Box::pin(privileges::find_missing_privileges(&self.client, settings, vm_ids))
     }
 }
 
@@ -115,7 +115,7 @@ impl HypervisorDriver for ProxmoxDriver {
 #[derive(Debug)]
 struct ProxmoxVmHandle {
     driver: Arc<ProxmoxDriver>,
-    node: VmLookup,
+    lookup: VmLookup,
     cache: Mutex<NodeVmCache>,
 }
 
@@ -123,13 +123,13 @@ struct ProxmoxVmHandle {
 #[derive(Debug, Default)]
 struct NodeVmCache {
     /// The last known UUID, and when it was read.
-    uuid: Option<(AwakeInstant, String)>,
+    last_known_uuid: Option<(AwakeInstant, String)>,
     /// The UUID and the ID of the VM that was found by it.
-    vm_by_uuid: Option<(String, u64)>,
+    matched_uuid_and_vm_id: Option<(String, u64)>,
     /// The host on which the VM was last seen running.
     last_running_host: Option<String>,
     /// The result of the last detailed query.
-    last_detail: Option<(AwakeInstant, VirtualMachine)>,
+    last_detailed_status: Option<(AwakeInstant, VirtualMachine)>,
 }
 
 impl ProxmoxVmHandle {
@@ -139,12 +139,12 @@ impl ProxmoxVmHandle {
 }
 
 impl VmHandle for ProxmoxVmHandle {
-    fn probe(
+    fn probe_vm(
         &self,
         bypass_cache: bool,
         deadline: AwakeInstant,
     ) -> DriverFuture<'_, Result<VirtualMachine, ProbeError>> {
-        Box::pin(self.vm_state(bypass_cache, deadline))
+        Box::pin(self.probe_vm_state(bypass_cache, deadline))
     }
 
     fn probe_host(
@@ -152,19 +152,19 @@ impl VmHandle for ProxmoxVmHandle {
         bypass_cache: bool,
         deadline: AwakeInstant,
     ) -> DriverFuture<'_, Result<HypervisorHost, ProbeError>> {
-        Box::pin(self.host_state(bypass_cache, deadline))
+        Box::pin(self.probe_host_state(bypass_cache, deadline))
     }
 
-    fn request<'a>(
+    fn perform_operation<'a>(
         &'a self,
-        VmRequest { operation, location, send_before, timeout }: VmRequest<'a>,
+        VmOperationRequest { operation, location, send_before, timeout }: VmOperationRequest<'a>,
     ) -> DriverFuture<'a, StepOutcome> {
-        Box::pin(operations::run(&self.driver.client, (operation, location), send_before, timeout))
+        Box::pin(vm_operations::perform_vm_operation(&self.driver.client, (operation, location), send_before, timeout))
     }
 }
 
 /// Builds the error for a state that is unknown although Proxmox responds. The cause is the configuration or a
 /// transient state, not a failure of the node.
 fn unknown_state_error(text: String) -> ProbeError {
-    ProbeError::Unknown(UnknownCause::LocalError(text))
+    ProbeError::ServerStateUnknown(UnknownCause::LocalError(text))
 }

@@ -23,17 +23,17 @@ const MAX_DOUBLINGS: u32 = 4;
 
 /// The deadlines of one probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProbeDeadlines {
+pub struct ProbeTimeouts {
     /// For the first response that shows that the server is alive.
     pub first_response: Duration,
     /// For the whole exchange.
     pub total: Duration,
 }
 
-impl ProbeDeadlines {
+impl ProbeTimeouts {
     /// The same deadline for both.
-    pub fn uniform(total: Duration) -> ProbeDeadlines {
-        ProbeDeadlines { first_response: total, total }
+    pub fn from_total(total: Duration) -> ProbeTimeouts {
+        ProbeTimeouts { first_response: total, total }
     }
 }
 
@@ -52,16 +52,16 @@ pub struct AdaptiveTimeout {
 impl AdaptiveTimeout {
     /// Returns the deadlines of the next probe. They are short for kinds that must detect a dead process or machine. A
     /// linearizable read may wait for an election, and metrics probes are not urgent.
-    pub fn deadlines(&self, kind: ProbeKind) -> ProbeDeadlines {
-        let total = kind.deadline();
+    pub fn next_timeouts(&self, kind: ProbeKind) -> ProbeTimeouts {
+        let total = kind.timeout();
         match kind {
             ProbeKind::Apiserver | ProbeKind::Vip => {
-                ProbeDeadlines { first_response: self.first_response_timeout(total), total }
+                ProbeTimeouts { first_response: self.first_response_timeout(total), total }
             }
             ProbeKind::EtcdStatus | ProbeKind::EtcdReadSerializable | ProbeKind::NodeServices | ProbeKind::Canary => {
-                ProbeDeadlines::uniform(self.first_response_timeout(total))
+                ProbeTimeouts::from_total(self.first_response_timeout(total))
             }
-            _ => ProbeDeadlines::uniform(total),
+            _ => ProbeTimeouts::from_total(total),
         }
     }
 
@@ -73,7 +73,7 @@ impl AdaptiveTimeout {
     }
 
     /// Records the latency of a first response.
-    pub fn record_response(&mut self, latency: Duration) {
+    pub fn record_response_latency(&mut self, latency: Duration) {
         self.rtt_estimate = Some(match self.rtt_estimate {
             None => (latency, latency / 2),
             Some((round_trip, deviation)) => {
@@ -97,7 +97,7 @@ impl AdaptiveTimeout {
     }
 
     /// Returns the delay before the next scheduled probe.
-    pub fn backoff(&self) -> Duration {
+    pub fn backoff_delay(&self) -> Duration {
         self.backoff
     }
 }
@@ -116,7 +116,7 @@ mod tests {
     fn new_target_gets_full_deadline_and_fast_target_the_minimum() {
         let mut timeout = AdaptiveTimeout::default();
         assert_eq!(timeout.first_response_timeout(BOUND), BOUND);
-        timeout.record_response(ms(2));
+        timeout.record_response_latency(ms(2));
         assert_eq!(timeout.first_response_timeout(BOUND), MIN_TIMEOUT);
         assert_eq!(timeout.first_response_timeout(ms(300)), ms(300), "the kind's own bound counts");
     }
@@ -124,14 +124,14 @@ mod tests {
     #[test]
     fn timeout_doubles_until_next_response() {
         let mut timeout = AdaptiveTimeout::default();
-        timeout.record_response(ms(2));
+        timeout.record_response_latency(ms(2));
         let mut waits = Vec::new();
         for _ in 0..4 {
             timeout.record_timeout();
             waits.push(timeout.first_response_timeout(BOUND));
         }
         assert_eq!(waits, [ms(1_000), BOUND, BOUND, BOUND]);
-        timeout.record_response(ms(2));
+        timeout.record_response_latency(ms(2));
         assert_eq!(timeout.first_response_timeout(BOUND), MIN_TIMEOUT);
     }
 
@@ -141,15 +141,15 @@ mod tests {
         let mut backoffs = Vec::new();
         for _ in 0..5 {
             timeout.record_throttled(None);
-            backoffs.push(timeout.backoff().as_secs());
+            backoffs.push(timeout.backoff_delay().as_secs());
         }
         assert_eq!(backoffs, [1, 2, 4, 5, 5]);
-        timeout.record_response(ms(1));
-        assert_eq!(timeout.backoff(), Duration::ZERO);
+        timeout.record_response_latency(ms(1));
+        assert_eq!(timeout.backoff_delay(), Duration::ZERO);
         timeout.record_throttled(Some(Duration::from_secs(3)));
-        assert_eq!(timeout.backoff(), Duration::from_secs(3));
+        assert_eq!(timeout.backoff_delay(), Duration::from_secs(3));
         timeout.record_throttled(Some(Duration::MAX));
-        assert_eq!(timeout.backoff(), MAX_BACKOFF);
+        assert_eq!(timeout.backoff_delay(), MAX_BACKOFF);
     }
 
     proptest::proptest! {
@@ -162,7 +162,7 @@ mod tests {
             let bound = ms(bound_ms);
             for sample in samples {
                 match sample {
-                    Some(latency) => timeout.record_response(ms(latency)),
+                    Some(latency) => timeout.record_response_latency(ms(latency)),
                     None => timeout.record_timeout(),
                 }
                 let deadline = timeout.first_response_timeout(bound);
@@ -176,7 +176,7 @@ mod tests {
             for index in 0..50_u64 {
                 let latency = ms(round_trip_ms + jitter_ms * (index % 2));
                 proptest::prop_assert!(latency < timeout.first_response_timeout(ms(5_000)));
-                timeout.record_response(latency);
+                timeout.record_response_latency(latency);
             }
         }
     }

@@ -63,7 +63,7 @@ async fn serve(listener: TcpListener, ca: TestCa) {
 async fn decoded_response_size_is_bounded() {
     let ca = TestCa::new();
     let dir = tempfile::tempdir().unwrap();
-    let credential = ca.write_credential(dir.path());
+    let credential = ca.write_client_credential(dir.path());
     hostile_server_tests::write_talosconfig(dir.path(), &credential);
     let listener = TcpListener::bind((LOOPBACK, 0)).await.unwrap();
     let port = listener.local_addr().unwrap().port().to_string();
@@ -92,21 +92,21 @@ async fn child_probes_under_memory_limit() {
     let [ca, certificate, key] = ["ca.crt", "client.crt", "client.key"].map(|name| dir.join(name));
     let talosconfig = dir.join("talosconfig");
     let cluster = ClusterConfig {
-        kubernetes: None,
-        etcd: Some(PemFilePaths { ca, certificate, key }),
+        kubernetes_credential: None,
+        etcd_credential: Some(PemFilePaths { ca_file: ca, certificate_file: certificate, key_file: key }),
         etcd_metrics: None,
-        talos: Some(defib_config::TalosCredential { talosconfig, context: None }),
+        talos_credential: Some(defib_config::TalosCredential { talosconfig_file: talosconfig, context: None }),
         ..tests::cluster_config(&TlsFixture::new(), port)
     };
     let observer = Arc::new(ClusterObserver::new(&[cluster], &[], Clock::start()));
     for _ in 0..3 {
         let mut probes = tokio::task::JoinSet::new();
-        for (target, path, kind) in observer.probe_requests() {
-            if path == ProbePath::Local {
+        for (target, path, kind) in observer.configured_probes() {
+            if path == ProbePath::LocalDisk {
                 continue;
             }
             let observer = Arc::clone(&observer);
-            probes.spawn(async move { (path, kind, observer.probe(&target, kind).await.outcome) });
+            probes.spawn(async move { (path, kind, observer.probe_uncached(&target, kind).await.outcome) });
         }
         for (_, kind, outcome) in probes.join_all().await {
             // Log chunks contain no lists: an empty chunk is an empty log.
@@ -115,7 +115,7 @@ async fn child_probes_under_memory_limit() {
             let sends_no_grpc = matches!(kind, ProbeKind::Certificates | ProbeKind::Workers)
                 || outcome == ProbeOutcome::Unknown(UnknownCause::NoCredential);
             assert!(
-                is_log || sends_no_grpc || outcome == ProbeOutcome::Unhealthy(ProbeFailure::TooLarge),
+                is_log || sends_no_grpc || outcome == ProbeOutcome::Unhealthy(ProbeFailure::ResponseTooLarge),
                 "{}: {outcome:?}",
                 kind.name()
             );

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::client::exposition;
+use crate::client::metrics_scrape;
 
 /// Allowance for the bytes in both socket buffers, in addition to those that were read.
 const BUFFERED_BYTES: u64 = 16 * 1024 * 1024;
@@ -160,20 +160,20 @@ fn cluster_config(
         vip: Some(SocketAddr::new(LOOPBACK, port).into()),
         nodes: vec![NodeConfig { name: "cp1".to_owned(), address: LOOPBACK, vm_id: None }],
         ports: NodePorts { apiserver: port, etcd: port, talos: port },
-        kubernetes: Some(credential.clone().into()),
-        etcd: Some(credential.clone()),
-        etcd_metrics: Some(EtcdMetricsConfig { tls: true, port }),
-        talos: Some(TalosFile { talosconfig, context: None }),
+        kubernetes_credential: Some(credential.clone().into()),
+        etcd_credential: Some(credential.clone()),
+        etcd_metrics: Some(EtcdMetricsConfig { uses_tls: true, port }),
+        talos_credential: Some(TalosFile { talosconfig_file: talosconfig, context: None }),
         hypervisor: None,
         allowed_playbooks: Vec::new(),
-        allowed_unproven: Vec::new(),
-        snapshots: None,
-        maintenance: Vec::new(),
-        thresholds: defib_engine::finding::threshold::ThresholdOverrides::default(),
+        allowed_unproven_playbooks: Vec::new(),
+        snapshot_schedule: None,
+        maintenance_windows: Vec::new(),
+        threshold_overrides: defib_engine::finding::threshold::ThresholdOverrides::default(),
         api_fallback: None,
-        logs_dir: None,
+        logs_parent_dir: None,
         cluster_api: None,
-        owner: None,
+        owner_contact: None,
         runbook: None,
     }
 }
@@ -198,9 +198,9 @@ pub(super) fn write_talosconfig(dir: &std::path::Path, credential: &defib_config
     let encode = |file: &std::path::Path| STANDARD.encode(std::fs::read(file).unwrap());
     let text = format!(
         "context: a\ncontexts:\n  a:\n    ca: {}\n    crt: {}\n    key: {}\n",
-        encode(&credential.ca),
-        encode(&credential.certificate),
-        encode(&credential.key),
+        encode(&credential.ca_file),
+        encode(&credential.certificate_file),
+        encode(&credential.key_file),
     );
     write_file(dir, "talosconfig", &text)
 }
@@ -209,7 +209,7 @@ pub(super) fn write_talosconfig(dir: &std::path::Path, credential: &defib_config
 async fn all_probes_fail_within_deadline_without_affecting_others() {
     let dir = tempfile::tempdir().unwrap();
     let ca = TestCa::new();
-    let credential = ca.write_credential(dir.path());
+    let credential = ca.write_client_credential(dir.path());
     let talosconfig = write_talosconfig(dir.path(), &credential);
     let max_sent = Arc::new(AtomicU64::new(0));
     let mut clusters = Vec::new();
@@ -219,10 +219,10 @@ async fn all_probes_fail_within_deadline_without_affecting_others() {
     }
     let mut healthy_cluster = cluster_config(HostileBehavior::Unresponsive, 1, &credential, talosconfig);
     healthy_cluster.name = "well".to_owned();
-    healthy_cluster.etcd_metrics = Some(EtcdMetricsConfig { tls: false, port: start_healthy_server().await });
+    healthy_cluster.etcd_metrics = Some(EtcdMetricsConfig { uses_tls: false, port: start_healthy_server().await });
     clusters.push(healthy_cluster);
     // With one node and one VIP each kind has one target.
-    let kinds = clusters[0].enabled_probes().filter(|spec| spec.path != ProbePath::Local).count();
+    let kinds = clusters[0].enabled_probes().filter(|spec| spec.path != ProbePath::LocalDisk).count();
     assert!(kinds >= 14, "{kinds}");
     let observer = Arc::new(ClusterObserver::new(&clusters, &[], Clock::start()));
 
@@ -237,15 +237,15 @@ async fn all_probes_fail_within_deadline_without_affecting_others() {
         for behavior in behaviors {
             let name = format!("{behavior:?}");
             let in_cluster = |target: &ProbeTarget| target.cluster() == Some(&name);
-            for (target, path, kind) in observer.probe_requests() {
-                if in_cluster(&target) && path != ProbePath::Local {
+            for (target, path, kind) in observer.configured_probes() {
+                if in_cluster(&target) && path != ProbePath::LocalDisk {
                     probes.spawn(expect_failure(Arc::clone(&observer), *behavior, target, kind));
                 }
             }
         }
         assert_eq!(probes.len(), behaviors.len() * kinds, "every kind of every protocol");
         while !probes.is_empty() {
-            let healthy = observer.probe(&healthy_node, ProbeKind::EtcdMetrics).await;
+            let healthy = observer.probe_uncached(&healthy_node, ProbeKind::EtcdMetrics).await;
             assert!(matches!(healthy.outcome, ProbeOutcome::Healthy(ProbeData::EtcdMetrics(_))), "{healthy:?}");
             let next = tokio::time::timeout(Duration::from_millis(100), probes.join_next()).await;
             if let Ok(Some(result)) = next {
@@ -255,7 +255,7 @@ async fn all_probes_fail_within_deadline_without_affecting_others() {
     }
     assert!(errors.is_empty(), "{}", errors.join("\n"));
     let max_sent = max_sent.load(Ordering::Relaxed);
-    let bound = exposition::BODY_BYTES_MAX as u64 + BUFFERED_BYTES;
+    let bound = metrics_scrape::BODY_BYTES_MAX as u64 + BUFFERED_BYTES;
     assert!(max_sent > 0 && max_sent <= bound, "{max_sent} bytes of one endless answer");
 }
 
@@ -270,11 +270,11 @@ async fn expect_failure(
     for _ in 0..MAX_ATTEMPTS {
         // A deadline counts only the time in which defib runs. On a busy machine the real time is longer.
         let started = AwakeInstant::now();
-        let outcome = observer.probe(&target, kind).await.outcome;
+        let outcome = observer.probe_uncached(&target, kind).await.outcome;
         let elapsed = started.elapsed();
         message = format!("{behavior:?} {}: {outcome:?} after {elapsed:?}", kind.name());
         match outcome {
-            _ if elapsed > kind.deadline() + DEADLINE_GRACE + SLACK => break,
+            _ if elapsed > kind.timeout() + DEADLINE_GRACE_PERIOD + SLACK => break,
             // The server presented its certificate before it misbehaved.
             ProbeOutcome::Healthy(ProbeData::Certificates(_)) => return Ok(()),
             ProbeOutcome::Unhealthy(failure) if behavior.expected_failures().contains(&failure.name()) => return Ok(()),

@@ -18,9 +18,9 @@ use std::sync::Arc;
 
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{
-    Observation, ProbeData, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget, is_sole_apiserver_running,
+    Observation, ProbeData, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget, is_apiserver_running_without_conflict,
 };
-use defib_engine::time::schedule::ProbeSchedule;
+use defib_engine::time::probe_schedule::ProbeSchedule;
 use defib_system::awake_time;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -29,19 +29,20 @@ use tokio::time::Instant;
 use super::ClusterObserver;
 
 /// Runs probes until `probe_requests` or `events` is closed.
-pub async fn run(
+pub async fn run_probe_scheduler(
     observer: Arc<ClusterObserver>,
     probe_requests: mpsc::Receiver<(ProbeTarget, ProbeKind)>,
     events: mpsc::Sender<EngineEvent>,
 ) {
     let mut heartbeat = JoinSet::new();
-    heartbeat.spawn(awake_time::run_heartbeat());
-    run_shared(observer, probe_requests, events, 0).await;
+    heartbeat.spawn(awake_time::run_awake_clock());
+    run_on_shared_thread(observer, probe_requests, events, 0).await;
 }
 
-/// Like [`run`], for one of several observers on a thread that already runs [`awake_time::run_heartbeat`]. `ahead` is
-/// the number of probes that the other observers start at the same time; their first runs come first.
-pub async fn run_shared(
+/// Like [`run_probe_scheduler`], for one of several observers on a thread that already runs
+/// [`awake_time::run_awake_clock`]. `ahead` is the number of probes that the other observers start at the same time;
+/// their first runs come first.
+pub async fn run_on_shared_thread(
     observer: Arc<ClusterObserver>,
     mut probe_requests: mpsc::Receiver<(ProbeTarget, ProbeKind)>,
     events: mpsc::Sender<EngineEvent>,
@@ -51,19 +52,19 @@ pub async fn run_shared(
     let mut scheduler = ProbeScheduler::new(&observer, ahead);
     let mut in_flight: JoinSet<FinishedProbe> = JoinSet::new();
     let mut tasks: HashMap<tokio::task::Id, usize> = HashMap::new();
-    let Some(mut disconnects) = observer.clients.take_disconnects() else {
+    let Some(mut disconnects) = observer.clients.take_disconnect_receiver() else {
         tracing::error!("this observer is already in use by another scheduler");
         return;
     };
-    let mut changes = observer.changes.lock().await;
+    let mut changes = observer.watch_change_rx.lock().await;
     loop {
-        let now = clock.tick();
-        let due = std::iter::from_fn(|| scheduler.schedule.take_due(now)).collect::<Vec<_>>();
+        let now = clock.monotonic_now();
+        let due = std::iter::from_fn(|| scheduler.schedule.take_due_probe_index(now)).collect::<Vec<_>>();
         let mut to_start: Vec<usize> = due.into_iter().filter(|index| scheduler.try_start_due(*index)).collect();
         // All other probes that start here were requested.
         let is_scheduled = !to_start.is_empty();
         if to_start.is_empty() {
-            let next = scheduler.schedule.next_due();
+            let next = scheduler.schedule.next_due_at();
             let wake = next.map(|due| Instant::from_std(clock.to_instant(due)));
             let due = sleep_until_or_forever(wake);
             tokio::select! {
@@ -73,21 +74,21 @@ pub async fn run_shared(
                     None => return,
                 },
                 Some((target, kind)) = disconnects.recv() => {
-                    let event = EngineEvent::ConnectionLost { target: target.clone(), kind };
+                    let event = EngineEvent::ConnectionLost { target: target.clone(), probe_kind: kind };
                     if let Err(mpsc::error::TrySendError::Full(_)) = events.try_send(event) {
                         to_start.extend(scheduler.try_start_requested(&(target, kind)));
                     }
                 }
-                Some(probe) = changes.recv() => scheduler.on_watch_change(&probe, clock.tick()),
+                Some(probe) = changes.recv() => scheduler.on_watch_change(&probe, clock.monotonic_now()),
                 Some(finished) = in_flight.join_next_with_id() => match finished {
                     Ok((task, finished)) => {
                         tasks.remove(&task);
                         let (target, kind) = &scheduler.probes[finished.index];
-                        let backoff = observer.backoff(target, *kind);
+                        let backoff = observer.probe_backoff(target, *kind);
                         if !backoff.is_zero() {
-                            scheduler.schedule.postpone(finished.index, clock.tick() + backoff);
+                            scheduler.schedule.postpone_until(finished.index, clock.monotonic_now() + backoff);
                         }
-                        to_start.extend(scheduler.on_finished(finished, clock.tick()));
+                        to_start.extend(scheduler.on_finished(finished, clock.monotonic_now()));
                     }
                     Err(error) => {
                         tracing::error!(%error, "a probe task was aborted or panicked; it will run again at its next \
@@ -123,15 +124,18 @@ async fn run_probe_task(
     (target, kind): (ProbeTarget, ProbeKind),
     is_scheduled: bool,
 ) -> FinishedProbe {
-    let observation =
-        if is_scheduled { observer.probe_scheduled(&target, kind).await } else { observer.probe(&target, kind).await };
+    let observation = if is_scheduled {
+        observer.probe_scheduled(&target, kind).await
+    } else {
+        observer.probe_uncached(&target, kind).await
+    };
     let finished = FinishedProbe {
         index,
         apiserver_running: is_apiserver_running(&observation),
-        cached: observation.path == ProbePath::Watch,
+        cached: observation.path == ProbePath::TalosWatch,
     };
     // If the receiver is gone, the loop ends, too.
-    let _ = events.send(EngineEvent::Observed(observation)).await;
+    let _ = events.send(EngineEvent::ProbeCompleted(observation)).await;
     finished
 }
 
@@ -165,7 +169,7 @@ struct ScheduledProbeState {
 
 impl ProbeScheduler {
     fn new(observer: &ClusterObserver, ahead: usize) -> ProbeScheduler {
-        let probes: Vec<_> = observer.probe_requests().into_iter().map(|(target, _, kind)| (target, kind)).collect();
+        let probes: Vec<_> = observer.configured_probes().into_iter().map(|(target, _, kind)| (target, kind)).collect();
         let intervals = probes.iter().map(|(_, kind)| kind.interval()).collect();
         let initial_state =
             |kind| ScheduledProbeState { paused: kind == ProbeKind::KubeletLog, ..ScheduledProbeState::default() };
@@ -175,7 +179,7 @@ impl ProbeScheduler {
             schedule: ProbeSchedule::new(
                 intervals,
                 random_seed(),
-                observer.clock().tick() + ProbeSchedule::startup_spread(ahead),
+                observer.clock().monotonic_now() + ProbeSchedule::startup_stagger_duration(ahead),
             ),
             probes,
         }
@@ -212,7 +216,7 @@ impl ProbeScheduler {
             && std::mem::take(&mut self.states[index].cached)
         {
             // containerd logs a container's exit shortly before it lists the container as exited.
-            self.schedule.expedite(index, now + std::time::Duration::from_millis(300));
+            self.schedule.make_due_now(index, now + std::time::Duration::from_millis(300));
         }
     }
 
@@ -222,7 +226,7 @@ impl ProbeScheduler {
             let log = (self.probes[finished.index].0.clone(), ProbeKind::KubeletLog);
             if let Some(&log) = self.index_by_probe.get(&log) {
                 if self.states[log].paused && !apiserver_running {
-                    self.schedule.expedite(log, now);
+                    self.schedule.make_due_now(log, now);
                 }
                 self.states[log].paused = apiserver_running;
             }
@@ -237,7 +241,9 @@ impl ProbeScheduler {
 /// Whether the API server's container runs, if this observation shows it.
 fn is_apiserver_running(observation: &Observation) -> Option<bool> {
     match &observation.outcome {
-        ProbeOutcome::Healthy(ProbeData::NodeContainers(containers)) => Some(is_sole_apiserver_running(containers)),
+        ProbeOutcome::Healthy(ProbeData::NodeContainers(containers)) => {
+            Some(is_apiserver_running_without_conflict(containers))
+        }
         _ => None,
     }
 }
@@ -249,7 +255,7 @@ fn random_seed() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::observation::APISERVER;
+    use defib_engine::observation::APISERVER_POD_NAME;
     use defib_engine::time::MonotonicTime;
 
     use super::*;
@@ -262,7 +268,7 @@ mod tests {
     fn test_scheduler() -> ProbeScheduler {
         let probes = vec![probe(ProbeKind::NodeContainers), probe(ProbeKind::KubeletLog)];
         let mut schedule = ProbeSchedule::new(vec![ProbeKind::NodeContainers.interval(); 2], 1, MonotonicTime(0));
-        while schedule.take_due(MonotonicTime(1_000)).is_some() {}
+        while schedule.take_due_probe_index(MonotonicTime(1_000)).is_some() {}
         let state = |paused| ScheduledProbeState { paused, ..ScheduledProbeState::default() };
         let index_by_probe = probes.iter().cloned().enumerate().map(|(index, probe)| (probe, index)).collect();
         ProbeScheduler { probes, index_by_probe, states: vec![state(false), state(true)], schedule }
@@ -282,7 +288,7 @@ mod tests {
             FinishedProbe { index: 0, apiserver_running: Some(false), cached: false },
             MonotonicTime(1_200),
         );
-        assert_eq!(scheduler.schedule.take_due(MonotonicTime(1_200)), Some(1));
+        assert_eq!(scheduler.schedule.take_due_probe_index(MonotonicTime(1_200)), Some(1));
         assert!(scheduler.try_start_due(1));
         scheduler.on_finished(FinishedProbe { index: 1, apiserver_running: None, cached: false }, MonotonicTime(1_300));
         // The container is still gone: the schedule of the log does not change.
@@ -290,7 +296,7 @@ mod tests {
             FinishedProbe { index: 0, apiserver_running: Some(false), cached: false },
             MonotonicTime(1_400),
         );
-        assert_eq!(scheduler.schedule.take_due(MonotonicTime(1_400)), None);
+        assert_eq!(scheduler.schedule.take_due_probe_index(MonotonicTime(1_400)), None);
         scheduler.on_finished(
             FinishedProbe { index: 0, apiserver_running: Some(true), cached: false },
             MonotonicTime(1_500),
@@ -305,7 +311,7 @@ mod tests {
         for (cached, due) in [(true, Some(0)), (false, None)] {
             scheduler.on_finished(FinishedProbe { index: 0, apiserver_running: None, cached }, MonotonicTime(1_100));
             scheduler.on_watch_change(&containers, MonotonicTime(1_200));
-            assert_eq!(scheduler.schedule.take_due(MonotonicTime(1_500)), due);
+            assert_eq!(scheduler.schedule.take_due_probe_index(MonotonicTime(1_500)), due);
         }
     }
 
@@ -331,22 +337,22 @@ mod tests {
     fn only_container_facts_show_whether_apiserver_runs() {
         let container = |name: &str, running| defib_engine::observation::PodContainer {
             name: name.to_owned(),
-            running,
+            is_running: running,
             ..Default::default()
         };
         let cases = [
-            (vec![container(APISERVER, true)], true),
-            (vec![container(APISERVER, false), container("etcd", true)], false),
+            (vec![container(APISERVER_POD_NAME, true)], true),
+            (vec![container(APISERVER_POD_NAME, false), container("etcd", true)], false),
             (vec![], false),
         ];
         for (containers, apiserver_running) in cases {
             let (target, kind) = probe(ProbeKind::NodeContainers);
             let outcome = ProbeOutcome::Healthy(ProbeData::NodeContainers(containers));
-            let path = ProbePath::Talos;
+            let path = ProbePath::TalosApi;
             let mut observation =
                 Observation { target, path, kind, sent_at: MonotonicTime(0), finished_at: MonotonicTime(0), outcome };
             assert_eq!(is_apiserver_running(&observation), Some(apiserver_running));
-            observation.outcome = ProbeOutcome::Unhealthy(defib_engine::observation::ProbeFailure::Refused);
+            observation.outcome = ProbeOutcome::Unhealthy(defib_engine::observation::ProbeFailure::ConnectionRefused);
             assert_eq!(is_apiserver_running(&observation), None);
         }
     }

@@ -91,7 +91,7 @@ const BUSY_AFTER: Duration = Duration::from_secs(2);
 
 /// Spawns the child process that observes the server until its stdin closes.
 fn spawn_observer(ca: &TestCa, dir: &std::path::Path, busy: usize) -> Child {
-    ca.write_credential(dir);
+    ca.write_client_credential(dir);
     let mut observer = Command::new(std::env::current_exe().unwrap());
     observer.args(["--ignored", "--exact", CHILD_TEST_NAME]).env("FOLDER", dir).env("BUSY", busy.to_string());
     observer.env("PORT", start_server(ca).to_string()).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -144,12 +144,13 @@ fn child_observes_until_stdin_closes() {
     let port = std::env::var("PORT").unwrap().parse().unwrap();
     let address = SocketAddr::from((LOOPBACK, port));
     let file = |name| std::path::Path::new(&std::env::var("FOLDER").unwrap()).join(name);
-    let credential = PemFilePaths { ca: file("ca.crt"), certificate: file("client.crt"), key: file("client.key") };
+    let credential =
+        PemFilePaths { ca_file: file("ca.crt"), certificate_file: file("client.crt"), key_file: file("client.key") };
     let cluster = ClusterConfig {
-        kubernetes: Some(credential.into()),
-        etcd: None,
+        kubernetes_credential: Some(credential.into()),
+        etcd_credential: None,
         etcd_metrics: None,
-        talos: None,
+        talos_credential: None,
         ..tests::cluster_config(&TlsFixture::new(), port)
     };
     let (eof_tx, mut eof_rx) = tokio::sync::oneshot::channel();
@@ -169,14 +170,14 @@ fn child_observes_until_stdin_closes() {
         let observer = Arc::new(ClusterObserver::new(&[cluster], &[address], Clock::start()));
         let (_requests_tx, requests_rx) = mpsc::channel(4);
         let (events_tx, mut events_rx) = mpsc::channel(64);
-        tokio::spawn(scheduler::run(observer, requests_rx, events_tx));
+        tokio::spawn(scheduler::run_probe_scheduler(observer, requests_rx, events_tx));
         let mut successes = 0;
         let mut failures = Vec::new();
         loop {
             tokio::select! {
                 _ = &mut eof_rx => return (successes, failures),
                 Some(event) = events_rx.recv() => match event {
-                    EngineEvent::Observed(observation) if is_success(&observation.outcome) => successes += 1,
+                    EngineEvent::ProbeCompleted(observation) if is_success(&observation.outcome) => successes += 1,
                     event => failures.push(event),
                 },
             }

@@ -8,7 +8,7 @@ use defib_engine::observation::ProbeData;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::client::kubernetes::tests::{TlsFixture, listen};
+use crate::client::kubernetes::tests::{TlsFixture, bind_loopback};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -18,20 +18,23 @@ pub(super) fn cluster_config(fixture: &TlsFixture, apiserver: u16) -> ClusterCon
         vip: Some(SocketAddr::from(([127, 0, 0, 1], apiserver)).into()),
         nodes: vec![NodeConfig { name: "cp1".to_owned(), address: [127, 0, 0, 1].into(), vm_id: None }],
         ports: NodePorts { apiserver, etcd: apiserver, talos: apiserver },
-        kubernetes: Some(fixture.credential().into()),
-        etcd: Some(fixture.credential()),
-        etcd_metrics: Some(EtcdMetricsConfig { tls: true, port: apiserver }),
-        talos: Some(TalosFile { talosconfig: fixture.directory.path().join("talosconfig"), context: None }),
+        kubernetes_credential: Some(fixture.client_pem_paths().into()),
+        etcd_credential: Some(fixture.client_pem_paths()),
+        etcd_metrics: Some(EtcdMetricsConfig { uses_tls: true, port: apiserver }),
+        talos_credential: Some(TalosFile {
+            talosconfig_file: fixture.directory.path().join("talosconfig"),
+            context: None,
+        }),
         hypervisor: None,
         allowed_playbooks: Vec::new(),
-        allowed_unproven: Vec::new(),
-        snapshots: None,
-        maintenance: Vec::new(),
-        thresholds: defib_engine::finding::threshold::ThresholdOverrides::default(),
+        allowed_unproven_playbooks: Vec::new(),
+        snapshot_schedule: None,
+        maintenance_windows: Vec::new(),
+        threshold_overrides: defib_engine::finding::threshold::ThresholdOverrides::default(),
         api_fallback: None,
-        logs_dir: None,
+        logs_parent_dir: None,
         cluster_api: None,
-        owner: None,
+        owner_contact: None,
         runbook: None,
     }
 }
@@ -42,7 +45,7 @@ fn cp1_target() -> ProbeTarget {
 
 fn probe_names(observer: &ClusterObserver) -> Vec<String> {
     let name = |(target, path, kind): (ProbeTarget, ProbePath, ProbeKind)| format!("{target} {path:?} {}", kind.name());
-    observer.probe_requests().into_iter().map(name).collect()
+    observer.configured_probes().into_iter().map(name).collect()
 }
 
 #[test]
@@ -78,11 +81,11 @@ fn lists_all_configured_probes() {
     ];
     assert_eq!(probe_names(&observer), all_probes);
     let clients = &observer.clients;
-    assert!(clients.talos("home", "cp1").is_some() && clients.talos("home", "cp2").is_none());
+    assert!(clients.talos_client("home", "cp1").is_some() && clients.talos_client("home", "cp2").is_none());
 
-    cluster.etcd = None;
+    cluster.etcd_credential = None;
     cluster.etcd_metrics = None;
-    cluster.kubernetes = None;
+    cluster.kubernetes_credential = None;
     let observer = ClusterObserver::new(std::slice::from_ref(&cluster), &[], Clock::start());
     let through_talos = [
         "cp1 Talos talos.services",
@@ -103,7 +106,7 @@ fn lists_all_configured_probes() {
     ];
     assert_eq!(probe_names(&observer), through_talos);
 
-    cluster.talos = None;
+    cluster.talos_credential = None;
     let observer = ClusterObserver::new(&[cluster], &[], Clock::start());
     let without_credentials = [
         "cp1 Direct etcd.status",
@@ -113,7 +116,7 @@ fn lists_all_configured_probes() {
         "own Local safety-nets",
     ];
     assert_eq!(probe_names(&observer), without_credentials);
-    assert!(observer.clients.talos("home", "cp1").is_none());
+    assert!(observer.clients.talos_client("home", "cp1").is_none());
 }
 
 /// The probes that the engine expects and the probes that the observer runs must be the same set.
@@ -129,9 +132,9 @@ fn probes_every_source_on_all_its_targets() {
     let clusters = [
         full_config.clone(),
         without(|cluster| cluster.vip = None),
-        without(|cluster| cluster.kubernetes = None),
-        without(|cluster| cluster.talos = None),
-        without(|cluster| (cluster.etcd, cluster.etcd_metrics) = (None, None)),
+        without(|cluster| cluster.kubernetes_credential = None),
+        without(|cluster| cluster.talos_credential = None),
+        without(|cluster| (cluster.etcd_credential, cluster.etcd_metrics) = (None, None)),
     ];
     for cluster in clusters {
         let nodes = [cluster.nodes[0].name.clone()];
@@ -141,7 +144,7 @@ fn probes_every_source_on_all_its_targets() {
             .flat_map(|spec| spec.kind.targets(&cluster.name, &nodes).into_iter().map(|t| (t, spec.kind)));
         let expected: std::collections::BTreeSet<_> = expected.collect();
         let observer = ClusterObserver::new(std::slice::from_ref(&cluster), &[], Clock::start());
-        let configured = observer.probe_requests().into_iter().map(|(target, _, kind)| (target, kind)).collect();
+        let configured = observer.configured_probes().into_iter().map(|(target, _, kind)| (target, kind)).collect();
         assert_eq!(expected, configured);
     }
 }
@@ -152,7 +155,7 @@ async fn unconfigured_or_unreadable_probe_is_unknown_with_local_cause() {
     let observer = ClusterObserver::new(&[cluster_config(&fixture, 1)], &[], Clock::start());
     let elsewhere = ProbeTarget::Vip("elsewhere".to_owned());
     for (target, kind) in [(elsewhere, ProbeKind::Vip), (cp1_target(), ProbeKind::NodeServices)] {
-        let observation = observer.probe(&target, kind).await;
+        let observation = observer.probe_uncached(&target, kind).await;
         assert!(matches!(observation.outcome, ProbeOutcome::Unknown(UnknownCause::LocalError(_))), "{observation:?}");
     }
 }
@@ -161,15 +164,15 @@ async fn unconfigured_or_unreadable_probe_is_unknown_with_local_cause() {
 async fn serializes_concurrent_probes_of_one_target() {
     let fixture = TlsFixture::new();
     // The server never responds, so each request lasts until its deadline.
-    let (_listener, address) = listen().await;
+    let (_listener, address) = bind_loopback().await;
     let observer = ClusterObserver::new(&[cluster_config(&fixture, address.port())], &[], Clock::start());
     let target = cp1_target();
     let kind = ProbeKind::EtcdStatus;
-    let (first, second) = tokio::join!(observer.probe(&target, kind), observer.probe(&target, kind));
+    let (first, second) = tokio::join!(observer.probe_uncached(&target, kind), observer.probe_uncached(&target, kind));
     assert_eq!(first.outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Handshake)));
     assert!(second.sent_at >= first.finished_at);
     // A busy machine is late; without a deadline the request would last for minutes.
-    assert!(first.finished_at.since(first.sent_at) < kind.deadline() * 10);
+    assert!(first.finished_at.duration_since(first.sent_at) < kind.timeout() * 10);
 }
 
 struct RunningObserver {
@@ -184,7 +187,7 @@ fn start_observer(observer: ClusterObserver) -> RunningObserver {
     RunningObserver {
         probe_requests,
         events,
-        task: tokio::spawn(scheduler::run(Arc::new(observer), requests_rx, events_tx)),
+        task: tokio::spawn(scheduler::run_probe_scheduler(Arc::new(observer), requests_rx, events_tx)),
     }
 }
 
@@ -193,7 +196,7 @@ impl RunningObserver {
         let next = async {
             loop {
                 match self.events.recv().await {
-                    Some(EngineEvent::Observed(observation)) if observation.kind == kind => return observation,
+                    Some(EngineEvent::ProbeCompleted(observation)) if observation.kind == kind => return observation,
                     Some(_) => {}
                     None => panic!("the rounds ended"),
                 }
@@ -206,8 +209,8 @@ impl RunningObserver {
 #[tokio::test]
 async fn requested_probe_runs_immediately_despite_unresponsive_target() {
     let fixture = TlsFixture::new();
-    let (_unresponsive, address) = listen().await;
-    let (_check_listener, check_address) = listen().await;
+    let (_unresponsive, address) = bind_loopback().await;
+    let (_check_listener, check_address) = bind_loopback().await;
     let observer = ClusterObserver::new(&[cluster_config(&fixture, address.port())], &[check_address], Clock::start());
     let target = ProbeTarget::NetworkCheck(check_address.to_string());
     let mut running = start_observer(observer);
@@ -222,7 +225,7 @@ async fn requested_probe_runs_immediately_despite_unresponsive_target() {
         let requested_at = Instant::now();
         running.probe_requests.send((target.clone(), ProbeKind::Canary)).await.unwrap();
         running.next_observation(ProbeKind::Canary).await;
-        defib_harness::nightly_time_limit(requested_at.elapsed(), Duration::from_secs(1));
+        defib_harness::assert_nightly_time_limit(requested_at.elapsed(), Duration::from_secs(1));
         results += 1;
     }
 }
@@ -230,7 +233,7 @@ async fn requested_probe_runs_immediately_despite_unresponsive_target() {
 #[tokio::test]
 async fn request_for_in_flight_probe_runs_right_after_it() {
     let fixture = TlsFixture::new();
-    let (_unresponsive, address) = listen().await;
+    let (_unresponsive, address) = bind_loopback().await;
     let observer = ClusterObserver::new(&[cluster_config(&fixture, address.port())], &[], Clock::start());
     let clock = observer.clock();
     let mut running = start_observer(observer);
@@ -238,18 +241,21 @@ async fn request_for_in_flight_probe_runs_right_after_it() {
     let kind = ProbeKind::ApiserverVersion;
     running.probe_requests.send((cp1_target(), kind)).await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
-    let requested_at = clock.tick();
+    let requested_at = clock.monotonic_now();
     running.probe_requests.send((cp1_target(), kind)).await.unwrap();
     let first = running.next_observation(kind).await;
     let second = running.next_observation(kind).await;
     assert!(first.sent_at < requested_at && second.sent_at >= requested_at, "{first:?} {second:?}");
-    defib_harness::nightly_time_limit(second.sent_at.since(first.finished_at), Duration::from_millis(500));
+    defib_harness::assert_nightly_time_limit(
+        second.sent_at.duration_since(first.finished_at),
+        Duration::from_millis(500),
+    );
 }
 
 #[tokio::test]
 async fn kubelet_log_is_probed_only_on_request_until_container_exits() {
     let fixture = TlsFixture::new();
-    let (_unresponsive, address) = listen().await;
+    let (_unresponsive, address) = bind_loopback().await;
     let observer = ClusterObserver::new(&[cluster_config(&fixture, address.port())], &[], Clock::start());
     let mut running = start_observer(observer);
     let kind = ProbeKind::KubeletLog;

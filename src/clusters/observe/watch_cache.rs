@@ -5,7 +5,7 @@
 //!
 //! - Every watch for that probe kind was open before the request, and has reported nothing since.
 //! - The watches' connection recently served another request. A watch on a dead connection proves nothing.
-//! - The response is younger than [`ProbeKind::watch_validity`].
+//! - The response is younger than [`ProbeKind::max_age_under_watch`].
 //! - For services and containers: the node has no control plane fault.
 //!
 //! A cached response keeps the time of its request, so it never counts as fresh before an action. Without watches,
@@ -16,8 +16,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use defib_engine::observation::{
-    APISERVER, BootStage, CONTROLLER_MANAGER, Observation, PodContainer, ProbeData, ProbeKind, ProbeOutcome, ProbePath,
-    ProbeTarget, SCHEDULER,
+    APISERVER_POD_NAME, BootStage, CONTROLLER_MANAGER_POD_NAME, Observation, PodContainer, ProbeData, ProbeKind,
+    ProbeOutcome, ProbePath, ProbeTarget, SCHEDULER_POD_NAME,
 };
 use defib_engine::time::MonotonicTime;
 use defib_node_logs::parsers::{config_apply, disk_errors, dmesg, kernel_stalls};
@@ -27,18 +27,18 @@ use tokio::task::JoinHandle;
 
 use crate::client::disconnect::DisconnectNotifier;
 use crate::client::talos::TalosClient;
-use crate::client::talos::watch::{WatchEvent, WatchSource};
+use crate::client::talos::watch::{TalosWatchEvent, TalosWatchSource};
 
 /// Each watch, and the probe kinds whose cached responses it invalidates.
-const WATCHES: [(WatchSource, &[ProbeKind]); 8] = [
-    (WatchSource::Services, &[ProbeKind::NodeServices, ProbeKind::NodeContainers]),
-    (WatchSource::RuntimeLog, &[ProbeKind::NodeContainers]),
-    (WatchSource::StaticPods, &[ProbeKind::NodeContainers]),
-    (WatchSource::KernelLog, &[ProbeKind::KernelLog]),
-    (WatchSource::Stage, &[ProbeKind::BootStage]),
-    (WatchSource::HostName, &[ProbeKind::MachineIdentity]),
-    (WatchSource::Addresses, &[ProbeKind::MachineIdentity]),
-    (WatchSource::EtcdMember, &[ProbeKind::MachineIdentity]),
+const WATCHES: [(TalosWatchSource, &[ProbeKind]); 8] = [
+    (TalosWatchSource::Services, &[ProbeKind::NodeServices, ProbeKind::NodeContainers]),
+    (TalosWatchSource::ContainerRuntimeLog, &[ProbeKind::NodeContainers]),
+    (TalosWatchSource::StaticPods, &[ProbeKind::NodeContainers]),
+    (TalosWatchSource::KernelLog, &[ProbeKind::KernelLog]),
+    (TalosWatchSource::BootStage, &[ProbeKind::BootStage]),
+    (TalosWatchSource::HostName, &[ProbeKind::MachineIdentity]),
+    (TalosWatchSource::Addresses, &[ProbeKind::MachineIdentity]),
+    (TalosWatchSource::EtcdMember, &[ProbeKind::MachineIdentity]),
 ];
 
 /// What containerd logs when a container starts or exits.
@@ -63,7 +63,7 @@ pub(super) struct TalosWatchCache {
 
 #[derive(Debug, Default)]
 struct WatchCacheState {
-    watches: BTreeMap<WatchSource, ActiveWatch>,
+    watches: BTreeMap<TalosWatchSource, ActiveWatch>,
     /// The newest response of each watched kind, with its request time.
     responses: BTreeMap<ProbeKind, (MonotonicTime, ProbeData)>,
     /// When the cached connection last returned a response.
@@ -83,7 +83,7 @@ struct ActiveWatch {
 }
 
 impl TalosWatchCache {
-    /// Starts no watches until [`TalosWatchCache::ensure_watches`] is called.
+    /// Starts no watches until [`TalosWatchCache::start_missing_watches`] is called.
     pub(super) fn new(
         target: ProbeTarget,
         client: Arc<TalosClient>,
@@ -95,11 +95,11 @@ impl TalosWatchCache {
 
     /// Returns the cached response of this kind, if it is still valid.
     pub(super) fn cached_observation(&self, kind: ProbeKind) -> Option<Observation> {
-        let at = self.clock.tick();
+        let at = self.clock.monotonic_now();
         let (sent, facts) = locked(&self.state).valid_response(kind, at)?.clone();
         Some(Observation {
             target: self.target.clone(),
-            path: ProbePath::Watch,
+            path: ProbePath::TalosWatch,
             kind,
             sent_at: sent,
             finished_at: at,
@@ -108,18 +108,18 @@ impl TalosWatchCache {
     }
 
     /// Records any observation of the node, including those of its API server and etcd.
-    pub(super) fn record(&self, observation: &Observation) {
+    pub(super) fn record_observation(&self, observation: &Observation) {
         let cache_cleared = locked(&self.state).record(observation);
         if cache_cleared {
-            ProbeKind::ALL.into_iter().filter(|kind| kind.watch_validity().is_some()).for_each(self.invalidator());
+            ProbeKind::ALL.into_iter().filter(|kind| kind.max_age_under_watch().is_some()).for_each(self.invalidator());
         }
     }
 
     /// Starts the missing watches. A node that is booting or shutting down gets none, because Talos waits for open
     /// streams before it stops its API.
-    pub(super) fn ensure_watches(&self) {
+    pub(super) fn start_missing_watches(&self) {
         let mut state = locked(&self.state);
-        let now = self.clock.tick();
+        let now = self.clock.monotonic_now();
         let stage = state.responses.get(&ProbeKind::BootStage);
         let is_running = matches!(stage, Some((_, ProbeData::BootStage(BootStage::Running))));
         for (source, kinds) in WATCHES {
@@ -142,7 +142,7 @@ impl TalosWatchCache {
 
     fn start_watch(
         &self,
-        source: WatchSource,
+        source: TalosWatchSource,
         kinds: &'static [ProbeKind],
         restart_delay: Duration,
     ) -> Option<ActiveWatch> {
@@ -152,7 +152,7 @@ impl TalosWatchCache {
         let invalidate = self.invalidator();
         let (connection, stream) = self.client.watch(source, move |event| {
             if is_relevant_event(source, event) {
-                *locked(&since) = Some(clock.tick());
+                *locked(&since) = Some(clock.monotonic_now());
                 kinds.iter().copied().for_each(&invalidate);
             }
         })?;
@@ -163,7 +163,7 @@ impl TalosWatchCache {
             tracing::debug!(node = %target, ?source, ended = ?result, "watch closed; falling back to polling");
             kinds.iter().copied().for_each(invalidate);
         });
-        Some(ActiveWatch { connection, task, quiet_since, started_at: self.clock.tick(), restart_delay })
+        Some(ActiveWatch { connection, task, quiet_since, started_at: self.clock.monotonic_now(), restart_delay })
     }
 
     /// Returns a closure that triggers a probe of a kind. If the queue is full, the next scheduled probe sees the
@@ -179,15 +179,15 @@ impl WatchCacheState {
     fn valid_response(&self, kind: ProbeKind, now: MonotonicTime) -> Option<&(MonotonicTime, ProbeData)> {
         let response @ (sent, _) = self.responses.get(&kind)?;
         let heartbeat = ProbeKind::MachineMetrics;
-        let unresponsive = now.since(self.last_response_at) > heartbeat.interval() + heartbeat.deadline();
+        let unresponsive = now.duration_since(self.last_response_at) > heartbeat.interval() + heartbeat.timeout();
         let faulty = now < self.faulty_until && matches!(kind, ProbeKind::NodeServices | ProbeKind::NodeContainers);
-        let is_quiet = |source: &WatchSource| {
+        let is_quiet = |source: &TalosWatchSource| {
             let Some(watch) = self.watches.get(source) else { return false };
             let quiet_since = *locked(&watch.quiet_since);
             watch.is_open() && quiet_since.is_some_and(|since| since + CHANGE_VISIBILITY_DELAY <= *sent)
         };
         let unchanged = WATCHES.iter().filter(|(_, kinds)| kinds.contains(&kind)).all(|(source, _)| is_quiet(source));
-        let is_recent = now.since(*sent) < kind.watch_validity()?;
+        let is_recent = now.duration_since(*sent) < kind.max_age_under_watch()?;
         if unchanged && is_recent && !unresponsive && !faulty { Some(response) } else { None }
     }
 
@@ -205,7 +205,7 @@ impl WatchCacheState {
             ) => {
                 return !std::mem::take(&mut self.responses).is_empty();
             }
-            (_, ProbeOutcome::Healthy(facts)) if kind.watch_validity().is_some() => {
+            (_, ProbeOutcome::Healthy(facts)) if kind.max_age_under_watch().is_some() => {
                 self.responses.insert(*kind, (*sent, facts.clone()));
             }
             _ => drop(self.responses.remove(kind)),
@@ -216,12 +216,12 @@ impl WatchCacheState {
 
 impl ActiveWatch {
     fn is_open(&self) -> bool {
-        !self.connection.is_closed() && !self.task.is_finished()
+        !self.connection.is_connection_closed() && !self.task.is_finished()
     }
 
     /// Returns the restart delay for the watch that replaces this one, or `None` if it is too early to restart.
     fn next_restart_delay(&self, now: MonotonicTime) -> Option<Duration> {
-        match now.since(self.started_at) {
+        match now.duration_since(self.started_at) {
             ago if ago < self.restart_delay => None,
             ago if ago < self.restart_delay * 2 => Some(RESTART_DELAY_RANGE.1.min(self.restart_delay * 2)),
             _ => Some(RESTART_DELAY_RANGE.0),
@@ -240,14 +240,20 @@ fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Returns whether a watch event may change a probe's result.
-fn is_relevant_event(source: WatchSource, event: WatchEvent<'_>) -> bool {
+fn is_relevant_event(source: TalosWatchSource, event: TalosWatchEvent<'_>) -> bool {
     match (source, event) {
-        (_, WatchEvent::Change) => true,
-        (WatchSource::KernelLog, WatchEvent::Line(line)) if config_apply::parse_apply_time(line).is_some() => true,
-        (WatchSource::KernelLog, WatchEvent::Line(line)) => {
-            dmesg::is_relevant(line) || disk_errors::is_relevant(line) || kernel_stalls::is_relevant(line)
+        (_, TalosWatchEvent::ResourceChanged) => true,
+        (TalosWatchSource::KernelLog, TalosWatchEvent::LogLine(line))
+            if config_apply::parse_config_apply_time(line).is_some() =>
+        {
+            true
         }
-        (_, WatchEvent::Line(line)) => CONTAINER_EVENT_PATTERNS.iter().any(|pattern| line.contains(pattern)),
+        (TalosWatchSource::KernelLog, TalosWatchEvent::LogLine(line)) => {
+            dmesg::reports_oom_kill(line)
+                || disk_errors::reports_disk_error(line)
+                || kernel_stalls::reports_kernel_stall(line)
+        }
+        (_, TalosWatchEvent::LogLine(line)) => CONTAINER_EVENT_PATTERNS.iter().any(|pattern| line.contains(pattern)),
     }
 }
 
@@ -255,15 +261,15 @@ fn is_relevant_event(source: WatchSource, event: WatchEvent<'_>) -> bool {
 /// running.
 fn shows_fault(kind: ProbeKind, outcome: &ProbeOutcome) -> bool {
     match outcome {
-        ProbeOutcome::Healthy(ProbeData::Apiserver(server)) => !server.ready,
+        ProbeOutcome::Healthy(ProbeData::Apiserver(server)) => !server.is_ready,
         ProbeOutcome::Healthy(ProbeData::NodeServices(services)) => services
             .etcd_and_kubelet()
-            .chain(services.runtimes())
-            .any(|service| !service.is_running() || service.healthy == Some(false)),
+            .chain(services.container_runtimes())
+            .any(|service| !service.is_running() || service.is_healthy == Some(false)),
         ProbeOutcome::Healthy(ProbeData::NodeContainers(containers)) => {
-            [APISERVER, CONTROLLER_MANAGER, SCHEDULER].iter().any(|name| {
+            [APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME].iter().any(|name| {
                 let matching = || containers.iter().filter(|container: &&PodContainer| container.name == *name);
-                matching().next().is_some() && !matching().any(|container| container.running)
+                matching().next().is_some() && !matching().any(|container| container.is_running)
             })
         }
         ProbeOutcome::Unhealthy(_) => matches!(kind, ProbeKind::Apiserver | ProbeKind::EtcdStatus),
@@ -279,12 +285,12 @@ mod tests {
     };
 
     use super::*;
-    use crate::client::disconnect::OnDisconnect;
+    use crate::client::disconnect::DisconnectCallback;
 
     const WATCHED_KINDS: [ProbeKind; 5] = [NodeServices, NodeContainers, KernelLog, BootStage, MachineIdentity];
 
     fn open_watch(restart_delay: Duration) -> ActiveWatch {
-        let connection = OnDisconnect::default().notifier();
+        let connection = DisconnectCallback::default().new_notifier();
         let task = tokio::spawn(std::future::pending());
         ActiveWatch {
             connection,
@@ -305,13 +311,13 @@ mod tests {
         }
 
         fn succeed_at(&mut self, second: u64, kind: ProbeKind) {
-            self.record_at(second, kind, ProbeOutcome::Healthy(kind.empty_facts()));
+            self.record_at(second, kind, ProbeOutcome::Healthy(kind.empty_probe_data()));
         }
 
         fn record_at(&mut self, second: u64, kind: ProbeKind, outcome: ProbeOutcome) -> bool {
             let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
             let at = MonotonicTime(second * 1_000);
-            self.record(&Observation { target, path: ProbePath::Talos, kind, sent_at: at, finished_at: at, outcome })
+            self.record(&Observation { target, path: ProbePath::TalosApi, kind, sent_at: at, finished_at: at, outcome })
         }
 
         fn uncached_at(&self, second: u64) -> Vec<ProbeKind> {
@@ -326,7 +332,7 @@ mod tests {
     fn every_cacheable_kind_has_a_watch() {
         for kind in ProbeKind::ALL {
             assert_eq!(
-                kind.watch_validity().is_some(),
+                kind.max_age_under_watch().is_some(),
                 WATCHES.iter().any(|(_, kinds)| kinds.contains(&kind)),
                 "{kind:?}"
             );
@@ -345,7 +351,7 @@ mod tests {
     #[tokio::test]
     async fn change_invalidates_cache_until_it_is_visible() {
         let mut state = WatchCacheState::all_cached();
-        *locked(&state.watches[&WatchSource::RuntimeLog].quiet_since) = Some(MonotonicTime(7_000));
+        *locked(&state.watches[&TalosWatchSource::ContainerRuntimeLog].quiet_since) = Some(MonotonicTime(7_000));
         state.succeed_at(7, NodeContainers);
         assert_eq!(state.uncached_at(12), [NodeContainers]);
         state.succeed_at(12, NodeContainers);
@@ -356,18 +362,20 @@ mod tests {
     async fn stale_closed_or_unstarted_watch_disables_cache() {
         let mut state = WatchCacheState::all_cached();
         assert_eq!((state.uncached_at(18), state.uncached_at(19)), (vec![], WATCHED_KINDS.to_vec()));
-        state.watches[&WatchSource::Addresses].connection.suppress();
-        *locked(&state.watches[&WatchSource::Stage].quiet_since) = None;
+        state.watches[&TalosWatchSource::Addresses].connection.suppress_notification();
+        *locked(&state.watches[&TalosWatchSource::BootStage].quiet_since) = None;
         assert_eq!(state.uncached_at(6), [BootStage, MachineIdentity]);
-        assert!(state.record_at(7, MachineMetrics, ProbeOutcome::Unhealthy(ProbeFailure::Refused)));
+        assert!(state.record_at(7, MachineMetrics, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused)));
         assert_eq!(state.uncached_at(7), WATCHED_KINDS);
     }
 
     #[tokio::test]
     async fn fault_disables_cache_for_services_and_containers() {
-        let dead = PodContainer { name: SCHEDULER.to_owned(), ..PodContainer::default() };
+        let dead = PodContainer { name: SCHEDULER_POD_NAME.to_owned(), ..PodContainer::default() };
         let dead = ProbeOutcome::Healthy(ProbeData::NodeContainers(vec![dead]));
-        for (kind, outcome) in [(Apiserver, ProbeOutcome::Unhealthy(ProbeFailure::Refused)), (NodeContainers, dead)] {
+        for (kind, outcome) in
+            [(Apiserver, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused)), (NodeContainers, dead)]
+        {
             let mut state = WatchCacheState::all_cached();
             state.record_at(6, kind, outcome);
             assert_eq!(state.uncached_at(11), [NodeServices, NodeContainers]);
@@ -392,8 +400,8 @@ mod tests {
     fn only_relevant_log_lines_invalidate_cache() {
         let kernel = |message| {
             is_relevant_event(
-                WatchSource::KernelLog,
-                WatchEvent::Line(&format!("kern: err: [2026-02-17T10:00:02Z]: {message}")),
+                TalosWatchSource::KernelLog,
+                TalosWatchEvent::LogLine(&format!("kern: err: [2026-02-17T10:00:02Z]: {message}")),
             )
         };
         assert!(kernel("Out of memory: Killed process 2735 (kube-apiserver) total-vm:1kB"));
@@ -401,12 +409,12 @@ mod tests {
         assert!(kernel("XFS (sda6): log I/O error -5") && kernel("watchdog: BUG: soft lockup - CPU#1 stuck for 22s!"));
         assert!(!kernel("cni0: port 2(veth1) entered forwarding state"));
         assert!(is_relevant_event(
-            WatchSource::RuntimeLog,
-            WatchEvent::Line(r#"{"level":"info","msg":"shim disconnected"}"#)
+            TalosWatchSource::ContainerRuntimeLog,
+            TalosWatchEvent::LogLine(r#"{"level":"info","msg":"shim disconnected"}"#)
         ));
         assert!(!is_relevant_event(
-            WatchSource::RuntimeLog,
-            WatchEvent::Line(r#"{"level":"info","msg":"PullImage \"x\""}"#)
+            TalosWatchSource::ContainerRuntimeLog,
+            TalosWatchEvent::LogLine(r#"{"level":"info","msg":"PullImage \"x\""}"#)
         ));
     }
 }

@@ -21,11 +21,11 @@ use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 
 use self::registry::{WorkerEntry, WorkerRegistry};
-use self::talos_query::CallBudget;
+use self::talos_query::TalosCallBudget;
 use crate::client::etcd::EtcdMemberClient;
 use crate::client::kubernetes::ApiServerClient;
 use crate::client::talos::TalosClient;
-use crate::clients::ClusterClients;
+use crate::fleet_clients::ClusterClients;
 use crate::hypervisor::HypervisorDriver;
 
 /// Interval between node lists while all leases are healthy. A kubelet may renew its lease and still report NotReady.
@@ -43,9 +43,9 @@ const HEALTH_PROBE_KINDS: [ProbeKind; 3] = [ProbeKind::Apiserver, ProbeKind::Etc
 static WORKER_PROBES: Mutex<BTreeMap<String, Weak<WorkersProbe>>> = Mutex::new(BTreeMap::new());
 
 /// Returns the name and address of each worker of a cluster whose address is known.
-pub fn addresses(cluster: &str) -> Vec<(String, IpAddr)> {
+pub fn worker_addresses(cluster: &str) -> Vec<(String, IpAddr)> {
     let probe = WORKER_PROBES.lock().unwrap_or_else(PoisonError::into_inner).get(cluster).and_then(Weak::upgrade);
-    probe.map_or_else(Vec::new, |probe| probe.lock_state().registry.addresses())
+    probe.map_or_else(Vec::new, |probe| probe.lock_state().registry.worker_addresses())
 }
 
 /// Probes the workers of one cluster.
@@ -69,7 +69,7 @@ struct ControlPlaneClients {
 #[derive(Debug, Default)]
 struct WorkersProbeState {
     registry: WorkerRegistry,
-    budget: CallBudget,
+    budget: TalosCallBudget,
     /// The earliest time of the next node list, and whether the last one was denied.
     next_list: Option<(Instant, bool)>,
     is_list_too_large: bool,
@@ -92,13 +92,13 @@ impl WorkersProbe {
                 name: node.name.clone(),
                 talos: SocketAddr::new(node.address, config.ports.talos),
                 apiserver: clients.and_then(|clients| clients.apiserver.clone()),
-                member: clients.and_then(|clients| clients.member.clone()),
+                member: clients.and_then(|clients| clients.etcd_member.clone()),
             }
         };
         let registry = WorkerRegistry::new(config.nodes.iter().map(|node| (node.name.clone(), node.address)).collect());
         let workers = Arc::new(WorkersProbe {
             control_planes: config.nodes.iter().map(to_clients).collect(),
-            talos: cluster.talos.clone(),
+            talos: cluster.talos_credential.clone(),
             hypervisor: cluster.hypervisor.clone(),
             state: Mutex::new(WorkersProbeState { registry, ..WorkersProbeState::default() }),
         });
@@ -113,13 +113,13 @@ impl WorkersProbe {
     }
 
     /// Records the health of a control plane node.
-    pub(super) fn record(&self, Observation { target, kind, outcome, .. }: &Observation) {
+    pub(super) fn record_control_plane_health(&self, Observation { target, kind, outcome, .. }: &Observation) {
         if !HEALTH_PROBE_KINDS.contains(kind) {
             return;
         }
         let Some(index) = self.control_planes.iter().position(|node| Some(&node.name) == target.node()) else { return };
         let has_failed = match outcome {
-            ProbeOutcome::Healthy(ProbeData::Apiserver(apiserver)) => !apiserver.ready,
+            ProbeOutcome::Healthy(ProbeData::Apiserver(apiserver)) => !apiserver.is_ready,
             ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(_) => false,
             ProbeOutcome::Unhealthy(_) => true,
         };
@@ -146,18 +146,18 @@ impl WorkersProbe {
     }
 
     /// Runs the probe once.
-    pub(super) async fn poll(&self, deadline: Duration) -> ProbeOutcome {
+    pub(super) async fn probe_workers(&self, deadline: Duration) -> ProbeOutcome {
         let now = Instant::now();
         let started = awake_time::AwakeInstant::now();
         let members = self.control_planes.iter().filter_map(|node| node.member.as_ref());
         // The member that was watched longest has seen the most lease renewals.
-        let leases = members.filter_map(|member| member.renewals(ProbeKind::EtcdNodeLeases.max_age()));
-        self.lock_state().registry.record_leases(leases.max_by_key(Vec::len), now);
+        let leases = members.filter_map(|member| member.node_lease_renewals(ProbeKind::EtcdNodeLeases.max_age()));
+        self.lock_state().registry.record_lease_ages(leases.max_by_key(Vec::len), now);
         let via_node = self.healthy_control_plane();
         if let Some(via_node) = via_node {
             self.list_nodes(via_node, now, started + deadline / 2).await;
         }
-        self.lock_state().registry.update_states(now);
+        self.lock_state().registry.update_node_states(now);
         if let Some(via_node) = via_node {
             self.read_control_planes(via_node, now, started + deadline * 2 / 3).await;
             self.read_node_objects(via_node, now, started + deadline * 2 / 3).await;
@@ -168,16 +168,16 @@ impl WorkersProbe {
         );
         let state = self.lock_state();
         // Without a Node object or the node list, a cordoned worker cannot be told from a lost worker.
-        if !state.registry.has_list
+        if !state.registry.has_node_list
             && let Some(cause) = state.unreadable.clone()
         {
             return ProbeOutcome::Unknown(cause);
         }
-        let facts = state.registry.facts(now);
-        if facts.total.is_none() && state.is_list_too_large {
-            return ProbeOutcome::Unhealthy(ProbeFailure::TooLarge);
+        let facts = state.registry.to_worker_pool(now);
+        if facts.total_count.is_none() && state.is_list_too_large {
+            return ProbeOutcome::Unhealthy(ProbeFailure::ResponseTooLarge);
         }
-        let no_data = facts.total.is_none() && state.next_list.is_none();
+        let no_data = facts.total_count.is_none() && state.next_list.is_none();
         if no_data && let Some(failure) = state.last_failure.clone() {
             return ProbeOutcome::Unhealthy(failure);
         }
@@ -187,7 +187,9 @@ impl WorkersProbe {
     async fn list_nodes(&self, via_node: &ControlPlaneClients, now: Instant, until: awake_time::AwakeInstant) {
         let too_early = {
             let state = self.lock_state();
-            state.next_list.is_some_and(|(next, denied)| now < next && (denied || state.registry.is_stable(now)))
+            state
+                .next_list
+                .is_some_and(|(next, denied)| now < next && (denied || state.registry.are_all_nodes_stable(now)))
         };
         if too_early {
             return;
@@ -203,22 +205,22 @@ impl WorkersProbe {
             }
             // A starting API server denies everyone for a second, so a single denial does not mean that the role is
             // gone.
-            Err(ProbeError::Unknown(UnknownCause::Unauthorized(_)))
+            Err(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_)))
                 if state.next_list.take().is_none_or(|(_, denied)| denied) =>
             {
                 state.registry.record_node_list(None, now);
                 state.next_list = Some((now + DENIED_RETRY_DELAY, true));
             }
-            Err(ProbeError::Failed(ProbeFailure::TooLarge)) => {
+            Err(ProbeError::ServerFailed(ProbeFailure::ResponseTooLarge)) => {
                 state.registry.record_node_list(None, now);
                 state.next_list = Some((now + DENIED_RETRY_DELAY, true));
                 state.is_list_too_large = true;
             }
-            Err(ProbeError::Failed(failure)) => {
+            Err(ProbeError::ServerFailed(failure)) => {
                 state.last_failure = Some(failure);
                 state.rotation += 1;
             }
-            Err(ProbeError::Unknown(_)) => state.rotation += 1,
+            Err(ProbeError::ServerStateUnknown(_)) => state.rotation += 1,
         }
     }
 
@@ -226,18 +228,18 @@ impl WorkersProbe {
     /// still renews its lease.
     async fn read_control_planes(&self, via_node: &ControlPlaneClients, now: Instant, until: awake_time::AwakeInstant) {
         let Some(member) = &via_node.member else { return };
-        if !self.lock_state().registry.needs_conditions(now) {
+        if !self.lock_state().registry.needs_ready_conditions(now) {
             return;
         }
         let mut conditions = BTreeMap::new();
         for ControlPlaneClients { name, .. } in &self.control_planes {
             match member.is_node_ready(name, until.saturating_duration_since(awake_time::AwakeInstant::now())).await {
                 Ok(is_ready) => conditions.extend(is_ready.map(|is_ready| (name.clone(), is_ready))),
-                Err(ProbeError::Unknown(UnknownCause::Unreadable(_))) => break,
+                Err(ProbeError::ServerStateUnknown(UnknownCause::UnreadableData(_))) => break,
                 Err(_) => return,
             }
         }
-        self.lock_state().registry.record_conditions(conditions, now + LIST_INTERVAL);
+        self.lock_state().registry.record_ready_conditions(conditions, now + LIST_INTERVAL);
     }
 
     /// Reads from etcd the node details that the list did not provide, unstable workers first.
@@ -246,28 +248,28 @@ impl WorkersProbe {
         let names: Vec<String> = {
             let registry = &mut self.lock_state().registry;
             let needs_refresh = |entry: &mut WorkerEntry| {
-                let is_stale = entry.node.as_ref().is_none_or(|(at, _)| now.duration_since(*at) >= DETAILS_TTL);
+                let is_stale = entry.node_object.as_ref().is_none_or(|(at, _)| now.duration_since(*at) >= DETAILS_TTL);
                 is_stale || entry.uuid.is_none() && self.hypervisor.is_some()
             };
             let mut names = registry.unstable_workers(now);
-            names.retain(|name| registry.entry(name).is_some_and(needs_refresh));
-            names.extend(registry.without_node_object().take(MAX_NODE_READS).cloned());
+            names.retain(|name| registry.worker_mut(name).is_some_and(needs_refresh));
+            names.extend(registry.workers_without_node_object().take(MAX_NODE_READS).cloned());
             names
         };
         for name in names.iter().take(MAX_NODE_READS) {
             let remaining = until.saturating_duration_since(awake_time::AwakeInstant::now());
-            let result = member.node(name, remaining).await;
+            let result = member.read_node_object(name, remaining).await;
             match &result {
                 Ok(_) => self.lock_state().unreadable = None,
-                Err(ProbeError::Unknown(cause @ UnknownCause::Unreadable(_))) => {
+                Err(ProbeError::ServerStateUnknown(cause @ UnknownCause::UnreadableData(_))) => {
                     self.lock_state().unreadable = Some(cause.clone())
                 }
                 Err(_) => {}
             }
             let Ok(result) = result else { return };
             let (node, uuid) = result.unwrap_or_default();
-            if let Some(entry) = self.lock_state().registry.entry(name) {
-                entry.node = Some((now, node));
+            if let Some(entry) = self.lock_state().registry.worker_mut(name) {
+                entry.node_object = Some((now, node));
                 entry.uuid = Some(uuid);
             }
         }
@@ -286,33 +288,39 @@ impl WorkersProbe {
             let state = &mut *self.lock_state();
             let unstable = state.registry.unstable_workers(now);
             let due = |name: String| {
-                let entry = state.registry.entry(&name)?;
-                let due = entry.next_query.map(|(due, _)| due);
+                let entry = state.registry.worker_mut(&name)?;
+                let due = entry.talos_query_backoff.map(|(due, _)| due);
                 let address = entry.address()?;
                 let is_off = entry.is_lost() && entry.vm.as_ref().is_some_and(|vm| vm.state.is_off());
                 if due.is_none_or(|due| due <= now) && !is_off { Some((due, name, address)) } else { None }
             };
             let (_, name, address) = unstable.into_iter().filter_map(due).min_by_key(|(due, ..)| *due)?;
-            if !state.budget.try_reserve(now, now + ProbeKind::Workers.deadline()) {
+            if !state.budget.try_reserve_query(now, now + ProbeKind::Workers.timeout()) {
                 return None;
             }
             (name, address)
         };
-        let talos = TalosClient::new(Arc::clone(credential), via_node.talos).proxying_to(address);
-        let machine = talos_query::query_machine(&talos, &name, until).await;
+        let talos = TalosClient::new(Arc::clone(credential), via_node.talos).with_proxy_target(address);
+        let machine = talos_query::query_worker_machine(&talos, &name, until).await;
         let mut state = self.lock_state();
         if machine.is_none() {
-            state.budget.release_unused();
+            state.budget.release_unused_calls();
         }
-        let entry = state.registry.entry(&name)?;
-        let unanswered =
-            if machine.is_some() { 0 } else { entry.next_query.map_or(0, |(_, times)| times).saturating_add(1) };
-        entry.next_query = Some((now + talos_query::backoff(unanswered), unanswered));
-        let first = entry.machine.as_ref().and_then(|(_, machine)| Some(machine.status_versions?.0));
+        let entry = state.registry.worker_mut(&name)?;
+        let unanswered = if machine.is_some() {
+            0
+        } else {
+            entry.talos_query_backoff.map_or(0, |(_, times)| times).saturating_add(1)
+        };
+        entry.talos_query_backoff = Some((now + talos_query::worker_query_backoff(unanswered), unanswered));
+        let first =
+            entry.last_talos_result.as_ref().and_then(|(_, machine)| Some(machine.first_and_latest_status_versions?.0));
         let machine = machine?;
         // A reboot resets the version counter.
-        let status_versions = machine.status_versions.map(|(_, latest)| (first.unwrap_or(latest).min(latest), latest));
-        entry.machine = Some((now, WorkerMachine { status_versions, ..machine }));
+        let status_versions =
+            machine.first_and_latest_status_versions.map(|(_, latest)| (first.unwrap_or(latest).min(latest), latest));
+        entry.last_talos_result =
+            Some((now, WorkerMachine { first_and_latest_status_versions: status_versions, ..machine }));
         Some(())
     }
 
@@ -324,15 +332,17 @@ impl WorkersProbe {
             let names = registry.unstable_workers(now);
             names
                 .into_iter()
-                .filter_map(|name| registry.entry(&name).map(|entry| (entry.vm_queried_at, entry.uuid.clone(), name)))
+                .filter_map(|name| {
+                    registry.worker_mut(&name).map(|entry| (entry.vm_queried_at, entry.uuid.clone(), name))
+                })
                 .collect()
         };
         workers.sort_by_key(|(queried_at, ..)| *queried_at);
         for (index, (queried_at, uuid, name)) in workers.into_iter().enumerate() {
             let bypass_cache = index == 0 && queried_at.is_none_or(|at| now.duration_since(at) >= DETAILS_TTL);
-            let found_vm = hypervisor.probe_worker(&name, uuid.as_deref(), bypass_cache, until).await;
+            let found_vm = hypervisor.probe_worker_vm(&name, uuid.as_deref(), bypass_cache, until).await;
             let mut state = self.lock_state();
-            let entry = state.registry.entry(&name)?;
+            let entry = state.registry.worker_mut(&name)?;
             entry.vm_queried_at = if bypass_cache { Some(now) } else { queried_at };
             let is_unchanged = |previous: &WorkerVm| {
                 found_vm.as_ref().is_none_or(|vm| (&vm.host, &vm.state) == (&previous.host, &previous.state))

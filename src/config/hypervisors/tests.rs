@@ -3,7 +3,7 @@
 use defib_formats::yaml::YamlErrors;
 
 use super::*;
-use crate::{Config, ParsedConfig};
+use crate::{Config, UnvalidatedConfig};
 
 const FINGERPRINT: &str =
     "AA:BB:CC:DD:EE:FF:00:11:22:33:44:55:66:77:88:99:aa:bb:cc:dd:ee:ff:00:11:22:33:44:55:66:77:88:99";
@@ -21,7 +21,7 @@ const VALID_KEYS: &str =
     "endpoints: [https://pve1.example], token-id: defib@pve!watch, token-secret-file: secret, ca-file: ca.pem";
 
 fn parse_config(text: &str) -> Result<Config, YamlErrors> {
-    ParsedConfig::new(Path::new("/etc/defib/defib.yaml"), text).finish()
+    UnvalidatedConfig::new(Path::new("/etc/defib/defib.yaml"), text).into_validated()
 }
 
 /// Every problem as `line:column: text`.
@@ -40,12 +40,13 @@ fn parses_hypervisor_and_assigns_it_to_clusters() {
     let config = parse_config(&config_yaml(&format!("{keys}, {act}"), "    hypervisor: rack1")).unwrap();
     let hypervisor = config.clusters[0].hypervisor.as_ref().unwrap();
     assert_eq!((config.hypervisors.as_slice(), hypervisor.name.as_str()), ([hypervisor.clone()].as_slice(), "rack1"));
-    let ProxmoxConfig { endpoints, read_token: watch, write_token: act, trust } = &hypervisor.proxmox;
+    let ProxmoxConfig { endpoints, read_token: watch, write_token: act, certificate_trust: trust } =
+        &hypervisor.proxmox;
     let rendered: Vec<String> = endpoints.iter().map(ToString::to_string).collect();
     assert_eq!(rendered, ["pve1.example:8006", "192.0.2.12:443", "[2001:db8::1]:8007", "[::1]:8006"]);
     assert_eq!((watch.id.as_str(), watch.secret_file.as_path()), ("defib@pve!watch", Path::new("/etc/defib/secret")));
     assert_eq!(act.as_ref().unwrap().secret_file, Path::new("/run/secrets/act"));
-    let ProxmoxTrust::Fingerprints(listed) = trust else { panic!("{trust:?}") };
+    let ProxmoxCertificateTrust::Fingerprints(listed) = trust else { panic!("{trust:?}") };
     assert_eq!((listed.len(), listed[0][0], listed[0][31]), (1, 0xaa, 0x99));
     assert_eq!(
         parse_config(&config_yaml(VALID_KEYS, "")).unwrap().clusters[0].hypervisor,

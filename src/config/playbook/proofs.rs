@@ -8,68 +8,62 @@
 use defib_engine::playbook::Playbook;
 use defib_engine::safety::proof::PlaybookProof;
 
-use super::builtin_text;
-use super::read::RENAMED_KEY;
+use super::builtin_playbook_yaml;
+use super::parse::DEPRECATED_KEY_AND_REPLACEMENT;
 
 /// Every built-in playbook with a proof.
 const PROOFS: &[(&str, PlaybookProof)] = &[
     (
         "restart-kubelet",
         PlaybookProof::LabTested {
-            test: "drill::back_off",
+            test_name: "drill::back_off",
             success_rate: "10 times in a row, and once in every `make test-lab` run",
         },
     ),
     (
         "restart-apiserver",
         PlaybookProof::LabTested {
-            test: "playbooks::a_hung_api_server_is_restarted",
+            test_name: "playbooks::restarts_hung_apiserver",
             success_rate: "once in every `make test-lab` run",
         },
     ),
     (
         "release-vip",
         PlaybookProof::LabTested {
-            test: "talos::real_nodes_stay_healthy_and_are_repaired",
+            test_name: "talos::repairs_real_nodes",
             success_rate: "once in every `make test-lab` run, on real Talos",
         },
     ),
     (
         "reclaim-space",
         PlaybookProof::LabTested {
-            test: "etcd_quota::a_full_etcd_takes_writes_again",
+            test_name: "etcd_quota::reclaims_space",
             success_rate: "once in every `make test-lab` run",
         },
     ),
     (
         "replace-corrupt-member",
         PlaybookProof::LabTested {
-            test: "replace::a_corrupt_member_joins_anew_by_a_persons_word",
+            test_name: "etcd_member_replacement::replaces_corrupt_member",
             success_rate: "once in every `make test-lab` run",
         },
     ),
     (
         "prioritise-control-plane",
-        PlaybookProof::LabTested { test: "drill::host_starved", success_rate: ON_PROXMOX_STAND_IN },
+        PlaybookProof::LabTested { test_name: "drill::host_starved", success_rate: ON_PROXMOX_STAND_IN },
     ),
     (
         "resume-vm",
-        PlaybookProof::LabTested {
-            test: "proxmox::a_machine_that_stands_still_is_woken",
-            success_rate: ON_PROXMOX_STAND_IN,
-        },
+        PlaybookProof::LabTested { test_name: "proxmox::resumes_paused_vm", success_rate: ON_PROXMOX_STAND_IN },
     ),
     (
         "revive-vm",
-        PlaybookProof::LabTested {
-            test: "proxmox::a_machine_that_crashed_is_started",
-            success_rate: ON_PROXMOX_STAND_IN,
-        },
+        PlaybookProof::LabTested { test_name: "proxmox::restarts_crashed_vm", success_rate: ON_PROXMOX_STAND_IN },
     ),
     (
         "reset-frozen-vm",
         PlaybookProof::LabTested {
-            test: "drill::incident_a",
+            test_name: "drill::incident_a",
             success_rate: "10 times in a row, and once in every `make nightly` run, with a mock Proxmox VE API",
         },
     ),
@@ -79,11 +73,11 @@ const PROOFS: &[(&str, PlaybookProof)] = &[
 const ON_PROXMOX_STAND_IN: &str = "once in every `make test-lab` run, with a mock Proxmox VE API";
 
 /// Returns the playbook's proof. Changes to its comments are ignored.
-pub(super) fn proof_for(playbook: &Playbook, text: &str) -> PlaybookProof {
+pub(super) fn find_playbook_proof(playbook: &Playbook, text: &str) -> PlaybookProof {
     let name = playbook.name.as_str();
     let known = PROOFS.iter().find(|(known, _)| *known == name).map(|(_, proof)| *proof);
     let is_unmodified =
-        builtin_text(name).is_some_and(|builtin| normalized_tokens(builtin).eq(normalized_tokens(text)));
+        builtin_playbook_yaml(name).is_some_and(|builtin| normalized_tokens(builtin).eq(normalized_tokens(text)));
     match known {
         Some(proof) if is_unmodified => proof,
         _ => playbook.proof,
@@ -93,7 +87,7 @@ pub(super) fn proof_for(playbook: &Playbook, text: &str) -> PlaybookProof {
 /// Returns the tokens without comments, and with a renamed key under its new name. An old copy therefore compares
 /// equal, even with different line breaks.
 fn normalized_tokens(text: &str) -> impl Iterator<Item = &str> {
-    let (old, new) = RENAMED_KEY;
+    let (old, new) = DEPRECATED_KEY_AND_REPLACEMENT;
     let normalize = move |token| if token == old { new } else { token };
     text.lines()
         .filter(|line| !line.starts_with('#'))

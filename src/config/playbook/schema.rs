@@ -6,12 +6,15 @@
 use std::collections::BTreeMap;
 
 use defib_engine::action::{ACTION_SPECS, ActionParameter, ActionSpec, ActionSyntax};
-use defib_engine::check::{REQUIREMENTS, SafetyCheck};
 use defib_engine::diagnosis;
-use defib_formats::yaml::{DURATION_PATTERN, LIMIT_PATTERN, NAME_PATTERN};
+use defib_engine::safety_check::{PLAYBOOK_REQUIREMENTS, SafetyCheck};
+use defib_formats::yaml::{DURATION_PATTERN, NAME_PATTERN, RATE_LIMIT_PATTERN};
 use serde_json::{Value, json};
 
-use super::read::{DEFAULT_VETO, MAX_CLEARED_FINDINGS, MAX_REQUIREMENTS, MAX_STEPS, PLAYBOOK_KEYS, RENAMED_KEY};
+use super::parse::{
+    DEFAULT_VETO_WINDOW, DEPRECATED_KEY_AND_REPLACEMENT, MAX_CLEARED_FINDINGS, MAX_REQUIREMENTS, MAX_STEPS,
+    PLAYBOOK_KEYS,
+};
 
 /// The schema, as JSON Schema 2020-12.
 pub fn playbook_schema() -> Value {
@@ -27,7 +30,7 @@ pub fn playbook_schema() -> Value {
         "$defs": {
             "name": string_schema(NAME_PATTERN, "1 to 63 characters from a-z, 0-9, '.' and '-'"),
             "duration": string_schema(DURATION_PATTERN, "a duration from 1ms to 30 days, such as 20s, 5m or 1h 30m"),
-            "limit": string_schema(LIMIT_PATTERN, "a rate limit, such as 2 per 1h"),
+            "limit": string_schema(RATE_LIMIT_PATTERN, "a rate limit, such as 2 per 1h"),
             "finding": { "enum": findings, "description": "the name of a finding (see docs/reference/findings.md)" },
         },
         "type": "object",
@@ -47,7 +50,7 @@ pub fn playbook_schema() -> Value {
                 "description": "checks that must pass in addition to the built-in safety checks",
                 "type": "array",
                 "maxItems": MAX_REQUIREMENTS,
-                "items": { "anyOf": REQUIREMENTS.iter().map(|check| requirement_schema(check)).collect::<Vec<_>>() },
+                "items": { "anyOf": PLAYBOOK_REQUIREMENTS.iter().map(|check| requirement_schema(check)).collect::<Vec<_>>() },
             },
             "limits": limits_schema(),
             "veto": {
@@ -55,7 +58,7 @@ pub fn playbook_schema() -> Value {
                 "description": format!(
                     "how long an automatic run is announced before it starts, so that an operator can pause it. \
                      Default: {}s if a step is disruptive, otherwise no delay",
-                    DEFAULT_VETO.as_secs()
+                    DEFAULT_VETO_WINDOW.as_secs()
                 ),
             },
             "steps": {
@@ -70,7 +73,7 @@ pub fn playbook_schema() -> Value {
                 "$ref": "#/$defs/name",
                 "description": "the playbook to escalate to if verification fails, or notify",
             },
-            (RENAMED_KEY.0): {
+            (DEPRECATED_KEY_AND_REPLACEMENT.0): {
                 "$ref": "#/$defs/name",
                 "deprecated": true,
                 "description": "deprecated alias for on-failure",
@@ -127,7 +130,7 @@ fn string_schema(pattern: &str, description: &str) -> Value {
 }
 
 fn requirement_schema(check: &SafetyCheck) -> Value {
-    if check.takes_duration {
+    if check.takes_duration_argument {
         single_key_schema(check.name, check.description, &json!({ "$ref": "#/$defs/duration" }))
     } else {
         json!({ "const": check.name, "description": check.description })
@@ -137,7 +140,7 @@ fn requirement_schema(check: &SafetyCheck) -> Value {
 fn step_schema(spec: &ActionSpec) -> Value {
     match &spec.syntax {
         ActionSyntax::NoArgs(_) => json!({ "const": spec.name, "description": spec.description }),
-        ActionSyntax::WithDeadline(_) => timed_step_schema(spec, None),
+        ActionSyntax::WithTimeout(_) => timed_step_schema(spec, None),
         ActionSyntax::WithParameter(detail) => timed_step_schema(spec, Some(detail)),
     }
 }
@@ -177,10 +180,10 @@ fn single_key_schema(name: &str, description: &str, value_schema: &Value) -> Val
 mod tests {
     use std::path::Path;
 
-    use defib_formats::yaml::{YamlNode, YamlReader, YamlValue as Yaml, parse};
+    use defib_formats::yaml::{YamlNode, YamlReader, YamlValue as Yaml, parse_yaml};
 
     use super::*;
-    use crate::playbook::{BUILTIN_PLAYBOOKS, builtin_text};
+    use crate::playbook::{BUILTIN_PLAYBOOKS, builtin_playbook_yaml};
 
     /// Converts YAML to JSON. Every scalar is a string, as it is for the parser.
     fn to_json(node: &YamlNode) -> Value {
@@ -194,7 +197,7 @@ mod tests {
 
     fn yaml_to_json(text: &str) -> Value {
         let reader = YamlReader::new(Path::new("p.yaml"), text);
-        to_json(&parse(&reader).unwrap())
+        to_json(&parse_yaml(&reader).unwrap())
     }
 
     /// Checks a value against a schema. It supports only the keywords that the schema uses; an unknown keyword fails.
@@ -242,7 +245,9 @@ mod tests {
                 // The test has no regular expressions, so simple checks stand in for these patterns.
                 "pattern" => value.as_str().is_some_and(|text| match constraint.as_str().unwrap() {
                     DURATION_PATTERN => humantime::parse_duration(text).is_ok(),
-                    LIMIT_PATTERN => text.split_once(" per ").is_some_and(|(count, _)| count.parse::<u32>().is_ok()),
+                    RATE_LIMIT_PATTERN => {
+                        text.split_once(" per ").is_some_and(|(count, _)| count.parse::<u32>().is_ok())
+                    }
                     NAME_PATTERN => {
                         !text.is_empty() && text.len() < 64 && !text.contains(|c: char| c.is_uppercase() || c == ' ')
                     }
@@ -270,7 +275,7 @@ mod tests {
     #[test]
     fn schema_rejects_what_the_parser_rejects_structurally() {
         let schema = playbook_schema();
-        let valid = builtin_text("restart-kubelet").unwrap();
+        let valid = builtin_playbook_yaml("restart-kubelet").unwrap();
         for (from, to) in [
             ("name: restart-kubelet", "name: Restart Kubelet"),
             ("apiserver-down, for", "apiserver-dwon, for"),

@@ -12,7 +12,7 @@ use super::*;
 
 /// A built-in playbook that belongs to no escalation.
 static VALID_PLAYBOOK: LazyLock<String> = LazyLock::new(|| {
-    builtin_text("restart-kubelet").unwrap().replace("on-failure: reboot-unrevived", "on-failure: notify")
+    builtin_playbook_yaml("restart-kubelet").unwrap().replace("on-failure: reboot-unrevived", "on-failure: notify")
 });
 
 fn error_lines(text: &str) -> Vec<String> {
@@ -29,7 +29,7 @@ fn with_replaced(from: &str, to: &str) -> String {
 #[test]
 fn findings_verified_by_builtin_playbooks_have_outcome_wording() {
     for playbook in load_playbooks(BUILTIN_PLAYBOOKS, None).unwrap() {
-        for rule in &playbook.verify.cleared {
+        for rule in &playbook.verification.rules_to_clear {
             assert!(defib_engine::playbook::outcome::has_wording(rule), "{} verifies {}", playbook.name, rule.name);
         }
     }
@@ -43,9 +43,12 @@ fn parses_builtin_playbooks() {
         assert_eq!(playbook.name, *name);
     }
     let kubelet = playbooks.iter().find(|playbook| playbook.name == "restart-kubelet").unwrap();
-    assert_eq!((kubelet.trigger.finding.name, kubelet.trigger.open_for), ("apiserver-down", Duration::from_secs(20)));
+    assert_eq!(
+        (kubelet.trigger.rule.name, kubelet.trigger.min_open_duration),
+        ("apiserver-down", Duration::from_secs(20))
+    );
     let require: Vec<_> =
-        kubelet.requirements.iter().map(|requirement| (requirement.check.name, requirement.duration)).collect();
+        kubelet.required_checks.iter().map(|requirement| (requirement.check.name, requirement.duration)).collect();
     assert_eq!(
         require,
         [
@@ -57,13 +60,13 @@ fn parses_builtin_playbooks() {
             ("memory-suffices", None),
         ]
     );
-    assert_eq!(kubelet.limits.per_node, RateLimit { count: 2, window: Duration::from_secs(3_600) });
-    assert_eq!(kubelet.limits.per_cluster, RateLimit { count: 4, window: Duration::from_secs(21_600) });
+    assert_eq!(kubelet.limits.per_node, RateLimit { max_runs: 2, window: Duration::from_secs(3_600) });
+    assert_eq!(kubelet.limits.per_cluster, RateLimit { max_runs: 4, window: Duration::from_secs(21_600) });
     assert_eq!(kubelet.limits.cooldown, Duration::from_secs(300));
-    let restart = Action::RestartService { service: RestartableService::Kubelet, deadline: Duration::from_secs(60) };
+    let restart = Action::RestartService { service: RestartableService::Kubelet, timeout: Duration::from_secs(60) };
     assert_eq!(kubelet.steps, [Action::CollectEvidence, restart]);
-    assert_eq!(kubelet.verify.within, Duration::from_secs(180));
-    assert_eq!(kubelet.verify.steady_for, Duration::from_secs(20));
+    assert_eq!(kubelet.verification.clear_timeout, Duration::from_secs(180));
+    assert_eq!(kubelet.verification.stay_clear_duration, Duration::from_secs(20));
 }
 
 #[test]
@@ -159,7 +162,7 @@ fn directory_adds_and_replaces_playbooks() {
     let playbooks = load_playbooks(&[("restart-kubelet", &VALID_PLAYBOOK)], Some(dir.path())).unwrap();
     let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
     assert_eq!(names, ["restart-kubelet", "mine"]);
-    assert_eq!(playbooks[0].trigger.open_for, Duration::from_secs(25));
+    assert_eq!(playbooks[0].trigger.min_open_duration, Duration::from_secs(25));
 }
 
 #[test]
@@ -243,13 +246,13 @@ fn validates_escalations_and_conflicts() {
 
 #[test]
 fn accepts_deprecated_key_with_warning() {
-    let text = builtin_text("restart-kubelet").unwrap();
+    let text = builtin_playbook_yaml("restart-kubelet").unwrap();
     let old = text.replace("on-failure: ", "otherwise: ");
     let old = parse_playbook(Path::new("p"), &old).unwrap();
     let new = parse_playbook(Path::new("p"), text).unwrap();
-    assert_eq!(old.on_failure.as_deref(), Some("reboot-unrevived"));
+    assert_eq!(old.next_playbook_on_failure.as_deref(), Some("reboot-unrevived"));
     assert!(
-        new.proof.is_sufficient() && old.proof == new.proof,
+        new.proof.is_sufficient_to_arm() && old.proof == new.proof,
         "a copy of the older program's playbook is proven, too"
     );
     let warning = deprecation_warning(&old).unwrap();
@@ -269,11 +272,11 @@ fn lints_added_playbooks_but_not_recorded_ones() {
     let short = with_replaced("cooldown: 5m", "cooldown: 2m");
     let recorded = [("restart-kubelet", short.as_str())];
     assert!(load_playbooks(&recorded, None).is_err());
-    let loaded = load_recorded(&recorded, None).unwrap();
+    let loaded = load_recorded_playbooks(&recorded, None).unwrap();
     assert_eq!((loaded[0].name.as_str(), loaded[0].limits.cooldown), ("restart-kubelet", Duration::from_secs(120)));
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("mine.yaml"), &short).unwrap();
-    assert!(load_recorded(&recorded, Some(dir.path())).is_err());
+    assert!(load_recorded_playbooks(&recorded, Some(dir.path())).is_err());
 }
 
 #[test]
@@ -313,8 +316,15 @@ proptest! {
 #[test]
 fn builtin_playbooks_are_ordered_but_recorded_ones_may_conflict() {
     let playbooks = load_playbooks(BUILTIN_PLAYBOOKS, None).unwrap();
-    assert_eq!(set::lint_set(&load_sources(BUILTIN_PLAYBOOKS, &[]).unwrap(), true, |_| false), []);
-    assert!(playbooks.iter().all(|playbook| superseded_by(&playbooks, playbook).is_none()));
+    assert_eq!(
+        cross_playbook_lint::lint_across_playbooks(
+            &load_playbooks_with_source(BUILTIN_PLAYBOOKS, &[]).unwrap(),
+            true,
+            |_| false
+        ),
+        []
+    );
+    assert!(playbooks.iter().all(|playbook| find_superseding_playbook(&playbooks, playbook).is_none()));
     let custom = with_replaced("name: restart-kubelet", "name: mine");
-    assert!(load_recorded(&[("restart-kubelet", &VALID_PLAYBOOK), ("mine", &custom)], None).is_ok());
+    assert!(load_recorded_playbooks(&[("restart-kubelet", &VALID_PLAYBOOK), ("mine", &custom)], None).is_ok());
 }

@@ -8,9 +8,12 @@ use defib_engine::observation::ProbeRequirement;
 use defib_engine::playbook::Playbook;
 use defib_node_logs::LogDirectory;
 use defib_presentation::api::{AdviceJson, CheckReport, HealthLevel, OpenFindingJson, add_log_shipping_advice};
-use defib_presentation::report::{COLUMNS, finding_title, with_invocation, wrap};
+use defib_presentation::report::{TERMINAL_COLUMNS, finding_title, substitute_cli_invocation, wrap_words};
 
-use super::{CliExit, OutputFormat, build_runtime, check, print_json, print_styled, reject_rehearsal, self_invocation};
+use super::{
+    CliExit, OutputFormat, build_tokio_runtime, check, defib_command_prefix, print_json, print_styled_line,
+    reject_rehearsal_journal,
+};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -27,54 +30,53 @@ pub(super) struct AuditArgs {
 }
 
 pub(super) fn main(args: &AuditArgs, mut config: Config, playbooks: Vec<Playbook>) -> CliExit {
-    let reports = reject_rehearsal(&config).and_then(|()| {
-        let multi_cluster = check::select_cluster(args.cluster.as_deref(), &mut config)?;
-        Ok(build_runtime()?.block_on(check::check_once(&config, multi_cluster, playbooks)))
+    let reports = reject_rehearsal_journal(&config).and_then(|()| {
+        let multi_cluster = check::retain_selected_cluster(args.cluster.as_deref(), &mut config)?;
+        Ok(build_tokio_runtime()?.block_on(check::probe_and_diagnose_once(&config, multi_cluster, playbooks)))
     });
     let mut reports = match reports {
         Ok(reports) => reports,
         Err(exit) => return exit,
     };
     reports.iter_mut().for_each(|report| add_log_shipping_patch(report, &config));
-    let unknown = reports.iter().any(|report| report.state.headline.state == HealthLevel::Unknown);
+    let unknown = reports.iter().any(|report| report.state.headline.health_level == HealthLevel::Unknown);
     let exit = if unknown { CliExit::Unknown } else { CliExit::Success };
     if args.output == OutputFormat::Json {
         return print_json(&reports).max(exit);
     }
-    let command_prefix = self_invocation(&config);
+    let command_prefix = defib_command_prefix(&config);
     for (index, report) in reports.iter().enumerate() {
         if index > 0 {
-            print_styled("");
+            print_styled_line("");
         }
-        render_audit(report, &command_prefix).iter().for_each(|line| print_styled(line));
+        render_audit(report, &command_prefix).iter().for_each(|line| print_styled_line(line));
     }
     if config.clusters.iter().all(|cluster| cluster.hypervisor.is_none()) {
-        print_styled("");
+        print_styled_line("");
         let text = "If the nodes are Proxmox VMs, add `hypervisor` to defib.yaml to audit their hosts as well.";
-        wrap(text, 0, COLUMNS).iter().for_each(|line| print_styled(line));
+        wrap_words(text, 0, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
     }
-    if config.logs.is_none() && config.clusters.iter().any(|cluster| cluster.talos.is_some()) {
-        print_styled("");
+    if config.log_receiver.is_none() && config.clusters.iter().any(|cluster| cluster.talos_credential.is_some()) {
+        print_styled_line("");
         let text = "To keep the last log lines of a failed node, add `logs: { listen: ADDRESS:6050 }` to defib.yaml. \
                     Then run this command again to get the Talos patch.";
-        wrap(text, 0, COLUMNS).iter().for_each(|line| print_styled(line));
+        wrap_words(text, 0, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
     }
     exit
 }
 
 /// Adds the patch for the nodes that send no logs.
 fn add_log_shipping_patch(report: &mut CheckReport, config: &Config) {
-    let cluster = config
-        .clusters
-        .iter()
-        .find(|cluster| cluster.name == report.state.cluster && cluster.satisfies(ProbeRequirement::Logs));
+    let cluster = config.clusters.iter().find(|cluster| {
+        cluster.name == report.state.cluster && cluster.meets_probe_requirement(ProbeRequirement::LogReceiver)
+    });
     let Some(cluster) = cluster else { return };
-    let Some(logs) = config.logs else { return };
+    let Some(logs) = config.log_receiver else { return };
     let log_dir = LogDirectory::in_journal_dir(&config.journal_dir);
     // Log files that this user cannot read do not count as missing.
     let has_lines =
-        |node: &NodeConfig| !matches!(log_dir.node_log(&cluster.name, &node.name).last_received_ms(), Ok(None));
-    let listen_ip = logs.listen.ip();
+        |node: &NodeConfig| !matches!(log_dir.node_log(&cluster.name, &node.name).last_received_at_ms(), Ok(None));
+    let listen_ip = logs.listen_address.ip();
     let local_ip = match cluster.nodes.first() {
         Some(node) if listen_ip.is_unspecified() => local_address_for(node.address).unwrap_or(listen_ip),
         _ => listen_ip,
@@ -83,7 +85,7 @@ fn add_log_shipping_patch(report: &mut CheckReport, config: &Config) {
         &mut report.advice,
         &cluster.nodes,
         has_lines,
-        SocketAddr::new(local_ip, logs.listen.port()),
+        SocketAddr::new(local_ip, logs.listen_address.port()),
     );
 }
 
@@ -97,26 +99,30 @@ fn local_address_for(node: IpAddr) -> Option<IpAddr> {
 
 fn render_audit(report: &CheckReport, command_prefix: &str) -> Vec<String> {
     // There is no advice for a host that defib cannot query, so such findings are listed too.
-    let is_blind_spot = |finding: &&OpenFindingJson| diagnosis::limits_visibility(&finding.key.finding);
-    let blind_spots: Vec<&OpenFindingJson> = report.state.findings.iter().filter(is_blind_spot).collect();
+    let is_blind_spot = |finding: &&OpenFindingJson| diagnosis::finding_hides_cluster_state(&finding.key.finding);
+    let blind_spots: Vec<&OpenFindingJson> = report.state.open_findings.iter().filter(is_blind_spot).collect();
     let summary = match report.advice.len() {
         0 if !blind_spots.is_empty() => "no recommendations, but some checks could not run".to_owned(),
         0 => "no recommendations".to_owned(),
         1 => "1 recommendation".to_owned(),
         count => format!("{count} recommendations"),
     };
-    let state = report.state.headline.state;
+    let state = report.state.headline.health_level;
     let mut lines = vec![format!("{}: {summary}", report.state.cluster)];
-    if state.urgency() > HealthLevel::Risk.urgency() {
-        let state = state.title().to_lowercase();
+    if state.urgency_rank() > HealthLevel::Risk.urgency_rank() {
+        let state = state.display_name().to_lowercase();
         lines.push(format!("  The cluster is not healthy ({state}). Run this first: {command_prefix} check"));
     }
     for finding in blind_spots {
         let text =
-            format!("  ! {} [{}]: {}", finding_title(&finding.key.finding, &[]), finding.key.finding, finding.text);
-        lines.extend(wrap(&text, 4, COLUMNS));
+            format!("  ! {} [{}]: {}", finding_title(&finding.key.finding, &[]), finding.key.finding, finding.evidence);
+        lines.extend(wrap_words(&text, 4, TERMINAL_COLUMNS));
         for step in &finding.next_steps {
-            lines.extend(wrap(&format!("    → {}", with_invocation(step, command_prefix)), 6, COLUMNS));
+            lines.extend(wrap_words(
+                &format!("    → {}", substitute_cli_invocation(step, command_prefix)),
+                6,
+                TERMINAL_COLUMNS,
+            ));
         }
     }
     for (index, advice) in report.advice.iter().enumerate() {
@@ -134,13 +140,16 @@ fn render_advice(number: usize, advice: &AdviceJson, command_prefix: &str) -> Ve
         Some(first) if !starts_with_node => first.to_uppercase().chain(chars).collect::<String>(),
         _ => advice.title.clone(),
     };
-    let indented = |text: &str, mark: &str| wrap(&format!("   {mark}{text}"), 3 + mark.chars().count(), COLUMNS);
-    let mut lines = wrap(&format!("{number}. {title}  [{}]", advice.finding), 3, COLUMNS);
+    let indented =
+        |text: &str, mark: &str| wrap_words(&format!("   {mark}{text}"), 3 + mark.chars().count(), TERMINAL_COLUMNS);
+    let mut lines = wrap_words(&format!("{number}. {title}  [{}]", advice.finding), 3, TERMINAL_COLUMNS);
     lines.extend(advice.evidence.iter().filter(|text| !text.is_empty()).flat_map(|text| indented(text, "")));
-    lines.extend(advice.next_steps.iter().flat_map(|step| indented(&with_invocation(step, command_prefix), "→ ")));
+    lines.extend(
+        advice.next_steps.iter().flat_map(|step| indented(&substitute_cli_invocation(step, command_prefix), "→ ")),
+    );
     // Not wrapped, so that it can be copied.
     lines.extend(advice.command.iter().map(|command| format!("     {command}")));
-    for step in &advice.afterwards {
+    for step in &advice.follow_up_steps {
         lines.extend(indented(step.text, "→ "));
         lines.push(format!("     {}", step.command));
     }

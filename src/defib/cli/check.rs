@@ -5,18 +5,18 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_clusters::clients::FleetClients;
+use defib_clusters::fleet_clients::FleetClients;
 use defib_clusters::observe::ClusterObserver;
 use defib_config::Config;
 use defib_engine::diagnosis;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::event::{EngineEvent, StepPermit};
 use defib_engine::interface::record::JournalBatch;
-use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget};
 use defib_engine::playbook::Playbook;
-use defib_engine::state::route::ApiRoute;
+use defib_engine::state::api_route::ApiRoute;
 use defib_engine::time::HumanDuration;
 use defib_presentation::api;
 use defib_presentation::api::{CheckReport, ClusterStateJson, HealthLevel, WatchedCluster};
@@ -26,14 +26,14 @@ use defib_system::clock::Clock;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::call::DaemonClient;
 use super::credentials::privileges;
+use super::daemon_client::DaemonClient;
 use super::{
-    CliExit, OutputFormat, build_runtime, is_rehearsal, print_error, print_json, print_styled, reject_rehearsal,
-    require_cluster, self_invocation, status,
+    CliExit, OutputFormat, build_tokio_runtime, defib_command_prefix, has_rehearsal_journal, print_error, print_json,
+    print_styled_line, reject_rehearsal_journal, require_configured_cluster, status,
 };
-use crate::compose;
-use crate::driver::{EngineDriver, EnginePorts};
+use crate::engine_driver::{EngineDriver, EnginePorts};
+use crate::fleet_settings;
 
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long `--wait` waits by default: longer than a kubelet's longest back-off and a reboot together.
@@ -82,9 +82,9 @@ impl CheckArgs {
 
     /// The exit code for one cluster.
     fn exit_code(&self, report: &CheckReport) -> CliExit {
-        match report.state.headline.state {
+        match report.state.headline.health_level {
             HealthLevel::Risk | HealthLevel::Degraded if self.wait == Some(WaitCondition::Usable) => CliExit::Success,
-            level => CliExit::from_level(level, self.strict),
+            level => CliExit::from_health_level(level, self.strict),
         }
     }
 }
@@ -92,18 +92,18 @@ impl CheckArgs {
 pub(super) fn main(args: &CheckArgs, mut config: Config, playbooks: Vec<Playbook>) -> CliExit {
     let daemon_running = defib_journal::writer_pid(&config.journal_dir).is_some();
     // The suggested next steps in a rehearsal also name this command.
-    if daemon_running && args.output == OutputFormat::Text && args.wait.is_none() && is_rehearsal(&config) {
+    if daemon_running && args.output == OutputFormat::Text && args.wait.is_none() && has_rehearsal_journal(&config) {
         print_error("defib: a simulated cluster cannot be probed; showing `defib status` instead");
         return status::main(&status::StatusArgs::default(), &config);
     }
-    if let Err(exit) = reject_rehearsal(&config) {
+    if let Err(exit) = reject_rehearsal_journal(&config) {
         return exit;
     }
-    let multi_cluster = match select_cluster(args.cluster.as_deref(), &mut config) {
+    let multi_cluster = match retain_selected_cluster(args.cluster.as_deref(), &mut config) {
         Ok(multi_cluster) => multi_cluster,
         Err(exit) => return exit,
     };
-    let runtime = match build_runtime() {
+    let runtime = match build_tokio_runtime() {
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
@@ -115,12 +115,14 @@ pub(super) fn main(args: &CheckArgs, mut config: Config, playbooks: Vec<Playbook
     if args.output == OutputFormat::Json {
         return worst.max(print_json(&reports));
     }
-    let command_prefix = self_invocation(&config);
+    let command_prefix = defib_command_prefix(&config);
     for (index, report) in reports.iter().enumerate() {
         if index > 0 {
-            print_styled("");
+            print_styled_line("");
         }
-        status_screen::render_check(report, &command_prefix, daemon_running).iter().for_each(|line| print_styled(line));
+        status_screen::render_check_screen(report, &command_prefix, daemon_running)
+            .iter()
+            .for_each(|line| print_styled_line(line));
     }
     worst
 }
@@ -146,19 +148,19 @@ async fn check_until_condition(
             .filter(|report| args.exit_code(report) != CliExit::Success)
             .max_by_key(|report| args.exit_code(report));
         let Some(worst) = worst else { return reports };
-        let ClusterStateJson { cluster, headline, root, .. } = &worst.state;
+        let ClusterStateJson { cluster, headline, root_cause: root, .. } = &worst.state;
         let remaining = limit.saturating_sub(started.elapsed());
         if remaining.is_zero() {
             print_error(&format!("defib: {cluster} did not reach the requested state within {}", HumanDuration(limit)));
             return reports;
         }
-        let current = Some((cluster.clone(), headline.state, root.clone()));
+        let current = Some((cluster.clone(), headline.health_level, root.clone()));
         if current != last_printed {
             let remaining = HumanDuration(Duration::from_secs(remaining.as_secs() + 1));
-            let state = headline.state.title().to_lowercase();
+            let state = headline.health_level.display_name().to_lowercase();
             print_error(&format!(
                 "defib: waiting up to {remaining}; {cluster} is in state \"{state}\". {}",
-                headline.sentence
+                headline.state_description
             ));
         }
         last_printed = current;
@@ -177,9 +179,10 @@ async fn fetch_broken_safety_nets(config: &Config) -> BTreeMap<ClusterId, String
     let Ok(Ok(states)) = answer else { return BTreeMap::new() };
     let mut broken_nets = BTreeMap::new();
     for state in states {
-        let broken = state.findings.into_iter().find(|finding| finding.key.finding == diagnosis::SAFETY_NET_BROKEN);
+        let broken =
+            state.open_findings.into_iter().find(|finding| finding.key.finding == diagnosis::SAFETY_NET_BROKEN_FINDING);
         if let Some(finding) = broken {
-            broken_nets.insert(state.cluster, finding.text);
+            broken_nets.insert(state.cluster, finding.evidence);
         }
     }
     broken_nets
@@ -188,9 +191,9 @@ async fn fetch_broken_safety_nets(config: &Config) -> BTreeMap<ClusterId, String
 /// Returns a warning for each address that the daemon could not bind. Call only when no daemon is running.
 fn bind_warnings(config: &Config) -> impl Iterator<Item = String> {
     let fallbacks = config.clusters.iter().filter_map(|cluster| {
-        Some((format!("the API fallback of {}", cluster.name), cluster.api_fallback.as_ref()?.listen?))
+        Some((format!("the API fallback of {}", cluster.name), cluster.api_fallback.as_ref()?.listen_address?))
     });
-    let metrics = config.metrics_listen.iter().map(|listen| ("metrics-listen".to_owned(), listen.address));
+    let metrics = config.metrics_listener.iter().map(|listen| ("metrics-listen".to_owned(), listen.address));
     fallbacks.chain(metrics).filter_map(|(label, address)| {
         let error = std::net::TcpListener::bind(address).err()?;
         // The daemon may be another user, with other rights.
@@ -202,10 +205,10 @@ fn bind_warnings(config: &Config) -> impl Iterator<Item = String> {
 }
 
 /// Keeps only the named cluster, if one is named. Returns whether the file has several clusters.
-pub(super) fn select_cluster(name: Option<&str>, config: &mut Config) -> Result<bool, CliExit> {
+pub(super) fn retain_selected_cluster(name: Option<&str>, config: &mut Config) -> Result<bool, CliExit> {
     let multi_cluster = config.clusters.len() > 1;
     if let Some(name) = name {
-        require_cluster(name, config)?;
+        require_configured_cluster(name, config)?;
         config.clusters.retain(|cluster| cluster.name == *name);
     }
     Ok(multi_cluster)
@@ -215,7 +218,11 @@ pub(super) fn select_cluster(name: Option<&str>, config: &mut Config) -> Result<
 const MAX_CONCURRENT_PROBES: usize = 256;
 
 /// Runs every probe once, up to [`MAX_CONCURRENT_PROBES`] at a time, and diagnoses the results.
-pub(super) async fn check_once(config: &Config, multi_cluster: bool, playbooks: Vec<Playbook>) -> Vec<CheckReport> {
+pub(super) async fn probe_and_diagnose_once(
+    config: &Config,
+    multi_cluster: bool,
+    playbooks: Vec<Playbook>,
+) -> Vec<CheckReport> {
     ClusterChecker::new(config, multi_cluster, playbooks).check_once().await
 }
 
@@ -236,11 +243,15 @@ struct ClusterChecker<'a> {
 impl ClusterChecker<'_> {
     fn new(config: &Config, multi_cluster: bool, playbooks: Vec<Playbook>) -> ClusterChecker<'_> {
         let clock = Clock::start();
-        let settings = FleetSettings { one_shot: true, ..compose::engine_settings(config, playbooks) };
+        let settings = FleetSettings { is_one_shot: true, ..fleet_settings::engine_settings(config, playbooks) };
         let clients = Arc::new(FleetClients::new(&config.clusters));
-        let observer = Arc::new(ClusterObserver::with_clients(Arc::clone(&clients), &config.network_checks, clock));
+        let observer = Arc::new(ClusterObserver::with_shared_clients(
+            Arc::clone(&clients),
+            &config.network_check_addresses,
+            clock,
+        ));
         let mut heartbeat = JoinSet::new();
-        heartbeat.spawn(awake_time::run_heartbeat());
+        heartbeat.spawn(awake_time::run_awake_clock());
         ClusterChecker {
             config,
             multi_cluster,
@@ -258,12 +269,12 @@ impl ClusterChecker<'_> {
         let ClusterChecker { config, multi_cluster, clock, settings, clients, observer, .. } = &*self;
         let mut probes = JoinSet::new();
         let mut observations = Vec::<Observation>::new();
-        for (target, _, kind) in observer.probe_requests() {
+        for (target, _, kind) in observer.configured_probes() {
             if probes.len() == MAX_CONCURRENT_PROBES {
                 observations.extend(probes.join_next().await.and_then(Result::ok));
             }
             let observer = Arc::clone(observer);
-            probes.spawn(async move { observer.probe(&target, kind).await });
+            probes.spawn(async move { observer.probe_uncached(&target, kind).await });
         }
         let (remaining, mut broken_nets) = tokio::join!(probes.join_all(), fetch_broken_safety_nets(config));
         observations.extend(remaining);
@@ -274,7 +285,7 @@ impl ClusterChecker<'_> {
             }
         }
         for observation in &mut observations {
-            if let (ProbeTarget::Local(cluster), ProbeOutcome::Healthy(ProbeData::SafetyNets(safety_nets))) =
+            if let (ProbeTarget::LocalCredentials(cluster), ProbeOutcome::Healthy(ProbeData::SafetyNets(safety_nets))) =
                 (&observation.target, &mut observation.outcome)
             {
                 safety_nets.problems.extend(broken_nets.remove(cluster));
@@ -282,25 +293,27 @@ impl ClusterChecker<'_> {
         }
         observations.sort_by(|a, b| (&a.target, a.kind).cmp(&(&b.target, b.kind)));
         if first_pass {
-            for text in privileges::missing_privileges(clients, &observations).await {
+            for text in privileges::missing_hypervisor_privileges(clients, &observations).await {
                 print_error(&format!("defib: {text}"));
             }
         }
 
-        let resolved = crate::daemon::map_host_names(config, &observations);
+        let resolved = crate::daemon::map_host_names_to_nodes(config, &observations);
         let mut driver = EngineDriver::new(settings, &SavedState::default(), clock.now(), NoopPorts);
         let now = clock.now();
-        driver.run_turn(resolved.into_iter().map(EngineEvent::Observed), now);
+        driver.run_turn(resolved.into_iter().map(EngineEvent::ProbeCompleted), now);
         let build_report = |cluster: &defib_config::ClusterConfig| {
             let cluster_observations: Vec<_> = observations
                 .iter()
                 .filter(|observation| observation.target.cluster().is_none_or(|id| *id == cluster.name))
                 .collect();
-            let status = driver.status(&cluster.name)?;
-            let missing = api::missing_credentials(|needs| cluster.satisfies(needs));
+            let status = driver.cluster_status(&cluster.name)?;
+            let missing = api::missing_credentials(|needs| cluster.meets_probe_requirement(needs));
             let allowed = settings.clusters.get(&cluster.name)?.allowed_playbooks.iter().cloned().collect();
-            let watched =
-                WatchedCluster { allowed_playbooks: allowed, ..compose::cluster_info(cluster, *multi_cluster) };
+            let watched = WatchedCluster {
+                allowed_playbooks: allowed,
+                ..fleet_settings::to_watched_cluster(cluster, *multi_cluster)
+            };
             Some(api::build_check_report(watched.text_context(config.mode), status, &cluster_observations, missing))
         };
         config.clusters.iter().filter_map(build_report).collect()
@@ -311,9 +324,9 @@ impl ClusterChecker<'_> {
 struct NoopPorts;
 
 impl EnginePorts for NoopPorts {
-    fn write_batch(&mut self, _: JournalBatch) {}
+    fn write_journal_batch(&mut self, _: JournalBatch) {}
     fn request_probe(&mut self, _: ProbeTarget, _: ProbeKind) {}
     fn start_step(&mut self, _: StepPermit) {}
-    fn route(&mut self, _: &ClusterId, _: ApiRoute) {}
+    fn set_api_route(&mut self, _: &ClusterId, _: ApiRoute) {}
     fn publish_status(&mut self, _: &ClusterId, _: &ClusterStatus) {}
 }

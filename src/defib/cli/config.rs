@@ -6,9 +6,9 @@ use clap::{Args, Subcommand};
 use defib_config::Config;
 use defib_engine::playbook::Playbook;
 
-use super::{CliExit, print_error, print_json, print_line, with_config};
+use super::{CliExit, print_error, print_json, print_line, run_with_config};
 use crate::wording::pluralize;
-use crate::{compose, file_checks};
+use crate::{config_file_checks, fleet_settings};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -53,7 +53,7 @@ pub(super) fn main(args: &ConfigArgs, config: &Path) -> CliExit {
     match &args.command {
         ConfigSubcommand::Schema => print_json(&defib_config::config_schema()),
         ConfigSubcommand::Check { file, without_credentials } => {
-            with_config(file.as_deref().unwrap_or(config), |config, playbooks| {
+            run_with_config(file.as_deref().unwrap_or(config), |config, playbooks| {
                 validate_config(&config, &playbooks, *without_credentials)
             })
         }
@@ -61,10 +61,10 @@ pub(super) fn main(args: &ConfigArgs, config: &Path) -> CliExit {
 }
 
 fn validate_config(config: &Config, playbooks: &[Playbook], without_credentials: bool) -> CliExit {
-    let faults = if without_credentials { Vec::new() } else { file_checks::check_config_files(config) };
+    let faults = if without_credentials { Vec::new() } else { config_file_checks::check_referenced_files(config) };
     faults.iter().for_each(|fault| print_error(&fault.to_string()));
-    compose::config_warnings(config, playbooks).iter().for_each(|text| print_error(&format!("defib: {text}")));
-    let corrections = compose::allowlist_corrections(config, playbooks);
+    fleet_settings::config_warnings(config, playbooks).iter().for_each(|text| print_error(&format!("defib: {text}")));
+    let corrections = fleet_settings::allowlist_corrections(config, playbooks);
     for correction in &corrections {
         print_error(&format!(
             "defib: to fix this, review the playbooks with `defib playbook list`. Then, {correction}"
@@ -75,7 +75,7 @@ fn validate_config(config: &Config, playbooks: &[Playbook], without_credentials:
     }
     let describe_cluster = |cluster: &defib_config::ClusterConfig| {
         let allowed: Vec<&str> =
-            compose::allowed_playbooks(cluster, playbooks).map(|playbook| playbook.name.as_str()).collect();
+            fleet_settings::allowed_playbooks(cluster, playbooks).map(|playbook| playbook.name.as_str()).collect();
         let allowed = if allowed.is_empty() { "none".to_owned() } else { allowed.join(", ") };
         format!("{} ({}, allowed playbooks: {allowed})", cluster.name, pluralize(cluster.nodes.len(), "node"))
     };

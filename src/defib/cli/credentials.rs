@@ -11,8 +11,8 @@ use std::path::Path;
 use clap::{Args, Subcommand};
 use defib_config::Config;
 
-use super::{CliExit, print_error, with_config};
-use crate::file_checks;
+use super::{CliExit, print_error, run_with_config};
+use crate::config_file_checks;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -43,7 +43,7 @@ enum CredentialsSubcommand {
                       etcd/ca.key --out ~/pki\n\nExit codes:\n  \
                       0  certificates written\n  \
                       2  usage error")]
-    Issue(issue::IssueArgs),
+    Issue(issue::IssueCredentialsArgs),
     /// Print the commands that create least-privilege Proxmox API tokens for defib
     ///
     /// The commands cover the hypervisors, nodes and VMs in defib.yaml. defib does not run them or contact Proxmox. Run
@@ -55,13 +55,13 @@ enum CredentialsSubcommand {
 pub(super) fn main(args: &CredentialsArgs, file: &Path) -> CliExit {
     match &args.command {
         CredentialsSubcommand::Issue(args) => issue::main(args),
-        CredentialsSubcommand::Proxmox => with_config(file, |config, _| proxmox::main(&config)),
+        CredentialsSubcommand::Proxmox => run_with_config(file, |config, _| proxmox::main(&config)),
     }
 }
 
 /// Prints every fault. Returns the names of the clusters with a source that cannot be read.
 pub(super) fn report_credential_faults(config: &Config) -> BTreeSet<String> {
-    let faults = file_checks::check_config_files(config);
+    let faults = config_file_checks::check_referenced_files(config);
     faults.iter().for_each(|fault| print_error(&fault.to_string()));
-    faults.into_iter().filter_map(|fault| fault.observe_only_cluster).collect()
+    faults.into_iter().filter_map(|fault| fault.cluster_limited_to_observing).collect()
 }

@@ -11,11 +11,13 @@ use defib_journal::recording;
 use defib_node_logs::{LogDirectory, NodeLog};
 use defib_presentation::api::{API_VERSION, SIMULATION_NOTICE};
 use defib_presentation::history::JournalHistory;
-use defib_system::{file, wall_clock};
+use defib_system::{input_file, wall_clock};
 use serde::Serialize;
 
-use super::incident::{IncidentSelector, LoadedIncident};
-use super::{CliExit, OutputFormat, print_error, print_json, print_line, print_sentence, self_invocation, shell_quote};
+use super::incident_lookup::{IncidentSelector, LoadedIncident};
+use super::{
+    CliExit, OutputFormat, defib_command_prefix, print_error, print_json, print_line, print_wrapped_text, shell_quote,
+};
 
 /// Maximum bytes printed per file. Logs are already limited when they are collected.
 const MAX_PRINTED_BYTES: u64 = 32 * 1024 * 1024;
@@ -70,24 +72,24 @@ enum EvidenceKind {
 }
 
 pub(super) fn main(args: &EvidenceArgs, config: &Config) -> CliExit {
-    let incident = match args.selector.load(config) {
+    let incident = match args.selector.load_incident(config) {
         Ok(incident) => incident,
         Err(exit) => return exit,
     };
     let evidence = collect_evidence(&incident, &config.journal_dir);
     let id = &incident.id;
     let cluster = &incident.cluster;
-    let command_prefix = self_invocation(config);
+    let command_prefix = defib_command_prefix(config);
     if args.output == OutputFormat::Json {
         return print_json(&serde_json::json!({
-            "version": API_VERSION, "model": incident.is_model, "cluster": cluster, "incident": id, "kept": evidence,
+            "version": API_VERSION, "model": incident.is_simulated, "cluster": cluster, "incident": id, "kept": evidence,
         }));
     }
-    if incident.is_model {
+    if incident.is_simulated {
         print_line(SIMULATION_NOTICE);
     }
     if evidence.is_empty() {
-        print_sentence(&format!(
+        print_wrapped_text(&format!(
             "No evidence files found for {id} in {cluster} (none were saved, or they were deleted). The journal \
              still has the incident:"
         ));
@@ -123,7 +125,7 @@ impl EvidenceFile {
             EvidenceKind::Recording => "flight recording",
         };
         let node = self.node.as_ref().map(|node| format!(", {node}")).unwrap_or_default();
-        let at = wall_clock::format_date_time(self.at_ms);
+        let at = wall_clock::format_utc_date_time(self.at_ms);
         let size = self.bytes.div_ceil(1024);
         format!("{at}  {label}{node}, {size} KiB:")
     }
@@ -138,7 +140,8 @@ fn print_evidence(item: &EvidenceFile) -> CliExit {
                 .map_err(|error| error.to_string())
         }
         None => {
-            let bytes = file::read_limited(&item.file, MAX_PRINTED_BYTES).map_err(|error| error.to_string());
+            let bytes =
+                input_file::read_with_size_limit(&item.file, MAX_PRINTED_BYTES).map_err(|error| error.to_string());
             bytes.map(|bytes| print_line(&format!("\n{}", String::from_utf8_lossy(&bytes))))
         }
     };
@@ -172,7 +175,7 @@ fn collect_evidence(incident: &LoadedIncident, journal: &Path) -> Vec<EvidenceFi
     let history = JournalHistory::from_rows(&incident.rows);
     let runs = history.cluster(&incident.cluster).runs.iter();
     for run in runs.filter(|run| run.decision.1.incident.as_ref() == Some(&incident.id)) {
-        for (row, step) in &run.steps {
+        for (row, step) in &run.step_outcomes {
             let name = evidence_file_stem(&step.step);
             for file in files.iter().filter(|file| file.file_stem().is_some_and(|stem| *stem == *name)) {
                 let kind = if file.extension().is_some_and(|extension| extension == "txt") {
@@ -187,16 +190,16 @@ fn collect_evidence(incident: &LoadedIncident, journal: &Path) -> Vec<EvidenceFi
     let received_logs =
         LogDirectory::in_journal_dir(journal).list_incident_logs(&incident.cluster, &incident.id).unwrap_or_default();
     for (node, log) in received_logs {
-        let item = describe_file(EvidenceKind::Received, Some(&node), incident.opened_ms, log.as_ref());
+        let item = describe_file(EvidenceKind::Received, Some(&node), incident.opened_at_ms, log.as_ref());
         if let Some(item) = item {
             evidence.push(EvidenceFile { bytes: log.size_bytes().unwrap_or(0), received_log: Some(log), ..item });
         }
     }
     let find_recording =
-        |name: &String| recording::find_recording(journal, name, &incident.id, UnixMs(incident.opened_ms));
-    let recordings: BTreeSet<PathBuf> = incident.stored_names.iter().filter_map(find_recording).collect();
+        |name: &String| recording::find_recording(journal, name, &incident.id, UnixMs(incident.opened_at_ms));
+    let recordings: BTreeSet<PathBuf> = incident.cluster_names_in_journal.iter().filter_map(find_recording).collect();
     evidence.extend(
-        recordings.iter().filter_map(|file| describe_file(EvidenceKind::Recording, None, incident.opened_ms, file)),
+        recordings.iter().filter_map(|file| describe_file(EvidenceKind::Recording, None, incident.opened_at_ms, file)),
     );
     evidence
 }

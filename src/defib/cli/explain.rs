@@ -5,16 +5,18 @@
 
 use defib_config::Config;
 use defib_engine::playbook::Playbook;
-use defib_formats::yaml::suggest_or_list;
-use defib_presentation::api::{ClusterStateJson, CommandRequest, HealthLevel, OfferedPlanJson, PlaybookPlanJson};
-use defib_presentation::report::blocked::{lines_by_blocker, lines_by_playbook};
+use defib_formats::yaml::suggest_or_list_candidates;
+use defib_presentation::api::{
+    ClusterStateJson, HealthLevel, OfferedPlanJson, OperatorCommandRequest, PlaybookPlanJson,
+};
+use defib_presentation::report::blocked_playbooks::{render_lines_by_blocker, render_lines_by_playbook};
 use defib_presentation::report::status_screen;
 
-use super::call::{DaemonClient, DaemonClientError, report_unreachable, unwatched_cluster_lines};
-use super::recover::plan::{self, PlanFilter};
+use super::daemon_client::{DaemonClient, DaemonClientError, report_daemon_unreachable, unwatched_cluster_lines};
+use super::recover::plan_display::{self, PlanFilter};
 use super::{
-    CliExit, OutputFormat, build_runtime, check, print_error, print_json, print_wrapped, reject_rehearsal,
-    require_cluster, require_node, self_invocation,
+    CliExit, OutputFormat, build_tokio_runtime, check, defib_command_prefix, print_error, print_json, print_wrapped,
+    reject_rehearsal_journal, require_configured_cluster, require_configured_node,
 };
 
 #[derive(Debug, clap::Args)]
@@ -64,14 +66,14 @@ pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>)
     if let Err(exit) = validate_args(args, &config, &playbooks) {
         return exit;
     }
-    let runtime = match build_runtime() {
+    let runtime = match build_tokio_runtime() {
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
     let mut explanations = match runtime.block_on(fetch_explanations(args, &DaemonClient::new(&config.journal_dir))) {
         Ok(explanations) => explanations,
         Err(error @ DaemonClientError::NotListening(_)) if defib_journal::writer_pid(&config.journal_dir).is_none() => {
-            if let Err(exit) = reject_rehearsal(&config) {
+            if let Err(exit) = reject_rehearsal_journal(&config) {
                 return exit;
             }
             print_error(&format!("defib: {error}; running a one-time check instead"));
@@ -81,7 +83,7 @@ pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>)
             let check_args = check::CheckArgs::new(args.cluster.clone(), args.output, args.strict);
             return check::main(&check_args, config, playbooks);
         }
-        Err(error) => return report_unreachable(&error, &config),
+        Err(error) => return report_daemon_unreachable(&error, &config),
     };
     let unwatched = match args.cluster {
         Some(_) => Vec::new(),
@@ -89,8 +91,8 @@ pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>)
             unwatched_cluster_lines(&config, explanations.iter().map(|explanation| explanation.state.cluster.as_str()))
         }
     };
-    let exit = CliExit::from_levels(
-        explanations.iter().map(|explanation| explanation.state.headline.state),
+    let exit = CliExit::from_health_levels(
+        explanations.iter().map(|explanation| explanation.state.headline.health_level),
         !unwatched.is_empty(),
         args.strict,
     );
@@ -100,7 +102,7 @@ pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>)
         }
         return print_json(&explanations).max(exit);
     }
-    let command_prefix = self_invocation(&config);
+    let command_prefix = defib_command_prefix(&config);
     print_wrapped(
         explanations
             .iter()
@@ -113,7 +115,7 @@ pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>)
 /// Checks that the cluster, the node and the playbook in the arguments exist.
 fn validate_args(args: &ExplainArgs, config: &Config, playbooks: &[Playbook]) -> Result<(), CliExit> {
     if let Some(name) = &args.cluster {
-        require_cluster(name, config)?;
+        require_configured_cluster(name, config)?;
     }
     if let Some(node) = &args.node {
         let clusters: Vec<_> = config
@@ -123,14 +125,17 @@ fn validate_args(args: &ExplainArgs, config: &Config, playbooks: &[Playbook]) ->
             .collect();
         let is_known = clusters.iter().flat_map(|cluster| &cluster.nodes).any(|candidate| candidate.name == *node);
         if !is_known && let Some(first) = clusters.first() {
-            require_node(node, first)?;
+            require_configured_node(node, first)?;
         }
     }
     let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
     if let Some(name) = args.playbook.as_deref()
         && !names.contains(&name)
     {
-        print_error(&format!("defib: unknown playbook {name}; {}", suggest_or_list(name, &names, "the playbooks are")));
+        print_error(&format!(
+            "defib: unknown playbook {name}; {}",
+            suggest_or_list_candidates(name, &names, "the playbooks are")
+        ));
         return Err(CliExit::UsageError);
     }
     Ok(())
@@ -157,7 +162,7 @@ fn ignored_options_warning(args: &ExplainArgs, config: &Config) -> Option<String
     } else {
         format!(" --cluster {}", args.cluster.as_deref().unwrap_or("NAME"))
     };
-    let command = format!("{} recover --dry-run{cluster} {options}", self_invocation(config));
+    let command = format!("{} recover --dry-run{cluster} {options}", defib_command_prefix(config));
     Some(format!("defib: a one-time check ignores {options}. To see what playbooks would do, run: {command}"))
 }
 
@@ -172,16 +177,17 @@ async fn fetch_explanations(
     let states: Vec<ClusterStateJson> = client.get(&path).await?;
     let mut explanations = Vec::new();
     for state in states {
-        let request = CommandRequest {
+        let request = OperatorCommandRequest {
             cluster: Some(state.cluster.clone()),
             playbook: args.playbook.clone(),
             node: args.node.clone(),
-            preview: true,
-            ..CommandRequest::default()
+            is_preview: true,
+            ..OperatorCommandRequest::default()
         };
-        let answer = client.preview(&request).await?;
-        let filter = PlanFilter { playbook: args.playbook.as_deref(), node: args.node.as_deref(), all: args.all };
-        let (plans, other_plans) = filter.split(answer.plans);
+        let answer = client.preview_plans(&request).await?;
+        let filter =
+            PlanFilter { playbook: args.playbook.as_deref(), node: args.node.as_deref(), include_unneeded: args.all };
+        let (plans, other_plans) = filter.partition_detailed_plans(answer.plans);
         explanations.push(ClusterExplanation { state, plans, other_plans });
     }
     Ok(explanations)
@@ -189,21 +195,21 @@ async fn fetch_explanations(
 
 fn render_explanation(explanation: &ClusterExplanation, args: &ExplainArgs, command_prefix: &str) -> Vec<String> {
     let state = &explanation.state;
-    let mut notices = plan::daemon_notices(state);
-    if state.mode != "observe" && state.pauses.is_empty() && state.headline.state != HealthLevel::Healthy {
+    let mut notices = plan_display::daemon_notices(state);
+    if state.mode != "observe" && state.pauses.is_empty() && state.headline.health_level != HealthLevel::Healthy {
         notices.push("  note    Run `defib pause --reason WHY` before you restart a node manually.".to_owned());
     }
-    let mut lines = status_screen::render_explain(state, &notices, command_prefix);
+    let mut lines = status_screen::render_explain_screen(state, &notices, command_prefix);
     lines.push(String::new());
     lines.extend(render_decisions(state, args));
     // One playbook or one node is shown with every check.
     if !args.all && (args.playbook.is_some() || args.node.is_some()) {
-        lines.extend(explanation.plans.iter().flat_map(plan::render_plan));
+        lines.extend(explanation.plans.iter().flat_map(plan_display::render_plan));
     }
     if args.all {
-        lines.extend(plan::render_all_plans(explanation.plans.iter().chain(&explanation.other_plans)));
+        lines.extend(plan_display::render_plan_summaries(explanation.plans.iter().chain(&explanation.other_plans)));
     } else {
-        lines.extend(plan::hidden_plans_note(explanation.other_plans.len()));
+        lines.extend(plan_display::hidden_plans_note(explanation.other_plans.len()));
     }
     lines
 }
@@ -216,7 +222,7 @@ fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String>
         count => format!("{count} playbooks"),
     };
     let mut lines = vec![format!("PLAYBOOKS ({} mode; allowed: {allowed})", state.mode)];
-    if let Some(reason) = &state.without_journal {
+    if let Some(reason) = &state.no_journal_reason {
         lines.push(format!("  Repairs are disabled ({reason})."));
     }
     if let Some(reason) = &state.observe_only_reason {
@@ -226,7 +232,7 @@ fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String>
         args.playbook.as_ref().is_none_or(|name| playbook == *name)
             && args.node.as_ref().is_none_or(|name| node == *name)
     };
-    let run = state.run.as_ref().filter(|run| is_selected(&run.playbook, &run.node));
+    let run = state.active_run.as_ref().filter(|run| is_selected(&run.playbook, &run.node));
     if let Some(run) = run {
         lines.push(format!("  {} on {} {}", run.playbook, run.node, run.phase));
     }
@@ -234,29 +240,29 @@ fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String>
         let is_running = run.is_some_and(|run| run.playbook == plan.playbook && run.node == plan.node);
         !is_running
             && is_selected(&plan.playbook, &plan.node)
-            && (args.all || args.playbook.is_some() || !plan.inapplicable)
+            && (args.all || args.playbook.is_some() || !plan.is_inapplicable)
     };
-    let plans: Vec<&PlaybookPlanJson> = state.decisions.iter().filter(is_shown).collect();
+    let plans: Vec<&PlaybookPlanJson> = state.playbook_plans.iter().filter(is_shown).collect();
     if plans.is_empty() && run.is_none() {
         lines.push("  No allowed playbook matches an open finding.".to_owned());
     }
-    for plan in plans.iter().filter(|plan| plan.would_run) {
+    for plan in plans.iter().filter(|plan| plan.lacks_only_permission) {
         let pending: Vec<&str> = plan.blockers.iter().map(|blocker| blocker.text.as_str()).collect();
         let pending =
             if pending.is_empty() { "starting now".to_owned() } else { format!("ready, but {}", pending.join("; ")) };
         lines.push(format!("  {} on {}: {pending}", plan.playbook, plan.node));
-        if plan.unproven {
-            lines.push(plan::UNPROVEN_WARNING.to_owned());
+        if plan.is_playbook_unproven {
+            lines.push(plan_display::UNPROVEN_PLAYBOOK_WARNING.to_owned());
         }
     }
-    let blocked = plans.iter().filter(|plan| !plan.would_run);
+    let blocked = plans.iter().filter(|plan| !plan.lacks_only_permission);
     let blocked = blocked.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
     // Explicitly selected playbooks are shown with all their blockers.
     let detailed = args.all || args.playbook.is_some() || args.node.is_some();
     let blocked = if detailed {
-        lines_by_playbook(blocked)
+        render_lines_by_playbook(blocked)
     } else {
-        lines_by_blocker(blocked).iter().map(|text| format!("  {text}")).collect()
+        render_lines_by_blocker(blocked).iter().map(|text| format!("  {text}")).collect()
     };
     if !blocked.is_empty() {
         lines.push("BLOCKED".to_owned());

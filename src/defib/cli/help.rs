@@ -5,10 +5,10 @@ use std::path::Path;
 use clap::builder::PossibleValuesParser;
 use clap_complete::Shell;
 use defib_config::load_config_lenient;
-use defib_presentation::report::wrap;
+use defib_presentation::report::wrap_words;
 use defib_simulator::scenario;
 
-use super::{CliExit, print_line, print_styled, self_invocation};
+use super::{CliExit, defib_command_prefix, print_line, print_styled_line};
 
 /// Commands grouped by purpose, most common first. An unlisted command goes into the last group.
 const COMMAND_GROUPS: [(&str, &[&str]); 3] = [
@@ -36,7 +36,7 @@ pub(super) fn with_grouped_help(command: clap::Command) -> clap::Command {
         }
         for (_, subcommand) in group {
             let description = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
-            lines.extend(wrap(
+            lines.extend(wrap_words(
                 &format!("  {:<name_width$}  {description}", subcommand.get_name()),
                 name_width + 4,
                 HELP_COLUMNS,
@@ -64,7 +64,7 @@ fn help_position(name: &str) -> (usize, usize) {
 pub(super) fn print_getting_started(file: &Path) -> CliExit {
     let config = load_config_lenient(file);
     let command_prefix = match &config {
-        Some(config) => self_invocation(config),
+        Some(config) => defib_command_prefix(config),
         None => "defib".to_owned(),
     };
     let (situation, commands): (String, &[(&str, &str)]) = match &config {
@@ -96,10 +96,10 @@ pub(super) fn print_getting_started(file: &Path) -> CliExit {
             ],
         ),
     };
-    print_styled("defib monitors Kubernetes control planes from outside and diagnoses outages.");
-    print_styled(&format!("{situation}\n"));
+    print_styled_line("defib monitors Kubernetes control planes from outside and diagnoses outages.");
+    print_styled_line(&format!("{situation}\n"));
     for (command, description) in commands.iter().chain([&("help", "List all commands")]) {
-        print_styled(&format!("  {command_prefix} {command:<14}# {description}"));
+        print_styled_line(&format!("  {command_prefix} {command:<14}# {description}"));
     }
     CliExit::UsageError
 }
@@ -107,7 +107,7 @@ pub(super) fn print_getting_started(file: &Path) -> CliExit {
 /// Prints shell completions, including the story names.
 pub(super) fn print_completions(command: clap::Command, shell: Shell) -> CliExit {
     // clap requires `'static` names.
-    let stories: Vec<&'static str> = scenario::all().into_iter().map(|story| &*story.name.leak()).collect();
+    let stories: Vec<&'static str> = scenario::all_scenarios().into_iter().map(|story| &*story.name.leak()).collect();
     let names = PossibleValuesParser::new(stories.iter().copied());
     let mut command =
         command.mut_subcommand("rehearse", |rehearse| rehearse.mut_arg("story", |story| story.value_parser(names)));

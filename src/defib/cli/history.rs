@@ -4,12 +4,13 @@ use std::io::IsTerminal as _;
 
 use defib_config::Config;
 use defib_journal::{IntentRow, JournalError, JournalReader, RecordFilter, RecordRow};
-use defib_presentation::report::line;
+use defib_presentation::report::record_line;
 use defib_system::wall_clock;
 use serde_json::Value;
 
 use super::{
-    CliExit, OutputFormat, print_error, print_json, print_line, print_wrapped, recorded_cluster, report_journal_error,
+    CliExit, OutputFormat, cluster_name_in_journal, print_error, print_json, print_line, print_wrapped,
+    report_journal_error,
 };
 
 /// Row kinds without a text line. They do not count against `--limit`.
@@ -50,7 +51,7 @@ pub(super) fn main(args: &HistoryArgs, config: &Config) -> CliExit {
     if let Some(seq) = args.row {
         return print_row(seq, args.output, config);
     }
-    let cluster = match args.cluster.as_deref().map(|name| recorded_cluster(name, config)).transpose() {
+    let cluster = match args.cluster.as_deref().map(|name| cluster_name_in_journal(name, config)).transpose() {
         Ok(cluster) => cluster,
         Err(exit) => return exit,
     };
@@ -69,36 +70,38 @@ fn list_history(
     let (kinds, excluded_kinds) = args.kind_filters();
     let filter = RecordFilter { cluster, kinds: &kinds, excluded_kinds: &excluded_kinds, ..RecordFilter::default() };
     // Count first, so that rows the daemon adds meanwhile are not reported as omitted older rows.
-    let total = reader.count(&filter)?;
+    let total = reader.count_records(&filter)?;
     let mut records = reader.query_records(limit, &filter)?;
-    let intents = reader.intents(limit)?;
+    let intents = reader.recent_intents(limit)?;
     records.rows.reverse();
-    let damaged = [records.unreadable.describe("record", "seq"), intents.unreadable.describe("intent", "rowid")];
+    let damaged =
+        [records.unreadable_rows.describe("record", "seq"), intents.unreadable_rows.describe("intent", "rowid")];
     let damaged: Vec<String> = damaged.into_iter().flatten().collect();
     if !damaged.is_empty() {
         let journal = config.journal_dir.display();
         print_error(&format!("defib: skipped unreadable rows in the journal in {journal} ({})", damaged.join(", ")));
     }
     if args.output == OutputFormat::Json {
-        let renames = reader.renames()?;
+        let renames = reader.cluster_renames()?;
         let in_cluster = |intent: &&IntentRow| {
             cluster.is_none_or(|name| name == renames.current_name(&intent.cluster, intent.reserved_at_ms))
         };
         let intents: Vec<_> = intents.rows.iter().rev().filter(in_cluster).map(intent_json).collect();
-        return Ok(print_json(&history_json(&records.rows, &intents, reader.is_model())));
+        return Ok(print_json(&history_json(&records.rows, &intents, reader.is_simulated())));
     }
-    if reader.is_model() {
+    if reader.is_simulated() {
         print_line(defib_presentation::api::SIMULATION_NOTICE);
     }
     print_rows(&records.rows, config);
     let shown = records.rows.len() as u64;
-    if total > shown + records.unreadable.count {
+    if total > shown + records.unreadable_rows.count {
         let actions = if args.actions { "" } else { ", or `--actions` for defib's actions only" };
         print_error(&format!(
             "defib: showing the last {shown} of {total} rows; use `--limit {total}` for all{actions}"
         ));
     }
-    let blocker_rows = reader.count(&RecordFilter { cluster, kinds: &[BLOCKER_KIND], ..RecordFilter::default() })?;
+    let blocker_rows =
+        reader.count_records(&RecordFilter { cluster, kinds: &[BLOCKER_KIND], ..RecordFilter::default() })?;
     if blocker_rows > 0 && !args.blocks && !args.actions {
         print_error("defib: blocked playbooks are hidden; use `--blocks` to show them");
     } else if total == 0 {
@@ -135,8 +138,8 @@ fn print_rows(rows: &[RecordRow], config: &Config) {
     let is_terminal = std::io::stdout().is_terminal();
     let mut day = String::new();
     for row in rows {
-        let Some(line) = line::from_body(&row.body) else { continue };
-        let at = wall_clock::format_date_time(row.at_ms);
+        let Some(line) = record_line::render_record_line(&row.body) else { continue };
+        let at = wall_clock::format_utc_date_time(row.at_ms);
         let (date, time) = at.split_once('T').unwrap_or((&at, ""));
         if date != day {
             print_line(&format!("{date} (UTC)"));
@@ -153,7 +156,7 @@ fn print_rows(rows: &[RecordRow], config: &Config) {
 fn print_row(seq: i64, output: OutputFormat, config: &Config) -> CliExit {
     let read = || {
         let reader = JournalReader::open(&config.journal_dir)?;
-        Ok::<_, JournalError>((reader.record(seq)?, reader.is_model()))
+        Ok::<_, JournalError>((reader.record_by_seq(seq)?, reader.is_simulated()))
     };
     let (page, model) = match read() {
         Ok(read) => read,
@@ -161,7 +164,7 @@ fn print_row(seq: i64, output: OutputFormat, config: &Config) -> CliExit {
     };
     let Some(row) = page.rows.first() else {
         let journal = config.journal_dir.display();
-        print_error(&match page.unreadable.count {
+        print_error(&match page.unreadable_rows.count {
             0 => format!(
                 "defib: row {seq} not found in the journal in {journal}; run `defib history` to list recent rows"
             ),
@@ -177,12 +180,12 @@ fn print_row(seq: i64, output: OutputFormat, config: &Config) -> CliExit {
     if model {
         print_line(defib_presentation::api::SIMULATION_NOTICE);
     }
-    let line = match line::from_body(&row.body) {
+    let line = match record_line::render_record_line(&row.body) {
         Some(line) => line.to_string(),
         None => row.kind.clone(),
     };
-    print_line(&format!("#{seq}  {}  {}\n{line}", wall_clock::format_date_time(row.at_ms), row.cluster));
-    print_json(&row.json)
+    print_line(&format!("#{seq}  {}  {}\n{line}", wall_clock::format_utc_date_time(row.at_ms), row.cluster));
+    print_json(&row.raw_body)
 }
 
 fn history_json(records: &[RecordRow], intents: &[Value], model: bool) -> Value {
@@ -192,8 +195,8 @@ fn history_json(records: &[RecordRow], intents: &[Value], model: bool) -> Value 
 fn intent_json(intent: &IntentRow) -> Value {
     serde_json::json!({
         "step": intent.step, "run": intent.run, "incident": intent.incident, "cluster": intent.cluster,
-        "playbook": intent.playbook, "action": intent.action, "node": intent.node, "class": intent.class,
+        "playbook": intent.playbook, "action": intent.action, "node": intent.node, "class": intent.action_class,
         "reserved_at_ms": intent.reserved_at_ms, "outcome": intent.outcome.map(defib_journal::IntentOutcome::name),
-        "detail": intent.detail, "ended_at_ms": intent.ended_at_ms,
+        "detail": intent.outcome_detail, "ended_at_ms": intent.ended_at_ms,
     })
 }

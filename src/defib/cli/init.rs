@@ -20,9 +20,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_clusters::client::credential::ConfigFileCredential;
+use defib_clusters::client::config_file_credential::ConfigFileCredential;
 use defib_clusters::client::talos as machine;
-use defib_clusters::client::talos::{TalosEndpoint, read_summary};
+use defib_clusters::client::talos::{TalosEndpoint, read_talosconfig_summary};
 use defib_config::{KubeconfigUser, TalosCredential};
 use defib_engine::observation::EtcdMembers;
 use defib_formats::yaml::YamlErrors;
@@ -32,7 +32,7 @@ use template::{ConfigDraft, KubeApiAccess};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::{CliExit, build_runtime, format_error_chain, print_error, print_line};
+use super::{CliExit, build_tokio_runtime, format_error_chain, print_error, print_line};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -72,7 +72,7 @@ pub(super) struct InitArgs {
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
     /// Output file, or `-` for stdout
-    #[arg(short, long, value_name = "FILE", default_value = super::DEFAULT_CONFIG)]
+    #[arg(short, long, value_name = "FILE", default_value = super::DEFAULT_CONFIG_FILE)]
     output: PathBuf,
     /// Overwrite an existing file
     #[arg(long)]
@@ -101,14 +101,14 @@ struct DiscoveredControlPlane {
     /// The endpoint that listed the nodes. `None` if no endpoint responded and the names are guesses.
     reported_by: Option<SocketAddr>,
     /// Machines that the talosconfig names and that may be missing from `nodes`.
-    omitted: Vec<String>,
+    possibly_missing_machines: Vec<String>,
 }
 
 impl DiscoveredControlPlane {
     /// Omits the nodes beyond [`MAX_NODES`].
     fn truncate_to_limit(mut self) -> DiscoveredControlPlane {
         let excess = self.nodes.split_off(self.nodes.len().min(MAX_NODES));
-        self.omitted.extend(excess.iter().map(|node| node.address.to_string()));
+        self.possibly_missing_machines.extend(excess.iter().map(|node| node.address.to_string()));
         self
     }
 }
@@ -124,14 +124,15 @@ pub(super) fn main(args: &InitArgs) -> CliExit {
 }
 
 /// Resolves a path relative to the user's home directory.
-fn home_path(file: &str) -> Option<PathBuf> {
+fn path_in_home_dir(file: &str) -> Option<PathBuf> {
     std::env::var_os("HOME").filter(|home| !home.is_empty()).map(|home| Path::new(&home).join(file))
 }
 
 /// The talosconfig that `talosctl` would read.
 fn default_talosconfig() -> Result<PathBuf, String> {
     let from_env = std::env::var_os("TALOSCONFIG").filter(|file| !file.is_empty()).map(PathBuf::from);
-    let file = from_env.or_else(|| home_path(".talos/config").filter(|file| !matches!(file.try_exists(), Ok(false))));
+    let file =
+        from_env.or_else(|| path_in_home_dir(".talos/config").filter(|file| !matches!(file.try_exists(), Ok(false))));
     let file = file.ok_or(
         "no talosconfig found (TALOSCONFIG is not set and ~/.talos/config does not exist). Specify one with \
          --talosconfig FILE. If you do not use Talos, see `defib help init`",
@@ -145,21 +146,24 @@ fn build_draft(args: &InitArgs) -> Result<ConfigDraft, String> {
         Some(file) => file.clone(),
         None => default_talosconfig()?,
     };
-    let summary = read_summary(&talosconfig, args.context.as_deref()).map_err(|error| format_error_chain(&error))?;
+    let summary =
+        read_talosconfig_summary(&talosconfig, args.context.as_deref()).map_err(|error| format_error_chain(&error))?;
     let endpoints = if args.endpoints.is_empty() { &summary.endpoints } else { &args.endpoints };
-    let nodes = if args.endpoints.is_empty() { summary.nodes.as_slice() } else { &[] };
+    let nodes = if args.endpoints.is_empty() { summary.default_nodes.as_slice() } else { &[] };
     if endpoints.is_empty() {
         return Err(format!(
             "context {} has no endpoints; specify a control plane node with --endpoint ADDRESS",
             summary.context
         ));
     }
-    let runtime = build_runtime().map_err(|_| "failed to start the async runtime".to_owned())?;
-    let talos = TalosCredential { talosconfig, context: Some(summary.context.clone()) };
-    let kubeconfig = args.kubeconfig.as_deref().map(|file| (file, kube_context::read_context(file, &summary.context)));
+    let runtime = build_tokio_runtime().map_err(|_| "failed to start the async runtime".to_owned())?;
+    let talos = TalosCredential { talosconfig_file: talosconfig, context: Some(summary.context.clone()) };
+    let kubeconfig =
+        args.kubeconfig.as_deref().map(|file| (file, kube_context::read_cluster_context(file, &summary.context)));
     let server = match &kubeconfig {
-        Some((_, context)) => context.as_ref().ok().and_then(SelectedKubeContext::direct_server),
-        None => kube_context::from_default_kubeconfigs(&summary.context).and_then(|context| context.direct_server()),
+        Some((_, context)) => context.as_ref().ok().and_then(SelectedKubeContext::server_unless_proxied),
+        None => kube_context::context_from_default_kubeconfigs(&summary.context)
+            .and_then(|context| context.server_unless_proxied()),
     };
     let discovered = runtime.block_on(async {
         let plane = discover_control_plane(endpoints, nodes, &talos, args.offline).await?.truncate_to_limit();
@@ -169,10 +173,15 @@ fn build_draft(args: &InitArgs) -> Result<ConfigDraft, String> {
     runtime.shutdown_background();
     let (vip, plane) = discovered?;
     if let Some(vip) = &vip {
-        print_error(&format!("defib: detected VIP {} ({})", vip.address, vip.reason));
+        print_error(&format!("defib: detected VIP {} ({})", vip.address, vip.detection_reason));
     }
-    if !plane.omitted.is_empty() {
-        let names = plane.omitted.iter().map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ");
+    if !plane.possibly_missing_machines.is_empty() {
+        let names = plane
+            .possibly_missing_machines
+            .iter()
+            .map(|name| name.escape_debug().to_string())
+            .collect::<Vec<_>>()
+            .join(", ");
         print_error(&format!("defib: skipped {names}. Add each control plane node and its address under `nodes`"));
     }
     let api = kubeconfig.map(|(file, context)| api_access(file, context)).transpose();
@@ -189,11 +198,11 @@ fn build_draft(args: &InitArgs) -> Result<ConfigDraft, String> {
     };
     let talos = TalosCredential { context: context_name, ..talos };
     Ok(ConfigDraft {
-        cluster: summary.context,
-        talos,
+        cluster_name: summary.context,
+        talos_credential: talos,
         control_plane: plane,
         vip,
-        api,
+        apiserver_access: api,
         config_dir: output_dir(&args.output),
     })
 }
@@ -206,8 +215,10 @@ async fn discover_control_plane(
     offline: bool,
 ) -> Result<DiscoveredControlPlane, String> {
     let deadline = Instant::now() + DISCOVERY_TIMEOUT;
-    let ((endpoint_addrs, unresolved), (node_addrs, unresolved_nodes)) =
-        tokio::join!(resolve_endpoints(endpoints, offline, deadline), resolve_endpoints(nodes, offline, deadline));
+    let ((endpoint_addrs, unresolved), (node_addrs, unresolved_nodes)) = tokio::join!(
+        resolve_talos_endpoints(endpoints, offline, deadline),
+        resolve_talos_endpoints(nodes, offline, deadline)
+    );
     if !offline && !endpoint_addrs.is_empty() {
         match query_members(&endpoint_addrs, talos, deadline).await {
             Ok(plane) => return Ok(plane),
@@ -247,7 +258,11 @@ fn output_dir(output: &Path) -> PathBuf {
 }
 
 /// Returns the deduplicated endpoint addresses and the names that could not be resolved.
-async fn resolve_endpoints(endpoints: &[String], offline: bool, deadline: Instant) -> (Vec<SocketAddr>, Vec<String>) {
+async fn resolve_talos_endpoints(
+    endpoints: &[String],
+    offline: bool,
+    deadline: Instant,
+) -> (Vec<SocketAddr>, Vec<String>) {
     let mut addresses = Vec::new();
     let mut unresolved = Vec::new();
     for text in endpoints {
@@ -255,7 +270,7 @@ async fn resolve_endpoints(endpoints: &[String], offline: bool, deadline: Instan
             unresolved.push(text.clone());
             continue;
         };
-        let resolved: Vec<SocketAddr> = match endpoint.address() {
+        let resolved: Vec<SocketAddr> = match endpoint.ip_address() {
             Some(address) => vec![SocketAddr::new(address, endpoint.port)],
             None if offline => Vec::new(),
             None => {
@@ -303,7 +318,7 @@ async fn query_members(
                         nodes,
                         talos_port: port,
                         reported_by: Some(address),
-                        omitted: Vec::new(),
+                        possibly_missing_machines: Vec::new(),
                     });
                 }
                 None => errors.push(format!("{address} reported etcd members without addresses")),
@@ -355,14 +370,15 @@ fn guess_control_plane(addresses: &[SocketAddr], omitted: Vec<String>) -> Discov
              {mismatch} will not be probed on its own port"
         ));
     }
-    DiscoveredControlPlane { nodes, talos_port: port, reported_by: None, omitted }
+    DiscoveredControlPlane { nodes, talos_port: port, reported_by: None, possibly_missing_machines: omitted }
 }
 
 /// Returns the user and server of a kubeconfig context, or the reason why defib cannot use it.
 fn api_access(file: &Path, context: Result<SelectedKubeContext, YamlErrors>) -> Result<KubeApiAccess, String> {
-    let SelectedKubeContext { name, server, .. } = context
-        .map_err(|problems| format_error_chain(&defib_clusters::client::credential::CredentialError::from(problems)))?;
-    let user = KubeconfigUser { kubeconfig: file.to_owned(), context: Some(name) };
+    let SelectedKubeContext { name, server, .. } = context.map_err(|problems| {
+        format_error_chain(&defib_clusters::client::config_file_credential::CredentialError::from(problems))
+    })?;
+    let user = KubeconfigUser { kubeconfig_file: file.to_owned(), context: Some(name) };
     match ConfigFileCredential::from_kubeconfig(&user).errors().first() {
         Some(fault) => Err(format_error_chain(fault)),
         None => Ok(KubeApiAccess { user, server: server.ok().flatten() }),
@@ -370,7 +386,7 @@ fn api_access(file: &Path, context: Result<SelectedKubeContext, YamlErrors>) -> 
 }
 
 fn write_config(args: &InitArgs, draft: &ConfigDraft) -> CliExit {
-    let text = draft.render();
+    let text = draft.render_yaml();
     if args.output == Path::new("-") {
         print_line(text.trim_end());
         return CliExit::Success;
@@ -448,9 +464,9 @@ mod tests {
     async fn resolves_host_names_unless_offline() {
         let endpoints = ["localhost", "127.0.0.1", "127.0.0.1:50000"].map(str::to_owned);
         let deadline = Instant::now() + DISCOVERY_TIMEOUT;
-        let (resolved, unresolved) = resolve_endpoints(&endpoints, false, deadline).await;
+        let (resolved, unresolved) = resolve_talos_endpoints(&endpoints, false, deadline).await;
         assert!(resolved.contains(&"127.0.0.1:50000".parse().unwrap()) && unresolved.is_empty(), "{resolved:?}");
-        let (resolved, unresolved) = resolve_endpoints(&endpoints, true, deadline).await;
+        let (resolved, unresolved) = resolve_talos_endpoints(&endpoints, true, deadline).await;
         assert_eq!((resolved.len(), unresolved), (1, vec!["localhost".to_owned()]));
     }
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use defib_config::{ClusterConfig, Config};
 use defib_engine::time::{HumanDuration, UnixMs};
-use defib_formats::sanitize::escape_invisible;
-use defib_formats::yaml::suggest_or_list;
+use defib_formats::sanitize::escape_invisible_chars;
+use defib_formats::yaml::suggest_or_list_candidates;
 use defib_node_logs::{LogDirectory, LogLine, LogStream, NodeLog};
 use defib_presentation::api::API_VERSION;
 use defib_system::clock::Clock;
@@ -17,8 +17,8 @@ use defib_system::wall_clock;
 use serde::Serialize;
 
 use super::{
-    CliExit, OutputFormat, output, parse_duration, print_error, print_json, print_line, require_cluster,
-    self_invocation,
+    CliExit, OutputFormat, defib_command_prefix, output, parse_duration, print_error, print_json, print_line,
+    require_configured_cluster,
 };
 
 /// How often `--follow` looks for new lines.
@@ -78,12 +78,12 @@ struct LogSender {
 
 pub(super) fn main(args: &LogsArgs, config: &Config) -> CliExit {
     if let Some(name) = args.cluster.as_deref()
-        && let Err(exit) = require_cluster(name, config)
+        && let Err(exit) = require_configured_cluster(name, config)
     {
         return exit;
     }
     let log_dir = LogDirectory::in_journal_dir(&config.journal_dir);
-    if config.logs.is_none() {
+    if config.log_receiver.is_none() {
         let file = config.file.display();
         print_error(&format!(
             "defib: the log receiver is not configured. Add `logs: {{ listen: ADDRESS:6050 }}` to {file}, using an \
@@ -104,8 +104,8 @@ fn run_logs(args: &LogsArgs, config: &Config, log_dir: &LogDirectory) -> io::Res
     let clusters: Vec<&ClusterConfig> = config.clusters.iter().filter(is_selected).collect();
     let mut senders = node_senders(&clusters, log_dir)?;
     let now = Clock::start().now().wall;
-    if config.logs.is_some() && log_dir.receiving_since_ms()?.is_none() {
-        let command_prefix = self_invocation(config);
+    if config.log_receiver.is_some() && log_dir.receiver_started_at_ms()?.is_none() {
+        let command_prefix = defib_command_prefix(config);
         print_error(&format!(
             "defib: no daemon is receiving logs, so no new lines will arrive. See `{command_prefix} status`"
         ));
@@ -120,7 +120,7 @@ fn run_logs(args: &LogsArgs, config: &Config, log_dir: &LogDirectory) -> io::Res
             Some(node) => name = &node.name,
             None => {
                 let Some(sender) = unknown_senders(log_dir, Some(address))?.pop() else {
-                    let command_prefix = self_invocation(config);
+                    let command_prefix = defib_command_prefix(config);
                     print_error(&format!(
                         "defib: {address} is not among the unknown senders. Run `{command_prefix} logs` to list all \
                          senders"
@@ -137,7 +137,7 @@ fn run_logs(args: &LogsArgs, config: &Config, log_dir: &LogDirectory) -> io::Res
             let names: Vec<&str> = senders.iter().map(|sender| sender.name.as_str()).collect();
             print_error(&format!(
                 "defib: node {name} not found; {}",
-                suggest_or_list(name, &names, "the known nodes are")
+                suggest_or_list_candidates(name, &names, "the known nodes are")
             ));
         }
         ambiguous => {
@@ -162,7 +162,7 @@ fn node_senders(clusters: &[&ClusterConfig], log_dir: &LogDirectory) -> io::Resu
         unconfigured.retain(|(_, log)| configured.iter().all(|(_, known)| known != log));
         for (name, log) in configured.into_iter().chain(unconfigured) {
             let cluster = Some(cluster.name.clone());
-            let last_ms = log.last_received_ms()?;
+            let last_ms = log.last_received_at_ms()?;
             senders.push(LogSender { cluster, name, last_ms, log, address: None });
         }
     }
@@ -174,8 +174,8 @@ fn unknown_senders(log_dir: &LogDirectory, filter: Option<IpAddr>) -> io::Result
     let mut last_seen = BTreeMap::new();
     for line in log_dir.unknown_senders_log().read_all() {
         let line = line?;
-        if filter.is_none_or(|filter| filter == line.from) {
-            last_seen.insert(line.from, line.received_ms);
+        if filter.is_none_or(|filter| filter == line.source_ip) {
+            last_seen.insert(line.source_ip, line.received_at_ms);
         }
     }
     let sender = |(address, at_ms): (IpAddr, i64)| LogSender {
@@ -213,7 +213,7 @@ fn print_senders(senders: &[LogSender], output: OutputFormat, now: UnixMs) -> Cl
 
 /// `2026-12-22T10:13:19Z, 3m20s ago`.
 fn format_time_ago(at_ms: i64, now: UnixMs) -> String {
-    format!("{}, {} ago", wall_clock::format_date_time(at_ms), HumanDuration(now.since(UnixMs(at_ms))))
+    format!("{}, {} ago", wall_clock::format_utc_date_time(at_ms), HumanDuration(now.duration_since(UnixMs(at_ms))))
 }
 
 fn print_lines(sender: &LogSender, args: &LogsArgs, config: &Config, now: UnixMs) -> io::Result<CliExit> {
@@ -222,7 +222,7 @@ fn print_lines(sender: &LogSender, args: &LogsArgs, config: &Config, now: UnixMs
         Some(last_ms) => format!("the last line from {name} was received at {}", format_time_ago(last_ms, now)),
         None => format!(
             "no logs have been received from {name}. `{} audit` prints the Talos patch that enables log forwarding",
-            self_invocation(config)
+            defib_command_prefix(config)
         ),
     };
     if args.follow {
@@ -232,10 +232,11 @@ fn print_lines(sender: &LogSender, args: &LogsArgs, config: &Config, now: UnixMs
         None if args.follow => Some(FOLLOW_BACKLOG),
         since => since,
     };
-    let mut lines = sender.log.read_since(&LogStream::ALL, since.map_or(i64::MIN, |since| now.before(since).0));
+    let mut lines = sender.log.read_since(&LogStream::ALL, since.map_or(i64::MIN, |since| now.earlier_by(since).0));
     let grep = args.grep.as_deref().unwrap_or_default();
-    let is_selected =
-        |line: &LogLine| sender.address.is_none_or(|address| address == line.from) && line.contains_ignore_case(grep);
+    let is_selected = |line: &LogLine| {
+        sender.address.is_none_or(|address| address == line.source_ip) && line.contains_ignore_case(grep)
+    };
     let mut stdout = BufWriter::new(io::stdout());
     let mut found = false;
     let written = loop {
@@ -246,7 +247,7 @@ fn print_lines(sender: &LogSender, args: &LogsArgs, config: &Config, now: UnixMs
                     OutputFormat::Json => serde_json::to_string(&line).unwrap_or_default(),
                     OutputFormat::Text => line.to_string(),
                 };
-                writeln!(stdout, "{}", escape_invisible(&text))
+                writeln!(stdout, "{}", escape_invisible_chars(&text))
             }
             Some(_) => Ok(()),
             None if args.follow => stdout.flush().map(|()| std::thread::sleep(FOLLOW_INTERVAL)),
@@ -257,7 +258,7 @@ fn print_lines(sender: &LogSender, args: &LogsArgs, config: &Config, now: UnixMs
             break written;
         }
     };
-    output::record_write_result(written);
+    output::record_stdout_write_result(written);
     if !args.follow {
         let prefix = if found || sender.last_ms.is_none() { "" } else { "no matching lines; " };
         print_error(&format!("defib: {prefix}{last_line_note}"));

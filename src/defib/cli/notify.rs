@@ -2,13 +2,13 @@
 
 use clap::Subcommand;
 use defib_config::Config;
-use defib_formats::sanitize::escape_invisible;
+use defib_formats::sanitize::escape_invisible_chars;
 use defib_journal::{NoticeBody, NoticeEvent};
-use defib_presentation::notify::{ResponseError, SendError, acknowledge, send_notification};
+use defib_presentation::notify::{DeliveryConfirmationError, NotificationSendError, acknowledge, send_notification};
 use defib_system::clock::Clock;
 
-use super::{CliExit, build_runtime, print_error, print_sentence};
-use crate::file_checks;
+use super::{CliExit, build_tokio_runtime, print_error, print_wrapped_text};
+use crate::config_file_checks;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -33,11 +33,11 @@ enum NotifySubcommand {
 
 pub(super) fn main(args: &NotifyArgs, config: &Config) -> CliExit {
     let NotifySubcommand::Test = args.command;
-    if config.receivers.is_empty() {
+    if config.notification_receivers.is_empty() {
         print_error(&format!("defib: {} has no receivers under `notify`", config.file.display()));
         return CliExit::UsageError;
     }
-    match build_runtime() {
+    match build_tokio_runtime() {
         Ok(runtime) => runtime.block_on(send_test_messages(config)),
         Err(exit) => exit,
     }
@@ -46,44 +46,44 @@ pub(super) fn main(args: &NotifyArgs, config: &Config) -> CliExit {
 async fn send_test_messages(config: &Config) -> CliExit {
     let now = Clock::start().now().wall;
     let notice = NoticeBody {
-        key: format!("test/{}", now.0),
+        idempotency_key: format!("test/{}", now.0),
         event: NoticeEvent::Test,
-        thread: "test".to_owned(),
-        since_ms: now.0,
+        thread_id: "test".to_owned(),
+        thread_started_at_ms: now.0,
         at_ms: now.0,
-        state: "well".to_owned(),
+        health_level: "well".to_owned(),
         title: "defib: test notification".to_owned(),
         text: "This is a test notification from defib. No action is required.".to_owned(),
         ..NoticeBody::default()
     };
     let mut exit = CliExit::Success;
-    for receiver in &config.receivers {
+    for receiver in &config.notification_receivers {
         let name = format!("{} ({})", receiver.name, receiver.kind.name());
-        for warning in file_checks::receiver_warnings(config, receiver) {
+        for warning in config_file_checks::receiver_warnings(config, receiver) {
             print_error(&warning.to_string());
         }
         let sent = send_notification(receiver, &notice, now).await;
         if let Ok(response) = &sent
-            && let Some(warning) = ResponseError::tolerated(receiver.kind, response)
+            && let Some(warning) = DeliveryConfirmationError::find_non_fatal(receiver.kind, response)
         {
             print_error(&format!("defib: warning: {name}: {warning}"));
         }
         match sent {
-            Ok(response) if response.is_empty() => print_sentence(&format!("✓ {name} accepted the notification")),
-            Ok(response) => print_sentence(&format!(
+            Ok(response) if response.is_empty() => print_wrapped_text(&format!("✓ {name} accepted the notification")),
+            Ok(response) => print_wrapped_text(&format!(
                 "✓ {name} accepted the notification (response: {})",
-                escape_invisible(&response)
+                escape_invisible_chars(&response)
             )),
             Err(error) => {
-                print_sentence(&format!("✗ delivery to {name} failed: {}", describe_error(&error)));
+                print_wrapped_text(&format!("✗ delivery to {name} failed: {}", describe_error(&error)));
                 exit = CliExit::Unknown;
             }
         }
-        if receiver.seen_url_file.is_some() {
-            match acknowledge::test_ack_topic(receiver).await {
-                Ok(()) => print_sentence(&format!("✓ {name}: defib can read the topic in `seen-url-file`")),
+        if receiver.ack_topic_url_file.is_some() {
+            match acknowledge::check_ack_topic_readable(receiver).await {
+                Ok(()) => print_wrapped_text(&format!("✓ {name}: defib can read the topic in `seen-url-file`")),
                 Err(error) => {
-                    print_sentence(&format!(
+                    print_wrapped_text(&format!(
                         "✗ defib cannot read the topic in `seen-url-file` for {name}: {}",
                         describe_error(&error)
                     ));
@@ -95,10 +95,10 @@ async fn send_test_messages(config: &Config) -> CliExit {
     exit
 }
 
-fn describe_error(error: &SendError) -> String {
+fn describe_error(error: &NotificationSendError) -> String {
     if error.response_body().is_empty() {
         error.to_string()
     } else {
-        format!("{error} (response: {})", escape_invisible(error.response_body()))
+        format!("{error} (response: {})", escape_invisible_chars(error.response_body()))
     }
 }

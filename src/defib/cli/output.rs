@@ -1,5 +1,5 @@
 //! Command-line output: results go to stdout and diagnostics to stderr, both with terminal control characters escaped
-//! (see [`escape_invisible`]).
+//! (see [`escape_invisible_chars`]).
 //!
 //! A result that cannot be written is a failure. Otherwise a script would mistake a full disk for an empty journal. A
 //! reader that closes the pipe, as `head` does, is not a failure.
@@ -8,8 +8,8 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use defib_formats::sanitize::escape_invisible;
-use defib_presentation::report::{COLUMNS, wrap};
+use defib_formats::sanitize::escape_invisible_chars;
+use defib_presentation::report::{TERMINAL_COLUMNS, wrap_words};
 
 use super::CliExit;
 
@@ -50,7 +50,7 @@ pub(super) fn is_ansi_terminal() -> bool {
 
 pub(super) fn clear_screen() {
     let mut stdout = io::stdout().lock();
-    record_write_result(write!(stdout, "\x1b[H\x1b[J").and_then(|()| stdout.flush()));
+    record_stdout_write_result(write!(stdout, "\x1b[H\x1b[J").and_then(|()| stdout.flush()));
 }
 
 /// Returns whether stdout is still writable and has a reader.
@@ -61,23 +61,23 @@ pub(super) fn is_stdout_open() -> bool {
 /// Prints a line to stdout.
 pub(super) fn print_line(text: &str) {
     let mut stdout = io::stdout().lock();
-    record_write_result(writeln!(stdout, "{}", escape_invisible(text)).and_then(|()| stdout.flush()));
+    record_stdout_write_result(writeln!(stdout, "{}", escape_invisible_chars(text)).and_then(|()| stdout.flush()));
 }
 
 /// Prints text wrapped to the terminal width.
-pub(super) fn print_sentence(text: &str) {
+pub(super) fn print_wrapped_text(text: &str) {
     let indent = text.len() - text.trim_start().len() + 4;
-    wrap(text, indent, COLUMNS).iter().for_each(|line| print_line(line));
+    wrap_words(text, indent, TERMINAL_COLUMNS).iter().for_each(|line| print_line(line));
 }
 
 /// Prints a line with colored status symbols and bold leading words. The text is complete without the styling.
-pub(super) fn print_styled(text: &str) {
+pub(super) fn print_styled_line(text: &str) {
     if !uses_color() {
         return print_line(text);
     }
-    let styled: Vec<String> = escape_invisible(text).split('\n').map(colorize).collect();
+    let styled: Vec<String> = escape_invisible_chars(text).split('\n').map(colorize).collect();
     let mut stdout = io::stdout().lock();
-    record_write_result(writeln!(stdout, "{}", styled.join("\n")).and_then(|()| stdout.flush()));
+    record_stdout_write_result(writeln!(stdout, "{}", styled.join("\n")).and_then(|()| stdout.flush()));
 }
 
 /// Adds ANSI styles to a line. Only symbols between spaces count, so that punctuation is not colored.
@@ -111,15 +111,18 @@ fn colorize(line: &str) -> String {
 pub(super) fn print_error(text: &str) {
     let mut stderr = io::stderr().lock();
     // Wrap only on a terminal, so that other programs read whole lines.
-    let lines =
-        if stderr.is_terminal() && !text.contains('\n') { wrap(text, 4, COLUMNS) } else { vec![text.to_owned()] };
+    let lines = if stderr.is_terminal() && !text.contains('\n') {
+        wrap_words(text, 4, TERMINAL_COLUMNS)
+    } else {
+        vec![text.to_owned()]
+    };
     for line in lines {
-        let _ = writeln!(stderr, "{}", escape_invisible(&line));
+        let _ = writeln!(stderr, "{}", escape_invisible_chars(&line));
     }
 }
 
 /// Records the result of a write to stdout. Only the first failure is reported.
-pub(super) fn record_write_result(result: io::Result<()>) {
+pub(super) fn record_stdout_write_result(result: io::Result<()>) {
     let Err(error) = result else { return };
     if error.kind() == io::ErrorKind::BrokenPipe {
         PIPE_CLOSED.store(true, Ordering::Relaxed);

@@ -3,17 +3,17 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use defib_config::playbook::{BUILTIN_PLAYBOOKS, PlaybookSource};
+use defib_config::playbook::{BUILTIN_PLAYBOOKS, PlaybookWithSource};
 use defib_config::{ClusterConfig, Config, playbook};
 use defib_engine::playbook::Playbook;
 use defib_engine::safety::proof::PlaybookProof;
 use defib_engine::time::HumanDuration;
-use defib_formats::yaml::{YamlErrors, suggest_or_list};
-use defib_presentation::report::{COLUMNS, wrap};
+use defib_formats::yaml::{YamlErrors, suggest_or_list_candidates};
+use defib_presentation::report::{TERMINAL_COLUMNS, wrap_words};
 use serde_json::{Value, json};
 
-use super::{CliExit, DEFAULT_CONFIG, OutputFormat, print_error, print_json, print_line};
-use crate::compose;
+use super::{CliExit, DEFAULT_CONFIG_FILE, OutputFormat, print_error, print_json, print_line};
+use crate::fleet_settings;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -75,14 +75,14 @@ pub(super) fn main(args: &PlaybookArgs, config: &Path) -> CliExit {
 
 /// Reads the configuration. `None` if the default file is absent; then only the built-in playbooks exist.
 fn read_optional_config(file: &Path) -> Result<Option<Config>, YamlErrors> {
-    if file == Path::new(DEFAULT_CONFIG) && !file.exists() {
+    if file == Path::new(DEFAULT_CONFIG_FILE) && !file.exists() {
         Ok(None)
     } else {
         defib_config::load_config(file).map(Some)
     }
 }
 
-fn load_config_and_playbooks(file: &Path) -> Result<(Option<Config>, Vec<PlaybookSource>), YamlErrors> {
+fn load_config_and_playbooks(file: &Path) -> Result<(Option<Config>, Vec<PlaybookWithSource>), YamlErrors> {
     let config = read_optional_config(file)?;
     let dir = config.as_ref().and_then(|config| config.playbooks_dir.as_deref());
     let sources = load_sources(dir.as_slice())?;
@@ -90,12 +90,12 @@ fn load_config_and_playbooks(file: &Path) -> Result<(Option<Config>, Vec<Playboo
 }
 
 /// Loads the built-in playbooks and those at `paths`. Warns about skipped files.
-fn load_sources(paths: &[&Path]) -> Result<Vec<PlaybookSource>, YamlErrors> {
+fn load_sources(paths: &[&Path]) -> Result<Vec<PlaybookWithSource>, YamlErrors> {
     paths
         .iter()
         .filter_map(|path| playbook::skipped_files_warning(path))
         .for_each(|text| print_error(&format!("defib: {text}")));
-    playbook::load_sources(BUILTIN_PLAYBOOKS, paths)
+    playbook::load_playbooks_with_source(BUILTIN_PLAYBOOKS, paths)
 }
 
 fn lint(files: &[PathBuf], file: &Path) -> Result<CliExit, YamlErrors> {
@@ -107,23 +107,25 @@ fn lint(files: &[PathBuf], file: &Path) -> Result<CliExit, YamlErrors> {
     let sources = load_sources(&paths)?;
     let custom = sources.iter().filter(|source| !source.is_builtin()).count();
     let playbooks = to_playbooks(&sources);
-    let warnings =
-        playbooks.iter().filter_map(playbook::deprecation_warning).chain(compose::superseded_warnings(&playbooks));
+    let warnings = playbooks
+        .iter()
+        .filter_map(playbook::deprecation_warning)
+        .chain(fleet_settings::superseded_playbook_warnings(&playbooks));
     warnings.for_each(|text| print_error(&format!("defib: {text}")));
     print_line(&format!("all playbooks are valid ({custom} custom, {} built-in)", sources.len() - custom));
     Ok(CliExit::Success)
 }
 
-fn to_playbooks(sources: &[PlaybookSource]) -> Vec<Playbook> {
+fn to_playbooks(sources: &[PlaybookWithSource]) -> Vec<Playbook> {
     sources.iter().map(|source| source.playbook.clone()).collect()
 }
 
-fn show_playbook(name: &str, sources: &[PlaybookSource]) -> CliExit {
+fn show_playbook(name: &str, sources: &[PlaybookWithSource]) -> CliExit {
     let Some(source) = sources.iter().find(|source| source.playbook.name == name) else {
         let names: Vec<&str> = sources.iter().map(|source| source.playbook.name.as_str()).collect();
         print_error(&format!(
             "defib: playbook {name} not found; {}",
-            suggest_or_list(name, &names, "the available playbooks are")
+            suggest_or_list_candidates(name, &names, "the available playbooks are")
         ));
         return CliExit::UsageError;
     };
@@ -133,51 +135,51 @@ fn show_playbook(name: &str, sources: &[PlaybookSource]) -> CliExit {
         _ => "",
     };
     let proof = format!("Proof: {}{copy_note}.", source.playbook.proof);
-    wrap(&proof, 0, COLUMNS - 2).iter().for_each(|line| print_line(&format!("# {line}")));
+    wrap_words(&proof, 0, TERMINAL_COLUMNS - 2).iter().for_each(|line| print_line(&format!("# {line}")));
     print_line("#");
-    print_line(source.playbook.source.trim_end());
+    print_line(source.playbook.source_yaml.trim_end());
     CliExit::Success
 }
 
-fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[PlaybookSource]) -> CliExit {
+fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[PlaybookWithSource]) -> CliExit {
     let playbooks = to_playbooks(sources);
     let allowed_clusters = |playbook: &Playbook| -> Vec<&str> {
         let clusters = config.map(|config| config.clusters.as_slice()).unwrap_or_default();
         let allows_playbook = |cluster: &&ClusterConfig| {
-            compose::allowed_playbooks(cluster, &playbooks).any(|allowed| allowed.name == playbook.name)
+            fleet_settings::allowed_playbooks(cluster, &playbooks).any(|allowed| allowed.name == playbook.name)
         };
         clusters.iter().filter(allows_playbook).map(|cluster| cluster.name.as_str()).collect()
     };
     if output == OutputFormat::Json {
-        let to_json = |source: &PlaybookSource| -> Value {
+        let to_json = |source: &PlaybookWithSource| -> Value {
             let playbook = &source.playbook;
             json!({
                 "name": playbook.name,
                 "file": source.file,
-                "finding": playbook.trigger.finding.name,
-                "for_ms": u64::try_from(playbook.trigger.open_for.as_millis()).unwrap_or(u64::MAX),
-                "class": playbook.class().to_string(),
+                "finding": playbook.trigger.rule.name,
+                "for_ms": u64::try_from(playbook.trigger.min_open_duration.as_millis()).unwrap_or(u64::MAX),
+                "class": playbook.action_class().to_string(),
                 "steps": playbook.steps.iter().map(ToString::to_string).collect::<Vec<_>>(),
-                "on_failure": playbook.on_failure,
+                "on_failure": playbook.next_playbook_on_failure,
                 // The old name of `on-failure`, for programs that still read it.
-                "otherwise": playbook.on_failure,
+                "otherwise": playbook.next_playbook_on_failure,
                 "proof": playbook.proof.to_string(),
-                "unproven": !playbook.proof.is_sufficient(),
+                "unproven": !playbook.proof.is_sufficient_to_arm(),
                 "armed": allowed_clusters(playbook),
             })
         };
         return print_json(&json!({ "playbooks": sources.iter().map(to_json).collect::<Vec<_>>() }));
     }
-    let print_row = |text: String| wrap(&text, 13, COLUMNS).iter().for_each(|line| print_line(line));
+    let print_row = |text: String| wrap_words(&text, 13, TERMINAL_COLUMNS).iter().for_each(|line| print_line(line));
     for source in sources {
         let playbook = &source.playbook;
         let steps: Vec<String> = playbook.steps.iter().map(ToString::to_string).collect();
         let when = &playbook.trigger;
-        let class = playbook.class();
+        let class = playbook.action_class();
         print_line(&format!("{} ({class})", playbook.name));
-        print_row(format!("  trigger    {} for {}", when.finding.name, HumanDuration(when.open_for)));
+        print_row(format!("  trigger    {} for {}", when.rule.name, HumanDuration(when.min_open_duration)));
         print_row(format!("  steps      {}", steps.join(", then ")));
-        print_row(format!("  on failure {}", playbook.on_failure.as_deref().unwrap_or("notify")));
+        print_row(format!("  on failure {}", playbook.next_playbook_on_failure.as_deref().unwrap_or("notify")));
         let allowed = allowed_clusters(playbook);
         let allowed = match (config, allowed.is_empty()) {
             (None, _) => "nowhere (no configuration found)".to_owned(),

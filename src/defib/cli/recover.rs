@@ -6,8 +6,8 @@
 //! shown again. See [`consent`] for the scope of a confirmation and [`workflow`] for the control flow.
 
 mod consent;
-mod follow;
-pub(super) mod plan;
+pub(super) mod plan_display;
+mod run_progress;
 mod workflow;
 
 use std::cell::Cell;
@@ -17,28 +17,32 @@ use std::time::Duration;
 use defib_config::{ClusterConfig, Config};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
-use defib_formats::yaml::suggest_or_list;
+use defib_formats::yaml::suggest_or_list_candidates;
 use defib_journal::{JournalError, NewRecord, RecordBody};
 use defib_presentation::api;
 use defib_presentation::api::{
-    CONFIG_MISMATCH_HINT, ClusterStateJson, CommandRequest, OfferedPlanJson, UnblockCategory,
+    CONFIG_MISMATCH_HINT, ClusterStateJson, OfferedPlanJson, OperatorCommandRequest, UnblockCategory,
 };
 use defib_presentation::report::status_screen;
-use plan::PlanFilter;
+use plan_display::PlanFilter;
 use serde::Serialize;
 
-use super::call::{DaemonClient, DaemonClientError, report_unreachable};
+use super::daemon_client::{DaemonClient, DaemonClientError, report_daemon_unreachable};
 use super::{
-    CliExit, OutputFormat, build_runtime, print_error, print_error_chain, print_json, print_styled, print_wrapped,
-    reject_rehearsal, require_node, select_cluster, self_invocation,
+    CliExit, OutputFormat, build_tokio_runtime, defib_command_prefix, print_error, print_error_chain, print_json,
+    print_styled_line, print_wrapped, reject_rehearsal_journal, require_configured_node, select_cluster,
 };
 use crate::daemon::{self, DaemonError};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const DAEMON_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Returns whether to wait for a blocker to clear. By default only time-based blockers qualify. With `--wait`, every
 /// blocker that clears without an operator does.
-fn is_worth_waiting_for(unblocked_by: UnblockCategory, wait_requested: bool) -> bool {
-    if wait_requested { unblocked_by != UnblockCategory::Operator } else { unblocked_by == UnblockCategory::Time }
+fn should_wait_for_blocker(unblocked_by: UnblockCategory, wait_requested: bool) -> bool {
+    if wait_requested {
+        unblocked_by != UnblockCategory::OperatorActs
+    } else {
+        unblocked_by == UnblockCategory::TimePasses
+    }
 }
 
 /// Without a daemon: the time by which most findings have opened. Later ones are unknown until they open.
@@ -111,7 +115,7 @@ pub(super) struct RecoverArgs {
 
 impl RecoverArgs {
     /// Returns whether the command continues after its first action. Scripts written for a single action get only one.
-    fn is_multi_step(&self) -> bool {
+    fn allows_follow_up_actions(&self) -> bool {
         self.until_well || !self.yes && self.output == OutputFormat::Text
     }
 }
@@ -145,16 +149,16 @@ struct RecoverResultJson {
 
 /// A result with its exit code.
 struct RecoverOutcome {
-    exit: CliExit,
-    result: &'static str,
-    text: String,
+    exit_code: CliExit,
+    result_keyword: &'static str,
+    message: String,
     /// The cluster after a run.
-    after: Option<Box<ClusterStateJson>>,
+    state_after_run: Option<Box<ClusterStateJson>>,
 }
 
 impl RecoverOutcome {
     fn new(exit: CliExit, result: &'static str, text: impl Into<String>) -> RecoverOutcome {
-        RecoverOutcome { exit, result, text: text.into(), after: None }
+        RecoverOutcome { exit_code: exit, result_keyword: result, message: text.into(), state_after_run: None }
     }
 }
 
@@ -167,20 +171,20 @@ pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) 
         return exit;
     }
     let cluster = cluster.name.clone();
-    let runtime = match build_runtime() {
+    let runtime = match build_tokio_runtime() {
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
     let client = DaemonClient::new(&config.journal_dir);
     let exit = runtime.block_on(async {
-        let command_prefix = self_invocation(&config);
+        let command_prefix = defib_command_prefix(&config);
         let session = RecoverSession::new(&args, &client, &cluster, false, &command_prefix);
         match session.check_daemon().await {
             Ok(()) => return session.run().await,
             Err(DaemonClientError::NotListening(_)) if defib_journal::writer_pid(&config.journal_dir).is_none() => {}
-            Err(error) => return report_unreachable(&error, &config),
+            Err(error) => return report_daemon_unreachable(&error, &config),
         }
-        if let Err(exit) = reject_rehearsal(&config) {
+        if let Err(exit) = reject_rehearsal_journal(&config) {
             return exit;
         }
         if let Some(exit) = recover_in_process(&args, &client, &cluster, config.clone(), playbooks).await {
@@ -189,7 +193,7 @@ pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) 
         // Another daemon has locked the journal in the meantime.
         match session.check_daemon().await {
             Ok(()) => session.run().await,
-            Err(error) => report_unreachable(&error, &config),
+            Err(error) => report_daemon_unreachable(&error, &config),
         }
     });
     // Do not wait for probes that still run.
@@ -209,11 +213,11 @@ fn validate_args(args: &RecoverArgs, cluster: &ClusterConfig, playbooks: &[Playb
     {
         return usage_error(format!(
             "playbook {name} not found; {}",
-            suggest_or_list(name, &names, "the available playbooks are")
+            suggest_or_list_candidates(name, &names, "the available playbooks are")
         ));
     }
     for name in [&args.node, &args.confirm].into_iter().flatten() {
-        require_node(name, cluster)?;
+        require_configured_node(name, cluster)?;
     }
     if args.dry_run || args.yes && (!args.pass_limits || args.confirm.is_some()) {
         return Ok(());
@@ -251,7 +255,7 @@ async fn recover_in_process(
     playbooks: Vec<Playbook>,
 ) -> Option<CliExit> {
     config.mode = OperatingMode::Observe;
-    let command_prefix = self_invocation(&config);
+    let command_prefix = defib_command_prefix(&config);
     let mut signals = match daemon::listen_for_signals() {
         Ok(signals) => signals,
         Err(error) => {
@@ -260,7 +264,7 @@ async fn recover_in_process(
         }
     };
     let (stop_tx, stop_rx) = tokio::sync::mpsc::channel(1);
-    let daemon_loop = daemon::run_in_process(config, cluster, playbooks, print_shutdown_progress, stop_rx);
+    let daemon_loop = daemon::run_for_recover_command(config, cluster, playbooks, print_shutdown_progress, stop_rx);
     tokio::pin!(daemon_loop);
     let session = RecoverSession::new(args, client, cluster, true, &command_prefix);
     let recovery = async {
@@ -287,7 +291,7 @@ async fn recover_in_process(
         () = forward_signals => daemon_loop.await,
     };
     match loop_result {
-        Ok(()) if interrupted && session.run_requested.get() => {
+        Ok(()) if interrupted && session.has_requested_run.get() => {
             print_error(
                 "defib: interrupted before the action was verified; run `defib check` to see the cluster state",
             );
@@ -312,10 +316,10 @@ fn print_shutdown_progress(record: &NewRecord) {
 fn exit_for_loop_result(result: Result<(), DaemonError>) -> Option<CliExit> {
     match result {
         Ok(()) => Some(CliExit::Unknown),
-        Err(DaemonError::Journal(JournalError::Locked { .. })) => None,
+        Err(DaemonError::OpenJournal(JournalError::Locked { .. })) => None,
         Err(error) => {
             print_error_chain(&error);
-            let consequence = if let DaemonError::Journal(_) = error {
+            let consequence = if let DaemonError::OpenJournal(_) = error {
                 "no action can run without a journal"
             } else {
                 "nothing was done"
@@ -329,28 +333,28 @@ fn exit_for_loop_result(result: Result<(), DaemonError>) -> Option<CliExit> {
 /// One `recover` invocation against the process that runs the daemon loop.
 struct RecoverSession<'a> {
     args: &'a RecoverArgs,
-    client: &'a DaemonClient,
+    daemon_client: &'a DaemonClient,
     cluster: &'a str,
     /// The loop runs in this process, and has no earlier observations.
     in_process: bool,
     /// The command prefix for suggested `defib` invocations.
     command_prefix: &'a str,
     /// A run was requested, so only the loop knows the result.
-    run_requested: Cell<bool>,
+    has_requested_run: Cell<bool>,
 }
 
 /// The diagnosis and the plans.
 #[derive(Clone)]
-struct RecoveryOptions {
-    state: ClusterStateJson,
+struct DiagnosisWithPlans {
+    cluster_state: ClusterStateJson,
     plans: Vec<OfferedPlanJson>,
     /// Plans that no open finding calls for, and that the operator did not name.
     other_plans: Vec<OfferedPlanJson>,
 }
 
-impl RecoveryOptions {
-    fn with_plans(self, (plans, other_plans): (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>)) -> RecoveryOptions {
-        RecoveryOptions { plans, other_plans, ..self }
+impl DiagnosisWithPlans {
+    fn with_plans(self, (plans, other_plans): (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>)) -> DiagnosisWithPlans {
+        DiagnosisWithPlans { plans, other_plans, ..self }
     }
 }
 
@@ -362,61 +366,74 @@ impl<'a> RecoverSession<'a> {
         in_process: bool,
         command_prefix: &'a str,
     ) -> RecoverSession<'a> {
-        RecoverSession { args, client, cluster, in_process, command_prefix, run_requested: Cell::new(false) }
+        RecoverSession {
+            args,
+            daemon_client: client,
+            cluster,
+            in_process,
+            command_prefix,
+            has_requested_run: Cell::new(false),
+        }
     }
 
     /// Checks that a daemon answers and watches the cluster.
     async fn check_daemon(&self) -> Result<(), DaemonClientError> {
-        self.fetch_state().await.map(drop)
+        self.fetch_cluster_state().await.map(drop)
     }
 
     /// Returns the diagnosis and the plans, once the cluster has been evaluated.
-    async fn diagnose(&self) -> Result<RecoveryOptions, DaemonClientError> {
+    async fn wait_for_diagnosis(&self) -> Result<DiagnosisWithPlans, DaemonClientError> {
         let started = tokio::time::Instant::now();
         let wait = self.args.wait.unwrap_or(Duration::from_secs(if self.in_process { 45 } else { 0 }));
         let mut last_message = String::new();
         loop {
-            match self.fetch_options().await {
+            match self.fetch_diagnosis_with_plans().await {
                 Ok(options) => {
                     let elapsed = started.elapsed();
                     let evaluated = !self.in_process || elapsed >= WARMUP_TIME;
                     let wait_requested = self.args.wait.is_some();
                     let may_unblock = |plan: &OfferedPlanJson| {
-                        plan.blockers.iter().all(|blocker| is_worth_waiting_for(blocker.unblocked_by, wait_requested))
+                        plan.blockers
+                            .iter()
+                            .all(|blocker| should_wait_for_blocker(blocker.unblock_category, wait_requested))
                     };
-                    let ready = options.plans.iter().any(|plan| plan.would_run);
+                    let ready = options.plans.iter().any(|plan| plan.is_runnable);
                     let worth_waiting = options.plans.iter().any(may_unblock) && elapsed < wait;
-                    let no_data = self.in_process && options.state.is_inconclusive() && elapsed < EVALUATION_TIMEOUT;
+                    let no_data =
+                        self.in_process && options.cluster_state.is_inconclusive() && elapsed < EVALUATION_TIMEOUT;
                     if evaluated && (ready || !worth_waiting && !no_data) {
                         return Ok(options);
                     }
-                    self.print_progress(&mut last_message, plan::progress_message(&options.plans, evaluated));
+                    self.print_progress_if_changed(
+                        &mut last_message,
+                        plan_display::progress_message(&options.plans, evaluated),
+                    );
                 }
                 // The loop has just started, and does not listen yet.
                 Err(DaemonClientError::NotListening(_))
                     if self.in_process && started.elapsed() < EVALUATION_TIMEOUT => {}
                 Err(error) => return Err(error),
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(DAEMON_POLL_INTERVAL).await;
         }
     }
 
-    fn print_progress(&self, last_message: &mut String, text: String) {
+    fn print_progress_if_changed(&self, last_message: &mut String, text: String) {
         if *last_message != text && self.args.output == OutputFormat::Text {
             print_error(&format!("… {text}"));
         }
         *last_message = text;
     }
 
-    async fn fetch_options(&self) -> Result<RecoveryOptions, DaemonClientError> {
-        let state = self.fetch_state().await?;
-        let answer = self.client.preview(&self.build_request(None, true)).await?;
-        let (plans, other_plans) = self.split_plans(answer.plans);
-        Ok(RecoveryOptions { state, plans, other_plans })
+    async fn fetch_diagnosis_with_plans(&self) -> Result<DiagnosisWithPlans, DaemonClientError> {
+        let state = self.fetch_cluster_state().await?;
+        let answer = self.daemon_client.preview_plans(&self.build_recover_request(None, true)).await?;
+        let (plans, other_plans) = self.partition_matching_plans(answer.plans);
+        Ok(DiagnosisWithPlans { cluster_state: state, plans, other_plans })
     }
 
-    async fn fetch_state(&self) -> Result<ClusterStateJson, DaemonClientError> {
-        let states: Vec<ClusterStateJson> = self.client.get(&format!("status?cluster={}", self.cluster)).await?;
+    async fn fetch_cluster_state(&self) -> Result<ClusterStateJson, DaemonClientError> {
+        let states: Vec<ClusterStateJson> = self.daemon_client.get(&format!("status?cluster={}", self.cluster)).await?;
         let not_watched = || {
             DaemonClientError::Refused(format!(
                 "{} is not monitored by this daemon; {CONFIG_MISMATCH_HINT}",
@@ -428,40 +445,46 @@ impl<'a> RecoverSession<'a> {
 
     /// Splits plans into those that match the arguments and the rest. Without arguments, a plan matches if an open
     /// finding calls for it.
-    fn split_plans(&self, plans: Vec<OfferedPlanJson>) -> (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>) {
+    fn partition_matching_plans(&self, plans: Vec<OfferedPlanJson>) -> (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>) {
         let args = self.args;
-        PlanFilter { playbook: args.playbook.as_deref(), node: args.node.as_deref(), all: args.all }.split(plans)
+        PlanFilter { playbook: args.playbook.as_deref(), node: args.node.as_deref(), include_unneeded: args.all }
+            .partition_detailed_plans(plans)
     }
 
-    fn build_request(&self, plan: Option<&OfferedPlanJson>, preview: bool) -> CommandRequest {
-        CommandRequest {
+    fn build_recover_request(&self, plan: Option<&OfferedPlanJson>, preview: bool) -> OperatorCommandRequest {
+        OperatorCommandRequest {
             cluster: Some(self.cluster.to_owned()),
             playbook: plan.map(|plan| plan.playbook.clone()).or_else(|| self.args.playbook.clone()),
             node: plan.map(|plan| plan.node.clone()).or_else(|| self.args.node.clone()),
-            plan: plan.map(|plan| plan.fingerprint.clone()),
-            waive_for: self.args.waive_for,
-            pass_limits: self.args.pass_limits,
-            preview,
-            ..CommandRequest::default()
+            plan_fingerprint: plan.map(|plan| plan.fingerprint.clone()),
+            skip_trigger_wait: self.args.waive_for,
+            ignore_limits: self.args.pass_limits,
+            is_preview: preview,
+            ..OperatorCommandRequest::default()
         }
     }
 
     /// Prints the cluster state and the plan. With `changed`, prints only the changed plan.
-    fn print_plan(&self, options: &RecoveryOptions, chosen: Option<&OfferedPlanJson>, changed: bool) {
+    fn print_plan(&self, options: &DiagnosisWithPlans, chosen: Option<&OfferedPlanJson>, changed: bool) {
         if self.args.output != OutputFormat::Text {
             return;
         }
         if changed {
-            print_styled("The plan has changed:");
+            print_styled_line("The plan has changed:");
         } else {
-            let mut state = options.state.clone();
+            let mut state = options.cluster_state.clone();
             // The plan follows, so drop next steps that suggest this command.
             state.headline.next_steps.retain(|step| !step.starts_with(api::RECOVER_STEP_PREFIX));
             // The plan also shows what defib would do or is waiting for.
-            let idle = self.in_process || state.run.is_none() && state.harm.is_none();
-            status_screen::render_header(&state, &plan::daemon_notices(&state), self.command_prefix, idle)
-                .iter()
-                .for_each(|line| print_styled(line));
+            let idle = self.in_process || state.active_run.is_none() && state.harmful_repair.is_none();
+            status_screen::render_status_header(
+                &state,
+                &plan_display::daemon_notices(&state),
+                self.command_prefix,
+                idle,
+            )
+            .iter()
+            .for_each(|line| print_styled_line(line));
         }
         let has_filter = self.args.playbook.is_some() || self.args.node.is_some();
         let detailed: Vec<_> = match chosen {
@@ -469,21 +492,25 @@ impl<'a> RecoverSession<'a> {
             None if has_filter && !self.args.all => options.plans.iter().collect(),
             None => Vec::new(),
         };
-        print_wrapped(detailed.iter().flat_map(|plan| plan::render_plan(plan)));
+        print_wrapped(detailed.iter().flat_map(|plan| plan_display::render_plan(plan)));
         let mut shown = detailed.len();
         if chosen.is_none() && detailed.is_empty() {
-            shown = options.plans.iter().filter(|plan| plan::is_relevant(plan)).count();
-            print_wrapped(plan::render_blocked(&options.plans).into_iter());
+            shown = options.plans.iter().filter(|plan| plan_display::would_help_if_unblocked(plan)).count();
+            print_wrapped(plan_display::render_blocked_plans(&options.plans).into_iter());
         }
         if self.args.all {
-            print_wrapped(plan::render_all_plans(options.plans.iter().chain(&options.other_plans)).into_iter());
+            print_wrapped(
+                plan_display::render_plan_summaries(options.plans.iter().chain(&options.other_plans)).into_iter(),
+            );
         } else if self.args.dry_run {
-            print_wrapped(plan::hidden_plans_note(options.plans.len() + options.other_plans.len() - shown).into_iter());
+            print_wrapped(
+                plan_display::hidden_plans_note(options.plans.len() + options.other_plans.len() - shown).into_iter(),
+            );
         }
     }
 
     /// Reports that the daemon has exited or does not respond.
-    fn report_lost_daemon(&self, error: &DaemonClientError) -> CliExit {
+    fn report_daemon_unreachable(&self, error: &DaemonClientError) -> CliExit {
         print_error(&format!("defib: {error}"));
         CliExit::Unknown
     }
@@ -492,7 +519,7 @@ impl<'a> RecoverSession<'a> {
     fn print_outcome(
         &self,
         outcome: RecoverOutcome,
-        options: &RecoveryOptions,
+        options: &DiagnosisWithPlans,
         plan: Option<OfferedPlanJson>,
         runs: Vec<String>,
     ) -> CliExit {
@@ -501,29 +528,34 @@ impl<'a> RecoverSession<'a> {
             let json = RecoverResultJson {
                 version: api::API_VERSION,
                 cluster: self.cluster.to_owned(),
-                model: options.state.simulated,
-                result: outcome.result,
-                text: outcome.text,
-                state: options.state.headline.state,
-                sentence: options.state.headline.sentence.clone(),
-                verdict: options.state.verdict.clone(),
-                root: options.state.root.clone(),
+                model: options.cluster_state.simulated,
+                result: outcome.result_keyword,
+                text: outcome.message,
+                state: options.cluster_state.headline.health_level,
+                sentence: options.cluster_state.headline.state_description.clone(),
+                verdict: options.cluster_state.legacy_verdict.clone(),
+                root: options.cluster_state.root_cause.clone(),
                 plan,
                 plans: options.plans.iter().chain(other_plans).cloned().collect(),
                 run: runs.last().cloned(),
                 runs,
-                after: outcome.after.map(|after| after.headline),
+                after: outcome.state_after_run.map(|after| after.headline),
             };
-            return print_json(&json).max(outcome.exit);
+            return print_json(&json).max(outcome.exit_code);
         }
-        print_wrapped(std::iter::once(format!("{}: {}", self.cluster, outcome.text)));
-        if let Some(after) = &outcome.after {
-            print_styled("");
-            status_screen::render_header(after, &plan::daemon_notices(after), self.command_prefix, self.in_process)
-                .iter()
-                .for_each(|line| print_styled(line));
+        print_wrapped(std::iter::once(format!("{}: {}", self.cluster, outcome.message)));
+        if let Some(after) = &outcome.state_after_run {
+            print_styled_line("");
+            status_screen::render_status_header(
+                after,
+                &plan_display::daemon_notices(after),
+                self.command_prefix,
+                self.in_process,
+            )
+            .iter()
+            .for_each(|line| print_styled_line(line));
         }
-        outcome.exit
+        outcome.exit_code
     }
 }
 
@@ -538,10 +570,10 @@ mod tests {
     #[test]
     fn wait_flag_covers_all_blockers_that_need_no_operator() {
         let waits_for =
-            |condition: UnblockCondition, wait_requested| is_worth_waiting_for((&condition).into(), wait_requested);
+            |condition: UnblockCondition, wait_requested| should_wait_for_blocker((&condition).into(), wait_requested);
         assert!(
-            waits_for(UnblockCondition::At(MonotonicTime(5_000)), false)
-                && waits_for(UnblockCondition::At(MonotonicTime(5_000)), true)
+            waits_for(UnblockCondition::AtTime(MonotonicTime(5_000)), false)
+                && waits_for(UnblockCondition::AtTime(MonotonicTime(5_000)), true)
         );
         for automatic in [
             UnblockCondition::FindingCloses("etcd-quorum-lost"),
@@ -554,8 +586,8 @@ mod tests {
         }
         for manual in [
             UnblockCondition::OperatorChange,
-            UnblockCondition::Approval,
-            UnblockCondition::Ack,
+            UnblockCondition::OperatorApproval,
+            UnblockCondition::OperatorAck,
             UnblockCondition::ProbeConfigured(ProbeKind::Vip),
         ] {
             assert!(!waits_for(manual.clone(), true) && !waits_for(manual, false));

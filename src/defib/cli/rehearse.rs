@@ -4,14 +4,14 @@
 //! `explain` on its journal and `replay` on its recordings. Commands that would probe or act on a cluster refuse and
 //! say why. Nothing here can reach a real cluster.
 
-mod list;
+mod story_list;
 mod verdict;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use defib_config::{ReceiverConfig, playbook};
+use defib_config::{NotificationReceiverConfig, playbook};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
 use defib_engine::safety::proof::PlaybookProof;
@@ -19,8 +19,8 @@ use defib_engine::time::UnixMs;
 use defib_formats::yaml::did_you_mean;
 use defib_journal::RecordBody;
 use defib_presentation::report::timeline::{TimelineBuilder, TimelineEntry};
-use defib_presentation::report::{COLUMNS, line, with_invocation, wrap};
-use defib_simulator::observer::ModelEvent;
+use defib_presentation::report::{TERMINAL_COLUMNS, record_line, substitute_cli_invocation, wrap_words};
+use defib_simulator::model_events::ModelEvent;
 use defib_simulator::scenario::Scenario;
 use defib_simulator::{scenario, world};
 use defib_system::private_files;
@@ -28,12 +28,12 @@ use serde_json::json;
 use verdict::RehearsalVerdict;
 
 use super::{
-    CliExit, OutputFormat, build_runtime, init_logging, print_error, print_error_chain, print_json, print_styled,
-    shell_quote,
+    CliExit, OutputFormat, build_tokio_runtime, init_logging, print_error, print_error_chain, print_json,
+    print_styled_line, shell_quote,
 };
 use crate::daemon::rehearsal::{self, RehearsalConfig, RehearsalEvent, RehearsalResult};
 use crate::wording::pluralize;
-use crate::{compose, file_checks};
+use crate::{config_file_checks, fleet_settings};
 
 /// Default wall-clock duration of a rehearsal.
 const DEFAULT_DURATION_SECS: f64 = 10.0;
@@ -148,11 +148,11 @@ fn parse_speed(text: &str) -> Result<RehearsalSpeed, String> {
 
 pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
     if args.list {
-        return list::main(args.output);
+        return story_list::main(args.output);
     }
     let name = &args.story;
-    let Some(story) = scenario::find(name) else {
-        let names: Vec<String> = scenario::all().into_iter().map(|story| story.name).collect();
+    let Some(story) = scenario::find_scenario(name) else {
+        let names: Vec<String> = scenario::all_scenarios().into_iter().map(|story| story.name).collect();
         let hint = did_you_mean(name, names.iter().map(String::as_str));
         let hint = hint.unwrap_or_else(|| "run `defib rehearse --list` to see all scenarios".to_owned());
         print_error(&format!("defib: scenario {name} not found; {hint}"));
@@ -168,7 +168,7 @@ pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
     if let Some(text) = args.playbooks.as_deref().and_then(playbook::skipped_files_warning) {
         print_error(&format!("defib: {text}"));
     }
-    compose::superseded_warnings(&playbooks).for_each(|text| print_error(&format!("defib: {text}")));
+    fleet_settings::superseded_playbook_warnings(&playbooks).for_each(|text| print_error(&format!("defib: {text}")));
     if let Some(address) = args.listen
         && !address.ip().is_loopback()
     {
@@ -182,8 +182,9 @@ pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
             return CliExit::UsageError;
         }
     };
-    let is_allowed =
-        |candidate: &&Playbook| !candidate.is_manual_only() && playbook::superseded_by(&playbooks, candidate).is_none();
+    let is_allowed = |candidate: &&Playbook| {
+        !candidate.is_manual_only() && playbook::find_superseding_playbook(&playbooks, candidate).is_none()
+    };
     let allowed: Vec<_> = playbooks.iter().filter(is_allowed).map(|playbook| playbook.name.clone()).collect();
     let dir = match RehearsalDir::create(args, &allowed) {
         Ok(dir) => dir,
@@ -198,18 +199,18 @@ pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
     };
     let mut settings = world::model_settings(3, args.mode.into(), playbooks);
     settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(|name| allowed.contains(name)));
-    if story.on_hypervisor.is_some() {
+    if story.colocated_node_count.is_some() {
         world::enable_hypervisor_probes(&mut settings);
     }
     let rehearsal = RehearsalConfig {
-        settings,
-        journal: dir.path.clone(),
-        listen,
-        speed: speed_factor(args.speed, &story, !notify.is_empty()),
-        seed: args.seed,
-        keep: args.keep,
-        notify,
-        story,
+        engine_settings: settings,
+        journal_dir: dir.path.clone(),
+        dashboard_address: listen,
+        speed_factor: speed_factor(args.speed, &story, !notify.is_empty()),
+        random_seed: args.seed,
+        keep_running: args.keep,
+        notification_receivers: notify,
+        scenario: story,
     };
     run_rehearsal(args, &rehearsal, &dir)
 }
@@ -227,7 +228,7 @@ fn speed_factor(speed: Option<RehearsalSpeed>, story: &Scenario, notifies: bool)
 }
 
 /// Returns the receivers for `--notify`. Excludes heartbeats and Alertmanager, which are for real clusters.
-fn notify_receivers(args: &RehearseArgs, file: &Path) -> Result<Vec<ReceiverConfig>, String> {
+fn notify_receivers(args: &RehearseArgs, file: &Path) -> Result<Vec<NotificationReceiverConfig>, String> {
     if !args.notify {
         return Ok(Vec::new());
     }
@@ -244,9 +245,10 @@ fn notify_receivers(args: &RehearseArgs, file: &Path) -> Result<Vec<ReceiverConf
         );
     }
     let config = defib_config::load_config_without_clusters(file).map_err(|problems| problems.to_string())?;
-    let receivers: Vec<ReceiverConfig> = config.receivers.iter().filter_map(ReceiverConfig::for_rehearsal).collect();
+    let receivers: Vec<NotificationReceiverConfig> =
+        config.notification_receivers.iter().filter_map(NotificationReceiverConfig::for_rehearsal).collect();
     for receiver in &receivers {
-        if let Some(fault) = file_checks::check_receiver(&config, receiver).into_iter().next() {
+        if let Some(fault) = config_file_checks::check_receiver_files(&config, receiver).into_iter().next() {
             return Err(fault.to_string());
         }
     }
@@ -261,7 +263,8 @@ fn notify_receivers(args: &RehearseArgs, file: &Path) -> Result<Vec<ReceiverConf
 
 fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> CliExit {
     init_logging("warn");
-    let harmless = rehearsal.settings.playbooks.iter().filter(|playbook| playbook.proof == PlaybookProof::Harmless);
+    let harmless =
+        rehearsal.engine_settings.playbooks.iter().filter(|playbook| playbook.proof == PlaybookProof::Harmless);
     let harmless = harmless.map(|playbook| playbook.name.clone()).collect();
     let mut printer = RehearsalPrinter {
         is_text: args.output == OutputFormat::Text,
@@ -274,16 +277,16 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
     for line in render_header(rehearsal, dir) {
         printer.print_raw(&line);
     }
-    let runtime = match build_runtime() {
+    let runtime = match build_tokio_runtime() {
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
     let result = runtime.block_on(rehearsal::run_rehearsal(rehearsal.clone(), |at, event| match event {
-        RehearsalEvent::Listening(address) => {
+        RehearsalEvent::DashboardListening(address) => {
             printer.print_raw(&format!("Simulation dashboard: http://{address}/\n"));
         }
         RehearsalEvent::Finished(played) => printer.verdict = Some(printer.finish(rehearsal, played, dir)),
-        RehearsalEvent::Proposed(run) => printer.pending_proposal = Some(run.to_owned()),
+        RehearsalEvent::RunProposed(run) => printer.pending_proposal = Some(run.to_owned()),
         event => printer.handle_event(at, event),
     }));
     runtime.shutdown_timeout(std::time::Duration::from_millis(100));
@@ -295,13 +298,13 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
     let keeps_journal = args.journal.is_some();
     if keeps_journal && args.output == OutputFormat::Text {
         let config = shell_quote(&dir.config_path());
-        print_styled(&format!("\nNEXT   defib --config {config} report"));
-        print_styled(&format!("       defib --config {config} history"));
+        print_styled_line(&format!("\nNEXT   defib --config {config} report"));
+        print_styled_line(&format!("       defib --config {config} history"));
     }
     if args.output == OutputFormat::Json {
         let mut value = json!({
-            "version": defib_presentation::api::API_VERSION, "model": true, "story": rehearsal.story.name, "seed": rehearsal.seed,
-            "mode": rehearsal.settings.mode.to_string(), "lines": printer.lines, "verdict": verdict,
+            "version": defib_presentation::api::API_VERSION, "model": true, "story": rehearsal.scenario.name, "seed": rehearsal.random_seed,
+            "mode": rehearsal.engine_settings.mode.to_string(), "lines": printer.lines, "verdict": verdict,
         });
         if keeps_journal && let Some(fields) = value.as_object_mut() {
             fields.insert("journal".to_owned(), json!(dir.path.display().to_string()));
@@ -313,8 +316,8 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
 
 fn evaluate_rehearsal(rehearsal: &RehearsalConfig, played: &RehearsalResult) -> RehearsalVerdict {
     // The baseline is the same story and seed without actions. The difference is the effect of defib.
-    let baseline = rehearsal::simulate_baseline(&rehearsal.story, rehearsal.seed);
-    RehearsalVerdict::new(&rehearsal.story, rehearsal.settings.mode, played, &baseline)
+    let baseline = rehearsal::simulate_without_defib(&rehearsal.scenario, rehearsal.random_seed);
+    RehearsalVerdict::new(&rehearsal.scenario, rehearsal.engine_settings.mode, played, &baseline)
 }
 
 /// Prints the rehearsal as it happens, and collects the lines for the JSON.
@@ -333,8 +336,8 @@ struct RehearsalPrinter {
 impl RehearsalPrinter {
     /// Handles one event: as a narrative timeline for text output, line by line for JSON and `--all`.
     fn handle_event(&mut self, at: UnixMs, event: RehearsalEvent<'_>) {
-        if let RehearsalEvent::Record(record) = event
-            && let RecordBody::Announced(announcement) = &record.body
+        if let RehearsalEvent::RecordWritten(record) = event
+            && let RecordBody::RunAnnounced(announcement) = &record.body
             && self.is_text
             && self.pending_proposal.take_if(|run| *run == announcement.run).is_some()
         {
@@ -348,29 +351,37 @@ impl RehearsalPrinter {
             && let Some(timeline) = &mut self.timeline
         {
             match event {
-                RehearsalEvent::Cue(cue) => timeline.on_cue(at, cue.injects, &cue.text),
-                RehearsalEvent::ModelChange(ModelEvent::Service(node)) => timeline.on_vip_service(at, node.as_deref()),
-                RehearsalEvent::ModelChange(ModelEvent::Quorum(leader)) => timeline.on_quorum(at, leader.as_deref()),
-                RehearsalEvent::ModelChange(ModelEvent::BackOff(node, wait)) => timeline.on_backoff(at, node, *wait),
-                RehearsalEvent::Record(record) => timeline.record(record),
-                RehearsalEvent::Action(_)
-                | RehearsalEvent::Listening(_)
-                | RehearsalEvent::Proposed(_)
+                RehearsalEvent::ScenarioEventApplied(cue) => {
+                    timeline.on_scenario_event(at, cue.injects_faults, &cue.text)
+                }
+                RehearsalEvent::ModelChanged(ModelEvent::VipServiceChanged(node)) => {
+                    timeline.on_vip_service_change(at, node.as_deref())
+                }
+                RehearsalEvent::ModelChanged(ModelEvent::QuorumChanged(leader)) => {
+                    timeline.on_quorum_change(at, leader.as_deref())
+                }
+                RehearsalEvent::ModelChanged(ModelEvent::ApiserverBackOff(node, wait)) => {
+                    timeline.on_apiserver_backoff(at, node, *wait)
+                }
+                RehearsalEvent::RecordWritten(record) => timeline.apply_new_record(record),
+                RehearsalEvent::DefibActed(_)
+                | RehearsalEvent::DashboardListening(_)
+                | RehearsalEvent::RunProposed(_)
                 | RehearsalEvent::Finished(_) => {}
             }
-            let ready = timeline.drain_settled(at);
+            let ready = timeline.drain_finished_entries(at);
             return ready.iter().for_each(|entry| print_timeline_entry(entry, &self.command_prefix));
         }
         match event {
-            RehearsalEvent::Cue(cue) => self.emit_line(at, "model", &cue.to_string()),
-            RehearsalEvent::Action(text) => self.emit_line(at, "model", text),
-            RehearsalEvent::ModelChange(change) => self.emit_line(at, "model", &change.to_string()),
-            RehearsalEvent::Record(record) => {
-                if let Some(line) = line::from_body(&record.body) {
+            RehearsalEvent::ScenarioEventApplied(cue) => self.emit_line(at, "model", &cue.to_string()),
+            RehearsalEvent::DefibActed(text) => self.emit_line(at, "model", text),
+            RehearsalEvent::ModelChanged(change) => self.emit_line(at, "model", &change.to_string()),
+            RehearsalEvent::RecordWritten(record) => {
+                if let Some(line) = record_line::render_record_line(&record.body) {
                     self.emit_line(UnixMs(record.at_ms), "defib", &line.to_string());
                 }
             }
-            RehearsalEvent::Listening(_) | RehearsalEvent::Proposed(_) | RehearsalEvent::Finished(_) => {}
+            RehearsalEvent::DashboardListening(_) | RehearsalEvent::RunProposed(_) | RehearsalEvent::Finished(_) => {}
         }
     }
 
@@ -383,8 +394,8 @@ impl RehearsalPrinter {
         }
         let line =
             format!("{}  defib    {proposal} needs approval. Run this in a second terminal:", format_elapsed(at));
-        wrap(&line, TEXT_INDENT, COLUMNS).iter().for_each(|line| print_styled(line));
-        print_styled(&format!("\n       {} approve {run}\n", self.command_prefix));
+        wrap_words(&line, TEXT_INDENT, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
+        print_styled_line(&format!("\n       {} approve {run}\n", self.command_prefix));
     }
 
     /// Prints the verdict and, with `--keep`, the commands to inspect the running rehearsal.
@@ -399,14 +410,14 @@ impl RehearsalPrinter {
             && let Some(timeline) = &mut self.timeline
         {
             timeline.drain_all().iter().for_each(|entry| print_timeline_entry(entry, &self.command_prefix));
-            let hidden = pluralize(timeline.omitted, "minor event");
+            let hidden = pluralize(timeline.omitted_event_count, "minor event");
             self.print_raw(&format!("{:>9}  ({hidden} hidden; use --all to show everything)", ""));
         }
         // A finished simulation takes no commands, and its directory may be gone. Show the steps for a real cluster.
-        for line in verdict.render(if rehearsal.keep { &self.command_prefix } else { "defib" }) {
+        for line in verdict.render(if rehearsal.keep_running { &self.command_prefix } else { "defib" }) {
             self.print_raw(&line);
         }
-        if rehearsal.keep {
+        if rehearsal.keep_running {
             let config = shell_quote(&dir.config_path());
             self.print_raw("\nThe simulation continues in real time until you press Ctrl-C. Try:");
             self.print_raw(&format!("  defib --config {config} top"));
@@ -418,7 +429,7 @@ impl RehearsalPrinter {
 
     fn print_raw(&self, line: &str) {
         if self.is_text {
-            print_styled(line);
+            print_styled_line(line);
         }
     }
 
@@ -426,9 +437,9 @@ impl RehearsalPrinter {
         if self.is_text {
             let actor = if source == "model" { "cluster" } else { source };
             let line = format!("{}  {actor:<7}  {text}", format_elapsed(at));
-            wrap(&line, TEXT_INDENT, COLUMNS).iter().for_each(|line| print_styled(line));
+            wrap_words(&line, TEXT_INDENT, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
         } else if self.lines.len() < MAX_JSON_LINES {
-            let since = rehearsal::since_first_cue(at);
+            let since = rehearsal::since_first_scenario_event(at);
             let after_ms = since.map(|since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
             self.lines.push(json!({"after_ms": after_ms, "who": source, "text": text}));
         }
@@ -436,14 +447,18 @@ impl RehearsalPrinter {
 }
 
 fn print_timeline_entry(entry: &TimelineEntry, command_prefix: &str) {
-    let line =
-        format!("{}  {:<7}  {}", format_elapsed(entry.at), entry.actor, with_invocation(&entry.text, command_prefix));
-    wrap(&line, TEXT_INDENT, COLUMNS).iter().for_each(|line| print_styled(line));
+    let line = format!(
+        "{}  {:<7}  {}",
+        format_elapsed(entry.at),
+        entry.actor,
+        substitute_cli_invocation(&entry.text, command_prefix)
+    );
+    wrap_words(&line, TEXT_INDENT, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
 }
 
 /// Formats the time since the first fault.
 fn format_elapsed(at: UnixMs) -> String {
-    let elapsed = match rehearsal::since_first_cue(at) {
+    let elapsed = match rehearsal::since_first_scenario_event(at) {
         Some(since) => format!("{:.1} s", since.as_secs_f64()),
         None => "-".to_owned(),
     };
@@ -451,10 +466,10 @@ fn format_elapsed(at: UnixMs) -> String {
 }
 
 fn render_header(rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> Vec<String> {
-    let Scenario { name, description, .. } = &rehearsal.story;
-    let speed = rehearsal.speed.map_or("maximum speed".to_owned(), |speed| format!("{speed}x speed"));
-    let mode = rehearsal.settings.mode;
-    let seed = rehearsal.seed;
+    let Scenario { name, description, .. } = &rehearsal.scenario;
+    let speed = rehearsal.speed_factor.map_or("maximum speed".to_owned(), |speed| format!("{speed}x speed"));
+    let mode = rehearsal.engine_settings.mode;
+    let seed = rehearsal.random_seed;
     let paragraphs = [
         format!("SIMULATION  {name}: {description}."),
         "defib is running against a simulated three-node cluster, so no number is a real measurement. All playbooks \
@@ -463,7 +478,7 @@ fn render_header(rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> Vec<String>
     ];
     let mut lines = Vec::new();
     for paragraph in &paragraphs {
-        lines.extend(wrap(paragraph, 0, COLUMNS));
+        lines.extend(wrap_words(paragraph, 0, TERMINAL_COLUMNS));
         lines.push(String::new());
     }
     lines.push("To watch it live, run this in a second terminal:".to_owned());
@@ -471,7 +486,7 @@ fn render_header(rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> Vec<String>
     lines.push("To slow it down and keep the journal:".to_owned());
     lines.push(format!("  defib rehearse {name} --speed 10 --journal DIR\n"));
     lines.push(format!("Running in mode {mode} at {speed} (seed {seed})."));
-    if mode == OperatingMode::Ask && rehearsal.speed.is_some() {
+    if mode == OperatingMode::Ask && rehearsal.speed_factor.is_some() {
         lines.push("The simulation slows to real time while defib waits for your approval.".to_owned());
     }
     lines.push("The cluster starts healthy. Times are relative to the first fault.\n".to_owned());
@@ -534,7 +549,7 @@ fn render_config(args: &RehearseArgs, allowed: &[String]) -> Result<String, Stri
     let nodes: Vec<_> = (1..=3).map(|number| format!("{{ name: cp{number}, address: 192.0.2.{number} }}")).collect();
     text.push_str(&format!(
         "clusters:\n  - name: {}\n    vip: 192.0.2.100\n    arm-unproven: [{}]\n    nodes: [{}]\n",
-        world::CLUSTER,
+        world::MODEL_CLUSTER_NAME,
         allowed.join(", "),
         nodes.join(", ")
     ));

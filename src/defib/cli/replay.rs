@@ -14,11 +14,11 @@ use defib_engine::time::{ClockReading, HumanDuration};
 use defib_formats::yaml::did_you_mean;
 use defib_journal::recording::{RecordedIntent, Recording, RecordingHeader};
 use defib_presentation::api::SIMULATION_NOTICE;
-use defib_presentation::report::wrap;
+use defib_presentation::report::wrap_words;
 use defib_system::wall_clock;
 use serde_json::{Value, json};
 
-use super::{CliExit, OutputFormat, print_error, print_error_chain, print_json, print_line, print_sentence};
+use super::{CliExit, OutputFormat, print_error, print_error_chain, print_json, print_line, print_wrapped_text};
 use crate::daemon::replay::{self, DecisionDiff, ReplayDecision, ReplayResult};
 use crate::wording::pluralize;
 
@@ -96,7 +96,7 @@ pub(super) fn main(args: &ReplayArgs) -> CliExit {
     } else {
         print_replay(&recording, &changes, &played);
     }
-    if played.action_diff.is_some() { CliExit::Unhealthy } else { CliExit::Success }
+    if played.first_action_diff.is_some() { CliExit::Unhealthy } else { CliExit::Success }
 }
 
 /// Returns the recorded settings, the overridden settings, and a description of each change.
@@ -104,14 +104,15 @@ fn apply_overrides(
     args: &ReplayArgs,
     header: &RecordingHeader,
 ) -> Result<(FleetSettings, FleetSettings, Vec<String>), Vec<String>> {
-    let texts: Vec<(&str, &str)> = header.playbooks.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
-    let load = |dir| playbook::load_recorded(&texts, dir).map_err(|problems| vec![problems.to_string()]);
+    let texts: Vec<(&str, &str)> =
+        header.playbook_sources.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
+    let load = |dir| playbook::load_recorded_playbooks(&texts, dir).map_err(|problems| vec![problems.to_string()]);
     let recorded = load(None)?;
     let mut playbooks = load(args.playbooks.as_deref())?;
     let mut changes = describe_playbook_changes(header, &playbooks);
     let mut problems = Vec::new();
-    let mut thresholds = header.settings.cluster.thresholds.clone();
-    let mut disruptive = header.settings.disruptive;
+    let mut thresholds = header.settings.cluster.threshold_overrides.clone();
+    let mut disruptive = header.settings.disruption_limits;
     let allowed: BTreeSet<String> =
         header.settings.cluster.allowed_playbooks.iter().chain(&args.arm).cloned().collect();
     let existing_problems = lint_playbooks(&playbooks, &allowed, &thresholds);
@@ -141,10 +142,10 @@ fn apply_overrides(
     if !problems.is_empty() {
         return Err(problems);
     }
-    let mut settings = replay::recorded_settings(header, playbooks.clone());
+    let mut settings = replay::settings_from_recording(header, playbooks.clone());
     settings.disruption_limits = disruptive;
     for cluster in settings.clusters.values_mut() {
-        cluster.thresholds = thresholds.clone();
+        cluster.threshold_overrides = thresholds.clone();
     }
     if let Some(mode) = args.mode
         && mode != header.mode
@@ -156,16 +157,16 @@ fn apply_overrides(
     if let Some(text) = args.playbooks.as_deref().and_then(playbook::skipped_files_warning) {
         print_error(&format!("defib: {text}"));
     }
-    Ok((replay::recorded_settings(header, recorded), settings, changes))
+    Ok((replay::settings_from_recording(header, recorded), settings, changes))
 }
 
 /// Describes each playbook that is new, or differs from the recorded one.
 fn describe_playbook_changes(header: &RecordingHeader, playbooks: &[Playbook]) -> Vec<String> {
     let mut changes = Vec::new();
     for playbook in playbooks {
-        match header.playbooks.iter().find(|(name, _)| *name == playbook.name) {
+        match header.playbook_sources.iter().find(|(name, _)| *name == playbook.name) {
             None => changes.push(format!("playbook {} was added", playbook.name)),
-            Some((_, text)) if *text != playbook.source => {
+            Some((_, text)) if *text != playbook.source_yaml => {
                 changes.push(format!("playbook {} was modified", playbook.name));
             }
             Some(_) => {}
@@ -184,7 +185,7 @@ fn override_allowed_playbooks(args: &ReplayArgs, playbooks: &[Playbook], setting
             }
         }
         // As in the daemon, a custom playbook supersedes a built-in one for the same finding.
-        let is_superseded = |candidate: &&Playbook| playbook::superseded_by(playbooks, candidate).is_some();
+        let is_superseded = |candidate: &&Playbook| playbook::find_superseding_playbook(playbooks, candidate).is_some();
         for name in playbooks.iter().filter(is_superseded).map(|candidate| &candidate.name) {
             if args.playbooks.is_some() && cluster.allowed_playbooks.remove(name) {
                 changes.push(format!("{name} is superseded by a custom playbook"));
@@ -233,7 +234,7 @@ fn apply_assignment(
     let Some(playbook) = playbooks.iter_mut().find(|playbook| playbook.name == name) else {
         return Err(unknown_name_message(name, &names.iter().map(String::as_str).collect::<Vec<_>>()));
     };
-    playbook::override_setting(playbook, key, value).map_err(|problems| format!("defib: --set {problems}"))?;
+    playbook::override_playbook_setting(playbook, key, value).map_err(|problems| format!("defib: --set {problems}"))?;
     Ok(format!("{name}.{key} is {value}"))
 }
 
@@ -245,50 +246,50 @@ fn unknown_name_message(name: &str, names: &[&str]) -> String {
 
 fn print_replay(recording: &Recording, changes: &[String], played: &ReplayResult) {
     let header = &recording.header;
-    let time = |now: ClockReading| wall_clock::format_time(now.wall.0);
+    let time = |now: ClockReading| wall_clock::format_utc_time_of_day(now.wall.0);
     let nodes = pluralize(header.settings.cluster.nodes.len(), "node");
-    if header.model {
+    if header.simulated {
         print_line(SIMULATION_NOTICE);
     }
-    print_sentence(&format!(
+    print_wrapped_text(&format!(
         "{} in {} ({nodes}, mode {}), recorded by defib {}",
-        header.incident, header.cluster, header.mode, header.version
+        header.incident, header.cluster, header.mode, header.defib_version
     ));
-    let before = header.opened_at.mono.since(header.begins_at.mono);
-    print_sentence(&format!(
+    let before = header.incident_opened_at.monotonic.duration_since(header.first_turn_at.monotonic);
+    print_wrapped_text(&format!(
         "starts at {}, {} before the incident{}",
-        wall_clock::format_date_time(header.begins_at.wall.0),
+        wall_clock::format_utc_date_time(header.first_turn_at.wall.0),
         HumanDuration(before),
-        if header.from_start { " (at daemon startup)" } else { "" }
+        if header.begins_at_process_start { " (at daemon startup)" } else { "" }
     ));
     match changes {
-        [] => print_sentence("no settings changed"),
-        changes => changes.iter().for_each(|change| print_sentence(&format!("changed: {change}"))),
+        [] => print_wrapped_text("no settings changed"),
+        changes => changes.iter().for_each(|change| print_wrapped_text(&format!("changed: {change}"))),
     }
     if let Some(guard) = played.skipped_guard {
-        print_sentence(&format!(
+        print_wrapped_text(&format!(
             "this recording is from an older version of defib that collected less data, so the safety check {guard} \
              is skipped and the latest probe results before an action count as fresh"
         ));
     }
     for (at, action) in &played.matching_actions {
-        print_sentence(&format!("  {} {} (same as recorded)", time(*at), describe_action(action)));
+        print_wrapped_text(&format!("  {} {} (same as recorded)", time(*at), describe_action(action)));
     }
-    let length = played.until.mono.since(header.begins_at.mono);
-    if let Some(DecisionDiff { at, recorded: then, replayed: now }) = &played.action_diff {
-        print_sentence(&format!("  {} first difference", time(*at)));
+    let length = played.last_turn_at.monotonic.duration_since(header.first_turn_at.monotonic);
+    if let Some(DecisionDiff { diverged_at: at, recorded: then, replayed: now }) = &played.first_action_diff {
+        print_wrapped_text(&format!("  {} first difference", time(*at)));
         let sides = [("recorded", describe_decision(then)), ("replayed", describe_decision(now))];
         if terminal_columns() >= 2 * SIDE_WIDTH + 4 {
             render_side_by_side(&sides).iter().for_each(|line| print_line(line));
         } else {
-            render_stacked(&sides).iter().for_each(|line| print_sentence(line));
+            render_stacked(&sides).iter().for_each(|line| print_wrapped_text(line));
         }
-        print_sentence(&format!(
+        print_wrapped_text(&format!(
             "replayed {}; stopped here because the recorded probe results no longer apply",
             HumanDuration(length)
         ));
         if changes.is_empty() {
-            print_sentence(explain_unexpected_difference(header));
+            print_wrapped_text(explain_unexpected_difference(header));
         }
         return;
     }
@@ -297,20 +298,22 @@ fn print_replay(recording: &Recording, changes: &[String], played: &ReplayResult
         1 => "the only action matches the recording".to_owned(),
         count => format!("all {count} actions match the recording"),
     };
-    print_sentence(&format!("replayed {}; {summary}", HumanDuration(length)));
-    match &played.row_diff {
-        Some(row) => print_sentence(&format!("findings or blockers differ from {} onward", time(row.at))),
-        None => print_sentence(&format!("the journal matches row by row ({} compared)", played.matching_rows)),
+    print_wrapped_text(&format!("replayed {}; {summary}", HumanDuration(length)));
+    match &played.first_record_diff {
+        Some(row) => print_wrapped_text(&format!("findings or blockers differ from {} onward", time(row.diverged_at))),
+        None => {
+            print_wrapped_text(&format!("the journal matches row by row ({} compared)", played.matching_record_count))
+        }
     }
     match &recording.end_reason {
-        Some(reason) => print_sentence(&format!("end of recording: {reason}")),
-        None => print_sentence("the recording is incomplete; defib was terminated or its disk was full"),
+        Some(reason) => print_wrapped_text(&format!("end of recording: {reason}")),
+        None => print_wrapped_text("the recording is incomplete; defib was terminated or its disk was full"),
     }
 }
 
 /// Why an action can differ although no setting was changed.
 fn explain_unexpected_difference(header: &RecordingHeader) -> &'static str {
-    if header.from_start && !header.network_checks.is_empty() {
+    if header.begins_at_process_start && !header.network_check_addresses.is_empty() {
         "no settings were changed, so this version of defib decides differently than the version that made the \
          recording"
     } else {
@@ -326,7 +329,7 @@ fn describe_action(action: &RecordedIntent) -> String {
 /// Returns a decision's summary and one line per check.
 fn describe_decision(decision: &ReplayDecision) -> (String, Vec<String>) {
     match decision {
-        ReplayDecision::Act(action, passed) => {
+        ReplayDecision::Acted(action, passed) => {
             (describe_action(action), passed.iter().map(|(check, text)| format!("{check}: {text}")).collect())
         }
         ReplayDecision::Blocked(blockers) if blockers.is_empty() => {
@@ -353,8 +356,8 @@ fn render_stacked(sides: &DecisionPair) -> Vec<String> {
 
 fn render_side_by_side(sides: &DecisionPair) -> Vec<String> {
     let [left, right] = sides.each_ref().map(|(label, (summary, checks))| {
-        let first = wrap(&format!("{label:<9} {summary}"), 10, SIDE_WIDTH);
-        let rest = checks.iter().flat_map(|check| wrap(&format!("  {check}"), 4, SIDE_WIDTH));
+        let first = wrap_words(&format!("{label:<9} {summary}"), 10, SIDE_WIDTH);
+        let rest = checks.iter().flat_map(|check| wrap_words(&format!("  {check}"), 4, SIDE_WIDTH));
         first.into_iter().chain(rest).collect::<Vec<_>>()
     });
     let cell = |lines: &[String], index: usize| lines.get(index).cloned().unwrap_or_default();
@@ -371,7 +374,7 @@ fn replay_json(recording: &Recording, changes: &[String], played: &ReplayResult)
     let header = &recording.header;
     let act = |act: &RecordedIntent| json!({"run": act.run, "step": act.step, "playbook": act.playbook, "node": act.node, "action": act.action});
     let decision = |decision: &ReplayDecision| match decision {
-        ReplayDecision::Act(action, passed) => {
+        ReplayDecision::Acted(action, passed) => {
             let passed = passed.iter().map(|(check, text)| json!({"check": check, "text": text}));
             json!({"act": act(action), "passed": passed.collect::<Vec<_>>()})
         }
@@ -382,19 +385,19 @@ fn replay_json(recording: &Recording, changes: &[String], played: &ReplayResult)
         ReplayDecision::NoSuchPlaybook(playbook) => json!({"held": [], "no_playbook": playbook}),
     };
     json!({
-        "version": defib_presentation::api::API_VERSION, "model": header.model,
-        "cluster": header.cluster, "incident": header.incident, "program": header.version,
-        "mode": header.mode.to_string(), "from_start": header.from_start,
-        "begins_at_ms": header.begins_at.wall.0, "opened_at_ms": header.opened_at.wall.0, "until_ms": played.until.wall.0,
-        "ended": recording.end_reason, "turns": played.turns, "changes": changes,
+        "version": defib_presentation::api::API_VERSION, "model": header.simulated,
+        "cluster": header.cluster, "incident": header.incident, "program": header.defib_version,
+        "mode": header.mode.to_string(), "from_start": header.begins_at_process_start,
+        "begins_at_ms": header.first_turn_at.wall.0, "opened_at_ms": header.incident_opened_at.wall.0, "until_ms": played.last_turn_at.wall.0,
+        "ended": recording.end_reason, "turns": played.turn_count, "changes": changes,
         "guard_left_out": played.skipped_guard,
         "same": played.matching_actions.iter().map(|(at, action)| json!({"at_ms": at.wall.0, "act": act(action)})).collect::<Vec<_>>(),
-        "differs": played.action_diff.as_ref().map(|difference| json!({
-            "at_ms": difference.at.wall.0, "then": decision(&difference.recorded), "now": decision(&difference.replayed),
+        "differs": played.first_action_diff.as_ref().map(|difference| json!({
+            "at_ms": difference.diverged_at.wall.0, "then": decision(&difference.recorded), "now": decision(&difference.replayed),
         })),
-        "rows_same": played.matching_rows,
-        "row_differs": played.row_diff.as_ref().map(|row| json!({
-            "at_ms": row.at.wall.0,
+        "rows_same": played.matching_record_count,
+        "row_differs": played.first_record_diff.as_ref().map(|row| json!({
+            "at_ms": row.diverged_at.wall.0,
             "then": row.recorded, "now": row.replayed,
         })),
     })
@@ -417,7 +420,7 @@ mod tests {
             node: "cp1".to_owned(),
             action: "restart-service kubelet".to_owned(),
         };
-        let done = describe_decision(&ReplayDecision::Act(
+        let done = describe_decision(&ReplayDecision::Acted(
             action,
             vec![("authority".to_owned(), "mode act, armed".to_owned())],
         ));

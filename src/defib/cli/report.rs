@@ -8,12 +8,12 @@ use defib_engine::playbook::Playbook;
 use defib_engine::safety::proof::PlaybookProof;
 use defib_journal::{heartbeat, writer_pid};
 use defib_presentation::api::WatchedCluster;
-use defib_presentation::report::postmortem::{PostmortemInput, build_postmortem, log_statements, render_markdown};
+use defib_presentation::report::postmortem::{PostmortemInput, build_postmortem, node_log_statements, render_markdown};
 use defib_system::clock::Clock;
 
-use super::incident::{IncidentSelector, LoadedIncident};
-use super::{CliExit, OutputFormat, print_json, print_line, self_invocation};
-use crate::compose;
+use super::incident_lookup::{IncidentSelector, LoadedIncident};
+use super::{CliExit, OutputFormat, defib_command_prefix, print_json, print_line};
+use crate::fleet_settings;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -31,18 +31,18 @@ pub(super) struct ReportArgs {
 }
 
 pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -> CliExit {
-    let incident = match args.selector.load(config) {
+    let incident = match args.selector.load_incident(config) {
         Ok(incident) => incident,
         Err(exit) => return exit,
     };
     let cluster = config.clusters.iter().find(|entry| entry.name == incident.cluster);
     let multi_cluster = config.clusters.len() > 1;
     let watched = match cluster {
-        Some(cluster) => compose::cluster_info(cluster, multi_cluster),
+        Some(cluster) => fleet_settings::to_watched_cluster(cluster, multi_cluster),
         None => WatchedCluster { name: incident.cluster.clone(), ..WatchedCluster::default() },
     };
     // The simulated machines run Talos.
-    let platform = if incident.is_model { Platform::Talos } else { watched.platform };
+    let platform = if incident.is_simulated { Platform::Talos } else { watched.platform };
     let watched = WatchedCluster { platform, ..watched };
     let context = watched.text_context(config.mode);
     let harmless = playbooks
@@ -50,34 +50,34 @@ pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -
         .filter(|playbook| playbook.proof == PlaybookProof::Harmless)
         .map(|playbook| playbook.name.clone());
     let harmless: BTreeSet<String> = harmless.collect();
-    let daemon_running = !incident.is_model && writer_pid(&config.journal_dir).is_some();
+    let daemon_running = !incident.is_simulated && writer_pid(&config.journal_dir).is_some();
     let postmortem = build_postmortem(PostmortemInput {
         context,
         incident: &incident.id,
         rows: &incident.rows,
-        damaged: &incident.damaged.newest,
-        until_ms: journal_end_ms(&incident, daemon_running, config),
+        unreadable_seqs: &incident.unreadable_rows.newest_row_ids,
+        journal_end_ms: journal_end_ms(&incident, daemon_running, config),
         daemon_running,
-        simulated: incident.is_model,
-        has_network_checks: incident.is_model || !config.network_checks.is_empty(),
-        harmless_playbooks: &harmless,
+        simulated: incident.is_simulated,
+        has_network_checks: incident.is_simulated || !config.network_check_addresses.is_empty(),
+        read_only_playbooks: &harmless,
     });
     // This always exists: the incident was found through its own row.
     let Some(mut report) = postmortem else { return CliExit::Unknown };
-    report.node_logs = log_statements(&config.journal_dir, &report);
+    report.node_logs = node_log_statements(&config.journal_dir, &report);
     if args.output == OutputFormat::Json {
         return print_json(&report);
     }
-    render_markdown(&report, &self_invocation(config)).iter().for_each(|line| print_line(line));
+    render_markdown(&report, &defib_command_prefix(config)).iter().for_each(|line| print_line(line));
     CliExit::Success
 }
 
 /// Returns the last time that the journal covers, in Unix milliseconds. A simulation has its own clock.
 fn journal_end_ms(incident: &LoadedIncident, daemon_running: bool, config: &Config) -> i64 {
-    let last_ms = incident.rows.last().map_or(incident.opened_ms, |row| row.at_ms);
-    let alive_ms = match (daemon_running, incident.is_model) {
+    let last_ms = incident.rows.last().map_or(incident.opened_at_ms, |row| row.at_ms);
+    let alive_ms = match (daemon_running, incident.is_simulated) {
         (true, _) => Some(Clock::start().now().wall.0),
-        (false, false) => heartbeat::last_heartbeat_ms(&config.journal_dir),
+        (false, false) => heartbeat::last_heartbeat_at_ms(&config.journal_dir),
         (false, true) => None,
     };
     alive_ms.map_or(last_ms, |alive_ms| alive_ms.max(last_ms))

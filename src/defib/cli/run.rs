@@ -6,13 +6,13 @@ use defib_config::Config;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
 use defib_journal::{JournalError, NewRecord};
-use defib_presentation::report::line;
+use defib_presentation::report::record_line;
 use defib_system::wall_clock;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::{CliExit, build_runtime, credentials, init_logging, print_error, print_error_chain, print_line};
-use crate::compose;
+use super::{CliExit, build_tokio_runtime, credentials, init_logging, print_error, print_error_chain, print_line};
 use crate::daemon::{self, DaemonError, DaemonExit};
+use crate::fleet_settings;
 
 /// Warnings, and the state of each cluster whenever it changes.
 const DEFAULT_LOG_FILTER: &str = "warn,defib::state=info";
@@ -27,10 +27,10 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
     }
     init_logging(DEFAULT_LOG_FILTER);
     raise_open_file_limit();
-    for text in compose::config_warnings(&config, &playbooks) {
+    for text in fleet_settings::config_warnings(&config, &playbooks) {
         tracing::warn!("{text}");
     }
-    let runtime = match build_runtime() {
+    let runtime = match build_tokio_runtime() {
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
@@ -39,12 +39,12 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
         _ => None,
     };
     let print = move |record: &NewRecord| {
-        if let Some(line) = line::from_body(&record.body) {
+        if let Some(line) = record_line::render_record_line(&record.body) {
             // A reload may add other clusters.
             let show_cluster =
                 sole_cluster.is_none() || !record.cluster.is_empty() && sole_cluster.as_ref() != Some(&record.cluster);
             let cluster = if show_cluster { format!("{} ", record.cluster) } else { String::new() };
-            print_line(&format!("{} {cluster}{line}", wall_clock::format_time(record.at_ms)));
+            print_line(&format!("{} {cluster}{line}", wall_clock::format_utc_time_of_day(record.at_ms)));
         }
     };
     let result = runtime.block_on(daemon::run(config, playbooks, print));
@@ -56,7 +56,7 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
         Err(error) => {
             print_error_chain(&error);
             match error {
-                DaemonError::Journal(JournalError::Locked { .. }) => CliExit::Blocked,
+                DaemonError::OpenJournal(JournalError::Locked { .. }) => CliExit::Blocked,
                 _ => CliExit::UsageError,
             }
         }

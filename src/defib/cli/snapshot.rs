@@ -9,13 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_clusters::client::etcd::EtcdMemberClient;
-use defib_clusters::snapshot;
+use defib_clusters::etcd_snapshot;
 use defib_config::{ClusterConfig, Config};
 use defib_system::clock::Clock;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::tls::PemCredentialLoader;
 
-use super::{CliExit, build_runtime, print_error, print_error_chain, print_line, require_node, select_cluster};
+use super::{
+    CliExit, build_tokio_runtime, print_error, print_error_chain, print_line, require_configured_node, select_cluster,
+};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -48,11 +50,11 @@ pub(super) fn main(args: &SnapshotArgs, config: &Config) -> CliExit {
         Err(exit) => return exit,
     };
     if let Some(name) = args.node.as_deref()
-        && let Err(exit) = require_node(name, cluster)
+        && let Err(exit) = require_configured_node(name, cluster)
     {
         return exit;
     }
-    let Some(credential) = &cluster.etcd else {
+    let Some(credential) = &cluster.etcd_credential else {
         print_error(&format!(
             "defib: a snapshot requires an etcd client certificate; add the `etcd` key to cluster {}",
             cluster.name
@@ -60,7 +62,7 @@ pub(super) fn main(args: &SnapshotArgs, config: &Config) -> CliExit {
         return CliExit::UsageError;
     };
     let credential = Arc::new(CredentialCache::new(PemCredentialLoader::new(credential)));
-    match build_runtime() {
+    match build_tokio_runtime() {
         Ok(runtime) => runtime.block_on(take_snapshot(args, cluster, &credential)),
         Err(exit) => exit,
     }
@@ -77,7 +79,7 @@ async fn take_snapshot(args: &SnapshotArgs, cluster: &ClusterConfig, credential:
     }
     let statuses: Vec<_> = members.iter().map(|(_, _, status)| status).collect();
     let node_requested = args.node.is_some() && !members.is_empty();
-    let source = if node_requested { Some(0) } else { snapshot::select_source_member(&statuses) };
+    let source = if node_requested { Some(0) } else { etcd_snapshot::select_snapshot_member(&statuses) };
     let Some((name, member, status)) = source.map(|index| &members[index]) else {
         print_error(&format!("defib: no etcd member in {} can provide a snapshot", cluster.name));
         return CliExit::Unknown;
@@ -85,23 +87,23 @@ async fn take_snapshot(args: &SnapshotArgs, cluster: &ClusterConfig, credential:
     for member_error in &status.errors {
         print_error(&format!("defib: etcd on {name} reports an error ({member_error})"));
     }
-    if status.leader == 0 {
+    if status.leader_id == 0 {
         print_error(&format!("defib: etcd on {name} has no leader, so another member may have newer data"));
     }
     let file = args
         .file
         .clone()
-        .unwrap_or_else(|| snapshot::snapshot_file_name(&cluster.name, Clock::start().now().wall).into());
-    match snapshot::save_snapshot(member, &file).await {
+        .unwrap_or_else(|| etcd_snapshot::snapshot_file_name(&cluster.name, Clock::start().now().wall).into());
+    match etcd_snapshot::save_snapshot(member, &file).await {
         Ok(saved) => {
-            let bytes = saved.bytes;
+            let bytes = saved.size_bytes;
             let sha256 = saved.sha256;
             print_line(&format!("saved {} from {name} ({bytes} bytes, verified SHA-256 {sha256})", file.display()));
             CliExit::Success
         }
         Err(error) => {
             print_error_chain(&error);
-            if matches!(error, snapshot::SnapshotError::AlreadyExists(_)) {
+            if matches!(error, etcd_snapshot::SnapshotError::AlreadyExists(_)) {
                 CliExit::UsageError
             } else {
                 CliExit::Unknown

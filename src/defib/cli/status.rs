@@ -11,18 +11,20 @@ use defib_engine::interface::settings::OperatingMode;
 use defib_engine::platform::Platform;
 use defib_journal::{JournalReader, RecordRow, heartbeat};
 use defib_presentation::api::{ClusterStateJson, WatchedCluster};
-use defib_presentation::history::{ClusterHistory, JournalHistory, RecordStamp};
-use defib_presentation::report::{COLUMNS, line, status_screen, terminal_rows, wrap};
+use defib_presentation::history::{ClusterHistory, JournalHistory, RecordSeqAndTime};
+use defib_presentation::report::{TERMINAL_COLUMNS, count_terminal_rows, record_line, status_screen, wrap_words};
 use defib_system::clock::Clock;
 use defib_system::wall_clock;
 use serde_json::{Value, json};
 
-use super::call::{DaemonClient, DaemonClientError, is_port_in_use, no_journal_message, unwatched_cluster_lines};
-use super::{
-    CliExit, OutputFormat, build_runtime, output, print_error, print_json, print_line, print_styled, recover,
-    report_journal_error, self_invocation,
+use super::daemon_client::{
+    DaemonClient, DaemonClientError, is_dashboard_port_in_use, unlocked_journal_message, unwatched_cluster_lines,
 };
-use crate::compose;
+use super::{
+    CliExit, OutputFormat, build_tokio_runtime, defib_command_prefix, output, print_error, print_json, print_line,
+    print_styled_line, recover, report_journal_error,
+};
+use crate::fleet_settings;
 
 /// With more records than this since the daemon started, only the latest changes are shown.
 const MAX_RECORDS: usize = 20_000;
@@ -65,7 +67,7 @@ pub(super) fn main(args: &StatusArgs, config: &Config) -> CliExit {
         } else if shown.as_ref() != Some(&key) {
             let print_time = || {
                 if args.output == OutputFormat::Text {
-                    print_line(&format!("--- {}", wall_clock::format_date_time(Clock::start().now().wall.0)));
+                    print_line(&format!("--- {}", wall_clock::format_utc_date_time(Clock::start().now().wall.0)));
                 }
             };
             exit = print_status(args, config, response, print_time);
@@ -79,11 +81,20 @@ pub(super) fn main(args: &StatusArgs, config: &Config) -> CliExit {
 /// Returns the fields that make a response count as changed. Excludes metrics and durations, which change constantly.
 fn change_key(response: &LiveStatus) -> Option<Vec<Value>> {
     let key_for = |state: &ClusterStateJson| {
-        let findings: Vec<_> = state.findings.iter().map(|finding| &finding.key).collect();
-        let proposed = state.proposal.as_ref().map(|proposal| &proposal.run);
-        let route = state.route.direct;
-        let ClusterStateJson { cluster, headline, mode, root, run, harm, pauses, .. } = state;
-        json!([cluster, headline.state, mode, root, findings, run, proposed, harm, pauses, route])
+        let findings: Vec<_> = state.open_findings.iter().map(|finding| &finding.key).collect();
+        let proposed = state.proposed_run.as_ref().map(|proposal| &proposal.run);
+        let route = state.api_route.bypasses_vip;
+        let ClusterStateJson {
+            cluster,
+            headline,
+            mode,
+            root_cause: root,
+            active_run: run,
+            harmful_repair: harm,
+            pauses,
+            ..
+        } = state;
+        json!([cluster, headline.health_level, mode, root, findings, run, proposed, harm, pauses, route])
     };
     let Some(Ok(states)) = response else { return None };
     Some(states.iter().map(key_for).collect())
@@ -117,8 +128,8 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
         None => Vec::new(),
     };
     // The journal proves neither current health nor a current outage, so only live responses decide the exit code.
-    let levels = live.iter().flatten().map(|state| state.headline.state);
-    let exit = CliExit::from_levels(levels, !unwatched.is_empty(), args.strict);
+    let levels = live.iter().flatten().map(|state| state.headline.health_level);
+    let exit = CliExit::from_health_levels(levels, !unwatched.is_empty(), args.strict);
     if args.output == OutputFormat::Json {
         let document = status_json(&history, &rows, holder, live.as_deref());
         if !args.watch {
@@ -128,11 +139,11 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
         return exit;
     }
     // An idle daemon writes no row for days, but its heartbeat is recent.
-    let last_ms = rows.first().map(|row| row.at_ms).max(heartbeat::last_heartbeat_ms(&config.journal_dir));
+    let last_ms = rows.first().map(|row| row.at_ms).max(heartbeat::last_heartbeat_at_ms(&config.journal_dir));
     let now_ms = Clock::start().now().wall.0;
-    let command_prefix = self_invocation(config);
+    let command_prefix = defib_command_prefix(config);
     if let Some(states) = live {
-        render_status(states, unwatched, &history, &command_prefix).iter().for_each(|line| print_styled(line));
+        render_status(states, unwatched, &history, &command_prefix).iter().for_each(|line| print_styled_line(line));
         return exit;
     }
     let warning = match holder {
@@ -142,14 +153,20 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
         Some(pid) => unresponsive_line(pid, last_ms, now_ms),
         // The times in the journal are the model's, so no age is shown.
         None if history.simulated => "? The rehearsal has ended. Showing its final state.".to_owned(),
-        None if is_port_in_use(config) => format!("? This data may be stale: {}", no_journal_message(config)),
+        None if is_dashboard_port_in_use(config) => {
+            format!("? This data may be stale: {}", unlocked_journal_message(config))
+        }
         None => not_running_line(last_ms, now_ms),
     };
-    let watched: Vec<_> =
-        config.clusters.iter().map(|cluster| compose::cluster_info(cluster, config.clusters.len() > 1)).collect();
-    let states = states_from_journal(&history, watched, !config.network_checks.is_empty(), last_ms.unwrap_or(now_ms));
+    let watched: Vec<_> = config
+        .clusters
+        .iter()
+        .map(|cluster| fleet_settings::to_watched_cluster(cluster, config.clusters.len() > 1))
+        .collect();
+    let states =
+        states_from_journal(&history, watched, !config.network_check_addresses.is_empty(), last_ms.unwrap_or(now_ms));
     let surrounding = (vec![warning], vec![format!("MORE  {command_prefix} history")]);
-    render_clusters(states, surrounding, &history, &command_prefix).iter().for_each(|line| print_styled(line));
+    render_clusters(states, surrounding, &history, &command_prefix).iter().for_each(|line| print_styled_line(line));
     exit
 }
 
@@ -180,7 +197,9 @@ fn states_from_journal(
     at_ms: i64,
 ) -> Vec<ClusterStateJson> {
     for (name, cluster) in &history.clusters {
-        let open = !cluster.findings.is_empty() || !cluster.harms.is_empty() || cluster.route.is_some();
+        let open = !cluster.open_finding_rows.is_empty()
+            || !cluster.unacknowledged_harmful_repairs.is_empty()
+            || cluster.vip_bypass_route.is_some();
         if open && watched.iter().all(|known| known.name != *name) {
             watched.push(WatchedCluster { name: name.clone(), ..WatchedCluster::default() });
         }
@@ -207,17 +226,18 @@ fn render_clusters(
     history: &JournalHistory,
     command_prefix: &str,
 ) -> Vec<String> {
-    let wrap_all = |lines: Vec<String>| lines.iter().flat_map(|line| wrap(line, 4, COLUMNS)).collect::<Vec<_>>();
+    let wrap_all =
+        |lines: Vec<String>| lines.iter().flat_map(|line| wrap_words(line, 4, TERMINAL_COLUMNS)).collect::<Vec<_>>();
     let before = wrap_all(before);
     let after = wrap_all(after);
     let last = wrap_all(last_action_line(history).into_iter().collect());
-    states.sort_by_key(|state| Reverse(state.headline.state.urgency()));
-    let room = TERMINAL_HEIGHT.saturating_sub(terminal_rows(&before) + terminal_rows(&after));
+    states.sort_by_key(|state| Reverse(state.headline.health_level.urgency_rank()));
+    let room = TERMINAL_HEIGHT.saturating_sub(count_terminal_rows(&before) + count_terminal_rows(&after));
     let render_cluster = |state: &ClusterStateJson| {
-        status_screen::render_status(state, &recover::plan::daemon_notices(state), command_prefix, room)
+        status_screen::render_status_screen(state, &recover::plan_display::daemon_notices(state), command_prefix, room)
     };
     let lines: Vec<String> = states.iter().flat_map(render_cluster).collect();
-    let last = if terminal_rows(&lines) + last.len() <= room || states.len() > 1 { last } else { Vec::new() };
+    let last = if count_terminal_rows(&lines) + last.len() <= room || states.len() > 1 { last } else { Vec::new() };
     [before, lines, last, after].concat()
 }
 
@@ -231,14 +251,14 @@ fn last_action_line(history: &JournalHistory) -> Option<String> {
     {
         format!("{} on {} succeeded", run.decision.1.playbook, run.decision.1.node)
     } else {
-        let line = line::from_body(body)?;
+        let line = record_line::render_record_line(body)?;
         format!("{} {}", line.label, line.text)
     };
-    Some(format!("LAST  {summary} ({})", wall_clock::format_date_time(row.at_ms)))
+    Some(format!("LAST  {summary} ({})", wall_clock::format_utc_date_time(row.at_ms)))
 }
 
 fn fetch_status(config: &Config) -> LiveStatus {
-    Some(build_runtime().ok()?.block_on(DaemonClient::new(&config.journal_dir).get("status")))
+    Some(build_tokio_runtime().ok()?.block_on(DaemonClient::new(&config.journal_dir).get("status")))
 }
 
 /// Returns the warning for an unlocked journal, with the age of the data. Times are Unix milliseconds; `last_ms` is
@@ -266,7 +286,7 @@ fn unresponsive_line(pid: u32, last_ms: Option<i64>, now_ms: i64) -> String {
 
 fn format_age(last_ms: i64, now_ms: i64) -> String {
     let age = Duration::from_secs(u64::try_from(now_ms.saturating_sub(last_ms) / 1000).unwrap_or(0));
-    format!("{} ({} ago)", wall_clock::format_date_time(last_ms), humantime::format_duration(age))
+    format!("{} ({} ago)", wall_clock::format_utc_date_time(last_ms), humantime::format_duration(age))
 }
 
 /// Builds the JSON document from the rows that still apply. `live` is `None` if the daemon does not respond.
@@ -277,12 +297,11 @@ fn status_json(
     live: Option<&[ClusterStateJson]>,
 ) -> Value {
     // A row is shown as it was written, with keys that this version does not know.
-    let written: BTreeMap<i64, &Value> = records.iter().map(|row| (row.seq, &row.json)).collect();
-    let rows = |select: fn(&ClusterHistory) -> Vec<RecordStamp>| {
+    let written: BTreeMap<i64, &Value> = records.iter().map(|row| (row.seq, &row.raw_body)).collect();
+    let rows = |select: fn(&ClusterHistory) -> Vec<RecordSeqAndTime>| {
         let selected =
             history.clusters.iter().flat_map(|(name, cluster)| select(cluster).into_iter().map(move |row| (name, row)));
-        let row_json =
-            |(name, row): (_, RecordStamp)| json!({"at_ms": row.at_ms, "cluster": name, "body": written.get(&row.seq)});
+        let row_json = |(name, row): (_, RecordSeqAndTime)| json!({"at_ms": row.at_ms, "cluster": name, "body": written.get(&row.seq)});
         selected.map(row_json).collect::<Vec<_>>()
     };
     json!({
@@ -290,11 +309,11 @@ fn status_json(
         "pid": holder,
         "mode": history.mode,
         "model": history.simulated,
-        "incidents": rows(|cluster| cluster.incidents.values().map(|(row, _)| *row).collect()),
-        "findings": rows(|cluster| cluster.findings.values().map(|(row, _)| *row).collect()),
-        "holds": rows(|cluster| cluster.blockers.values().map(|(row, _)| *row).collect()),
-        "routes": rows(|cluster| cluster.route.iter().map(|(row, _)| *row).collect()),
-        "harms": rows(|cluster| cluster.harms.values().map(|(row, _)| *row).collect()),
+        "incidents": rows(|cluster| cluster.open_incidents.values().map(|(row, _)| *row).collect()),
+        "findings": rows(|cluster| cluster.open_finding_rows.values().map(|(row, _)| *row).collect()),
+        "holds": rows(|cluster| cluster.active_blockers.values().map(|(row, _)| *row).collect()),
+        "routes": rows(|cluster| cluster.vip_bypass_route.iter().map(|(row, _)| *row).collect()),
+        "harms": rows(|cluster| cluster.unacknowledged_harmful_repairs.values().map(|(row, _)| *row).collect()),
         "clusters": live,
     })
 }
@@ -313,8 +332,13 @@ mod tests {
     fn rendered(rows: &[RecordRow], platform: Platform) -> String {
         let nodes = vec!["cp1".to_owned(), "cp2".to_owned()];
         let addresses = vec!["192.0.2.1".to_owned()];
-        let watched =
-            WatchedCluster { name: "prod".to_owned(), nodes, addresses, platform, ..WatchedCluster::default() };
+        let watched = WatchedCluster {
+            name: "prod".to_owned(),
+            nodes,
+            node_addresses: addresses,
+            platform,
+            ..WatchedCluster::default()
+        };
         let history = JournalHistory::from_rows(rows.iter().rev());
         let lines = render_clusters(
             states_from_journal(&history, vec![watched], false, 9),
@@ -423,7 +447,11 @@ mod tests {
         let harms = |rows: &[RecordRow]| {
             let history = JournalHistory::from_rows(rows.iter().rev());
             let harms_in = |name| {
-                history.cluster(name).harms.keys().map(move |[playbook, node]| format!("{name} {playbook} {node}"))
+                history
+                    .cluster(name)
+                    .unacknowledged_harmful_repairs
+                    .keys()
+                    .map(move |[playbook, node]| format!("{name} {playbook} {node}"))
             };
             Vec::from_iter(harms_in("a").chain(harms_in("b")))
         };

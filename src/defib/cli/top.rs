@@ -1,30 +1,31 @@
 //! `defib top`: a live terminal UI. It is read-only, and queries only the daemon's socket, never a cluster.
 //!
-//! [`watch`] stores the daemon's responses, [`screen`] renders them to lines, and [`terminal`] writes the changes.
+//! [`daemon_data`] stores the daemon's responses, [`screen`] renders them to lines, and [`terminal`] writes the
+//! changes.
 
-mod keys;
-mod nodes;
+mod daemon_data;
+mod key_bindings;
+mod node_view;
 mod overview;
 mod screen;
 mod terminal;
-mod watch;
 mod widgets;
 
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
+use daemon_data::TopDaemonData;
 use defib_config::Config;
 use defib_presentation::api::{ClusterStateJson, EventRecordJson};
-use keys::KeyAction;
+use key_bindings::KeyAction;
 use ratatui_core::terminal::Terminal;
 use screen::TopScreen;
 use terminal::{AnsiBackend, RawModeGuard};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
-use watch::TopState;
 
-use super::call::{DaemonClient, DaemonClientError};
-use super::{CliExit, build_runtime, output, print_error, require_cluster, self_invocation};
+use super::daemon_client::{DaemonClient, DaemonClientError};
+use super::{CliExit, build_tokio_runtime, defib_command_prefix, output, print_error, require_configured_cluster};
 use crate::daemon::listen_for_signals;
 
 /// Minimum interval between two requests.
@@ -48,11 +49,11 @@ pub(super) struct TopArgs {
 
 pub(super) fn main(args: &TopArgs, config: &Config) -> CliExit {
     if let Some(name) = args.cluster.as_deref()
-        && let Err(exit) = require_cluster(name, config)
+        && let Err(exit) = require_configured_cluster(name, config)
     {
         return exit;
     }
-    let command_prefix = self_invocation(config);
+    let command_prefix = defib_command_prefix(config);
     if !io::stdin().is_terminal() || !output::is_ansi_terminal() {
         print_error(&format!(
             "defib: top requires a terminal (use ssh -t over SSH). Without a terminal, run: {command_prefix} status \
@@ -60,7 +61,7 @@ pub(super) fn main(args: &TopArgs, config: &Config) -> CliExit {
         ));
         return CliExit::UsageError;
     }
-    let runtime = match build_runtime() {
+    let runtime = match build_tokio_runtime() {
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
@@ -79,12 +80,12 @@ async fn run_event_loop(mut screen: TopScreen, config: &Config) -> io::Result<()
     let mut shutdown = listen_for_signals().map_err(io::Error::other)?;
     let mut sigquit = signal(SignalKind::quit())?;
     let mut resized = signal(SignalKind::window_change())?;
-    let _raw_mode = RawModeGuard::acquire()?;
+    let _raw_mode = RawModeGuard::enable()?;
     let mut terminal = Terminal::new(AnsiBackend::new(output::uses_color()))?;
-    let mut keys = keys::spawn_key_reader();
-    let mut watch = TopState::default();
+    let mut keys = key_bindings::spawn_key_reader();
+    let mut watch = TopDaemonData::default();
     let (response_tx, mut responses) = mpsc::channel(1);
-    tokio::spawn(poll_daemon(DaemonClient::new(&config.journal_dir).quiet(), response_tx));
+    tokio::spawn(poll_daemon(DaemonClient::new(&config.journal_dir).without_slow_response_notice(), response_tx));
     // After a hangup, stdin is no longer a terminal. The key reader does not report that.
     while io::stdin().is_terminal() {
         terminal.draw(|frame| screen.draw(&watch, Instant::now(), frame.buffer_mut()))?;
@@ -93,13 +94,13 @@ async fn run_event_loop(mut screen: TopScreen, config: &Config) -> io::Result<()
             _ = sigquit.recv() => return Ok(()),
             key = keys.recv() => match key {
                 None | Some(KeyAction::Quit) => return Ok(()),
-                Some(KeyAction::Suspend) => terminal::suspend().and_then(|()| terminal.clear())?,
+                Some(KeyAction::Suspend) => terminal::suspend_to_shell().and_then(|()| terminal.clear())?,
                 Some(KeyAction::Redraw) => terminal.clear()?,
                 Some(key) => screen.handle_key(key, &watch),
             },
             Some(response) = responses.recv() => match response {
-                Ok((states, records)) => watch.update(states, &records, Instant::now()),
-                Err(error) => watch.set_failure(error_hint(&error, config)),
+                Ok((states, records)) => watch.apply_response(states, &records, Instant::now()),
+                Err(error) => watch.set_fetch_error(error_hint(&error, config)),
             },
             _ = resized.recv() => terminal.clear()?,
             () = tokio::time::sleep(REDRAW_INTERVAL) => {}
@@ -121,9 +122,9 @@ async fn poll_daemon(client: DaemonClient, response_tx: mpsc::Sender<DaemonUpdat
         if let Ok((states, records)) = &mut response {
             // A new process counts its records from the start.
             if let Some(first) = states.first()
-                && first.process != process
+                && first.process_id != process
             {
-                process.clone_from(&first.process);
+                process.clone_from(&first.process_id);
                 after = 0;
             }
             *records = client.get::<Vec<EventRecordJson>>(&format!("history?after={after}")).await.unwrap_or_default();
@@ -140,7 +141,7 @@ async fn poll_daemon(client: DaemonClient, response_tx: mpsc::Sender<DaemonUpdat
 /// Explains a failed request and suggests what to do.
 fn error_hint(error: &DaemonClientError, config: &Config) -> String {
     match error {
-        DaemonClientError::NotListening(_) if super::is_rehearsal(config) => {
+        DaemonClientError::NotListening(_) if super::has_rehearsal_journal(config) => {
             "The rehearsal has ended. Run `defib history` to see its events.".to_owned()
         }
         DaemonClientError::NotListening(_) if defib_journal::writer_pid(&config.journal_dir).is_none() => {

@@ -8,43 +8,43 @@ use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::time::ClockReading;
 use defib_formats::sanitize::format_error_chain;
-use defib_journal::body::StartBody;
+use defib_journal::body::ProcessStartBody;
 use defib_journal::recording::FlightRecorder;
 use defib_journal::{Journal, NewRecord, RecordBody};
-use defib_presentation::hub::{HubSettings, QueuedCommand, StatusHub};
+use defib_presentation::status_hub::{QueuedCommand, StatusHub, StatusHubSettings};
 use defib_presentation::web::WebListener;
 use defib_system::clock::Clock;
 use tokio::sync::mpsc;
 
-use super::constraints::ConstraintStore;
-use super::ports::DaemonPorts;
-use super::serve::{ServerThreads, start_servers};
-use super::{ClusterBackend, DaemonError, JOURNAL_ACK_CAPACITY};
-use crate::driver::EngineDriver;
+use super::constraints::ActionConstraintStore;
+use super::engine_ports::DaemonPorts;
+use super::servers::{ServerThreads, start_servers};
+use super::{ClusterBackend, DaemonError, JOURNAL_ACK_QUEUE_CAPACITY};
+use crate::engine_driver::EngineDriver;
 
 /// The inputs of [`AssembledDaemon::new`].
-pub(super) struct DaemonParts<'a> {
+pub(super) struct DaemonInputs<'a> {
     pub(super) clock: Clock,
     pub(super) settings: &'a FleetSettings,
-    pub(super) hub_settings: HubSettings,
+    pub(super) hub_settings: StatusHubSettings,
     /// The state that earlier processes left.
-    pub(super) constraints: ConstraintStore,
+    pub(super) constraints: ActionConstraintStore,
     /// The journal, or why there is none.
     pub(super) journal: Result<Arc<Journal>, String>,
     pub(super) journal_dir: &'a Path,
     /// The dashboard's listener, if there is one.
-    pub(super) listening: Option<WebListener>,
+    pub(super) dashboard_listener: Option<WebListener>,
     /// The printer thread's queue.
-    pub(super) print_tx: SyncSender<NewRecord>,
-    pub(super) start_record: StartBody,
+    pub(super) printer_tx: SyncSender<NewRecord>,
+    pub(super) start_record: ProcessStartBody,
 }
 
 pub(super) struct AssembledDaemon<O> {
-    pub(super) hub: Arc<StatusHub>,
+    pub(super) status_hub: Arc<StatusHub>,
     /// Operator commands.
-    pub(super) commands: mpsc::Receiver<QueuedCommand>,
-    pub(super) journal_acks: mpsc::Receiver<EngineEvent>,
-    pub(super) driver: EngineDriver<DaemonPorts<O>>,
+    pub(super) operator_command_rx: mpsc::Receiver<QueuedCommand>,
+    pub(super) journal_ack_rx: mpsc::Receiver<EngineEvent>,
+    pub(super) engine_driver: EngineDriver<DaemonPorts<O>>,
     /// When the engine started.
     pub(super) started_at: ClockReading,
     /// Dropping this stops the socket and HTTP servers.
@@ -58,18 +58,18 @@ impl<O: ClusterBackend> AssembledDaemon<O> {
     /// Fails if a component cannot start, before any cluster is probed. A rehearsal continues if its socket or listener
     /// fails.
     pub(super) fn new(
-        parts: DaemonParts<'_>,
+        parts: DaemonInputs<'_>,
         make_backend: impl FnOnce(&Arc<StatusHub>) -> Result<O, DaemonError>,
     ) -> Result<AssembledDaemon<O>, DaemonError> {
-        let DaemonParts {
+        let DaemonInputs {
             clock,
             settings,
             hub_settings,
             mut constraints,
             journal,
             journal_dir,
-            listening,
-            print_tx,
+            dashboard_listener: listening,
+            printer_tx: print_tx,
             start_record,
         } = parts;
         let simulated = hub_settings.simulated;
@@ -87,16 +87,23 @@ impl<O: ClusterBackend> AssembledDaemon<O> {
         };
         let backend = make_backend(&hub)?;
         let started_at = clock.now();
-        let saved = &constraints.state_at(started_at).clone();
+        let saved = &constraints.saved_state_at(started_at).clone();
         let recorder = if journal.is_ok() {
-            FlightRecorder::beside_journal(journal_dir, settings, saved, started_at, simulated)
+            FlightRecorder::start_beside_journal(journal_dir, settings, saved, started_at, simulated)
         } else {
             None
         };
-        let (ack_tx, journal_acks) = mpsc::channel(JOURNAL_ACK_CAPACITY);
+        let (ack_tx, journal_acks) = mpsc::channel(JOURNAL_ACK_QUEUE_CAPACITY);
         let ports = DaemonPorts::new((journal, ack_tx), backend, (Arc::clone(&hub), print_tx), recorder, constraints);
-        ports.log_lifecycle(RecordBody::Start(start_record), clock);
+        ports.write_lifecycle_record(RecordBody::ProcessStart(start_record), clock);
         let driver = EngineDriver::new(settings, saved, started_at, ports);
-        Ok(AssembledDaemon { hub, commands, journal_acks, driver, started_at, _servers: servers })
+        Ok(AssembledDaemon {
+            status_hub: hub,
+            operator_command_rx: commands,
+            journal_ack_rx: journal_acks,
+            engine_driver: driver,
+            started_at,
+            _servers: servers,
+        })
     }
 }

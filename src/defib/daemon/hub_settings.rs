@@ -3,50 +3,59 @@
 use defib_config::{ClusterConfig, Config};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::safety::proof::PlaybookProof;
-use defib_journal::body::StartBody;
+use defib_journal::body::ProcessStartBody;
 use defib_presentation::api::WatchedCluster;
-use defib_presentation::hub::HubSettings;
+use defib_presentation::status_hub::StatusHubSettings;
 
-use crate::compose;
+use crate::fleet_settings;
 use crate::wording::pluralize;
 
-pub(super) fn hub_settings(config: &Config, settings: &FleetSettings, without_journal: Option<String>) -> HubSettings {
+pub(super) fn status_hub_settings(
+    config: &Config,
+    settings: &FleetSettings,
+    without_journal: Option<String>,
+) -> StatusHubSettings {
     let allowed =
         |name: &str| settings.clusters.get(name).map(|cluster| cluster.allowed_playbooks.iter().cloned().collect());
     let describe = |cluster: &ClusterConfig| WatchedCluster {
         allowed_playbooks: allowed(&cluster.name).unwrap_or_default(),
-        ..compose::cluster_info(cluster, config.clusters.len() > 1)
+        ..fleet_settings::to_watched_cluster(cluster, config.clusters.len() > 1)
     };
     let watched = config.clusters.iter().map(describe).collect();
-    HubSettings { mode: config.mode, clusters: watched, without_journal, ..global_hub_settings(settings) }
+    StatusHubSettings {
+        mode: config.mode,
+        clusters: watched,
+        no_journal_reason: without_journal,
+        ..hub_settings_without_clusters(settings)
+    }
 }
 
-/// Like [`hub_settings`], without the clusters.
-pub(super) fn global_hub_settings(settings: &FleetSettings) -> HubSettings {
+/// Like [`status_hub_settings`], without the clusters.
+pub(super) fn hub_settings_without_clusters(settings: &FleetSettings) -> StatusHubSettings {
     let read_only = settings
         .playbooks
         .iter()
         .filter(|playbook| playbook.proof == PlaybookProof::Harmless)
         .map(|playbook| playbook.name.clone());
-    let has_network_checks = !settings.network_checks.is_empty();
-    HubSettings {
+    let has_network_checks = !settings.network_check_addresses.is_empty();
+    StatusHubSettings {
         mode: settings.mode,
         has_network_checks,
         read_only_playbooks: read_only.collect(),
-        ..HubSettings::default()
+        ..StatusHubSettings::default()
     }
 }
 
 /// The part of the `start` row that describes the program and its settings, without its clusters.
-pub(super) fn start_record(settings: &FleetSettings) -> StartBody {
-    StartBody {
+pub(super) fn start_record_body(settings: &FleetSettings) -> ProcessStartBody {
+    ProcessStartBody {
         pid: std::process::id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         mode: settings.mode.to_string(),
         allowed_playbooks: Some(
             settings.clusters.values().flat_map(|cluster| cluster.allowed_playbooks.iter().cloned()).collect(),
         ),
-        ..StartBody::default()
+        ..ProcessStartBody::default()
     }
 }
 

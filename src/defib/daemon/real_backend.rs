@@ -8,28 +8,28 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use defib_clusters::api_fallback::ApiFallbacks;
-use defib_clusters::clients::FleetClients;
 use defib_clusters::execute::{EVIDENCE_DIR, PendingTalosCalls, StepExecutor};
+use defib_clusters::fleet_clients::FleetClients;
 use defib_clusters::hypervisor::HypervisorDriver;
 use defib_clusters::observe;
 use defib_clusters::observe::ClusterObserver;
 use defib_config::{ClusterConfig, Config};
 use defib_engine::interface::event::{EngineEvent, StepPermit};
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
-use defib_engine::state::route::ApiRoute;
-use defib_presentation::hub::StatusHub;
+use defib_engine::state::api_route::ApiRoute;
+use defib_presentation::status_hub::StatusHub;
 use defib_system::awake_time;
 use defib_system::clock::Clock;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
-use super::thread::RuntimeThread;
-use super::{ClusterBackend, DaemonError, backup, self_monitor};
+use super::runtime_thread::RuntimeThread;
+use super::{ClusterBackend, DaemonError, scheduled_snapshots, self_monitor};
 
 /// Probe requests queued per observer.
 const PROBE_QUEUE_CAPACITY: usize = 256;
 
-pub(super) struct RealBackend {
+pub(super) struct RealClusterBackend {
     probes: ProbeSupervisor,
     executor: StepExecutor,
     pub(super) api_fallbacks: ApiFallbacks,
@@ -56,7 +56,7 @@ struct ProbeTasks {
     _tasks: JoinSet<()>,
 }
 
-impl RealBackend {
+impl RealClusterBackend {
     /// Starts the probes, and sends their results to the loop through `events`.
     pub(super) fn start(
         config: &Config,
@@ -64,15 +64,15 @@ impl RealBackend {
         events: mpsc::Sender<EngineEvent>,
         clock: Clock,
         snapshots: Option<Arc<StatusHub>>,
-    ) -> Result<RealBackend, DaemonError> {
-        let cluster_thread = RuntimeThread::start("clusters", async { match awake_time::run_heartbeat().await {} })
-            .map_err(DaemonError::ProbeThread)?;
+    ) -> Result<RealClusterBackend, DaemonError> {
+        let cluster_thread = RuntimeThread::start("clusters", async { match awake_time::run_awake_clock().await {} })
+            .map_err(DaemonError::SpawnProbeThread)?;
         let evidence = config.journal_dir.join(EVIDENCE_DIR);
         let executor = StepExecutor::new(Arc::new(FleetClients::new(&[])), clock, evidence, events.clone());
         {
-            let _guard = cluster_thread.enter();
+            let _guard = cluster_thread.enter_runtime();
             // Timer lag is measured on the thread that waits for the clusters' responses.
-            tokio::spawn(self_monitor::report_observer_health(config.journal_dir.clone(), clock, events.clone()));
+            tokio::spawn(self_monitor::report_own_health(config.journal_dir.clone(), clock, events.clone()));
         }
         let snapshots = snapshots.map(|hub| (hub, Arc::default()));
         let probes = ProbeSupervisor {
@@ -83,19 +83,19 @@ impl RealBackend {
             clock,
             snapshots,
         };
-        let mut backend = RealBackend { probes, executor, api_fallbacks, cluster_thread };
+        let mut backend = RealClusterBackend { probes, executor, api_fallbacks, cluster_thread };
         backend.reconfigure(config);
         Ok(backend)
     }
 
     /// Returns the actions whose responses must be awaited before exiting.
-    pub(super) fn in_flight(&self) -> &PendingTalosCalls {
-        self.executor.pending_calls()
+    pub(super) fn pending_talos_calls(&self) -> &PendingTalosCalls {
+        self.executor.pending_talos_calls()
     }
 
     /// Applies a new configuration. Unchanged probes keep running.
     pub(super) fn reconfigure(&mut self, config: &Config) {
-        let _guard = self.cluster_thread.enter();
+        let _guard = self.cluster_thread.enter_runtime();
         self.probes.stop_changed(config);
         self.probes.start_missing(config);
     }
@@ -107,10 +107,10 @@ impl ProbeSupervisor {
             |old: &ClusterConfig| config.clusters.iter().any(|new| new.name == old.name && new.has_same_probes(old));
         for (name, _) in self.clusters.extract_if(.., |_, (old, _)| !is_unchanged(old)) {
             for driver in self.hypervisors.values() {
-                driver.forget_cluster(&name);
+                driver.forget_cluster_vms(&name);
             }
         }
-        self.network_checks.take_if(|(addresses, _)| *addresses != config.network_checks);
+        self.network_checks.take_if(|(addresses, _)| *addresses != config.network_check_addresses);
         // A cluster's configuration includes its hypervisor, so a changed hypervisor has no cluster left.
         let in_use = || self.clusters.values().filter_map(|(cluster, _)| cluster.hypervisor.as_ref());
         self.hypervisors.retain(|name, _| in_use().any(|hypervisor| hypervisor.name == *name));
@@ -119,8 +119,8 @@ impl ProbeSupervisor {
     fn start_missing(&mut self, config: &Config) {
         let mut probe_offset = 0;
         if self.network_checks.is_none() {
-            let tasks = self.spawn_probes(&[], &config.network_checks, &mut probe_offset);
-            self.network_checks = Some((config.network_checks.clone(), tasks));
+            let tasks = self.spawn_probes(&[], &config.network_check_addresses, &mut probe_offset);
+            self.network_checks = Some((config.network_check_addresses.clone(), tasks));
         }
         for cluster in &config.clusters {
             if !self.clusters.contains_key(&cluster.name) {
@@ -139,17 +139,23 @@ impl ProbeSupervisor {
     ) -> ProbeTasks {
         let (probe_requests, request_rx) = mpsc::channel(PROBE_QUEUE_CAPACITY);
         let clients = Arc::new(FleetClients::with_shared_hypervisors(clusters, &mut self.hypervisors));
-        let observer = Arc::new(ClusterObserver::with_clients(Arc::clone(&clients), network_checks, self.clock));
+        let observer = Arc::new(ClusterObserver::with_shared_clients(Arc::clone(&clients), network_checks, self.clock));
         let mut tasks = JoinSet::new();
-        tasks.spawn(observe::scheduler::run_shared(
+        tasks.spawn(observe::scheduler::run_on_shared_thread(
             Arc::clone(&observer),
             request_rx,
             self.events.clone(),
             *probe_offset,
         ));
-        *probe_offset += observer.probe_requests().len();
+        *probe_offset += observer.configured_probes().len();
         if let Some(snapshots) = &self.snapshots {
-            backup::spawn_schedules(observer.snapshot_dirs(), &clients, snapshots, self.clock, &mut tasks);
+            scheduled_snapshots::spawn_snapshot_schedules(
+                observer.snapshot_dirs(),
+                &clients,
+                snapshots,
+                self.clock,
+                &mut tasks,
+            );
         }
         ProbeTasks { clients, probe_requests, _tasks: tasks }
     }
@@ -163,7 +169,7 @@ impl ProbeSupervisor {
     }
 }
 
-impl ClusterBackend for RealBackend {
+impl ClusterBackend for RealClusterBackend {
     fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind) {
         if let Some(tasks) = self.probes.tasks_for(target.cluster()) {
             // If the queue is full, the probe runs at its usual interval, or before the next action.
@@ -172,18 +178,18 @@ impl ClusterBackend for RealBackend {
     }
 
     fn start_step(&mut self, step: StepPermit, host_name: Option<&str>) {
-        let _guard = self.cluster_thread.enter();
+        let _guard = self.cluster_thread.enter_runtime();
         // Without clients the step fails, and says so.
         let Some(ProbeTasks { clients, .. }) = self.probes.tasks_for(Some(step.cluster())) else {
-            return self.executor.start(step);
+            return self.executor.spawn_step(step);
         };
-        if let Some(talos) = clients.talos(step.cluster(), step.node()) {
+        if let Some(talos) = clients.talos_client(step.cluster(), step.node()) {
             talos.set_recorded_hostname(host_name);
         }
-        self.executor.with_clients(Arc::clone(clients)).start(step);
+        self.executor.with_clients(Arc::clone(clients)).spawn_step(step);
     }
 
-    fn set_route(&mut self, cluster: &ClusterId, route: ApiRoute) {
+    fn set_api_route(&mut self, cluster: &ClusterId, route: ApiRoute) {
         self.api_fallbacks.set_route(cluster, route);
     }
 }
@@ -192,7 +198,7 @@ impl ClusterBackend for RealBackend {
 mod tests {
     use std::net::TcpListener;
 
-    use defib_config::ParsedConfig;
+    use defib_config::UnvalidatedConfig;
 
     use super::*;
 
@@ -210,7 +216,8 @@ mod tests {
         let cluster_a = cluster("a", 1, a);
         let cluster_b = cluster("b", 2, b);
         let first = format!("canaries: [\"127.0.0.3:{canary}\"]\nclusters:\n{cluster_a}{cluster_b}");
-        let config = |text: &str| ParsedConfig::new(&dir.path().join("defib.yaml"), text).finish().unwrap();
+        let config =
+            |text: &str| UnvalidatedConfig::new(&dir.path().join("defib.yaml"), text).into_validated().unwrap();
         for (from, to, unchanged) in [
             ("arm: []".to_owned(), "arm: [restart-kubelet]".to_owned(), [true, true, true]),
             (cluster_b, cluster("b", 2, other_b), [true, true, false]),
@@ -219,9 +226,10 @@ mod tests {
         ] {
             let (events, _incoming) = mpsc::channel(1);
             let mut backend =
-                RealBackend::start(&config(&first), ApiFallbacks::default(), events, Clock::start(), None).unwrap();
+                RealClusterBackend::start(&config(&first), ApiFallbacks::default(), events, Clock::start(), None)
+                    .unwrap();
             let owners = [None, Some("a".to_owned()), Some("b".to_owned())];
-            let sender = |backend: &RealBackend, index: usize| {
+            let sender = |backend: &RealClusterBackend, index: usize| {
                 backend.probes.tasks_for(owners[index].as_ref()).map(|tasks| tasks.probe_requests.clone())
             };
             let before = [0, 1, 2].map(|index| sender(&backend, index).unwrap());

@@ -3,8 +3,8 @@
 //!
 //! Virtual time jumps from event to event, but never faster than the chosen speed. It stops while the journal writes,
 //! so the same seed, story and settings give the same rehearsal on any disk. The rehearsal starts with
-//! [`QUIET_PERIOD`], an uneventful period that is played instantly, because a pod counts as settled only after five
-//! minutes.
+//! [`DELAY_BEFORE_FIRST_EVENT`], an uneventful period that is played instantly, because a pod counts as settled only
+//! after five minutes.
 //!
 //! Does not simulate API fallbacks, cached connections or timer lag.
 
@@ -16,41 +16,41 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
-use defib_config::ReceiverConfig;
+use defib_config::NotificationReceiverConfig;
 use defib_engine::action::ActionClass;
 use defib_engine::diagnosis;
 use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::event::{EngineEvent, ObserverHealth, StepPermit};
-use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, NodeName, ProbeKind, ProbeTarget};
 use defib_engine::platform::Platform;
-use defib_engine::state::route::ApiRoute;
+use defib_engine::state::api_route::ApiRoute;
 use defib_engine::time::{MonotonicTime, UnixMs};
-use defib_journal::body::StartBody;
-use defib_journal::{Journal, NewRecord, machines};
+use defib_journal::body::ProcessStartBody;
+use defib_journal::{Journal, NewRecord, vm_metrics};
 use defib_presentation::api::{ClusterHeadline, WatchedCluster};
-use defib_presentation::hub::{HubSettings, QueuedCommand};
+use defib_presentation::status_hub::{QueuedCommand, StatusHubSettings};
 use defib_presentation::web::WebListener;
 use defib_presentation::{api, metrics, notify, web};
-use defib_simulator::STEP;
-use defib_simulator::observer::ModelEvent;
+use defib_simulator::MODEL_TIME_STEP;
+use defib_simulator::model_events::ModelEvent;
 use defib_simulator::scenario::{Scenario, ScenarioEvent};
-use defib_simulator::world::{CLUSTER, START_TIME, SimulatedWorld};
+use defib_simulator::world::{MODEL_CLUSTER_NAME, SIMULATION_START_TIME, SimulatedWorld};
 use defib_system::clock::{Clock, SimulatedClockHandle};
 use tokio::sync::mpsc;
 
 use self::progress::RehearsalProgress;
-use super::assembly::{AssembledDaemon, DaemonParts};
-use super::constraints::ConstraintStore;
-use super::ports::{DaemonPorts, PRINT_QUEUE_CAPACITY};
-use super::shutdown::{ShutdownOutcomes, SignalReceiver, close_journal, listen_for_signals, next_signal};
+use super::assembly::{AssembledDaemon, DaemonInputs};
+use super::constraints::ActionConstraintStore;
+use super::engine_ports::{DaemonPorts, PRINT_QUEUE_CAPACITY};
+use super::shutdown::{ShutdownStepOutcomes, SignalReceiver, close_journal, listen_for_signals, next_signal};
 use super::{ClusterBackend, DaemonError, run_turn, self_monitor};
-use crate::driver::EngineDriver;
+use crate::engine_driver::EngineDriver;
 
 /// Virtual time from the start of the simulation to the first cue.
-pub const QUIET_PERIOD: Duration = Duration::from_secs(330);
+pub const DELAY_BEFORE_FIRST_EVENT: Duration = Duration::from_secs(330);
 /// When the daemon starts. Every simulated component is running by then.
 const DAEMON_START: MonotonicTime = MonotonicTime(10_000);
 const SIMULATED_VIP: &str = "192.0.2.100:6443";
@@ -62,45 +62,45 @@ const PAUSE_FILE_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct RehearsalConfig {
     /// The faults and repairs, and their times.
-    pub story: Scenario,
+    pub scenario: Scenario,
     /// The program's settings: those of `defib_simulator::world::model_settings`.
-    pub settings: FleetSettings,
+    pub engine_settings: FleetSettings,
     /// The journal's directory. It must not contain a journal yet.
-    pub journal: PathBuf,
+    pub journal_dir: PathBuf,
     /// Where the dashboard is served. `None`: nowhere.
-    pub listen: Option<SocketAddr>,
+    pub dashboard_address: Option<SocketAddr>,
     /// Virtual seconds for each real second. `None`: as fast as possible.
-    pub speed: Option<f64>,
+    pub speed_factor: Option<f64>,
     /// The seed for everything random.
-    pub seed: u64,
+    pub random_seed: u64,
     /// Continues after the story, in real time, until a signal ends it.
-    pub keep: bool,
+    pub keep_running: bool,
     /// The receivers of messages. The messages say that this is a rehearsal.
-    pub notify: Vec<ReceiverConfig>,
+    pub notification_receivers: Vec<NotificationReceiverConfig>,
 }
 
 /// Events that the rehearsal reports while it runs.
 #[derive(Clone, Copy, Debug)]
 pub enum RehearsalEvent<'a> {
     /// The dashboard is served at this address.
-    Listening(SocketAddr),
+    DashboardListening(SocketAddr),
     /// The story broke or repaired something in the model.
-    Cue(&'a ScenarioEvent),
+    ScenarioEventApplied(&'a ScenarioEvent),
     /// The program changed something in the model.
-    Action(&'a str),
+    DefibActed(&'a str),
     /// The model reacted.
-    ModelChange(&'a ModelEvent),
+    ModelChanged(&'a ModelEvent),
     /// The program wrote this record.
-    Record(&'a NewRecord),
+    RecordWritten(&'a NewRecord),
     /// This run waits for an operator's approval. Its record follows.
-    Proposed(&'a str),
+    RunProposed(&'a str),
     /// The story is over.
     Finished(&'a RehearsalResult),
 }
 
 /// How a rehearsal ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RehearsalEnd {
+pub enum RehearsalEndReason {
     /// The API has been available for long enough, and no run is active.
     Recovered,
     /// The API did not recover within the time limit.
@@ -112,25 +112,25 @@ pub enum RehearsalEnd {
 /// What happened, in the model and in the program's records.
 #[derive(Clone, Debug)]
 pub struct RehearsalResult {
-    pub end: RehearsalEnd,
+    pub end_reason: RehearsalEndReason,
     /// Measured from the first cue.
     pub duration: Duration,
     /// Transitions of API availability, timed from the first cue. The API is available before the first one.
-    pub availability: Vec<(Duration, bool)>,
+    pub api_availability_changes: Vec<(Duration, bool)>,
     /// All records, up to a limit.
     pub records: Vec<NewRecord>,
     /// The cluster's state at the end, as the program reports it. `None`: a signal ended the rehearsal.
-    pub headline: Option<ClusterHeadline>,
+    pub final_headline: Option<ClusterHeadline>,
     /// How to prevent a recurrence, with the command to run. `None` if no risk existed before the story began.
-    pub prevention: Option<String>,
+    pub prevention_advice: Option<String>,
     /// The first thing that the program could not check for a while after the first cue, and why.
-    pub unchecked: Option<String>,
+    pub first_monitoring_gap: Option<String>,
 }
 
 /// The time of a record, from the first cue; `None` before it.
-pub fn since_first_cue(at: UnixMs) -> Option<Duration> {
-    let first = START_TIME.after(QUIET_PERIOD);
-    if at >= first { Some(at.since(first)) } else { None }
+pub fn since_first_scenario_event(at: UnixMs) -> Option<Duration> {
+    let first = SIMULATION_START_TIME.later_by(DELAY_BEFORE_FIRST_EVENT);
+    if at >= first { Some(at.duration_since(first)) } else { None }
 }
 
 /// Plays the story to its end, and continues after it if `keep` is set.
@@ -142,34 +142,42 @@ pub async fn run_rehearsal(
     mut on_event: impl FnMut(UnixMs, RehearsalEvent<'_>),
 ) -> Result<(), DaemonError> {
     let mut signals = listen_for_signals()?;
-    let (clock, clock_control) = Clock::simulated(START_TIME);
-    clock_control.set(DAEMON_START);
-    let journal = Journal::open_simulated(&rehearsal.journal, clock.now().wall)?.journal;
-    let RehearsalConfig { story, settings, seed, .. } = &rehearsal;
-    let listening = match rehearsal.listen {
+    let (clock, clock_control) = Clock::simulated(SIMULATION_START_TIME);
+    clock_control.set_time(DAEMON_START);
+    let journal = Journal::open_simulated(&rehearsal.journal_dir, clock.now().wall)?.journal;
+    let RehearsalConfig { scenario: story, engine_settings: settings, random_seed: seed, .. } = &rehearsal;
+    let listening = match rehearsal.dashboard_address {
         Some(address) => Some(bind_dashboard(address, clock, &mut on_event).await?),
         None => None,
     };
     let journal = Arc::new(journal);
     let weak_journal = Arc::downgrade(&journal);
     let (print_tx, print_rx) = sync_channel(PRINT_QUEUE_CAPACITY);
-    let parts = DaemonParts {
+    let parts = DaemonInputs {
         clock,
         settings,
         hub_settings: hub_settings(settings),
-        constraints: ConstraintStore::new(SavedState::default(), Vec::new(), clock.now()),
+        constraints: ActionConstraintStore::new(SavedState::default(), Vec::new(), clock.now()),
         journal: Ok(journal),
-        journal_dir: &rehearsal.journal,
-        listening,
-        print_tx,
+        journal_dir: &rehearsal.journal_dir,
+        dashboard_listener: listening,
+        printer_tx: print_tx,
         start_record: start_record(&rehearsal),
     };
     let daemon = AssembledDaemon::new(parts, |_| Ok(SimulatedBackend::default()))?;
-    let AssembledDaemon { hub, commands, journal_acks, driver, _servers, .. } = daemon;
+    let AssembledDaemon {
+        status_hub: hub,
+        operator_command_rx: commands,
+        journal_ack_rx: journal_acks,
+        engine_driver: driver,
+        _servers,
+        ..
+    } = daemon;
     let mut notifier = None;
-    if !rehearsal.notify.is_empty() {
-        let receivers = tokio::sync::watch::channel(rehearsal.notify.clone()).1;
-        notifier = Some(tokio::spawn(notify::run(receivers, hub, weak_journal, rehearsal.journal.clone())));
+    if !rehearsal.notification_receivers.is_empty() {
+        let receivers = tokio::sync::watch::channel(rehearsal.notification_receivers.clone()).1;
+        notifier =
+            Some(tokio::spawn(notify::run_notifier(receivers, hub, weak_journal, rehearsal.journal_dir.clone())));
     }
     let mut simulation = SimulationLoop {
         config: &rehearsal,
@@ -186,17 +194,21 @@ pub async fn run_rehearsal(
     };
     let signal = simulation.run(&mut signals, &mut on_event).await;
     if let Some(signal) = signal
-        && !simulation.progress.finished
+        && !simulation.progress.is_finished
     {
         let now = clock.now();
-        let result = simulation.progress.to_result(RehearsalEnd::Signal(signal), now.mono);
+        let result = simulation.progress.to_result(RehearsalEndReason::Signal(signal), now.monotonic);
         on_event(now.wall, RehearsalEvent::Finished(&result));
     }
     if let Some(notifier) = notifier {
         notifier.abort();
     }
     let mut driver = simulation.driver;
-    driver.ports.write_shutdown(signal.unwrap_or("end of the scenario"), ShutdownOutcomes::default(), clock);
+    driver.ports.write_shutdown_records(
+        signal.unwrap_or("end of the scenario"),
+        ShutdownStepOutcomes::default(),
+        clock,
+    );
     close_journal(driver);
     Ok(())
 }
@@ -207,13 +219,13 @@ async fn bind_dashboard(
     clock: Clock,
     on_event: &mut impl FnMut(UnixMs, RehearsalEvent<'_>),
 ) -> Result<WebListener, DaemonError> {
-    let recorder = metrics::install_recorder()?;
+    let recorder = metrics::install_prometheus_recorder()?;
     defib_clusters::api_fallback::describe_metrics();
     metrics::mark_simulated();
-    let listener = web::bind(address).await.map_err(|source| DaemonError::Listen { address, source })?;
-    let address = listener.local_addr().map_err(|source| DaemonError::Listen { address, source })?;
-    on_event(clock.now().wall, RehearsalEvent::Listening(address));
-    WebListener::new(listener, recorder, &[]).map_err(DaemonError::Token)
+    let listener = web::bind(address).await.map_err(|source| DaemonError::BindListener { address, source })?;
+    let address = listener.local_addr().map_err(|source| DaemonError::BindListener { address, source })?;
+    on_event(clock.now().wall, RehearsalEvent::DashboardListening(address));
+    WebListener::new(listener, recorder, &[]).map_err(DaemonError::CreateDashboardToken)
 }
 
 /// Runs the daemon and the simulated cluster in virtual time.
@@ -242,37 +254,37 @@ impl SimulationLoop<'_> {
         let clock = self.clock;
         let mut wake = Some(DAEMON_START);
         loop {
-            let next = [self.world.next_event_at(), wake, self.progress.next_cue()].into_iter().flatten().min();
-            let next = next.unwrap_or(clock.tick() + PAUSE_FILE_INTERVAL).max(clock.tick());
+            let next = [self.world.next_event_at(), wake, self.progress.next_event_at()].into_iter().flatten().min();
+            let next = next.unwrap_or(clock.monotonic_now() + PAUSE_FILE_INTERVAL).max(clock.monotonic_now());
             let mut command_event = None;
             tokio::select! {
                 biased;
                 signal = next_signal(signals) => return Some(signal),
                 Some(command) = self.commands.recv() => {
-                    command_event = Some(self.driver.ports.accept_command(command));
-                    self.clock_control.set(self.progress.arrival_time(clock.tick(), next));
+                    command_event = Some(self.driver.ports.register_operator_command(command));
+                    self.clock_control.set_time(self.progress.request_arrival_time(clock.monotonic_now(), next));
                 }
-                () = self.progress.wait_for(next) => self.clock_control.set(next),
+                () = self.progress.wait_until_virtual_time(next) => self.clock_control.set_time(next),
             }
             let now = clock.now();
-            for cue in self.progress.apply_due_cues(&mut self.world.model, now.mono) {
-                on_event(now.wall, RehearsalEvent::Cue(&cue));
+            for cue in self.progress.apply_due_events(&mut self.world.model, now.monotonic) {
+                on_event(now.wall, RehearsalEvent::ScenarioEventApplied(&cue));
             }
-            for change in self.progress.advance_model(&mut self.world.model, now.mono) {
-                on_event(now.wall, RehearsalEvent::ModelChange(&change));
+            for change in self.progress.advance_model(&mut self.world.model, now.monotonic) {
+                on_event(now.wall, RehearsalEvent::ModelChanged(&change));
             }
-            let events = self.collect_events(command_event, now.mono);
-            wake = run_turn(&mut self.driver, events, now).map(|wake| wake.max(MonotonicTime(now.mono.0 + 1)));
-            if let Some(status) = self.driver.status(&CLUSTER.to_owned())
-                && let Some(run) = self.progress.observe_status(status, now.mono)
+            let events = self.collect_events(command_event, now.monotonic);
+            wake = run_turn(&mut self.driver, events, now).map(|wake| wake.max(MonotonicTime(now.monotonic.0 + 1)));
+            if let Some(status) = self.driver.cluster_status(&MODEL_CLUSTER_NAME.to_owned())
+                && let Some(run) = self.progress.detect_new_proposal(status, now.monotonic)
             {
-                on_event(now.wall, RehearsalEvent::Proposed(&run));
+                on_event(now.wall, RehearsalEvent::RunProposed(&run));
             }
             self.wait_for_journal().await;
             self.dispatch_output(now.wall, on_event);
-            if let Some(result) = self.check_end(now.mono) {
+            if let Some(result) = self.check_end(now.monotonic) {
                 on_event(now.wall, RehearsalEvent::Finished(&result));
-                if !self.config.keep {
+                if !self.config.keep_running {
                     return None;
                 }
             }
@@ -281,66 +293,70 @@ impl SimulationLoop<'_> {
 
     /// Returns the engine's input for the turn at `now`.
     fn collect_events(&mut self, command_event: Option<EngineEvent>, now: MonotonicTime) -> Vec<EngineEvent> {
-        let mut events = self.world.advance(now, true);
+        let mut events = self.world.advance_to(now, true);
         events.extend(command_event);
         if now >= self.pause_file_at {
             self.pause_file_at = now + PAUSE_FILE_INTERVAL;
-            let pause_file = self_monitor::read_pause_file(&self.config.journal);
-            events.push(EngineEvent::ObserverHealth(ObserverHealth { timer_lag: Duration::ZERO, pause_file }));
+            let pause_file = self_monitor::read_pause_file(&self.config.journal_dir);
+            events.push(EngineEvent::ObserverHealth(ObserverHealth {
+                timer_lag: Duration::ZERO,
+                pause_file_reason: pause_file,
+            }));
         }
-        if self.config.listen.is_some() {
-            events.iter().for_each(metrics::record_event);
+        if self.config.dashboard_address.is_some() {
+            events.iter().for_each(metrics::record_engine_event);
         }
         events
     }
 
     /// Waits in real time until every batch is acknowledged, and schedules the acknowledgements in virtual time.
     async fn wait_for_journal(&mut self) {
-        while self.acks_received < self.driver.ports.batches_sent
+        while self.acks_received < self.driver.ports.journal_batches_sent
             && let Some(ack) = self.journal_acks.recv().await
         {
             self.acks_received += 1;
-            self.world.emit(JOURNAL_LATENCY, ack);
+            self.world.schedule_event(JOURNAL_LATENCY, ack);
         }
     }
 
     /// Passes the turn's probes and steps to the simulated cluster, and reports its records.
     fn dispatch_output(&mut self, now: UnixMs, on_event: &mut impl FnMut(UnixMs, RehearsalEvent<'_>)) {
-        let SimulatedBackend { probe_requests, steps } = std::mem::take(&mut self.driver.ports.backend);
+        let SimulatedBackend { probe_requests, steps } = std::mem::take(&mut self.driver.ports.cluster_backend);
         for (target, kind) in probe_requests {
             self.world.request_probe(&target, kind);
         }
         for record in self.print_rx.try_iter() {
-            on_event(now, RehearsalEvent::Record(&record));
+            on_event(now, RehearsalEvent::RecordWritten(&record));
             self.progress.push_record(record);
         }
         for step in steps {
             let executed = self.world.start_step(&step);
-            if executed.action.class() > ActionClass::Harmless {
+            if executed.action.action_class() > ActionClass::ReadOnly {
                 let text = format!("DO    {} on {} ({})", executed.action, executed.node, executed.id);
-                on_event(now, RehearsalEvent::Action(&text));
+                on_event(now, RehearsalEvent::DefibActed(&text));
             }
         }
     }
 
     /// Returns the result if the story ends now.
     fn check_end(&mut self, now: MonotonicTime) -> Option<RehearsalResult> {
-        let RehearsalConfig { story, settings, .. } = self.config;
-        let status = self.driver.status(&CLUSTER.to_owned());
-        let run_active = status.is_some_and(|status| status.run.is_some());
+        let RehearsalConfig { scenario: story, engine_settings: settings, .. } = self.config;
+        let status = self.driver.cluster_status(&MODEL_CLUSTER_NAME.to_owned());
+        let run_active = status.is_some_and(|status| status.active_run.is_some());
         let is_healthy = status.is_none_or(|status| !status.has_failure());
-        let end = self.progress.check_end(now, run_active, is_healthy)?;
+        let end = self.progress.detect_end_reason(now, run_active, is_healthy)?;
         let mut result = self.progress.to_result(end, now);
         if let Some(watched) = hub_settings(settings).clusters.first()
             && let Some(status) = status
         {
             let cluster_info = watched.text_context(settings.mode);
-            result.headline = Some(api::build_headline(cluster_info, Some(status)));
+            result.final_headline = Some(api::build_headline(cluster_info, Some(status)));
             // Use the recorded metrics: a VM may have used much CPU time then, and little now.
-            let node_metrics = machines::node_metrics(result.records.iter().map(|record| &record.body));
+            let node_metrics = vm_metrics::vm_metrics_by_node(result.records.iter().map(|record| &record.body));
             let past_status = ClusterStatus { node_metrics, ..ClusterStatus::default() };
-            result.prevention =
-                prevention_step(story, &watched.nodes, |key| api::finding_steps(cluster_info, &past_status, key));
+            result.prevention_advice = prevention_step(story, &watched.nodes, |key| {
+                api::next_steps_for_finding(cluster_info, &past_status, key)
+            });
         }
         Some(result)
     }
@@ -348,62 +364,62 @@ impl SimulationLoop<'_> {
 
 /// Returns the first remedy for the story's risk finding, which existed before the outage.
 fn prevention_step(story: &Scenario, nodes: &[NodeName], steps: impl Fn(&FindingKey) -> Vec<String>) -> Option<String> {
-    if !story.preventable {
+    if !story.is_outage_preventable {
         return None;
     }
     let mut rules = story.expected_findings.iter().filter_map(|name| diagnosis::find_rule(name));
-    let rule = rules.find(|rule| rule.class == Severity::Risk)?;
+    let rule = rules.find(|rule| rule.severity == Severity::Risk)?;
     steps(&rule.finding_key(nodes.first()?)).into_iter().next()
 }
 
 /// Simulates the same story and seed without defib. Returns the availability transitions and the duration as in
 /// [`RehearsalResult`], with the same end conditions as a rehearsal.
-pub fn simulate_baseline(story: &Scenario, seed: u64) -> (Vec<(Duration, bool)>, Duration) {
+pub fn simulate_without_defib(story: &Scenario, seed: u64) -> (Vec<(Duration, bool)>, Duration) {
     let mut model = story.build_model(seed);
     let mut progress = RehearsalProgress::with_speed(story.clone(), None);
     let mut now = MonotonicTime(0);
-    while progress.check_end(now, false, true).is_none() {
-        now = now + STEP;
-        progress.apply_due_cues(&mut model, now);
+    while progress.detect_end_reason(now, false, true).is_none() {
+        now = now + MODEL_TIME_STEP;
+        progress.apply_due_events(&mut model, now);
         progress.advance_model(&mut model, now);
     }
-    (std::mem::take(&mut progress.availability), now.since(progress.first_cue_at))
+    (std::mem::take(&mut progress.api_availability_changes), now.duration_since(progress.first_event_at))
 }
 
-fn hub_settings(settings: &FleetSettings) -> HubSettings {
+fn hub_settings(settings: &FleetSettings) -> StatusHubSettings {
     let watched = settings.clusters.iter().map(|(name, cluster)| WatchedCluster {
         name: name.clone(),
         nodes: cluster.nodes.clone(),
-        addresses: (1..=cluster.nodes.len()).map(|number| format!("192.0.2.{number}")).collect(),
-        servers: (1..=cluster.nodes.len()).map(|number| format!("192.0.2.{number}:6443")).collect(),
+        node_addresses: (1..=cluster.nodes.len()).map(|number| format!("192.0.2.{number}")).collect(),
+        apiserver_addresses: (1..=cluster.nodes.len()).map(|number| format!("192.0.2.{number}:6443")).collect(),
         vip: Some(SIMULATED_VIP.to_owned()),
         platform: Platform::Talos,
         allowed_playbooks: cluster.allowed_playbooks.iter().cloned().collect(),
         has_other_clusters: settings.clusters.len() > 1,
-        owner: None,
+        owner_contact: None,
         runbook: None,
     });
-    HubSettings {
+    StatusHubSettings {
         clusters: watched.collect(),
         simulated: true,
         has_network_checks: true,
-        ..super::hub_settings::global_hub_settings(settings)
+        ..super::hub_settings::hub_settings_without_clusters(settings)
     }
 }
 
-fn start_record(rehearsal: &RehearsalConfig) -> StartBody {
-    let settings = &rehearsal.settings;
+fn start_record(rehearsal: &RehearsalConfig) -> ProcessStartBody {
+    let settings = &rehearsal.engine_settings;
     let clusters = settings
         .clusters
         .iter()
         .map(|(name, cluster)| format!("{name} ({} nodes, VIP {SIMULATED_VIP})", cluster.nodes.len()));
-    StartBody {
-        model: true,
-        scenario: Some(rehearsal.story.name.to_owned()),
-        seed: Some(rehearsal.seed),
-        clusters: clusters.collect(),
-        journal: Some(rehearsal.journal.display().to_string()),
-        ..super::start_record(settings)
+    ProcessStartBody {
+        simulated: true,
+        scenario: Some(rehearsal.scenario.name.to_owned()),
+        seed: Some(rehearsal.random_seed),
+        cluster_descriptions: clusters.collect(),
+        journal_dir: Some(rehearsal.journal_dir.display().to_string()),
+        ..super::start_record_body(settings)
     }
 }
 
@@ -423,7 +439,7 @@ impl ClusterBackend for SimulatedBackend {
         self.steps.push(step);
     }
 
-    fn set_route(&mut self, _: &ClusterId, _: ApiRoute) {
+    fn set_api_route(&mut self, _: &ClusterId, _: ApiRoute) {
         // The model has no clients to send anywhere. The route is in the journal, and on the dashboard.
     }
 }

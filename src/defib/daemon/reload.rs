@@ -3,47 +3,48 @@
 //!
 //! The engine keeps its state (`FleetEngine::reconfigure`). The journal, the socket and the dashboard stay up, as do
 //! the probes and API fallback of unchanged clusters, and unchanged receivers. Does not apply settings that need a
-//! restart (`config::changes`).
+//! restart (`config::config_diff`).
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
-use defib_config::changes::{check_reloadable, list_changes};
-use defib_config::{ClusterConfig, Config, ReceiverConfig, playbook};
+use defib_config::config_diff::{check_reloadable, describe_config_changes};
+use defib_config::{ClusterConfig, Config, NotificationReceiverConfig, playbook};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::command::CommandReply;
-use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::saved_state::SavedState;
 use defib_engine::observation::ClusterId;
 use defib_engine::playbook::Playbook;
 use defib_engine::time::ClockReading;
 use defib_formats::yaml::YamlErrors;
 use defib_journal::{Journal, RecordBody, body};
 use defib_node_logs::LogDirectory;
-use defib_presentation::hub::{ReloadRequest, StatusHub};
+use defib_presentation::status_hub::{ReloadRequest, StatusHub};
 use defib_presentation::{metrics, notify};
 use defib_system::clock::Clock;
-use defib_system::file;
+use defib_system::input_file;
 use defib_transport::metrics_auth;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::logs::move_log_dirs;
-use super::ports::DaemonPorts;
-use super::real_backend::RealBackend;
-use super::thread::RuntimeThread;
-use super::{DaemonError, hub_settings};
-use crate::driver::EngineDriver;
-use crate::{compose, file_checks};
+use super::DaemonError;
+use super::engine_ports::DaemonPorts;
+use super::hub_settings::status_hub_settings;
+use super::log_receiver::move_renamed_log_dirs;
+use super::real_backend::RealClusterBackend;
+use super::runtime_thread::RuntimeThread;
+use crate::engine_driver::EngineDriver;
+use crate::{config_file_checks, fleet_settings};
 
 /// A configuration with its playbooks.
 #[derive(Clone)]
-pub(super) struct LoadedConfig {
+pub(super) struct ConfigWithPlaybooks {
     pub(super) config: Config,
     pub(super) playbooks: Vec<Playbook>,
 }
 
 /// The result of reading the configuration for a reload request: the configuration and its changes, or all errors.
 pub(super) struct ReloadAttempt {
-    result: Result<(LoadedConfig, Vec<String>), Vec<String>>,
+    result: Result<(ConfigWithPlaybooks, Vec<String>), Vec<String>>,
     requested_by: String,
     reply_tx: oneshot::Sender<CommandReply>,
 }
@@ -51,10 +52,10 @@ pub(super) struct ReloadAttempt {
 /// Reads the configuration for each request, on a blocking thread so that a hanging disk stalls nothing else.
 pub(super) async fn serve_reload_requests(
     mut requests: mpsc::Receiver<ReloadRequest>,
-    current: watch::Receiver<Arc<LoadedConfig>>,
+    current: watch::Receiver<Arc<ConfigWithPlaybooks>>,
     attempt_tx: mpsc::Sender<ReloadAttempt>,
 ) {
-    while let Some(ReloadRequest { by: requested_by, reply_tx }) = requests.recv().await {
+    while let Some(ReloadRequest { requested_by, reply_tx }) = requests.recv().await {
         let old = Arc::clone(&current.borrow());
         let result = tokio::task::spawn_blocking(move || read_and_validate(&old)).await;
         let result = result.unwrap_or_else(|error| Err(vec![format!("failed to read the configuration: {error}")]));
@@ -65,13 +66,13 @@ pub(super) async fn serve_reload_requests(
 }
 
 /// Reads and validates the file. Returns the configuration and its changes, or all errors.
-fn read_and_validate(old: &LoadedConfig) -> Result<(LoadedConfig, Vec<String>), Vec<String>> {
+fn read_and_validate(old: &ConfigWithPlaybooks) -> Result<(ConfigWithPlaybooks, Vec<String>), Vec<String>> {
     let file = &old.config.file;
     // Without this check, systemd's copy would be read, and the next start would find no file.
     if matches!(file.try_exists(), Ok(false)) {
         return Err(vec![format!("{} does not exist. Restore it before you restart defib", file.display())]);
     }
-    if file::uses_startup_copy(file) {
+    if input_file::uses_systemd_credential_copy(file) {
         return Err(vec![format!(
             "the defib user cannot read {} and only has the copy that systemd made at startup. Run `systemctl \
              restart defib`",
@@ -79,28 +80,29 @@ fn read_and_validate(old: &LoadedConfig) -> Result<(LoadedConfig, Vec<String>), 
         )]);
     }
     let to_messages = |problems: YamlErrors| problems.0.iter().map(ToString::to_string).collect::<Vec<_>>();
-    let result =
-        compose::load_config(&old.config.file, |dir| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, dir));
+    let result = fleet_settings::load_config_and_playbooks(&old.config.file, |dir| {
+        playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, dir)
+    });
     let (config, playbooks) = result.map_err(to_messages)?;
     check_reloadable(&old.config, &config).map_err(to_messages)?;
     let new_problems = new_file_problems(&old.config, &config);
     if !new_problems.is_empty() {
         return Err(new_problems);
     }
-    let mut changes = list_changes(&old.config, &config);
+    let mut changes = describe_config_changes(&old.config, &config);
     changes.extend(list_playbook_changes(&old.playbooks, &playbooks));
-    for warning in compose::config_warnings(&config, &playbooks) {
+    for warning in fleet_settings::config_warnings(&config, &playbooks) {
         tracing::warn!("{warning}");
     }
-    Ok((LoadedConfig { config, playbooks }, changes))
+    Ok((ConfigWithPlaybooks { config, playbooks }, changes))
 }
 
 /// Returns the errors in the files of `new` that `old` does not have. A file that was already unusable is no reason to
 /// reject the reload: a restart would run without it too.
 fn new_file_problems(old: &Config, new: &Config) -> Vec<String> {
-    let existing = file_checks::check_config_files(old);
+    let existing = config_file_checks::check_referenced_files(old);
     let mut problems = Vec::new();
-    for problem in file_checks::check_config_files(new) {
+    for problem in config_file_checks::check_referenced_files(new) {
         if !problem.is_warning && !existing.iter().any(|known| known.is_same_problem(&problem)) {
             problems.push(problem.to_string());
         }
@@ -111,7 +113,7 @@ fn new_file_problems(old: &Config, new: &Config) -> Vec<String> {
 /// Describes each playbook that is new, removed or changed.
 fn list_playbook_changes(old: &[Playbook], new: &[Playbook]) -> Vec<String> {
     let source_of = |playbooks: &[Playbook], name: &str| {
-        playbooks.iter().find(|playbook| playbook.name == name).map(|playbook| playbook.source.clone())
+        playbooks.iter().find(|playbook| playbook.name == name).map(|playbook| playbook.source_yaml.clone())
     };
     let names: BTreeSet<&str> = old.iter().chain(new).map(|playbook| playbook.name.as_str()).collect();
     let mut changes = Vec::new();
@@ -128,7 +130,7 @@ fn list_playbook_changes(old: &[Playbook], new: &[Playbook]) -> Vec<String> {
 
 /// The current configuration, and the state at startup.
 pub(super) struct ConfigManager {
-    current: watch::Sender<Arc<LoadedConfig>>,
+    current: watch::Sender<Arc<ConfigWithPlaybooks>>,
     /// What an earlier process left, and the time of the start.
     startup_state: (SavedState, ClockReading),
     without_journal: Option<String>,
@@ -138,40 +140,40 @@ pub(super) struct ConfigManager {
 impl ConfigManager {
     /// Installs the initial configuration and starts the notification thread.
     pub(super) fn start(
-        loaded: LoadedConfig,
+        loaded: ConfigWithPlaybooks,
         startup_state: (SavedState, ClockReading),
         without_journal: Option<String>,
         mut notifier: NotifierThread,
     ) -> Result<ConfigManager, DaemonError> {
-        if loaded.config.full_metrics {
-            metrics::enable_full_metrics();
+        if loaded.config.has_high_cardinality_metrics {
+            metrics::enable_high_cardinality_metrics();
         }
         if notifier.is_daemon
-            && let Some(listen) = loaded.config.metrics_listen.clone()
+            && let Some(listen) = loaded.config.metrics_listener.clone()
         {
             tokio::spawn(metrics_auth::monitor_metrics_auth(listen));
         }
-        notifier.start_if_needed(&loaded.config).map_err(DaemonError::NotifyThread)?;
-        notifier.receivers.send_replace(loaded.config.receivers.clone());
+        notifier.start_if_needed(&loaded.config).map_err(DaemonError::SpawnNotifierThread)?;
+        notifier.receivers.send_replace(loaded.config.notification_receivers.clone());
         Ok(ConfigManager { current: watch::Sender::new(Arc::new(loaded)), startup_state, without_journal, notifier })
     }
 
     /// Subscribes to the current configuration and every reload.
-    pub(super) fn subscribe(&self) -> watch::Receiver<Arc<LoadedConfig>> {
+    pub(super) fn subscribe_to_config(&self) -> watch::Receiver<Arc<ConfigWithPlaybooks>> {
         self.current.subscribe()
     }
 
     /// The engine's settings of the current configuration.
-    pub(super) fn settings(&self) -> FleetSettings {
+    pub(super) fn engine_settings(&self) -> FleetSettings {
         let loaded = self.current.borrow();
-        compose::engine_settings(&loaded.config, loaded.playbooks.clone())
+        fleet_settings::engine_settings(&loaded.config, loaded.playbooks.clone())
     }
 
     /// Applies or rejects a reload. Replies only after the decision is in the journal.
     pub(super) fn finish_reload(
         &mut self,
         attempt: ReloadAttempt,
-        driver: &mut EngineDriver<DaemonPorts<RealBackend>>,
+        driver: &mut EngineDriver<DaemonPorts<RealClusterBackend>>,
         clock: Clock,
     ) {
         let ReloadAttempt { result, requested_by, reply_tx } = attempt;
@@ -185,13 +187,13 @@ impl ConfigManager {
         let to_record = |changes: Vec<String>, refused| {
             let config = &loaded.config;
             let watched = config.clusters.iter().map(|cluster| cluster.name.clone()).collect();
-            RecordBody::Reload(body::ReloadBody {
+            RecordBody::ConfigReload(body::ConfigReloadBody {
                 requested_by,
-                file: file.clone(),
-                changes,
+                config_file: file.clone(),
+                changes_or_errors: changes,
                 refused,
                 mode: config.mode.to_string(),
-                watched,
+                watched_clusters: watched,
             })
         };
         match applied {
@@ -201,7 +203,7 @@ impl ConfigManager {
             }
             Ok(changes) => {
                 let text = format!("reloaded {file}:\n  {}", changes.join("\n  "));
-                driver.ports.log_lifecycle_then(to_record(changes, false), clock, move |written| {
+                driver.ports.write_lifecycle_record_then(to_record(changes, false), clock, move |written| {
                     let note = written
                         .err()
                         .map(|reason| format!("\nThe reload could not be recorded in the journal: {reason}"));
@@ -212,7 +214,7 @@ impl ConfigManager {
                 // The source excerpts with carets go only into the reply, not into the journal.
                 let lines = errors.iter().map(|error| error.lines().next().unwrap_or_default().to_owned());
                 let text = format!("the configuration was not reloaded\n{}", errors.join("\n"));
-                driver.ports.log_lifecycle_then(to_record(lines.collect(), true), clock, move |_| {
+                driver.ports.write_lifecycle_record_then(to_record(lines.collect(), true), clock, move |_| {
                     drop(reply_tx.send(CommandReply::Refused(text)))
                 });
             }
@@ -222,14 +224,14 @@ impl ConfigManager {
     /// Applies a configuration, or returns why it cannot be applied now.
     fn apply(
         &mut self,
-        loaded: LoadedConfig,
-        driver: &mut EngineDriver<DaemonPorts<RealBackend>>,
+        loaded: ConfigWithPlaybooks,
+        driver: &mut EngineDriver<DaemonPorts<RealClusterBackend>>,
         clock: Clock,
     ) -> Result<(), Vec<String>> {
         let old = Arc::clone(&self.current.borrow());
-        let LoadedConfig { config, playbooks } = &loaded;
+        let ConfigWithPlaybooks { config, playbooks } = &loaded;
         let old = &old.config;
-        let settings = compose::engine_settings(config, playbooks.clone());
+        let settings = fleet_settings::engine_settings(config, playbooks.clone());
         let is_unmoved = |before: &&ClusterConfig| {
             config.clusters.iter().any(|after| after.name == before.name && after.has_same_addresses(before))
         };
@@ -238,8 +240,8 @@ impl ConfigManager {
         // A cluster with an active run cannot change: defib must observe the result.
         let mut busy = Vec::new();
         for id in &moved {
-            let Some(status) = driver.status(id) else { continue };
-            let Some(active_run) = &status.run else { continue };
+            let Some(status) = driver.cluster_status(id) else { continue };
+            let Some(active_run) = &status.active_run else { continue };
             let run = &active_run.id;
             let playbook = &active_run.playbook;
             let node = &active_run.node;
@@ -256,23 +258,23 @@ impl ConfigManager {
         let thread_error = |error: std::io::Error| vec![format!("cannot start a thread: {error}")];
         let fallbacks = driver
             .ports
-            .backend
+            .cluster_backend
             .api_fallbacks
-            .reconfigured(&config.clusters, &self.startup_state.0.routes)
+            .with_new_config(&config.clusters, &self.startup_state.0.api_routes)
             .map_err(thread_error)?;
         self.notifier.start_if_needed(config).map_err(thread_error)?;
 
         let now = clock.now();
-        driver.ports.reconfigure(hub_settings(config, &settings, self.without_journal.clone()));
-        driver.ports.backend.api_fallbacks = fallbacks;
-        driver.ports.backend.reconfigure(config);
-        let successors = driver.reload(config, &settings, &moved, now);
+        driver.ports.apply_hub_settings(status_hub_settings(config, &settings, self.without_journal.clone()));
+        driver.ports.cluster_backend.api_fallbacks = fallbacks;
+        driver.ports.cluster_backend.reconfigure(config);
+        let successors = driver.apply_reloaded_config(config, &settings, &moved, now);
         // Otherwise the thread that receives logs moves them.
-        if config.logs.is_none() && successors.has_renames() {
+        if config.log_receiver.is_none() && successors.has_renames() {
             let log_dir = LogDirectory::in_journal_dir(&config.journal_dir);
-            tokio::task::spawn_blocking(move || move_log_dirs(&log_dir, &successors));
+            tokio::task::spawn_blocking(move || move_renamed_log_dirs(&log_dir, &successors));
         }
-        self.notifier.receivers.send_replace(config.receivers.clone());
+        self.notifier.receivers.send_replace(config.notification_receivers.clone());
         self.current.send_replace(Arc::new(loaded));
         Ok(())
     }
@@ -286,7 +288,7 @@ pub(super) struct NotifierThread {
     is_daemon: bool,
     thread: Option<RuntimeThread>,
     /// The thread watches this for changes.
-    receivers: watch::Sender<Vec<ReceiverConfig>>,
+    receivers: watch::Sender<Vec<NotificationReceiverConfig>>,
 }
 
 impl NotifierThread {
@@ -296,10 +298,10 @@ impl NotifierThread {
 
     /// Starts the thread if this configuration is the first that needs it. The thread has no receivers yet.
     fn start_if_needed(&mut self, config: &Config) -> std::io::Result<()> {
-        if self.is_daemon && self.thread.is_none() && !config.receivers.is_empty() {
+        if self.is_daemon && self.thread.is_none() && !config.notification_receivers.is_empty() {
             let hub = Arc::clone(&self.hub);
             let journal = self.journal.clone();
-            let task = notify::run(self.receivers.subscribe(), hub, journal, config.journal_dir.clone());
+            let task = notify::run_notifier(self.receivers.subscribe(), hub, journal, config.journal_dir.clone());
             self.thread = Some(RuntimeThread::start("notify", task)?);
         }
         Ok(())

@@ -11,7 +11,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use defib_engine::check::GuardSet;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::command::{CommandReply, OperatorAction, OperatorCommand, RecoveryRequest};
 use defib_engine::interface::event::{EngineEvent, StepPermit};
@@ -20,29 +19,30 @@ use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
 use defib_engine::safety::blocker::Blocker;
-use defib_engine::state::route::ApiRoute;
+use defib_engine::safety_check::GuardSet;
+use defib_engine::state::api_route::ApiRoute;
 use defib_engine::time::ClockReading;
 use defib_journal::recording::{
     RecordedBatch, RecordedIntent, RecordedRow, RecordedTurn, Recording, RecordingHeader, RecordingLine,
 };
 use defib_journal::{RecordBody, records};
 
-use crate::driver::{EngineDriver, EnginePorts};
+use crate::engine_driver::{EngineDriver, EnginePorts};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReplayResult {
     /// The number of turns that were played.
-    pub turns: usize,
+    pub turn_count: usize,
     /// The time of the last turn.
-    pub until: ClockReading,
+    pub last_turn_at: ClockReading,
     /// Actions since the incident opened that are the same as in the recording, each with its time.
     pub matching_actions: Vec<(ClockReading, RecordedIntent)>,
     /// The first difference. The replay ended there.
-    pub action_diff: Option<DecisionDiff>,
+    pub first_action_diff: Option<DecisionDiff>,
     /// The number of records that were compared: from the opening of the incident to the first difference.
-    pub matching_rows: usize,
+    pub matching_record_count: usize,
     /// The first record that differs.
-    pub row_diff: Option<RecordDiff>,
+    pub first_record_diff: Option<RecordDiff>,
     /// The guard that was skipped because the recording predates its probe.
     pub skipped_guard: Option<&'static str>,
 }
@@ -50,7 +50,7 @@ pub struct ReplayResult {
 /// The recorded and the replayed decision at the time they diverge.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DecisionDiff {
-    pub at: ClockReading,
+    pub diverged_at: ClockReading,
     pub recorded: ReplayDecision,
     pub replayed: ReplayDecision,
 }
@@ -58,7 +58,7 @@ pub struct DecisionDiff {
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReplayDecision {
     /// The action was taken after these checks passed: name and values.
-    Act(RecordedIntent, Vec<(String, String)>),
+    Acted(RecordedIntent, Vec<(String, String)>),
     /// The action was blocked by these checks: name, reason and unblock condition.
     Blocked(Vec<(String, String, String)>),
     /// There is no playbook with this name.
@@ -68,21 +68,21 @@ pub enum ReplayDecision {
 /// Two records at the same time. `None`: there was no record.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RecordDiff {
-    pub at: ClockReading,
+    pub diverged_at: ClockReading,
     pub recorded: Option<RecordedRow>,
     pub replayed: Option<RecordedRow>,
 }
 
 /// The settings of a recording, with these playbooks.
-pub fn recorded_settings(header: &RecordingHeader, playbooks: Vec<Playbook>) -> FleetSettings {
+pub fn settings_from_recording(header: &RecordingHeader, playbooks: Vec<Playbook>) -> FleetSettings {
     FleetSettings {
         mode: header.mode,
         clusters: BTreeMap::from([(header.cluster.clone(), header.settings.cluster.clone())]),
-        network_checks: header.network_checks.clone(),
+        network_check_addresses: header.network_check_addresses.clone(),
         playbooks,
-        disruption_limits: header.settings.disruptive,
-        one_shot: false,
-        guards: GuardSet::of_recording(&header.settings.cluster.enabled_probes),
+        disruption_limits: header.settings.disruption_limits,
+        is_one_shot: false,
+        guards: GuardSet::for_recording(&header.settings.cluster.enabled_probes),
     }
 }
 
@@ -92,23 +92,23 @@ pub fn replay_recording(recording: &Recording, recorded: &FleetSettings, changed
     let header = &recording.header;
     let turns = group_by_turn(&recording.lines);
     let mut player = ReplayEngine::new(header, changed);
-    let until = header.begins_at;
+    let until = header.first_turn_at;
     let skipped_guard = changed.guards.disabled_guard();
     let mut result = ReplayResult {
-        turns: 0,
-        until,
+        turn_count: 0,
+        last_turn_at: until,
         matching_actions: Vec::new(),
-        action_diff: None,
-        matching_rows: 0,
-        row_diff: None,
+        first_action_diff: None,
+        matching_record_count: 0,
+        first_record_diff: None,
         skipped_guard,
     };
     for (turn, writes) in &turns {
         player.run_turn(turn, writes);
         let at = turn.now;
-        result.turns += 1;
-        result.until = at;
-        let in_incident = at.mono >= header.opened_at.mono;
+        result.turn_count += 1;
+        result.last_turn_at = at;
+        let in_incident = at.monotonic >= header.incident_opened_at.monotonic;
         let sides = (&mut player.recorded, &mut player.replayed);
         compare_rows(&mut result, at, sides, in_incident);
         let sides = (&mut player.recorded, &mut player.replayed);
@@ -117,7 +117,7 @@ pub fn replay_recording(recording: &Recording, recorded: &FleetSettings, changed
         };
         let mut baseline = ReplayEngine::new(header, recorded);
         if recorded_action.is_none() {
-            for (turn, writes) in turns.iter().take(result.turns) {
+            for (turn, writes) in turns.iter().take(result.turn_count) {
                 baseline.run_turn(turn, writes);
             }
         }
@@ -131,7 +131,8 @@ pub fn replay_recording(recording: &Recording, recorded: &FleetSettings, changed
             recorded_action.as_ref(),
             at,
         );
-        result.action_diff = Some(DecisionDiff { at, recorded: recorded_decision, replayed: replayed_decision });
+        result.first_action_diff =
+            Some(DecisionDiff { diverged_at: at, recorded: recorded_decision, replayed: replayed_decision });
         break;
     }
     result
@@ -162,7 +163,7 @@ struct ReplayEngine<'a> {
 
 impl<'a> ReplayEngine<'a> {
     fn new(header: &'a RecordingHeader, settings: &FleetSettings) -> ReplayEngine<'a> {
-        let driver = EngineDriver::new(settings, &header.saved.0, header.begins_at, ReplayPorts::default());
+        let driver = EngineDriver::new(settings, &header.initial_state.0, header.first_turn_at, ReplayPorts::default());
         let latest_observations = settings.guards.disabled_guard().map(|_| BTreeMap::new());
         ReplayEngine {
             cluster: &header.cluster,
@@ -179,7 +180,7 @@ impl<'a> ReplayEngine<'a> {
         replayed.begin_turn();
         let mut events = remap_events(turn, cluster, (recorded, replayed));
         if let Some(latest_observations) = latest_observations {
-            let acted = writes.iter().any(|write| !write.steps.is_empty());
+            let acted = writes.iter().any(|write| !write.intents.is_empty());
             let acted_at = if acted { Some(turn.now) } else { None };
             repeat_observations(latest_observations, &mut driver.ports.probe_requests, &mut events, acted_at);
         }
@@ -197,8 +198,8 @@ impl<'a> ReplayEngine<'a> {
             replayed.extend(rows.records.iter().map(|row| RecordedRow::from(&row.body)), steps);
         }
         for write in writes {
-            recorded.push_batch(write.batch);
-            recorded.extend(write.records.iter().cloned(), write.steps.iter().cloned());
+            recorded.push_batch(write.batch_number);
+            recorded.extend(write.records.iter().cloned(), write.intents.iter().cloned());
         }
     }
 
@@ -226,9 +227,9 @@ impl<'a> ReplayEngine<'a> {
             ..RecoveryRequest::default()
         };
         let event = EngineEvent::CommandReceived(OperatorCommand {
-            id: 0,
-            by: "defib replay".to_owned(),
-            kind: OperatorAction::Preview(request),
+            request_id: 0,
+            requested_by: "defib replay".to_owned(),
+            action: OperatorAction::Preview(request),
         });
         self.driver.run_turn([event], at);
         let preview_plan = match self.driver.ports.reply.take() {
@@ -237,21 +238,25 @@ impl<'a> ReplayEngine<'a> {
             _ => None,
         };
         let describe = |blocker: &Blocker| {
-            (blocker.check.to_owned(), blocker.reason.to_string(), blocker.unblock_condition.describe(at.mono))
+            (
+                blocker.check_name.to_owned(),
+                blocker.reason.to_string(),
+                blocker.unblock_condition.describe(at.monotonic),
+            )
         };
-        let status = self.driver.status(self.cluster);
-        let run = status.and_then(|status| status.run.as_ref());
+        let status = self.driver.cluster_status(self.cluster);
+        let run = status.and_then(|status| status.active_run.as_ref());
         if let Some(run) = run
             && run.playbook == action.playbook
             && run.node == action.node
         {
-            let text = format!("{} is in progress and {}", run.id, run.phase);
+            let text = format!("{} is in progress and {}", run.id, run.phase_description);
             return ReplayDecision::Blocked(vec![("run".to_owned(), text, "clears automatically".to_owned())]);
         }
         let is_match = |decision: &&defib_engine::interface::status::PlaybookDecision| {
             decision.playbook == action.playbook && decision.node == action.node
         };
-        let decision = status.and_then(|status| status.decisions.iter().find(is_match));
+        let decision = status.and_then(|status| status.playbook_decisions.iter().find(is_match));
         let results = match (decision, &preview_plan) {
             (Some(decision), _) => &decision.check_results,
             (None, Some(plan)) => &plan.check_results,
@@ -270,13 +275,17 @@ fn repeat_observations(
     acted_at: Option<ClockReading>,
 ) {
     for event in events.iter() {
-        if let EngineEvent::Observed(observation) = event {
+        if let EngineEvent::ProbeCompleted(observation) = event {
             latest.insert((observation.target.clone(), observation.kind), observation.clone());
         }
     }
     let Some(now) = acted_at else { return };
     let restamp = |observation: &Observation| {
-        EngineEvent::Observed(Observation { sent_at: now.mono, finished_at: now.mono, ..observation.clone() })
+        EngineEvent::ProbeCompleted(Observation {
+            sent_at: now.monotonic,
+            finished_at: now.monotonic,
+            ..observation.clone()
+        })
     };
     events.extend(std::mem::take(requested).iter().filter_map(|probe| latest.get(probe)).map(restamp));
 }
@@ -290,27 +299,31 @@ fn remap_events(
     let mut events = Vec::new();
     // Acknowledge batches that the recording lacks immediately, like the recorded ones.
     if recorded.unacked.is_empty() {
-        let ack = |batch| EngineEvent::BatchStored { cluster: cluster.clone(), batch, result: Ok(()) };
+        let ack = |batch| EngineEvent::BatchStored { cluster: cluster.clone(), batch_id: batch, result: Ok(()) };
         events.extend(std::mem::take(&mut replayed.unacked).into_iter().map(ack));
     }
     for event in &turn.events {
         match event {
-            EngineEvent::BatchStored { cluster, batch, result } => {
+            EngineEvent::BatchStored { cluster, batch_id: batch, result } => {
                 recorded.unacked.remove(batch);
                 let index = recorded.batches.iter().rposition(|id| id == batch);
                 let batch = index.and_then(|index| replayed.batches.get(index)).copied();
                 if let Some(batch) = batch
                     && replayed.unacked.remove(&batch)
                 {
-                    events.push(EngineEvent::BatchStored { cluster: cluster.clone(), batch, result: result.clone() });
+                    events.push(EngineEvent::BatchStored {
+                        cluster: cluster.clone(),
+                        batch_id: batch,
+                        result: result.clone(),
+                    });
                 }
             }
-            EngineEvent::StepEnded { cluster, step, outcome } => {
+            EngineEvent::StepEnded { cluster, step_id: step, outcome } => {
                 let index = recorded.steps.iter().position(|id| *id == step.0);
                 let step = index.and_then(|index| replayed.steps.get(index)).cloned().unwrap_or_else(|| step.0.clone());
                 events.push(EngineEvent::StepEnded {
                     cluster: cluster.clone(),
-                    step: StepId(step),
+                    step_id: StepId(step),
                     outcome: outcome.clone(),
                 });
             }
@@ -344,7 +357,7 @@ impl EngineOutputLog {
 
     fn extend(&mut self, rows: impl Iterator<Item = RecordedRow>, steps: impl Iterator<Item = RecordedIntent>) {
         for row in rows {
-            if let RecordBody::Decision(decision) = RecordBody::from_columns(&row.kind, &row.body) {
+            if let RecordBody::RunDecision(decision) = RecordBody::from_columns(&row.kind, &row.body) {
                 self.passed.insert(
                     decision.run,
                     decision.passed_checks.into_iter().map(|passed| (passed.check, passed.text)).collect(),
@@ -366,7 +379,7 @@ impl EngineOutputLog {
 
     /// The action, with the checks that its run passed.
     fn decision_for(&self, action: &RecordedIntent) -> ReplayDecision {
-        ReplayDecision::Act(action.clone(), self.passed.get(&action.run).cloned().unwrap_or_default())
+        ReplayDecision::Acted(action.clone(), self.passed.get(&action.run).cloned().unwrap_or_default())
     }
 }
 
@@ -404,17 +417,18 @@ fn compare_rows(
 ) {
     let recorded = std::mem::take(&mut recorded_log.rows);
     let replayed = std::mem::take(&mut replayed_log.rows);
-    if !in_incident || result.row_diff.is_some() {
+    if !in_incident || result.first_record_diff.is_some() {
         return;
     }
     for index in 0..recorded.len().max(replayed.len()) {
         let expected = recorded.get(index);
         let actual = replayed.get(index);
         if expected != actual {
-            result.row_diff = Some(RecordDiff { at, recorded: expected.cloned(), replayed: actual.cloned() });
+            result.first_record_diff =
+                Some(RecordDiff { diverged_at: at, recorded: expected.cloned(), replayed: actual.cloned() });
             return;
         }
-        result.matching_rows += 1;
+        result.matching_record_count += 1;
     }
 }
 
@@ -427,7 +441,7 @@ struct ReplayPorts {
 }
 
 impl EnginePorts for ReplayPorts {
-    fn write_batch(&mut self, batch: JournalBatch) {
+    fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.batches.push(batch);
     }
 
@@ -437,11 +451,11 @@ impl EnginePorts for ReplayPorts {
 
     fn start_step(&mut self, _: StepPermit) {}
 
-    fn route(&mut self, _: &ClusterId, _: ApiRoute) {}
+    fn set_api_route(&mut self, _: &ClusterId, _: ApiRoute) {}
 
     fn publish_status(&mut self, _: &ClusterId, _: &ClusterStatus) {}
 
-    fn reply(&mut self, _: u64, reply: CommandReply) {
+    fn reply_to_command(&mut self, _: u64, reply: CommandReply) {
         self.reply = Some(reply);
     }
 }

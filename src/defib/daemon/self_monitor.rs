@@ -20,10 +20,10 @@ const MAX_PAUSE_FILE_BYTES: u64 = 256;
 const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Updates the heartbeat file next to the journal for as long as the process runs.
-pub(super) async fn write_heartbeats(journal: PathBuf) {
+pub(super) async fn keep_heartbeat_file_updated(journal: PathBuf) {
     loop {
         let dir = journal.clone();
-        match tokio::task::spawn_blocking(move || heartbeat::touch(&dir)).await {
+        match tokio::task::spawn_blocking(move || heartbeat::write_heartbeat(&dir)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::debug!(%error, "failed to update the heartbeat file"),
             Err(_) => return,
@@ -33,7 +33,7 @@ pub(super) async fn write_heartbeats(journal: PathBuf) {
 }
 
 /// Sends health reports until the main loop exits.
-pub(super) async fn report_observer_health(journal: PathBuf, clock: Clock, events: mpsc::Sender<EngineEvent>) {
+pub(super) async fn report_own_health(journal: PathBuf, clock: Clock, events: mpsc::Sender<EngineEvent>) {
     let mut last_sent = None;
     let mut timer_lag = Duration::ZERO;
     let mut pending_check = None;
@@ -53,10 +53,11 @@ pub(super) async fn report_observer_health(journal: PathBuf, clock: Clock, event
                 ))
             }
         };
-        let health = ObserverHealth { timer_lag, pause_file };
+        let health = ObserverHealth { timer_lag, pause_file_reason: pause_file };
         // Every timer is a few milliseconds late, so small changes are not reported.
         let changed = last_sent.as_ref().is_none_or(|old: &ObserverHealth| {
-            old.pause_file != health.pause_file || old.timer_lag.abs_diff(health.timer_lag) > Duration::from_millis(20)
+            old.pause_file_reason != health.pause_file_reason
+                || old.timer_lag.abs_diff(health.timer_lag) > Duration::from_millis(20)
         });
         if changed {
             if events.send(EngineEvent::ObserverHealth(health.clone())).await.is_err() {
@@ -64,9 +65,9 @@ pub(super) async fn report_observer_health(journal: PathBuf, clock: Clock, event
             }
             last_sent = Some(health);
         }
-        let sleep_start = clock.tick();
+        let sleep_start = clock.monotonic_now();
         tokio::time::sleep(REPORT_INTERVAL).await;
-        timer_lag = clock.tick().since(sleep_start).saturating_sub(REPORT_INTERVAL);
+        timer_lag = clock.monotonic_now().duration_since(sleep_start).saturating_sub(REPORT_INTERVAL);
         if events.is_closed() {
             return;
         }
@@ -83,11 +84,11 @@ pub(super) fn read_pause_file(journal: &Path) -> Option<String> {
     if file.metadata().is_ok_and(|metadata| !metadata.is_file()) {
         return Some("no reason given (not a regular file)".to_owned());
     }
-    let bytes = match defib_system::file::read_limited(&file, MAX_PAUSE_FILE_BYTES) {
+    let bytes = match defib_system::input_file::read_with_size_limit(&file, MAX_PAUSE_FILE_BYTES) {
         Ok(bytes) => bytes,
         Err(error) => return Some(format!("cannot read the pause file ({error})")),
     };
-    let text = defib_system::file::decode_text(&bytes).unwrap_or_else(|readable| readable);
+    let text = defib_system::input_file::decode_utf8_or_utf16(&bytes).unwrap_or_else(|readable| readable);
     let first = text.lines().next().unwrap_or_default().trim();
     Some(if first.is_empty() { "no reason given" } else { first }.to_owned())
 }
@@ -96,7 +97,7 @@ const JOURNAL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Completes when the journal is usable again, and never if `journal` is `None`. A hanging disk blocks only the retry
 /// thread.
-pub(super) async fn wait_for_journal(journal: Option<PathBuf>, clock: Clock) {
+pub(super) async fn wait_until_journal_usable(journal: Option<PathBuf>, clock: Clock) {
     let Some(journal) = journal else { return std::future::pending().await };
     let (ready_tx, ready_rx) = tokio::sync::oneshot::channel();
     let retry = move || {

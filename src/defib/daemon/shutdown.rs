@@ -16,9 +16,9 @@ use defib_engine::interface::record::{StepId, StepOutcome};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use super::ports::DaemonPorts;
+use super::engine_ports::DaemonPorts;
 use super::{ClusterBackend, DaemonError};
-use crate::driver::EngineDriver;
+use crate::engine_driver::EngineDriver;
 
 /// How long to wait for the journal to flush at exit.
 const JOURNAL_CLOSE_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -42,7 +42,7 @@ impl ControllingTerminal {
         ControllingTerminal(ControllingTerminal::is_attached())
     }
 
-    pub(super) fn is_gone(&self) -> bool {
+    pub(super) fn has_closed(&self) -> bool {
         self.0 && !ControllingTerminal::is_attached()
     }
 
@@ -53,7 +53,7 @@ impl ControllingTerminal {
 
 /// The results of waiting for in-flight steps at shutdown.
 #[derive(Debug, Default)]
-pub(super) struct ShutdownOutcomes {
+pub(super) struct ShutdownStepOutcomes {
     /// The outcomes of steps that were under way.
     pub(super) outcomes: BTreeMap<StepId, StepOutcome>,
     /// The second signal, if one ended the wait.
@@ -64,7 +64,7 @@ pub(super) struct ShutdownOutcomes {
 /// immediately, with a step in progress and the journal open.
 ///
 /// # Errors
-/// [`DaemonError::Signals`].
+/// [`DaemonError::InstallSignalHandlers`].
 pub fn listen_for_signals() -> Result<SignalReceiver, DaemonError> {
     let (signal_tx, signals) = mpsc::channel(SIGNAL_QUEUE_CAPACITY);
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -78,7 +78,7 @@ pub fn listen_for_signals() -> Result<SignalReceiver, DaemonError> {
         if kind == SignalKind::hangup() && is_ignored(&status, kind) {
             continue;
         }
-        let mut stream = signal(kind).map_err(DaemonError::Signals)?;
+        let mut stream = signal(kind).map_err(DaemonError::InstallSignalHandlers)?;
         let signal_tx = signal_tx.clone();
         tokio::spawn(async move { while stream.recv().await.is_some() && signal_tx.send(name).await.is_ok() {} });
     }
@@ -97,13 +97,13 @@ pub(super) async fn next_signal(signals: &mut SignalReceiver) -> &'static str {
 }
 
 /// Waits for the Talos calls that must not be interrupted, and collects the outcomes of all steps meanwhile.
-pub(super) async fn drain_in_flight(
+pub(super) async fn drain_pending_talos_calls(
     in_flight: &PendingTalosCalls,
     incoming: &mut mpsc::Receiver<EngineEvent>,
     signals: &mut SignalReceiver,
     mut announce: impl FnMut(String),
-) -> ShutdownOutcomes {
-    let mut outcomes = ShutdownOutcomes::default();
+) -> ShutdownStepOutcomes {
+    let mut outcomes = ShutdownStepOutcomes::default();
     let started = Instant::now();
     in_flight.list().iter().for_each(|pending| announce(waiting_message(pending)));
     loop {
@@ -124,9 +124,9 @@ pub(super) async fn drain_in_flight(
     outcomes
 }
 
-impl ShutdownOutcomes {
+impl ShutdownStepOutcomes {
     fn record_event(&mut self, event: EngineEvent) {
-        if let EngineEvent::StepEnded { step, outcome, .. } = event {
+        if let EngineEvent::StepEnded { step_id: step, outcome, .. } = event {
             self.outcomes.insert(step, outcome);
         }
     }
@@ -149,7 +149,7 @@ impl ShutdownOutcomes {
 fn describe_interruption(action: &Action) -> (String, &'static str) {
     match action {
         Action::RestartService { service, .. } => {
-            (format!("restart {}", service.id()), "would leave the service stopped")
+            (format!("restart {}", service.talos_service_id()), "would leave the service stopped")
         }
         Action::RestartContainer { container, .. } => {
             (format!("restart container {}", container.name()), "may leave the container hung")
@@ -179,7 +179,7 @@ fn abandon_message(pending: &PendingTalosCall, signal_name: &str) -> String {
             "received {signal_name} again. Talos has not completed \"{description}\" on {node}, so the service may \
              stay stopped. In mode ask or act, `defib run` starts it again within 15 minutes. To start it manually, \
              run `talosctl -n {address} service {service} start`",
-            service = service.id()
+            service = service.talos_service_id()
         ),
         _ => format!(
             "received {signal_name} again. Talos has not completed \"{description}\" on {node}; run `defib check` to \
@@ -214,7 +214,7 @@ mod tests {
     fn shutdown_messages_state_the_risk_for_the_node() {
         let deadline = Duration::from_secs(60);
         let service = RestartableService::Kubelet;
-        let restart = unanswered(Action::RestartService { service, deadline });
+        let restart = unanswered(Action::RestartService { service, timeout: deadline });
         let message = waiting_message(&restart);
         assert!(message.starts_with("waiting for Talos's answer to restart kubelet on cp1, "), "{message}");
         assert!(message.contains("ending now would leave it stopped"), "{message}");
@@ -224,7 +224,7 @@ mod tests {
             "{message}"
         );
         let container = RestartableContainer::KubeApiserver;
-        let message = waiting_message(&unanswered(Action::RestartContainer { container, deadline }));
+        let message = waiting_message(&unanswered(Action::RestartContainer { container, timeout: deadline }));
         assert!(message.contains("restart the container kube-apiserver on cp1"), "{message}");
     }
 
@@ -234,13 +234,15 @@ mod tests {
         let (signal_tx, mut signals) = mpsc::channel(4);
         let step = |id: &str| StepId(id.to_owned());
         let outcome = StepOutcome::Done("restarted".to_owned());
-        let ended = EngineEvent::StepEnded { cluster: "prod".to_owned(), step: step("a"), outcome: outcome.clone() };
+        let ended = EngineEvent::StepEnded { cluster: "prod".to_owned(), step_id: step("a"), outcome: outcome.clone() };
         events.send(ended).await.unwrap();
         // The same Ctrl-C, sent again by the program that started us.
         signal_tx.send("SIGINT").await.unwrap();
         let mut outcomes =
-            drain_in_flight(&PendingTalosCalls::default(), &mut incoming, &mut signals, |message| panic!("{message}"))
-                .await;
+            drain_pending_talos_calls(&PendingTalosCalls::default(), &mut incoming, &mut signals, |message| {
+                panic!("{message}")
+            })
+            .await;
         assert_eq!((outcomes.aborted_by, outcomes.take_outcome(&step("a"), "SIGINT")), (None, outcome));
         let unknown = outcomes.take_outcome(&step("b"), "SIGINT");
         assert!(

@@ -37,7 +37,7 @@ impl SystemdNotifier {
     }
 
     /// Called after each turn. The daemon is ready once the state of every cluster is known, or known to be unknown.
-    pub(super) fn on_turn(
+    pub(super) fn notify_after_turn(
         &mut self,
         now: MonotonicTime,
         is_evaluated: impl FnOnce() -> bool,
@@ -47,8 +47,8 @@ impl SystemdNotifier {
             return;
         }
         let started = *self.first_turn_at.get_or_insert(now);
-        let ready = !self.ready_sent && (now.since(started) >= READY_TIMEOUT || is_evaluated());
-        if !ready && self.last_ping_at.is_some_and(|last_ping| now.since(last_ping) < WATCHDOG_INTERVAL) {
+        let ready = !self.ready_sent && (now.duration_since(started) >= READY_TIMEOUT || is_evaluated());
+        if !ready && self.last_ping_at.is_some_and(|last_ping| now.duration_since(last_ping) < WATCHDOG_INTERVAL) {
             return;
         }
         let ready_line = if ready { "READY=1\n" } else { "" };

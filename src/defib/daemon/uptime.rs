@@ -27,29 +27,33 @@ pub(super) struct UptimeCounter {
 }
 
 impl UptimeCounter {
-    pub(super) fn set_level(&mut self, cluster: &ClusterId, level: HealthLevel, now: ClockReading) {
-        if let Some(before) = self.states.insert(cluster.clone(), (level, now.mono)) {
+    pub(super) fn set_health_level(&mut self, cluster: &ClusterId, level: HealthLevel, now: ClockReading) {
+        if let Some(before) = self.states.insert(cluster.clone(), (level, now.monotonic)) {
             self.accumulate(cluster, before, now);
         }
     }
 
-    pub(super) fn is_due(&self, now: ClockReading) -> bool {
-        now.mono.since(self.flushed_at) >= FLUSH_INTERVAL
+    pub(super) fn is_flush_due(&self, now: ClockReading) -> bool {
+        now.monotonic.duration_since(self.flushed_at) >= FLUSH_INTERVAL
     }
 
     /// Returns the totals up to `now`. From then on, only clusters that pass `is_watched` are counted.
-    pub(super) fn flush(&mut self, now: ClockReading, is_watched: impl Fn(&ClusterId) -> bool) -> Vec<DailyUptime> {
+    pub(super) fn take_daily_totals(
+        &mut self,
+        now: ClockReading,
+        is_watched: impl Fn(&ClusterId) -> bool,
+    ) -> Vec<DailyUptime> {
         for (cluster, state) in std::mem::take(&mut self.states) {
             self.accumulate(&cluster, state, now);
             if is_watched(&cluster) {
-                self.states.insert(cluster, (state.0, now.mono));
+                self.states.insert(cluster, (state.0, now.monotonic));
             }
         }
-        self.flushed_at = now.mono;
+        self.flushed_at = now.monotonic;
         let minutes = |ms: i64| ms as f64 / 60_000.0;
         let day = |((cluster, day), (watched, outage))| DailyUptime {
             cluster,
-            day,
+            days_since_epoch: day,
             watched_minutes: minutes(watched),
             outage_minutes: minutes(outage),
         };
@@ -58,7 +62,7 @@ impl UptimeCounter {
 
     /// The duration comes from the monotonic clock. The wall clock only determines the day.
     fn accumulate(&mut self, cluster: &ClusterId, (level, since): (HealthLevel, MonotonicTime), now: ClockReading) {
-        let elapsed = now.mono.since(since);
+        let elapsed = now.monotonic.duration_since(since);
         if level == HealthLevel::Unknown || elapsed > MAX_GAP {
             return;
         }
@@ -85,22 +89,22 @@ mod tests {
     fn splits_time_by_day_and_skips_unobserved_time() {
         // Midnight comes after 45 s.
         let at = |s: u32| ClockReading {
-            mono: MonotonicTime(u64::from(s) * 1_000),
+            monotonic: MonotonicTime(u64::from(s) * 1_000),
             wall: UnixMs(DAY_MS + (i64::from(s) - 45) * 1_000),
         };
         let mut uptime = UptimeCounter::default();
         let prod = "prod".to_owned();
         let take = |uptime: &mut UptimeCounter, s, still_watched| -> Vec<_> {
             uptime
-                .flush(at(s), |_| still_watched)
+                .take_daily_totals(at(s), |_| still_watched)
                 .iter()
-                .map(|day| (day.day, day.watched_minutes, day.outage_minutes))
+                .map(|day| (day.days_since_epoch, day.watched_minutes, day.outage_minutes))
                 .collect()
         };
         for (s, level) in [(0, HealthLevel::Unknown), (15, HealthLevel::Degraded), (30, HealthLevel::Outage)] {
-            uptime.set_level(&prod, level, at(s));
+            uptime.set_health_level(&prod, level, at(s));
         }
-        assert!(!uptime.is_due(at(59)) && uptime.is_due(at(60)));
+        assert!(!uptime.is_flush_due(at(59)) && uptime.is_flush_due(at(60)));
         assert_eq!(take(&mut uptime, 60, true), [(0, 0.5, 0.25), (1, 0.25, 0.25)]);
         assert_eq!(take(&mut uptime, 600, true), [], "defib stood still");
         assert_eq!(take(&mut uptime, 660, false), [(1, 1.0, 1.0)]);

@@ -24,7 +24,7 @@ pub(crate) struct BlockerLog {
 
 impl BlockerLog {
     /// Compares the current blockers with the recorded ones and returns the records to write.
-    pub(crate) fn update(
+    pub(crate) fn record_changes(
         &mut self,
         current: &BTreeMap<BlockerKey, &Blocker>,
         journal_available: bool,
@@ -58,18 +58,20 @@ fn blocker_record(
     blocker: Option<&Blocker>,
     now: MonotonicTime,
 ) -> JournalRecord {
-    JournalRecord::Blocker {
+    JournalRecord::BlockerChanged {
         playbook: playbook.clone(),
         node: node.clone(),
-        check,
-        raised: blocker.is_some(),
+        check_name: check,
+        is_raised: blocker.is_some(),
         text: blocker.map(|blocker| blocker.reason.to_string()).unwrap_or_default(),
         unblock_condition: blocker.map(|blocker| blocker.unblock_condition.describe(now)).unwrap_or_default(),
-        not_applicable: blocker.is_some_and(|blocker| blocker.unblock_condition == UnblockCondition::NotApplicable),
+        is_not_applicable: blocker.is_some_and(|blocker| blocker.unblock_condition == UnblockCondition::NotApplicable),
         lacks_permission: blocker.is_some_and(|blocker| {
             matches!(
                 blocker.unblock_condition,
-                UnblockCondition::ModeChange | UnblockCondition::PlaybookAllowed | UnblockCondition::Approval
+                UnblockCondition::LeavesObserveMode
+                    | UnblockCondition::PlaybookAllowed
+                    | UnblockCondition::OperatorApproval
             )
         }),
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::tracked::TrackedFinding;
+use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext, node_metrics};
 use crate::diagnosis::DiagnosisRule;
 use crate::finding::{Evidence, FindingKey, FindingSubject, RuleVerdict, Severity, StackLayer};
@@ -51,12 +51,12 @@ fn unverified_evidence(
     subject: &FindingSubject,
     verdict: &RuleVerdict,
 ) -> Option<Evidence> {
-    let applies = matches!(verdict, RuleVerdict::Unknown(_)) && rule.class == Severity::Risk;
+    let applies = matches!(verdict, RuleVerdict::Unknown(_)) && rule.severity == Severity::Risk;
     if !applies || !rule.probe_kinds.contains(&ProbeKind::KernelLog) {
         return None;
     }
     let node = subject.node()?;
-    view.with_unverified_log(node, |view| match (rule.assess)(view, subject, false) {
+    view.with_unverified_kernel_log(node, |view| match (rule.assess)(view, subject, false) {
         RuleVerdict::Raised(evidence) => {
             Some(Evidence { text: format!("{} (from a forwarded log line, unverified)", evidence.text), ..evidence })
         }
@@ -68,116 +68,135 @@ impl ClusterEngine {
     /// Re-evaluates every rule.
     pub(super) fn diagnose(&mut self, poll: &mut PollContext) {
         let now = poll.now;
-        let first = poll.batch.records.len();
-        let mut tracker = std::mem::take(&mut self.tracked);
+        let first = poll.journal_batch.records.len();
+        let mut tracker = std::mem::take(&mut self.tracked_findings);
         for (key, tracked) in tracker.iter_mut_bottom_up() {
             let rule = tracked.rule;
             let was_open = tracked.debouncer.open_since().is_some();
-            let verdict = evaluate_rule(&self.view(poll), rule, &key.subject, was_open);
-            let timing = self.timing(rule);
+            let verdict = evaluate_rule(&self.cluster_view(poll), rule, &key.subject, was_open);
+            let timing = self.debounce_timing(rule);
             let raised = matches!(verdict, RuleVerdict::Raised(_)) && !was_open;
-            if raised && tracked.debouncer.pending_since().is_none() && rule.class.is_failure() {
+            if raised && tracked.debouncer.pending_since().is_none() && rule.severity.is_failure() {
                 let target = match &key.subject {
                     FindingSubject::Cluster => ProbeTarget::Vip(self.id.clone()),
                     FindingSubject::Node(node) => ProbeTarget::Node(self.id.clone(), node.clone()),
                 };
-                self.observed.bursts.on_rule_raised(target, now.mono);
+                self.observation_state.probe_bursts.on_rule_raised(target, now.monotonic);
             }
             // The machine was given more memory. Only what happens from then on shows whether that helped.
-            let enlarged_at = key.subject.node().and_then(|node| self.observed.store.memory.get(node)?.enlarged_at());
+            let enlarged_at = key
+                .subject
+                .node()
+                .and_then(|node| self.observation_state.store.memory_histories.get(node)?.enlarged_at());
             if let Some(at) = enlarged_at {
-                tracked.forget_before(at);
+                tracked.forget_flaps_before(at);
             }
-            let unverified = unverified_evidence(&self.view(poll), rule, &key.subject, &verdict);
-            if let Some(record) = tracked.update(key, (verdict, unverified), timing, now) {
-                poll.batch.records.push(record);
+            let unverified = unverified_evidence(&self.cluster_view(poll), rule, &key.subject, &verdict);
+            if let Some(record) = tracked.apply_verdict(key, (verdict, unverified), timing, now) {
+                poll.journal_batch.records.push(record);
             }
         }
-        poll.batch.records.extend(tracker.open_early(now));
-        self.tracked = tracker;
-        for index in first..poll.batch.records.len() {
-            let Some(JournalRecord::Finding { key, opened: true, .. }) = poll.batch.records.get(index) else {
+        poll.journal_batch.records.extend(tracker.open_explanatory_warnings(now));
+        self.tracked_findings = tracker;
+        for index in first..poll.journal_batch.records.len() {
+            let Some(JournalRecord::FindingChanged { key, is_open: true, .. }) = poll.journal_batch.records.get(index)
+            else {
                 continue;
             };
-            let (node_vm_id, neighbour_id, values) = node_metrics::finding_values(&self.view(poll), key);
-            if let Some(JournalRecord::Finding { vm_id, busiest_guest_id, template_vars, .. }) =
-                poll.batch.records.get_mut(index)
+            let (node_vm_id, neighbour_id, values) =
+                node_metrics::next_step_placeholders(&self.cluster_view(poll), key);
+            if let Some(JournalRecord::FindingChanged {
+                vm_id,
+                busiest_guest_id,
+                placeholder_values: template_vars,
+                ..
+            }) = poll.journal_batch.records.get_mut(index)
             {
                 *vm_id = node_vm_id;
                 *busiest_guest_id = neighbour_id;
                 *template_vars = values;
             }
         }
-        let is_pending_outage =
-            |tracked: &TrackedFinding| tracked.rule.class.is_failure() && tracked.debouncer.pending_since().is_some();
-        self.schedule.quiet = !self.tracked.values().any(is_pending_outage);
+        let is_pending_outage = |tracked: &TrackedFinding| {
+            tracked.rule.severity.is_failure() && tracked.debouncer.pending_since().is_some()
+        };
+        self.poll_schedule.is_idle = !self.tracked_findings.values().any(is_pending_outage);
     }
 
     /// Collects the open findings and groups them into incidents.
     pub(super) fn collect_open_findings(&mut self, poll: &PollContext) -> FindingGraph {
         let open_entries =
-            || self.tracked.iter().filter_map(|(key, tracked)| Some((key, tracked, tracked.open_since()?)));
+            || self.tracked_findings.iter().filter_map(|(key, tracked)| Some((key, tracked, tracked.open_since()?)));
         let causal_nodes: Vec<CausalNode<'_>> =
             open_entries().map(|(key, tracked, _)| tracked.causal_node(key)).collect();
         let open = FindingGraph::new(
             open_entries().map(|(key, _, since)| (key.clone(), since)).collect(),
-            self.tracked.contradicted().map(|(key, hides)| (key.clone(), hides.cloned())).collect(),
-            open_entries().filter(|(_, tracked, _)| tracked.is_transient()).map(|(key, ..)| key.clone()).collect(),
+            self.tracked_findings.contradicted_findings().map(|(key, hides)| (key.clone(), hides.cloned())).collect(),
+            open_entries()
+                .filter(|(_, tracked, _)| tracked.is_flapping_and_absent())
+                .map(|(key, ..)| key.clone())
+                .collect(),
         );
         let topology = ClusterTopology {
             node_count: self.settings.nodes.len(),
-            blamed_vip_holder: self.view(poll).node_blocking_vip(),
+            blamed_vip_holder: self.cluster_view(poll).blamed_vip_holder(),
         };
-        let open = open.with_links(&causal_nodes, topology);
-        for (key, tracked) in self.tracked.iter_mut_bottom_up().filter(|(_, tracked)| tracked.open_since().is_some()) {
-            tracked.causes.extend(open.causes(key).iter().cloned());
+        let open = open.with_causal_links(&causal_nodes, topology);
+        for (key, tracked) in
+            self.tracked_findings.iter_mut_bottom_up().filter(|(_, tracked)| tracked.open_since().is_some())
+        {
+            tracked.causes_since_opening.extend(open.causes(key).iter().cloned());
         }
-        let active_run = match &self.runs.current {
-            Some(run) if run.has_acted() => Some(SuspectStep { run: &run.id, since: run.preflight_at }),
+        let active_run = match &self.run_state.active_run {
+            Some(run) if run.has_started_risky_step() => {
+                Some(SuspectStep { run_id: &run.id, suspect_since: run.preflight_requested_at })
+            }
             _ => None,
         };
-        self.incidents.group_findings(&open, active_run, poll.now.mono);
+        self.incidents.group_findings(&open, active_run, poll.now.monotonic);
         open
     }
 
     /// Returns the findings for the status: the open ones, and recurring ones as risks.
-    pub(super) fn status_findings(&self, open: &FindingGraph, now: ClockReading) -> Vec<status::Finding> {
+    pub(super) fn findings_for_status(&self, open: &FindingGraph, now: ClockReading) -> Vec<status::Finding> {
         let finding = |(key, tracked): (&FindingKey, &TrackedFinding)| {
             let (class, text, explained_by) = match tracked.open_since() {
-                Some(_) => (tracked.rule.class, tracked.evidence(), open.direct_causes(key)),
+                Some(_) => (tracked.rule.severity, tracked.evidence_text(), open.direct_causes(key)),
                 None => {
-                    let text = tracked.recurrence_text(now.mono)?;
+                    let text = tracked.evidence_if_recurring(now.monotonic)?;
                     (
                         Severity::Risk,
                         text,
-                        tracked.causes.iter().filter(|cause| open.contains_key(cause)).cloned().collect(),
+                        tracked.causes_since_opening.iter().filter(|cause| open.contains_key(cause)).cloned().collect(),
                     )
                 }
             };
             Some(status::Finding {
                 key: key.clone(),
                 layer: tracked.rule.layer(),
-                class,
-                since: tracked.since,
-                last_seen: tracked.last_seen().map(|time| time.wall),
-                text,
+                severity: class,
+                started_at: tracked.started_at,
+                last_seen_if_stale: tracked.last_seen_if_stale().map(|time| time.wall),
+                evidence_text: text,
                 explained_by,
             })
         };
-        self.tracked.iter().filter_map(finding).collect()
+        self.tracked_findings.iter().filter_map(finding).collect()
     }
 
     /// Returns the nodes that share this root cause, if they are a majority, it began on them together, and nothing
     /// explains it.
-    pub(super) fn shared_fault(&self, root: &FindingKey, open: &FindingGraph) -> Option<SharedFault> {
-        let rule = self.tracked.get(root)?.rule;
-        if !rule.class.is_failure() {
+    pub(super) fn find_shared_fault(&self, root: &FindingKey, open: &FindingGraph) -> Option<SharedFault> {
+        let rule = self.tracked_findings.get(root)?.rule;
+        if !rule.severity.is_failure() {
             return None;
         }
         let began = |key: &FindingKey| {
-            let is_root =
-                self.tracked.get(key).is_some_and(|tracked| tracked.causes.is_empty() && !tracked.is_transient());
-            if is_root && key.subject != FindingSubject::Cluster { open.onset(key) } else { None }
+            let is_root = self
+                .tracked_findings
+                .get(key)
+                .is_some_and(|tracked| tracked.causes_since_opening.is_empty() && !tracked.is_flapping_and_absent());
+            if is_root && key.subject != FindingSubject::Cluster { open.onset_at(key) } else { None }
         };
         let first = began(root)?;
         let offset = |node: &NodeName| began(&rule.finding_key(node)).map(|onset| onset.abs_diff(first));

@@ -27,17 +27,17 @@ pub(crate) struct EscalationTracker {
 }
 
 /// A playbook's position in its escalation.
-pub(crate) enum EscalationTurn {
+pub(crate) enum EscalationPosition {
     Eligible,
     /// The playbook follows another one that has not failed.
     NotReached(Blocker),
     /// The playbook has already run. The blocker says what comes next.
-    Finished(Blocker),
+    AlreadyRun(Blocker),
 }
 
 impl EscalationTracker {
     /// Creates a tracker with the failures from earlier processes.
-    pub(crate) fn restored(unresolved: Vec<UnresolvedFindings>) -> EscalationTracker {
+    pub(crate) fn from_saved_failures(unresolved: Vec<UnresolvedFindings>) -> EscalationTracker {
         let restored = unresolved
             .into_iter()
             .map(|unresolved| ((unresolved.playbook, unresolved.node), unresolved.findings))
@@ -46,18 +46,18 @@ impl EscalationTracker {
     }
 
     /// Treats all failures as restored, as after a restart of defib, because the observations were discarded.
-    pub(crate) fn reset_to_restored(&mut self) {
+    pub(crate) fn mark_failures_as_restored(&mut self) {
         self.restored.append(&mut self.failed);
     }
 
     /// Records a failed verification and returns the findings left open.
     pub(crate) fn record_failure(&mut self, playbook: &Playbook, node: &NodeName) -> UnresolvedFindings {
-        self.record_unresolved(playbook, node, playbook.verify.finding_keys(node).collect())
+        self.record_unresolved(playbook, node, playbook.verification.finding_keys(node).collect())
     }
 
     /// Records that a read-only playbook has run and returns the finding that triggered it.
     pub(crate) fn record_read_only_run(&mut self, playbook: &Playbook, node: &NodeName) -> UnresolvedFindings {
-        self.record_unresolved(playbook, node, BTreeSet::from([playbook.trigger.finding.finding_key(node)]))
+        self.record_unresolved(playbook, node, BTreeSet::from([playbook.trigger.rule.finding_key(node)]))
     }
 
     fn record_unresolved(
@@ -72,7 +72,7 @@ impl EscalationTracker {
 
     /// Drops the entries whose findings have closed. A restored entry is also kept while `may_be_active` holds for one
     /// of its findings, because this process may not have observed it yet.
-    pub(crate) fn retain_open(
+    pub(crate) fn retain_open_failures(
         &mut self,
         is_open: impl Fn(&FindingKey) -> bool,
         may_be_active: impl Fn(&FindingKey) -> bool,
@@ -91,7 +91,7 @@ impl EscalationTracker {
     pub(crate) fn acknowledge(&mut self, playbook: &Playbook, node: &NodeName) -> bool {
         let count = |escalations: &EscalationTracker| escalations.failed.len() + escalations.restored.len();
         let before = count(self);
-        let trigger = playbook.trigger.finding.finding_key(node);
+        let trigger = playbook.trigger.rule.finding_key(node);
         for entries in [&mut self.failed, &mut self.restored] {
             entries.retain(|(_, target_node), findings| target_node != node || !findings.contains(&trigger));
         }
@@ -100,32 +100,35 @@ impl EscalationTracker {
 
     /// Returns this playbook's position in its escalation on this node. `is_allowed` tells whether a playbook is
     /// allowed.
-    pub(crate) fn turn(
+    pub(crate) fn playbook_position(
         &self,
         playbooks: &[Arc<Playbook>],
         playbook: &Playbook,
         node: &NodeName,
         is_allowed: impl Fn(&str) -> bool,
-    ) -> EscalationTurn {
+    ) -> EscalationPosition {
         let failed = |name: &str| self.failed.contains_key(&(name.to_owned(), node.clone()));
         let name = playbook.name.as_str();
         let predecessors: Vec<&Arc<Playbook>> =
-            playbooks.iter().filter(|candidate| candidate.on_failure.as_deref() == Some(name)).collect();
+            playbooks.iter().filter(|candidate| candidate.next_playbook_on_failure.as_deref() == Some(name)).collect();
         if let Some(previous) = predecessors.first()
             && !predecessors.iter().any(|candidate| failed(&candidate.name))
         {
-            return EscalationTurn::NotReached(Blocker::not_triggered(
+            return EscalationPosition::NotReached(Blocker::not_triggered(
                 reason!("this playbook runs only after {lower} has failed on {node}", lower = previous.name, node),
                 UnblockCondition::NodeStateChange,
             ));
         }
         if !failed(name) {
-            return EscalationTurn::Eligible;
+            return EscalationPosition::Eligible;
         }
         if playbook.is_read_only() {
-            let finding = playbook.trigger.finding.name;
+            let finding = playbook.trigger.rule.name;
             let reason = reason!("the logs from {node} have already been saved", node);
-            return EscalationTurn::Finished(Blocker::not_triggered(reason, UnblockCondition::FindingCloses(finding)));
+            return EscalationPosition::AlreadyRun(Blocker::not_triggered(
+                reason,
+                UnblockCondition::FindingCloses(finding),
+            ));
         }
         let exhausted = || {
             let reason = reason!(
@@ -133,19 +136,20 @@ impl EscalationTracker {
                 name,
                 node
             );
-            EscalationTurn::Finished(Blocker::not_triggered(reason, UnblockCondition::Ack))
+            EscalationPosition::AlreadyRun(Blocker::not_triggered(reason, UnblockCondition::OperatorAck))
         };
-        let next_level = playbooks.iter().find(|candidate| playbook.on_failure.as_ref() == Some(&candidate.name));
+        let next_level =
+            playbooks.iter().find(|candidate| playbook.next_playbook_on_failure.as_ref() == Some(&candidate.name));
         match next_level.map(|next| next.name.as_str()) {
             // A next level that is not allowed is treated as absent.
-            Some(next) if !is_allowed(next) => EscalationTurn::Eligible,
+            Some(next) if !is_allowed(next) => EscalationPosition::Eligible,
             Some(next) if failed(next) => exhausted(),
-            Some(next) => EscalationTurn::Finished(Blocker::not_triggered(
+            Some(next) => EscalationPosition::AlreadyRun(Blocker::not_triggered(
                 reason!("{name} did not fix the problem on {node}; the next playbook is {next}", name, node, next),
                 UnblockCondition::NodeStateChange,
             )),
             None if !predecessors.is_empty() => exhausted(),
-            None => EscalationTurn::Eligible,
+            None => EscalationPosition::Eligible,
         }
     }
 }

@@ -4,29 +4,29 @@ use std::collections::BTreeMap;
 
 use crate::diagnosis::apiserver::oom_killed;
 use crate::diagnosis::host::template_values;
-use crate::diagnosis::host::vm_unprioritised::has_priority;
-use crate::diagnosis::place::PlaceholderValues;
+use crate::diagnosis::host::vm_unprioritised::has_cpu_priority;
+use crate::diagnosis::placeholders::PlaceholderValues;
 use crate::diagnosis::{self, memory};
 use crate::finding::FindingKey;
 use crate::interface::status::NodeMetrics;
 use crate::observation::{
     ApiserverStatus, EtcdMetrics, EtcdStatus, HypervisorHost, MachineMetrics, NodeName, VirtualMachine,
 };
+use crate::state::sample_windows::ETCD_ELECTION_WINDOW;
 use crate::state::view::ClusterView;
-use crate::state::window::ELECTION_WINDOW;
 
 /// Returns the metrics of every configured node.
-pub(crate) fn collect(view: &ClusterView<'_>) -> BTreeMap<NodeName, NodeMetrics> {
+pub(crate) fn collect_node_metrics(view: &ClusterView<'_>) -> BTreeMap<NodeName, NodeMetrics> {
     view.nodes().iter().map(|node| (node.clone(), node_metrics(view, node))).collect()
 }
 
 /// Returns the template values for a finding's next steps: the IDs of the node's VM and of its noisy neighbour, and the
 /// other placeholders.
-pub(crate) fn finding_values(
+pub(crate) fn next_step_placeholders(
     view: &ClusterView<'_>,
     key: &FindingKey,
 ) -> (Option<u64>, Option<u64>, PlaceholderValues) {
-    let (Some(rule), Some(node)) = (diagnosis::find_rule(key.rule), key.subject.node()) else {
+    let (Some(rule), Some(node)) = (diagnosis::find_rule(key.rule_name), key.subject.node()) else {
         return Default::default();
     };
     let (vm, neighbour) = if rule.needs_vm_ids() { vm_ids(view, node) } else { (None, None) };
@@ -36,8 +36,8 @@ pub(crate) fn finding_values(
 }
 
 fn template_values(view: &ClusterView<'_>, node: &NodeName) -> PlaceholderValues {
-    let mut values = memory::placeholder_values(view, node, oom_killed::longest_window(view));
-    values.extend(template_values::host_values(view, node));
+    let mut values = memory::memory_placeholder_values(view, node, oom_killed::longest_oom_kill_window(view));
+    values.extend(template_values::host_placeholder_values(view, node));
     values
 }
 
@@ -48,36 +48,37 @@ fn vm_ids(view: &ClusterView<'_>, node: &NodeName) -> (Option<u64>, Option<u64>)
 
 #[expect(clippy::cast_precision_loss, reason = "sizes far below 2^53 bytes, shown rounded")]
 fn node_metrics(view: &ClusterView<'_>, node: &NodeName) -> NodeMetrics {
-    let window = view.etcd_window(node).ok();
-    let status = view.get::<EtcdStatus>(node).ok();
-    let metrics = view.get::<EtcdMetrics>(node).ok();
-    let machine = view.get::<MachineMetrics>(node).ok();
-    let apiserver = view.get::<ApiserverStatus>(node).ok();
+    let window = view.etcd_metrics_window(node).ok();
+    let status = view.node_probe_data::<EtcdStatus>(node).ok();
+    let metrics = view.node_probe_data::<EtcdMetrics>(node).ok();
+    let machine = view.node_probe_data::<MachineMetrics>(node).ok();
+    let apiserver = view.node_probe_data::<ApiserverStatus>(node).ok();
     let (vm_id, busiest_guest_id) = vm_ids(view, node);
     let percent =
         |available: u64, total: u64| if total > 0 { Some(100.0 * available as f64 / total as f64) } else { None };
     NodeMetrics {
-        fsync_p99: window.and_then(|window| window.fsync(0.99)),
-        fsync_p50: window.and_then(|window| window.fsync(0.5)),
-        commit_p99: window.and_then(|window| window.commit(0.99)),
-        commit_p50: window.and_then(|window| window.commit(0.5)),
-        peer_round_trip_p99: window.and_then(|window| window.peer_round_trip(0.99)),
-        elections: status.map(|_| view.store.windows.elections_since(view.now - ELECTION_WINDOW)),
+        fsync_p99: window.and_then(|window| window.wal_fsync_quantile(0.99)),
+        fsync_p50: window.and_then(|window| window.wal_fsync_quantile(0.5)),
+        commit_p99: window.and_then(|window| window.backend_commit_quantile(0.99)),
+        commit_p50: window.and_then(|window| window.backend_commit_quantile(0.5)),
+        peer_round_trip_p99: window.and_then(|window| window.peer_round_trip_quantile(0.99)),
+        recent_election_count: status
+            .map(|_| view.store.sample_windows.election_count_since(view.now - ETCD_ELECTION_WINDOW)),
         db_size_bytes: status
             .map(|status| status.db_size_bytes as f64)
             .or(metrics.and_then(|metrics| metrics.db_size_bytes)),
         db_quota_bytes: metrics.and_then(|metrics| metrics.quota_bytes),
-        steal_percent: view.steal_percent(node).ok(),
+        cpu_steal_percent: view.cpu_steal_percent(node).ok(),
         memory_available_percent: machine
             .and_then(|machine| percent(machine.memory_available_bytes, machine.memory_total_bytes)),
-        load1: machine.map(|machine| machine.load1),
+        load_average_1m: machine.map(|machine| machine.load_average_1m),
         clock_offset_ms: machine.and_then(|machine| machine.clock_offset_ms),
-        apiserver_latency: apiserver.map(|apiserver| apiserver.latency),
+        apiserver_latency: apiserver.map(|apiserver| apiserver.readyz_latency),
         certificate_not_after: apiserver.and_then(|apiserver| apiserver.certificate_not_after),
         vm_id,
-        has_priority: view.get::<VirtualMachine>(node).is_ok_and(has_priority),
+        has_cpu_priority: view.node_probe_data::<VirtualMachine>(node).is_ok_and(has_cpu_priority),
         busiest_guest_id,
-        defib_location: view.get::<HypervisorHost>(node).ok().and_then(|host| host.defib_location.clone()),
-        template_vars: template_values(view, node),
+        defib_location: view.node_probe_data::<HypervisorHost>(node).ok().and_then(|host| host.defib_location.clone()),
+        placeholder_values: template_values(view, node),
     }
 }

@@ -1,6 +1,6 @@
 //! Follows up on earlier runs: whether a repair lasted, and whether anything regressed since.
 
-use super::breaker::is_taken_down;
+use super::circuit_breaker::is_shut_down_on_request;
 use super::{ClusterEngine, PollContext};
 use crate::interface::record::{JournalRecord, RunOutcome};
 use crate::safety::ledger::RunEffect;
@@ -8,28 +8,32 @@ use crate::time::HumanDuration;
 
 impl ClusterEngine {
     /// Checks earlier runs for recurrences and harm. Must run after diagnosis and before any decision.
-    pub(super) fn review_past_runs(&mut self, poll: &mut PollContext) {
-        let mut repairs = std::mem::take(&mut self.history.recent_repairs);
-        repairs.forget_nodes(|node| is_taken_down(&self.view(poll), node));
-        self.history.recent_repairs = repairs;
-        let tracked = &self.tracked;
+    pub(super) fn detect_recurrences_and_harm(&mut self, poll: &mut PollContext) {
+        let mut repairs = std::mem::take(&mut self.past_runs.recent_repairs);
+        repairs.forget_nodes(|node| is_shut_down_on_request(&self.cluster_view(poll), node));
+        self.past_runs.recent_repairs = repairs;
+        let tracked = &self.tracked_findings;
         let open_since = |key: &_| tracked.get(key).and_then(|finding| finding.debouncer.open_since());
-        for recurrence in self.history.recent_repairs.take_recurrences(open_since, poll.now.mono) {
-            self.history.ledger.record_effect(&recurrence.run, RunEffect::Recurred);
-            let text = format!("{} recurred {} after the repair", recurrence.finding, HumanDuration(recurrence.after));
-            poll.batch.records.push(JournalRecord::Run {
-                run: recurrence.run,
-                state: RunOutcome::Recurred,
+        for recurrence in self.past_runs.recent_repairs.take_recurrences(open_since, poll.now.monotonic) {
+            self.past_runs.action_ledger.record_run_effect(&recurrence.run_id, RunEffect::Recurred);
+            let text = format!(
+                "{} recurred {} after the repair",
+                recurrence.finding,
+                HumanDuration(recurrence.time_after_run)
+            );
+            poll.journal_batch.records.push(JournalRecord::RunEnded {
+                run_id: recurrence.run_id,
+                outcome: RunOutcome::Recurred,
                 text,
-                unresolved: None,
+                unresolved_findings: None,
             });
         }
-        let current_run = self.runs.current.as_ref().map(|run| run.id.as_str());
-        let mut breaker = std::mem::take(&mut self.history.breaker);
-        let harm = breaker.detect_harm(current_run, &self.view(poll));
-        self.history.breaker = breaker;
+        let current_run = self.run_state.active_run.as_ref().map(|run| run.id.as_str());
+        let mut breaker = std::mem::take(&mut self.past_runs.circuit_breaker);
+        let harm = breaker.detect_regression(current_run, &self.cluster_view(poll));
+        self.past_runs.circuit_breaker = breaker;
         if let Some(harm) = harm {
-            poll.batch.records.push(JournalRecord::Harm(harm));
+            poll.journal_batch.records.push(JournalRecord::HarmfulRepair(harm));
         }
     }
 }

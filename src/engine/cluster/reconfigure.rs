@@ -8,10 +8,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::breaker::CircuitBreaker;
-use super::router::RouteSelector;
-use super::tracked::{FindingTable, TrackedFinding, finding_record};
-use super::{ClusterEngine, ClusterStatus, ObservedState};
+use super::api_route_selection::RouteSelector;
+use super::circuit_breaker::CircuitBreaker;
+use super::tracked_finding::{FindingTable, TrackedFinding, finding_record};
+use super::{ClusterEngine, ClusterStatus, ObservationState};
 use crate::diagnosis::{self, DiagnosisRule};
 use crate::finding::{FindingKey, FindingSubject, RuleScope, StackLayer};
 use crate::interface::settings::{ClusterSettings, OperatingMode};
@@ -26,18 +26,18 @@ pub(super) fn possible_findings(settings: &ClusterSettings) -> Vec<(FindingKey, 
             RuleScope::Cluster => vec![FindingSubject::Cluster],
             RuleScope::Node => settings.nodes.iter().cloned().map(FindingSubject::Node).collect(),
         };
-        subjects.into_iter().map(move |subject| (FindingKey { rule: rule.name, subject }, rule))
+        subjects.into_iter().map(move |subject| (FindingKey { rule_name: rule.name, subject }, rule))
     };
     // Without a hypervisor or a VIP to probe, omit the whole layer instead of showing unknown findings. Likewise omit
     // findings about snapshots or logs that are not kept, and about nodes that defib may not read.
     let is_configured = |kind: &ProbeKind| settings.enabled_probes.contains(kind);
-    let has_hypervisor = ProbeKind::requiring(ProbeRequirement::Hypervisor).any(|kind| is_configured(&kind));
+    let has_hypervisor = ProbeKind::with_requirement(ProbeRequirement::Hypervisor).any(|kind| is_configured(&kind));
     let optional = |kind: &ProbeKind| {
         matches!(
-            kind.spec().requires,
-            ProbeRequirement::Snapshots
-                | ProbeRequirement::Logs
-                | ProbeRequirement::Daemon
+            kind.spec().config_requirement,
+            ProbeRequirement::SnapshotSchedule
+                | ProbeRequirement::LogReceiver
+                | ProbeRequirement::RunningDaemon
                 | ProbeRequirement::ClusterApi
         ) || matches!(kind, ProbeKind::EtcdNodeLeases | ProbeKind::Workers)
     };
@@ -60,37 +60,39 @@ impl ClusterEngine {
         playbooks: Arc<[Arc<Playbook>]>,
         moved_at: Option<MonotonicTime>,
     ) {
-        let mut previous: BTreeMap<_, _> = std::mem::take(&mut self.tracked).into_entries().collect();
+        let mut previous: BTreeMap<_, _> = std::mem::take(&mut self.tracked_findings).into_entries().collect();
         if let Some(now) = moved_at {
             previous.clear();
-            self.runs.current = None;
-            self.observed = ObservedState { valid_since: now, ..ObservedState::default() };
-            self.router = RouteSelector::restored(self.router.route(), &settings.nodes);
-            self.history.breaker = CircuitBreaker::restored(self.history.breaker.harm().cloned());
-            self.incidents.reset();
-            self.history.escalations.reset_to_restored();
+            self.run_state.active_run = None;
+            self.observation_state = ObservationState { ignore_probes_sent_before: now, ..ObservationState::default() };
+            self.route_selector = RouteSelector::from_saved_route(self.route_selector.current_route(), &settings.nodes);
+            self.past_runs.circuit_breaker = CircuitBreaker::from_saved_regression(
+                self.past_runs.circuit_breaker.unacknowledged_regression().cloned(),
+            );
+            self.incidents.forget_observations();
+            self.past_runs.escalations.mark_failures_as_restored();
             self.status = ClusterStatus::default();
         }
-        self.observed
+        self.observation_state
             .store
-            .forget(&self.settings.enabled_probes.difference(&settings.enabled_probes).copied().collect());
+            .forget_probe_kinds(&self.settings.enabled_probes.difference(&settings.enabled_probes).copied().collect());
         let tracked = possible_findings(&settings).into_iter().map(|(key, rule)| {
             let entry = previous.remove(&key).unwrap_or_else(|| TrackedFinding::new(rule));
             (key, entry)
         });
-        self.tracked = FindingTable::new(tracked.collect());
+        self.tracked_findings = FindingTable::new(tracked.collect());
         // These findings are no longer evaluated.
         for (key, _) in previous.into_iter().filter(|(_, entry)| entry.open_since().is_some()) {
             let text = "no longer monitored after a configuration change".to_owned();
-            self.outbox.records.push(finding_record(&key, false, false, text));
+            self.journal_outbox.pending_records.push(finding_record(&key, false, false, text));
         }
         self.settings = settings;
-        self.policy.mode = mode;
-        self.policy.playbooks = playbooks;
+        self.action_policy.mode = mode;
+        self.action_policy.playbooks = playbooks;
         self.withdraw_disallowed_proposal();
         // Limit usage depends on the playbooks.
-        self.status.limits = Arc::default();
-        self.schedule.dirty = true;
-        self.schedule.quiet = false;
+        self.status.limit_usage = Arc::default();
+        self.poll_schedule.has_new_event = true;
+        self.poll_schedule.is_idle = false;
     }
 }

@@ -27,6 +27,6 @@ use crate::state::view::ClusterView;
 
 /// Whether a ready API server responds at the VIP.
 pub(crate) fn is_vip_ready(view: &ClusterView<'_>) -> bool {
-    let lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    matches!(lookup.facts(), Some(ProbeData::Vip(vip)) if vip.ready)
+    let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    matches!(lookup.probe_data(), Some(ProbeData::Vip(vip)) if vip.is_ready)
 }

@@ -32,21 +32,21 @@ use crate::state::view::ClusterView;
 const MIB: u64 = 1 << 20;
 
 /// Evaluates a node by what its hypervisor reports. The verdict is unknown without a report.
-fn assess_with<'a, T: FromProbeData + 'a>(
+fn assess_hypervisor_report<'a, T: FromProbeData + 'a>(
     view: &ClusterView<'a>,
     subject: &FindingSubject,
     evaluate: impl FnOnce(&'a T) -> RuleVerdict,
 ) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    match view.get::<T>(node) {
+    match view.node_probe_data::<T>(node) {
         Ok(report) => evaluate(report),
         Err(reason) => RuleVerdict::Unknown(reason),
     }
 }
 
 /// Returns the verdict for a VM that is not in the state that a rule looks for: clear, unless its state is unknown.
-fn clear_unless_unknown(vm: &VirtualMachine) -> RuleVerdict {
-    if !matches!(vm.state, VmState::Unlisted | VmState::Unknown(_)) {
+fn clear_if_vm_state_known(vm: &VirtualMachine) -> RuleVerdict {
+    if !matches!(vm.state, VmState::NoLongerListed | VmState::Unknown(_)) {
         return RuleVerdict::Clear;
     }
     let state = vm.state.to_string();

@@ -3,19 +3,19 @@
 //! defib repairs nothing on such machines. Steps that take more than three lines are in `docs/kubeadm.md`.
 
 /// `etcdctl` runs in etcd's own container, with the files where kubeadm keeps them.
-pub(super) const ETCDCTL: &str = "On a control plane node, as root, define an etcdctl shell function: `etcdctl() { \
+pub(super) const DEFINE_ETCDCTL_FUNCTION: &str = "On a control plane node, as root, define an etcdctl shell function: `etcdctl() { \
     crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert \
     /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key \"$@\"; }`.";
-pub(super) const ETCD_LOG: &str =
+pub(super) const READ_ETCD_LOG: &str =
     "Check the etcd logs on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.";
-pub(super) const APISERVER_LOG: &str = "Check the API server logs on {node}, as root: `crictl logs --tail 50 \
+pub(super) const READ_APISERVER_LOG: &str = "Check the API server logs on {node}, as root: `crictl logs --tail 50 \
     $(crictl ps -l -q --name '^kube-apiserver$')`.";
-pub(super) const KUBELET_LOG: &str = "If the logs show no cause, check that the kubelet and containerd are running: \
+pub(super) const READ_KUBELET_LOG: &str = "If the logs show no cause, check that the kubelet and containerd are running: \
     `systemctl is-active kubelet containerd`. If either is down, check the service logs: `journalctl -u kubelet -u \
     containerd -n 100 --no-pager`.";
-pub(super) const END_BACK_OFF: &str = "After you fix the cause, the pod may stay in CrashLoopBackOff for several \
+pub(super) const END_CRASH_LOOP_BACK_OFF: &str = "After you fix the cause, the pod may stay in CrashLoopBackOff for several \
     minutes. Restart the kubelet to reset the backoff: `systemctl restart kubelet`.";
-pub(super) const RENEW_ALL_CERTS: &str =
+pub(super) const RENEW_CERTS_ON_ALL_NODES: &str =
     "If the CAs at the end of that output are still valid, run `kubeadm certs renew all` on every control plane node.";
 pub(super) const RENEW_NODE_CERTS: &str = "Renew the certificates on {node}, as root: `kubeadm certs renew all`. If \
     the CA has also expired, replace the CA first.";
@@ -32,7 +32,7 @@ pub(super) const ISSUE_CREDENTIALS: &str = "On a control plane node, as root, is
     ~/pki --force`.";
 pub(super) const INSTALL_CREDENTIALS: &str = "Replace the old credential files on defib's host with the new files. \
     If defib runs as a service, restart it: `sudo systemctl restart defib`.";
-pub(super) const REPLACE_MEMBER: &str = "Then replace the etcd member as described in docs/kubeadm.md.";
+pub(super) const REPLACE_ETCD_MEMBER: &str = "Then replace the etcd member as described in docs/kubeadm.md.";
 
 #[cfg(test)]
 mod tests {
@@ -44,19 +44,23 @@ mod tests {
     fn non_talos_steps_mention_neither_talos_nor_playbooks() {
         let needs_talos = |step: &&str| ["talosctl", "Talos", "defib recover"].iter().any(|term| step.contains(term));
         let can_open = |rule: &&&DiagnosisRule| {
-            let needs = rule.probe_kinds.iter().map(|kind| kind.spec().requires);
-            needs.into_iter().any(|needs| !matches!(needs, ProbeRequirement::Talos | ProbeRequirement::Logs))
+            let needs = rule.probe_kinds.iter().map(|kind| kind.spec().config_requirement);
+            needs
+                .into_iter()
+                .any(|needs| !matches!(needs, ProbeRequirement::TalosCredential | ProbeRequirement::LogReceiver))
         };
         let rules = ALL_RULES.iter().filter(can_open).filter(|rule| !rule.has_tag(RuleTag::OnlyWithTalos));
-        let wrong: Vec<&str> =
-            rules.filter(|rule| rule.steps(Platform::Kubeadm).iter().any(needs_talos)).map(|rule| rule.name).collect();
+        let wrong: Vec<&str> = rules
+            .filter(|rule| rule.next_steps_for_platform(Platform::Kubeadm).iter().any(needs_talos))
+            .map(|rule| rule.name)
+            .collect();
         assert_eq!(wrong, [""; 0]);
     }
 
     #[test]
     fn non_talos_steps_reset_back_off_of_every_down_static_pod() {
         for name in ["apiserver-down", "etcd-member-down", "controller-manager-down", "scheduler-down"] {
-            let steps = crate::diagnosis::find_rule(name).unwrap().steps(Platform::Kubeadm);
+            let steps = crate::diagnosis::find_rule(name).unwrap().next_steps_for_platform(Platform::Kubeadm);
             assert!(steps.iter().any(|step| step.contains("`systemctl restart kubelet`")), "{name}");
         }
     }
@@ -65,7 +69,7 @@ mod tests {
     fn every_rule_has_one_to_three_steps() {
         for rule in ALL_RULES {
             let name = rule.name;
-            let steps = rule.steps(Platform::Kubeadm);
+            let steps = rule.next_steps_for_platform(Platform::Kubeadm);
             assert!((1..=3).contains(&steps.len()) && steps.iter().all(|step| step.ends_with('.')), "{name}");
         }
     }

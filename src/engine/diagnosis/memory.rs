@@ -6,14 +6,14 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use super::place::{self, PlaceholderValues};
-use crate::observation::{APISERVER, MachineMetrics, MemoryConsumer, NodeName, OomKill, OomReport, OomScope};
-use crate::state::store::memory::{MemoryTrend, is_larger};
+use super::placeholders::{self, PlaceholderValues};
+use crate::observation::{APISERVER_POD_NAME, MachineMetrics, MemoryConsumer, NodeName, OomKill, OomReport, OomScope};
+use crate::state::store::memory_history::{MemoryTrend, has_memory_increased};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 
 /// The name of etcd's process.
-pub(crate) const ETCD: &str = "etcd";
+pub(crate) const ETCD_PROCESS_NAME: &str = "etcd";
 pub(crate) const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 /// Sizes on a smaller machine are shown in MiB.
@@ -40,7 +40,7 @@ impl<'a> MemoryAdvice<'a> {
     pub fn new(kill: Option<&'a OomKill>, total_bytes: u64) -> MemoryAdvice<'a> {
         let current_bytes = nominal_size(total_bytes);
         let victim_bytes = kill.map_or(0, |kill| kill.rss_bytes);
-        let used = kill.and_then(|kill| kill.report.as_ref()).map_or(0, |report| report.used_bytes);
+        let used = kill.and_then(|kill| kill.kernel_report.as_ref()).map_or(0, |report| report.used_bytes);
         // The OOM process table counts shared pages once per process.
         let doubled = used.max(victim_bytes).min(current_bytes).saturating_add(victim_bytes.min(current_bytes));
         let minimum = (current_bytes.saturating_mul(5) / 3).max(doubled.saturating_mul(100) / (100 - MIN_FREE_PERCENT));
@@ -55,8 +55,9 @@ impl<'a> MemoryAdvice<'a> {
         let change =
             format!("{} → {}", format_size(self.current_bytes, in_gib), format_size(self.recommended_bytes, in_gib));
         let Some(kill) = self.kill else { return change };
-        let victim = [MemoryConsumer { name: kill.process.clone(), bytes: kill.rss_bytes, score_adj: 0 }];
-        let (consumers, used) = match &kill.report {
+        let victim =
+            [MemoryConsumer { name: kill.process_name.clone(), resident_bytes: kill.rss_bytes, oom_score_adj: 0 }];
+        let (consumers, used) = match &kill.kernel_report {
             Some(report) if !report.top_consumers.is_empty() => (&report.top_consumers[..], report.used_bytes),
             _ => (&victim[..], 0),
         };
@@ -64,9 +65,11 @@ impl<'a> MemoryAdvice<'a> {
         let describe = |name: &str, bytes: u64| format!("{} for {name}", format_size(bytes, in_gib));
         let mut entries = Vec::new();
         let mut others = used;
-        for consumer in consumers.iter().filter(|consumer| is_significant(consumer.bytes)).take(MAX_LISTED_PROCESSES) {
-            entries.push(describe(&display_name(&consumer.name), consumer.bytes));
-            others = others.saturating_sub(consumer.bytes);
+        for consumer in
+            consumers.iter().filter(|consumer| is_significant(consumer.resident_bytes)).take(MAX_LISTED_PROCESSES)
+        {
+            entries.push(describe(&process_display_name(&consumer.name), consumer.resident_bytes));
+            others = others.saturating_sub(consumer.resident_bytes);
         }
         if is_significant(others) {
             entries.push(describe("other processes", others));
@@ -82,9 +85,16 @@ impl<'a> MemoryAdvice<'a> {
     /// smaller machine. The kubelet lowers `oom_score_adj` by the request's share of the machine.
     fn request_bytes(&self) -> u64 {
         let used = self.kill.map_or(0, |kill| {
-            let listed =
-                kill.report.iter().flat_map(|report| &report.top_consumers).find(|user| user.name == APISERVER);
-            if kill.process == APISERVER { kill.rss_bytes } else { listed.map_or(0, |user| user.bytes) }
+            let listed = kill
+                .kernel_report
+                .iter()
+                .flat_map(|report| &report.top_consumers)
+                .find(|user| user.name == APISERVER_POD_NAME);
+            if kill.process_name == APISERVER_POD_NAME {
+                kill.rss_bytes
+            } else {
+                listed.map_or(0, |user| user.resident_bytes)
+            }
         });
         let minimum = (used.min(self.current_bytes) / 4 * 5).max((self.recommended_bytes / 5 * 2).min(2 * GIB));
         round_up(minimum, if self.current_bytes < GIB_DISPLAY_MIN { 64 * MIB } else { 512 * MIB })
@@ -94,19 +104,19 @@ impl<'a> MemoryAdvice<'a> {
 /// Returns what to do after an OOM kill, as a sentence without its full stop: `Give cp1 more memory, 3 GiB → 5 GiB`,
 /// and the memory usage at that time. `total_bytes` is the total that the kernel reports. If a pod reached its own
 /// limit, the sentence is about that limit.
-pub fn format_advice(node: &str, kill: &OomKill, total_bytes: u64) -> String {
+pub fn format_memory_advice(node: &str, kill: &OomKill, total_bytes: u64) -> String {
     let Some(limit) = reached_pod_limit(kill) else {
         return format!("Give {node} more memory, {}", MemoryAdvice::new(Some(kill), total_bytes).summary());
     };
     let in_gib = limit >= GIB_DISPLAY_MIN;
     let from = format_size(limit, in_gib);
     let to = format_size(raised_limit(limit), in_gib);
-    format!("Raise the memory limit of {} on {node}, {from} → {to}", display_name(&kill.process))
+    format!("Raise the memory limit of {} on {node}, {from} → {to}", process_display_name(&kill.process_name))
 }
 
 /// The limit of the killed process's pod, if the pod reached it.
 pub fn reached_pod_limit(kill: &OomKill) -> Option<u64> {
-    let report = kill.report.as_ref()?;
+    let report = kill.kernel_report.as_ref()?;
     if report.scope == OomScope::Pod { report.limit_bytes } else { None }
 }
 
@@ -118,11 +128,11 @@ fn raised_limit(bytes: u64) -> u64 {
 /// got more memory.
 pub(crate) fn relevant_oom_kills<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<Vec<(&'a OomKill, Duration)>> {
     let mut kills = view.oom_kills(node)?;
-    if let Some(history) = view.store.memory.get(node) {
+    if let Some(history) = view.store.memory_histories.get(node) {
         kills.retain(|(kill, age)| {
-            let size_at_kill = reported_machine_size(kill).or_else(|| history.size_at(*age, view.now));
-            match (history.size(), size_at_kill) {
-                (Some(current_size), Some(size_at_kill)) => !is_larger(current_size, size_at_kill),
+            let size_at_kill = reported_machine_size(kill).or_else(|| history.total_bytes_at_age(*age, view.now));
+            match (history.total_bytes(), size_at_kill) {
+                (Some(current_size), Some(size_at_kill)) => !has_memory_increased(current_size, size_at_kill),
                 _ => true,
             }
         });
@@ -132,81 +142,91 @@ pub(crate) fn relevant_oom_kills<'a>(view: &ClusterView<'a>, node: &NodeName) ->
 
 /// Returns the machine's size according to the kernel's OOM report.
 fn reported_machine_size(kill: &OomKill) -> Option<u64> {
-    let report = kill.report.as_ref()?;
+    let report = kill.kernel_report.as_ref()?;
     if report.scope == OomScope::Machine { report.limit_bytes } else { None }
 }
 
 /// Whether the killed process is essential to the control plane.
 pub(crate) fn is_critical_process(kill: &OomKill) -> bool {
-    [APISERVER, ETCD].contains(&kill.process.as_str())
+    [APISERVER_POD_NAME, ETCD_PROCESS_NAME].contains(&kill.process_name.as_str())
 }
 
 /// Returns the placeholder values for the steps about a node's memory. Ignores kills older than `within`.
-pub(crate) fn placeholder_values(view: &ClusterView<'_>, node: &NodeName, within: Duration) -> PlaceholderValues {
-    let history = view.store.memory.get(node);
+pub(crate) fn memory_placeholder_values(
+    view: &ClusterView<'_>,
+    node: &NodeName,
+    within: Duration,
+) -> PlaceholderValues {
+    let history = view.store.memory_histories.get(node);
     let kills = relevant_oom_kills(view, node).unwrap_or_default();
     let recent_kills = || kills.iter().rev().filter(|(_, age)| *age < within).map(|(kill, _)| *kill);
     let critical_kill = recent_kills().find(|kill| is_critical_process(kill));
-    let Some(total) = history.and_then(|history| history.size()).or_else(|| reported_machine_size(critical_kill?))
+    let Some(total) =
+        history.and_then(|history| history.total_bytes()).or_else(|| reported_machine_size(critical_kill?))
     else {
         return PlaceholderValues::new();
     };
     // The process table of a small cgroup does not show the machine's memory consumers.
     let is_machine_wide = |report: &OomReport| report.scope != OomScope::Pod && report.limit_bytes >= Some(total / 2);
-    let other_kill = || recent_kills().find(|kill| kill.report.as_ref().is_some_and(is_machine_wide));
+    let other_kill = || recent_kills().find(|kill| kill.kernel_report.as_ref().is_some_and(is_machine_wide));
     let limit = match critical_kill {
-        Some(kill) if kill.process == APISERVER => reached_pod_limit(kill),
+        Some(kill) if kill.process_name == APISERVER_POD_NAME => reached_pod_limit(kill),
         _ => None,
     };
     let sizing_kill = if critical_kill.is_some() && limit.is_none() { critical_kill } else { other_kill() };
     let advice = MemoryAdvice::new(sizing_kill, total);
     let spare = total / 100 * SPARE_PERCENT;
-    let is_short = view.get::<MachineMetrics>(node).is_ok_and(|machine| machine.memory_available_bytes < spare);
-    let was_enlarged = critical_kill.is_none() && history.is_some_and(|history| history.was_enlarged(view.now));
+    let is_short =
+        view.node_probe_data::<MachineMetrics>(node).is_ok_and(|machine| machine.memory_available_bytes < spare);
+    let was_enlarged =
+        critical_kill.is_none() && history.is_some_and(|history| history.was_recently_enlarged(view.now));
     let suffices = !is_short && (was_enlarged || limit.is_some());
     let empty_if = |needless: bool, value: String| if needless { String::new() } else { value };
     let kill_note = if advice.kill.is_some() { ". Otherwise, the OOM kills will continue" } else { "" };
     let mut entries = vec![
-        (place::MEMORY_SUMMARY, format!(", {}{kill_note}", advice.summary())),
-        (place::MEMORY_MIB, empty_if(suffices, (advice.recommended_bytes / MIB).to_string())),
-        (place::MEMORY_REQUEST, empty_if(limit.is_some(), format_quantity(advice.request_bytes()))),
-        (place::MEMORY_LIMIT, limit.map(raised_limit).map(format_quantity).unwrap_or_default()),
+        (placeholders::MEMORY_SUMMARY, format!(", {}{kill_note}", advice.summary())),
+        (placeholders::NEEDED_MEMORY_MIB, empty_if(suffices, (advice.recommended_bytes / MIB).to_string())),
+        (placeholders::APISERVER_MEMORY_REQUEST, empty_if(limit.is_some(), format_quantity(advice.request_bytes()))),
+        (placeholders::APISERVER_MEMORY_LIMIT, limit.map(raised_limit).map(format_quantity).unwrap_or_default()),
     ];
     if advice.kill.is_some() {
-        entries.push((place::SEE_CONSUMERS, String::new()));
+        entries.push((placeholders::MEMORY_CONSUMERS_INTRO, String::new()));
     }
-    place::collect_values(entries)
+    placeholders::collect_placeholder_values(entries)
 }
 
 /// Describes what grew on a node in the hour that ended `ago`, as a sentence suffix. Empty if nothing grew by a
 /// twentieth of the machine's size.
-pub(crate) fn describe_growth(view: &ClusterView<'_>, node: &NodeName, ago: Duration) -> String {
-    let Some(history) = view.store.memory.get(node) else { return String::new() };
-    let Some(size) = history.size() else { return String::new() };
-    let trends: [(&str, &MemoryTrend); 3] =
-        [("memory usage", &history.used), (ETCD, &history.etcd), ("the etcd database", &history.database)];
+pub(crate) fn describe_memory_growth(view: &ClusterView<'_>, node: &NodeName, ago: Duration) -> String {
+    let Some(history) = view.store.memory_histories.get(node) else { return String::new() };
+    let Some(size) = history.total_bytes() else { return String::new() };
+    let trends: [(&str, &MemoryTrend); 3] = [
+        ("memory usage", &history.machine_used),
+        (ETCD_PROCESS_NAME, &history.etcd_resident),
+        ("the etcd database", &history.etcd_database),
+    ];
     let mut text = String::new();
     for (label, trend) in trends {
-        let Some(growth) = trend.growth_before(ago, view.now) else { continue };
-        if growth.to - growth.from <= size / 20 {
+        let Some(growth) = trend.growth_in_hour_before(ago, view.now) else { continue };
+        if growth.peak_bytes - growth.first_bytes <= size / 20 {
             continue;
         }
         let minutes = HumanDuration(Duration::from_secs(growth.period.as_secs().div_ceil(60).max(1) * 60));
         let prefix =
             if text.is_empty() { format!("; in the preceding {minutes}, {label} grew") } else { format!(", {label}") };
-        let _ = write!(text, "{prefix} from {} to {} MiB", growth.from / MIB, growth.to / MIB);
+        let _ = write!(text, "{prefix} from {} to {} MiB", growth.first_bytes / MIB, growth.peak_bytes / MIB);
     }
     text
 }
 
 /// Describes why the kernel chose this process, as a sentence suffix. Empty if the log does not say.
-pub fn describe_victim_choice(kill: &OomKill) -> String {
+pub fn describe_oom_victim_choice(kill: &OomKill) -> String {
     if let Some(limit) = reached_pod_limit(kill) {
         return format!("; the process hit its memory limit of {} MiB", limit / MIB);
     }
-    let kill_order = kill.report.iter().flat_map(|report| &report.kill_order);
+    let kill_order = kill.kernel_report.iter().flat_map(|report| &report.kill_order);
     let kill_order: Vec<String> =
-        kill_order.map(|user| format!("{} ({})", display_name(&user.name), user.score_adj)).collect();
+        kill_order.map(|user| format!("{} ({})", process_display_name(&user.name), user.oom_score_adj)).collect();
     if kill_order.len() < 2 {
         return String::new();
     }
@@ -215,11 +235,11 @@ pub fn describe_victim_choice(kill: &OomKill) -> String {
 
 /// Returns a process's display name. A process chooses its own name, so characters that could form a command are
 /// replaced.
-pub(crate) fn display_name(process: &str) -> String {
+pub(crate) fn process_display_name(process: &str) -> String {
     let sanitize =
         |letter: char| if letter.is_ascii_alphanumeric() || "-_./: ".contains(letter) { letter } else { '?' };
     match process {
-        APISERVER => "API server".to_owned(),
+        APISERVER_POD_NAME => "API server".to_owned(),
         "kube-controller" => "controller manager".to_owned(),
         "kube-scheduler" => "scheduler".to_owned(),
         name => name.chars().map(sanitize).collect(),
@@ -262,31 +282,37 @@ mod tests {
 
     /// The first process is killed.
     fn oom_kill(users_mib: &[(&str, u64)], used_mib: u64) -> OomKill {
-        let user =
-            |(name, mib): &(&str, u64)| MemoryConsumer { name: (*name).to_owned(), bytes: mib * MIB, score_adj: 0 };
+        let user = |(name, mib): &(&str, u64)| MemoryConsumer {
+            name: (*name).to_owned(),
+            resident_bytes: mib * MIB,
+            oom_score_adj: 0,
+        };
         let users: Vec<MemoryConsumer> = users_mib.iter().map(user).collect();
         OomKill {
-            process: users[0].name.clone(),
-            rss_bytes: users[0].bytes,
+            process_name: users[0].name.clone(),
+            rss_bytes: users[0].resident_bytes,
             age: Duration::ZERO,
-            report: Some(OomReport { used_bytes: used_mib * MIB, top_consumers: users, ..OomReport::default() }),
+            kernel_report: Some(OomReport { used_bytes: used_mib * MIB, top_consumers: users, ..OomReport::default() }),
         }
     }
 
     #[test]
     fn advice_includes_machine_size_and_process_table() {
-        let incident = oom_kill(&[(APISERVER, 1_536), (ETCD, 410), ("prometheus", 300), ("apid", 30)], 2_750);
+        let incident = oom_kill(
+            &[(APISERVER_POD_NAME, 1_536), (ETCD_PROCESS_NAME, 410), ("prometheus", 300), ("apid", 30)],
+            2_750,
+        );
         // The total of a kernel on a machine of 3 GiB.
         let total = 2_988_404 * 1_024;
         let expected = "Give cp1 more memory, 3 GiB → 5 GiB: API server 1.5, etcd 0.4, prometheus 0.3, others 0.5";
-        assert_eq!(format_advice("cp1", &incident, total), expected);
+        assert_eq!(format_memory_advice("cp1", &incident, total), expected);
         assert_eq!(format_quantity(MemoryAdvice::new(Some(&incident), total).request_bytes()), "2Gi");
-        let small = oom_kill(&[(APISERVER, 280), (ETCD, 90)], 580);
+        let small = oom_kill(&[(APISERVER_POD_NAME, 280), (ETCD_PROCESS_NAME, 90)], 580);
         let expected = "Give cp1 more memory, 600 MiB → 1024 MiB: API server 280, etcd 90, others 210";
-        assert_eq!(format_advice("cp1", &small, 600 * MIB), expected);
-        let large = OomKill { report: None, ..oom_kill(&[(ETCD, 2_600)], 0) };
-        assert_eq!(format_advice("cp1", &large, total), "Give cp1 more memory, 3 GiB → 6 GiB: etcd 2.5");
-        assert_eq!(format_advice("w1", &OomKill::default(), total), "Give w1 more memory, 3 GiB → 5 GiB");
+        assert_eq!(format_memory_advice("cp1", &small, 600 * MIB), expected);
+        let large = OomKill { kernel_report: None, ..oom_kill(&[(ETCD_PROCESS_NAME, 2_600)], 0) };
+        assert_eq!(format_memory_advice("cp1", &large, total), "Give cp1 more memory, 3 GiB → 6 GiB: etcd 2.5");
+        assert_eq!(format_memory_advice("w1", &OomKill::default(), total), "Give w1 more memory, 3 GiB → 5 GiB");
     }
 
     #[test]
@@ -299,18 +325,18 @@ mod tests {
         assert_eq!((sizes[0], &sizes[1..]), ((1_024, 1_792), &gib[..]));
         for total in [0, 1, u64::MAX] {
             let absurd = OomKill { rss_bytes: u64::MAX, ..OomKill::default() };
-            assert!(format_advice("cp1", &absurd, total).starts_with("Give cp1 more memory, "));
+            assert!(format_memory_advice("cp1", &absurd, total).starts_with("Give cp1 more memory, "));
         }
     }
 
     #[test]
     fn pod_at_its_limit_gets_higher_limit_and_process_name_is_sanitized() {
         let report = OomReport { scope: OomScope::Pod, limit_bytes: Some(512 * MIB), ..OomReport::default() };
-        let kill = OomKill { process: "`rm {vm}`".to_owned(), report: Some(report), ..OomKill::default() };
+        let kill = OomKill { process_name: "`rm {vm}`".to_owned(), kernel_report: Some(report), ..OomKill::default() };
         assert_eq!(
-            format_advice("w1", &kill, 8 * GIB),
+            format_memory_advice("w1", &kill, 8 * GIB),
             "Raise the memory limit of ?rm ?vm?? on w1, 512 MiB → 1024 MiB"
         );
-        assert_eq!(describe_victim_choice(&kill), "; it reached its own limit of 512 MiB");
+        assert_eq!(describe_oom_victim_choice(&kill), "; it reached its own limit of 512 MiB");
     }
 }

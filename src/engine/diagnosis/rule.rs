@@ -1,8 +1,8 @@
 //! The definition of a diagnosis rule: the condition that it names, its probes and thresholds, and its position in the
 //! causal map.
 
-use super::map::{Component, FailureMode};
-use super::place::{PRIORITISE, TemplateVars};
+use super::causal_map::{Component, FailureMode};
+use super::placeholders::{PRIORITISE_VM_PLACEHOLDER, TemplateVars};
 use crate::finding::threshold::Threshold;
 use crate::finding::{FindingKey, FindingSubject, RuleScope, RuleVerdict, Severity, StackLayer};
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
@@ -29,13 +29,13 @@ pub struct DiagnosisRule {
     pub component: Component,
     pub failure_mode: FailureMode,
     /// The severity.
-    pub class: Severity,
+    pub severity: Severity,
     pub tags: &'static [RuleTag],
     /// Whether the rule is evaluated per node or per cluster.
     pub scope: RuleScope,
     pub probe_kinds: &'static [ProbeKind],
     /// How long the verdict must last, unless the configuration says otherwise.
-    pub timing: DebounceTiming,
+    pub debounce_timing: DebounceTiming,
     pub thresholds: &'static [&'static Threshold],
     /// Evaluates the rule. Stateless; the last argument tells whether the finding is open, for value hysteresis.
     pub assess: fn(&ClusterView<'_>, &FindingSubject, bool) -> RuleVerdict,
@@ -49,7 +49,7 @@ pub enum RuleTag {
     /// The condition may come and go faster than the finding opens.
     Intermittent,
     /// The finding is the reason why defib cannot observe a part of the cluster.
-    HidesState,
+    HidesClusterState,
     /// The VIP is unusable from defib's host, so requests are routed directly to a node.
     BypassVip,
     /// The node is not an etcd member, so no fault there affects the quorum.
@@ -62,7 +62,7 @@ pub enum RuleTag {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OutageImpact {
     /// No client accepts the API servers.
-    NoAccess,
+    ClientsRejectApiServers,
     /// Nothing responds at the VIP.
     VipUnreachable,
     /// No API server is ready.
@@ -70,7 +70,7 @@ pub enum OutageImpact {
     /// The server at the VIP does not serve requests.
     VipUnusable,
     /// etcd accepts no writes.
-    NoWrites,
+    NoEtcdWrites,
     /// Kubernetes marks its nodes NotReady.
     NodesNotReady,
     /// Nothing is reconciled.
@@ -97,7 +97,7 @@ impl DiagnosisRule {
     }
 
     /// Returns the operator's steps on a platform. k3s has no steps of its own, and gets those of kubeadm.
-    pub fn steps(&self, platform: Platform) -> &'static [&'static str] {
+    pub fn next_steps_for_platform(&self, platform: Platform) -> &'static [&'static str] {
         match platform {
             Platform::Kubeadm | Platform::K3s if !self.kubeadm_steps.is_empty() => self.kubeadm_steps,
             _ => self.next_steps,
@@ -106,7 +106,9 @@ impl DiagnosisRule {
 
     /// Whether the operator's steps contain VM IDs.
     pub fn needs_vm_ids(&self) -> bool {
-        self.next_steps.iter().any(|step| ["{vm}", "{neighbour}", PRIORITISE].iter().any(|token| step.contains(token)))
+        self.next_steps
+            .iter()
+            .any(|step| ["{vm}", "{neighbour}", PRIORITISE_VM_PLACEHOLDER].iter().any(|token| step.contains(token)))
     }
 
     /// Renders the title for the first node, and appends the other nodes.
@@ -123,7 +125,7 @@ impl DiagnosisRule {
             RuleScope::Node => FindingSubject::Node(node.clone()),
             RuleScope::Cluster => FindingSubject::Cluster,
         };
-        FindingKey { rule: self.name, subject }
+        FindingKey { rule_name: self.name, subject }
     }
 
     /// Returns the probes that the rule reads for this node: those of the node, of the cluster, or of every node.

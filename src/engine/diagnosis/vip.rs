@@ -15,11 +15,11 @@ use crate::state::view::ClusterView;
 
 /// Returns the verdict of a rule that counted too few VIP moves: clear only if defib can see which node holds the VIP.
 fn clear_if_holder_known(view: &ClusterView<'_>) -> RuleVerdict {
-    let lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    if lookup.facts().is_none() {
-        return RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Vip));
+    let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    if lookup.probe_data().is_none() {
+        return RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip));
     }
-    if view.store.windows.vip_holder().is_none() {
+    if view.store.sample_windows.last_vip_holder_by_certificate().is_none() {
         return RuleVerdict::Unknown(reason!("defib cannot determine which node holds the VIP").into());
     }
     RuleVerdict::Clear

@@ -10,7 +10,7 @@ pub(crate) mod vm_ended;
 use std::time::Duration;
 
 use super::memory::{self, MemoryAdvice};
-use super::place::{self, PlaceholderValues};
+use super::placeholders::{self, PlaceholderValues};
 use crate::finding::RuleVerdict;
 use crate::observation::{WorkerNode, WorkerPool};
 use crate::state::view::ClusterView;
@@ -38,7 +38,7 @@ fn format_worker_list(affected: &[&WorkerNode], count: u64, describe: impl Fn(&W
 }
 
 /// Describes what sets these workers apart from the others, as an extra sentence; empty if nothing does.
-fn describe_common_traits(workers: &WorkerPool, affected: &[&WorkerNode]) -> String {
+fn describe_distinguishing_traits(workers: &WorkerPool, affected: &[&WorkerNode]) -> String {
     if affected.len() < 2 {
         return String::new();
     }
@@ -46,9 +46,9 @@ fn describe_common_traits(workers: &WorkerPool, affected: &[&WorkerNode]) -> Str
     if let Some(host) = common_value(affected, |worker| Some(&worker.vm.as_ref()?.host)) {
         traits.push(format!("run on {host}"));
     }
-    if let Some(version) = common_value(affected, |worker| worker.version.as_ref())
-        && !workers.healthy_versions.is_empty()
-        && !workers.healthy_versions.contains(version)
+    if let Some(version) = common_value(affected, |worker| worker.kubelet_version.as_ref())
+        && !workers.healthy_kubelet_versions.is_empty()
+        && !workers.healthy_kubelet_versions.contains(version)
     {
         traits.push(format!("are the only ones on kubelet {version}"));
     }
@@ -62,7 +62,7 @@ fn describe_common_traits(workers: &WorkerPool, affected: &[&WorkerNode]) -> Str
         return String::new();
     }
     let traits = traits.join(", ");
-    if workers.unhealthy.len() >= WorkerPool::MAX_UNHEALTHY {
+    if workers.unhealthy_workers.len() >= WorkerPool::MAX_UNHEALTHY_WORKERS {
         // Nothing is known about the remaining workers.
         format!(". At least {} of these workers {traits}", affected.len())
     } else {
@@ -88,31 +88,33 @@ fn is_simultaneous(workers: &[&WorkerNode], event_age: fn(&WorkerNode) -> Option
 
 /// Returns how long ago the worker booted, if that was within [`WorkerPool::HISTORY_WINDOW`].
 fn recent_boot_age(worker: &WorkerNode) -> Option<Duration> {
-    let age = worker.machine.as_ref()?.booted_ago;
+    let age = worker.machine.as_ref()?.uptime;
     if age < WorkerPool::HISTORY_WINDOW { Some(age) } else { None }
 }
 
 /// Returns how long ago a lost worker stopped reporting, if defib saw that happen.
 fn stop_age(worker: &WorkerNode) -> Option<Duration> {
-    if worker.lost && worker.transitions > 0 { Some(worker.changed_ago) } else { None }
+    if worker.is_lost && worker.readiness_change_count > 0 { Some(worker.last_change_age) } else { None }
 }
 
 /// Returns the placeholder values for the steps of a worker finding, or `None` for any other finding.
-pub fn placeholder_values(workers: &WorkerPool, finding: &str) -> Option<PlaceholderValues> {
+pub fn worker_placeholder_values(workers: &WorkerPool, finding: &str) -> Option<PlaceholderValues> {
     let worker = worst_worker(workers, finding)?;
     let advice = worker
         .machine
         .as_ref()
         .map(|machine| MemoryAdvice::new(memory_short::last_oom_kill(machine), machine.memory_total_bytes));
     let entries = [
-        (place::WORKER, Some(worker.name.clone())),
-        (place::WORKER_ADDRESS, worker.address.clone()),
-        (place::WORKER_VM, worker.vm.as_ref().map(|vm| vm.id.to_string())),
-        (place::NODE_HOST, worker.vm.as_ref().map(|vm| vm.host.clone())),
-        (place::MEMORY_SUMMARY, advice.map(|advice| format!(", {}", advice.summary()))),
-        (place::MEMORY_MIB, advice.map(|advice| (advice.recommended_bytes / memory::MIB).to_string())),
+        (placeholders::WORKER_NAME, Some(worker.name.clone())),
+        (placeholders::WORKER_ADDRESS, worker.address.clone()),
+        (placeholders::WORKER_VM_ID, worker.vm.as_ref().map(|vm| vm.id.to_string())),
+        (placeholders::NODE_HOST, worker.vm.as_ref().map(|vm| vm.host.clone())),
+        (placeholders::MEMORY_SUMMARY, advice.map(|advice| format!(", {}", advice.summary()))),
+        (placeholders::NEEDED_MEMORY_MIB, advice.map(|advice| (advice.recommended_bytes / memory::MIB).to_string())),
     ];
-    Some(place::collect_values(entries.into_iter().filter_map(|(placeholder, text)| Some((placeholder, text?)))))
+    Some(placeholders::collect_placeholder_values(
+        entries.into_iter().filter_map(|(placeholder, text)| Some((placeholder, text?))),
+    ))
 }
 
 /// Returns the worker that this finding affects most.
@@ -124,11 +126,11 @@ fn worst_worker<'a>(workers: &'a WorkerPool, finding: &str) -> Option<&'a Worker
     if finding == lost::RULE.name {
         workers.lost_workers().next()
     } else if finding == flapping::RULE.name {
-        max_by(|worker| u32::try_from(worker.transitions).ok().map(f64::from))
+        max_by(|worker| u32::try_from(worker.readiness_change_count).ok().map(f64::from))
     } else if finding == memory_short::RULE.name {
         workers.unstable_workers().find(|worker| memory_short::is_low_on_memory(worker))
     } else if finding == starved::RULE.name {
-        max_by(starved::cpu_pressure)
+        max_by(starved::cpu_pressure_percent)
     } else if finding == vm_ended::RULE.name {
         workers.lost_workers().find(|worker| vm_ended::vm_has_exited(worker))
     } else {

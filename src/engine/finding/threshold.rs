@@ -14,7 +14,7 @@ use crate::time::debounce::DebounceTiming;
 #[derive(Debug)]
 pub struct Threshold {
     /// The finding's public name.
-    pub finding: &'static str,
+    pub finding_name: &'static str,
     /// The public name, unique within the finding. Ends with the unit, unless the threshold is a time or a count.
     pub name: &'static str,
     /// The default value, in [`Self::unit`].
@@ -26,9 +26,9 @@ pub struct Threshold {
     pub max: f64,
     /// The required order relative to another threshold of the same finding. For example, a finding that opens above
     /// one value must close at or below that value.
-    pub constraint: Option<ThresholdConstraint>,
+    pub order_constraint: Option<ThresholdConstraint>,
     /// The source of the default value.
-    pub source: &'static str,
+    pub default_value_source: &'static str,
 }
 
 /// The required order of two thresholds of one finding.
@@ -52,7 +52,7 @@ pub enum ThresholdUnit {
     /// 2^20 bytes.
     Mebibytes,
     /// Seconds; written like other durations.
-    Time,
+    Seconds,
 }
 
 impl Threshold {
@@ -63,7 +63,7 @@ impl Threshold {
             ThresholdUnit::Count | ThresholdUnit::Ratio => format!("{value}"),
             ThresholdUnit::Megabytes => format!("{value} MB"),
             ThresholdUnit::Mebibytes => format!("{value} MiB"),
-            ThresholdUnit::Time => HumanDuration(duration_from_secs(value)).to_string(),
+            ThresholdUnit::Seconds => HumanDuration(duration_from_secs(value)).to_string(),
         }
     }
 }
@@ -98,11 +98,11 @@ impl fmt::Display for ThresholdOrderError {
 impl ThresholdOverrides {
     /// Sets one threshold, in its own unit.
     pub fn set(&mut self, threshold: &'static Threshold, value: f64) {
-        self.values.insert((threshold.finding, threshold.name), value);
+        self.values.insert((threshold.finding_name, threshold.name), value);
     }
 
     /// Sets the debounce times of a finding.
-    pub fn set_timing(&mut self, finding: &'static str, timing: DebounceTiming) {
+    pub fn set_debounce_timing(&mut self, finding: &'static str, timing: DebounceTiming) {
         self.timings.insert(finding, timing);
     }
 
@@ -111,21 +111,21 @@ impl ThresholdOverrides {
         if self.values.is_empty() {
             return threshold.default_value;
         }
-        self.values.get(&(threshold.finding, threshold.name)).copied().unwrap_or(threshold.default_value)
+        self.values.get(&(threshold.finding_name, threshold.name)).copied().unwrap_or(threshold.default_value)
     }
 
     /// The value as a whole number. Fractions are dropped.
-    pub fn count(&self, threshold: &Threshold) -> u64 {
+    pub fn value_as_count(&self, threshold: &Threshold) -> u64 {
         self.value(threshold) as u64
     }
 
     /// The value of a time threshold.
-    pub fn duration(&self, threshold: &Threshold) -> Duration {
+    pub fn value_as_duration(&self, threshold: &Threshold) -> Duration {
         duration_from_secs(self.value(threshold))
     }
 
     /// Returns the debounce times of `finding`, or `default` if none are set.
-    pub fn timing(&self, finding: &str, default: DebounceTiming) -> DebounceTiming {
+    pub fn debounce_timing(&self, finding: &str, default: DebounceTiming) -> DebounceTiming {
         self.timings.get(finding).copied().unwrap_or(default)
     }
 
@@ -135,8 +135,8 @@ impl ThresholdOverrides {
         let values = self.values.iter().map(|((finding, name), value)| (*finding, *name, *value));
         let timings = self.timings.iter().flat_map(|(finding, timing)| {
             [
-                (*finding, OPENS_AFTER, timing.open_after.as_secs_f64()),
-                (*finding, CLOSES_AFTER, timing.close_after.as_secs_f64()),
+                (*finding, OPENS_AFTER_KEY, timing.open_after.as_secs_f64()),
+                (*finding, CLOSES_AFTER_KEY, timing.close_after.as_secs_f64()),
             ]
         });
         values.chain(timings)
@@ -146,7 +146,7 @@ impl ThresholdOverrides {
     pub fn order_violations(&self, thresholds: &[&'static Threshold]) -> Vec<ThresholdOrderError> {
         let mut violations = Vec::new();
         for &threshold in thresholds {
-            let (bound, at_most) = match threshold.constraint {
+            let (bound, at_most) = match threshold.order_constraint {
                 Some(ThresholdConstraint::AtMost(bound)) => (bound, true),
                 Some(ThresholdConstraint::AtLeast(bound)) => (bound, false),
                 None => continue,
@@ -163,13 +163,13 @@ impl ThresholdOverrides {
 }
 
 /// The name under which [`DebounceTiming::open_after`] is set.
-pub const OPENS_AFTER: &str = "opens-after";
+pub const OPENS_AFTER_KEY: &str = "opens-after";
 
 /// The name under which [`DebounceTiming::close_after`] is set.
-pub const CLOSES_AFTER: &str = "closes-after";
+pub const CLOSES_AFTER_KEY: &str = "closes-after";
 
 /// The longest debounce time that may be set.
-pub const MAX_DEBOUNCE: Duration = Duration::from_secs(3_600);
+pub const MAX_DEBOUNCE_DURATION: Duration = Duration::from_secs(3_600);
 
 #[cfg(test)]
 mod tests {
@@ -181,13 +181,21 @@ mod tests {
         for rule in ALL_RULES {
             let mut names = Vec::new();
             for threshold in rule.thresholds {
-                assert_eq!(threshold.finding, rule.name);
+                assert_eq!(threshold.finding_name, rule.name);
                 assert!((threshold.min..=threshold.max).contains(&threshold.default_value), "{threshold:?}");
-                assert!(!threshold.source.is_empty() && !names.contains(&threshold.name), "{threshold:?}");
+                assert!(
+                    !threshold.default_value_source.is_empty() && !names.contains(&threshold.name),
+                    "{threshold:?}"
+                );
                 names.push(threshold.name);
             }
             assert!(ThresholdOverrides::default().order_violations(rule.thresholds).is_empty(), "{}", rule.name);
-            assert!(rule.timing.open_after <= MAX_DEBOUNCE && rule.timing.close_after <= MAX_DEBOUNCE, "{}", rule.name);
+            assert!(
+                rule.debounce_timing.open_after <= MAX_DEBOUNCE_DURATION
+                    && rule.debounce_timing.close_after <= MAX_DEBOUNCE_DURATION,
+                "{}",
+                rule.name
+            );
         }
     }
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::check::GuardSet;
 use crate::interface::settings::{ClusterSettings, OperatingMode};
 use crate::observation::ClusterId;
 use crate::playbook::Playbook;
 use crate::safety::limit::DisruptionLimits;
+use crate::safety_check::GuardSet;
 
 /// Everything that is set before the first observation.
 #[derive(Clone, Debug, Default)]
@@ -16,14 +16,14 @@ pub struct FleetSettings {
     /// The clusters by name.
     pub clusters: BTreeMap<ClusterId, ClusterSettings>,
     /// The network check addresses. If empty, defib assesses its own network only by whether the clusters respond.
-    pub network_checks: Vec<String>,
+    pub network_check_addresses: Vec<String>,
     /// The playbooks, in the order in which they are considered.
     pub playbooks: Vec<Playbook>,
     /// How often machines may be rebooted, whatever the playbooks say.
     pub disruption_limits: DisruptionLimits,
     /// Evaluates a single round of probes immediately, without debouncing, and starts no run. Used by one-shot
     /// commands.
-    pub one_shot: bool,
+    pub is_one_shot: bool,
     /// The active guards: all of them.
     pub guards: GuardSet,
 }

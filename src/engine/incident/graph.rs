@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::diagnosis::map::{self, CausalLink, Component, FailureMode, FaultScope};
+use crate::diagnosis::causal_map::{self, CausalLink, Component, FailureMode, FaultScope};
 use crate::diagnosis::{self, DiagnosisRule, RuleTag};
 use crate::finding::{CausalFlags, FindingKey, FindingSubject, Severity, StackLayer};
 use crate::observation::NodeName;
@@ -21,35 +21,38 @@ pub(crate) struct CausalNode<'a> {
     pub(crate) key: &'a FindingKey,
     pub(crate) rule: &'static DiagnosisRule,
     /// When the finding began, according to its evidence.
-    pub(crate) onset: SignedMonotonicTime,
+    pub(crate) onset_at: SignedMonotonicTime,
     /// When the finding began, or was last severe.
-    pub(crate) acute_at: SignedMonotonicTime,
-    pub(crate) flags: CausalFlags,
+    pub(crate) onset_or_last_severe_at: SignedMonotonicTime,
+    pub(crate) causal_flags: CausalFlags,
 }
 
 impl CausalNode<'_> {
     /// Whether this finding can explain `effect` according to the causal map and their times. If both are node
     /// findings, they must be on the same node.
-    pub(crate) fn explains(&self, effect: &CausalNode<'_>) -> bool {
+    pub(crate) fn can_explain(&self, effect: &CausalNode<'_>) -> bool {
         let in_scope = match (&self.key.subject, &effect.key.subject) {
             (FindingSubject::Node(node), FindingSubject::Node(effect_node)) => {
                 node == effect_node || self.affects_all_nodes(effect)
             }
             _ => true,
         };
-        let is_earlier = self.onset <= effect.onset.after(DETECTION_LAG) && !effect.flags.self_explained;
+        let is_earlier =
+            self.onset_at <= effect.onset_at.later_by(DETECTION_LAG) && !effect.causal_flags.is_self_explained;
         in_scope
-            && !self.flags.minor
-            && map::causal_link(self.rule, effect.rule).is_some_and(|link| match link {
+            && !self.causal_flags.is_too_minor_to_explain
+            && causal_map::causal_link(self.rule, effect.rule).is_some_and(|link| match link {
                 CausalLink::Always => true,
-                CausalLink::IfEarlier => is_earlier,
-                CausalLink::IfRecent => is_earlier && effect.onset <= self.acute_at.after(RECENT_CAUSE_WINDOW),
+                CausalLink::IfCauseEarlier => is_earlier,
+                CausalLink::IfCauseRecentOrSevere => {
+                    is_earlier && effect.onset_at <= self.onset_or_last_severe_at.later_by(RECENT_CAUSE_WINDOW)
+                }
             })
     }
 
     /// Whether this is a fault of the etcd leader, and the effect is in one of etcd's clients.
     fn affects_all_nodes(&self, effect: &CausalNode<'_>) -> bool {
-        self.flags.leader_fault && effect.rule.component > Component::EtcdQuorum
+        self.causal_flags.is_etcd_leader_fault && effect.rule.component > Component::EtcdQuorum
     }
 }
 
@@ -68,9 +71,9 @@ pub struct FindingGraph {
     pub(crate) open_since: BTreeMap<FindingKey, MonotonicTime>,
     /// Findings that were not observed recently and that other evidence contradicts. They explain nothing. Each maps to
     /// the finding that hides it.
-    pub(crate) contradicted: BTreeMap<FindingKey, Option<FindingKey>>,
+    pub(crate) contradicted_findings: BTreeMap<FindingKey, Option<FindingKey>>,
     /// Intermittent findings that are currently absent.
-    pub(crate) intermittent: BTreeSet<FindingKey>,
+    pub(crate) absent_intermittent_findings: BTreeSet<FindingKey>,
     /// Each finding's onset, according to its evidence, and all its causes.
     links: BTreeMap<FindingKey, (SignedMonotonicTime, Vec<FindingKey>)>,
 }
@@ -80,36 +83,45 @@ impl FindingGraph {
     /// recent or severe a warning was, so each explains whatever it can: pass only findings that belonged together.
     pub fn from_journal<'a>(since: &'a BTreeMap<FindingKey, MonotonicTime>, node_count: usize) -> FindingGraph {
         let to_node = |(key, since): (&'a FindingKey, &MonotonicTime)| {
-            let rule = diagnosis::find_rule(key.rule)?;
+            let rule = diagnosis::find_rule(key.rule_name)?;
             let onset =
-                if rule.class.is_failure() { SignedMonotonicTime::from(*since) } else { SignedMonotonicTime::MIN };
+                if rule.severity.is_failure() { SignedMonotonicTime::from(*since) } else { SignedMonotonicTime::MIN };
             Some(CausalNode {
                 key,
                 rule,
-                onset,
-                acute_at: SignedMonotonicTime::MAX,
-                flags: CausalFlags {
-                    leader_fault: rule.failure_mode == FailureMode::Slow && rule.layer() == StackLayer::Etcd,
+                onset_at: onset,
+                onset_or_last_severe_at: SignedMonotonicTime::MAX,
+                causal_flags: CausalFlags {
+                    is_etcd_leader_fault: rule.failure_mode == FailureMode::Slow && rule.layer() == StackLayer::Etcd,
                     ..CausalFlags::default()
                 },
             })
         };
         let findings: Vec<_> = since.iter().filter_map(to_node).collect();
         FindingGraph { open_since: since.clone(), ..FindingGraph::default() }
-            .with_links(&findings, ClusterTopology { node_count, blamed_vip_holder: None })
+            .with_causal_links(&findings, ClusterTopology { node_count, blamed_vip_holder: None })
     }
 
-    /// Creates a graph without edges; [`FindingGraph::with_links`] adds them.
+    /// Creates a graph without edges; [`FindingGraph::with_causal_links`] adds them.
     pub(crate) fn new(
         open_since: BTreeMap<FindingKey, MonotonicTime>,
         contradicted: BTreeMap<FindingKey, Option<FindingKey>>,
         intermittent: BTreeSet<FindingKey>,
     ) -> FindingGraph {
-        FindingGraph { open_since, contradicted, intermittent, links: BTreeMap::new() }
+        FindingGraph {
+            open_since,
+            contradicted_findings: contradicted,
+            absent_intermittent_findings: intermittent,
+            links: BTreeMap::new(),
+        }
     }
 
     /// Computes which finding explains which. `findings` has one entry per open finding.
-    pub(crate) fn with_links(mut self, findings: &[CausalNode<'_>], topology: ClusterTopology<'_>) -> FindingGraph {
+    pub(crate) fn with_causal_links(
+        mut self,
+        findings: &[CausalNode<'_>],
+        topology: ClusterTopology<'_>,
+    ) -> FindingGraph {
         let candidates: Vec<Vec<&CausalNode<'_>>> =
             findings.iter().map(|effect| self.find_causes(effect, findings, topology)).collect();
         let causes_of = |finding: &CausalNode<'_>| {
@@ -119,10 +131,10 @@ impl FindingGraph {
             // If two findings can explain each other, the earlier one is the cause.
             let is_effect = |cause: &CausalNode<'_>| {
                 let mutual = causes_of(cause).is_some_and(|causes| causes.iter().any(|entry| entry.key == effect.key));
-                mutual && (effect.onset, effect.key) < (cause.onset, cause.key)
+                mutual && (effect.onset_at, effect.key) < (cause.onset_at, cause.key)
             };
             let causes = causes.iter().filter(|cause| !is_effect(cause)).map(|cause| cause.key.clone());
-            (effect.key.clone(), (effect.onset, causes.collect()))
+            (effect.key.clone(), (effect.onset_at, causes.collect()))
         };
         let links = findings.iter().zip(&candidates).map(link).collect();
         self.links = links;
@@ -137,14 +149,14 @@ impl FindingGraph {
     ) -> Vec<&'s CausalNode<'a>> {
         let mut causes: Vec<_> = findings
             .iter()
-            .filter(|cause| !self.contradicted.contains_key(cause.key) && cause.explains(effect))
+            .filter(|cause| !self.contradicted_findings.contains_key(cause.key) && cause.can_explain(effect))
             .collect();
         if effect.key.subject == FindingSubject::Cluster {
             retain_cluster_wide_causes(&mut causes, effect, findings, topology);
         }
         // A contradicted finding is also explained by the fault that hides its state.
-        if let Some(Some(hidden_by)) = self.contradicted.get(effect.key)
-            && effect.rule.class.is_failure()
+        if let Some(Some(hidden_by)) = self.contradicted_findings.get(effect.key)
+            && effect.rule.severity.is_failure()
             && causes.iter().all(|known| known.key != hidden_by)
             && let Some(hiding) = findings.iter().find(|entry| entry.key == hidden_by)
         {
@@ -177,13 +189,13 @@ impl FindingGraph {
         }
         reached
             .iter()
-            .filter_map(|key| diagnosis::find_rule(key.rule))
-            .filter(|rule| rule.class == Severity::Outage)
+            .filter_map(|key| diagnosis::find_rule(key.rule_name))
+            .filter(|rule| rule.severity == Severity::Outage)
             .count()
     }
 
     /// Returns when an open finding began, according to its evidence.
-    pub(crate) fn onset(&self, key: &FindingKey) -> Option<SignedMonotonicTime> {
+    pub(crate) fn onset_at(&self, key: &FindingKey) -> Option<SignedMonotonicTime> {
         self.links.get(key).map(|(onset, _)| *onset)
     }
 }
@@ -208,7 +220,7 @@ fn retain_cluster_wide_causes(
     let mut non_members = BTreeSet::new();
     for finding in findings {
         let Some(node) = finding.key.subject.node() else { continue };
-        if finding.rule.component <= Component::Machine && finding.rule.class.is_failure() {
+        if finding.rule.component <= Component::Machine && finding.rule.severity.is_failure() {
             lost.insert(node);
         }
         if finding.rule.has_tag(RuleTag::NotEtcdMember) {

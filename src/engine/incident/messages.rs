@@ -10,46 +10,46 @@ use crate::time::{HumanDuration, MonotonicTime};
 impl Incident {
     /// Returns a text such as `12th occurrence in 7m`, or `None` for the first occurrence.
     pub fn describe_recurrence(&self) -> Option<String> {
-        if self.open_count <= 1 {
+        if self.times_opened <= 1 {
             return None;
         }
-        let suffix = match (self.open_count % 10, self.open_count % 100) {
+        let suffix = match (self.times_opened % 10, self.times_opened % 100) {
             (_, 11..=13) => "th",
             (1, _) => "st",
             (2, _) => "nd",
             (3, _) => "rd",
             _ => "th",
         };
-        let within = HumanDuration(self.opened_at.since(self.first_opened_at));
-        Some(format!("{}{suffix} occurrence in {within}", self.open_count))
+        let within = HumanDuration(self.last_opened_at.duration_since(self.first_opened_at));
+        Some(format!("{}{suffix} occurrence in {within}", self.times_opened))
     }
 }
 
 impl TrackedIncident {
     /// Returns the first message after the incident opened.
     pub(super) fn opening_message(&self) -> String {
-        let prefix = match (self.current.describe_recurrence(), &self.after_run) {
+        let prefix = match (self.current.describe_recurrence(), &self.preceding_run_id) {
             (Some(again), _) => format!("{again}; "),
             (None, Some(run)) => format!("started after an action of {run}; "),
             (None, None) => String::new(),
         };
-        let others = join_keys(self.current.findings.iter().filter(|key| **key != self.current.root));
+        let others = join_keys(self.current.open_findings.iter().filter(|key| **key != self.current.root_cause));
         let also = if others.is_empty() { others } else { format!("; also detected {others}") };
-        format!("{}root cause is {}{also}", prefix, self.current.root)
+        format!("{}root cause is {}{also}", prefix, self.current.root_cause)
     }
 
     /// Returns the record that this incident was merged into incident `id`.
-    pub(super) fn merge_record(&self, id: &str, now: MonotonicTime) -> Option<JournalRecord> {
-        if !self.is_open() || self.written.is_none() {
+    pub(super) fn merged_into_record(&self, id: &str, now: MonotonicTime) -> Option<JournalRecord> {
+        if !self.is_open() || self.last_journaled_state.is_none() {
             return None;
         }
-        let closed = Incident { findings: BTreeSet::new(), state: IncidentState::Closed, ..self.current.clone() };
+        let closed = Incident { open_findings: BTreeSet::new(), state: IncidentState::Closed, ..self.current.clone() };
         Some(incident_record(&closed, format!("merged into {id} after {}", self.describe_duration(now))))
     }
 
     pub(super) fn describe_duration(&self, now: MonotonicTime) -> String {
-        let duration = HumanDuration(now.since(self.current.opened_at));
-        if self.inherited {
+        let duration = HumanDuration(now.duration_since(self.current.last_opened_at));
+        if self.is_from_earlier_process {
             format!("at least {duration} (counted from defib's restart)")
         } else {
             duration.to_string()
@@ -63,8 +63,8 @@ pub(super) const UNVERIFIABLE_MESSAGE: &str =
 /// Describes what changed since the last record.
 pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> String {
     let mut parts = Vec::new();
-    if previous.root != current.root {
-        parts.push(format!("root cause is {}, previously {}", current.root, previous.root));
+    if previous.root_cause != current.root_cause {
+        parts.push(format!("root cause is {}, previously {}", current.root_cause, previous.root_cause));
     }
     if previous.state != current.state {
         parts.push(
@@ -75,9 +75,11 @@ pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> Strin
                 IncidentState::Open if previous.state == IncidentState::Unverifiable => {
                     "data on its findings is available again"
                 }
-                IncidentState::Open if previous.state == IncidentState::Exhausted => "acknowledged by an operator",
+                IncidentState::Open if previous.state == IncidentState::PlaybookExhausted => {
+                    "acknowledged by an operator"
+                }
                 IncidentState::Open => "no repair is in progress",
-                IncidentState::Exhausted => {
+                IncidentState::PlaybookExhausted => {
                     "defib attempts no further repairs until an operator acknowledges the incident; run `defib \
                      explain` for details"
                 }
@@ -88,8 +90,9 @@ pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> Strin
         );
     }
     // The root was named above.
-    let new = join_keys(current.findings.difference(&previous.findings).filter(|key| **key != current.root));
-    let gone = join_keys(previous.findings.difference(&current.findings));
+    let new =
+        join_keys(current.open_findings.difference(&previous.open_findings).filter(|key| **key != current.root_cause));
+    let gone = join_keys(previous.open_findings.difference(&current.open_findings));
     for (label, keys) in [("detected", new), ("resolved", gone)] {
         if !keys.is_empty() {
             parts.push(format!("{label} {keys}"));
@@ -104,11 +107,11 @@ fn join_keys<'a>(keys: impl Iterator<Item = &'a FindingKey>) -> String {
 
 pub(super) fn incident_record(incident: &Incident, text: String) -> JournalRecord {
     let closed = incident.state == IncidentState::Closed;
-    JournalRecord::Incident {
-        incident: incident.id.clone(),
+    JournalRecord::IncidentChanged {
+        incident_id: incident.id.clone(),
         state: incident.state,
-        root: if closed { None } else { Some(incident.root.clone()) },
-        findings: incident.findings.iter().cloned().collect(),
+        root_cause: if closed { None } else { Some(incident.root_cause.clone()) },
+        open_findings: incident.open_findings.iter().cloned().collect(),
         text,
     }
 }

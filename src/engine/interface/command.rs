@@ -15,16 +15,16 @@ use crate::safety::proof::PlaybookProof;
 use crate::time::MonotonicTime;
 
 /// A reason or an operator's name is truncated to this many bytes.
-pub const MAX_TEXT_BYTES: usize = 256;
+pub const MAX_OPERATOR_TEXT_BYTES: usize = 256;
 
 /// An operator's command with its request ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperatorCommand {
     /// The caller's ID for the command, repeated in the reply.
-    pub id: u64,
+    pub request_id: u64,
     /// Who sent it, such as `user@host` or `dashboard`.
-    pub by: String,
-    pub kind: OperatorAction,
+    pub requested_by: String,
+    pub action: OperatorAction,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub enum OperatorAction {
         cluster: Option<ClusterId>,
         /// Required.
         reason: String,
-        /// More than zero, at most [`crate::safety::pause::MAX_PAUSE`].
+        /// More than zero, at most [`crate::safety::pause::MAX_PAUSE_DURATION`].
         duration: Duration,
     },
     /// Ends a pause.
@@ -50,7 +50,7 @@ pub enum OperatorAction {
     /// Runs the recovery.
     Recover(RecoveryRequest),
     /// Starts the proposed run, in mode `ask`.
-    Approve { cluster: ClusterId, run: String },
+    Approve { cluster: ClusterId, run_id: String },
 }
 
 impl OperatorAction {
@@ -73,26 +73,26 @@ pub struct RecoveryRequest {
     /// The node; `None`: any.
     pub node: Option<NodeName>,
     /// The fingerprint of the plan that the operator saw. If the plan has changed since, nothing is done.
-    pub plan: Option<String>,
+    pub plan_fingerprint: Option<String>,
     /// Do not wait for the playbook's `for`.
-    pub waive_for: bool,
+    pub skip_wait: bool,
     /// Ignore the limits and cooldowns. An unresponsive journal and an exhausted playbook still block.
-    pub pass_limits: bool,
+    pub ignore_limits: bool,
 }
 
 /// The operator who started a run, and what the run may skip.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperatorRequest {
     /// The operator, such as `user@host`.
-    pub by: String,
+    pub requested_by: String,
     /// When the operator sent the command. Only a later pause blocks the run.
     pub requested_at: MonotonicTime,
     /// The run skips the playbook's `for`.
-    pub waive_for: bool,
+    pub skip_wait: bool,
     /// The run ignores the limits.
-    pub pass_limits: bool,
+    pub ignore_limits: bool,
     /// The operator named both the playbook and the node.
-    pub is_explicit: bool,
+    pub names_playbook_and_node: bool,
 }
 
 /// The reply to a [`OperatorCommand`].
@@ -103,7 +103,7 @@ pub enum CommandReply {
     /// What would be done.
     Preview(RecoveryPreview),
     /// A run was started or is already in progress. Its result appears in the journal and in the status.
-    Started { run: String },
+    RunStarted { run_id: String },
     /// Nothing was started, because a check blocks it.
     Blocked(RecoveryPreview),
     /// Nothing was started, because the plan is not the one that the operator saw.
@@ -129,19 +129,19 @@ pub struct RecoveryPlan {
     pub playbook: String,
     pub node: NodeName,
     /// The open finding that triggers the playbook, if any.
-    pub trigger: Option<FindingKey>,
+    pub trigger_finding: Option<FindingKey>,
     /// The steps, in order.
     pub steps: Vec<String>,
     /// The risk level of the steps.
-    pub class: ActionClass,
+    pub action_class: ActionClass,
     /// The evidence that the playbook works.
     pub proof: PlaybookProof,
     /// The result of each check.
     pub check_results: CheckResults,
     /// Describes the remaining budget.
-    pub limits: String,
+    pub remaining_limits_text: String,
     /// Describes how success would be verified.
-    pub verify: String,
+    pub verification_text: String,
     /// A hash of the playbook, the node, the steps and which checks pass or block, without their values. Stable while
     /// the plan is the same.
     pub fingerprint: String,

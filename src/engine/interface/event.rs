@@ -6,32 +6,32 @@ use crate::action::Action;
 use crate::interface::command::{CommandReply, OperatorCommand};
 use crate::interface::record::{JournalBatch, StepId, StepOutcome};
 use crate::observation::{ClusterId, NodeName, Observation, ProbeKind, ProbeTarget};
-use crate::state::route::ApiRoute;
+use crate::state::api_route::ApiRoute;
 use crate::time::MonotonicTime;
 
 /// Something that happened outside the engine.
 #[derive(Clone, Debug, PartialEq)]
 pub enum EngineEvent {
     /// A probe returned an observation.
-    Observed(Observation),
+    ProbeCompleted(Observation),
     /// The result of writing a batch to the journal: durable, rejected, or unknown.
     BatchStored {
         cluster: ClusterId,
         /// The batch's number.
-        batch: u64,
+        batch_id: u64,
         /// `Ok` if the batch is durable.
         result: Result<(), String>,
     },
     StepEnded {
         cluster: ClusterId,
-        step: StepId,
+        step_id: StepId,
         outcome: StepOutcome,
     },
     /// An open connection to a target closed unexpectedly, so the target may have failed.
     ConnectionLost {
         target: ProbeTarget,
         /// The probe that used the connection.
-        kind: ProbeKind,
+        probe_kind: ProbeKind,
     },
     /// The state of defib itself. Applies until the next such event.
     ObserverHealth(ObserverHealth),
@@ -45,7 +45,7 @@ pub struct ObserverHealth {
     /// The recent lag of defib's own timers.
     pub timer_lag: Duration,
     /// The first line of the operator's pause file; `None` if there is no such file.
-    pub pause_file: Option<String>,
+    pub pause_file_reason: Option<String>,
 }
 
 /// What the caller must do now. The parts are independent and may be carried out in any order, because a step appears
@@ -54,24 +54,25 @@ pub struct ObserverHealth {
 pub struct PollOutput {
     pub cluster: ClusterId,
     /// To be written in one transaction, and answered by [`EngineEvent::BatchStored`].
-    pub batch: Option<JournalBatch>,
-    /// Probes to send at once; answered by [`EngineEvent::Observed`] with a later `sent_at`.
-    pub probes: Vec<(ProbeTarget, ProbeKind)>,
+    pub journal_batch: Option<JournalBatch>,
+    /// Probes to send at once; answered by [`EngineEvent::ProbeCompleted`] with a later `sent_at`.
+    pub probes_to_send: Vec<(ProbeTarget, ProbeKind)>,
     /// Steps to start; answered by [`EngineEvent::StepEnded`].
-    pub steps: Vec<StepPermit>,
+    pub steps_to_start: Vec<StepPermit>,
     /// Replies to commands, by command ID. The effect of each command is already durable.
-    pub replies: Vec<(u64, CommandReply)>,
+    pub command_replies: Vec<(u64, CommandReply)>,
     /// The new route to the API servers; `None` if unchanged.
-    pub route: Option<ApiRoute>,
+    pub changed_route: Option<ApiRoute>,
     /// The status differs from the last one.
-    pub status_changed: bool,
+    pub has_status_changed: bool,
 }
 
 impl PollOutput {
     /// Whether there is nothing to do.
     pub fn is_empty(&self) -> bool {
-        let nothing_to_do = self.batch.is_none() && self.probes.is_empty() && self.steps.is_empty();
-        nothing_to_do && self.replies.is_empty() && self.route.is_none() && !self.status_changed
+        let nothing_to_do =
+            self.journal_batch.is_none() && self.probes_to_send.is_empty() && self.steps_to_start.is_empty();
+        nothing_to_do && self.command_replies.is_empty() && self.changed_route.is_none() && !self.has_status_changed
     }
 }
 
@@ -117,7 +118,7 @@ impl StepPermit {
     }
 
     /// The step must not start at or after this time.
-    pub fn start_before(&self) -> MonotonicTime {
+    pub fn start_deadline(&self) -> MonotonicTime {
         self.start_before
     }
 }

@@ -9,72 +9,72 @@ use crate::action::{Action, ActionClass};
 use crate::finding::FindingKey;
 use crate::observation::{ClusterChange, ClusterId, NodeName};
 use crate::safety::regression::Regression;
-use crate::state::route::ApiRoute;
+use crate::state::api_route::ApiRoute;
 use crate::time::UnixMs;
 
 /// An event that is written to the journal and shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JournalRecord {
     /// A finding opened or closed.
-    Finding {
+    FindingChanged {
         key: FindingKey,
         /// `true` if the finding opened, `false` if it closed.
-        opened: bool,
+        is_open: bool,
         /// The finding opened because it is flapping, although no single occurrence lasted long enough.
-        flapping: bool,
+        is_flapping: bool,
         /// The evidence at the time the finding opened.
-        text: String,
+        evidence: String,
         /// The node's VM ID when the finding opened, for the commands suggested to the operator later.
         vm_id: Option<u64>,
         /// The ID of the guest that used the most CPU on the hypervisor host at that time, for the same commands.
         busiest_guest_id: Option<u64>,
         /// The values of the other placeholders in the suggested steps at that time, by name.
-        template_vars: BTreeMap<String, String>,
+        placeholder_values: BTreeMap<String, String>,
     },
     /// An incident opened, changed or closed.
-    Incident {
+    IncidentChanged {
         /// The incident ID, such as `I-7`.
-        incident: String,
+        incident_id: String,
         state: IncidentState,
         /// The root cause; `None` if the incident is closed.
-        root: Option<FindingKey>,
+        root_cause: Option<FindingKey>,
         /// The incident's open findings.
-        findings: Vec<FindingKey>,
+        open_findings: Vec<FindingKey>,
         /// A description of the change.
         text: String,
     },
     /// A blocker was raised or cleared.
-    Blocker {
+    BlockerChanged {
         /// The blocked playbook.
         playbook: String,
         node: NodeName,
         /// The check that blocks the playbook.
-        check: &'static str,
+        check_name: &'static str,
         /// `true` if the blocker was raised, `false` if it was cleared.
-        raised: bool,
+        is_raised: bool,
         /// The reason, with measured values.
         text: String,
         /// A description of what clears the blocker.
         unblock_condition: String,
         /// The playbook has nothing to do on this node, so it does not count as blocked there.
-        not_applicable: bool,
+        is_not_applicable: bool,
         /// Mode `act` and a permission in the configuration would clear the blocker.
         lacks_permission: bool,
     },
     /// A run was selected. It starts after a delay unless an operator pauses it.
-    Announced {
+    RunAnnounced {
         /// The run's ID.
-        run: String,
+        run_id: String,
         playbook: String,
         node: NodeName,
         /// A description of when the run starts.
         text: String,
     },
     /// A run was selected, its checks passed with fresh probes, and its step is being reserved.
-    Decision {
+    RunDecision {
         /// The run's ID, such as `R-3`.
-        run: String,
-        incident: Option<String>,
+        run_id: String,
+        incident_id: Option<String>,
         playbook: String,
         node: NodeName,
         /// The operator who started the run; `None` if defib started it.
@@ -82,35 +82,35 @@ pub enum JournalRecord {
         /// Each check that passed, with its measured values.
         passed_checks: Vec<(&'static str, String)>,
         /// The playbook was tested only in simulation.
-        unproven: bool,
+        is_only_tested_in_simulation: bool,
     },
     /// A run ended.
-    Run {
-        run: String,
-        state: RunOutcome,
+    RunEnded {
+        run_id: String,
+        outcome: RunOutcome,
         /// A description of the result, with measured values.
         text: String,
         /// The findings that the run left open; `None` if there is no follow-up.
-        unresolved: Option<UnresolvedFindings>,
+        unresolved_findings: Option<UnresolvedFindings>,
     },
     /// A step ended.
-    Outcome {
+    StepEnded {
         /// The run's ID.
-        run: String,
+        run_id: String,
         /// The step's ID.
-        step: StepId,
+        step_id: StepId,
         /// The action and the node.
-        action: String,
+        action_description: String,
         outcome: StepOutcome,
     },
     /// An operator command that changes state.
-    Command { operator: String, command: RecordedCommand },
+    OperatorCommand { operator: String, command: RecordedCommand },
     /// A regression followed a step. defib takes no further action in the cluster until an operator acknowledges it.
-    Harm(Regression),
+    HarmfulRepair(Regression),
     /// A change was detected in the cluster.
-    Changed(ClusterChange),
+    ClusterChanged(ClusterChange),
     /// The route to the API servers changed.
-    Route {
+    RouteChanged {
         /// The complete new route, which defib restores after a restart.
         route: ApiRoute,
         /// A description of the change.
@@ -136,9 +136,9 @@ pub enum RecordedCommand {
     Pause {
         reason: String,
         /// When the pause ends.
-        until: UnixMs,
+        expires_at: UnixMs,
         /// The command applied to all clusters.
-        all_clusters: bool,
+        applies_to_all_clusters: bool,
     },
     /// Ends the pause.
     Resume,
@@ -147,7 +147,7 @@ pub enum RecordedCommand {
     /// An operator started a run.
     Recover {
         /// The run ID.
-        run: String,
+        run_id: String,
         playbook: String,
         node: NodeName,
         /// The run skips the playbook's `for`.
@@ -167,7 +167,7 @@ pub enum IncidentState {
     Verifying,
     /// A playbook for the incident is exhausted, or its escalation has no further level. An operator must acknowledge
     /// it (`ack`).
-    Exhausted,
+    PlaybookExhausted,
     /// All findings have been unknown for 15 minutes, so defib cannot tell whether the incident is over.
     Unverifiable,
     /// All its findings are closed.
@@ -180,7 +180,7 @@ impl fmt::Display for IncidentState {
             IncidentState::Open => "open",
             IncidentState::Recovering => "recovering",
             IncidentState::Verifying => "verifying",
-            IncidentState::Exhausted => "exhausted",
+            IncidentState::PlaybookExhausted => "exhausted",
             IncidentState::Unverifiable => "unverifiable",
             IncidentState::Closed => "closed",
         })
@@ -298,15 +298,15 @@ impl StepOutcome {
 /// A step that defib intends to run: the reservation and the intent in one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepIntent {
-    pub step: StepId,
+    pub step_id: StepId,
     /// The run's ID.
-    pub run: String,
-    pub incident: Option<String>,
+    pub run_id: String,
+    pub incident_id: Option<String>,
     pub cluster: ClusterId,
     pub playbook: String,
     pub action: Action,
     /// The action's risk class.
-    pub class: ActionClass,
+    pub action_class: ActionClass,
     pub node: NodeName,
     pub reserved_at: UnixMs,
 }
@@ -319,13 +319,13 @@ pub struct JournalBatch {
     pub cluster: ClusterId,
     pub timestamp: UnixMs,
     /// None of these steps starts before the batch is durable.
-    pub intents: Vec<StepIntent>,
-    pub outcomes: Vec<(StepId, StepOutcome)>,
+    pub step_intents: Vec<StepIntent>,
+    pub step_outcomes: Vec<(StepId, StepOutcome)>,
     pub records: Vec<JournalRecord>,
 }
 
 impl JournalBatch {
     pub fn is_empty(&self) -> bool {
-        self.intents.is_empty() && self.outcomes.is_empty() && self.records.is_empty()
+        self.step_intents.is_empty() && self.step_outcomes.is_empty() && self.records.is_empty()
     }
 }

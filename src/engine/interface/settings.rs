@@ -57,10 +57,10 @@ pub struct ClusterSettings {
     /// The playbooks that may run here in modes `ask` and `act`.
     pub allowed_playbooks: BTreeSet<String>,
     /// For each playbook that the configuration lists and that may not run here: a sentence with the reason.
-    pub disallowed_reasons: Vec<String>,
+    pub disallowed_playbook_reasons: Vec<String>,
     pub maintenance_windows: Vec<MaintenanceWindow>,
     /// Overrides of finding thresholds and debounce times.
-    pub thresholds: ThresholdOverrides,
+    pub threshold_overrides: ThresholdOverrides,
     /// `None` if the configuration does not specify it.
     pub vip_provider: Option<VipProvider>,
 }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::finding::{FindingKey, FindingSubject, NodeLoss, Severity, StackLayer};
+use crate::finding::{FindingKey, FindingSubject, NodeImpact, Severity, StackLayer};
 use crate::incident::Incident;
-use crate::incident::restoration::EtcdRestorePlan;
+use crate::incident::etcd_restore_plan::EtcdRestorePlan;
 use crate::interface::settings::OperatingMode;
 use crate::observation::{ClusterChange, DefibLocation, NodeName, WorkerPool};
 use crate::reason::UnknownReason;
@@ -16,7 +16,7 @@ use crate::safety::ledger::LimitUsage;
 use crate::safety::pause::ClusterPause;
 use crate::safety::proof::PlaybookProof;
 use crate::safety::regression::Regression;
-use crate::state::route::ApiRoute;
+use crate::state::api_route::ApiRoute;
 use crate::state::view::UnreadableCredential;
 use crate::time::{ClockReading, HumanDuration, UnixMs};
 
@@ -24,57 +24,57 @@ use crate::time::{ClockReading, HumanDuration, UnixMs};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterStatus {
     /// When the cluster was evaluated.
-    pub now: ClockReading,
+    pub evaluated_at: ClockReading,
     /// The open findings.
     pub findings: Vec<Finding>,
     /// The open findings that are flapping and currently absent. One that has reopened repeatedly counts as a risk
     /// while absent.
-    pub flapping_absent: BTreeSet<FindingKey>,
+    pub absent_flapping_findings: BTreeSet<FindingKey>,
     /// Set if the root cause is a fault that most nodes share.
     pub shared_fault: Option<SharedFault>,
     /// Neither a target nor a network check address responds, so defib's own network is down, not the clusters.
-    pub self_isolated: bool,
+    pub is_defib_isolated: bool,
     /// The conditions that are unknown.
-    pub unknown: Vec<UnknownCondition>,
+    pub unknown_conditions: Vec<UnknownCondition>,
     /// The open incidents, the oldest first.
-    pub incidents: Vec<Incident>,
+    pub open_incidents: Vec<Incident>,
     /// How many outages ended in the last ten minutes.
-    pub recent_outages: u32,
+    pub recent_outage_count: u32,
     /// The current outage, or one that ended within the last hour.
-    pub outage: Option<OutagePeriod>,
+    pub latest_outage: Option<OutagePeriod>,
     /// Faults that are observed but have not lasted long enough for their findings to open.
-    pub pending: Vec<FindingKey>,
+    pub pending_findings: Vec<FindingKey>,
     /// The open findings based only on received log lines, which anybody could have sent.
-    pub unverified: BTreeSet<FindingKey>,
+    pub unverified_findings: BTreeSet<FindingKey>,
     /// What defib would do about the open findings, or why it is blocked.
-    pub decisions: Vec<PlaybookDecision>,
+    pub playbook_decisions: Vec<PlaybookDecision>,
     /// Every window of every playbook's limits, from the ledger.
-    pub limits: Arc<[LimitUsage]>,
+    pub limit_usage: Arc<[LimitUsage]>,
     /// The current run.
-    pub run: Option<RunStatus>,
+    pub active_run: Option<RunStatus>,
     /// The run that waits for an operator's approval.
-    pub proposal: Option<ProposedRun>,
+    pub proposed_run: Option<ProposedRun>,
     /// Which copy of the etcd data an operator should restore; `None` if quorum is not lost or enough voters respond.
-    pub restore_plan: Option<EtcdRestorePlan>,
+    pub etcd_restore_plan: Option<EtcdRestorePlan>,
     /// A regression after a step. defib takes no further action until an operator acknowledges it.
-    pub harm: Option<Regression>,
+    pub unacknowledged_regression: Option<Regression>,
     /// The active pauses: by command, by file, by a maintenance window.
-    pub pauses: Vec<ClusterPause>,
+    pub active_pauses: Vec<ClusterPause>,
     /// The node that holds the VIP, identified by its certificate; `None` if no node responds there or the holder is
     /// unknown.
     pub vip_holder: Option<NodeName>,
     /// The port of the control plane endpoint, if the endpoint is a load balancer.
     pub load_balancer_port: Option<u16>,
-    pub route: ApiRoute,
+    pub api_route: ApiRoute,
     /// Each node's metrics. All are `None` for a node that was never probed.
     pub node_metrics: BTreeMap<NodeName, NodeMetrics>,
     /// The worker nodes; `None` if unknown.
     pub workers: Option<WorkerPool>,
     /// Forces observe mode for this cluster; `None` if every configured credential is readable.
     pub unreadable_credentials: Option<UnreadableCredential>,
-    pub journal_available: bool,
+    pub is_journal_available: bool,
     /// The latest changes in the cluster, and those that preceded the open findings.
-    pub changes: Arc<[ClusterChange]>,
+    pub recent_changes: Arc<[ClusterChange]>,
 }
 
 /// The start and the end of an outage.
@@ -110,16 +110,16 @@ pub struct NodeMetrics {
     pub peer_round_trip_p99: Option<Duration>,
     /// Elections in the last 15 minutes, measured by the increase of the raft term. Elections before defib started do
     /// not count.
-    pub elections: Option<u64>,
+    pub recent_election_count: Option<u64>,
     /// The size of etcd's database file.
     pub db_size_bytes: Option<f64>,
     /// The largest size that etcd allows for that file.
     pub db_quota_bytes: Option<f64>,
     /// CPU steal time: the share that the hypervisor gave to other guests.
-    pub steal_percent: Option<f64>,
+    pub cpu_steal_percent: Option<f64>,
     pub memory_available_percent: Option<f64>,
     /// The one-minute load average.
-    pub load1: Option<f64>,
+    pub load_average_1m: Option<f64>,
     /// The node's clock minus defib's clock.
     pub clock_offset_ms: Option<i64>,
     /// The duration of the last `/readyz` request.
@@ -129,13 +129,14 @@ pub struct NodeMetrics {
     /// The node's VM ID, for the commands suggested to the operator.
     pub vm_id: Option<u64>,
     /// The node's VM has priority on its hypervisor host.
-    pub has_priority: bool,
+    pub has_cpu_priority: bool,
     /// The ID of the non-node guest that uses the most CPU on that host, for the same commands.
     pub busiest_guest_id: Option<u64>,
     /// Where defib itself runs on that host, for the same commands.
     pub defib_location: Option<DefibLocation>,
-    /// The other known placeholders of the operator's steps, by name: see [`crate::diagnosis::TemplateVars::values`].
-    pub template_vars: BTreeMap<String, String>,
+    /// The other known placeholders of the operator's steps, by name: see
+    /// [`crate::diagnosis::TemplateVars::computed_values`].
+    pub placeholder_values: BTreeMap<String, String>,
 }
 
 /// An open finding.
@@ -143,24 +144,27 @@ pub struct NodeMetrics {
 pub struct Finding {
     pub key: FindingKey,
     pub layer: StackLayer,
-    pub class: Severity,
+    pub severity: Severity,
     /// When the fault began according to the evidence, or else when defib first observed it.
-    pub since: UnixMs,
+    pub started_at: UnixMs,
     /// When the fault was last observed, if the finding is open only for lack of newer data; `None` if it is observed
     /// now.
-    pub last_seen: Option<UnixMs>,
-    /// The newest evidence: see [`Finding::evidence`].
-    pub text: String,
+    pub last_seen_if_stale: Option<UnixMs>,
+    /// The newest evidence: see [`Finding::evidence_with_age`].
+    pub evidence_text: String,
     /// The nearest open findings that explain this one.
     pub explained_by: Vec<FindingKey>,
 }
 
 impl Finding {
     /// Returns the latest evidence, prefixed with `last seen 4m20s ago: …` if nothing newer is known.
-    pub fn evidence(&self, now: ClockReading) -> Cow<'_, str> {
-        match self.last_seen {
-            Some(last_seen) => format!("as of {} ago, {}", HumanDuration(now.wall.since(last_seen)), self.text).into(),
-            None => self.text.as_str().into(),
+    pub fn evidence_with_age(&self, now: ClockReading) -> Cow<'_, str> {
+        match self.last_seen_if_stale {
+            Some(last_seen) => {
+                format!("as of {} ago, {}", HumanDuration(now.wall.duration_since(last_seen)), self.evidence_text)
+                    .into()
+            }
+            None => self.evidence_text.as_str().into(),
         }
     }
 }
@@ -170,7 +174,7 @@ impl Finding {
 pub struct UnknownCondition {
     pub key: FindingKey,
     pub layer: StackLayer,
-    pub class: Severity,
+    pub severity: Severity,
     pub reason: UnknownReason,
 }
 
@@ -178,7 +182,7 @@ impl UnknownCondition {
     /// Whether this condition may hide a failure, so that its layer cannot be reported as healthy. Does not count a
     /// condition that needs an unconfigured probe other than the layer's own.
     pub fn makes_layer_unknown(&self) -> bool {
-        self.class.is_failure()
+        self.severity.is_failure()
             && self.reason.unconfigured_probe().is_none_or(|probe| probe == self.layer.primary_probe())
     }
 
@@ -194,7 +198,7 @@ pub struct PlaybookDecision {
     pub playbook: String,
     pub node: NodeName,
     /// The finding that triggers the playbook.
-    pub finding: FindingKey,
+    pub trigger_finding: FindingKey,
     /// The checks that passed, and those that block.
     pub check_results: CheckResults,
     /// The evidence that the playbook works.
@@ -203,8 +207,8 @@ pub struct PlaybookDecision {
 
 impl PlaybookDecision {
     /// Whether only an operator's permission is missing.
-    pub fn would_run(&self) -> bool {
-        self.check_results.blockers.iter().all(|blocker: &Blocker| blocker.check == AUTHORITY_GUARD)
+    pub fn would_run_if_permitted(&self) -> bool {
+        self.check_results.blockers.iter().all(|blocker: &Blocker| blocker.check_name == AUTHORITY_GUARD)
     }
 }
 
@@ -215,10 +219,10 @@ pub struct RunStatus {
     pub playbook: String,
     pub node: NodeName,
     /// What the run is doing, as a phrase that follows its name.
-    pub phase: &'static str,
+    pub phase_description: &'static str,
     /// The effect of the action in one sentence; see
     /// [`Action::effect_description`](crate::action::Action::effect_description).
-    pub effect: Option<&'static str>,
+    pub effect_description: Option<&'static str>,
     /// `None` unless the run is announced and can still be stopped.
     pub starts_at: Option<UnixMs>,
     /// The run changes the node itself, so nobody else should do so at the same time.
@@ -229,7 +233,7 @@ pub struct RunStatus {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProposedRun {
     /// The run's ID.
-    pub run: String,
+    pub run_id: String,
     pub playbook: String,
     pub node: NodeName,
     pub expires_at: UnixMs,
@@ -237,19 +241,19 @@ pub struct ProposedRun {
 
 impl ClusterStatus {
     /// Returns this cluster's mode when the process runs in `mode`.
-    pub fn mode(&self, mode: OperatingMode) -> OperatingMode {
+    pub fn effective_mode(&self, mode: OperatingMode) -> OperatingMode {
         if self.unreadable_credentials.is_some() { OperatingMode::Observe } else { mode }
     }
 
     /// Whether an outage or a component failure is open.
     pub fn has_failure(&self) -> bool {
-        self.findings.iter().any(|finding| finding.class.is_failure())
+        self.findings.iter().any(|finding| finding.severity.is_failure())
     }
 
     /// Returns the outages and component failures that no other current failure explains. Each needs its own repair.
     pub fn independent_failures(&self) -> impl Iterator<Item = &Finding> {
         let is_failure =
-            |finding: &&Finding| finding.class.is_failure() && !self.flapping_absent.contains(&finding.key);
+            |finding: &&Finding| finding.severity.is_failure() && !self.absent_flapping_findings.contains(&finding.key);
         let failures: BTreeSet<&FindingKey> =
             self.findings.iter().filter(is_failure).map(|finding| &finding.key).collect();
         let is_explained = move |finding: &&Finding| finding.explained_by.iter().any(|cause| failures.contains(cause));
@@ -258,17 +262,17 @@ impl ClusterStatus {
 
     /// Returns the open findings, except flapping ones that are currently absent.
     pub fn present_findings(&self) -> impl Iterator<Item = &Finding> {
-        self.findings.iter().filter(|finding| !self.flapping_absent.contains(&finding.key))
+        self.findings.iter().filter(|finding| !self.absent_flapping_findings.contains(&finding.key))
     }
 
     /// Returns since when the present findings show an outage, if they do. Losing the API server on every node also
     /// counts as an outage. While defib's own network is down, its failed probes say nothing about the cluster.
     pub fn outage_evidence_since(&self) -> Option<UnixMs> {
-        if self.self_isolated {
+        if self.is_defib_isolated {
             return None;
         }
-        let outages = self.present_findings().filter(|finding| finding.class == Severity::Outage);
-        let mut starts: Vec<UnixMs> = outages.map(|finding| finding.since).collect();
+        let outages = self.present_findings().filter(|finding| finding.severity == Severity::Outage);
+        let mut starts: Vec<UnixMs> = outages.map(|finding| finding.started_at).collect();
         if let Some(since) = self.all_apiservers_lost_since() {
             starts.push(since);
         }
@@ -281,9 +285,9 @@ impl ClusterStatus {
         for node in self.node_metrics.keys() {
             let lost_since = self
                 .present_findings()
-                .filter(|finding| finding.class == Severity::Degraded(NodeLoss::Api))
+                .filter(|finding| finding.severity == Severity::Degraded(NodeImpact::LosesApiServer))
                 .filter(|finding| finding.key.subject.node() == Some(node))
-                .map(|finding| finding.since)
+                .map(|finding| finding.started_at)
                 .min()?;
             latest = latest.max(Some(lost_since));
         }
@@ -291,8 +295,8 @@ impl ClusterStatus {
     }
 
     /// Whether the configuration has a credential for probing this layer.
-    pub fn monitors(&self, layer: StackLayer) -> bool {
-        self.unknown.iter().all(|unknown| unknown.reason.unconfigured_probe() != Some(layer.primary_probe()))
+    pub fn is_layer_monitored(&self, layer: StackLayer) -> bool {
+        self.unknown_conditions.iter().all(|unknown| unknown.reason.unconfigured_probe() != Some(layer.primary_probe()))
     }
 
     /// The open findings of one layer about one subject.
@@ -304,24 +308,24 @@ impl ClusterStatus {
     /// the one whose findings reach the highest layer, then the oldest.
     pub fn worst_incident(&self) -> Option<&Incident> {
         let severity = |incident: &Incident| {
-            let findings = || self.present_findings().filter(|finding| incident.findings.contains(&finding.key));
-            let has_outage = findings().any(|finding| finding.class == Severity::Outage);
-            let is_observed = findings().any(|finding| finding.last_seen.is_none());
+            let findings = || self.present_findings().filter(|finding| incident.open_findings.contains(&finding.key));
+            let has_outage = findings().any(|finding| finding.severity == Severity::Outage);
+            let is_observed = findings().any(|finding| finding.last_seen_if_stale.is_none());
             (has_outage, is_observed)
         };
         let highest_layer = |incident: &Incident| {
-            let layer = |key: &FindingKey| crate::diagnosis::find_rule(key.rule).map(|rule| rule.layer());
-            incident.findings.iter().filter_map(layer).max()
+            let layer = |key: &FindingKey| crate::diagnosis::find_rule(key.rule_name).map(|rule| rule.layer());
+            incident.open_findings.iter().filter_map(layer).max()
         };
-        self.incidents.iter().rev().max_by_key(|incident| (severity(incident), highest_layer(incident)))
+        self.open_incidents.iter().rev().max_by_key(|incident| (severity(incident), highest_layer(incident)))
     }
 
     /// Returns the root cause of the worst incident. If it has closed on its first node, returns the same finding on
     /// another node.
     pub fn root_cause(&self) -> Option<&FindingKey> {
-        let root = &self.worst_incident()?.root;
+        let root = &self.worst_incident()?.root_cause;
         let open_keys = || self.findings.iter().map(|finding| &finding.key);
-        let same_rule = || open_keys().find(|key| key.rule == root.rule);
+        let same_rule = || open_keys().find(|key| key.rule_name == root.rule_name);
         Some(open_keys().find(|key| *key == root).or_else(same_rule).unwrap_or(root))
     }
 }

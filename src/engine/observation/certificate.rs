@@ -9,11 +9,11 @@ use crate::time::UnixMs;
 pub struct ServerCertificate {
     pub server: TlsServer,
     /// The names in its certificate; empty if there are none.
-    pub names: String,
+    pub common_name: String,
     /// When the first certificate of its chain expires.
     pub not_after: UnixMs,
     /// That certificate's total validity period. `None` in recordings of older versions.
-    pub lifetime: Option<Duration>,
+    pub validity_period: Option<Duration>,
 }
 
 /// Returns how long before its expiry a certificate should have been renewed: `default_margin`, but at most a quarter

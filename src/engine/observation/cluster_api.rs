@@ -4,13 +4,13 @@
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterApiState {
     /// What is paused, `the cluster` or `the machine` (`spec.paused`, `cluster.x-k8s.io/paused`).
-    pub paused: Option<String>,
+    pub paused_object: Option<String>,
     /// The node's Machine is waiting for remediation, or remediation was requested.
-    pub remediating: bool,
+    pub is_remediation_requested: bool,
     /// Why the Machine will be replaced or changed, if it will.
-    pub replacement: Option<MachineReplacement>,
+    pub replacement_reason: Option<MachineReplacement>,
     /// No control-plane Machine of the cluster has the node's name or address.
-    pub unlisted: bool,
+    pub has_no_matching_machine: bool,
 }
 
 /// Why a Machine will be replaced or changed.
@@ -21,16 +21,16 @@ pub enum MachineReplacement {
     /// It has a `deletionTimestamp`.
     Deleting,
     /// It has the annotation `cluster.x-k8s.io/delete-machine`.
-    Marked,
-    /// It is updated in place (condition `Updating`).
-    Updating,
+    MarkedForDeletion,
+    /// It is updated in place (condition `UpdatingInPlace`).
+    UpdatingInPlace,
     /// It differs from what its owner wants, so a roll-out replaces it (condition `UpToDate`).
     Outdated,
 }
 
 impl ClusterApiState {
     /// A controller takes the node out of the cluster, or has done so.
-    pub fn is_removed(&self) -> bool {
-        matches!(self.replacement, Some(MachineReplacement::Deleting | MachineReplacement::Deleted))
+    pub fn is_node_being_removed(&self) -> bool {
+        matches!(self.replacement_reason, Some(MachineReplacement::Deleting | MachineReplacement::Deleted))
     }
 }

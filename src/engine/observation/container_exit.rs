@@ -16,17 +16,17 @@ pub struct ContainerExit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExitCause {
     /// It could not reach etcd, or etcd did not respond in time.
-    Etcd,
+    EtcdUnreachable,
     /// A certificate or a key: its own, or one of another server.
-    Certificate,
+    CertificateError,
     /// Its encryption provider, such as a KMS plugin.
-    Encryption,
+    EncryptionProviderError,
     /// A file that the API server cannot read.
-    File,
+    UnreadableFile,
     /// A flag or a value that the API server does not accept.
-    Setting,
+    InvalidSetting,
     /// Another process has its port.
-    Port,
+    PortInUse,
     /// Another error, which its log quotes.
     Other,
     /// Its log names no error: it was killed or stopped.
@@ -38,19 +38,19 @@ pub enum ExitCause {
 impl ExitCause {
     /// Whether the API server will exit again after every restart. A lost etcd may return by itself, and without an
     /// error in the log nothing is known.
-    pub fn is_persistent(self) -> bool {
-        !matches!(self, ExitCause::Etcd | ExitCause::NoErrorLogged | ExitCause::Killed)
+    pub fn recurs_after_restart(self) -> bool {
+        !matches!(self, ExitCause::EtcdUnreachable | ExitCause::NoErrorLogged | ExitCause::Killed)
     }
 
     /// Returns a phrase that follows `the API server on cp1`.
     pub fn description(self) -> &'static str {
         match self {
-            ExitCause::Etcd => "could not connect to etcd",
-            ExitCause::Certificate => "exited with a certificate error",
-            ExitCause::Encryption => "cannot use its encryption provider",
-            ExitCause::File => "cannot read a file",
-            ExitCause::Setting => "has an invalid configuration",
-            ExitCause::Port => "cannot bind to its port because it is in use",
+            ExitCause::EtcdUnreachable => "could not connect to etcd",
+            ExitCause::CertificateError => "exited with a certificate error",
+            ExitCause::EncryptionProviderError => "cannot use its encryption provider",
+            ExitCause::UnreadableFile => "cannot read a file",
+            ExitCause::InvalidSetting => "has an invalid configuration",
+            ExitCause::PortInUse => "cannot bind to its port because it is in use",
             ExitCause::Other => "exited with an error",
             ExitCause::Killed => "was killed, possibly after a failed liveness probe or by the OOM killer",
             ExitCause::NoErrorLogged => "exited without logging an error",

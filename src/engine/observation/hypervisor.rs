@@ -15,37 +15,37 @@ pub struct HypervisorHost {
     /// CPU use in percent of the whole host. An exact 0 counts as unknown, because no running host uses nothing.
     pub cpu_percent: Option<f64>,
     /// Its hardware threads.
-    pub cpus: Option<u64>,
+    pub cpu_thread_count: Option<u64>,
     /// The sum of the vCPUs of all running guests, including containers; `None` unless defib sees every guest.
-    pub cpus_allocated: Option<u64>,
+    pub allocated_vcpus: Option<u64>,
     /// Its total memory.
     pub memory_total_bytes: Option<u64>,
     /// Memory in use, including the ZFS cache.
     pub memory_used_bytes: Option<u64>,
-    /// The sum of the memory of all running guests; `None` as for [`Self::cpus_allocated`]. Templates never count.
+    /// The sum of the memory of all running guests; `None` as for [`Self::allocated_vcpus`]. Templates never count.
     pub memory_allocated_bytes: Option<u64>,
     /// Memory that was swapped to disk.
     pub swap_used_bytes: Option<u64>,
     /// Memory that guests share because its content is equal (KSM). The host needs it again when the guests write to
     /// it.
-    pub memory_shared_bytes: Option<u64>,
+    pub ksm_shared_bytes: Option<u64>,
     /// The guests that use the most CPU time, largest first, at most [`Self::MAX_GUESTS`]. Nodes of this cluster may be
     /// among them.
-    pub guests: Vec<GuestUsage>,
+    pub busiest_guests: Vec<GuestUsage>,
     /// The tasks that run on it, at most [`Self::MAX_TASKS`].
-    pub tasks: Vec<HostTask>,
+    pub running_tasks: Vec<HostTask>,
     /// Where defib itself runs on this host; `None`: it does not, or defib cannot see it.
     pub defib_location: Option<DefibLocation>,
     /// Whether defib may change the node's VM.
-    pub permissions: VmPermissions,
+    pub vm_permissions: VmPermissions,
     /// The hosts' own cluster reports that it has no quorum. Then it starts no guest, and changes none.
-    pub no_quorum: bool,
+    pub host_cluster_lacks_quorum: bool,
     /// The ZFS pool that is being scrubbed or resilvered, if defib sees one.
     pub scrubbing_pool: Option<String>,
     /// The other hosts that are online, first those with most free memory; at most [`Self::MAX_OTHER_HOSTS`].
-    pub other_hosts: Vec<String>,
+    pub other_online_hosts: Vec<String>,
     /// The most recently started tasks, newest first, at most [`Self::MAX_TASKS`].
-    pub recent_tasks: Vec<super::StartedHostTask>,
+    pub recently_started_tasks: Vec<super::StartedHostTask>,
 }
 
 /// Whether a hypervisor lets defib change a node's VM.
@@ -55,9 +55,9 @@ pub enum VmPermissions {
     #[default]
     Full,
     /// No token that may change VMs is configured.
-    NoToken,
+    NoWriteToken,
     /// The hypervisor rejects the token, with this message.
-    Denied(String),
+    TokenRejected(String),
     /// The token may start and stop the VM, but not change its CPU share.
     PowerOnly,
 }
@@ -84,10 +84,10 @@ pub struct GuestUsage {
     /// The share of time, in percent, in which it waited for a CPU; `None` if not reported.
     pub pressure_cpu_percent: Option<f64>,
     /// It is a container, not a virtual machine.
-    pub container: bool,
+    pub is_container: bool,
     /// An operator may limit it: it is a virtual machine, not a node of any monitored cluster, and defib does not run
     /// in it.
-    pub can_be_limited: bool,
+    pub can_be_cpu_limited: bool,
 }
 
 /// A running task on a host.
@@ -96,26 +96,26 @@ pub struct HostTask {
     /// The hypervisor's name for it, such as `vzdump` or `qmigrate`, or one of the names below.
     pub kind: String,
     /// The guest of the task; `None`: the whole host.
-    pub guest: Option<u64>,
+    pub guest_id: Option<u64>,
 }
 
 impl HostTask {
     /// defib's name for copying a guest's disks to another host.
-    pub const REPLICATION: &str = "replication";
+    pub const REPLICATION_KIND: &str = "replication";
     /// defib's name for a file system that reads all of its disks, to check or to restore them.
-    pub const SCRUB: &str = "scrub";
+    pub const SCRUB_KIND: &str = "scrub";
 }
 
 impl HypervisorHost {
-    /// The largest number of guests in [`Self::guests`].
+    /// The largest number of guests in [`Self::busiest_guests`].
     pub const MAX_GUESTS: usize = 5;
-    /// The largest number of tasks in [`Self::tasks`].
+    /// The largest number of tasks in [`Self::running_tasks`].
     pub const MAX_TASKS: usize = 8;
-    /// The largest number of hosts in [`Self::other_hosts`].
+    /// The largest number of hosts in [`Self::other_online_hosts`].
     pub const MAX_OTHER_HOSTS: usize = 8;
 
     /// Memory in use, in percent.
-    pub fn memory_percent(&self) -> Option<f64> {
+    pub fn memory_used_percent(&self) -> Option<f64> {
         percent(self.memory_used_bytes, self.memory_total_bytes)
     }
 
@@ -126,7 +126,7 @@ impl HypervisorHost {
 
     /// Returns the vCPUs of all running guests per hardware thread.
     pub fn cpu_overcommit_ratio(&self) -> Option<f64> {
-        percent(self.cpus_allocated, self.cpus).map(|percent| percent / 100.0)
+        percent(self.allocated_vcpus, self.cpu_thread_count).map(|percent| percent / 100.0)
     }
 }
 
@@ -156,9 +156,9 @@ pub struct VirtualMachine {
     /// Whether it starts with its host (`onboot`); `None`: not configured.
     pub starts_with_host: Option<bool>,
     /// The lock on its configuration, such as `backup`, `migrate` or `snapshot`.
-    pub lock: Option<String>,
+    pub config_lock: Option<String>,
     /// A running task on it or on its whole host, such as `vzdump` or `startall`.
-    pub task: Option<String>,
+    pub running_task: Option<String>,
     /// Its state in the cluster's resource manager (HA); `None`: HA does not manage it.
     pub ha_state: Option<String>,
     /// Its effective CPU share on the host.
@@ -167,7 +167,7 @@ pub struct VirtualMachine {
     pub cpu_units_default: Option<u64>,
     /// The largest share among the other running guests on its host that are not nodes of this cluster; 0: there are
     /// none.
-    pub neighbour_cpu_units: Option<u64>,
+    pub max_neighbour_cpu_units: Option<u64>,
     /// The most CPUs that it may use (`cpulimit`), whatever its share; `None` if unlimited or not reported.
     pub cpu_limit: Option<f64>,
     /// Its recent CPU usage, in percent of its vCPUs. An exact 0 counts as unknown, because Proxmox VE reports 0 before
@@ -179,48 +179,49 @@ pub struct VirtualMachine {
     /// Its memory.
     pub memory_bytes: Option<u64>,
     /// Memory that its host has taken back at the moment (balloon).
-    pub memory_reclaimed_bytes: Option<u64>,
+    pub balloon_reclaimed_bytes: Option<u64>,
     /// The host may take memory back down to this size (`balloon`); `None`: it may not take any, or this is not
     /// reported.
     pub balloon_min_bytes: Option<u64>,
     /// Only the configuration says that this VM is the node. The VM has a UUID, but defib does not know the node's
     /// UUID.
-    pub unverified: bool,
+    pub is_identity_unverified: bool,
     /// The UUID that the VM and the node both have, in lower case; `None`: one of them reports none.
     pub uuid: Option<String>,
 }
 
 impl VirtualMachine {
     /// Below this CPU usage the guest is hung: even an idle control plane writes, renews leases and serves requests.
-    pub const HUNG_BELOW_PERCENT: f64 = 1.0;
+    pub const HUNG_BELOW_CPU_PERCENT: f64 = 1.0;
     /// From this CPU use on, the guest is in an endless loop, or needs more than it gets.
     pub const PEGGED_FROM_PERCENT: f64 = 98.0;
 
     /// Its CPU use; `None`: unknown.
-    pub fn cpu_usage(&self) -> Option<f64> {
+    pub fn nonzero_cpu_percent(&self) -> Option<f64> {
         self.cpu_percent.filter(|percent| *percent > 0.0)
     }
 
     /// Returns the share of time in which it waited for a CPU, if known.
-    pub fn cpu_pressure(&self) -> Option<f64> {
+    pub fn nonzero_cpu_pressure_percent(&self) -> Option<f64> {
         self.pressure_cpu_percent.filter(|percent| *percent > 0.0)
     }
 
     /// A task deletes it with its disks.
     pub fn is_being_destroyed(&self) -> bool {
-        self.task.as_deref() == Some("qmdestroy")
+        self.running_task.as_deref() == Some("qmdestroy")
     }
 
     /// A task reboots or resets it.
     pub fn is_being_restarted(&self) -> bool {
-        matches!(self.task.as_deref(), Some("qmreboot" | "qmreset"))
+        matches!(self.running_task.as_deref(), Some("qmreboot" | "qmreset"))
     }
 
     /// Returns the operations that are in progress on the VM.
     pub fn active_operations(&self) -> impl Iterator<Item = VmActivity<'_>> {
-        let state = if let VmState::Busy(name) = &self.state { Some(VmActivity::Qemu(name)) } else { None };
-        let lock = self.lock.as_deref().map(VmActivity::Lock);
-        let task = self.task.as_deref().map(VmActivity::Task);
+        let state =
+            if let VmState::MigratingOrSaving(name) = &self.state { Some(VmActivity::Qemu(name)) } else { None };
+        let lock = self.config_lock.as_deref().map(VmActivity::Lock);
+        let task = self.running_task.as_deref().map(VmActivity::Task);
         let manager = match self.ha_state.as_deref() {
             Some(name) if !HA_IDLE_STATES.contains(&name) => Some(VmActivity::HaManager(name)),
             _ => None,
@@ -230,24 +231,26 @@ impl VirtualMachine {
 
     /// Describes why the VM looks unhealthy to its hypervisor; `None` if it runs normally, or its state is unknown.
     pub fn describe_problem(&self) -> Option<String> {
-        match (&self.state, self.cpu_usage()) {
-            (VmState::Running, Some(cpu)) if cpu < Self::HUNG_BELOW_PERCENT => {
+        match (&self.state, self.nonzero_cpu_percent()) {
+            (VmState::Running, Some(cpu)) if cpu < Self::HUNG_BELOW_CPU_PERCENT => {
                 Some(format!("is running at {cpu:.1}% CPU"))
             }
             (VmState::Running, Some(cpu)) if cpu >= Self::PEGGED_FROM_PERCENT => {
                 Some(format!("is running at {cpu:.0}% CPU"))
             }
-            (VmState::Running | VmState::Busy(_) | VmState::Unlisted | VmState::Unknown(_), _) => None,
+            (VmState::Running | VmState::MigratingOrSaving(_) | VmState::NoLongerListed | VmState::Unknown(_), _) => {
+                None
+            }
             (state, _) => Some(format!("is {state}")),
         }
     }
 }
 
 /// HA states in which the resource manager is idle: the VM is in the requested state, or HA ignores it.
-const HA_IDLE_STATES: [&str; 6] = ["started", "enabled", "stopped", "disabled", "ignored", HA_ERROR];
+const HA_IDLE_STATES: [&str; 6] = ["started", "enabled", "stopped", "disabled", "ignored", HA_STATE_ERROR];
 
 /// The resource manager has given up on the VM. It does nothing until an operator disables the resource.
-pub const HA_ERROR: &str = "error";
+pub const HA_STATE_ERROR: &str = "error";
 
 /// An operation in progress on a virtual machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -297,13 +300,13 @@ pub enum VmState {
     /// Its guest is in standby, and can be resumed.
     Suspended,
     /// Its guest is off. The process still exists, usually for a backup.
-    ShutDown,
+    GuestShutDown,
     /// Its guest crashed; the status is `internal-error`, `guest-panicked` or `watchdog`.
     Crashed(String),
     /// It is being migrated or saved; the status is, for example, `save-vm`.
-    Busy(String),
+    MigratingOrSaving(String),
     /// The hypervisor listed it before, and no longer does.
-    Unlisted,
+    NoLongerListed,
     /// The hypervisor does not know the state, or reports a status that defib does not know.
     Unknown(String),
 }
@@ -311,7 +314,7 @@ pub enum VmState {
 impl VmState {
     /// Whether it is off, so that it must be started, not resumed.
     pub fn is_off(&self) -> bool {
-        matches!(self, VmState::Stopped | VmState::ShutDown)
+        matches!(self, VmState::Stopped | VmState::GuestShutDown)
     }
 
     /// Whether it is paused and continues where it stopped as soon as it is resumed.
@@ -329,10 +332,10 @@ impl fmt::Display for VmState {
             VmState::Prelaunch => f.write_str("waiting to be resumed after a reset"),
             VmState::IoError => f.write_str("paused by an I/O error"),
             VmState::Suspended => f.write_str("suspended"),
-            VmState::ShutDown => f.write_str("shut down"),
-            VmState::Unlisted => f.write_str("no longer listed"),
+            VmState::GuestShutDown => f.write_str("shut down"),
+            VmState::NoLongerListed => f.write_str("no longer listed"),
             VmState::Crashed(status) => write!(f, "halted after a crash ({status})"),
-            VmState::Busy(status) | VmState::Unknown(status) => f.write_str(status),
+            VmState::MigratingOrSaving(status) | VmState::Unknown(status) => f.write_str(status),
         }
     }
 }

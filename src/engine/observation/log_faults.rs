@@ -18,41 +18,42 @@ pub struct PodStartFailure {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PodStartProblem {
     /// The kubelet cannot get an image of the pod.
-    Image,
+    ImageUnavailable,
     /// An image of the pod is being pulled.
-    Pulling,
+    PullingImage,
     /// The pod's sandbox, with its network, cannot be created.
-    Sandbox,
+    SandboxCreationFailed,
     /// The container cannot be created.
-    Creation,
+    ContainerCreationFailed,
     /// The container was created and cannot be started.
-    Start,
+    ContainerStartFailed,
     /// The kubelet does not admit the pod to its machine.
-    Admission,
+    AdmissionRejected,
 }
 
 impl PodStartProblem {
     /// Returns a phrase that follows `the kubelet on cp1`.
     pub fn description(self) -> &'static str {
         match self {
-            PodStartProblem::Image => "cannot pull the API server image",
-            PodStartProblem::Pulling => "is pulling the API server image",
-            PodStartProblem::Sandbox => "cannot create the API server's pod sandbox",
-            PodStartProblem::Creation => "cannot create the API server container",
-            PodStartProblem::Start => "cannot start the API server container",
-            PodStartProblem::Admission => "failed to admit the API server pod",
+            PodStartProblem::ImageUnavailable => "cannot pull the API server image",
+            PodStartProblem::PullingImage => "is pulling the API server image",
+            PodStartProblem::SandboxCreationFailed => "cannot create the API server's pod sandbox",
+            PodStartProblem::ContainerCreationFailed => "cannot create the API server container",
+            PodStartProblem::ContainerStartFailed => "cannot start the API server container",
+            PodStartProblem::AdmissionRejected => "failed to admit the API server pod",
         }
     }
 
     /// How long the reason stays valid after its last log line, if there is no newer one. A kubelet repeats an error at
     /// every attempt, so at least every 5 minutes. It logs only once that it does not admit a pod. Its runtime logs
     /// only once that a pull begins.
-    pub fn validity(self) -> Duration {
+    pub fn max_log_line_age(self) -> Duration {
         match self {
-            PodStartProblem::Image | PodStartProblem::Sandbox | PodStartProblem::Creation | PodStartProblem::Start => {
-                Duration::from_secs(660)
-            }
-            PodStartProblem::Pulling | PodStartProblem::Admission => Duration::from_secs(3_600),
+            PodStartProblem::ImageUnavailable
+            | PodStartProblem::SandboxCreationFailed
+            | PodStartProblem::ContainerCreationFailed
+            | PodStartProblem::ContainerStartFailed => Duration::from_secs(660),
+            PodStartProblem::PullingImage | PodStartProblem::AdmissionRejected => Duration::from_secs(3_600),
         }
     }
 }
@@ -63,11 +64,11 @@ pub struct DiskError {
     /// Its name in the kernel's log, such as `sda`, `nvme0` or `sda6`.
     pub device: String,
     /// The newest line about it, as the kernel wrote it; bounded by the probe.
-    pub line: String,
+    pub log_line: String,
     /// How long before the observation's `sent_at` it was written, by the machine's clock.
     pub age: Duration,
     /// The error stays until somebody repairs it: the filesystem was shut down, or the kernel gave up the disk.
-    pub persistent: bool,
+    pub is_persistent: bool,
 }
 
 /// A hang that the kernel's own watchdogs reported.
@@ -76,7 +77,7 @@ pub struct KernelStall {
     /// What hung.
     pub kind: StallKind,
     /// The newest line about it, as the kernel wrote it; bounded by the probe.
-    pub line: String,
+    pub log_line: String,
     /// How long before the observation's `sent_at` it was written, by the machine's clock.
     pub age: Duration,
 }
@@ -85,7 +86,7 @@ impl KernelStall {
     /// How long it had lasted when the kernel wrote the line, if the line says so: `stuck for 22s!`, `blocked for more
     /// than 122 seconds`.
     pub fn duration(&self) -> Duration {
-        let split = ["stuck for ", "blocked for more than "].iter().find_map(|marker| self.line.split_once(marker));
+        let split = ["stuck for ", "blocked for more than "].iter().find_map(|marker| self.log_line.split_once(marker));
         let seconds =
             split.and_then(|(_, rest)| rest.split(|character: char| !character.is_ascii_digit()).next()?.parse().ok());
         // A driver notices a card that hangs after seconds, and writes its line when it has reset the card.
@@ -98,15 +99,15 @@ impl KernelStall {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StallKind {
     /// A process that waits for a disk or a lock.
-    Task,
+    HungTask,
     /// A CPU that runs only one task, or does not respond.
-    Cpu,
+    CpuLockup,
     /// The kernel's clock source.
     ClockSource,
     /// A network card, or its queue.
     NetworkCard,
     /// The kernel's conntrack table, which is full.
-    Conntrack,
+    ConntrackTableFull,
     /// A controller of Talos that writes the static pods.
-    StaticPods,
+    StaticPodController,
 }

@@ -8,7 +8,7 @@ use crate::time::UnixMs;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeServices {
     /// The version of the operating system, such as `v1.13.2`.
-    pub version: String,
+    pub os_version: String,
     pub services: Vec<NodeService>,
 }
 
@@ -24,7 +24,7 @@ impl NodeServices {
     }
 
     /// Returns the container runtimes, starting with the one that runs pods.
-    pub fn runtimes(&self) -> impl Iterator<Item = &NodeService> {
+    pub fn container_runtimes(&self) -> impl Iterator<Item = &NodeService> {
         [ServiceRole::PodRuntime, ServiceRole::SystemRuntime].into_iter().filter_map(|role| self.with_role(role))
     }
 
@@ -48,13 +48,13 @@ pub struct NodeService {
     /// The platform's name for the state.
     pub state_name: String,
     /// The result of the platform's own health check; `None` if there is no result.
-    pub healthy: Option<bool>,
+    pub is_healthy: Option<bool>,
     /// When the service started or exited, by the node's clock; `None` if its history does not say.
-    pub ran_at: Option<UnixMs>,
+    pub started_or_exited_at: Option<UnixMs>,
     /// The message of the last event in its history; empty if there is none.
-    pub last_event: String,
+    pub last_event_message: String,
     /// Whether it has passed the health check since it last started.
-    pub was_healthy: bool,
+    pub was_healthy_since_start: bool,
 }
 
 impl NodeService {
@@ -73,7 +73,7 @@ impl NodeService {
     }
 
     /// Whether it is being started or stopped. A restart after a crash does not count.
-    pub fn is_in_transition(&self) -> bool {
+    pub fn is_starting_or_stopping(&self) -> bool {
         matches!(
             self.state,
             ServiceState::Waiting | ServiceState::Preparing | ServiceState::Starting | ServiceState::Stopping
@@ -164,7 +164,7 @@ impl BootStage {
     }
 
     /// Whether the node is booting or running, and not being shut down or changed.
-    pub fn is_normal(&self) -> bool {
+    pub fn is_booting_or_running(&self) -> bool {
         matches!(self, BootStage::Booting | BootStage::Running)
     }
 

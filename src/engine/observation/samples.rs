@@ -27,7 +27,7 @@ pub struct EtcdMember {
     /// Its name; empty for a member that was added and never started.
     pub name: String,
     /// It is a learner, so it does not vote.
-    pub learner: bool,
+    pub is_learner: bool,
     /// The URLs for other members.
     pub peer_urls: Vec<String>,
     /// The URLs for clients.
@@ -39,9 +39,9 @@ pub struct EtcdMember {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EtcdMetrics {
     /// `etcd_disk_wal_fsync_duration_seconds`.
-    pub fsync: HistogramSample,
+    pub wal_fsync_duration: HistogramSample,
     /// `etcd_disk_backend_commit_duration_seconds`.
-    pub commit: HistogramSample,
+    pub backend_commit_duration: HistogramSample,
     /// `etcd_server_has_leader`.
     pub has_leader: Option<bool>,
     /// `etcd_server_is_leader`.
@@ -53,13 +53,13 @@ pub struct EtcdMetrics {
     /// `etcd_network_peer_sent_failures_total`, summed over its peers.
     pub peer_sent_failures: Option<f64>,
     /// `etcd_network_peer_received_bytes_total`, by the ID of the sending member. Bounded by the probe.
-    pub received_bytes: Vec<(u64, f64)>,
+    pub received_bytes_by_peer: Vec<(u64, f64)>,
     /// `etcd_server_proposals_failed_total`.
     pub proposals_failed: Option<f64>,
     /// `etcd_server_slow_apply_total`.
-    pub slow_apply: Option<f64>,
+    pub slow_apply_count: Option<f64>,
     /// `etcd_network_peer_round_trip_time_seconds`, summed over its peers.
-    pub peer_round_trip: HistogramSample,
+    pub peer_round_trip_time: HistogramSample,
     /// `etcd_server_quota_backend_bytes`.
     pub quota_bytes: Option<f64>,
     /// `etcd_mvcc_db_total_size_in_bytes`.
@@ -67,7 +67,7 @@ pub struct EtcdMetrics {
     /// `etcd_mvcc_db_total_size_in_use_in_bytes`.
     pub db_in_use_bytes: Option<f64>,
     /// `process_start_time_seconds`, since 1970.
-    pub process_start_s: Option<f64>,
+    pub process_start_time_s: Option<f64>,
     /// `process_resident_memory_bytes`.
     pub resident_bytes: Option<f64>,
 }
@@ -94,13 +94,13 @@ pub struct MachineMetrics {
     /// When its kernel started, in seconds since 1970 by the machine's own clock.
     pub boot_time_s: u64,
     /// How its CPUs spent their time since then.
-    pub cpu: CpuTimes,
+    pub cpu_times: CpuTimes,
     /// The load over one minute.
-    pub load1: f64,
+    pub load_average_1m: f64,
     /// The load over five minutes.
-    pub load5: f64,
+    pub load_average_5m: f64,
     /// The load over fifteen minutes.
-    pub load15: f64,
+    pub load_average_15m: f64,
     /// Processes that run or are ready to run.
     pub processes_running: u64,
     /// Processes that wait for a disk.
@@ -110,7 +110,7 @@ pub struct MachineMetrics {
     /// The filesystems on its own disks. Bounded by the probe; empty if Talos did not report them.
     pub filesystems: Vec<FilesystemUsage>,
     /// Whether Talos feeds a hardware watchdog; `None`: Talos did not report it.
-    pub watchdog: Option<bool>,
+    pub has_hardware_watchdog: Option<bool>,
     /// Its clock minus defib's clock; `None` if the time was not queried.
     pub clock_offset_ms: Option<i64>,
     /// The offset may be wrong by this much: half the round trip.
@@ -158,7 +158,7 @@ pub struct DiskStats {
     /// Its name, such as `sda`.
     pub name: String,
     /// Completed writes.
-    pub write_completed: u64,
+    pub writes_completed: u64,
     /// The sum of the durations of these writes.
     pub write_time_ms: u64,
     /// Requests under way at this moment.
@@ -171,7 +171,7 @@ pub struct DiskStats {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FilesystemUsage {
     /// Where it is mounted, such as `/var`.
-    pub mounted_on: String,
+    pub mount_point: String,
     /// Its size.
     pub size_bytes: u64,
     /// The free space.
@@ -186,15 +186,15 @@ pub struct CredentialInfo {
     /// Until when it is valid; `None`: it cannot be read.
     pub not_after: Option<UnixMs>,
     /// Why it cannot be used; `None`: it can.
-    pub problem: Option<String>,
+    pub unusable_reason: Option<String>,
     /// The organizations in its certificate: for Talos the roles, for Kubernetes the groups.
     pub groups: Vec<String>,
     /// What it allows on the nodes. `None` if it is not for the nodes, or names no role.
     pub node_access: Option<super::NodeAccess>,
     /// Its file names the cluster's VIP as the server address.
-    pub uses_vip: bool,
+    pub has_vip_as_server_address: bool,
     /// The port at which defib uses it. `None` in recordings of older versions; the same applies to all fields below.
-    pub port: Option<u16>,
+    pub server_port: Option<u16>,
     /// The file with its certificate.
     pub certificate_file: Option<String>,
     /// The file with the CA certificates of the servers at which defib uses it.
@@ -202,7 +202,7 @@ pub struct CredentialInfo {
     /// Until when the last of these CA certificates is valid.
     pub ca_not_after: Option<UnixMs>,
     /// The total validity period of defib's certificate.
-    pub lifetime: Option<Duration>,
+    pub validity_period: Option<Duration>,
 }
 
 /// The scheduled snapshots of one cluster's etcd on the disk of defib's host.
@@ -211,7 +211,7 @@ pub struct SnapshotStatus {
     /// The interval between two snapshots.
     pub interval: Duration,
     /// The newest complete snapshot; `None`: there is none.
-    pub newest: Option<SnapshotInfo>,
+    pub newest_snapshot: Option<SnapshotInfo>,
     /// Why the last attempt failed; `None`: it did not fail.
     pub last_error: Option<String>,
 }
@@ -230,17 +230,17 @@ pub struct SnapshotInfo {
     /// When it was taken, by the clock of defib's host.
     pub taken_at: UnixMs,
     /// The size of its file.
-    pub bytes: u64,
+    pub size_bytes: u64,
 }
 
 /// The log lines that machines send to defib (Talos's `machine.logging` and `KmsgLogConfig`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShippedLogs {
     /// How long defib had been listening at the time of the probe.
-    pub listening_for: Duration,
+    pub listening_duration: Duration,
     /// The age of each node's last line at the time of the probe. A node that never sent a line is absent.
     pub last_line_age: BTreeMap<NodeName, Duration>,
     /// The events in each node's kernel lines of the last hour, if any. Anybody can send such a line, so only
-    /// `ClusterView::with_unverified_log` reads this.
-    pub kernel: BTreeMap<NodeName, KernelLog>,
+    /// `ClusterView::with_unverified_kernel_log` reads this.
+    pub unverified_kernel_logs: BTreeMap<NodeName, KernelLog>,
 }

@@ -13,9 +13,9 @@ pub enum TlsFault {
     /// servers with the same text have certificates of the same CA.
     UnknownAuthority(String),
     /// The server's certificate is for another address.
-    WrongName,
+    NameMismatch,
     /// The server ended the handshake with this alert.
-    Alert(u8),
+    HandshakeAlert(u8),
     /// Anything else.
     Other,
 }

@@ -11,21 +11,21 @@ use super::{NodeName, OomKill, VmState, VmStopInitiator};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WorkerPool {
     /// How many there are; `None`: defib may read neither their leases nor the nodes.
-    pub total: Option<u64>,
+    pub total_count: Option<u64>,
     /// How many of them do not report. A cordoned worker does not count: somebody works on it.
-    pub lost: u64,
+    pub lost_count: u64,
     /// The workers that are lost, or were within [`Self::HISTORY_WINDOW`]: worst first, at most
-    /// [`Self::MAX_UNHEALTHY`].
-    pub unhealthy: Vec<WorkerNode>,
+    /// [`Self::MAX_UNHEALTHY_WORKERS`].
+    pub unhealthy_workers: Vec<WorkerNode>,
     /// The kubelet versions of the healthy workers.
-    pub healthy_versions: Vec<String>,
+    pub healthy_kubelet_versions: Vec<String>,
     /// Whether each configured control-plane node is Ready, as far as the same sources show it.
-    pub control_plane_ready: BTreeMap<NodeName, bool>,
+    pub control_plane_readiness: BTreeMap<NodeName, bool>,
 }
 
 impl WorkerPool {
-    /// The largest number of workers in [`Self::unhealthy`].
-    pub const MAX_UNHEALTHY: usize = 32;
+    /// The largest number of workers in [`Self::unhealthy_workers`].
+    pub const MAX_UNHEALTHY_WORKERS: usize = 32;
     /// A change between Ready and NotReady counts for this long.
     pub const HISTORY_WINDOW: Duration = Duration::from_secs(3_600);
     /// A worker that has reported for this long is stable again.
@@ -33,12 +33,12 @@ impl WorkerPool {
 
     /// Returns the workers that do not report.
     pub fn lost_workers(&self) -> impl Iterator<Item = &WorkerNode> {
-        self.unhealthy.iter().filter(|worker| worker.lost)
+        self.unhealthy_workers.iter().filter(|worker| worker.is_lost)
     }
 
     /// Returns the workers that are lost, or changed state recently.
     pub fn unstable_workers(&self) -> impl Iterator<Item = &WorkerNode> {
-        self.unhealthy.iter().filter(|worker| worker.lost || worker.changed_ago < Self::STABLE_AFTER)
+        self.unhealthy_workers.iter().filter(|worker| worker.is_lost || worker.last_change_age < Self::STABLE_AFTER)
     }
 }
 
@@ -49,13 +49,13 @@ pub struct WorkerNode {
     pub name: String,
     pub address: Option<String>,
     /// The version of its kubelet.
-    pub version: Option<String>,
+    pub kubelet_version: Option<String>,
     /// Its lease is not renewed, or Kubernetes calls it NotReady.
-    pub lost: bool,
+    pub is_lost: bool,
     /// How often it was lost or came back within [`WorkerPool::HISTORY_WINDOW`].
-    pub transitions: u64,
+    pub readiness_change_count: u64,
     /// How long ago the last change was.
-    pub changed_ago: Duration,
+    pub last_change_age: Duration,
     /// The last report from its Talos; `None` if it was not probed yet, or did not respond.
     pub machine: Option<WorkerMachine>,
     /// What its hypervisor reports; `None` if there is none, or it does not know the worker.
@@ -70,11 +70,11 @@ pub struct WorkerMachine {
     /// How much of it was available.
     pub memory_available_bytes: u64,
     /// How long ago it booted.
-    pub booted_ago: Duration,
+    pub uptime: Duration,
     /// The processes that were killed for lack of memory, the oldest first.
     pub oom_kills: Vec<OomKill>,
     /// The version of Talos's own record of the node, when defib first asked and now. Each change raises it.
-    pub status_versions: Option<(u64, u64)>,
+    pub first_and_latest_status_versions: Option<(u64, u64)>,
 }
 
 /// The virtual machine of a worker.

@@ -8,7 +8,7 @@ use crate::observation::{CredentialInfo, NodeAccess, NodeService, ServiceRole, S
 const CRASH_PREFIXES: [&str; 2] = ["Error running ", "Runner "];
 
 /// Sets a service's role and state from its ID, state name and last event.
-pub fn translate_service(service: NodeService) -> NodeService {
+pub fn with_role_and_state(service: NodeService) -> NodeService {
     let role = match service.id.as_str() {
         "kubelet" => ServiceRole::Kubelet,
         "etcd" => ServiceRole::Etcd,
@@ -16,7 +16,7 @@ pub fn translate_service(service: NodeService) -> NodeService {
         "containerd" => ServiceRole::SystemRuntime,
         _ => ServiceRole::Other,
     };
-    let has_crashed = CRASH_PREFIXES.iter().any(|prefix| service.last_event.starts_with(prefix));
+    let has_crashed = CRASH_PREFIXES.iter().any(|prefix| service.last_event_message.starts_with(prefix));
     let state = match service.state_name.as_str() {
         "Waiting" if has_crashed => ServiceState::Restarting,
         "Waiting" => ServiceState::Waiting,
@@ -32,7 +32,7 @@ pub fn translate_service(service: NodeService) -> NodeService {
 }
 
 /// Sets the node access of a Talos credential from the roles in its certificate. Other credentials get none.
-pub fn translate_credential(credential: CredentialInfo) -> CredentialInfo {
+pub fn with_node_access(credential: CredentialInfo) -> CredentialInfo {
     let access_of = |role: &String| {
         let access = [NodeAccess::Admin, NodeAccess::Operate].into_iter().find(|access| role_name(*access) == role);
         access.unwrap_or(NodeAccess::Read)
@@ -58,12 +58,12 @@ mod tests {
     fn waiting_after_a_crash_is_not_a_transition() {
         let waiting_after = |event: &str| {
             let service = NodeService { state_name: "Waiting".to_owned(), ..NodeService::default() };
-            translate_service(NodeService { last_event: event.to_owned(), ..service })
+            with_role_and_state(NodeService { last_event_message: event.to_owned(), ..service })
         };
         let crashed = waiting_after("Error running Containerd(etcd), going to restart forever");
-        assert!(crashed.has_failed() && !crashed.is_in_transition());
+        assert!(crashed.has_failed() && !crashed.is_starting_or_stopping());
         let blocked = waiting_after("Waiting for service \"cri\" to be \"up\"");
-        assert!(!blocked.has_failed() && blocked.is_in_transition());
+        assert!(!blocked.has_failed() && blocked.is_starting_or_stopping());
     }
 
     #[test]
@@ -71,7 +71,7 @@ mod tests {
         let access = |purpose: &str, roles: &[&str]| {
             let groups = roles.iter().map(|role| (*role).to_owned()).collect();
             let credential = CredentialInfo { purpose: purpose.to_owned(), groups, ..CredentialInfo::default() };
-            translate_credential(credential).node_access
+            with_node_access(credential).node_access
         };
         assert_eq!(access("talos", &["os:reader", "os:admin"]), Some(NodeAccess::Admin));
         assert_eq!(access("talos", &["os:etcd:backup"]), Some(NodeAccess::Read));

@@ -12,7 +12,7 @@ use crate::time::{HumanDuration, MonotonicTime};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CheckResults {
     /// Each check that passed, with its message.
-    pub passed: Vec<(&'static str, ReasonMessage)>,
+    pub passed_checks: Vec<(&'static str, ReasonMessage)>,
     /// Each check that did not pass.
     pub blockers: Vec<Blocker>,
 }
@@ -20,7 +20,7 @@ pub struct CheckResults {
 impl CheckResults {
     /// Returns each check that passed, with its rendered message.
     pub fn passed_messages(&self) -> Vec<(&'static str, String)> {
-        self.passed.iter().map(|(check, reason)| (*check, reason.to_string())).collect()
+        self.passed_checks.iter().map(|(check, reason)| (*check, reason.to_string())).collect()
     }
 }
 
@@ -31,13 +31,13 @@ pub const AUTHORITY_GUARD: &str = "authority";
 pub const BUDGET_GUARD: &str = "budget";
 
 /// Pseudo-check: no open finding triggers the playbook.
-pub const WHEN_CONDITION: &str = "when";
+pub const TRIGGER_CHECK_NAME: &str = "when";
 
 /// A check that did not pass, its reason, and the condition that unblocks it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocker {
-    /// The name of the check, or [`WHEN_CONDITION`].
-    pub check: &'static str,
+    /// The name of the check, or [`TRIGGER_CHECK_NAME`].
+    pub check_name: &'static str,
     pub reason: ReasonMessage,
     pub unblock_condition: UnblockCondition,
 }
@@ -45,13 +45,13 @@ pub struct Blocker {
 impl Blocker {
     /// Creates the blocker of a playbook that no open finding triggers.
     pub(crate) fn not_triggered(reason: ReasonMessage, unblock_condition: UnblockCondition) -> Blocker {
-        Blocker { check: WHEN_CONDITION, reason, unblock_condition }
+        Blocker { check_name: TRIGGER_CHECK_NAME, reason, unblock_condition }
     }
 }
 
 impl fmt::Display for Blocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", self.reason, self.check)
+        write!(f, "{} ({})", self.reason, self.check_name)
     }
 }
 
@@ -59,7 +59,7 @@ impl fmt::Display for Blocker {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UnblockCondition {
     /// At this time.
-    At(MonotonicTime),
+    AtTime(MonotonicTime),
     /// When this finding closes.
     FindingCloses(&'static str),
     /// When this probe returns a result.
@@ -73,11 +73,11 @@ pub enum UnblockCondition {
     /// When an operator changes it.
     OperatorChange,
     /// When an operator leaves the mode `observe`.
-    ModeChange,
+    LeavesObserveMode,
     /// When an operator approves the proposed run.
-    Approval,
+    OperatorApproval,
     /// When an operator acknowledges it.
-    Ack,
+    OperatorAck,
     /// When the state of the target node changes; defib cannot be more specific.
     NodeStateChange,
     /// Never: the playbook has nothing to do on this node.
@@ -90,20 +90,20 @@ impl UnblockCondition {
     /// Describes the condition as of `now`.
     pub fn describe(&self, now: MonotonicTime) -> String {
         match self {
-            UnblockCondition::At(time) => format!("for another {}", HumanDuration(time.since(now))),
+            UnblockCondition::AtTime(time) => format!("for another {}", HumanDuration(time.duration_since(now))),
             UnblockCondition::FindingCloses(finding) => format!("until {finding} is resolved"),
             UnblockCondition::FreshProbe(_) => "until a new probe result is available".to_owned(),
-            UnblockCondition::ProbeConfigured(kind) => match kind.config_keys() {
+            UnblockCondition::ProbeConfigured(kind) => match kind.enabling_config_keys() {
                 Some(keys) => format!("until the configuration includes {keys}"),
                 None => "not supported in this version".to_owned(),
             },
             UnblockCondition::RunEnds => "until that run finishes".to_owned(),
             UnblockCondition::JournalWritable => "until the journal is writable".to_owned(),
-            UnblockCondition::OperatorChange | UnblockCondition::ModeChange => {
+            UnblockCondition::OperatorChange | UnblockCondition::LeavesObserveMode => {
                 "until an operator intervenes".to_owned()
             }
-            UnblockCondition::Approval => "until an operator approves it (defib approve)".to_owned(),
-            UnblockCondition::Ack => "until an operator acknowledges it (defib ack)".to_owned(),
+            UnblockCondition::OperatorApproval => "until an operator approves it (defib approve)".to_owned(),
+            UnblockCondition::OperatorAck => "until an operator acknowledges it (defib ack)".to_owned(),
             UnblockCondition::NodeStateChange => "until this condition changes".to_owned(),
             UnblockCondition::NotApplicable => "not applicable to this node".to_owned(),
             UnblockCondition::PlaybookAllowed => "until the playbook is allowed".to_owned(),

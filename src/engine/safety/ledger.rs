@@ -12,7 +12,7 @@ mod cpu_share;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use cpu_share::is_permanent;
+pub use cpu_share::has_permanent_reservation;
 
 use crate::action::{Action, ActionClass, RestartableService};
 use crate::finding::FindingSubject;
@@ -29,17 +29,17 @@ pub struct Reservation {
     pub node: NodeName,
     pub playbook: String,
     /// The run. Several steps of one run count once.
-    pub run: String,
+    pub run_id: String,
     /// The step's risk class.
-    pub class: ActionClass,
+    pub action_class: ActionClass,
     /// The wall clock time of the reservation.
-    pub at: UnixMs,
+    pub reserved_at: UnixMs,
     /// The age when the journal was read, by a clock that cannot be set. `None` if only the timestamp is known.
-    pub age: Option<Duration>,
+    pub age_when_loaded: Option<Duration>,
     /// How its run ended, as far as is known.
-    pub effect: RunEffect,
+    pub run_effect: RunEffect,
     /// The step as in its playbook, such as `restart-service kubelet`; empty if the journal lacks it.
-    pub action: String,
+    pub action_text: String,
     /// Set if the step restarts a service and its outcome is unknown.
     pub unconfirmed_restart: Option<UnconfirmedRestart>,
     /// It certainly changed nothing: it was refused, failed, or never started.
@@ -53,7 +53,7 @@ pub enum RunEffect {
     #[default]
     Unverified,
     /// The run ended, and nothing more follows from it.
-    Ended,
+    EndedWithoutFollowUp,
     /// The finding was still open at the end.
     Ineffective,
     /// The finding had closed, and opened again soon.
@@ -67,7 +67,7 @@ impl RunEffect {
             RunOutcome::Recurred => RunEffect::Recurred,
             RunOutcome::Failed if left_open => RunEffect::Ineffective,
             RunOutcome::Interrupted => RunEffect::Ineffective,
-            _ => RunEffect::Ended,
+            _ => RunEffect::EndedWithoutFollowUp,
         }
     }
 }
@@ -77,9 +77,9 @@ impl RunEffect {
 pub struct UnconfirmedRestart {
     pub service: RestartableService,
     /// This process is still waiting for the outcome.
-    pub awaited: bool,
+    pub is_outcome_awaited: bool,
     /// The cluster has been paused since.
-    pub paused: bool,
+    pub was_paused_since: bool,
 }
 
 impl UnconfirmedRestart {
@@ -87,7 +87,7 @@ impl UnconfirmedRestart {
     pub fn from_action(action: &Action) -> Option<UnconfirmedRestart> {
         match action {
             Action::RestartService { service, .. } => {
-                Some(UnconfirmedRestart { service: *service, awaited: false, paused: false })
+                Some(UnconfirmedRestart { service: *service, is_outcome_awaited: false, was_paused_since: false })
             }
             _ => None,
         }
@@ -97,12 +97,12 @@ impl UnconfirmedRestart {
 /// The newest action on a node, if it is a service restart with an unknown outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct InterruptedRestart<'a> {
-    pub(crate) run: &'a str,
+    pub(crate) run_id: &'a str,
     pub(crate) service: RestartableService,
     /// How long ago it was reserved.
     pub(crate) age: Duration,
     /// The cluster has been paused since.
-    pub(crate) paused: bool,
+    pub(crate) was_paused_since: bool,
 }
 
 /// A reservation and its age.
@@ -127,11 +127,11 @@ impl MonotonicAge {
     /// Creates the age of a row that an earlier process wrote. If only its timestamp is known, the wall clock at
     /// startup decides, and a future timestamp counts as made at startup.
     fn inherited(age: Option<Duration>, stamp: UnixMs, now: ClockReading) -> MonotonicAge {
-        MonotonicAge { initial: age.unwrap_or_else(|| now.wall.since(stamp)), measured_at: now.mono }
+        MonotonicAge { initial: age.unwrap_or_else(|| now.wall.duration_since(stamp)), measured_at: now.monotonic }
     }
 
     fn as_of(self, now: ClockReading) -> Duration {
-        self.initial + now.mono.since(self.measured_at)
+        self.initial + now.monotonic.duration_since(self.measured_at)
     }
 }
 
@@ -140,7 +140,7 @@ impl MonotonicAge {
 pub struct TimestampedRow<T> {
     pub value: T,
     /// When it was written, by the wall clock.
-    pub at: UnixMs,
+    pub written_at: UnixMs,
     /// How long ago it was written, by a clock that cannot be set; `None` if only the timestamp is known.
     pub age: Option<Duration>,
 }
@@ -170,7 +170,7 @@ pub struct BudgetStatus {
     /// How long the limits block the run; `None` if they allow it.
     pub retry_after: Option<Duration>,
     /// The playbook ran so often without lasting success that an operator must acknowledge it first.
-    pub exhausted: bool,
+    pub is_playbook_exhausted: bool,
 }
 
 /// A request for one more run within the limits.
@@ -180,29 +180,29 @@ pub struct BudgetRequest<'a> {
     pub node: &'a NodeName,
     pub playbook: &'a str,
     /// The playbook's own limits.
-    pub limits: &'a PlaybookLimits,
+    pub playbook_limits: &'a PlaybookLimits,
     /// The playbook's one step that may cause harm, if any.
-    pub step: Option<&'a Action>,
+    pub mutating_step: Option<&'a Action>,
     /// How often machines may be rebooted.
     pub disruption_limits: DisruptionLimits,
     /// How much of that limit all clusters have used.
-    pub fleet_usage: WindowUsage,
+    pub fleet_disruption_usage: WindowUsage,
 }
 
 /// How much of a window is used, counted over several ledgers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WindowUsage {
     /// Runs within the window.
-    pub runs: usize,
+    pub run_count: usize,
     /// How long the window stays full; `None` if it is not full.
-    pub full_for: Option<Duration>,
+    pub time_until_available: Option<Duration>,
 }
 
 impl WindowUsage {
     /// Computes the usage from the ages of runs.
-    pub fn from_ages(ages: impl Iterator<Item = Duration>, limit: RateLimit) -> WindowUsage {
+    pub fn from_run_ages(ages: impl Iterator<Item = Duration>, limit: RateLimit) -> WindowUsage {
         let window = SlidingWindow::from_ages(ages.filter(|age| *age < limit.window).collect(), limit);
-        WindowUsage { runs: window.used, full_for: window.full_for }
+        WindowUsage { run_count: window.run_count, time_until_available: window.time_until_available }
     }
 }
 
@@ -213,7 +213,7 @@ pub struct LimitUsage {
     /// A node, or the cluster as a whole.
     pub subject: FindingSubject,
     /// Runs within the window. This exceeds `max_runs` only if an operator ignored the limit.
-    pub used: u32,
+    pub run_count: u32,
     /// How many runs it allows.
     pub max_runs: u32,
     /// The length of the window.
@@ -222,27 +222,27 @@ pub struct LimitUsage {
     pub available_at: Option<MonotonicTime>,
     /// The playbook ran so often on this node without lasting success that an operator must acknowledge it first,
     /// regardless of the window.
-    pub exhausted: bool,
+    pub is_playbook_exhausted: bool,
 }
 
 impl LimitUsage {
     /// How many more runs are possible.
-    pub fn remaining(&self) -> u32 {
-        if self.exhausted { 0 } else { self.max_runs.saturating_sub(self.used) }
+    pub fn remaining_runs(&self) -> u32 {
+        if self.is_playbook_exhausted { 0 } else { self.max_runs.saturating_sub(self.run_count) }
     }
 }
 
 /// The name of a repair is this prefix and the ID of the repaired run. No playbook file has a space in its name.
-pub(crate) const REPAIR_PREFIX: &str = "repair of ";
+pub(crate) const REPAIR_PLAYBOOK_NAME_PREFIX: &str = "repair of ";
 
 /// Older reservations are forgotten, so no limit may have a longer window.
-pub const LONGEST_WINDOW: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const MAX_LIMIT_WINDOW: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The shortest time between two disruptive steps in one cluster, whatever their playbooks and nodes.
-pub const DISRUPTION_SPACING: Duration = Duration::from_secs(10 * 60);
+pub const MIN_DISRUPTION_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// A playbook that ran this often on a node within [`EXHAUSTION_WINDOW`] is exhausted there.
-pub const EXHAUSTION_RUNS: usize = 5;
+pub const RUNS_UNTIL_EXHAUSTED: usize = 5;
 
 /// A playbook that did not help on one node waits this long before it runs on another node, because it would probably
 /// not help there either. If its finding came back after it had helped, it waits on all nodes. In the field the same
@@ -253,7 +253,7 @@ pub const INEFFECTIVE_RUN_BACKOFF: Duration = Duration::from_secs(3_600);
 /// data.
 pub(crate) const UNVERIFIED_STEP_WAIT: Duration = Duration::from_secs(15 * 60);
 
-/// See [`EXHAUSTION_RUNS`].
+/// See [`RUNS_UNTIL_EXHAUSTED`].
 pub const EXHAUSTION_WINDOW: Duration = Duration::from_secs(24 * 3600);
 
 impl ActionLedger {
@@ -272,15 +272,22 @@ impl ActionLedger {
     }
 
     /// Opens the ledger with the reservations of earlier processes and the operators' acknowledgements.
-    pub fn open(rows: Vec<Reservation>, acks: &[TimestampedRow<PlaybookAck>], now: ClockReading) -> ActionLedger {
+    pub fn from_saved_reservations(
+        rows: Vec<Reservation>,
+        acks: &[TimestampedRow<PlaybookAck>],
+        now: ClockReading,
+    ) -> ActionLedger {
         let to_entry = |saved: Reservation| LedgerEntry {
-            age: MonotonicAge::inherited(saved.age, saved.at, now),
+            age: MonotonicAge::inherited(saved.age_when_loaded, saved.reserved_at, now),
             reservation: saved,
             inherited: true,
             has_outcome: true,
         };
         let ack = |ack: &TimestampedRow<PlaybookAck>| {
-            ((ack.value.playbook.clone(), ack.value.node.clone()), MonotonicAge::inherited(ack.age, ack.at, now))
+            (
+                (ack.value.playbook.clone(), ack.value.node.clone()),
+                MonotonicAge::inherited(ack.age, ack.written_at, now),
+            )
         };
         ActionLedger {
             entries: rows.into_iter().map(to_entry).collect(),
@@ -296,20 +303,20 @@ impl ActionLedger {
 
     /// Adds a new reservation. It counts at once, even before it is durable.
     pub fn reserve(&mut self, reservation: Reservation, now: ClockReading) {
-        self.entries.retain(|row| row.age.as_of(now) <= LONGEST_WINDOW || row.reservation.raises_cpu_share());
-        let age = MonotonicAge { initial: Duration::ZERO, measured_at: now.mono };
+        self.entries.retain(|row| row.age.as_of(now) <= MAX_LIMIT_WINDOW || row.reservation.raises_cpu_share());
+        let age = MonotonicAge { initial: Duration::ZERO, measured_at: now.monotonic };
         self.entries.push(LedgerEntry { reservation, age, inherited: false, has_outcome: false });
     }
 
     /// Records the outcome of a run's mutating step.
-    pub(crate) fn record_outcome(&mut self, run: &str, outcome: &StepOutcome) {
-        let Some(row) = self.entries.iter_mut().rev().find(|row| row.reservation.run == run) else { return };
+    pub(crate) fn record_step_outcome(&mut self, run: &str, outcome: &StepOutcome) {
+        let Some(row) = self.entries.iter_mut().rev().find(|row| row.reservation.run_id == run) else { return };
         row.has_outcome = true;
         row.reservation.changed_nothing = outcome.changed_nothing();
         if !matches!(outcome, StepOutcome::Unknown(_)) {
             row.reservation.unconfirmed_restart = None;
         } else if let Some(restart) = &mut row.reservation.unconfirmed_restart {
-            restart.awaited = false;
+            restart.is_outcome_awaited = false;
         }
     }
 
@@ -317,7 +324,7 @@ impl ActionLedger {
     pub(crate) fn record_pause(&mut self) {
         for row in &mut self.entries {
             if let Some(restart) = &mut row.reservation.unconfirmed_restart {
-                restart.paused = true;
+                restart.was_paused_since = true;
             }
         }
     }
@@ -336,25 +343,31 @@ impl ActionLedger {
             .iter()
             .rev()
             .filter(on_node)
-            .filter(|row| !row.reservation.playbook.starts_with(REPAIR_PREFIX));
+            .filter(|row| !row.reservation.playbook.starts_with(REPAIR_PLAYBOOK_NAME_PREFIX));
         let newest = rows.min_by_key(|row| row.age.as_of(now))?;
-        let UnconfirmedRestart { service, paused, awaited } = newest.reservation.unconfirmed_restart?;
+        let UnconfirmedRestart { service, was_paused_since: paused, is_outcome_awaited: awaited } =
+            newest.reservation.unconfirmed_restart?;
         if awaited {
             return None;
         }
-        Some(InterruptedRestart { run: &newest.reservation.run, service, age: newest.age.as_of(now), paused })
+        Some(InterruptedRestart {
+            run_id: &newest.reservation.run_id,
+            service,
+            age: newest.age.as_of(now),
+            was_paused_since: paused,
+        })
     }
 
     /// Acknowledges a playbook on a node: its earlier runs there no longer exhaust it.
     pub fn acknowledge(&mut self, playbook: String, node: NodeName, now: ClockReading) {
-        self.acks.insert((playbook, node), MonotonicAge { initial: Duration::ZERO, measured_at: now.mono });
+        self.acks.insert((playbook, node), MonotonicAge { initial: Duration::ZERO, measured_at: now.monotonic });
     }
 
     /// Stores the effect of a run.
-    pub fn record_effect(&mut self, run: &str, effect: RunEffect) {
+    pub fn record_run_effect(&mut self, run: &str, effect: RunEffect) {
         for row in &mut self.entries {
-            if row.reservation.run == run {
-                row.reservation.effect = effect;
+            if row.reservation.run_id == run {
+                row.reservation.run_effect = effect;
             }
         }
     }
@@ -373,7 +386,8 @@ impl ActionLedger {
         let matches = |row: &&LedgerEntry| {
             row.reservation.cluster == *cluster && row.reservation.node == *node && row.reservation.playbook == playbook
         };
-        let failed = self.entries.iter().filter(matches).filter(|row| row.reservation.effect == RunEffect::Ineffective);
+        let failed =
+            self.entries.iter().filter(matches).filter(|row| row.reservation.run_effect == RunEffect::Ineffective);
         let ages = failed.map(|row| row.age.as_of(now)).filter(|age| ack_age.is_none_or(|ack_age| *age < ack_age));
         ages.filter(|age| *age < INEFFECTIVE_RUN_BACKOFF).min()
     }
@@ -388,14 +402,14 @@ impl ActionLedger {
         action: Option<&str>,
         now: ClockReading,
     ) -> Option<(&Reservation, Duration)> {
-        let applies = |row: &&LedgerEntry| match row.reservation.effect {
+        let applies = |row: &&LedgerEntry| match row.reservation.run_effect {
             // Each machine has its own CPU share, so a failure on one says nothing about the others.
             RunEffect::Ineffective => row.reservation.node != *node && !row.reservation.raises_cpu_share(),
             RunEffect::Recurred => true,
-            RunEffect::Unverified | RunEffect::Ended => false,
+            RunEffect::Unverified | RunEffect::EndedWithoutFollowUp => false,
         };
         let same_repair = |row: &LedgerEntry| {
-            row.reservation.playbook == playbook || action.is_some_and(|action| row.reservation.action == action)
+            row.reservation.playbook == playbook || action.is_some_and(|action| row.reservation.action_text == action)
         };
         let matches = |row: &&LedgerEntry| row.reservation.cluster == *cluster && same_repair(row);
         let remaining = |row: &'_ LedgerEntry| {
@@ -417,8 +431,8 @@ impl ActionLedger {
 
     /// Returns the timestamp for a reservation made at `now`. It is never earlier than the monotonic clock allows, so
     /// the reservation does not look old to a later process if the wall clock was set back.
-    pub fn timestamp(&self, now: ClockReading) -> UnixMs {
-        now.wall.max(self.opened_at.wall.after(now.mono.since(self.opened_at.mono)))
+    pub fn reservation_timestamp(&self, now: ClockReading) -> UnixMs {
+        now.wall.max(self.opened_at.wall.later_by(now.monotonic.duration_since(self.opened_at.monotonic)))
     }
 
     /// How long ago an earlier process last reserved a step of this class or a worse one in this cluster, for a run
@@ -432,26 +446,32 @@ impl ActionLedger {
     ) -> Option<Duration> {
         let is_unfinished = |row: &&LedgerEntry| {
             row.inherited
-                && row.reservation.effect == RunEffect::Unverified
+                && row.reservation.run_effect == RunEffect::Unverified
                 && row.reservation.cluster == *cluster
-                && repairs != Some(&*row.reservation.run)
+                && repairs != Some(&*row.reservation.run_id)
         };
         self.entries
             .iter()
             .filter(is_unfinished)
-            .filter(|row| row.reservation.class >= class)
+            .filter(|row| row.reservation.action_class >= class)
             .map(|row| row.age.as_of(now))
             .min()
     }
 
-    /// Whether the playbook ran [`EXHAUSTION_RUNS`] times within some span of [`EXHAUSTION_WINDOW`] since the last
+    /// Whether the playbook ran [`RUNS_UNTIL_EXHAUSTED`] times within some span of [`EXHAUSTION_WINDOW`] since the last
     /// acknowledgement. It then stays exhausted until an operator acknowledges it or the runs are forgotten.
-    pub fn is_exhausted(&self, cluster: &ClusterId, node: &NodeName, playbook: &str, now: ClockReading) -> bool {
+    pub fn is_playbook_exhausted(
+        &self,
+        cluster: &ClusterId,
+        node: &NodeName,
+        playbook: &str,
+        now: ClockReading,
+    ) -> bool {
         let counts = |row: &&LedgerEntry| {
             let entry = &row.reservation;
             entry.cluster == *cluster && entry.node == *node && entry.playbook == playbook
         };
-        if self.entries.iter().filter(counts).count() < EXHAUSTION_RUNS {
+        if self.entries.iter().filter(counts).count() < RUNS_UNTIL_EXHAUSTED {
             return false;
         }
         let acked = self.acks.get(&(playbook.to_owned(), node.clone())).map(|age| age.as_of(now));
@@ -459,12 +479,12 @@ impl ActionLedger {
         for row in self.entries.iter().filter(counts) {
             let age = row.age.as_of(now);
             if acked.is_none_or(|acked| age < acked) {
-                runs.entry(&row.reservation.run).and_modify(|min_age| *min_age = age.min(*min_age)).or_insert(age);
+                runs.entry(&row.reservation.run_id).and_modify(|min_age| *min_age = age.min(*min_age)).or_insert(age);
             }
         }
         let mut ages: Vec<Duration> = runs.into_values().collect();
         ages.sort_unstable();
-        ages.windows(EXHAUSTION_RUNS).any(|span| match (span.first(), span.last()) {
+        ages.windows(RUNS_UNTIL_EXHAUSTED).any(|span| match (span.first(), span.last()) {
             (Some(youngest), Some(oldest)) => *oldest - *youngest <= EXHAUSTION_WINDOW,
             _ => false,
         })
@@ -472,8 +492,8 @@ impl ActionLedger {
 
     /// The ages of the runs that interrupted a machine, or may have.
     pub(crate) fn disruption_ages(&self, now: ClockReading) -> impl Iterator<Item = Duration> {
-        let disruptive = self.entries.iter().filter(|row| row.reservation.class >= ActionClass::Disruptive);
-        run_ages_within(disruptive, LONGEST_WINDOW, now).into_iter()
+        let disruptive = self.entries.iter().filter(|row| row.reservation.action_class >= ActionClass::Disruptive);
+        run_ages_within(disruptive, MAX_LIMIT_WINDOW, now).into_iter()
     }
 
     /// Every window of a playbook's limits in a cluster: the cluster's first, then each node's.
@@ -493,21 +513,30 @@ impl ActionLedger {
         let to_usage = |subject: FindingSubject, window: SlidingWindow, exhausted| LimitUsage {
             playbook: playbook.to_owned(),
             subject,
-            used: u32::try_from(window.used).unwrap_or(u32::MAX),
-            max_runs: window.limit.count,
+            run_count: u32::try_from(window.run_count).unwrap_or(u32::MAX),
+            max_runs: window.limit.max_runs,
             window: window.limit.window,
-            available_at: if window.limit.count == 0 { None } else { window.full_for.map(|wait| now.mono + wait) },
-            exhausted,
+            available_at: if window.limit.max_runs == 0 {
+                None
+            } else {
+                window.time_until_available.map(|wait| now.monotonic + wait)
+            },
+            is_playbook_exhausted: exhausted,
         };
-        let cluster_usage = to_usage(FindingSubject::Cluster, self.window(rows(), limits.per_cluster, now), false);
+        let cluster_usage =
+            to_usage(FindingSubject::Cluster, self.sliding_window(rows(), limits.per_cluster, now), false);
         let node_usage = |node: &NodeName| {
-            let window = self.window(rows().filter(|row| row.reservation.node == *node), limits.per_node, now);
-            to_usage(FindingSubject::Node(node.clone()), window, self.is_exhausted(cluster, node, playbook, now))
+            let window = self.sliding_window(rows().filter(|row| row.reservation.node == *node), limits.per_node, now);
+            to_usage(
+                FindingSubject::Node(node.clone()),
+                window,
+                self.is_playbook_exhausted(cluster, node, playbook, now),
+            )
         };
         std::iter::once(cluster_usage).chain(nodes.iter().map(node_usage)).collect()
     }
 
-    fn window<'a>(
+    fn sliding_window<'a>(
         &self,
         rows: impl Iterator<Item = &'a LedgerEntry>,
         limit: RateLimit,
@@ -526,9 +555,9 @@ fn run_ages_within<'a>(
     let mut runs: Vec<(&str, Duration)> = Vec::new();
     for row in rows {
         let age = row.age.as_of(now);
-        match runs.iter_mut().find(|(run, _)| *run == row.reservation.run) {
+        match runs.iter_mut().find(|(run, _)| *run == row.reservation.run_id) {
             Some((_, youngest)) => *youngest = (*youngest).min(age),
-            None if age < window => runs.push((&row.reservation.run, age)),
+            None if age < window => runs.push((&row.reservation.run_id, age)),
             None => {}
         }
     }
@@ -536,9 +565,9 @@ fn run_ages_within<'a>(
 }
 
 struct SlidingWindow {
-    used: usize,
+    run_count: usize,
     limit: RateLimit,
-    full_for: Option<Duration>,
+    time_until_available: Option<Duration>,
 }
 
 impl SlidingWindow {
@@ -546,15 +575,16 @@ impl SlidingWindow {
     fn from_ages(mut ages: Vec<Duration>, limit: RateLimit) -> SlidingWindow {
         ages.sort_unstable();
         // A run is allowed again when the oldest of the newest `count` runs leaves the window.
-        let blocking = usize::try_from(limit.count).ok().and_then(|count| ages.get(count.checked_sub(1)?).copied());
-        let full_for = if limit.count == 0 { Some(LONGEST_WINDOW) } else { blocking.map(|age| limit.window - age) };
-        SlidingWindow { used: ages.len(), limit, full_for }
+        let blocking = usize::try_from(limit.max_runs).ok().and_then(|count| ages.get(count.checked_sub(1)?).copied());
+        let full_for =
+            if limit.max_runs == 0 { Some(MAX_LIMIT_WINDOW) } else { blocking.map(|age| limit.window - age) };
+        SlidingWindow { run_count: ages.len(), limit, time_until_available: full_for }
     }
 
     /// Describes the usage of the limit of `scope`.
-    fn describe(&self, scope: &str) -> ReasonMessage {
-        let used = self.used;
-        let limit = u64::from(self.limit.count);
+    fn describe_usage(&self, scope: &str) -> ReasonMessage {
+        let used = self.run_count;
+        let limit = u64::from(self.limit.max_runs);
         let window = self.limit.window;
         reason!("{used} of {limit} runs in {window} on {by}", by = scope, used, limit, window)
     }

@@ -18,7 +18,7 @@ pub struct PlaybookLimits {
 impl PlaybookLimits {
     /// For playbooks that change nothing.
     pub const NONE: PlaybookLimits = {
-        let limit = RateLimit { count: u32::MAX, window: Duration::ZERO };
+        let limit = RateLimit { max_runs: u32::MAX, window: Duration::ZERO };
         PlaybookLimits { per_node: limit, per_cluster: limit, cooldown: Duration::ZERO }
     };
 }
@@ -26,7 +26,7 @@ impl PlaybookLimits {
 /// `count` runs within `window`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RateLimit {
-    pub count: u32,
+    pub max_runs: u32,
     /// The length of the sliding window.
     pub window: Duration,
 }
@@ -43,7 +43,8 @@ pub struct DisruptionLimits {
 
 impl Default for DisruptionLimits {
     fn default() -> DisruptionLimits {
-        let per_hours = |count, per_hours: u64| RateLimit { count, window: Duration::from_secs(per_hours * 3_600) };
+        let per_hours =
+            |count, per_hours: u64| RateLimit { max_runs: count, window: Duration::from_secs(per_hours * 3_600) };
         DisruptionLimits { per_node: per_hours(3, 24), per_fleet: per_hours(6, 1) }
     }
 }

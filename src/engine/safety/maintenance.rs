@@ -21,24 +21,24 @@ const EPOCH_WEEKDAY: i64 = 3;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MaintenanceWindow {
     /// The days on which it begins, from Monday.
-    pub days: [bool; 7],
+    pub start_weekdays: [bool; 7],
     /// When it begins, as the time after midnight.
-    pub start: Duration,
+    pub start_time_of_day: Duration,
     /// How long it lasts by the local clock; more than zero, at most a day.
-    pub length: Duration,
-    /// Local time minus UTC, in minutes, until the first of the `offset_transitions`.
-    pub offset_minutes: i32,
+    pub duration: Duration,
+    /// Local time minus UTC, in minutes, until the first of the `utc_offset_transitions`.
+    pub utc_offset_minutes: i32,
     /// When the offset changes, as for daylight saving, and the new offset in minutes. The earliest comes first.
-    pub offset_transitions: Vec<(UnixMs, i32)>,
+    pub utc_offset_transitions: Vec<(UnixMs, i32)>,
     /// Steps of this class or a riskier one do not start.
-    pub blocks_from: ActionClass,
+    pub min_blocked_class: ActionClass,
     /// The window as in the configuration, such as `sat, sun 02:00 to 04:00 +01:00`.
     pub description: String,
 }
 
 impl MaintenanceWindow {
     /// Returns how long the window still lasts, or `None` if it is not active.
-    pub fn remaining(&self, wall: UnixMs) -> Option<Duration> {
+    pub fn remaining_duration(&self, wall: UnixMs) -> Option<Duration> {
         // Clamped so that no sum below can overflow.
         let now_ms = wall.0.clamp(i64::MIN / 2, i64::MAX / 2);
         let today = (now_ms + self.offset_ms(now_ms)).div_euclid(DAY_MS);
@@ -46,21 +46,23 @@ impl MaintenanceWindow {
         // Yesterday's window may still be active.
         [today, today - 1].into_iter().find_map(|day| {
             let weekday = usize::try_from((day + EPOCH_WEEKDAY).rem_euclid(7)).ok()?;
-            let from_ms = day * DAY_MS + ms(self.start);
+            let from_ms = day * DAY_MS + ms(self.start_time_of_day);
             let (begins_ms, _) = self.local_to_utc(from_ms);
-            let (_, ends_ms) = self.local_to_utc(from_ms + ms(self.length));
-            let is_active = self.days.get(weekday).copied().unwrap_or(false) && (begins_ms..ends_ms).contains(&now_ms);
+            let (_, ends_ms) = self.local_to_utc(from_ms + ms(self.duration));
+            let is_active =
+                self.start_weekdays.get(weekday).copied().unwrap_or(false) && (begins_ms..ends_ms).contains(&now_ms);
             if is_active { Some(Duration::from_millis(ends_ms.abs_diff(now_ms))) } else { None }
         })
     }
 
     /// Returns the last offset transition up to this instant.
     fn last_transition(&self, at_ms: i64) -> Option<&(UnixMs, i32)> {
-        self.offset_transitions.get(self.offset_transitions.partition_point(|(at, _)| at.0 <= at_ms).checked_sub(1)?)
+        self.utc_offset_transitions
+            .get(self.utc_offset_transitions.partition_point(|(at, _)| at.0 <= at_ms).checked_sub(1)?)
     }
 
     fn offset_ms(&self, at_ms: i64) -> i64 {
-        i64::from(self.last_transition(at_ms).map_or(self.offset_minutes, |(_, minutes)| *minutes)) * 60_000
+        i64::from(self.last_transition(at_ms).map_or(self.utc_offset_minutes, |(_, minutes)| *minutes)) * 60_000
     }
 
     /// Returns the first and the last instant of a local time. They differ if the clock is set back over it. If the
@@ -80,39 +82,39 @@ impl MaintenanceWindow {
 
 /// The active windows, by their index in the configuration.
 #[derive(Debug, Default)]
-pub(crate) struct ActiveWindows(BTreeMap<usize, (ClusterPause, MonotonicTime, MonotonicTime)>);
+pub(crate) struct ActiveMaintenanceWindows(BTreeMap<usize, (ClusterPause, MonotonicTime, MonotonicTime)>);
 
-impl ActiveWindows {
+impl ActiveMaintenanceWindows {
     /// Recomputes which windows are active at `now`.
     pub(crate) fn update(&mut self, windows: &[MaintenanceWindow], now: ClockReading) {
         self.0.retain(|index, _| *index < windows.len());
         for (index, window) in windows.iter().enumerate() {
-            let Some(remaining) = window.remaining(now.wall) else {
+            let Some(remaining) = window.remaining_duration(now.wall) else {
                 self.0.remove(&index);
                 continue;
             };
-            let previous = self.0.get(&index).map(|(pause, began, _)| (pause.since, *began));
-            let (since, began) = previous.unwrap_or((now.wall, now.mono));
-            let effect = if window.blocks_from > ActionClass::Service {
+            let previous = self.0.get(&index).map(|(pause, began, _)| (pause.started_at, *began));
+            let (since, began) = previous.unwrap_or((now.wall, now.monotonic));
+            let effect = if window.min_blocked_class > ActionClass::AffectsService {
                 "no automatic disruptive repairs"
             } else {
                 "no automatic repairs"
             };
             let pause = ClusterPause {
-                kind: PauseKind::Window,
-                by: format!("the maintenance window {}", window.description),
+                kind: PauseKind::MaintenanceWindow,
+                paused_by: format!("the maintenance window {}", window.description),
                 reason: effect.to_owned(),
-                since,
-                until: Some(now.wall.after(remaining)),
-                blocks_from: window.blocks_from,
+                started_at: since,
+                expires_at: Some(now.wall.later_by(remaining)),
+                min_blocked_class: window.min_blocked_class,
             };
-            self.0.insert(index, (pause, began, now.mono + remaining));
+            self.0.insert(index, (pause, began, now.monotonic + remaining));
         }
     }
 
     /// The active windows as pauses, with when each began and when it ends.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&ClusterPause, MonotonicTime, UnblockCondition)> {
-        self.0.values().map(|(pause, began, ends)| (pause, *began, UnblockCondition::At(*ends)))
+    pub(crate) fn iter_as_pauses(&self) -> impl Iterator<Item = (&ClusterPause, MonotonicTime, UnblockCondition)> {
+        self.0.values().map(|(pause, began, ends)| (pause, *began, UnblockCondition::AtTime(*ends)))
     }
 }
 
@@ -128,19 +130,19 @@ mod tests {
         let mut weekdays = [false; 7];
         days.iter().for_each(|day| weekdays[*day] = true);
         MaintenanceWindow {
-            days: weekdays,
-            start: Duration::from_secs(from_h * 3_600),
-            length: Duration::from_secs(length_h * 3_600),
-            offset_minutes,
-            offset_transitions: Vec::new(),
-            blocks_from: ActionClass::Disruptive,
+            start_weekdays: weekdays,
+            start_time_of_day: Duration::from_secs(from_h * 3_600),
+            duration: Duration::from_secs(length_h * 3_600),
+            utc_offset_minutes: offset_minutes,
+            utc_offset_transitions: Vec::new(),
+            min_blocked_class: ActionClass::Disruptive,
             description: String::new(),
         }
     }
 
     /// How many hours of the window are left, this many hours after Monday's midnight.
     fn left_h(window: &MaintenanceWindow, hours: i64) -> Option<u64> {
-        window.remaining(UnixMs(MONDAY_MS + hours * HOUR_MS)).map(|remaining| remaining.as_secs() / 3_600)
+        window.remaining_duration(UnixMs(MONDAY_MS + hours * HOUR_MS)).map(|remaining| remaining.as_secs() / 3_600)
     }
 
     #[test]
@@ -171,7 +173,7 @@ mod tests {
     #[test]
     fn extreme_clock_values_do_not_panic() {
         for wall in [i64::MIN, -1, 0, i64::MAX] {
-            let _ = window(&[0, 1, 2, 3, 4, 5, 6], 0, 24, 840).remaining(UnixMs(wall));
+            let _ = window(&[0, 1, 2, 3, 4, 5, 6], 0, 24, 840).remaining_duration(UnixMs(wall));
         }
     }
 }

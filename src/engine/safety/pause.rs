@@ -9,41 +9,41 @@ use crate::action::ActionClass;
 use crate::time::UnixMs;
 
 /// The longest pause, so that a forgotten pause ends by itself.
-pub const MAX_PAUSE: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const MAX_PAUSE_DURATION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// An active pause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterPause {
     pub kind: PauseKind,
     /// Who or what paused: an operator, the name of the file, or the maintenance window.
-    pub by: String,
+    pub paused_by: String,
     pub reason: String,
     /// When it began.
-    pub since: UnixMs,
+    pub started_at: UnixMs,
     /// When it ends; `None`: when the file is deleted.
-    pub until: Option<UnixMs>,
+    pub expires_at: Option<UnixMs>,
     /// Playbooks of this class or a riskier one are not started.
-    pub blocks_from: ActionClass,
+    pub min_blocked_class: ActionClass,
 }
 
 /// The source of a pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PauseKind {
     /// An operator's command.
-    Command,
+    OperatorCommand,
     /// A file that an operator created.
-    File,
+    PauseFile,
     /// A maintenance window of the configuration.
-    Window,
+    MaintenanceWindow,
 }
 
 impl PauseKind {
     /// The public name.
     pub fn name(self) -> &'static str {
         match self {
-            PauseKind::Command => "command",
-            PauseKind::File => "file",
-            PauseKind::Window => "window",
+            PauseKind::OperatorCommand => "command",
+            PauseKind::PauseFile => "file",
+            PauseKind::MaintenanceWindow => "window",
         }
     }
 }

@@ -12,7 +12,7 @@ pub enum PlaybookProof {
     /// A test on real components showed that it closes its finding.
     LabTested {
         /// The name of the test, as `make test-lab` shows it.
-        test: &'static str,
+        test_name: &'static str,
         /// How often it worked, as text.
         success_rate: &'static str,
     },
@@ -20,31 +20,35 @@ pub enum PlaybookProof {
     Harmless,
     /// Only scenarios and the modelled cluster.
     #[default]
-    Unproven,
+    SimulatedOnly,
 }
 
 impl PlaybookProof {
     /// Whether this is enough to allow the playbook under `arm`.
-    pub fn is_sufficient(self) -> bool {
+    pub fn is_sufficient_to_arm(self) -> bool {
         matches!(self, PlaybookProof::LabTested { .. } | PlaybookProof::Harmless)
     }
 }
 
 impl PlaybookProof {
     /// The warning in the announcement of a run; empty if the evidence is enough.
-    pub fn warning(self) -> String {
-        if self.is_sufficient() { String::new() } else { format!("; UNPROVEN ({})", PlaybookProof::Unproven) }
+    pub fn announcement_warning(self) -> String {
+        if self.is_sufficient_to_arm() {
+            String::new()
+        } else {
+            format!("; UNPROVEN ({})", PlaybookProof::SimulatedOnly)
+        }
     }
 }
 
 impl fmt::Display for PlaybookProof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            PlaybookProof::LabTested { test, success_rate: often } => {
+            PlaybookProof::LabTested { test_name: test, success_rate: often } => {
                 write!(f, "fixed the outage on a real etcd, kubelet or API server; tested {often} ({test})")
             }
             PlaybookProof::Harmless => f.write_str("not needed because the playbook is read-only"),
-            PlaybookProof::Unproven => {
+            PlaybookProof::SimulatedOnly => {
                 f.write_str("tested only in simulation, never on a real etcd, kubelet and API server")
             }
         }

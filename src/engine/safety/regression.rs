@@ -11,34 +11,34 @@ use crate::observation::NodeName;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Regression {
     /// The run of the step.
-    pub run: String,
+    pub run_id: String,
     pub playbook: String,
     pub node: NodeName,
     /// What was lost.
-    pub loss: RegressionKind,
+    pub kind: RegressionKind,
 }
 
 /// What can be lost after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RegressionKind {
     /// Serving voters of etcd.
-    Voters {
+    EtcdVotersLost {
         /// How many served before the step.
-        before: usize,
+        serving_before: usize,
         /// How many can serve now, at most.
-        remaining: usize,
+        serving_now: usize,
     },
     /// The API: a server was ready before the step, and none is ready now.
-    ApiAvailability,
+    ApiAvailabilityLost,
 }
 
 impl fmt::Display for RegressionKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RegressionKind::Voters { before, remaining: left } => {
+            RegressionKind::EtcdVotersLost { serving_before: before, serving_now: left } => {
                 write!(f, "the number of healthy etcd members dropped from {before} to {left}")
             }
-            RegressionKind::ApiAvailability => f.write_str("the Kubernetes API went down"),
+            RegressionKind::ApiAvailabilityLost => f.write_str("the Kubernetes API went down"),
         }
     }
 }
@@ -54,6 +54,6 @@ impl Regression {
 
 impl fmt::Display for Regression {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "after {} ({} on {}), {}", self.run, self.playbook, self.node, self.loss)
+        write!(f, "after {} ({} on {}), {}", self.run_id, self.playbook, self.node, self.kind)
     }
 }

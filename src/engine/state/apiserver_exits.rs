@@ -29,12 +29,13 @@ impl ApiserverExits {
             return;
         };
         match facts {
-            ProbeData::KubeletLog(KubeletLog { last_exit: Some(exit), .. }) => {
+            ProbeData::KubeletLog(KubeletLog { last_container_exit: Some(exit), .. }) => {
                 let repeats = match self.0.get(node) {
                     Some((previous, read_at, repeats))
                         if previous.log_line == exit.log_line && !exit.log_line.is_empty() =>
                     {
-                        *repeats || previous.age + observation.finished_at.since(*read_at) > exit.age + MIN_EXIT_GAP
+                        *repeats
+                            || previous.age + observation.finished_at.duration_since(*read_at) > exit.age + MIN_EXIT_GAP
                     }
                     _ => false,
                 };
@@ -42,7 +43,7 @@ impl ApiserverExits {
                 // may first be seen in between.
                 self.0.insert(node.clone(), (exit.clone(), observation.finished_at, repeats));
             }
-            ProbeData::Apiserver(ApiserverStatus { ready: true, .. }) => {
+            ProbeData::Apiserver(ApiserverStatus { is_ready: true, .. }) => {
                 self.0.remove(node);
             }
             _ => {}
@@ -50,7 +51,7 @@ impl ApiserverExits {
     }
 
     /// Whether a node's API server exited twice in a row with the same message.
-    pub(crate) fn is_repeated(&self, node: &NodeName) -> bool {
+    pub(crate) fn is_exit_message_repeated(&self, node: &NodeName) -> bool {
         self.0.get(node).is_some_and(|(.., repeats)| *repeats)
     }
 
@@ -66,7 +67,7 @@ impl ApiserverExits {
         if pod_since.is_some_and(|since| *read_at < since) {
             return None;
         }
-        let age = exit.age + now.since(*read_at);
+        let age = exit.age + now.duration_since(*read_at);
         if age <= RETENTION { Some((exit, age)) } else { None }
     }
 }
@@ -85,17 +86,20 @@ mod tests {
             let kind = ProbeKind::KubeletLog;
             Observation {
                 target,
-                path: ProbePath::Talos,
+                path: ProbePath::TalosApi,
                 kind,
                 sent_at: at,
                 finished_at: at,
                 outcome: ProbeOutcome::Healthy(facts),
             }
         };
-        let log = |exit| ProbeData::KubeletLog(KubeletLog { last_exit: exit, ..KubeletLog::default() });
+        let log = |exit| ProbeData::KubeletLog(KubeletLog { last_container_exit: exit, ..KubeletLog::default() });
         let mut exits = ApiserverExits::default();
-        let exit =
-            ContainerExit { cause: ExitCause::File, log_line: "open ca.crt".to_owned(), age: Duration::from_secs(5) };
+        let exit = ContainerExit {
+            cause: ExitCause::UnreadableFile,
+            log_line: "open ca.crt".to_owned(),
+            age: Duration::from_secs(5),
+        };
         exits.record(&observation(10, log(Some(exit))));
         exits.record(&observation(15, log(None)));
         let age_secs = |exits: &ApiserverExits, pod_s: u64, at_s: u64| {
@@ -107,12 +111,12 @@ mod tests {
         assert_eq!((age_secs(&exits, 12, 20), age_secs(&exits, 0, 3_700)), (None, None));
         exits.record(&observation(
             30,
-            ProbeData::Apiserver(ApiserverStatus { ready: false, ..ApiserverStatus::default() }),
+            ProbeData::Apiserver(ApiserverStatus { is_ready: false, ..ApiserverStatus::default() }),
         ));
         assert_eq!(age_secs(&exits, 0, 31), Some(26));
         exits.record(&observation(
             32,
-            ProbeData::Apiserver(ApiserverStatus { ready: true, ..ApiserverStatus::default() }),
+            ProbeData::Apiserver(ApiserverStatus { is_ready: true, ..ApiserverStatus::default() }),
         ));
         assert_eq!(age_secs(&exits, 0, 33), None);
     }

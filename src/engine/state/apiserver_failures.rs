@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::observation::{NodeName, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, UnknownCause};
-use crate::state::etcd_access::is_etcd_check;
+use crate::state::etcd_access_failures::is_etcd_readyz_check;
 use crate::time::MonotonicTime;
 
 /// A starting API server is not ready for some seconds. One that still fails a check after this time is stuck.
@@ -35,13 +35,14 @@ pub(crate) struct ApiserverFailure {
 impl ApiserverFailure {
     /// Whether its last response listed etcd among the failing checks.
     pub(crate) fn failed_etcd_check(&self) -> bool {
-        self.failing_checks.iter().any(|check| is_etcd_check(check))
+        self.failing_checks.iter().any(|check| is_etcd_readyz_check(check))
     }
 
     /// Returns the checks on which it was stuck until its last response, unless etcd was among them.
-    pub(crate) fn stuck_checks(&self) -> Option<String> {
+    pub(crate) fn stuck_non_etcd_checks(&self) -> Option<String> {
         let (first_at, last_at) = self.failing_span;
-        if last_at.since(first_at) < STUCK_AFTER || self.failed_etcd_check() || self.failing_checks.is_empty() {
+        if last_at.duration_since(first_at) < STUCK_AFTER || self.failed_etcd_check() || self.failing_checks.is_empty()
+        {
             return None;
         }
         Some(self.failing_checks.join(", "))
@@ -62,7 +63,7 @@ impl ApiserverFailures {
         };
         let at = observation.finished_at;
         match &observation.outcome {
-            ProbeOutcome::Healthy(ProbeData::Apiserver(status)) if status.ready => {
+            ProbeOutcome::Healthy(ProbeData::Apiserver(status)) if status.is_ready => {
                 failure.last_ready_at = Some(at);
                 failure.failing_checks.clear();
             }
@@ -77,7 +78,7 @@ impl ApiserverFailures {
             ProbeOutcome::Unknown(UnknownCause::NoCredential | UnknownCause::Unauthorized(_)) => {
                 failure.last_ready_at = Some(at)
             }
-            ProbeOutcome::Unhealthy(ProbeFailure::Refused) => failure.port_closed_at = Some(at),
+            ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused) => failure.port_closed_at = Some(at),
             _ => {}
         }
     }

@@ -25,14 +25,14 @@ impl PodStartFailures {
             return;
         };
         match facts {
-            ProbeData::KubeletLog(KubeletLog { pod_failure: Some(failure), .. }) => {
+            ProbeData::KubeletLog(KubeletLog { pod_start_failure: Some(failure), .. }) => {
                 self.0.insert(node.clone(), (failure.clone(), observation.sent_at));
             }
             // The kubelet waits to start an existing container, so it has made progress.
             ProbeData::KubeletLog(KubeletLog { back_off: Some(_), .. }) => drop(self.0.remove(node)),
             // The runtime also logs the end of a pull.
             ProbeData::KubeletLog(_)
-                if self.0.get(node).is_some_and(|(previous, _)| previous.kind == PodStartProblem::Pulling) =>
+                if self.0.get(node).is_some_and(|(previous, _)| previous.kind == PodStartProblem::PullingImage) =>
             {
                 self.0.remove(node);
             }
@@ -43,17 +43,17 @@ impl PodStartFailures {
 
     /// Why a node's kubelet does not run the pod, and how long ago it last logged the reason. `None`: it logged none,
     /// or too long ago.
-    pub fn get(&self, node: &NodeName, now: MonotonicTime) -> Option<(&PodStartFailure, Duration)> {
+    pub fn recent_failure(&self, node: &NodeName, now: MonotonicTime) -> Option<(&PodStartFailure, Duration)> {
         let (failure, read_at) = self.0.get(node)?;
-        let age = failure.age + now.since(*read_at);
-        if age <= failure.kind.validity() { Some((failure, age)) } else { None }
+        let age = failure.age + now.duration_since(*read_at);
+        if age <= failure.kind.max_log_line_age() { Some((failure, age)) } else { None }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::{APISERVER, CrashLoopBackOff, PodContainer, ProbeKind, ProbePath};
+    use crate::observation::{APISERVER_POD_NAME, CrashLoopBackOff, PodContainer, ProbeKind, ProbePath};
 
     fn observation(at_s: u64, facts: ProbeData) -> Observation {
         let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
@@ -61,7 +61,7 @@ mod tests {
         let kind = ProbeKind::KubeletLog;
         Observation {
             target,
-            path: ProbePath::Talos,
+            path: ProbePath::TalosApi,
             kind,
             sent_at: at,
             finished_at: at,
@@ -71,10 +71,15 @@ mod tests {
 
     fn log(failure: Option<u64>, back_off: bool) -> ProbeData {
         let age = Duration::from_secs(failure.unwrap_or_default());
-        let failure = failure.map(|_| PodStartFailure { kind: PodStartProblem::Image, message: String::new(), age });
+        let failure =
+            failure.map(|_| PodStartFailure { kind: PodStartProblem::ImageUnavailable, message: String::new(), age });
         let length = Duration::from_secs(10);
-        let back_off = back_off.then_some(CrashLoopBackOff { length, first_logged_ago: age, last_logged_ago: age });
-        ProbeData::KubeletLog(KubeletLog { pod_failure: failure, back_off, last_exit: None })
+        let back_off = back_off.then_some(CrashLoopBackOff {
+            wait_duration: length,
+            first_log_line_age: age,
+            last_log_line_age: age,
+        });
+        ProbeData::KubeletLog(KubeletLog { pod_start_failure: failure, back_off, last_container_exit: None })
     }
 
     #[test]
@@ -82,12 +87,12 @@ mod tests {
         let failure_age = |facts: Vec<ProbeData>, at_s: u64| {
             let mut failures = PodStartFailures::default();
             facts.into_iter().zip(10..).for_each(|(facts, at_s)| failures.record(&observation(at_s, facts)));
-            failures.get(&"cp1".to_owned(), MonotonicTime(at_s * 1_000)).map(|(_, age)| age.as_secs())
+            failures.recent_failure(&"cp1".to_owned(), MonotonicTime(at_s * 1_000)).map(|(_, age)| age.as_secs())
         };
         let containers = |running| {
             ProbeData::NodeContainers(vec![PodContainer {
-                name: APISERVER.to_owned(),
-                running,
+                name: APISERVER_POD_NAME.to_owned(),
+                is_running: running,
                 ..PodContainer::default()
             }])
         };

@@ -13,7 +13,7 @@ pub enum ProbeLookup<'a> {
     /// No configured source provides it.
     NotConfigured,
     /// The probe is configured, but has no result yet.
-    Missing,
+    NoResultYet,
     /// The newest observation is too old.
     Stale(Duration),
     /// The newest observation, within its kind's `max_age`.
@@ -22,7 +22,7 @@ pub enum ProbeLookup<'a> {
 
 impl<'a> ProbeLookup<'a> {
     /// Returns the facts, if the target responded.
-    pub fn facts(self) -> Option<&'a ProbeData> {
+    pub fn probe_data(self) -> Option<&'a ProbeData> {
         match self {
             ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Healthy(facts), .. }) => Some(facts),
             _ => None,
@@ -30,7 +30,7 @@ impl<'a> ProbeLookup<'a> {
     }
 
     /// Whether the target responded: with facts, or by rejecting defib's credential, which proves that it is running.
-    pub fn is_alive(self) -> bool {
+    pub fn is_process_alive(self) -> bool {
         matches!(
             self,
             ProbeLookup::Fresh(Observation {
@@ -41,7 +41,7 @@ impl<'a> ProbeLookup<'a> {
     }
 
     /// Whether the port accepts connections while defib has no credential to query it.
-    pub fn is_listening(self) -> bool {
+    pub fn is_port_open_without_credential(self) -> bool {
         matches!(
             self,
             ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Unknown(UnknownCause::NoCredential), .. })
@@ -49,14 +49,14 @@ impl<'a> ProbeLookup<'a> {
     }
 
     /// Whether anything at the target responded, at least its kernel.
-    pub fn has_responded(self) -> bool {
+    pub fn has_machine_responded(self) -> bool {
         matches!(self, ProbeLookup::Fresh(observation) if observation.outcome.has_responded())
     }
 
     /// Returns how long ago the request was sent. A machine that is short of resources responds late.
     pub(crate) fn request_age(self, now: MonotonicTime) -> Duration {
         match self {
-            ProbeLookup::Fresh(observation) => now.since(observation.sent_at),
+            ProbeLookup::Fresh(observation) => now.duration_since(observation.sent_at),
             _ => Duration::ZERO,
         }
     }
@@ -70,37 +70,37 @@ impl<'a> ProbeLookup<'a> {
     }
 
     /// Whether the target refused the connection.
-    pub(crate) fn is_refused(self) -> bool {
-        self.failure() == Some(&ProbeFailure::Refused)
+    pub(crate) fn is_connection_refused(self) -> bool {
+        self.failure() == Some(&ProbeFailure::ConnectionRefused)
     }
 
     /// Whether the probe was proxied through the machine's Talos API. Talos waits for the proxied server, so a timeout
     /// does not mean that Talos itself hangs.
     pub fn is_via_talos(self) -> bool {
-        matches!(self, ProbeLookup::Fresh(Observation { path: ProbePath::Talos, .. }))
+        matches!(self, ProbeLookup::Fresh(Observation { path: ProbePath::TalosApi, .. }))
     }
 
     /// Returns why nothing is known about the target, or `None` if it responded or failed.
     pub fn unknown_reason(self, probe: ProbeKind) -> Option<UnknownReason> {
         match self {
             ProbeLookup::NotConfigured => Some(UnknownReason::NotConfigured(probe)),
-            _ if self.is_listening() => Some(UnknownReason::NotConfigured(probe)),
-            ProbeLookup::Missing => Some(UnknownReason::NotObserved(probe)),
+            _ if self.is_port_open_without_credential() => Some(UnknownReason::NotConfigured(probe)),
+            ProbeLookup::NoResultYet => Some(UnknownReason::NotObserved(probe)),
             ProbeLookup::Stale(age) => Some(UnknownReason::Stale { probe, age }),
             ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Unknown(cause), .. }) => {
-                Some(UnknownReason::ObserverSide { probe, cause: cause.clone() })
+                Some(UnknownReason::DefibSideFailure { probe, cause: cause.clone() })
             }
             ProbeLookup::Fresh(_) => None,
         }
     }
 
     /// Returns why this probe has no facts: nothing is known, or the target failed.
-    pub fn no_facts_reason(self, probe: ProbeKind) -> UnknownReason {
+    pub fn missing_data_reason(self, probe: ProbeKind) -> UnknownReason {
         if let Some(reason) = self.unknown_reason(probe) {
             return reason;
         }
         match self.failure() {
-            Some(failure) => UnknownReason::Failed { probe, failure: failure.clone() },
+            Some(failure) => UnknownReason::TargetFailed { probe, failure: failure.clone() },
             None => UnknownReason::MissingData(probe, reason!("a probe returned an unexpected type of response")),
         }
     }

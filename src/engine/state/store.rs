@@ -4,25 +4,25 @@
 //! Memory is bounded by the configuration: one entry per target and kind, and one history per node. Freshness is
 //! checked in `view`.
 
-mod changes;
-mod hosts;
-pub(crate) mod memory;
+mod change_tracker;
+mod host_history;
+pub(crate) mod memory_history;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use self::changes::ChangeTracker;
+use self::change_tracker::ChangeTracker;
 use crate::observation::{
-    APISERVER, BootStage, ClusterApiState, MachineReplacement, NodeName, Observation, PodContainer, ProbeData,
+    APISERVER_POD_NAME, BootStage, ClusterApiState, MachineReplacement, NodeName, Observation, PodContainer, ProbeData,
     ProbeKind, ProbeOutcome, ProbeTarget, ServiceState, VmState, VmStopInitiator,
 };
 use crate::state::apiserver_exits::ApiserverExits;
 use crate::state::apiserver_failures::ApiserverFailures;
-use crate::state::etcd_access::EtcdAccessFailures;
-use crate::state::member_liveness::MemberLivenessTracker;
-use crate::state::membership::EtcdMembership;
+use crate::state::etcd_access_failures::EtcdAccessFailures;
+use crate::state::etcd_member_liveness::MemberLivenessTracker;
+use crate::state::etcd_membership::EtcdMembership;
 use crate::state::pod_start_failures::PodStartFailures;
-use crate::state::window::{CLOCK_JUMP, SampleWindows};
+use crate::state::sample_windows::{CLOCK_JUMP_THRESHOLD, SampleWindows};
 use crate::time::{ClockReading, MonotonicTime};
 
 /// The last Cluster API response stays valid for this long, because its objects may be stored in the cluster that is
@@ -33,20 +33,20 @@ pub(crate) const CLUSTER_API_TTL: Duration = Duration::from_secs(3_600);
 #[derive(Clone, Debug, Default)]
 pub struct ObservationStore {
     /// By node, so that frequent look-ups need no [`ProbeTarget`].
-    pub(crate) nodes: BTreeMap<NodeName, BTreeMap<ProbeKind, Observation>>,
+    pub(crate) latest_by_node: BTreeMap<NodeName, BTreeMap<ProbeKind, Observation>>,
     other_targets: BTreeMap<ProbeTarget, BTreeMap<ProbeKind, Observation>>,
-    pub(crate) pods: BTreeMap<NodeName, ApiserverPodState>,
+    pub(crate) apiserver_pods: BTreeMap<NodeName, ApiserverPodState>,
     /// The last known Cluster API state of each node, and when it was reported.
     cluster_api: BTreeMap<NodeName, (ClusterApiState, MonotonicTime)>,
-    pub(crate) changes: ChangeTracker,
+    pub(crate) change_tracker: ChangeTracker,
     /// The last known boot stage of each machine. A machine that is off cannot report how it shut down.
-    pub(crate) stages: BTreeMap<NodeName, BootStage>,
+    pub(crate) last_boot_stages: BTreeMap<NodeName, BootStage>,
     /// The last known VM IDs. An operator needs them when the hypervisor does not respond.
     pub(crate) vm_ids: BTreeMap<NodeName, u64>,
     /// What an operator needs to know about the hypervisor hosts, even after they recover or stop responding.
-    pub(crate) hosts: hosts::HostHistory,
+    pub(crate) host_history: host_history::HostHistory,
     /// How the memory of each machine has changed.
-    pub(crate) memory: memory::MemoryHistories,
+    pub(crate) memory_histories: memory_history::MemoryHistories,
     /// Evidence that etcd members are alive.
     pub(crate) member_liveness: MemberLivenessTracker,
     pub(crate) apiserver_failures: ApiserverFailures,
@@ -54,21 +54,21 @@ pub struct ObservationStore {
     /// its VM.
     pub(crate) intentional_shutdowns: BTreeMap<NodeName, MonotonicTime>,
     /// The nodes whose virtual machine a task has destroyed, and which has not run since.
-    pub(crate) destroyed: BTreeSet<NodeName>,
-    pub(crate) own_clock: ClockJumpDetector,
+    pub(crate) nodes_with_destroyed_vm: BTreeSet<NodeName>,
+    pub(crate) local_clock_jump_detector: ClockJumpDetector,
     /// Each node's last readable kernel log from before a failed read.
-    pub(crate) kernel_logs: BTreeMap<NodeName, Observation>,
+    pub(crate) last_readable_kernel_logs: BTreeMap<NodeName, Observation>,
     /// The foreign machine that last responded at a node's address, and when.
     pub(crate) foreign_machines: BTreeMap<NodeName, (String, MonotonicTime)>,
     /// Values that need more than one observation.
-    pub windows: SampleWindows,
-    pub membership: EtcdMembership,
+    pub sample_windows: SampleWindows,
+    pub etcd_membership: EtcdMembership,
     /// Why kubelets do not run their API servers' pods.
-    pub pod_errors: PodStartFailures,
+    pub pod_start_failures: PodStartFailures,
     /// Why API servers exited.
     pub apiserver_exits: ApiserverExits,
     /// API servers that cannot use etcd although it works.
-    pub etcd_access: EtcdAccessFailures,
+    pub etcd_access_failures: EtcdAccessFailures,
 }
 
 /// Detects jumps of the wall clock on defib's host.
@@ -81,9 +81,9 @@ pub(crate) struct ClockJumpDetector {
 impl ClockJumpDetector {
     pub(crate) fn observe(&mut self, now: ClockReading) {
         let Some(last) = self.last.replace(now) else { return };
-        let expected = last.wall.after(now.mono.since(last.mono));
-        if Duration::from_millis(expected.0.abs_diff(now.wall.0)) >= CLOCK_JUMP {
-            self.jumped_at = Some(now.mono);
+        let expected = last.wall.later_by(now.monotonic.duration_since(last.monotonic));
+        if Duration::from_millis(expected.0.abs_diff(now.wall.0)) >= CLOCK_JUMP_THRESHOLD {
+            self.jumped_at = Some(now.monotonic);
         }
     }
 }
@@ -94,7 +94,7 @@ pub struct ApiserverPodState {
     /// The pod UIDs of the listed containers: usually one, and for a while also the previous one.
     uids: BTreeSet<String>,
     /// When defib first observed this pod.
-    pub since: MonotonicTime,
+    pub first_seen_at: MonotonicTime,
     /// The container that was last seen running.
     pub container_id: Option<String>,
     /// When that container was first seen to have exited.
@@ -104,7 +104,7 @@ pub struct ApiserverPodState {
 impl ObservationStore {
     /// Records one observation, unless it was sent before the latest one of its kind.
     pub fn observe(&mut self, observation: Observation) {
-        let known = self.latest(&observation.target, observation.kind);
+        let known = self.latest_observation(&observation.target, observation.kind);
         if known.is_some_and(|known| known.sent_at > observation.sent_at) {
             return;
         }
@@ -117,18 +117,22 @@ impl ObservationStore {
             }
             self.retain_facts(node, facts, observation.finished_at);
         }
-        self.changes.observe(&observation, self.own_clock.last.unwrap_or_default(), &self.vm_ids);
+        self.change_tracker.observe(
+            &observation,
+            self.local_clock_jump_detector.last.unwrap_or_default(),
+            &self.vm_ids,
+        );
         self.member_liveness.record(&observation);
         self.apiserver_failures.record(&observation);
-        self.hosts.observe(&observation);
-        self.memory.observe(&observation);
-        self.windows.observe(&observation);
-        self.pod_errors.record(&observation);
+        self.host_history.observe(&observation);
+        self.memory_histories.observe(&observation);
+        self.sample_windows.observe(&observation);
+        self.pod_start_failures.record(&observation);
         self.apiserver_exits.record(&observation);
         let etcd_serving = self.was_etcd_serving(&observation);
-        self.etcd_access.record(&observation, etcd_serving);
+        self.etcd_access_failures.record(&observation, etcd_serving);
         if !unchanged {
-            self.membership.record(&observation);
+            self.etcd_membership.record(&observation);
         }
         self.replace_latest(observation);
     }
@@ -136,17 +140,19 @@ impl ObservationStore {
     /// Whether the observed node's etcd member had a fresh, successful linearizable read at that time.
     fn was_etcd_serving(&self, observation: &Observation) -> bool {
         let ProbeTarget::Node(..) = &observation.target else { return false };
-        let Some(read) = self.latest(&observation.target, ProbeKind::EtcdReadLinearizable) else { return false };
+        let Some(read) = self.latest_observation(&observation.target, ProbeKind::EtcdReadLinearizable) else {
+            return false;
+        };
         matches!(read.outcome, ProbeOutcome::Healthy(_))
-            && observation.finished_at.since(read.finished_at) <= read.kind.max_age()
+            && observation.finished_at.duration_since(read.finished_at) <= read.kind.max_age()
     }
 
     /// Stores the observation as the latest of its kind. If it is a failed kernel log read, keeps the previous log.
     fn replace_latest(&mut self, observation: Observation) {
         let kinds = match &observation.target {
-            ProbeTarget::Node(_, node) => match self.nodes.get_mut(node) {
+            ProbeTarget::Node(_, node) => match self.latest_by_node.get_mut(node) {
                 Some(kinds) => kinds,
-                None => self.nodes.entry(node.clone()).or_default(),
+                None => self.latest_by_node.entry(node.clone()).or_default(),
             },
             target => match self.other_targets.get_mut(target) {
                 Some(kinds) => kinds,
@@ -161,13 +167,13 @@ impl ObservationStore {
             && matches!(log.outcome, ProbeOutcome::Healthy(_))
             && let Some(node) = log.target.node().cloned()
         {
-            self.kernel_logs.insert(node, log);
+            self.last_readable_kernel_logs.insert(node, log);
         }
     }
 
     /// Drops the observations of these kinds, which defib no longer probes.
-    pub fn forget(&mut self, kinds: &BTreeSet<ProbeKind>) {
-        for known in self.nodes.values_mut().chain(self.other_targets.values_mut()) {
+    pub fn forget_probe_kinds(&mut self, kinds: &BTreeSet<ProbeKind>) {
+        for known in self.latest_by_node.values_mut().chain(self.other_targets.values_mut()) {
             known.retain(|kind, _| !kinds.contains(kind));
         }
         if kinds.contains(&ProbeKind::ClusterApi) {
@@ -182,7 +188,7 @@ impl ObservationStore {
         now: MonotonicTime,
     ) -> Option<(&ClusterApiState, Duration)> {
         let (state, reported_at) = self.cluster_api.get(node)?;
-        let age = now.since(*reported_at);
+        let age = now.duration_since(*reported_at);
         if age < CLUSTER_API_TTL { Some((state, age)) } else { None }
     }
 
@@ -190,10 +196,10 @@ impl ObservationStore {
     fn retain_facts(&mut self, node: &NodeName, facts: &ProbeData, at: MonotonicTime) {
         match facts {
             ProbeData::BootStage(stage) => {
-                if self.stages.get(node) != Some(stage) {
-                    self.stages.insert(node.clone(), stage.clone());
+                if self.last_boot_stages.get(node) != Some(stage) {
+                    self.last_boot_stages.insert(node.clone(), stage.clone());
                 }
-                if !stage.is_normal() {
+                if !stage.is_booting_or_running() {
                     self.intentional_shutdowns.insert(node.clone(), at);
                 }
             }
@@ -213,15 +219,17 @@ impl ObservationStore {
                     self.intentional_shutdowns.insert(node.clone(), at);
                 }
                 if vm.is_being_destroyed() {
-                    self.destroyed.insert(node.clone());
+                    self.nodes_with_destroyed_vm.insert(node.clone());
                 } else if vm.state == VmState::Running {
-                    self.destroyed.remove(node);
+                    self.nodes_with_destroyed_vm.remove(node);
                 }
             }
             ProbeData::ClusterApi(state) => {
-                let deleted = state.unlisted && self.cluster_api.get(node).is_some_and(|(known, _)| known.is_removed());
-                let replacement = if deleted { Some(MachineReplacement::Deleted) } else { state.replacement };
-                self.cluster_api.insert(node.clone(), (ClusterApiState { replacement, ..state.clone() }, at));
+                let deleted = state.has_no_matching_machine
+                    && self.cluster_api.get(node).is_some_and(|(known, _)| known.is_node_being_removed());
+                let replacement = if deleted { Some(MachineReplacement::Deleted) } else { state.replacement_reason };
+                self.cluster_api
+                    .insert(node.clone(), (ClusterApiState { replacement_reason: replacement, ..state.clone() }, at));
             }
             ProbeData::MachineIdentity(identity) if !identity.matches_node(node) => {
                 self.foreign_machines.insert(node.clone(), (identity.host_name.clone(), at));
@@ -231,13 +239,18 @@ impl ObservationStore {
     }
 
     fn track_pod(&mut self, node: &NodeName, containers: &[PodContainer], at: MonotonicTime) {
-        let apiservers = || containers.iter().filter(|container| container.name == APISERVER);
-        let running = apiservers().find(|container| container.running);
+        let apiservers = || containers.iter().filter(|container| container.name == APISERVER_POD_NAME);
+        let running = apiservers().find(|container| container.is_running);
         let is_set = |uid: &String| !uid.is_empty();
         let uids: BTreeSet<String> = apiservers().map(|container| container.pod_uid.clone()).filter(is_set).collect();
         if !uids.is_empty() {
-            let new_pod = |since| ApiserverPodState { uids: uids.clone(), since, container_id: None, exited_at: None };
-            let pod = self.pods.entry(node.clone()).or_insert_with(|| new_pod(at));
+            let new_pod = |since| ApiserverPodState {
+                uids: uids.clone(),
+                first_seen_at: since,
+                container_id: None,
+                exited_at: None,
+            };
+            let pod = self.apiserver_pods.entry(node.clone()).or_insert_with(|| new_pod(at));
             // A new UID means a new pod, wherever it is in the list.
             if !uids.is_subset(&pod.uids) {
                 *pod = new_pod(at);
@@ -245,7 +258,7 @@ impl ObservationStore {
             pod.uids = uids;
         }
         // Talos does not list the containers of a removed sandbox, so an unlisted container has exited too.
-        let Some(pod) = self.pods.get_mut(node) else { return };
+        let Some(pod) = self.apiserver_pods.get_mut(node) else { return };
         match running {
             Some(running) => pod.container_id = Some(running.id.clone()),
             None if pod.container_id.is_some() => {
@@ -257,15 +270,15 @@ impl ObservationStore {
     }
 
     /// The newest observation of a kind, whatever its age.
-    pub fn latest(&self, target: &ProbeTarget, kind: ProbeKind) -> Option<&Observation> {
+    pub fn latest_observation(&self, target: &ProbeTarget, kind: ProbeKind) -> Option<&Observation> {
         match target {
-            ProbeTarget::Node(_, node) => self.nodes.get(node)?.get(&kind),
+            ProbeTarget::Node(_, node) => self.latest_by_node.get(node)?.get(&kind),
             other_target => self.other_targets.get(other_target)?.get(&kind),
         }
     }
 
     /// Iterates over the latest observations, in order.
     pub fn iter(&self) -> impl Iterator<Item = &Observation> {
-        self.nodes.values().chain(self.other_targets.values()).flat_map(BTreeMap::values)
+        self.latest_by_node.values().chain(self.other_targets.values()).flat_map(BTreeMap::values)
     }
 }

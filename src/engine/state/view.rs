@@ -23,8 +23,8 @@ use crate::reason::{UnknownReason, reason};
 use crate::safety::ledger::{ActionLedger, WindowUsage};
 use crate::safety::limit::DisruptionLimits;
 pub use crate::state::probe_lookup::ProbeLookup;
+use crate::state::sample_windows::EtcdMetricsWindow;
 use crate::state::store::{ApiserverPodState, ObservationStore};
-use crate::state::window::EtcdWindow;
 use crate::time::{ClockReading, HumanDuration, MonotonicTime, UnixMs};
 
 /// A kubelet in back-off logs this at every sync: every 14 s up to 1.34, and every 60 to 90 s from 1.35 on. If it has
@@ -45,19 +45,19 @@ const VM_IDLE_AFTER: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FleetContext {
     /// The number of configured network check addresses.
-    pub network_checks: usize,
+    pub network_check_count: usize,
     /// How many of those addresses failed, according to fresh observations.
-    pub network_checks_failed: usize,
+    pub failed_network_check_count: usize,
     /// A network check address or a target in another cluster responded, according to a fresh observation.
-    pub any_responds: bool,
+    pub has_response_outside_cluster: bool,
     /// The recent delay of defib's own timers.
     pub timer_lag: Duration,
     /// A disruptive run is in progress in another cluster.
-    pub disruption_in_progress: bool,
+    pub is_other_cluster_disrupted: bool,
     /// How often machines may be rebooted.
-    pub disruptive_limit: DisruptionLimits,
+    pub disruption_limits: DisruptionLimits,
     /// How much of the limit on disruptive runs all clusters have used, this one included.
-    pub disruptive_usage: WindowUsage,
+    pub disruption_usage: WindowUsage,
 }
 
 /// One cluster at one time, for rules and checks to read.
@@ -74,19 +74,19 @@ pub struct ClusterView<'a> {
     /// The time of the evaluation.
     pub now: MonotonicTime,
     /// The same time by the wall clock, for everything that expires on a date.
-    pub wall: UnixMs,
+    pub wall_clock_now: UnixMs,
     /// A one-shot check: all probes are sent at once and evaluated after the last response, so nothing is stale.
-    pub one_shot: bool,
+    pub is_one_shot: bool,
     /// Whether observations become stale. `false` only in tests that disable the guard *fresh*.
     pub enforce_freshness: bool,
     /// Received log lines that substitute for one node's kernel log; `None` except within
-    /// [`ClusterView::with_unverified_log`].
-    pub unverified_log: Option<&'a Observation>,
+    /// [`ClusterView::with_unverified_kernel_log`].
+    pub unverified_kernel_log: Option<&'a Observation>,
 }
 
 impl<'a> ClusterView<'a> {
-    pub fn clocks(&self) -> ClockReading {
-        ClockReading { mono: self.now, wall: self.wall }
+    pub fn clock_reading(&self) -> ClockReading {
+        ClockReading { monotonic: self.now, wall: self.wall_clock_now }
     }
 
     /// The control plane nodes. Each counts as a voter unless its own etcd status says that it is a learner.
@@ -99,33 +99,33 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Looks up the latest result of one probe kind for a target.
-    pub fn lookup(&self, target: &ProbeTarget, kind: ProbeKind) -> ProbeLookup<'a> {
-        self.check_freshness(self.store.latest(target, kind), kind)
+    pub fn lookup_probe(&self, target: &ProbeTarget, kind: ProbeKind) -> ProbeLookup<'a> {
+        self.check_freshness(self.store.latest_observation(target, kind), kind)
     }
 
     /// Looks up the latest result of one probe kind for a node.
-    pub fn lookup_node(&self, node: &NodeName, kind: ProbeKind) -> ProbeLookup<'a> {
-        let latest = self.store.nodes.get(node).and_then(|kinds| kinds.get(&kind));
-        self.check_freshness(self.unverified_log_for(node, kind).or(latest), kind)
+    pub fn lookup_node_probe(&self, node: &NodeName, kind: ProbeKind) -> ProbeLookup<'a> {
+        let latest = self.store.latest_by_node.get(node).and_then(|kinds| kinds.get(&kind));
+        self.check_freshness(self.unverified_kernel_log_for(node, kind).or(latest), kind)
     }
 
     /// Returns a node's facts of type `T`.
     ///
     /// # Errors
     /// Fails if no source is configured, nothing was observed, the result is stale, or the probe failed.
-    pub fn get<T: FromProbeData>(&self, node: &NodeName) -> Result<&'a T, UnknownReason> {
-        let lookup = self.lookup_node(node, T::KIND);
-        lookup.facts().and_then(T::from_data).ok_or_else(|| lookup.no_facts_reason(T::KIND))
+    pub fn node_probe_data<T: FromProbeData>(&self, node: &NodeName) -> Result<&'a T, UnknownReason> {
+        let lookup = self.lookup_node_probe(node, T::KIND);
+        lookup.probe_data().and_then(T::from_data).ok_or_else(|| lookup.missing_data_reason(T::KIND))
     }
 
     fn check_freshness(&self, latest: Option<&'a Observation>, kind: ProbeKind) -> ProbeLookup<'a> {
         match latest {
             // Without a credential, a probe may still show whether its port accepts connections.
             None if !self.settings.enabled_probes.contains(&kind) => ProbeLookup::NotConfigured,
-            None => ProbeLookup::Missing,
+            None => ProbeLookup::NoResultYet,
             Some(observation) => {
-                let age = self.now.since(observation.finished_at);
-                if age > kind.max_age() && !self.one_shot && self.enforce_freshness {
+                let age = self.now.duration_since(observation.finished_at);
+                if age > kind.max_age() && !self.is_one_shot && self.enforce_freshness {
                     ProbeLookup::Stale(age)
                 } else {
                     ProbeLookup::Fresh(observation)
@@ -135,38 +135,38 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The value of a threshold, in its own unit.
-    pub fn threshold(&self, threshold: &Threshold) -> f64 {
-        self.settings.thresholds.value(threshold)
+    pub fn threshold_value(&self, threshold: &Threshold) -> f64 {
+        self.settings.threshold_overrides.value(threshold)
     }
 
     /// The value of a threshold as a whole number.
     pub fn threshold_count(&self, threshold: &Threshold) -> u64 {
-        self.settings.thresholds.count(threshold)
+        self.settings.threshold_overrides.value_as_count(threshold)
     }
 
     /// The value of a time threshold.
     pub fn threshold_duration(&self, threshold: &Threshold) -> Duration {
-        self.settings.thresholds.duration(threshold)
+        self.settings.threshold_overrides.value_as_duration(threshold)
     }
 
     /// Whether a linearizable read through this node's member succeeded: there is quorum, and this member is part of
     /// it.
     pub fn is_etcd_serving(&self, node: &NodeName) -> bool {
-        self.lookup_node(node, ProbeKind::EtcdReadLinearizable).facts().is_some()
+        self.lookup_node_probe(node, ProbeKind::EtcdReadLinearizable).probe_data().is_some()
     }
 
     /// Whether this node's API server is known to be ready.
     pub(crate) fn is_apiserver_ready(&self, node: &NodeName) -> bool {
-        self.get::<ApiserverStatus>(node).is_ok_and(|server| server.ready)
+        self.node_probe_data::<ApiserverStatus>(node).is_ok_and(|server| server.is_ready)
     }
 
     /// Describes the members that an alarm names and the nodes that report it: `cp3 (reported by cp1, cp2)`. `None` if
     /// no node reports it. Every member reports the alarms of all members.
-    pub fn alarm(&self, alarm: &str) -> Option<String> {
+    pub fn describe_etcd_alarm(&self, alarm: &str) -> Option<String> {
         let mut members = BTreeSet::new();
         let mut reported_by = Vec::new();
         for node in self.nodes() {
-            let Ok(status) = self.get::<EtcdStatus>(node) else { continue };
+            let Ok(status) = self.node_probe_data::<EtcdStatus>(node) else { continue };
             let names: Vec<String> = status.alarmed_members(alarm).map(|id| self.member_name(id)).collect();
             if !names.is_empty() {
                 reported_by.push(node.as_str());
@@ -183,7 +183,7 @@ impl<'a> ClusterView<'a> {
     /// The node of an etcd member, or the member's ID if its node is unknown.
     fn member_name(&self, id: Option<u64>) -> String {
         let Some(id) = id else { return "an unknown member".to_owned() };
-        let node = self.nodes().iter().find(|node| self.store.membership.member_id(node) == Some(id));
+        let node = self.nodes().iter().find(|node| self.store.etcd_membership.member_id(node) == Some(id));
         node.cloned().unwrap_or_else(|| format!("member {id:x}"))
     }
 
@@ -191,22 +191,23 @@ impl<'a> ClusterView<'a> {
     ///
     /// # Errors
     /// Fails with the reason why the metrics are unknown.
-    pub fn etcd_window(&self, node: &NodeName) -> Result<EtcdWindow<'a>, UnknownReason> {
-        self.get::<EtcdMetrics>(node)?;
-        self.store.windows.etcd(node).ok_or(UnknownReason::SingleSample(ProbeKind::EtcdMetrics))
+    pub fn etcd_metrics_window(&self, node: &NodeName) -> Result<EtcdMetricsWindow<'a>, UnknownReason> {
+        self.node_probe_data::<EtcdMetrics>(node)?;
+        self.store.sample_windows.etcd_metrics_window(node).ok_or(UnknownReason::SingleSample(ProbeKind::EtcdMetrics))
     }
 
     /// Returns the etcd leader if it received nothing from `node`'s member during the sample window. Send failures do
     /// not reveal this: as long as the kernel of a hung member accepts data, etcd 3.6 waits for a response forever
     /// (measured with a stopped member).
     pub fn leader_without_traffic_from(&self, node: &NodeName) -> Option<&'a NodeName> {
-        let member = self.store.membership.member_id(node)?;
+        let member = self.store.etcd_membership.member_id(node)?;
         // A replaced member has another ID, and its messages are counted under that ID.
         let lists_member = |peer: &NodeName| {
-            self.get::<EtcdMembers>(peer).is_ok_and(|list| list.members.iter().any(|listed| listed.id == member))
+            self.node_probe_data::<EtcdMembers>(peer)
+                .is_ok_and(|list| list.members.iter().any(|listed| listed.id == member))
         };
         let received_nothing = |peer: &NodeName| {
-            let received = self.etcd_window(peer).ok()?.received_from(member)?;
+            let received = self.etcd_metrics_window(peer).ok()?.bytes_received_as_leader(member)?;
             Some(received <= 0.0 && lists_member(peer))
         };
         self.nodes()
@@ -216,9 +217,9 @@ impl<'a> ClusterView<'a> {
 
     /// Returns a node's kernel log if it is fresh, and the time since it was requested.
     fn fresh_kernel_log(&self, node: &NodeName) -> Option<(&'a KernelLog, Duration)> {
-        let ProbeLookup::Fresh(observation) = self.lookup_node(node, ProbeKind::KernelLog) else { return None };
+        let ProbeLookup::Fresh(observation) = self.lookup_node_probe(node, ProbeKind::KernelLog) else { return None };
         let ProbeOutcome::Healthy(ProbeData::KernelLog(log)) = &observation.outcome else { return None };
-        Some((log, self.now.since(observation.sent_at)))
+        Some((log, self.now.duration_since(observation.sent_at)))
     }
 
     /// Returns the OOM kills on a node with their ages, oldest first.
@@ -228,53 +229,54 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Returns the stalls in a node's kernel log with their ages.
-    pub fn stalls(&self, node: &NodeName) -> Option<Vec<(&'a KernelStall, Duration)>> {
+    pub fn kernel_stalls(&self, node: &NodeName) -> Option<Vec<(&'a KernelStall, Duration)>> {
         let (log, elapsed) = self.fresh_kernel_log(node)?;
         Some(log.stalls.iter().map(|stall| (stall, stall.age + elapsed)).collect())
     }
 
     /// Returns a disk error from a node's kernel log, and its age. Prefers a permanent error, then the newest. Uses the
     /// last readable log regardless of its age, because a disk does not repair itself.
-    pub fn failing_disk(&self, node: &NodeName) -> Option<(&'a DiskError, Duration)> {
-        let latest = self.store.nodes.get(node).and_then(|kinds| kinds.get(&ProbeKind::KernelLog));
+    pub fn disk_error(&self, node: &NodeName) -> Option<(&'a DiskError, Duration)> {
+        let latest = self.store.latest_by_node.get(node).and_then(|kinds| kinds.get(&ProbeKind::KernelLog));
         let last_readable = match latest {
             Some(Observation { outcome: ProbeOutcome::Healthy(_), .. }) => latest,
-            _ => self.store.kernel_logs.get(node),
+            _ => self.store.last_readable_kernel_logs.get(node),
         };
-        let observation = self.unverified_log_for(node, ProbeKind::KernelLog).or(last_readable)?;
+        let observation = self.unverified_kernel_log_for(node, ProbeKind::KernelLog).or(last_readable)?;
         let ProbeOutcome::Healthy(ProbeData::KernelLog(log)) = &observation.outcome else { return None };
-        let elapsed = self.now.since(observation.sent_at);
+        let elapsed = self.now.duration_since(observation.sent_at);
         let errors = log.disk_errors.iter().map(|error| (error, error.age + elapsed));
-        let relevant = errors.filter(|(error, ago)| error.persistent || *ago < DISK_ERROR_TTL);
-        relevant.min_by_key(|(error, ago)| (!error.persistent, *ago))
+        let relevant = errors.filter(|(error, ago)| error.is_persistent || *ago < DISK_ERROR_TTL);
+        relevant.min_by_key(|(error, ago)| (!error.is_persistent, *ago))
     }
 
     /// Returns why a node's kubelet does not run the API server pod, and how long ago it last logged the reason; `None`
     /// if unknown.
-    pub fn pod_error(&self, node: &NodeName) -> Option<(&'a PodStartFailure, Duration)> {
-        self.store.pod_errors.get(node, self.now)
+    pub fn pod_start_failure(&self, node: &NodeName) -> Option<(&'a PodStartFailure, Duration)> {
+        self.store.pod_start_failures.recent_failure(node, self.now)
     }
 
     /// Returns why a node's API server last exited according to its log, and how long ago; `None` if it is running or
     /// no log shows the reason.
-    pub fn apiserver_exit(&self, node: &NodeName) -> Option<(&'a ContainerExit, Duration)> {
+    pub fn last_apiserver_exit(&self, node: &NodeName) -> Option<(&'a ContainerExit, Duration)> {
         if self.is_apiserver_running(node) == Some(true) {
             return None;
         }
-        let pod_since = self.apiserver_pod(node).map(|pod| pod.since);
+        let pod_since = self.apiserver_pod(node).map(|pod| pod.first_seen_at);
         self.store.apiserver_exits.last_exit(node, pod_since, self.now)
     }
 
     /// Returns the current time on a node's clock. A node that reports no clock is assumed to be accurate.
-    pub fn node_clock(&self, node: &NodeName) -> Option<UnixMs> {
-        let offset_ms = self.get::<MachineMetrics>(node).ok()?.clock_offset_ms.unwrap_or(0);
-        Some(UnixMs(self.wall.0.saturating_add(offset_ms)))
+    pub fn time_on_node_clock(&self, node: &NodeName) -> Option<UnixMs> {
+        let offset_ms = self.node_probe_data::<MachineMetrics>(node).ok()?.clock_offset_ms.unwrap_or(0);
+        Some(UnixMs(self.wall_clock_now.0.saturating_add(offset_ms)))
     }
 
     /// How long a node's machine has been up, by its own boot time and clock.
     pub fn uptime(&self, node: &NodeName) -> Option<Duration> {
-        let booted_ms = i64::try_from(self.get::<MachineMetrics>(node).ok()?.boot_time_s).ok()?.checked_mul(1_000)?;
-        Some(self.node_clock(node)?.since(UnixMs(booted_ms)))
+        let booted_ms =
+            i64::try_from(self.node_probe_data::<MachineMetrics>(node).ok()?.boot_time_s).ok()?.checked_mul(1_000)?;
+        Some(self.time_on_node_clock(node)?.duration_since(UnixMs(booted_ms)))
     }
 
     /// The filesystems on a node's own disks; at least one.
@@ -282,8 +284,8 @@ impl<'a> ClusterView<'a> {
     /// # Errors
     /// Fails with the reason why the filesystems are unknown.
     pub fn filesystems(&self, node: &NodeName) -> Result<&'a [FilesystemUsage], UnknownReason> {
-        match self.get::<MachineMetrics>(node).ok() {
-            None => Err(self.unknown_reason(node, ProbeKind::MachineMetrics)),
+        match self.node_probe_data::<MachineMetrics>(node).ok() {
+            None => Err(self.missing_data_reason(node, ProbeKind::MachineMetrics)),
             Some(machine) if machine.filesystems.is_empty() => {
                 Err(UnknownReason::MissingData(ProbeKind::MachineMetrics, reason!("Talos reports no filesystems")))
             }
@@ -295,27 +297,27 @@ impl<'a> ClusterView<'a> {
     ///
     /// # Errors
     /// Fails with the reason why the stage is unknown.
-    pub fn stage(&self, node: &NodeName) -> Result<&'a BootStage, UnknownReason> {
-        match self.lookup_node(node, ProbeKind::BootStage).facts() {
+    pub fn boot_stage(&self, node: &NodeName) -> Result<&'a BootStage, UnknownReason> {
+        match self.lookup_node_probe(node, ProbeKind::BootStage).probe_data() {
             Some(ProbeData::BootStage(stage)) => Ok(stage),
-            _ => Err(self.unknown_reason(node, ProbeKind::BootStage)),
+            _ => Err(self.missing_data_reason(node, ProbeKind::BootStage)),
         }
     }
 
     /// The last known stage of a node's machine, whatever its age.
-    pub fn last_stage(&self, node: &NodeName) -> Option<&'a BootStage> {
-        self.store.stages.get(node)
+    pub fn last_known_boot_stage(&self, node: &NodeName) -> Option<&'a BootStage> {
+        self.store.last_boot_stages.get(node)
     }
 
     /// Describes why the hypervisor considers a node's VM unhealthy; `None` if the VM is healthy or its state is
     /// unknown.
     pub fn vm_health_problem(&self, node: &NodeName) -> Option<String> {
-        let vm = self.get::<VirtualMachine>(node).ok()?;
+        let vm = self.node_probe_data::<VirtualMachine>(node).ok()?;
         if let Some(problem) = vm.describe_problem() {
             return Some(problem);
         }
-        let idle_for = self.now.since(self.store.windows.vm_last_active(node)?);
-        let no_cpu_usage = vm.state == VmState::Running && vm.cpu_usage().is_none();
+        let idle_for = self.now.duration_since(self.store.sample_windows.vm_last_used_cpu_at(node)?);
+        let no_cpu_usage = vm.state == VmState::Running && vm.nonzero_cpu_percent().is_none();
         if !no_cpu_usage || idle_for < VM_IDLE_AFTER {
             return None;
         }
@@ -323,7 +325,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Returns a node's unexpired Cluster API state and its age.
-    pub fn cluster_api(&self, node: &NodeName) -> Option<(&'a ClusterApiState, Duration)> {
+    pub fn cluster_api_state(&self, node: &NodeName) -> Option<(&'a ClusterApiState, Duration)> {
         self.store.cluster_api_state(node, self.now)
     }
 
@@ -331,14 +333,14 @@ impl<'a> ClusterView<'a> {
     ///
     /// # Errors
     /// Fails with the reason why the value is unknown.
-    pub fn steal_percent(&self, node: &NodeName) -> Result<f64, UnknownReason> {
-        self.get::<MachineMetrics>(node)?;
-        self.store.windows.steal_percent(node).ok_or(UnknownReason::SingleSample(ProbeKind::MachineMetrics))
+    pub fn cpu_steal_percent(&self, node: &NodeName) -> Result<f64, UnknownReason> {
+        self.node_probe_data::<MachineMetrics>(node)?;
+        self.store.sample_windows.cpu_steal_percent(node).ok_or(UnknownReason::SingleSample(ProbeKind::MachineMetrics))
     }
 
     /// Returns why this probe of a node yielded no facts: the result is unknown, or the probe failed.
-    pub fn unknown_reason(&self, node: &NodeName, kind: ProbeKind) -> UnknownReason {
-        self.lookup_node(node, kind).no_facts_reason(kind)
+    pub fn missing_data_reason(&self, node: &NodeName, kind: ProbeKind) -> UnknownReason {
+        self.lookup_node_probe(node, kind).missing_data_reason(kind)
     }
 
     /// defib's own certificates for this cluster.
@@ -346,10 +348,10 @@ impl<'a> ClusterView<'a> {
     /// # Errors
     /// Fails with the reason why the credentials are unknown.
     pub fn credentials(&self) -> Result<&'a [CredentialInfo], UnknownReason> {
-        let lookup = self.lookup(&ProbeTarget::Local(self.cluster.clone()), ProbeKind::Credentials);
-        match lookup.facts() {
+        let lookup = self.lookup_probe(&ProbeTarget::LocalCredentials(self.cluster.clone()), ProbeKind::Credentials);
+        match lookup.probe_data() {
             Some(ProbeData::Credentials(credentials)) => Ok(credentials),
-            _ => Err(lookup.no_facts_reason(ProbeKind::Credentials)),
+            _ => Err(lookup.missing_data_reason(ProbeKind::Credentials)),
         }
     }
 
@@ -357,7 +359,10 @@ impl<'a> ClusterView<'a> {
     /// it, so defib only observes the cluster. `None` before the credentials are first probed.
     pub fn unreadable_credential(&self) -> Option<UnreadableCredential> {
         let as_unreadable = |credential: &CredentialInfo| {
-            Some(UnreadableCredential { purpose: credential.purpose.clone(), reason: credential.problem.clone()? })
+            Some(UnreadableCredential {
+                purpose: credential.purpose.clone(),
+                reason: credential.unusable_reason.clone()?,
+            })
         };
         self.credentials().ok()?.iter().find_map(as_unreadable)
     }
@@ -367,10 +372,10 @@ impl<'a> ClusterView<'a> {
     /// # Errors
     /// Fails with the reason why the workers are unknown.
     pub fn workers(&self) -> Result<&'a WorkerPool, UnknownReason> {
-        let lookup = self.lookup(&ProbeTarget::Local(self.cluster.clone()), ProbeKind::Workers);
-        match lookup.facts() {
+        let lookup = self.lookup_probe(&ProbeTarget::LocalCredentials(self.cluster.clone()), ProbeKind::Workers);
+        match lookup.probe_data() {
             Some(ProbeData::Workers(workers)) => Ok(workers),
-            _ => Err(lookup.no_facts_reason(ProbeKind::Workers)),
+            _ => Err(lookup.missing_data_reason(ProbeKind::Workers)),
         }
     }
 
@@ -378,11 +383,11 @@ impl<'a> ClusterView<'a> {
     ///
     /// # Errors
     /// Fails with the reason why the snapshots are unknown.
-    pub fn snapshots(&self) -> Result<&'a SnapshotStatus, UnknownReason> {
-        let lookup = self.lookup(&ProbeTarget::Local(self.cluster.clone()), ProbeKind::Snapshots);
-        match lookup.facts() {
+    pub fn etcd_snapshot_status(&self) -> Result<&'a SnapshotStatus, UnknownReason> {
+        let lookup = self.lookup_probe(&ProbeTarget::LocalCredentials(self.cluster.clone()), ProbeKind::Snapshots);
+        match lookup.probe_data() {
             Some(ProbeData::Snapshots(snapshots)) => Ok(snapshots),
-            _ => Err(lookup.no_facts_reason(ProbeKind::Snapshots)),
+            _ => Err(lookup.missing_data_reason(ProbeKind::Snapshots)),
         }
     }
 
@@ -391,55 +396,58 @@ impl<'a> ClusterView<'a> {
     /// # Errors
     /// Fails with the reason why the value is unknown.
     pub fn time_since_last_log(&self, node: &NodeName) -> Result<(Duration, bool), UnknownReason> {
-        let lookup = self.lookup(&ProbeTarget::Local(self.cluster.clone()), ProbeKind::Logs);
+        let lookup = self.lookup_probe(&ProbeTarget::LocalCredentials(self.cluster.clone()), ProbeKind::Logs);
         match lookup {
             ProbeLookup::Fresh(Observation {
                 outcome: ProbeOutcome::Healthy(ProbeData::Logs(logs)), sent_at, ..
             }) => {
                 let last = logs.last_line_age.get(node);
-                Ok((*last.unwrap_or(&logs.listening_for) + self.now.since(*sent_at), last.is_some()))
+                Ok((*last.unwrap_or(&logs.listening_duration) + self.now.duration_since(*sent_at), last.is_some()))
             }
-            _ => Err(lookup.no_facts_reason(ProbeKind::Logs)),
+            _ => Err(lookup.missing_data_reason(ProbeKind::Logs)),
         }
     }
 
     /// Whether the API server's container is running on a node; `None` if unknown.
     pub fn is_apiserver_running(&self, node: &NodeName) -> Option<bool> {
-        self.get::<Vec<PodContainer>>(node).ok().map(|containers| is_apiserver_running(containers))
+        self.node_probe_data::<Vec<PodContainer>>(node).ok().map(|containers| is_apiserver_running(containers))
     }
 
     pub fn apiserver_pod(&self, node: &NodeName) -> Option<&'a ApiserverPodState> {
-        self.store.pods.get(node)
+        self.store.apiserver_pods.get(node)
     }
 
     /// Returns the kubelet's remaining back-off before it restarts the API server; `None` if there is no evidence of
     /// one. The evidence is the kubelet's log and the latest observed exit, because a back-off never begins before an
     /// exit.
-    pub fn back_off(&self, node: &NodeName) -> Option<KubeletBackOff> {
-        let lookup = self.lookup_node(node, ProbeKind::KubeletLog);
+    pub fn apiserver_back_off(&self, node: &NodeName) -> Option<KubeletBackOff> {
+        let lookup = self.lookup_node_probe(node, ProbeKind::KubeletLog);
         let ProbeLookup::Fresh(observation) = lookup else { return None };
-        let Some(ProbeData::KubeletLog(KubeletLog { back_off: Some(back_off), .. })) = lookup.facts() else {
+        let Some(ProbeData::KubeletLog(KubeletLog { back_off: Some(back_off), .. })) = lookup.probe_data() else {
             return None;
         };
-        let since_probe = self.now.since(observation.sent_at);
-        if back_off.last_logged_ago + since_probe > BACK_OFF_LOG_MAX_AGE {
+        let since_probe = self.now.duration_since(observation.sent_at);
+        if back_off.last_log_line_age + since_probe > BACK_OFF_LOG_MAX_AGE {
             return None;
         }
         // Uses ages rather than timestamps, because the log may predate the monotonic clock's epoch.
-        let mut age = back_off.first_logged_ago + since_probe;
+        let mut age = back_off.first_log_line_age + since_probe;
         if let Some(exited_at) = self.apiserver_pod(node).and_then(|pod| pod.exited_at) {
-            let exited_ago = self.now.since(exited_at);
+            let exited_ago = self.now.duration_since(exited_at);
             // The line was logged before the latest exit, so it belongs to an earlier back-off.
-            if back_off.last_logged_ago + since_probe > exited_ago + EXIT_DETECTION_LAG {
+            if back_off.last_log_line_age + since_probe > exited_ago + EXIT_DETECTION_LAG {
                 return None;
             }
             age = age.min(exited_ago);
         }
-        Some(KubeletBackOff { length: back_off.length, remaining: back_off.length.saturating_sub(age) })
+        Some(KubeletBackOff {
+            total_duration: back_off.wait_duration,
+            remaining: back_off.wait_duration.saturating_sub(age),
+        })
     }
 
     /// ⌊voters / 2⌋ + 1. Dead voters count, too.
-    pub fn quorum(&self) -> usize {
+    pub fn quorum_size(&self) -> usize {
         self.voter_count() / 2 + 1
     }
 
@@ -450,23 +458,27 @@ impl<'a> ClusterView<'a> {
         if listed > 0 {
             return listed;
         }
-        self.nodes().iter().filter(|node| !self.get::<EtcdStatus>(node).is_ok_and(|status| status.learner)).count()
+        self.nodes()
+            .iter()
+            .filter(|node| !self.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner))
+            .count()
     }
 
     /// The voters in the first available member list; empty if there is no list. A member's own status is newer than
     /// any list, so it decides who is a learner.
     fn listed_voters(&self) -> impl Iterator<Item = &'a EtcdMember> {
-        let statuses = self.nodes().iter().filter_map(|node| self.get::<EtcdStatus>(node).ok());
-        let learners: BTreeSet<u64> = statuses.filter(|status| status.learner).map(|status| status.member_id).collect();
-        let list = self.nodes().iter().find_map(|node| self.get::<EtcdMembers>(node).ok());
+        let statuses = self.nodes().iter().filter_map(|node| self.node_probe_data::<EtcdStatus>(node).ok());
+        let learners: BTreeSet<u64> =
+            statuses.filter(|status| status.is_learner).map(|status| status.member_id).collect();
+        let list = self.nodes().iter().find_map(|node| self.node_probe_data::<EtcdMembers>(node).ok());
         let members = list.into_iter().flat_map(|list| &list.members);
-        members.filter(move |member| !member.learner && !learners.contains(&member.id))
+        members.filter(move |member| !member.is_learner && !learners.contains(&member.id))
     }
 
     /// The listed voters that belong to no configured node. A member that was added and never started has no name.
     /// Empty unless the member ID of every configured node is known.
     pub(crate) fn unconfigured_voters(&self) -> Vec<&'a EtcdMember> {
-        let configured_ids = self.nodes().iter().map(|node| self.store.membership.member_id(node));
+        let configured_ids = self.nodes().iter().map(|node| self.store.etcd_membership.member_id(node));
         let Some(configured_ids) = configured_ids.collect::<Option<BTreeSet<u64>>>() else { return Vec::new() };
         self.listed_voters().filter(|member| !configured_ids.contains(&member.id)).collect()
     }
@@ -485,7 +497,7 @@ impl<'a> ClusterView<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KubeletBackOff {
     /// The total back-off.
-    pub length: Duration,
+    pub total_duration: Duration,
     /// Zero once the back-off is over.
     pub remaining: Duration,
 }

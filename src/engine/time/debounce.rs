@@ -77,7 +77,7 @@ impl Debouncer {
         }
         let since = *self.differs_since.get_or_insert(now);
         let wait = if open { timing.close_after } else { timing.open_after };
-        if now.since(since) < wait {
+        if now.duration_since(since) < wait {
             return None;
         }
         self.differs_since = None;
@@ -95,7 +95,7 @@ impl Debouncer {
     /// Shifts running timers by the unknown time, if that was longer than the engine's poll interval.
     fn skip_unknown_time(&mut self, now: MonotonicTime) {
         const MAX_POLL_GAP: Duration = Duration::from_secs(2);
-        let gap = self.known_at.map_or(Duration::ZERO, |known| now.since(known));
+        let gap = self.known_at.map_or(Duration::ZERO, |known| now.duration_since(known));
         if gap > MAX_POLL_GAP {
             self.differs_since = self.differs_since.map(|since| since + gap);
             self.confirmed_since = self.confirmed_since.map(|since| since + gap);
@@ -108,7 +108,7 @@ impl Debouncer {
     }
 
     /// Since when it is open, without unknown time. A playbook's `for` counts from here.
-    pub fn confirmed_since(&self) -> Option<MonotonicTime> {
+    pub fn confirmed_open_since(&self) -> Option<MonotonicTime> {
         self.confirmed_since
     }
 
@@ -123,7 +123,7 @@ impl Debouncer {
     }
 
     /// Returns when the current delay ends if the verdict stays the same.
-    pub fn wake_at(&self, timing: DebounceTiming) -> Option<MonotonicTime> {
+    pub fn next_transition_at(&self, timing: DebounceTiming) -> Option<MonotonicTime> {
         let wait = if self.open_since.is_some() { timing.close_after } else { timing.open_after };
         self.differs_since.map(|since| since + wait)
     }

@@ -44,7 +44,7 @@ impl FlapTracker {
             self.starts.pop_back();
         }
         self.is_pending = is_pending;
-        while self.starts.front().is_some_and(|first| now.since(*first) > FLAP_WINDOW) {
+        while self.starts.front().is_some_and(|first| now.duration_since(*first) > FLAP_WINDOW) {
             self.starts.pop_front();
         }
         if self.starts.len() < FLAP_THRESHOLD {
@@ -61,12 +61,12 @@ impl FlapTracker {
     }
 
     /// Returns since when the condition has been flapping, if it is.
-    pub(crate) fn open_since(&self) -> Option<MonotonicTime> {
+    pub(crate) fn flapping_since(&self) -> Option<MonotonicTime> {
         self.open_since
     }
 
     /// Describes the flap count, or returns `None` below the threshold.
-    pub(crate) fn describe(&self) -> Option<String> {
+    pub(crate) fn describe_if_flapping(&self) -> Option<String> {
         self.open_since.map(|_| format!("{} times in {}", self.starts.len(), HumanDuration(FLAP_WINDOW)))
     }
 }
@@ -93,8 +93,8 @@ impl RecurrenceTracker {
     }
 
     /// Describes the recurrence count, or returns `None` below the threshold.
-    pub(crate) fn describe(&self, now: MonotonicTime) -> Option<String> {
-        let count = self.0.iter().filter(|at| now.since(**at) <= RECURRENCE_WINDOW).count();
+    pub(crate) fn describe_if_recurring(&self, now: MonotonicTime) -> Option<String> {
+        let count = self.0.iter().filter(|at| now.duration_since(**at) <= RECURRENCE_WINDOW).count();
         if count < RECURRENCE_THRESHOLD {
             return None;
         }
@@ -115,7 +115,7 @@ mod tests {
         let mut update = |at_s: u64, signal| {
             debouncer.update(signal, timing, MonotonicTime(at_s * 1_000));
             flaps.update(&debouncer, MonotonicTime(at_s * 1_000));
-            (debouncer.confirmed_since().is_some(), flaps.describe())
+            (debouncer.confirmed_open_since().is_some(), flaps.describe_if_flapping())
         };
         // This flap lasts, so it is not a short one.
         assert_eq!([0, 2, 4].map(|at_s| update(at_s, DebounceSignal::Raised).0), [false, false, true]);

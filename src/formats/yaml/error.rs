@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use defib_system::file;
+use defib_system::input_file;
 
 use super::tree::SourcePosition;
 
@@ -27,16 +27,16 @@ pub struct YamlError {
 
 impl YamlError {
     /// Creates a file-level error.
-    pub fn for_file(file: &Path, message: String) -> YamlError {
+    pub fn without_position(file: &Path, message: String) -> YamlError {
         YamlError { file: file.to_owned(), line: 0, column: 0, message, snippet: String::new() }
     }
 
     /// Creates an error at a position; `source` is the file's text. A likely cause in that line is appended to the
     /// message.
-    pub fn at(file: &Path, source: &str, position: SourcePosition, message: String) -> YamlError {
+    pub fn at_position(file: &Path, source: &str, position: SourcePosition, message: String) -> YamlError {
         let line = source.lines().nth(position.line.saturating_sub(1)).unwrap_or_default();
-        let message = match find_invisible(line) {
-            _ if file::is_sops_encrypted(line) => format!("{message}; {}", file::DECRYPT_HINT),
+        let message = match find_invisible_char(line) {
+            _ if input_file::is_sops_encrypted(line) => format!("{message}; {}", input_file::SOPS_DECRYPT_HINT),
             Some((column, '\u{a0}')) => {
                 format!("{message} (column {column} contains a non-breaking space; replace it with a regular space)")
             }
@@ -60,14 +60,14 @@ impl YamlError {
 
 /// Returns the first invisible character of a line with its column. Ignores comments and quoted text, where it is
 /// harmless.
-pub(super) fn find_invisible(line: &str) -> Option<(usize, char)> {
+pub(super) fn find_invisible_char(line: &str) -> Option<(usize, char)> {
     let mut quote = None;
     let mut previous = ' ';
     for (index, character) in line.chars().enumerate() {
         match (quote, character) {
             (None, '#') if previous == ' ' || previous == '\t' => return None,
             (None, '"' | '\'') => quote = Some(character),
-            (None, _) if file::is_invisible(character) => return Some((index + 1, character)),
+            (None, _) if input_file::is_invisible_character(character) => return Some((index + 1, character)),
             (Some(open), _) if open == character => quote = None,
             _ => {}
         }
@@ -122,8 +122,12 @@ mod tests {
     #[test]
     fn displays_source_line_with_caret() {
         let source = "mode: act\nnodes:\n  - { name: cp1, address: 192.0.2.100 }\n";
-        let error =
-            YamlError::at(Path::new("defib.yaml"), source, SourcePosition { line: 3, column: 25 }, "bad".to_owned());
+        let error = YamlError::at_position(
+            Path::new("defib.yaml"),
+            source,
+            SourcePosition { line: 3, column: 25 },
+            "bad".to_owned(),
+        );
         assert_eq!(
             error.to_string(),
             "defib.yaml:3:25: bad\n  3 |   - { name: cp1, address: 192.0.2.100 }\n    |                         ^"
@@ -133,7 +137,12 @@ mod tests {
     #[test]
     fn truncates_and_sanitizes_long_line() {
         let source = format!("{}\u{1b}[31mkey: x{}", "ä".repeat(5_000), "y".repeat(5_000));
-        let error = YamlError::at(Path::new("f"), &source, SourcePosition { line: 1, column: 5_006 }, "bad".to_owned());
+        let error = YamlError::at_position(
+            Path::new("f"),
+            &source,
+            SourcePosition { line: 1, column: 5_006 },
+            "bad".to_owned(),
+        );
         assert!(error.snippet.chars().count() < 250 && !error.snippet.contains('\u{1b}'));
         let lines: Vec<_> = error.snippet.lines().collect();
         assert_eq!(lines[0].chars().nth(lines[1].chars().count() - 1), Some('k'));

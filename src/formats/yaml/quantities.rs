@@ -16,14 +16,14 @@ const MAX_COUNT: u32 = 1_000;
 pub const DURATION_PATTERN: &str = "^ *([0-9]+ *(nsec|ns|usec|us|msec|ms|seconds|second|secs|sec|s|minutes|minute|mins|min|m|hours|\
                         hour|hrs|hr|h|days|day|d|weeks|week|wks|wk|w|months|month|M|years|year|yrs|yr|y) *)+$";
 /// `2 per 1h`, for a schema.
-pub const LIMIT_PATTERN: &str = "^ *[0-9]+ +per +.+$";
-/// A name, for a schema: see [`YamlReader::name`].
+pub const RATE_LIMIT_PATTERN: &str = "^ *[0-9]+ +per +.+$";
+/// A name, for a schema: see [`YamlReader::read_name`].
 pub const NAME_PATTERN: &str = "^[a-z0-9.-]{1,63}$";
 
 impl YamlReader<'_> {
     /// Parses a duration such as `20s`.
-    pub fn duration(&self, node: &YamlNode, label: &str) -> Option<Duration> {
-        self.parse_duration(node.position, self.text(node, label)?, label)
+    pub fn read_duration(&self, node: &YamlNode, label: &str) -> Option<Duration> {
+        self.parse_duration(node.position, self.read_text(node, label)?, label)
     }
 
     /// Parses a duration of at least a millisecond, which is the engine's smallest unit.
@@ -40,20 +40,20 @@ impl YamlReader<'_> {
     }
 
     /// Parses a count per duration, such as `2 per 1h`.
-    pub fn limit(&self, node: &YamlNode, label: &str) -> Option<RateLimit> {
-        let text = self.text(node, label)?;
+    pub fn read_rate_limit(&self, node: &YamlNode, label: &str) -> Option<RateLimit> {
+        let text = self.read_text(node, label)?;
         let parts = text.split_once(" per ").and_then(|(count, window)| Some((count.trim().parse().ok()?, window)));
         let Some((count, window)) = parts else {
             self.invalid_value(node.position, text, label, "a rate limit such as 2 per 1h");
             return None;
         };
         if !(1..=MAX_COUNT).contains(&count) {
-            self.error(
+            self.report_error(
                 node.position,
                 format!("invalid count {count} for {}; expected 1 to {MAX_COUNT}", quote_label(label)),
             );
             return None;
         }
-        Some(RateLimit { count, window: self.parse_duration(node.position, window, label)? })
+        Some(RateLimit { max_runs: count, window: self.parse_duration(node.position, window, label)? })
     }
 }

@@ -62,15 +62,15 @@ impl<'a> YamlReader<'a> {
     }
 
     /// The file's text.
-    pub fn source(&self) -> &'a str {
+    pub fn source_text(&self) -> &'a str {
         self.source
     }
 
     /// Adds an error at a position.
-    pub fn error(&self, position: SourcePosition, message: String) {
+    pub fn report_error(&self, position: SourcePosition, message: String) {
         // Build the snippet only for errors that are kept, because it must search the text.
         if self.errors.borrow().len() < MAX_ERRORS {
-            self.errors.borrow_mut().push(YamlError::at(self.file, self.source, position, message));
+            self.errors.borrow_mut().push(YamlError::at_position(self.file, self.source, position, message));
         } else {
             self.omitted.set(self.omitted.get() + 1);
         }
@@ -79,19 +79,19 @@ impl<'a> YamlReader<'a> {
     /// Reports that `text` is not a valid value for `label`. `expected` describes the valid values: `an address`.
     pub(super) fn invalid_value(&self, position: SourcePosition, text: &str, label: &str, expected: &str) {
         let value = quote_value(text);
-        self.error(position, format!("invalid value {value} for {}; expected {expected}", quote_label(label)));
+        self.report_error(position, format!("invalid value {value} for {}; expected {expected}", quote_label(label)));
     }
 
     /// Adds a file-level error.
-    pub fn file_error(&self, message: String) {
-        self.errors.borrow_mut().push(YamlError::for_file(self.file, message));
+    pub fn report_file_error(&self, message: String) {
+        self.errors.borrow_mut().push(YamlError::without_position(self.file, message));
     }
 
     /// Returns `value`, or all errors in file order.
     ///
     /// # Errors
     /// Every error that was kept. A parser that returns no value has reported at least one.
-    pub fn finish<T>(self, value: Option<T>) -> Result<T, YamlErrors> {
+    pub fn into_result<T>(self, value: Option<T>) -> Result<T, YamlErrors> {
         let mut errors = self.errors.into_inner();
         match value {
             Some(value) if errors.is_empty() => Ok(value),
@@ -99,10 +99,10 @@ impl<'a> YamlReader<'a> {
                 errors.sort_by_key(|error| (error.line, error.column));
                 if self.omitted.get() > 0 {
                     let text = format!("too many errors; {} more not shown", self.omitted.get());
-                    errors.push(YamlError::for_file(self.file, text));
+                    errors.push(YamlError::without_position(self.file, text));
                 }
                 if errors.is_empty() {
-                    errors.push(YamlError::for_file(self.file, "cannot parse the file".to_owned()));
+                    errors.push(YamlError::without_position(self.file, "cannot parse the file".to_owned()));
                 }
                 Err(YamlErrors(errors))
             }
@@ -110,9 +110,9 @@ impl<'a> YamlReader<'a> {
     }
 
     /// Reads a map with only these keys. `label` names the map in messages: `a node`.
-    pub fn map<'n>(&self, node: &'n YamlNode, label: &'static str, keys: &[&'static str]) -> Option<YamlMap<'n>> {
+    pub fn read_map<'n>(&self, node: &'n YamlNode, label: &'static str, keys: &[&'static str]) -> Option<YamlMap<'n>> {
         let YamlValue::Map(entries) = &node.value else {
-            self.error(
+            self.report_error(
                 node.position,
                 format!("expected a map for {}; valid keys are {}", quote_label(label), keys.join(", ")),
             );
@@ -126,7 +126,7 @@ impl<'a> YamlReader<'a> {
             } else {
                 format!("unknown key {unknown} in {}", quote_label(label))
             };
-            self.error(entry.position, message);
+            self.report_error(entry.position, message);
         }
         #[cfg(feature = "seen-keys")]
         {
@@ -139,37 +139,37 @@ impl<'a> YamlReader<'a> {
     }
 
     /// Reads a map with any keys. Unknown keys are not reported.
-    pub fn entries<'n>(&self, node: &'n YamlNode, label: &str) -> Option<&'n [YamlEntry]> {
+    pub fn read_map_entries<'n>(&self, node: &'n YamlNode, label: &str) -> Option<&'n [YamlEntry]> {
         let YamlValue::Map(entries) = &node.value else {
-            self.error(node.position, format!("expected a map for {}", quote_label(label)));
+            self.report_error(node.position, format!("expected a map for {}", quote_label(label)));
             return None;
         };
         Some(entries)
     }
 
     /// Returns the value of a required key, or reports it as missing.
-    pub fn required<'n>(&self, map: &YamlMap<'n>, key: &str) -> Option<&'n YamlNode> {
+    pub fn required_value<'n>(&self, map: &YamlMap<'n>, key: &str) -> Option<&'n YamlNode> {
         let node = map.get(key);
         if node.is_none() && !self.misspelled.borrow().contains(&(map.position, key)) {
             let position =
                 map.entries.iter().find(|entry| entry.key == key).map_or(map.position, |entry| entry.position);
-            self.error(position, format!("missing required key `{key}`"));
+            self.report_error(position, format!("missing required key `{key}`"));
         }
         node
     }
 
     /// Reads a list.
-    pub fn list<'n>(&self, node: &'n YamlNode, label: &str) -> Option<&'n [YamlNode]> {
+    pub fn read_list<'n>(&self, node: &'n YamlNode, label: &str) -> Option<&'n [YamlNode]> {
         let YamlValue::List(items) = &node.value else {
-            self.error(node.position, format!("expected a list for {}", quote_label(label)));
+            self.report_error(node.position, format!("expected a list for {}", quote_label(label)));
             return None;
         };
         Some(items)
     }
 
     /// Reads a list with at most `max` items. A longer one is an error, and is not read.
-    pub fn list_up_to<'n>(&self, node: &'n YamlNode, label: &str, max: usize) -> Option<&'n [YamlNode]> {
-        let items = self.list(node, label)?;
+    pub fn read_bounded_list<'n>(&self, node: &'n YamlNode, label: &str, max: usize) -> Option<&'n [YamlNode]> {
+        let items = self.read_list(node, label)?;
         if !self.check_max_len(node, label, items.len(), max) {
             return None;
         }
@@ -179,15 +179,18 @@ impl<'a> YamlReader<'a> {
     /// Returns whether `entries` is at most `max`, and reports an error otherwise.
     pub fn check_max_len(&self, node: &YamlNode, label: &str, entries: usize, max: usize) -> bool {
         if entries > max {
-            self.error(node.position, format!("too many entries in {} ({entries}, maximum {max})", quote_label(label)));
+            self.report_error(
+                node.position,
+                format!("too many entries in {} ({entries}, maximum {max})", quote_label(label)),
+            );
         }
         entries <= max
     }
 
     /// Reads an integer from 1 to `max`.
-    pub fn count(&self, node: &YamlNode, label: &str, max: usize) -> Option<usize> {
+    pub fn read_positive_integer(&self, node: &YamlNode, label: &str, max: usize) -> Option<usize> {
         let expected = format!("a number from 1 to {max}");
-        let number: usize = self.parse(node, label, &expected)?;
+        let number: usize = self.parse_scalar(node, label, &expected)?;
         if !(1..=max).contains(&number) {
             self.invalid_value(node.position, &number.to_string(), label, &expected);
             return None;
@@ -196,19 +199,19 @@ impl<'a> YamlReader<'a> {
     }
 
     /// Reads non-empty text.
-    pub fn text<'n>(&self, node: &'n YamlNode, label: &str) -> Option<&'n str> {
+    pub fn read_text<'n>(&self, node: &'n YamlNode, label: &str) -> Option<&'n str> {
         match &node.value {
             YamlValue::Scalar(text) if !text.trim().is_empty() => Some(text),
             _ => {
-                self.error(node.position, format!("expected a non-empty string for {}", quote_label(label)));
+                self.report_error(node.position, format!("expected a non-empty string for {}", quote_label(label)));
                 None
             }
         }
     }
 
     /// Parses text with `FromStr`. `expected` describes the expected format in messages: `an address`.
-    pub fn parse<T: FromStr>(&self, node: &YamlNode, label: &str, expected: &str) -> Option<T> {
-        let text = self.text(node, label)?;
+    pub fn parse_scalar<T: FromStr>(&self, node: &YamlNode, label: &str, expected: &str) -> Option<T> {
+        let text = self.read_text(node, label)?;
         let parsed = text.parse().ok();
         if parsed.is_none() {
             self.invalid_value(node.position, text, label, expected);
@@ -217,7 +220,7 @@ impl<'a> YamlReader<'a> {
     }
 
     /// Looks up a keyword with `find`. The error for an unknown keyword suggests one of `keywords`.
-    pub fn keyword<'w, T>(
+    pub fn look_up_keyword<'w, T>(
         &self,
         position: SourcePosition,
         text: &str,
@@ -228,14 +231,14 @@ impl<'a> YamlReader<'a> {
         let found = find(text);
         if found.is_none() {
             let hint = unknown_value_message(text, &keywords.collect::<Vec<_>>());
-            self.error(position, format!("unknown {label} {}; {hint}", quote_value(text)));
+            self.report_error(position, format!("unknown {label} {}; {hint}", quote_value(text)));
         }
         found
     }
 
     /// Reads a name: 1 to 63 of `a-z`, `0-9`, `.` and `-`.
-    pub fn name(&self, node: &YamlNode, label: &str) -> Option<String> {
-        let text = self.text(node, label)?;
+    pub fn read_name(&self, node: &YamlNode, label: &str) -> Option<String> {
+        let text = self.read_text(node, label)?;
         let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '.' | '-');
         if text.len() > 63 || !text.chars().all(is_allowed) {
             self.invalid_value(node.position, text, label, "1 to 63 characters from a-z, 0-9, '.' and '-'");
@@ -249,7 +252,9 @@ impl<'a> YamlReader<'a> {
         let mut seen = std::collections::BTreeMap::new();
         for (item, position) in items {
             match seen.get(&item) {
-                Some(line) => self.error(position, format!("duplicate {label} {item} (first used on line {line})")),
+                Some(line) => {
+                    self.report_error(position, format!("duplicate {label} {item} (first used on line {line})"))
+                }
                 None => {
                     seen.insert(item, position.line);
                 }

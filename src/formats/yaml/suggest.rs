@@ -19,14 +19,14 @@ pub(super) fn closest_match<'w>(input: &str, candidates: impl IntoIterator<Item 
 }
 
 /// Like [`did_you_mean`], but if no word is similar, returns `list_prefix` followed by all words.
-pub fn suggest_or_list(input: &str, candidates: &[&str], list_prefix: &str) -> String {
+pub fn suggest_or_list_candidates(input: &str, candidates: &[&str], list_prefix: &str) -> String {
     did_you_mean(input, candidates.iter().copied())
         .unwrap_or_else(|| format!("{list_prefix} {}", candidates.join(", ")))
 }
 
 /// The hint that follows an error about a word that is not among `candidates`.
 pub fn unknown_value_message(input: &str, candidates: &[&str]) -> String {
-    suggest_or_list(input, candidates, "expected one of")
+    suggest_or_list_candidates(input, candidates, "expected one of")
 }
 
 /// How many letters must be inserted, removed, replaced, or swapped with their neighbour.
@@ -61,8 +61,11 @@ mod tests {
             assert_eq!(did_you_mean(input, candidates), Some(format!("did you mean {word:?}")));
         }
         assert_eq!((did_you_mean("", candidates), did_you_mean("zebra", candidates)), (None, None));
-        assert_eq!(suggest_or_list("nmae", &candidates, "there is"), "did you mean \"name\"");
-        assert_eq!(suggest_or_list("zebra", &candidates, "there is"), "there is name, address, listen, playbooks");
+        assert_eq!(suggest_or_list_candidates("nmae", &candidates, "there is"), "did you mean \"name\"");
+        assert_eq!(
+            suggest_or_list_candidates("zebra", &candidates, "there is"),
+            "there is name, address, listen, playbooks"
+        );
         assert_eq!(unknown_value_message("nmae", &candidates), "does not exist; did you mean \"name\"");
         assert_eq!(unknown_value_message("zebra", &["name"]), "is not one of name");
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use granit_parser::{Event, Marker, Parser, ScalarStyle};
 
-use super::error::find_invisible;
+use super::error::find_invisible_char;
 use super::reader::{YamlReader, quote_key};
 
 /// How deep lists and maps may be nested, in either style. The files need five levels.
@@ -76,41 +76,44 @@ fn find_lone_cr(source: &str) -> Option<SourcePosition> {
 }
 
 /// Parses the source of `reader`. `None` if it is not YAML. Every error is reported to `reader`.
-pub fn parse(reader: &YamlReader<'_>) -> Option<YamlNode> {
-    if let Some(position) = find_lone_cr(reader.source()) {
-        reader.error(position, "found a carriage return without a line feed; use LF or CRLF line endings".to_owned());
+pub fn parse_yaml(reader: &YamlReader<'_>) -> Option<YamlNode> {
+    if let Some(position) = find_lone_cr(reader.source_text()) {
+        reader.report_error(
+            position,
+            "found a carriage return without a line feed; use LF or CRLF line endings".to_owned(),
+        );
         return None;
     }
     let options = granit_parser::options! { flow_nesting_limit: MAX_DEPTH, block_nesting_limit: MAX_DEPTH };
     let mut builder = YamlTreeBuilder { reader, stack: Vec::new(), root: None };
     let mut documents = 0;
-    for next in Parser::new_from_str_with_options(reader.source(), options) {
+    for next in Parser::new_from_str_with_options(reader.source_text(), options) {
         let (event, span) = match next {
             Ok(next) => next,
             Err(error) => {
                 let position = marker_position(error.marker());
-                let tab = find_tab_indent(reader.source(), position.line);
-                let invisible = find_first_invisible(reader.source(), position.line);
+                let tab = find_tab_indent(reader.source_text(), position.line);
+                let invisible = find_first_invisible(reader.source_text(), position.line);
                 match (tab, invisible) {
                     (Some(tab), _) => {
-                        reader.error(tab, "YAML does not allow tabs for indentation; use spaces".to_owned());
+                        reader.report_error(tab, "YAML does not allow tabs for indentation; use spaces".to_owned());
                     }
-                    // `YamlError::at` adds the character to the message.
-                    (None, Some(invisible)) => reader.error(invisible, "invalid YAML".to_owned()),
-                    (None, None) => reader.error(position, format!("invalid YAML: {}", error.info())),
+                    // `YamlError::at_position` adds the character to the message.
+                    (None, Some(invisible)) => reader.report_error(invisible, "invalid YAML".to_owned()),
+                    (None, None) => reader.report_error(position, format!("invalid YAML: {}", error.info())),
                 }
                 return None;
             }
         };
         let position = marker_position(&span.start);
         if event.tag().is_some() || event.anchor_id().is_some() {
-            reader.error(position, "YAML tags and anchors are not supported; use a literal value".to_owned());
+            reader.report_error(position, "YAML tags and anchors are not supported; use a literal value".to_owned());
         }
         match event {
             Event::DocumentStart(..) => {
                 documents += 1;
                 if documents > 1 {
-                    reader.error(position, "multiple YAML documents in one file are not supported".to_owned());
+                    reader.report_error(position, "multiple YAML documents in one file are not supported".to_owned());
                     return builder.root;
                 }
             }
@@ -123,14 +126,14 @@ pub fn parse(reader: &YamlReader<'_>) -> Option<YamlNode> {
             Event::MappingStart(..) => builder.stack.push(BuilderFrame::Map(position, MapFrame::default())),
             Event::SequenceEnd | Event::MappingEnd => builder.end_collection(),
             Event::Alias(_) => {
-                reader.error(position, "YAML aliases are not supported; use a literal value".to_owned());
+                reader.report_error(position, "YAML aliases are not supported; use a literal value".to_owned());
                 builder.push_value(position, YamlValue::Null);
             }
             _ => {}
         }
     }
     if builder.root.is_none() {
-        reader.file_error("the YAML document is empty".to_owned());
+        reader.report_file_error("the YAML document is empty".to_owned());
     }
     builder.root
 }
@@ -151,7 +154,7 @@ fn find_tab_indent(source: &str, last_line: usize) -> Option<SourcePosition> {
 /// Like `find_tab_indent`, for an invisible character.
 fn find_first_invisible(source: &str, last_line: usize) -> Option<SourcePosition> {
     let mut lines = source.lines().take(last_line).enumerate();
-    lines.find_map(|(index, line)| Some(SourcePosition { line: index + 1, column: find_invisible(line)?.0 }))
+    lines.find_map(|(index, line)| Some(SourcePosition { line: index + 1, column: find_invisible_char(line)?.0 }))
 }
 
 fn marker_position(marker: &Marker) -> SourcePosition {
@@ -203,7 +206,7 @@ impl MapFrame {
             let key = match node.value {
                 YamlValue::Scalar(text) => Some(text),
                 _ => {
-                    reader.error(node.position, "keys must be strings".to_owned());
+                    reader.report_error(node.position, "keys must be strings".to_owned());
                     None
                 }
             };
@@ -212,7 +215,7 @@ impl MapFrame {
         };
         let Some(key) = key else { return };
         if let Some(line) = self.key_lines.get(&key) {
-            reader.error(position, format!("duplicate key {} (first used on line {line})", quote_key(&key)));
+            reader.report_error(position, format!("duplicate key {} (first used on line {line})", quote_key(&key)));
             return;
         }
         self.key_lines.insert(key.clone(), position.line);
@@ -228,8 +231,8 @@ mod tests {
 
     fn first_error(source: &str) -> String {
         let reader = YamlReader::new(Path::new("tab.yaml"), source);
-        let root = parse(&reader);
-        let problems = reader.finish(root).unwrap_err();
+        let root = parse_yaml(&reader);
+        let problems = reader.into_result(root).unwrap_err();
         problems.to_string().lines().next().unwrap_or_default().to_owned()
     }
 

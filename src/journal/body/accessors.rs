@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use defib_engine::action::{Action, VmOperation};
 use defib_engine::interface::record::{IncidentState, RunOutcome};
-use defib_system::clock::BootTime;
+use defib_system::clock::BootRelativeTime;
 
-use super::{CommandBody, IncidentBody, OutcomeBody, RunBody};
+use super::{IncidentBody, OperatorCommandBody, RunEndBody, StepOutcomeBody};
 use crate::row::IntentOutcome;
 
 impl IncidentBody {
@@ -16,33 +16,33 @@ impl IncidentBody {
     }
 }
 
-impl OutcomeBody {
+impl StepOutcomeBody {
     /// Whether the step only saved logs.
-    pub fn is_evidence(&self) -> bool {
+    pub fn is_evidence_collection(&self) -> bool {
         self.action.starts_with(&Action::CollectEvidence.to_string())
     }
 
     /// Whether the step gave the VM priority on its host.
-    pub fn is_prioritised(&self) -> bool {
-        self.action.starts_with(VmOperation::Prioritise.name()) && self.outcome() == Some(IntentOutcome::Done)
+    pub fn has_raised_vm_priority(&self) -> bool {
+        self.action.starts_with(VmOperation::RaiseCpuWeight.name()) && self.outcome() == Some(IntentOutcome::Done)
     }
 
     /// The step's outcome; `None` if this version does not know the value.
     pub fn outcome(&self) -> Option<IntentOutcome> {
-        IntentOutcome::from_name(&self.outcome)
+        IntentOutcome::from_name(&self.outcome_name)
     }
 }
 
-impl RunBody {
+impl RunEndBody {
     /// The run's outcome; `None` if this version does not know the value.
     pub fn outcome(&self) -> Option<RunOutcome> {
-        RunOutcome::from_name(&self.state)
+        RunOutcome::from_name(&self.outcome_name)
     }
 }
 
-impl CommandBody {
+impl OperatorCommandBody {
     /// When the command was issued, as the machine's uptime, if that was known.
-    pub fn issued_at(&self) -> Option<BootTime> {
-        Some(BootTime { id: self.boot_id.clone()?, uptime: Duration::from_millis(self.uptime_ms?) })
+    pub fn issued_at_uptime(&self) -> Option<BootRelativeTime> {
+        Some(BootRelativeTime { boot_id: self.boot_id.clone()?, uptime: Duration::from_millis(self.uptime_ms?) })
     }
 }

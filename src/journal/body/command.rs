@@ -7,25 +7,28 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalCommand")]
-pub struct CommandBody {
+pub struct OperatorCommandBody {
     /// The operator who issued it.
     #[serde(rename = "by")]
     pub operator: String,
     /// The kind of command.
-    pub command: CommandKind,
+    #[serde(rename = "command")]
+    pub command_kind: OperatorCommandKind,
     /// The reason (pause).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// When the pause ends, Unix milliseconds (pause).
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub until_ms: Option<i64>,
+    #[serde(rename = "until_ms")]
+    pub pause_until_ms: Option<i64>,
     /// The command applied to all clusters (pause). `None` if an older version did not record this, so it may have.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "all")]
-    pub all_clusters: Option<bool>,
+    pub applies_to_all_clusters: Option<bool>,
     /// The run that the command started (recover).
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub run: Option<String>,
+    #[serde(rename = "run")]
+    pub started_run: Option<String>,
     /// The playbook (ack, recover).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub playbook: Option<String>,
@@ -35,7 +38,7 @@ pub struct CommandBody {
     /// The playbook's `for` was skipped (recover).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "waive_for")]
-    pub skip_wait: Option<bool>,
+    pub skip_trigger_wait: Option<bool>,
     /// The time windows of the limits were skipped (recover).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "pass_limits")]
@@ -54,7 +57,7 @@ pub struct CommandBody {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "JournalOrder")]
-pub enum CommandKind {
+pub enum OperatorCommandKind {
     /// Automatic runs are suspended for a limited time.
     Pause,
     /// The pause has ended.
@@ -69,9 +72,9 @@ pub enum CommandKind {
     Other(String),
 }
 
-impl Default for CommandKind {
+impl Default for OperatorCommandKind {
     /// The key is missing, or cannot be read.
-    fn default() -> CommandKind {
-        CommandKind::Other(String::new())
+    fn default() -> OperatorCommandKind {
+        OperatorCommandKind::Other(String::new())
     }
 }

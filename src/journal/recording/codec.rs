@@ -255,7 +255,7 @@ impl RecordingCodec for UnixMs {
 }
 
 fields! {
-    ClockReading { mono: "mono", wall: "wall" }
+    ClockReading { monotonic: "mono", wall: "wall" }
 }
 
 impl<T: RecordingCodec> RecordingCodec for Option<T> {

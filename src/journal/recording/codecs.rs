@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use defib_engine::diagnosis;
-use defib_engine::finding::threshold::{CLOSES_AFTER, OPENS_AFTER, ThresholdOverrides};
+use defib_engine::finding::threshold::{CLOSES_AFTER_KEY, OPENS_AFTER_KEY, ThresholdOverrides};
 use defib_engine::finding::{FindingKey, FindingSubject};
 use defib_engine::interface::record::StepId;
 use defib_engine::observation::{BootStage, VmStopInitiator};
@@ -41,7 +41,7 @@ impl RecordingCodec for RunEffect {
     fn encode(&self) -> Value {
         Value::from(match self {
             RunEffect::Unverified => "Unverified",
-            RunEffect::Ended => "Ended",
+            RunEffect::EndedWithoutFollowUp => "Ended",
             RunEffect::Ineffective => "CuredNothing",
             RunEffect::Recurred => "CameBack",
         })
@@ -49,10 +49,13 @@ impl RecordingCodec for RunEffect {
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
         let name = match value {
-            Value::Bool(ended) => return Ok(if *ended { RunEffect::Ended } else { RunEffect::Unverified }),
+            Value::Bool(ended) => {
+                return Ok(if *ended { RunEffect::EndedWithoutFollowUp } else { RunEffect::Unverified });
+            }
             other => other.as_str().unwrap_or_default(),
         };
-        let effects = [RunEffect::Unverified, RunEffect::Ended, RunEffect::Ineffective, RunEffect::Recurred];
+        let effects =
+            [RunEffect::Unverified, RunEffect::EndedWithoutFollowUp, RunEffect::Ineffective, RunEffect::Recurred];
         let found = effects.into_iter().find(|effect| effect.encode() == name);
         found.ok_or_else(|| DecodeError::new(format!("unknown effect {name:?}")))
     }
@@ -62,7 +65,7 @@ impl RecordingCodec for RunEffect {
 impl RecordingCodec for DisruptionLimits {
     fn encode(&self) -> Value {
         let encode_limit =
-            |limit: RateLimit| Value::Array(vec![u64::from(limit.count).encode(), limit.window.encode()]);
+            |limit: RateLimit| Value::Array(vec![u64::from(limit.max_runs).encode(), limit.window.encode()]);
         Value::Object(Map::from_iter([
             ("per_node".to_owned(), encode_limit(self.per_node)),
             ("per_fleet".to_owned(), encode_limit(self.per_fleet)),
@@ -76,7 +79,7 @@ impl RecordingCodec for DisruptionLimits {
         let limit = |key: &str| match value.get(key).and_then(Value::as_array).map(Vec::as_slice) {
             Some([count, window]) => {
                 let count = u32::try_from(u64::decode(count)?).map_err(|_| DecodeError::new("count out of range"))?;
-                Ok(RateLimit { count, window: Duration::decode(window)? })
+                Ok(RateLimit { max_runs: count, window: Duration::decode(window)? })
             }
             _ => Err(DecodeError::new(format!("expected a count and a window for `{key}`"))),
         };
@@ -108,12 +111,14 @@ impl RecordingCodec for ThresholdOverrides {
             let value = f64::decode(value)?;
             let time = Duration::try_from_secs_f64(value).map_err(|_| DecodeError::new("invalid duration"));
             let known = rule.thresholds.iter().find(|known| known.name == name);
-            let timing = thresholds.timing(rule.name, rule.timing);
+            let timing = thresholds.debounce_timing(rule.name, rule.debounce_timing);
             match (known, name.as_str()) {
                 (Some(threshold), _) => thresholds.set(threshold, value),
-                (None, OPENS_AFTER) => thresholds.set_timing(rule.name, DebounceTiming { open_after: time?, ..timing }),
-                (None, CLOSES_AFTER) => {
-                    thresholds.set_timing(rule.name, DebounceTiming { close_after: time?, ..timing })
+                (None, OPENS_AFTER_KEY) => {
+                    thresholds.set_debounce_timing(rule.name, DebounceTiming { open_after: time?, ..timing })
+                }
+                (None, CLOSES_AFTER_KEY) => {
+                    thresholds.set_debounce_timing(rule.name, DebounceTiming { close_after: time?, ..timing })
                 }
                 (None, _) => return Err(DecodeError::new(format!("finding {finding} has no threshold {name}"))),
             }
@@ -125,7 +130,7 @@ impl RecordingCodec for ThresholdOverrides {
 impl RecordingCodec for FindingKey {
     fn encode(&self) -> Value {
         Value::Object(Map::from_iter([
-            ("rule".to_owned(), self.rule.into()),
+            ("rule".to_owned(), self.rule_name.into()),
             ("node".to_owned(), self.subject.node().cloned().encode()),
         ]))
     }
@@ -134,7 +139,7 @@ impl RecordingCodec for FindingKey {
         let rule: String = decode_field(value, "rule")?;
         let node: Option<String> = decode_field(value, "node")?;
         let rule = diagnosis::find_rule(&rule).ok_or_else(|| DecodeError::new(format!("unknown finding {rule}")))?;
-        Ok(FindingKey { rule: rule.name, subject: node.map_or(FindingSubject::Cluster, FindingSubject::Node) })
+        Ok(FindingKey { rule_name: rule.name, subject: node.map_or(FindingSubject::Cluster, FindingSubject::Node) })
     }
 }
 
@@ -150,7 +155,7 @@ impl RecordingCodec for StepId {
 
 impl<T: RecordingCodec> RecordingCodec for TimestampedRow<T> {
     fn encode(&self) -> Value {
-        let TimestampedRow { value, at, age } = self;
+        let TimestampedRow { value, written_at: at, age } = self;
         Value::Object(Map::from_iter([
             ("what".to_owned(), value.encode()),
             ("at".to_owned(), at.encode()),
@@ -161,7 +166,7 @@ impl<T: RecordingCodec> RecordingCodec for TimestampedRow<T> {
     fn decode(value: &Value) -> Result<Self, DecodeError> {
         Ok(TimestampedRow {
             value: decode_field(value, "what")?,
-            at: decode_field(value, "at")?,
+            written_at: decode_field(value, "at")?,
             age: decode_field(value, "age")?,
         })
     }

@@ -20,18 +20,18 @@ variants! {
     ProbeTarget {
         Node(cluster: "cluster", node: "node"): "Node",
         Vip(cluster: "cluster"): "Vip",
-        Local(cluster: "cluster"): "Own",
+        LocalCredentials(cluster: "cluster"): "Own",
         NetworkCheck(address: "address"): "Canary",
     }
     ProbePath {
-        Direct: "Direct",
+        NodeAddress: "Direct",
         Vip: "Vip",
         LoadBalancer(port: "port"): "LoadBalancer",
-        Talos: "Talos",
+        TalosApi: "Talos",
         Hypervisor: "Hypervisor",
-        Local: "Own",
-        External: "Outside",
-        Watch: "Watch",
+        LocalDisk: "Own",
+        ExternalAddress: "Outside",
+        TalosWatch: "Watch",
     }
     ProbeOutcome {
         Healthy(data: "facts"): "Healthy",
@@ -42,7 +42,7 @@ variants! {
         Unauthorized(detail: "detail"): "Unauthorized",
         LocalError(detail: "detail"): "OwnSide",
         NoCredential: "NoCredential",
-        Unreadable(detail: "detail"): "Unreadable",
+        UnreadableData(detail: "detail"): "Unreadable",
     }
     ProbeKind {
         NodeServices: "TalosServices",
@@ -76,23 +76,23 @@ variants! {
     }
     TimeoutStage { Connect: "Connect", Handshake: "Handshake", Response: "Response" }
     ProbeFailure {
-        Refused: "Refused",
-        Reset: "Reset",
+        ConnectionRefused: "Refused",
+        ConnectionReset: "Reset",
         Unreachable: "Unreachable",
         Timeout(stage: "stage"): "Timeout",
         Tls { fault: "fault", detail: "detail" }: "Tls",
-        Status { code: "code", detail: "detail" }: "Status",
-        TooLarge: "TooLarge",
-        Malformed(detail: "detail"): "Garbage",
-        Protocol(detail: "detail"): "Protocol",
+        ErrorStatus { code: "code", detail: "detail" }: "Status",
+        ResponseTooLarge: "TooLarge",
+        MalformedResponse(detail: "detail"): "Garbage",
+        ProtocolViolation(detail: "detail"): "Protocol",
     }
     // Older versions wrote only a message.
     TlsFault or Other {
         Expired(at: "at"): "Expired",
         NotYetValid(from: "from"): "NotYetValid",
         UnknownAuthority(name: "name"): "UnknownAuthority",
-        WrongName: "WrongName",
-        Alert(code: "code"): "Alert",
+        NameMismatch: "WrongName",
+        HandshakeAlert(code: "code"): "Alert",
         Other: "Other",
     }
     ProbeData {
@@ -131,16 +131,16 @@ variants! {
         Prelaunch: "Prelaunch",
         IoError: "IoError",
         Suspended: "Suspended",
-        ShutDown: "ShutDown",
+        GuestShutDown: "ShutDown",
         Crashed(status: "word"): "Crashed",
-        Busy(status: "word"): "Busy",
-        Unlisted: "Unlisted",
+        MigratingOrSaving(status: "word"): "Busy",
+        NoLongerListed: "Unlisted",
         Unknown(status: "word"): "Unknown",
     }
     VmPermissions {
         Full: "Yes",
-        NoToken: "NoToken",
-        Denied(message: "said"): "Refuses",
+        NoWriteToken: "NoToken",
+        TokenRejected(message: "said"): "Refuses",
         PowerOnly: "OnlyPower",
     }
     DefibLocation {
@@ -151,8 +151,8 @@ variants! {
     MachineReplacement {
         Deleted: "Deleted",
         Deleting: "Deleting",
-        Marked: "Marked",
-        Updating: "Updating",
+        MarkedForDeletion: "Marked",
+        UpdatingInPlace: "Updating",
         Outdated: "Outdated",
     }
     TlsServer {
@@ -162,38 +162,38 @@ variants! {
         Talos: "Talos",
     }
     ExitCause {
-        Etcd: "Etcd",
-        Certificate: "Certificate",
-        Encryption: "Encryption",
-        File: "File",
-        Setting: "Setting",
-        Port: "Port",
+        EtcdUnreachable: "Etcd",
+        CertificateError: "Certificate",
+        EncryptionProviderError: "Encryption",
+        UnreadableFile: "File",
+        InvalidSetting: "Setting",
+        PortInUse: "Port",
         Other: "Other",
         NoErrorLogged: "Unsaid",
         Killed: "Killed",
     }
     OomScope { Machine: "Machine", Cgroup: "Cgroup", Pod: "Pod" }
     StallKind {
-        Task: "Task",
-        Cpu: "Processor",
+        HungTask: "Task",
+        CpuLockup: "Processor",
         ClockSource: "ClockSource",
         NetworkCard: "NetworkCard",
-        Conntrack: "Conntrack",
-        StaticPods: "StaticPods",
+        ConntrackTableFull: "Conntrack",
+        StaticPodController: "StaticPods",
     }
     PodStartProblem {
-        Image: "Image",
-        Pulling: "Pulling",
-        Sandbox: "Sandbox",
-        Creation: "Creation",
-        Start: "Start",
-        Admission: "Admission",
+        ImageUnavailable: "Image",
+        PullingImage: "Pulling",
+        SandboxCreationFailed: "Sandbox",
+        ContainerCreationFailed: "Creation",
+        ContainerStartFailed: "Start",
+        AdmissionRejected: "Admission",
     }
     EngineEvent {
-        Observed(observation: "observation"): "Observed",
-        BatchStored { cluster: "cluster", batch: "batch", result: "result" }: "Stored",
-        StepEnded { cluster: "cluster", step: "step", outcome: "outcome" }: "Ended",
-        ConnectionLost { target: "target", kind: "kind" }: "Suspected",
+        ProbeCompleted(observation: "observation"): "Observed",
+        BatchStored { cluster: "cluster", batch_id: "batch", result: "result" }: "Stored",
+        StepEnded { cluster: "cluster", step_id: "step", outcome: "outcome" }: "Ended",
+        ConnectionLost { target: "target", probe_kind: "kind" }: "Suspected",
         ObserverHealth(health: "health"): "Observer",
         CommandReceived(command: "command"): "Asked",
     }
@@ -204,14 +204,14 @@ variants! {
         Unknown(detail: "text"): "Unknown",
         Withdrawn(detail: "text"): "Withdrawn",
     }
-    RegressionKind { Voters { before: "before", remaining: "left" }: "Voters", ApiAvailability: "Service" }
+    RegressionKind { EtcdVotersLost { serving_before: "before", serving_now: "left" }: "Voters", ApiAvailabilityLost: "Service" }
     OperatorAction {
         Pause { cluster: "cluster", reason: "reason", duration: "for_" }: "Pause",
         Resume { cluster: "cluster" }: "Resume",
         Ack { cluster: "cluster", playbook: "playbook", node: "node" }: "Ack",
         Preview(request: "recover"): "Preview",
         Recover(request: "recover"): "Recover",
-        Approve { cluster: "cluster", run: "run" }: "Approve",
+        Approve { cluster: "cluster", run_id: "run" }: "Approve",
     }
     OperatingMode { Observe: "Observe", Ask: "Ask", Act: "Act" }
     VipProvider {
@@ -221,12 +221,12 @@ variants! {
         LoadBalancer: "LoadBalancer",
     }
     ActionClass {
-        Harmless: "Harmless",
-        Service: "Service",
-        Data: "Data",
+        ReadOnly: "Harmless",
+        AffectsService: "Service",
+        ModifiesEtcdData: "Data",
         Disruptive: "Disruptive",
-        Erasing: "Erasing",
+        ErasesMachine: "Erasing",
     }
-    PauseKind { Command: "Command", File: "File", Window: "Window" }
+    PauseKind { OperatorCommand: "Command", PauseFile: "File", MaintenanceWindow: "Window" }
     RestartableService { Kubelet: "Kubelet" }
 }

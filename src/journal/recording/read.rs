@@ -8,7 +8,8 @@ use serde_json::Value;
 
 use super::codec::{RecordingCodec, decode_field};
 use super::{
-    FORMAT_VERSION, MAX_FILE_BYTES, MAX_LINE_BYTES, RecordingError, RecordingHeader, RecordingLine, parse_checked,
+    FORMAT_VERSION, MAX_FILE_BYTES, MAX_LINE_BYTES, RecordingError, RecordingHeader, RecordingLine,
+    parse_checksummed_line,
 };
 
 /// A recording that was read from its file.
@@ -21,7 +22,7 @@ pub struct Recording {
     /// Why the recording ends. `None` if the process died or its disk was full.
     pub end_reason: Option<String>,
     /// The length of a last line that is incomplete.
-    pub truncated_bytes: usize,
+    pub incomplete_line_bytes: usize,
 }
 
 impl Recording {
@@ -33,7 +34,7 @@ impl Recording {
         let unreadable = |error| RecordingError::Unreadable(path.to_owned(), error);
         let file = File::open(path).map_err(unreadable)?;
         if file.metadata().map_err(unreadable)?.len() > MAX_FILE_BYTES {
-            return Err(RecordingError::TooLong(path.to_owned()));
+            return Err(RecordingError::FileTooLarge(path.to_owned()));
         }
         Recording::from_reader(BufReader::new(file.take(MAX_FILE_BYTES)), path)
     }
@@ -53,19 +54,19 @@ impl Recording {
             NextLine::TooLong => return Err(not_a_recording("the first line is too long".to_owned())),
             NextLine::End => return Err(not_a_recording("the file is empty".to_owned())),
         };
-        let mut head = parse_checked(&first).map_err(|reason| not_a_recording(format!("line 1: {reason}")))?;
+        let mut head = parse_checksummed_line(&first).map_err(|reason| not_a_recording(format!("line 1: {reason}")))?;
         let format: u64 =
             decode_field(&head, "format").map_err(|reason| not_a_recording(format!("line 1: {reason}")))?;
         if format > FORMAT_VERSION {
-            return Err(RecordingError::NewerFormat { file: path.to_owned(), format });
+            return Err(RecordingError::NewerFormat { file: path.to_owned(), format_version: format });
         }
-        let damaged = |line: usize, reason: String| RecordingError::Damaged { file: path.to_owned(), line, reason };
+        let damaged = |line: usize, reason: String| RecordingError::DamagedLine { file: path.to_owned(), line, reason };
         // Older recordings do not have this key, and count as those of real clusters.
         if let Value::Object(map) = &mut head {
             map.entry("model").or_insert(Value::Bool(false));
         }
         let header = RecordingHeader::decode(&head).map_err(|reason| damaged(1, reason.to_string()))?;
-        let mut recording = Recording { header, lines: Vec::new(), end_reason: None, truncated_bytes: 0 };
+        let mut recording = Recording { header, lines: Vec::new(), end_reason: None, incomplete_line_bytes: 0 };
         let mut last = super::line_number(&first);
         for number in 2.. {
             let line = match next_line(&mut source).map_err(unreadable)? {
@@ -78,7 +79,7 @@ impl Recording {
                     parsed
                 }
                 NextLine::Truncated(bytes) => {
-                    recording.truncated_bytes = bytes;
+                    recording.incomplete_line_bytes = bytes;
                     break;
                 }
                 NextLine::TooLong => {

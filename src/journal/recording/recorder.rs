@@ -13,7 +13,7 @@ use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::command::OperatorAction;
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::record::{IncidentState, JournalBatch, JournalRecord};
-use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::saved_state::SavedState;
 use defib_engine::observation::ClusterId;
 use defib_engine::time::{ClockReading, UnixMs};
 use serde_json::Value;
@@ -21,7 +21,7 @@ use serde_json::Value;
 use super::codec::RecordingCodec;
 use super::{
     MAX_FILE_BYTES, RECORDINGS_DIR, RecordedBatch, RecordedIntent, RecordedRow, RecordedSettings, RecordedState,
-    RecordingHeader, RecordingLine, RecordingWriter, numbered_line, tagged,
+    RecordingHeader, RecordingLine, RecordingWriter, numbered_checksummed_line, single_key_object,
 };
 use crate::{records, restore};
 
@@ -117,8 +117,8 @@ impl FlightRecorder {
     ) {
         for (id, ring) in &mut self.rings {
             if ring.recording.take().is_some() {
-                self.writer.append(id, ring.end_line("the configuration changed"));
-                self.writer.end(id);
+                self.writer.queue_append(id, ring.end_line("the configuration changed"));
+                self.writer.queue_end_file(id);
             }
             while !ring.lines.is_empty() {
                 ring.evict_oldest();
@@ -138,7 +138,7 @@ impl FlightRecorder {
 
     /// Starts a recorder in a directory beside the journal. If that fails, there are no recordings, but everything else
     /// works.
-    pub fn beside_journal(
+    pub fn start_beside_journal(
         journal: &Path,
         settings: &FleetSettings,
         saved: &SavedState,
@@ -153,11 +153,11 @@ impl FlightRecorder {
     /// Records an event before it goes into the engine.
     pub fn record_event(&mut self, event: &EngineEvent) {
         let cluster = match event {
-            EngineEvent::CommandReceived(command) if matches!(command.kind, OperatorAction::Preview(_)) => return,
-            EngineEvent::Observed(observation) => observation.target.cluster(),
+            EngineEvent::CommandReceived(command) if matches!(command.action, OperatorAction::Preview(_)) => return,
+            EngineEvent::ProbeCompleted(observation) => observation.target.cluster(),
             EngineEvent::ConnectionLost { target, .. } => target.cluster(),
             EngineEvent::BatchStored { cluster, .. } | EngineEvent::StepEnded { cluster, .. } => Some(cluster),
-            EngineEvent::CommandReceived(command) => command.kind.cluster(),
+            EngineEvent::CommandReceived(command) => command.action.cluster(),
             EngineEvent::ObserverHealth(_) => None,
         };
         let value = event.encode();
@@ -189,7 +189,7 @@ impl FlightRecorder {
                 let turn = Value::Object(
                     [("now".to_owned(), now.encode()), ("events".to_owned(), events)].into_iter().collect(),
                 );
-                let bytes = ring.next_line(tagged("turn", turn));
+                let bytes = ring.next_line(single_key_object("turn", turn));
                 ring.push_line(id, &self.writer, self.bytes_per_cluster, BufferedLine { now, bytes, batch: None });
             }
             ring.stop_if_done(id, now, &self.writer);
@@ -203,9 +203,9 @@ impl FlightRecorder {
         let rows = records::to_write_batch(batch, None);
         let line = RecordingLine::Batch(RecordedBatch {
             now,
-            batch: batch.id,
+            batch_number: batch.id,
             records: rows.records.iter().map(|row| RecordedRow::from(&row.body)).collect(),
-            steps: rows
+            intents: rows
                 .intents
                 .into_iter()
                 .map(|row| RecordedIntent {
@@ -220,7 +220,7 @@ impl FlightRecorder {
         let buffered = BufferedLine { now, bytes: ring.next_line(line.encode()), batch: Some(Box::new(batch.clone())) };
         ring.push_line(&batch.cluster, &self.writer, self.bytes_per_cluster, buffered);
         for record in &batch.records {
-            let JournalRecord::Incident { incident, state, .. } = record else { continue };
+            let JournalRecord::IncidentChanged { incident_id: incident, state, .. } = record else { continue };
             if *state == IncidentState::Closed {
                 ring.incidents.remove(incident);
                 continue;
@@ -250,28 +250,28 @@ impl RingBuffer {
 
     fn next_line(&mut self, value: Value) -> Vec<u8> {
         self.last_number += 1;
-        numbered_line(value, self.last_number)
+        numbered_checksummed_line(value, self.last_number)
     }
 
     /// Builds the last line of a recording. It is not buffered, so its number is reused.
     fn end_line(&self, reason: &str) -> Vec<u8> {
-        numbered_line(RecordingLine::End(reason.to_owned()).encode(), self.last_number + 1)
+        numbered_checksummed_line(RecordingLine::End(reason.to_owned()).encode(), self.last_number + 1)
     }
 
     /// Buffers a line, evicts lines that are too old or too many, and appends the line to the active recording.
     fn push_line(&mut self, id: &str, writer: &RecordingWriter, max_bytes: usize, buffered: BufferedLine) {
         if let Some(recording) = &mut self.recording {
             recording.bytes += buffered.bytes.len() as u64;
-            if !writer.append(id, buffered.bytes.clone()) {
+            if !writer.queue_append(id, buffered.bytes.clone()) {
                 tracing::warn!(cluster = id, "recording stopped early because the disk is too slow");
-                writer.end(id);
+                writer.queue_end_file(id);
                 self.recording = None;
             }
         }
         let now = buffered.now;
         self.bytes += buffered.bytes.len();
         self.lines.push_back(buffered);
-        let is_expired = |first: &BufferedLine| now.mono.since(first.now.mono) > BUFFER_DURATION;
+        let is_expired = |first: &BufferedLine| now.monotonic.duration_since(first.now.monotonic) > BUFFER_DURATION;
         while let Some(first) = self.lines.front()
             && (self.bytes > max_bytes || is_expired(first))
         {
@@ -284,11 +284,11 @@ impl RingBuffer {
         while let Some(first) = self.lines.pop_front() {
             self.from_start = false;
             self.bytes -= first.bytes.len();
-            let elapsed = first.now.mono.since(self.begins_at.mono);
+            let elapsed = first.now.monotonic.duration_since(self.begins_at.monotonic);
             self.begins_at = first.now;
             match first.batch {
                 Some(batch) => restore::apply_batch(&mut self.saved, &batch, elapsed),
-                None => restore::age_by(&mut self.saved, elapsed),
+                None => restore::advance_ages(&mut self.saved, elapsed),
             }
             if self.lines.front().is_none_or(|next| next.batch.is_none()) {
                 break;
@@ -307,33 +307,35 @@ impl RingBuffer {
         writer: &RecordingWriter,
     ) {
         let header = RecordingHeader {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            model,
+            defib_version: env!("CARGO_PKG_VERSION").to_owned(),
+            simulated: model,
             cluster: id.to_owned(),
             incident: incident.to_owned(),
-            opened_at: now,
-            begins_at: self.begins_at,
-            from_start: self.from_start,
+            incident_opened_at: now,
+            first_turn_at: self.begins_at,
+            begins_at_process_start: self.from_start,
             mode: settings.mode,
             settings: RecordedSettings {
                 cluster: settings.clusters.get(id).cloned().unwrap_or_default(),
-                disruptive: settings.disruption_limits,
+                disruption_limits: settings.disruption_limits,
             },
-            network_checks: settings.network_checks.clone(),
-            playbooks: settings
+            network_check_addresses: settings.network_check_addresses.clone(),
+            playbook_sources: settings
                 .playbooks
                 .iter()
-                .map(|playbook| (playbook.name.clone(), playbook.source.clone()))
+                .map(|playbook| (playbook.name.clone(), playbook.source_yaml.clone()))
                 .collect(),
-            saved: RecordedState(self.saved.clone()),
+            initial_state: RecordedState(self.saved.clone()),
         };
-        let mut bytes =
-            numbered_line(RecordingLine::Header(Box::new(header)).encode(), self.last_number - self.lines.len() as u64);
+        let mut bytes = numbered_checksummed_line(
+            RecordingLine::Header(Box::new(header)).encode(),
+            self.last_number - self.lines.len() as u64,
+        );
         for line in &self.lines {
             bytes.extend_from_slice(&line.bytes);
         }
         let length = bytes.len() as u64;
-        if writer.begin(id, file_name(id, incident, now), bytes) {
+        if writer.queue_begin_file(id, file_name(id, incident, now), bytes) {
             self.recording = Some(ActiveRecording { since: now, quiet_since: None, bytes: length });
         } else {
             tracing::warn!(cluster = id, incident, "cannot start recording because the disk is too slow");
@@ -344,18 +346,19 @@ impl RingBuffer {
     fn stop_if_done(&mut self, id: &str, now: ClockReading, writer: &RecordingWriter) {
         let Some(recording) = &mut self.recording else { return };
         recording.quiet_since = if self.incidents.is_empty() { recording.quiet_since.or(Some(now)) } else { None };
-        let quiet = recording.quiet_since.is_some_and(|since| now.mono.since(since.mono) >= QUIET_PERIOD);
+        let quiet =
+            recording.quiet_since.is_some_and(|since| now.monotonic.duration_since(since.monotonic) >= QUIET_PERIOD);
         let reason = if quiet {
             "the cluster had no incident for one minute"
-        } else if now.mono.since(recording.since.mono) >= MAX_RECORDING_DURATION {
+        } else if now.monotonic.duration_since(recording.since.monotonic) >= MAX_RECORDING_DURATION {
             "the six-hour time limit was reached"
         } else if recording.bytes >= MAX_FILE_BYTES / 2 {
             "the size limit was reached"
         } else {
             return;
         };
-        writer.append(id, self.end_line(reason));
-        writer.end(id);
+        writer.queue_append(id, self.end_line(reason));
+        writer.queue_end_file(id);
         self.recording = None;
     }
 }
@@ -364,8 +367,8 @@ impl Drop for FlightRecorder {
     /// Ends all recordings, because the process is exiting.
     fn drop(&mut self) {
         for (id, ring) in self.rings.iter().filter(|(_, ring)| ring.recording.is_some()) {
-            self.writer.append(id, ring.end_line("defib was stopped"));
-            self.writer.end(id);
+            self.writer.queue_append(id, ring.end_line("defib was stopped"));
+            self.writer.queue_end_file(id);
         }
     }
 }
@@ -384,15 +387,15 @@ fn state_for_cluster(saved: &SavedState, id: &ClusterId) -> SavedState {
     }
     SavedState {
         reservations: saved.reservations.iter().filter(|reservation| reservation.cluster == *id).cloned().collect(),
-        last_incident: only_cluster(&saved.last_incident, id),
-        last_run: only_cluster(&saved.last_run, id),
-        routes: only_cluster(&saved.routes, id),
+        last_incident_number: only_cluster(&saved.last_incident_number, id),
+        last_run_number: only_cluster(&saved.last_run_number, id),
+        api_routes: only_cluster(&saved.api_routes, id),
         pauses: only_cluster(&saved.pauses, id),
         global_pauses: only_cluster(&saved.global_pauses, id),
-        acks: saved.acks.iter().filter(|ack| ack.value.cluster == *id).cloned().collect(),
-        incidents: only_cluster(&saved.incidents, id),
-        unresolved: only_cluster(&saved.unresolved, id),
-        harm: only_cluster(&saved.harm, id),
+        playbook_acks: saved.playbook_acks.iter().filter(|ack| ack.value.cluster == *id).cloned().collect(),
+        open_incidents: only_cluster(&saved.open_incidents, id),
+        unresolved_findings: only_cluster(&saved.unresolved_findings, id),
+        unacknowledged_regressions: only_cluster(&saved.unacknowledged_regressions, id),
     }
 }
 
@@ -421,6 +424,6 @@ fn sanitize(text: &str) -> String {
 /// `prod-I-7-20260217T000530Z`.
 fn file_name(cluster: &str, incident: &str, now: ClockReading) -> String {
     let at: String =
-        defib_system::wall_clock::format_date_time(now.wall.0).chars().filter(|c| !"-:".contains(*c)).collect();
+        defib_system::wall_clock::format_utc_date_time(now.wall.0).chars().filter(|c| !"-:".contains(*c)).collect();
     format!("{}-{}-{at}", sanitize(cluster), sanitize(incident))
 }

@@ -3,13 +3,13 @@
 use defib_engine::interface::command::{OperatorCommand, RecoveryRequest};
 use defib_engine::interface::event::ObserverHealth;
 use defib_engine::interface::record::UnresolvedFindings;
-use defib_engine::interface::saved::{OpenIncident, SavedState};
+use defib_engine::interface::saved_state::{OpenIncident, SavedState};
 use defib_engine::interface::settings::ClusterSettings;
 use defib_engine::observation::{
     ApiserverStatus, ClusterApiState, ContainerExit, CpuTimes, CrashLoopBackOff, CredentialInfo, DiskError, DiskStats,
     EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, GuestUsage, HistogramSample, HostTask,
-    HypervisorHost, KernelLog, KernelStall, KubeletLog, LeaderLeases, MachineIdentity, MachineMetrics, MemoryConsumer,
-    NewWorkloads, NodeLeases, NodeService, NodeServices, Observation, OomKill, OomReport, PodContainer,
+    HypervisorHost, KernelLog, KernelStall, KubeletLog, LeaderElectionLeases, MachineIdentity, MachineMetrics,
+    MemoryConsumer, NewWorkloads, NodeLeases, NodeService, NodeServices, Observation, OomKill, OomReport, PodContainer,
     PodStartFailure, ProbeKind, ServerCertificate, ShippedLogs, SnapshotInfo, SnapshotStatus, StartedHostTask,
     SubsystemHealth, VipStatus, VirtualMachine, VmPermissions, WorkerMachine, WorkerNode, WorkerPool, WorkerVm,
 };
@@ -18,7 +18,7 @@ use defib_engine::safety::ledger::{PlaybookAck, Reservation, UnconfirmedRestart}
 use defib_engine::safety::maintenance::MaintenanceWindow;
 use defib_engine::safety::pause::ClusterPause;
 use defib_engine::safety::regression::Regression;
-use defib_engine::state::route::ApiRoute;
+use defib_engine::state::api_route::ApiRoute;
 use serde_json::{Map, Value};
 
 use super::codec::{DecodeError, RecordingCodec, decode_field, fields};
@@ -38,34 +38,34 @@ fields! {
         finished_at: "at",
         outcome: "seen",
     }
-    NodeServices { version: "version", services: "services" }
+    NodeServices { os_version: "version", services: "services" }
     NodeService {
         id: "id",
         state_name: "state",
-        healthy: "healthy",
-        ran_at: "ran_at",
-        last_event: "said" or String::new(),
-        was_healthy: "was_healthy" or false;
-        role, state => talos::translate_service
+        is_healthy: "healthy",
+        started_or_exited_at: "ran_at",
+        last_event_message: "said" or String::new(),
+        was_healthy_since_start: "was_healthy" or false;
+        role, state => talos::with_role_and_state
     }
     PodContainer {
         name: "name",
         pod: "pod",
         pod_uid: "pod_uid",
         id: "id",
-        running: "running",
+        is_running: "running",
     }
-    KubeletLog { back_off: "back_off", pod_failure: "trouble", last_exit: "ended" }
+    KubeletLog { back_off: "back_off", pod_start_failure: "trouble", last_container_exit: "ended" }
     ContainerExit { cause: "cause", log_line: "said", age: "ago" }
     KernelLog {
         oom_kills: "oom_kills",
         disk_errors: "disk_errors",
         stalls: "stalls",
-        configured_at: "configured",
+        machine_config_applied_at: "configured",
     }
-    KernelStall { kind: "what", line: "line", age: "ago" }
+    KernelStall { kind: "what", log_line: "line", age: "ago" }
     PodStartFailure { kind: "what", message: "said", age: "ago" }
-    OomKill { process: "process", rss_bytes: "rss_bytes", age: "ago", report: "report" }
+    OomKill { process_name: "process", rss_bytes: "rss_bytes", age: "ago", kernel_report: "report" }
     OomReport {
         scope: "ran_out",
         limit_bytes: "limit_bytes",
@@ -73,56 +73,56 @@ fields! {
         top_consumers: "users",
         kill_order: "first",
     }
-    MemoryConsumer { name: "name", bytes: "bytes", score_adj: "score_adj" }
-    DiskError { device: "device", line: "line", age: "ago", persistent: "lasts" }
+    MemoryConsumer { name: "name", resident_bytes: "bytes", oom_score_adj: "score_adj" }
+    DiskError { device: "device", log_line: "line", age: "ago", is_persistent: "lasts" }
     CrashLoopBackOff {
-        length: "length",
-        first_logged_ago: "first_said_ago",
-        last_logged_ago: "last_said_ago",
+        wait_duration: "length",
+        first_log_line_age: "first_said_ago",
+        last_log_line_age: "last_said_ago",
     }
     EtcdStatus {
         cluster_id: "cluster_id",
         member_id: "member_id",
-        leader: "leader",
-        term: "term",
-        index: "index",
-        applied_index: "applied_index",
+        leader_id: "leader",
+        raft_term: "term",
+        raft_index: "index",
+        raft_applied_index: "applied_index",
         db_size_bytes: "db_size_bytes",
         db_in_use_bytes: "db_in_use_bytes",
-        learner: "learner",
+        is_learner: "learner",
         errors: "errors",
         version: "version",
     }
     EtcdMembers { cluster_id: "cluster_id", members: "members", probed_address: "asked_at" }
     NodeLeases {
-        active: "moved",
-        stopped: "stopped",
-        stopped_for: "still_for",
-        names: "names",
+        tracked_count: "moved",
+        stopped_count: "stopped",
+        stopped_duration: "still_for",
+        stopped_node_names: "names",
     }
     WorkerPool {
-        total: "all",
-        lost: "lost",
-        unhealthy: "troubled",
-        healthy_versions: "well_versions",
-        control_plane_ready: "control_plane_ready" or Default::default(),
+        total_count: "all",
+        lost_count: "lost",
+        unhealthy_workers: "troubled",
+        healthy_kubelet_versions: "well_versions",
+        control_plane_readiness: "control_plane_ready" or Default::default(),
     }
     WorkerNode {
         name: "name",
         address: "address",
-        version: "version",
-        lost: "lost",
-        transitions: "changes",
-        changed_ago: "changed_ago",
+        kubelet_version: "version",
+        is_lost: "lost",
+        readiness_change_count: "changes",
+        last_change_age: "changed_ago",
         machine: "machine",
         vm: "vm",
     }
     WorkerMachine {
         memory_total_bytes: "memory_total_bytes",
         memory_available_bytes: "memory_available_bytes",
-        booted_ago: "booted_ago",
+        uptime: "booted_ago",
         oom_kills: "oom_kills",
-        status_versions: "status_versions",
+        first_and_latest_status_versions: "status_versions",
     }
     WorkerVm {
         id: "id",
@@ -131,30 +131,30 @@ fields! {
         stopped_by: "stopped_by",
         pressure_cpu_percent: "pressure_cpu_percent",
     }
-    LeaderLeases { scheduler: "scheduler", controller_manager: "controller_manager" }
+    LeaderElectionLeases { scheduler_renewal_age: "scheduler", controller_manager_renewal_age: "controller_manager" }
     EtcdMember {
         id: "id",
         name: "name",
-        learner: "learner",
+        is_learner: "learner",
         peer_urls: "peer_urls",
         client_urls: "client_urls",
     }
     EtcdMetrics {
-        fsync: "fsync",
-        commit: "commit",
+        wal_fsync_duration: "fsync",
+        backend_commit_duration: "commit",
         has_leader: "has_leader",
         is_leader: "is_leader",
         leader_changes: "leader_changes",
         heartbeat_send_failures: "heartbeat_send_failures",
         peer_sent_failures: "peer_sent_failures",
-        received_bytes: "received_bytes" or Vec::new(),
+        received_bytes_by_peer: "received_bytes" or Vec::new(),
         proposals_failed: "proposals_failed",
-        slow_apply: "slow_apply",
-        peer_round_trip: "peer_round_trip",
+        slow_apply_count: "slow_apply",
+        peer_round_trip_time: "peer_round_trip",
         quota_bytes: "quota_bytes",
         db_size_bytes: "db_size_bytes",
         db_in_use_bytes: "db_in_use_bytes",
-        process_start_s: "process_start_s",
+        process_start_time_s: "process_start_s",
         resident_bytes: "resident_bytes",
     }
     HistogramSample { buckets: "buckets", sum: "sum", count: "count" }
@@ -162,46 +162,46 @@ fields! {
         memory_total_bytes: "memory_total_bytes",
         memory_available_bytes: "memory_available_bytes",
         boot_time_s: "boot_time_s",
-        cpu: "cpu",
-        load1: "load1",
-        load5: "load5",
-        load15: "load15",
+        cpu_times: "cpu",
+        load_average_1m: "load1",
+        load_average_5m: "load5",
+        load_average_15m: "load15",
         processes_running: "processes_running",
         processes_blocked: "processes_blocked",
         disks: "disks",
         filesystems: "filesystems",
-        watchdog: "watchdog",
+        has_hardware_watchdog: "watchdog",
         clock_offset_ms: "clock_offset_ms",
         clock_uncertainty_ms: "clock_uncertainty_ms",
     }
     HypervisorHost {
         name: "name",
         cpu_percent: "cpu_percent",
-        cpus: "cpus",
-        cpus_allocated: "cpus_promised",
+        cpu_thread_count: "cpus",
+        allocated_vcpus: "cpus_promised",
         memory_total_bytes: "memory_total_bytes",
         memory_used_bytes: "memory_used_bytes",
         memory_allocated_bytes: "memory_promised_bytes",
         swap_used_bytes: "swap_used_bytes",
-        memory_shared_bytes: "memory_shared_bytes",
-        guests: "guests",
-        tasks: "tasks",
+        ksm_shared_bytes: "memory_shared_bytes",
+        busiest_guests: "guests",
+        running_tasks: "tasks",
         defib_location: "defib",
-        permissions: "obeys" or VmPermissions::Full,
-        no_quorum: "no_quorum" or false,
+        vm_permissions: "obeys" or VmPermissions::Full,
+        host_cluster_lacks_quorum: "no_quorum" or false,
         scrubbing_pool: "scanned_pool",
-        other_hosts: "others" or Vec::new(),
-        recent_tasks: "begun" or Vec::new(),
+        other_online_hosts: "others" or Vec::new(),
+        recently_started_tasks: "begun" or Vec::new(),
     }
     GuestUsage {
         id: "id",
         name: "name",
         cpus_used: "cpus_used",
         pressure_cpu_percent: "pressure_cpu_percent",
-        container: "container" or false,
-        can_be_limited: "can_be_limited" or false,
+        is_container: "container" or false,
+        can_be_cpu_limited: "can_be_limited" or false,
     }
-    HostTask { kind: "kind", guest: "guest" }
+    HostTask { kind: "kind", guest_id: "guest" }
     VirtualMachine {
         id: "id" or 0,
         host: "host",
@@ -209,19 +209,19 @@ fields! {
         qmp_responds: "answers",
         stopped_by: "stopped_by",
         starts_with_host: "starts_with_host",
-        lock: "lock",
-        task: "task",
+        config_lock: "lock",
+        running_task: "task",
         ha_state: "ha",
         cpu_units: "cpu_units",
         cpu_units_default: "cpu_units_default",
-        neighbour_cpu_units: "cpu_units_beside",
+        max_neighbour_cpu_units: "cpu_units_beside",
         cpu_limit: "cpu_limit",
         cpu_percent: "cpu_percent",
         pressure_cpu_percent: "pressure_cpu_percent",
         memory_bytes: "memory_bytes",
-        memory_reclaimed_bytes: "memory_reclaimed_bytes",
+        balloon_reclaimed_bytes: "memory_reclaimed_bytes",
         balloon_min_bytes: "memory_least_bytes",
-        unverified: "unverified" or false,
+        is_identity_unverified: "unverified" or false,
         uuid: "uuid",
     }
     CpuTimes {
@@ -236,141 +236,141 @@ fields! {
     }
     DiskStats {
         name: "name",
-        write_completed: "write_completed",
+        writes_completed: "write_completed",
         write_time_ms: "write_time_ms",
         io_in_progress: "io_in_progress",
         io_time_ms: "io_time_ms",
     }
     FilesystemUsage {
-        mounted_on: "mounted_on",
+        mount_point: "mounted_on",
         size_bytes: "size_bytes",
         available_bytes: "available_bytes",
     }
     ApiserverStatus {
-        ready: "ready",
-        live: "live",
+        is_ready: "ready",
+        is_live: "live",
         failing_checks: "failing",
-        latency: "took",
+        readyz_latency: "took",
         certificate_sha256: "certificate_sha256",
         certificate_not_after: "certificate_not_after",
     }
     VipStatus {
-        ready: "ready",
+        is_ready: "ready",
         certificate_sha256: "certificate_sha256",
         certificate_not_after: "certificate_not_after",
-        connect: "connect",
-        handshake: "handshake",
-        response: "response",
+        connect_duration: "connect",
+        handshake_duration: "handshake",
+        readyz_latency: "response",
     }
     ClusterApiState {
-        paused: "paused",
-        remediating: "remediated",
-        replacement: "replaced",
-        unlisted: "unlisted" or false,
+        paused_object: "paused",
+        is_remediation_requested: "remediated",
+        replacement_reason: "replaced",
+        has_no_matching_machine: "unlisted" or false,
     }
-    StartedHostTask { kind: "kind", guest: "guest", user: "user", started_at: "at" }
-    NewWorkloads { names: "named", more: "more", within: "within" }
+    StartedHostTask { kind: "kind", guest_id: "guest", user: "user", started_at: "at" }
+    NewWorkloads { names: "named", unnamed_count: "more", max_age: "within" }
     MachineIdentity {
         host_name: "host_name",
         certificate_name: "certificate_name",
-        member_id: "member_id",
+        etcd_member_id: "member_id",
         holds_vip: "holds_vip",
-        uuid: "uuid",
+        firmware_uuid: "uuid",
     }
     CredentialInfo {
         purpose: "what",
         not_after: "not_after",
-        problem: "problem",
+        unusable_reason: "problem",
         groups: "groups",
-        uses_vip: "names_vip",
-        port: "port",
+        has_vip_as_server_address: "names_vip",
+        server_port: "port",
         certificate_file: "certificate_file",
         ca_file: "authority_file",
         ca_not_after: "authority_not_after",
-        lifetime: "lifetime";
-        node_access => talos::translate_credential
+        validity_period: "lifetime";
+        node_access => talos::with_node_access
     }
     ServerCertificate {
         server: "server",
-        names: "names",
+        common_name: "names",
         not_after: "not_after",
-        lifetime: "lifetime",
+        validity_period: "lifetime",
     }
-    SnapshotStatus { interval: "every", newest: "newest", last_error: "failed" }
-    SnapshotInfo { taken_at: "at", bytes: "bytes" }
+    SnapshotStatus { interval: "every", newest_snapshot: "newest", last_error: "failed" }
+    SnapshotInfo { taken_at: "at", size_bytes: "bytes" }
     SubsystemHealth { problems: "broken" }
-    ShippedLogs { listening_for: "listening_for", last_line_age: "silent_for", kernel: "kernel" }
-    ObserverHealth { timer_lag: "late", pause_file: "pause_file" }
-    OperatorCommand { id: "id", by: "by", kind: "ask" }
+    ShippedLogs { listening_duration: "listening_for", last_line_age: "silent_for", unverified_kernel_logs: "kernel" }
+    ObserverHealth { timer_lag: "late", pause_file_reason: "pause_file" }
+    OperatorCommand { request_id: "id", requested_by: "by", action: "ask" }
     RecoveryRequest {
         cluster: "cluster",
         playbook: "playbook",
         node: "node",
-        plan: "plan",
-        waive_for: "waive_for",
-        pass_limits: "pass_limits",
+        plan_fingerprint: "plan",
+        skip_wait: "waive_for",
+        ignore_limits: "pass_limits",
     }
     ClusterSettings {
         nodes: "nodes",
         enabled_probes: "sources",
         allowed_playbooks: "armed",
-        disallowed_reasons: "not_armed" or Vec::new(),
+        disallowed_playbook_reasons: "not_armed" or Vec::new(),
         maintenance_windows: "maintenance",
-        thresholds: "thresholds",
+        threshold_overrides: "thresholds",
         vip_provider: "vip_provider";
         platform => infer_platform
     }
     MaintenanceWindow {
-        days: "days",
-        start: "from",
-        length: "length",
-        offset_minutes: "offset_minutes",
-        offset_transitions: "shifts" or Vec::new(),
-        blocks_from: "holds",
+        start_weekdays: "days",
+        start_time_of_day: "from",
+        duration: "length",
+        utc_offset_minutes: "offset_minutes",
+        utc_offset_transitions: "shifts" or Vec::new(),
+        min_blocked_class: "holds",
         description: "words",
     }
     SavedState {
         reservations: "reservations",
-        last_incident: "last_incident",
-        last_run: "last_run",
-        routes: "routes",
+        last_incident_number: "last_incident",
+        last_run_number: "last_run",
+        api_routes: "routes",
         pauses: "pauses",
         global_pauses: "paused_with_all" or Default::default(),
-        acks: "acks",
-        incidents: "incidents",
-        unresolved: "left",
-        harm: "harm",
+        playbook_acks: "acks",
+        open_incidents: "incidents",
+        unresolved_findings: "left",
+        unacknowledged_regressions: "harm",
     }
-    OpenIncident { id: "id", root: "root", findings: "findings" }
+    OpenIncident { id: "id", root_cause: "root", findings: "findings" }
     UnresolvedFindings { playbook: "playbook", node: "node", findings: "findings" }
-    Regression { run: "run", playbook: "playbook", node: "node", loss: "loss" }
+    Regression { run_id: "run", playbook: "playbook", node: "node", kind: "loss" }
     Reservation {
         cluster: "cluster",
         node: "node",
         playbook: "playbook",
-        run: "run",
-        class: "class",
-        at: "at",
-        age: "age",
-        effect: "ended",
-        action: "action",
+        run_id: "run",
+        action_class: "class",
+        reserved_at: "at",
+        age_when_loaded: "age",
+        run_effect: "ended",
+        action_text: "action",
         unconfirmed_restart: "unheard",
         changed_nothing: "changed_nothing" or false,
     }
-    UnconfirmedRestart { service: "service", awaited: "awaited", paused: "paused" }
+    UnconfirmedRestart { service: "service", is_outcome_awaited: "awaited", was_paused_since: "paused" }
     ApiRoute {
-        direct: "direct",
-        direct_since: "direct_since",
-        ready: "ready",
-        suspect: "suspect",
+        bypasses_vip: "direct",
+        bypasses_vip_since: "direct_since",
+        ready_nodes: "ready",
+        suspect_nodes: "suspect",
     }
     ClusterPause {
         kind: "kind",
-        by: "by",
+        paused_by: "by",
         reason: "reason",
-        since: "since",
-        until: "until",
-        blocks_from: "holds",
+        started_at: "since",
+        expires_at: "until",
+        min_blocked_class: "holds",
     }
     PlaybookAck { cluster: "cluster", playbook: "playbook", node: "node" }
 }

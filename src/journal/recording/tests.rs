@@ -14,7 +14,7 @@ use defib_engine::observation::{BootStage, NodeName, ProbeKind};
 use defib_engine::time::{MonotonicTime, UnixMs};
 use defib_simulator::fault::{BASIC_FAULTS, Fault};
 use defib_simulator::vip::VipMode;
-use defib_simulator::world::{CLUSTER, SimulatedWorld};
+use defib_simulator::world::{MODEL_CLUSTER_NAME, SimulatedWorld};
 use defib_simulator::{ClusterModel, world};
 
 use super::*;
@@ -26,7 +26,7 @@ fn settings() -> FleetSettings {
 
 fn now(seconds: u64) -> ClockReading {
     ClockReading {
-        mono: MonotonicTime(seconds * 1_000),
+        monotonic: MonotonicTime(seconds * 1_000),
         wall: UnixMs(1_771_286_400_000 + i64::try_from(seconds).unwrap() * 1_000),
     }
 }
@@ -39,9 +39,9 @@ fn model_events() -> Vec<EngineEvent> {
     for second in 0..240_u64 {
         let index = usize::try_from(second / 8).unwrap();
         if let (Some((kind, _)), 0) = (BASIC_FAULTS.get(index), second % 8) {
-            world.model.inject(&Fault { kind: *kind, node: format!("cp{}", second % 3 + 1) });
+            world.model.inject_fault(&Fault { kind: *kind, node: format!("cp{}", second % 3 + 1) });
         }
-        events.extend(world.advance(MonotonicTime(second * 1_000), true));
+        events.extend(world.advance_to(MonotonicTime(second * 1_000), true));
     }
     events
 }
@@ -53,10 +53,10 @@ fn hypervisor_events() -> Vec<EngineEvent> {
         ProbePath, ProbeTarget, VirtualMachine, VmState, VmStopInitiator,
     };
     let observed = |kind, facts| {
-        let target = ProbeTarget::Node(CLUSTER.to_owned(), "cp1".to_owned());
+        let target = ProbeTarget::Node(MODEL_CLUSTER_NAME.to_owned(), "cp1".to_owned());
         let sent = MonotonicTime(1_000);
         let at = MonotonicTime(1_002);
-        EngineEvent::Observed(Observation {
+        EngineEvent::ProbeCompleted(Observation {
             target,
             path: ProbePath::Hypervisor,
             kind,
@@ -70,15 +70,15 @@ fn hypervisor_events() -> Vec<EngineEvent> {
         name: "worker1".to_owned(),
         cpus_used: 6.2,
         pressure_cpu_percent: Some(1.0 / 3.0),
-        container: false,
-        can_be_limited: true,
+        is_container: false,
+        can_be_cpu_limited: true,
     };
     let host = HypervisorHost {
         name: "pve1".to_owned(),
         cpu_percent: Some(0.1 + 0.2),
-        cpus_allocated: Some(80),
-        guests: vec![guest],
-        tasks: vec![HostTask { kind: "vzdump".to_owned(), guest: None }],
+        allocated_vcpus: Some(80),
+        busiest_guests: vec![guest],
+        running_tasks: vec![HostTask { kind: "vzdump".to_owned(), guest_id: None }],
         defib_location: Some(DefibLocation::Vm { id: 120, name: "tools".to_owned() }),
         ..HypervisorHost::default()
     };
@@ -88,7 +88,7 @@ fn hypervisor_events() -> Vec<EngineEvent> {
         state,
         qmp_responds: Some(false),
         stopped_by: Some(stopped_by),
-        lock: Some("backup".to_owned()),
+        config_lock: Some("backup".to_owned()),
         cpu_units: Some(100),
         cpu_limit: Some(2.5),
         cpu_percent: Some(1.0 / 3.0),
@@ -102,15 +102,18 @@ fn hypervisor_events() -> Vec<EngineEvent> {
         (VmState::Prelaunch, VmStopInitiator::Guest),
         (VmState::IoError, VmStopInitiator::Guest),
         (VmState::Suspended, VmStopInitiator::Guest),
-        (VmState::ShutDown, VmStopInitiator::Guest),
+        (VmState::GuestShutDown, VmStopInitiator::Guest),
         (VmState::Crashed(text()), VmStopInitiator::Guest),
-        (VmState::Busy(text()), VmStopInitiator::Guest),
+        (VmState::MigratingOrSaving(text()), VmStopInitiator::Guest),
         (VmState::Unknown(text()), VmStopInitiator::Guest),
     ];
     let vms = states.map(|state| observed(ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm(state)))));
     let stage = observed(ProbeKind::BootStage, ProbeData::BootStage(BootStage::Upgrading));
-    let cluster_api =
-        ClusterApiState { paused: Some("the cluster".to_owned()), remediating: true, ..ClusterApiState::default() };
+    let cluster_api = ClusterApiState {
+        paused_object: Some("the cluster".to_owned()),
+        is_remediation_requested: true,
+        ..ClusterApiState::default()
+    };
     let cluster_api = observed(ProbeKind::ClusterApi, ProbeData::ClusterApi(cluster_api));
     let host = observed(ProbeKind::HypervisorHost, ProbeData::HypervisorHost(Box::new(host)));
     vms.into_iter().chain([host, stage, cluster_api]).collect()
@@ -122,26 +125,30 @@ fn optional_probe_events() -> [EngineEvent; 3] {
         Observation, ProbeData, ProbeOutcome, ProbePath, ProbeTarget, ShippedLogs, SnapshotInfo, SnapshotStatus,
         SubsystemHealth,
     };
-    let newest = Some(SnapshotInfo { taken_at: UnixMs(1_771_286_400_000), bytes: 40_000_000 });
+    let newest = Some(SnapshotInfo { taken_at: UnixMs(1_771_286_400_000), size_bytes: 40_000_000 });
     let facts = SnapshotStatus {
         interval: std::time::Duration::from_secs(3_600),
-        newest,
+        newest_snapshot: newest,
         last_error: Some("the disk is full".to_owned()),
     };
     let silent_for = [("cp1".to_owned(), std::time::Duration::from_millis(1_500))].into();
     let kernel = [("cp1".to_owned(), defib_engine::observation::KernelLog::default())].into();
-    let logs = ShippedLogs { listening_for: std::time::Duration::from_secs(60), last_line_age: silent_for, kernel };
+    let logs = ShippedLogs {
+        listening_duration: std::time::Duration::from_secs(60),
+        last_line_age: silent_for,
+        unverified_kernel_logs: kernel,
+    };
     let subsystems = (
         ProbeKind::SafetyNets,
         ProbeData::SafetyNets(SubsystemHealth { problems: vec!["the port is taken".to_owned()] }),
     );
     [(ProbeKind::Snapshots, ProbeData::Snapshots(facts)), (ProbeKind::Logs, ProbeData::Logs(logs)), subsystems].map(
         |(kind, facts)| {
-            let target = ProbeTarget::Local(CLUSTER.to_owned());
+            let target = ProbeTarget::LocalCredentials(MODEL_CLUSTER_NAME.to_owned());
             let outcome = ProbeOutcome::Healthy(facts);
-            EngineEvent::Observed(Observation {
+            EngineEvent::ProbeCompleted(Observation {
                 target,
-                path: ProbePath::Local,
+                path: ProbePath::LocalDisk,
                 kind,
                 sent_at: MonotonicTime(1_000),
                 finished_at: MonotonicTime(1_002),
@@ -158,27 +165,27 @@ fn parse(bytes: &[u8]) -> Result<Recording, RecordingError> {
 fn sample_recording() -> Vec<u8> {
     let settings = settings();
     let header = RecordingHeader {
-        version: "0.1.0".to_owned(),
-        model: false,
-        cluster: CLUSTER.to_owned(),
+        defib_version: "0.1.0".to_owned(),
+        simulated: false,
+        cluster: MODEL_CLUSTER_NAME.to_owned(),
         incident: "I-1".to_owned(),
-        opened_at: now(2),
-        begins_at: now(0),
-        from_start: true,
+        incident_opened_at: now(2),
+        first_turn_at: now(0),
+        begins_at_process_start: true,
         mode: OperatingMode::Act,
         settings: RecordedSettings {
-            cluster: settings.clusters[CLUSTER].clone(),
-            disruptive: settings.disruption_limits,
+            cluster: settings.clusters[MODEL_CLUSTER_NAME].clone(),
+            disruption_limits: settings.disruption_limits,
         },
-        network_checks: settings.network_checks,
-        playbooks: vec![("mine".to_owned(), "name: mine\n".to_owned())],
-        saved: RecordedState::default(),
+        network_check_addresses: settings.network_check_addresses,
+        playbook_sources: vec![("mine".to_owned(), "name: mine\n".to_owned())],
+        initial_state: RecordedState::default(),
     };
     let records = vec![RecordedRow { kind: "run".to_owned(), body: serde_json::json!({"run": "R-1"}) }];
     let lines = [
         RecordingLine::Header(Box::new(header)),
         RecordingLine::Turn(RecordedTurn { now: now(1), events: model_events().into_iter().take(3).collect() }),
-        RecordingLine::Batch(RecordedBatch { now: now(1), batch: 1, records, steps: Vec::new() }),
+        RecordingLine::Batch(RecordedBatch { now: now(1), batch_number: 1, records, intents: Vec::new() }),
         RecordingLine::End("it is quiet".to_owned()),
     ];
     lines.iter().flat_map(RecordingLine::to_bytes).collect()
@@ -189,8 +196,7 @@ fn every_event_round_trips() {
     let mut events = model_events();
     events.extend(hypervisor_events().into_iter().chain(optional_probe_events()));
     for kind in ProbeKind::ALL {
-        let is_of_kind =
-            |event: &&EngineEvent| matches!(event, EngineEvent::Observed(observation) if observation.kind == kind);
+        let is_of_kind = |event: &&EngineEvent| matches!(event, EngineEvent::ProbeCompleted(observation) if observation.kind == kind);
         assert!(events.iter().any(|event| is_of_kind(&event)), "nothing was asked by {}", kind.name());
     }
     let turn = RecordedTurn { now: now(3), events };
@@ -228,7 +234,7 @@ fn reads_truncated_file_and_rejects_corrupted_file() {
             damaged[offset] ^= 1 << bit;
             if let Ok(parsed) = parse(&damaged) {
                 // Only damage to the last line feed is accepted: the last line then counts as incomplete.
-                assert_eq!((offset, parsed.truncated_bytes > 0), (whole.len() - 1, true), "{offset}");
+                assert_eq!((offset, parsed.incomplete_line_bytes > 0), (whole.len() - 1, true), "{offset}");
             }
         }
     }
@@ -238,13 +244,13 @@ fn reads_truncated_file_and_rejects_corrupted_file() {
 fn header_model_flag_defaults_to_false() {
     let whole = sample_recording();
     let end = whole.iter().position(|byte| *byte == b'\n').unwrap();
-    let mut head = parse_checked(&whole[..end]).unwrap();
+    let mut head = parse_checksummed_line(&whole[..end]).unwrap();
     for (stored, expected) in [(Some(true), true), (Some(false), false), (None, false)] {
         let Value::Object(map) = &mut head else { panic!("{head}") };
         map.remove("model");
         map.extend(stored.map(|model| ("model".to_owned(), Value::Bool(model))));
         let bytes = [&checksummed_line(&head), &whole[end + 1..]].concat();
-        assert_eq!(parse(&bytes).unwrap().header.model, expected, "{stored:?}");
+        assert_eq!(parse(&bytes).unwrap().header.simulated, expected, "{stored:?}");
     }
 }
 
@@ -279,14 +285,22 @@ fn only_recording(dir: &Path) -> PathBuf {
 }
 
 fn incident_batch(at: ClockReading, id: &str, state: IncidentState) -> JournalBatch {
-    let key =
-        FindingKey { rule: "apiserver-down", subject: defib_engine::finding::FindingSubject::Node("cp1".to_owned()) };
+    let key = FindingKey {
+        rule_name: "apiserver-down",
+        subject: defib_engine::finding::FindingSubject::Node("cp1".to_owned()),
+    };
     let root = Some(key.clone());
     let findings = vec![key];
-    let record = JournalRecord::Incident { incident: id.to_owned(), state, root, findings, text: String::new() };
+    let record = JournalRecord::IncidentChanged {
+        incident_id: id.to_owned(),
+        state,
+        root_cause: root,
+        open_findings: findings,
+        text: String::new(),
+    };
     JournalBatch {
         id: 1,
-        cluster: CLUSTER.to_owned(),
+        cluster: MODEL_CLUSTER_NAME.to_owned(),
         timestamp: at.wall,
         records: vec![record],
         ..JournalBatch::default()
@@ -298,32 +312,35 @@ fn records_minutes_before_incident_with_earlier_state() {
     let dir = tempfile::tempdir().unwrap();
     let writer = RecordingWriter::start(dir.path()).unwrap();
     let mut recorder = FlightRecorder::new(&settings(), &SavedState::default(), now(0), true, writer);
-    let cluster = CLUSTER.to_owned();
+    let cluster = MODEL_CLUSTER_NAME.to_owned();
     let node: NodeName = "cp1".to_owned();
     for second in 1..=3_000 {
         recorder.record_event(&EngineEvent::ObserverHealth(defib_engine::interface::event::ObserverHealth::default()));
         recorder.record_turn(now(second), std::iter::once(&cluster));
         if second == 600 {
             let intent = StepIntent {
-                step: StepId("model/R-4/1".to_owned()),
-                run: "R-4".to_owned(),
-                incident: None,
+                step_id: StepId("model/R-4/1".to_owned()),
+                run_id: "R-4".to_owned(),
+                incident_id: None,
                 cluster: cluster.clone(),
                 playbook: "restart-kubelet".to_owned(),
                 action: Action::CollectEvidence,
-                class: ActionClass::Service,
+                action_class: ActionClass::AffectsService,
                 node: node.clone(),
                 reserved_at: now(second).wall,
             };
-            let command =
-                RecordedCommand::Pause { reason: "at work".to_owned(), until: now(9_000).wall, all_clusters: false };
-            let records = vec![JournalRecord::Command { operator: "somebody".to_owned(), command }];
+            let command = RecordedCommand::Pause {
+                reason: "at work".to_owned(),
+                expires_at: now(9_000).wall,
+                applies_to_all_clusters: false,
+            };
+            let records = vec![JournalRecord::OperatorCommand { operator: "somebody".to_owned(), command }];
             let at = now(second).wall;
             recorder.record_batch(&JournalBatch {
                 id: 1,
                 cluster: cluster.clone(),
                 timestamp: at,
-                intents: vec![intent],
+                step_intents: vec![intent],
                 records,
                 ..JournalBatch::default()
             });
@@ -337,17 +354,23 @@ fn records_minutes_before_incident_with_earlier_state() {
     drop(recorder);
     let recording = Recording::read(&only_recording(dir.path())).unwrap();
     let header = &recording.header;
-    assert!(header.model);
-    assert_eq!((header.incident.as_str(), header.opened_at, header.from_start), ("I-9", now(2_000), false));
-    let before = header.opened_at.mono.since(header.begins_at.mono);
-    assert!((420..=422).contains(&before.as_secs()), "{before:?}");
-    let SavedState { reservations, pauses, last_run, .. } = &header.saved.0;
-    let age = header.begins_at.mono.since(MonotonicTime(600_000));
+    assert!(header.simulated);
     assert_eq!(
-        reservations.iter().map(|reservation| (reservation.run.as_str(), reservation.age)).collect::<Vec<_>>(),
+        (header.incident.as_str(), header.incident_opened_at, header.begins_at_process_start),
+        ("I-9", now(2_000), false)
+    );
+    let before = header.incident_opened_at.monotonic.duration_since(header.first_turn_at.monotonic);
+    assert!((420..=422).contains(&before.as_secs()), "{before:?}");
+    let SavedState { reservations, pauses, last_run_number: last_run, .. } = &header.initial_state.0;
+    let age = header.first_turn_at.monotonic.duration_since(MonotonicTime(600_000));
+    assert_eq!(
+        reservations
+            .iter()
+            .map(|reservation| (reservation.run_id.as_str(), reservation.age_when_loaded))
+            .collect::<Vec<_>>(),
         [("R-4", Some(age))]
     );
-    assert_eq!((pauses[CLUSTER].age, last_run[CLUSTER]), (Some(age), 4));
+    assert_eq!((pauses[MODEL_CLUSTER_NAME].age, last_run[MODEL_CLUSTER_NAME]), (Some(age), 4));
     assert_eq!(recording.end_reason.as_deref(), Some("the cluster has been quiet for a minute"));
     let Some(RecordingLine::Turn(last)) = recording.lines.last() else { panic!("{:?}", recording.lines.last()) };
     assert_eq!(last.now, now(2_161), "a minute after the first turn without it");

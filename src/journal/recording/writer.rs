@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use defib_system::private_files;
 
-use super::EXTENSION;
+use super::RECORDING_EXTENSION;
 
 /// The queue capacity in lines: a large fleet writes this many within seconds.
 const QUEUE_CAPACITY: usize = 1024;
@@ -49,18 +49,18 @@ impl RecordingWriter {
     }
 
     /// Begins a cluster's file. False if the queue is full.
-    pub(super) fn begin(&self, cluster: &str, name: String, bytes: Vec<u8>) -> bool {
+    pub(super) fn queue_begin_file(&self, cluster: &str, name: String, bytes: Vec<u8>) -> bool {
         self.try_send(WriterCommand::Begin { cluster: cluster.to_owned(), name, bytes })
     }
 
     /// Adds to a cluster's file. False if the queue is full.
-    pub(super) fn append(&self, cluster: &str, bytes: Vec<u8>) -> bool {
+    pub(super) fn queue_append(&self, cluster: &str, bytes: Vec<u8>) -> bool {
         self.try_send(WriterCommand::Append { cluster: cluster.to_owned(), bytes })
     }
 
     /// Completes a cluster's file. If the queue is full, returns `false`, and the file is closed when the process
     /// exits.
-    pub(super) fn end(&self, cluster: &str) -> bool {
+    pub(super) fn queue_end_file(&self, cluster: &str) -> bool {
         self.try_send(WriterCommand::End { cluster: cluster.to_owned() })
     }
 
@@ -114,10 +114,10 @@ fn run_writer(dir: &Path, incoming: &Receiver<WriterCommand>) {
 
 /// Deletes old recordings if necessary, and creates the file with its first `bytes`.
 fn begin_file(dir: &Path, name: &str, bytes: &[u8]) -> std::io::Result<(PathBuf, File)> {
-    private_files::create_dir_all(dir)?;
+    private_files::create_private_dir_all(dir)?;
     prune(dir)?;
-    let path = dir.join(name).with_extension(EXTENSION);
-    let mut file = private_files::create_new(&path)?;
+    let path = dir.join(name).with_extension(RECORDING_EXTENSION);
+    let mut file = private_files::create_new_private_file(&path)?;
     file.write_all(bytes)?;
     file.sync_data()?;
     Ok((path, file))
@@ -129,7 +129,7 @@ fn prune(dir: &Path) -> std::io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let metadata = entry.metadata()?;
-        if metadata.is_file() && entry.path().extension().is_some_and(|extension| extension == EXTENSION) {
+        if metadata.is_file() && entry.path().extension().is_some_and(|extension| extension == RECORDING_EXTENSION) {
             files.push((metadata.modified()?, metadata.len(), entry.path()));
         }
     }

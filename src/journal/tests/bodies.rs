@@ -19,14 +19,14 @@ fn arb_change() -> impl Strategy<Value = ConditionChange> {
     ]
 }
 
-fn arb_command_kind() -> impl Strategy<Value = CommandKind> {
+fn arb_command_kind() -> impl Strategy<Value = OperatorCommandKind> {
     let known = prop_oneof![
-        Just(CommandKind::Pause),
-        Just(CommandKind::Resume),
-        Just(CommandKind::Ack),
-        Just(CommandKind::Recover)
+        Just(OperatorCommandKind::Pause),
+        Just(OperatorCommandKind::Resume),
+        Just(OperatorCommandKind::Ack),
+        Just(OperatorCommandKind::Recover)
     ];
-    prop_oneof![4 => known, 1 => "un-[a-z]{0,4}".prop_map(CommandKind::Other)]
+    prop_oneof![4 => known, 1 => "un-[a-z]{0,4}".prop_map(OperatorCommandKind::Other)]
 }
 
 fn arb_finding_refs() -> impl Strategy<Value = Vec<FindingRef>> {
@@ -37,7 +37,7 @@ fn arb_text() -> impl Strategy<Value = TextBody> {
     any::<String>().prop_map(|text| TextBody { text })
 }
 
-fn arb_start() -> impl Strategy<Value = StartBody> {
+fn arb_start() -> impl Strategy<Value = ProcessStartBody> {
     let process = any::<(u32, String, String, Vec<String>, Option<String>, Option<String>)>();
     let permissions = any::<(Option<std::collections::BTreeSet<String>>, std::collections::BTreeSet<String>)>();
     let previous = any::<(Option<i64>, Vec<String>, Vec<String>, Option<String>, Option<String>)>();
@@ -46,43 +46,43 @@ fn arb_start() -> impl Strategy<Value = StartBody> {
         let (pid, version, mode, clusters, journal, listen) = process;
         let (armed, unproven) = permissions;
         let (lived_until_ms, interrupted, unended, damaged, without_journal) = previous;
-        StartBody {
+        ProcessStartBody {
             pid,
             version,
             mode,
-            clusters,
-            journal,
-            listen,
+            cluster_descriptions: clusters,
+            journal_dir: journal,
+            dashboard_address: listen,
             allowed_playbooks: armed,
-            unproven,
-            last_heartbeat_ms: lived_until_ms,
-            interrupted,
+            unproven_playbooks: unproven,
+            last_heartbeat_at_ms: lived_until_ms,
+            interrupted_steps: interrupted,
             unfinished_runs: unended,
-            damaged,
-            without_journal,
-            model,
+            damage_description: damaged,
+            no_journal_reason: without_journal,
+            simulated: model,
             scenario: story,
             seed,
         }
     })
 }
 
-fn arb_command() -> impl Strategy<Value = CommandBody> {
+fn arb_command() -> impl Strategy<Value = OperatorCommandBody> {
     let args = any::<(Option<String>, Option<i64>, Option<String>, Option<String>, Option<String>)>();
     let flags = any::<(Option<bool>, Option<bool>, Option<bool>, Option<String>, Option<u64>)>();
     (any::<String>(), arb_command_kind(), args, flags).prop_map(|(by, command, args, flags)| {
         let (reason, until_ms, run, playbook, node) = args;
         let (all, waive_for, pass_limits, boot, boot_ms) = flags;
-        CommandBody {
+        OperatorCommandBody {
             operator: by,
-            command,
+            command_kind: command,
             reason,
-            until_ms,
-            all_clusters: all,
-            run,
+            pause_until_ms: until_ms,
+            applies_to_all_clusters: all,
+            started_run: run,
             playbook,
             node,
-            skip_wait: waive_for,
+            skip_trigger_wait: waive_for,
             ignore_limits: pass_limits,
             boot_id: boot,
             uptime_ms: boot_ms,
@@ -103,15 +103,15 @@ fn arb_notification() -> impl Strategy<Value = NoticeBody> {
         let (key, cluster, thread, since_ms, at_ms, state) = header;
         let root = roots.pop();
         NoticeBody {
-            key,
+            idempotency_key: key,
             event,
             cluster,
-            thread,
-            since_ms,
+            thread_id: thread,
+            thread_started_at_ms: since_ms,
             at_ms,
-            state,
-            root,
-            proposal,
+            health_level: state,
+            root_cause: root,
+            proposed_run: proposal,
             title,
             text,
             ..NoticeBody::default()
@@ -119,29 +119,46 @@ fn arb_notification() -> impl Strategy<Value = NoticeBody> {
     })
 }
 
-fn arb_successors() -> impl Strategy<Value = successors::SuccessorsBody> {
+fn arb_successors() -> impl Strategy<Value = rename_inheritance::RenamesBody> {
     let successor = any::<(String, String, bool, String)>();
     (any::<(u64, Vec<String>, Vec<String>)>(), successor).prop_map(
         |((last_run, joined, left), (from, to, sure, node))| {
-            let successor =
-                successors::ClusterSuccessor { from, to, certain: sure, nodes: [(node.clone(), vec![node])].into() };
-            let renamed = [(successor.from.clone(), successor.to.clone())].into();
-            successors::SuccessorsBody { last_run, added: joined, removed: left, successors: vec![successor], renamed }
+            let successor = rename_inheritance::ClusterSuccessor {
+                old_cluster: from,
+                new_cluster: to,
+                is_confirmed_rename: sure,
+                node_successors: [(node.clone(), vec![node])].into(),
+            };
+            let renamed = [(successor.old_cluster.clone(), successor.new_cluster.clone())].into();
+            rename_inheritance::RenamesBody {
+                last_run_number: last_run,
+                added_clusters: joined,
+                removed_clusters: left,
+                successors: vec![successor],
+                new_cluster_names: renamed,
+            }
         },
     )
 }
 
-fn arb_state() -> impl Strategy<Value = StateBody> {
+fn arb_state() -> impl Strategy<Value = ClusterStateBody> {
     let fields = any::<(String, String, String, String, Option<i64>)>();
     (fields, arb_finding_refs()).prop_map(|((state, sentence, layer, label, since_ms), effects)| {
         let cells = [(layer, [("cp1".to_owned(), (state.clone(), label))].into())].into();
-        StateBody { state, summary: sentence, since_ms, effects, cells, ..StateBody::default() }
+        ClusterStateBody {
+            health_level: state,
+            summary: sentence,
+            since_ms,
+            intermediate_findings: effects,
+            grid_cells: cells,
+            ..ClusterStateBody::default()
+        }
     })
 }
 
-fn arb_changed() -> impl Strategy<Value = ChangedBody> {
+fn arb_changed() -> impl Strategy<Value = ClusterChangeBody> {
     any::<(String, Option<String>, i64, i64, String)>().prop_map(|(sort, node, earliest_ms, latest_ms, text)| {
-        ChangedBody { kind: sort, node, earliest_ms, latest_ms, text }
+        ClusterChangeBody { kind: sort, node, earliest_at_ms: earliest_ms, latest_at_ms: latest_ms, text }
     })
 }
 
@@ -154,7 +171,7 @@ fn arb_finding() -> impl Strategy<Value = RecordBody> {
                 scope,
                 change,
                 flapping,
-                text,
+                evidence: text,
                 vm_id,
                 busiest_guest_id,
                 template_vars,
@@ -183,73 +200,114 @@ fn arb_decision() -> impl Strategy<Value = RecordBody> {
     let decision = any::<(Strings3, Option<String>, Option<String>, bool)>();
     let passed_checks = vec(any::<(String, String)>().prop_map(|(check, text)| PassedCheckEntry { check, text }), 0..3);
     (decision, passed_checks).prop_map(|(((run, playbook, node), incident, operator, unproven), passed_checks)| {
-        RecordBody::Decision(DecisionBody { run, incident, playbook, node, operator, unproven, passed_checks })
+        RecordBody::RunDecision(RunDecisionBody {
+            run,
+            incident,
+            playbook,
+            node,
+            requested_by: operator,
+            is_playbook_unproven: unproven,
+            passed_checks,
+        })
     })
 }
 
 fn arb_run() -> impl Strategy<Value = RecordBody> {
     let unresolved = (any::<(String, String)>(), arb_finding_refs())
-        .prop_map(|((playbook, node), findings)| UnresolvedEntry { playbook, node, findings });
-    (any::<Strings3>(), option::of(unresolved))
-        .prop_map(|((run, state, text), unresolved)| RecordBody::Run(RunBody { run, state, text, unresolved }))
+        .prop_map(|((playbook, node), findings)| UnresolvedFindingsEntry { playbook, node, findings });
+    (any::<Strings3>(), option::of(unresolved)).prop_map(|((run, state, text), unresolved)| {
+        RecordBody::RunEnd(RunEndBody { run, outcome_name: state, text, unresolved_findings: unresolved })
+    })
 }
 
 fn arb_harm() -> impl Strategy<Value = RecordBody> {
     let harm = any::<(Strings3, Strings3, Option<usize>, Option<usize>)>();
     harm.prop_map(|((run, playbook, node), (lost, text, ack_command), voters_before, voters_after)| {
-        RecordBody::Harm(HarmBody { run, playbook, node, lost, voters_before, voters_after, text, ack_command })
+        RecordBody::HarmfulRepair(HarmfulRepairBody {
+            run,
+            playbook,
+            node,
+            loss_kind: lost,
+            voters_before,
+            voters_after,
+            text,
+            ack_command,
+        })
     })
 }
 
 fn arb_incident() -> impl Strategy<Value = RecordBody> {
     let incident = any::<(Strings3, Option<String>, Option<String>)>();
     (incident, arb_finding_refs()).prop_map(|(((incident, state, text), root, root_scope), findings)| {
-        RecordBody::Incident(IncidentBody { incident, state, root, root_scope, findings, text })
+        RecordBody::Incident(IncidentBody {
+            incident,
+            state,
+            root_finding: root,
+            root_scope,
+            open_findings: findings,
+            text,
+        })
     })
 }
 
 /// Returns one strategy per record kind.
 fn arb_bodies() -> Vec<BoxedStrategy<RecordBody>> {
     vec![
-        arb_start().prop_map(RecordBody::Start).boxed(),
+        arb_start().prop_map(RecordBody::ProcessStart).boxed(),
         arb_text().prop_map(RecordBody::ShuttingDown).boxed(),
-        arb_text().prop_map(RecordBody::Stop).boxed(),
+        arb_text().prop_map(RecordBody::ProcessExit).boxed(),
         any::<(String, String)>()
-            .prop_map(|(by, text)| RecordBody::LossAcknowledged(LossAckBody { operator: by, text }))
+            .prop_map(|(by, text)| RecordBody::JournalLossAcknowledged(JournalLossAckBody { operator: by, text }))
             .boxed(),
-        any::<std::collections::BTreeMap<String, String>>().prop_map(RecordBody::Layers).boxed(),
+        any::<std::collections::BTreeMap<String, String>>().prop_map(RecordBody::LayerLevels).boxed(),
         arb_finding().boxed(),
         arb_incident().boxed(),
         arb_blocker().boxed(),
         any::<Strings4>()
-            .prop_map(|(run, playbook, node, text)| RecordBody::Announced(AnnouncedBody { run, playbook, node, text }))
+            .prop_map(|(run, playbook, node, text)| {
+                RecordBody::RunAnnounced(RunAnnouncedBody { run, playbook, node, text })
+            })
             .boxed(),
         arb_decision().boxed(),
         any::<Strings5>()
             .prop_map(|(run, step, action, outcome, text)| {
-                RecordBody::Outcome(OutcomeBody { run, step, action, outcome, text })
+                RecordBody::StepOutcome(StepOutcomeBody { run, step, action, outcome_name: outcome, text })
             })
             .boxed(),
         arb_run().boxed(),
         arb_harm().boxed(),
-        arb_command().prop_map(RecordBody::Command).boxed(),
+        arb_command().prop_map(RecordBody::OperatorCommand).boxed(),
         any::<(bool, Option<i64>, Vec<String>, String)>()
             .prop_map(|(direct, direct_since_ms, ready, text)| {
-                RecordBody::Route(RouteBody { direct, direct_since_ms, ready, text })
+                RecordBody::ApiRoute(ApiRouteBody {
+                    bypasses_vip: direct,
+                    vip_bypassed_since_ms: direct_since_ms,
+                    ready_apiservers: ready,
+                    text,
+                })
             })
             .boxed(),
-        arb_notification().prop_map(RecordBody::Notice).boxed(),
+        arb_notification().prop_map(RecordBody::Notification).boxed(),
         any::<(String, String)>()
-            .prop_map(|(to, key)| RecordBody::Delivered(DeliveredBody { receiver: to, key }))
+            .prop_map(|(to, key)| {
+                RecordBody::NotificationDelivered(NoticeDeliveredBody { receiver: to, idempotency_key: key })
+            })
             .boxed(),
         any::<(Strings3, Vec<String>, Vec<String>, bool)>()
             .prop_map(|((by, file, mode), changes, watched, refused)| {
-                RecordBody::Reload(ReloadBody { requested_by: by, file, changes, refused, mode, watched })
+                RecordBody::ConfigReload(ConfigReloadBody {
+                    requested_by: by,
+                    config_file: file,
+                    changes_or_errors: changes,
+                    refused,
+                    mode,
+                    watched_clusters: watched,
+                })
             })
             .boxed(),
-        arb_successors().prop_map(RecordBody::Successors).boxed(),
-        arb_state().prop_map(|state| RecordBody::State(Box::new(state))).boxed(),
-        arb_changed().prop_map(RecordBody::Changed).boxed(),
+        arb_successors().prop_map(RecordBody::Renames).boxed(),
+        arb_state().prop_map(|state| RecordBody::ClusterState(Box::new(state))).boxed(),
+        arb_changed().prop_map(RecordBody::ClusterChange).boxed(),
         any::<(String, i64)>().prop_map(|(text, at)| raw_body("notified", json!({"text": text, "at": [at]}))).boxed(),
     ]
 }
@@ -258,28 +316,28 @@ fn arb_bodies() -> Vec<BoxedStrategy<RecordBody>> {
 /// listed.
 fn kind_index(body: &RecordBody) -> usize {
     match body {
-        RecordBody::Start(_) => 0,
+        RecordBody::ProcessStart(_) => 0,
         RecordBody::ShuttingDown(_) => 1,
-        RecordBody::Stop(_) => 2,
-        RecordBody::LossAcknowledged(_) => 3,
-        RecordBody::Layers(_) => 4,
+        RecordBody::ProcessExit(_) => 2,
+        RecordBody::JournalLossAcknowledged(_) => 3,
+        RecordBody::LayerLevels(_) => 4,
         RecordBody::Finding(_) => 5,
         RecordBody::Incident(_) => 6,
         RecordBody::Blocker(_) => 7,
-        RecordBody::Announced(_) => 8,
-        RecordBody::Decision(_) => 9,
-        RecordBody::Outcome(_) => 10,
-        RecordBody::Run(_) => 11,
-        RecordBody::Harm(_) => 12,
-        RecordBody::Command(_) => 13,
-        RecordBody::Route(_) => 14,
-        RecordBody::Notice(_) => 15,
-        RecordBody::Delivered(_) => 16,
-        RecordBody::Reload(_) => 17,
-        RecordBody::Successors(_) => 18,
-        RecordBody::State(_) => 19,
-        RecordBody::Changed(_) => 20,
-        RecordBody::Other { .. } => 21,
+        RecordBody::RunAnnounced(_) => 8,
+        RecordBody::RunDecision(_) => 9,
+        RecordBody::StepOutcome(_) => 10,
+        RecordBody::RunEnd(_) => 11,
+        RecordBody::HarmfulRepair(_) => 12,
+        RecordBody::OperatorCommand(_) => 13,
+        RecordBody::ApiRoute(_) => 14,
+        RecordBody::Notification(_) => 15,
+        RecordBody::NotificationDelivered(_) => 16,
+        RecordBody::ConfigReload(_) => 17,
+        RecordBody::Renames(_) => 18,
+        RecordBody::ClusterState(_) => 19,
+        RecordBody::ClusterChange(_) => 20,
+        RecordBody::Unrecognized { .. } => 21,
     }
 }
 
@@ -323,12 +381,17 @@ fn malformed_restrictions_apply_as_far_as_parsable() {
         "command",
         &json!({"command": "pause", "reason": "racks", "until_ms": "noon", "by": 7}),
     );
-    let expected =
-        CommandBody { command: CommandKind::Pause, reason: Some("racks".to_owned()), ..CommandBody::default() };
-    assert_eq!(pause, RecordBody::Command(expected));
+    let expected = OperatorCommandBody {
+        command_kind: OperatorCommandKind::Pause,
+        reason: Some("racks".to_owned()),
+        ..OperatorCommandBody::default()
+    };
+    assert_eq!(pause, RecordBody::OperatorCommand(expected));
     let harm = json!({"run": "R-1", "playbook": "reboot", "node": "cp1", "before": [3], "lost": "disks"});
-    let RecordBody::Harm(harm) = RecordBody::from_columns("harm", &harm) else { unreachable!("it names its run") };
-    assert_eq!((harm.node.as_str(), harm.lost.as_str(), harm.voters_before), ("cp1", "disks", None));
+    let RecordBody::HarmfulRepair(harm) = RecordBody::from_columns("harm", &harm) else {
+        unreachable!("it names its run")
+    };
+    assert_eq!((harm.node.as_str(), harm.loss_kind.as_str(), harm.voters_before), ("cp1", "disks", None));
     for unparsable in [json!("R-1"), json!(["R-1", "reboot", "cp1"]), json!({"run": 7})] {
         assert_eq!(RecordBody::from_columns("harm", &unparsable), raw_body("harm", unparsable));
     }

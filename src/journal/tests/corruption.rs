@@ -10,7 +10,7 @@ fn rejects_newer_format_without_modifying_it() {
     Connection::open(&file).unwrap().pragma_update(None, "user_version", 99).unwrap();
     let before = fs::read(&file).unwrap();
     let error = Journal::open(dir.path(), NOW).unwrap_err();
-    assert!(matches!(error, JournalError::NewerFormat { found: 99, known: 4, .. }), "{error}");
+    assert!(matches!(error, JournalError::NewerFormat { found_version: 99, supported_version: 4, .. }), "{error}");
     assert!(matches!(JournalReader::open(dir.path()), Err(JournalError::NewerFormat { .. })));
     assert_eq!(before, fs::read(&file).unwrap());
 }
@@ -36,7 +36,7 @@ fn reports_corruption_and_deletes_nothing() {
         assert!(error.to_string().contains(&file.display().to_string()));
         // A reader may find readable rows, or report an error.
         if let Ok(reader) = JournalReader::open(dir.path()) {
-            drop((reader.recent_records(10_000, None, &[]), reader.intents(10)));
+            drop((reader.recent_records(10_000, None, &[]), reader.recent_intents(10)));
         }
         assert_eq!(damaged, fs::read(&file).unwrap());
     }
@@ -65,20 +65,23 @@ fn corrupt_rows_are_counted_and_intent_still_counts_toward_limits() {
     drop(connection);
     let opened = open_journal(dir.path());
     assert_eq!(
-        (opened.loaded.damaged_intents.count, opened.loaded.intents[0].outcome),
+        (opened.startup_state.damaged_intents.count, opened.startup_state.intents[0].outcome),
         (1, Some(IntentOutcome::Unknown))
     );
     let reader = JournalReader::open(dir.path()).unwrap();
     let page = reader.recent_records(10, None, &[]).unwrap();
-    assert_eq!((&page.unreadable, page.rows.len()), (&UnreadableRows { count: 4, newest: vec![4, 3, 2, 1] }, 1));
-    assert_eq!(page.unreadable.describe("record", "seq").unwrap(), "4 of `record` (seq 4, 3, 2, 1)");
-    let page = reader.intents(10).unwrap();
     assert_eq!(
-        (&page.unreadable, page.rows[0].outcome),
-        (&UnreadableRows { count: 1, newest: vec![1] }, Some(IntentOutcome::Unknown))
+        (&page.unreadable_rows, page.rows.len()),
+        (&UnreadableRows { count: 4, newest_row_ids: vec![4, 3, 2, 1] }, 1)
+    );
+    assert_eq!(page.unreadable_rows.describe("record", "seq").unwrap(), "4 of `record` (seq 4, 3, 2, 1)");
+    let page = reader.recent_intents(10).unwrap();
+    assert_eq!(
+        (&page.unreadable_rows, page.rows[0].outcome),
+        (&UnreadableRows { count: 1, newest_row_ids: vec![1] }, Some(IntentOutcome::Unknown))
     );
     assert_eq!(UnreadableRows::default().describe("record", "seq"), None);
-    let many = UnreadableRows { count: 9, newest: vec![9, 8, 7, 6, 5] };
+    let many = UnreadableRows { count: 9, newest_row_ids: vec![9, 8, 7, 6, 5] };
     assert_eq!(many.describe("record", "seq").unwrap(), "9 of `record` (seq 9, 8, 7, 6, 5, …)");
 }
 
@@ -104,13 +107,13 @@ fn bit_flip_is_reported_and_intent_still_counts_toward_limits() {
         damaged[offset_of(needle)] ^= bit;
         fs::write(dir.path().join(JOURNAL_FILE), &damaged).unwrap();
         let opened = open_journal(dir.path());
-        let found = (opened.loaded.damaged_intents.count, opened.loaded.damaged_records.count);
+        let found = (opened.startup_state.damaged_intents.count, opened.startup_state.damaged_records.count);
         assert_eq!(found, bad, "{needle}");
         assert_eq!(restore::load_saved_state(&opened, None).reservations.len(), 1, "{needle}: it stays spent");
         let reader = JournalReader::open(dir.path()).unwrap();
         let reported = (
-            reader.intents(10).unwrap().unreadable.count,
-            reader.recent_records(10, None, &[]).unwrap().unreadable.count,
+            reader.recent_intents(10).unwrap().unreadable_rows.count,
+            reader.recent_records(10, None, &[]).unwrap().unreadable_rows.count,
         );
         assert_eq!(reported, bad, "{needle}");
     }
@@ -126,6 +129,12 @@ fn outcome_does_not_hide_corrupt_intent() {
     write_batch(&opened.journal, outcome_batch("s1")).unwrap();
     drop((opened, connection));
     // The next start closes the intact open intent.
-    assert_eq!(open_journal(dir.path()).loaded.damaged_intents, UnreadableRows { count: 1, newest: vec![1] });
-    assert_eq!(open_journal(dir.path()).loaded.damaged_intents, UnreadableRows { count: 1, newest: vec![1] });
+    assert_eq!(
+        open_journal(dir.path()).startup_state.damaged_intents,
+        UnreadableRows { count: 1, newest_row_ids: vec![1] }
+    );
+    assert_eq!(
+        open_journal(dir.path()).startup_state.damaged_intents,
+        UnreadableRows { count: 1, newest_row_ids: vec![1] }
+    );
 }

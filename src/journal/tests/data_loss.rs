@@ -41,7 +41,7 @@ fn rejects_symlink_owned_by_another_user() {
         return;
     }
     let error = Journal::open(dir.path(), NOW).unwrap_err();
-    assert!(matches!(&error, JournalError::WrongOwner { path, owner: 65_534 } if *path == lock), "{error}");
+    assert!(matches!(&error, JournalError::WrongOwner { path, owner_uid: 65_534 } if *path == lock), "{error}");
     assert_eq!(fs::read_to_string(&victim).unwrap(), "precious");
 }
 
@@ -93,8 +93,8 @@ fn writes_fail_after_files_are_removed_or_replaced() {
         // The next start either recovers both durable entries or refuses to open until an operator intervenes.
         match Journal::open(dir.path(), NOW) {
             Ok(next) => {
-                assert!(next.loaded.intents.iter().any(|intent| intent.step == "s1"), "{case}");
-                assert_eq!(next.loaded.history.len(), 1, "{case}");
+                assert!(next.startup_state.intents.iter().any(|intent| intent.step == "s1"), "{case}");
+                assert_eq!(next.startup_state.records_to_replay.len(), 1, "{case}");
             }
             Err(JournalError::Lost { .. } | JournalError::Corrupt { .. }) => {}
             Err(error) => unreachable!("{case}: {error}"),
@@ -140,19 +140,19 @@ fn lost_journal_requires_operator_acknowledgement() {
 
     // The current journal is accepted without an acknowledgement.
     fs::write(&file, &current).unwrap();
-    assert_eq!(open_journal(dir.path()).loaded.intents.len(), 2);
+    assert_eq!(open_journal(dir.path()).startup_state.intents.len(), 2);
     assert_eq!(Journal::acknowledge_loss(dir.path(), NOW, "kim@ops1").unwrap(), None);
 
     // An operator can also continue without it, once. After that, the old copy is never accepted as the journal again.
     fs::copy(&old, &file).unwrap();
     let loss = Journal::acknowledge_loss(dir.path(), NOW, "kim@ops1").unwrap();
-    assert_eq!(loss, Some(JournalLoss::Outdated { writes: 2, marked: 3 }));
+    assert_eq!(loss, Some(JournalLoss::OutdatedCopy { found_entries: 2, expected_entries: 3 }));
     let opened = open_journal(dir.path());
-    assert_eq!(opened.loaded.intents.len(), 1);
+    assert_eq!(opened.startup_state.intents.len(), 1);
     write_batch(&opened.journal, intent_batch(vec![intent_row("s3", NOW.0)])).unwrap();
     drop(opened);
     let page = JournalReader::open(dir.path()).unwrap().recent_records(1, None, &["journal"]).unwrap();
-    assert_eq!(page.rows[0].json["by"], "kim@ops1");
+    assert_eq!(page.rows[0].raw_body["by"], "kim@ops1");
     fs::write(&file, &current).unwrap();
     assert_lost("is another one");
 }
@@ -171,7 +171,7 @@ fn fails_if_marker_is_unreadable_or_unwritable() {
     fs::remove_file(&marker).unwrap();
     fs::create_dir_all(marker.join("in the way")).unwrap();
     let error = write_batch(&opened.journal, intent_batch(vec![intent_row("s2", NOW.0)])).unwrap_err();
-    assert!(matches!(error, JournalError::MarkUnwritable { .. }), "{error}");
+    assert!(matches!(error, JournalError::HighWaterMarkUnwritable { .. }), "{error}");
     drop(opened);
     assert!(Journal::open(dir.path(), NOW).is_err());
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use defib_engine::interface::record::{JournalRecord, RecordedCommand};
-use defib_engine::safety::ledger::LONGEST_WINDOW;
+use defib_engine::safety::ledger::MAX_LIMIT_WINDOW;
 use defib_engine::safety::regression::{Regression, RegressionKind};
-use defib_system::clock::BootTime;
+use defib_system::clock::BootRelativeTime;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -14,7 +14,7 @@ use super::*;
 
 #[test]
 fn prunes_rows_over_the_limit_incrementally() {
-    let limits = RetentionLimits { records: 50, commands: 10, intents: 20, ..RetentionLimits::default() };
+    let limits = RetentionLimits { max_records: 50, max_commands: 10, max_intents: 20, ..RetentionLimits::default() };
     let dir = temp_journal_dir();
     let opened = open_with_limits(dir.path(), NOW, limits);
     write_batch(&opened.journal, record_batch((0..600).map(|number| test_record(number, NOW.0)).collect())).unwrap();
@@ -25,14 +25,14 @@ fn prunes_rows_over_the_limit_incrementally() {
     (0..2).for_each(|_| drop(open_with_limits(dir.path(), NOW, limits)));
     let reader = JournalReader::open(dir.path()).unwrap();
     assert_eq!(reader.recent_records(1_000, None, &[]).unwrap().rows.len(), 50);
-    let remaining = reader.intents(1_000).unwrap().rows;
+    let remaining = reader.recent_intents(1_000).unwrap().rows;
     assert_eq!((remaining.len(), remaining[0].step.as_str()), (20, "s599"), "the newest stay");
 }
 
 #[test]
 fn nearly_full_file_is_pruned_for_new_rows() {
     let dir = temp_journal_dir();
-    let opened = open_with_limits(dir.path(), NOW, RetentionLimits { pages: 400, ..RetentionLimits::default() });
+    let opened = open_with_limits(dir.path(), NOW, RetentionLimits { max_pages: 400, ..RetentionLimits::default() });
     for number in 0..2_000 {
         let row = NewRecord {
             body: raw_body("finding", json!({ "number": number, "fill": "x".repeat(1_000) })),
@@ -43,7 +43,7 @@ fn nearly_full_file_is_pruned_for_new_rows() {
     let reader = JournalReader::open(dir.path()).unwrap();
     let page = reader.recent_records(10_000, None, &[]).unwrap();
     assert!((256..1_500).contains(&page.rows.len()), "{}", page.rows.len());
-    assert_eq!(page.rows[0].json["number"], 1_999);
+    assert_eq!(page.rows[0].raw_body["number"], 1_999);
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn a_clock_that_is_ahead_hides_no_reservation_of_another_boot() {
     drop(opened);
     let restored_runs = |now: i64| {
         let saved = restore::load_saved_state(&Journal::open(dir.path(), UnixMs(now)).unwrap(), None);
-        saved.reservations.iter().map(|reservation| reservation.run.clone()).collect::<Vec<_>>()
+        saved.reservations.iter().map(|reservation| reservation.run_id.clone()).collect::<Vec<_>>()
     };
     assert_eq!(restored_runs(NOW.0 + 300 * DAY_MS), ["R-0", "R-2"]);
     assert_eq!(restored_runs(NOW.0 - 300 * DAY_MS), ["R-0", "R-1", "R-2"]);
@@ -113,20 +113,21 @@ impl ExpectedState {
         UnixMs(NOW.0 + self.clock_skew_days * DAY_MS + i64::try_from(self.hours).unwrap() * 3_600_000)
     }
 
-    fn boot(&self) -> BootTime {
-        BootTime { id: "b".to_owned(), uptime: Duration::from_secs(self.hours * 3_600) }
+    fn boot(&self) -> BootRelativeTime {
+        BootRelativeTime { boot_id: "b".to_owned(), uptime: Duration::from_secs(self.hours * 3_600) }
     }
 
     /// Asserts that everything still in effect is restored, regardless of the clocks.
     fn assert_restored(&self, opened: &OpenedJournal) {
         let saved = restore::load_saved_state(opened, Some(&self.boot()));
-        let restored: BTreeSet<&str> = saved.reservations.iter().map(|reservation| reservation.run.as_str()).collect();
+        let restored: BTreeSet<&str> =
+            saved.reservations.iter().map(|reservation| reservation.run_id.as_str()).collect();
         for (run, at) in &self.reserved {
-            let counts = Duration::from_secs((self.hours - at) * 3_600) <= LONGEST_WINDOW;
+            let counts = Duration::from_secs((self.hours - at) * 3_600) <= MAX_LIMIT_WINDOW;
             assert_eq!(restored.contains(run.as_str()), counts, "{run}, of hour {at}, at hour {}", self.hours);
         }
         assert_eq!(saved.pauses.keys().cloned().collect::<BTreeSet<_>>(), self.paused, "pauses");
-        assert_eq!(saved.harm.keys().cloned().collect::<BTreeSet<_>>(), self.harmed, "harms");
+        assert_eq!(saved.unacknowledged_regressions.keys().cloned().collect::<BTreeSet<_>>(), self.harmed, "harms");
     }
 
     fn apply(&mut self, journal: &Journal, event: &JournalTestEvent) {
@@ -137,7 +138,7 @@ impl ExpectedState {
             write_batch(journal, record_batch(vec![row])).unwrap();
             format!("c{cluster}")
         };
-        let command = |order| JournalRecord::Command { operator: "kim".to_owned(), command: order };
+        let command = |order| JournalRecord::OperatorCommand { operator: "kim".to_owned(), command: order };
         let playbook = "restart-kubelet".to_owned();
         let node = "cp1".to_owned();
         match *event {
@@ -148,7 +149,7 @@ impl ExpectedState {
                 let row = IntentRow {
                     run: run.clone(),
                     cluster: format!("c{cluster}"),
-                    reserved_boot: Some(boot),
+                    reserved_at_uptime: Some(boot),
                     ..intent_row(&format!("c{cluster}/{run}/1"), at.0)
                 };
                 write_batch(journal, intent_batch(vec![row])).unwrap();
@@ -156,18 +157,19 @@ impl ExpectedState {
             }
             JournalTestEvent::Pause(cluster) => {
                 let reason = "racks".to_owned();
-                let until = at.after(Duration::from_secs(60));
+                let until = at.later_by(Duration::from_secs(60));
                 self.paused.insert(write_record(
                     cluster,
-                    &command(RecordedCommand::Pause { reason, until, all_clusters: false }),
+                    &command(RecordedCommand::Pause { reason, expires_at: until, applies_to_all_clusters: false }),
                 ));
             }
             JournalTestEvent::Resume(cluster) => {
                 self.paused.remove(&write_record(cluster, &command(RecordedCommand::Resume)));
             }
             JournalTestEvent::Harm(cluster) => {
-                let harm = Regression { run: "R-1".to_owned(), playbook, node, loss: RegressionKind::ApiAvailability };
-                self.harmed.insert(write_record(cluster, &JournalRecord::Harm(harm)));
+                let harm =
+                    Regression { run_id: "R-1".to_owned(), playbook, node, kind: RegressionKind::ApiAvailabilityLost };
+                self.harmed.insert(write_record(cluster, &JournalRecord::HarmfulRepair(harm)));
             }
             JournalTestEvent::Acknowledge(cluster) => {
                 self.harmed.remove(&write_record(cluster, &command(RecordedCommand::Ack { playbook, node })));
@@ -186,7 +188,7 @@ proptest! {
 
     #[test]
     fn active_restrictions_survive_clock_changes(events in vec(arb_event(), 1..40)) {
-        let limits = RetentionLimits { records: 30, commands: 2, intents: 1_000, ..RetentionLimits::default() };
+        let limits = RetentionLimits { max_records: 30, max_commands: 2, max_intents: 1_000, ..RetentionLimits::default() };
         let (dir, mut expected) = (temp_journal_dir(), ExpectedState::default());
         let mut opened = open_with_limits(dir.path(), NOW, limits);
         for event in events {

@@ -11,10 +11,10 @@ fn concurrent_reader_sees_acknowledged_writes() {
     for number in 1..30 {
         write_batch(&opened.journal, record_batch(vec![test_record(number, NOW.0)])).unwrap();
         let newest = reader.recent_records(1, None, &[]).unwrap();
-        assert_eq!(newest.rows[0].json, json!({ "number": number }));
+        assert_eq!(newest.rows[0].raw_body, json!({ "number": number }));
     }
     let filtered = reader.recent_records(100, Some("lab"), &["finding"]).unwrap();
-    let numbers: Vec<_> = filtered.rows.iter().map(|row| row.json["number"].as_u64().unwrap()).collect();
+    let numbers: Vec<_> = filtered.rows.iter().map(|row| row.raw_body["number"].as_u64().unwrap()).collect();
     assert_eq!(numbers, [24, 18, 12, 6, 0]);
     assert_eq!(reader.recent_records(100, None, &["finding", "decision"]).unwrap().rows.len(), 30);
     assert_eq!(reader.recent_records(100, Some("nowhere"), &[]).unwrap().rows.len(), 0);
@@ -25,7 +25,7 @@ fn reader_does_not_modify_crashed_journal() {
     let live = temp_journal_dir();
     let opened = open_journal(live.path());
     write_batch(&opened.journal, record_batch(vec![test_record(0, NOW.0)])).unwrap();
-    let copy = crash_copy(live.path());
+    let copy = copy_as_after_crash(live.path());
     let wal = copy.path().join(format!("{JOURNAL_FILE}-wal"));
     let before = (fs::read(copy.path().join(JOURNAL_FILE)).unwrap(), fs::read(&wal).unwrap());
     let reader = JournalReader::open(copy.path()).unwrap();
@@ -43,7 +43,7 @@ fn reads_closed_journal_on_read_only_storage() {
     write_batch(&opened.journal, record_batch(vec![test_record(0, NOW.0)])).unwrap();
     drop(opened);
     // The tests may run as root, which can write anywhere, so request immutable mode directly.
-    let reader = JournalReader::immutable_for_test(&path).unwrap();
+    let reader = JournalReader::open_immutable_for_test(&path).unwrap();
     assert_eq!(reader.recent_records(10, None, &[]).unwrap().rows.len(), 1);
     let names: Vec<_> = fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(names.len(), 2, "{names:?}");

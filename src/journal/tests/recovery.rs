@@ -2,7 +2,7 @@
 
 use defib_engine::finding::FindingKey;
 use defib_engine::interface::record::{IncidentState, JournalRecord, RecordedCommand, RunOutcome, UnresolvedFindings};
-use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::saved_state::SavedState;
 use defib_engine::safety::ledger::RunEffect;
 
 use super::*;
@@ -11,15 +11,15 @@ use super::*;
 fn intents_survive_reopening() {
     let dir = temp_journal_dir();
     let opened = open_journal(dir.path());
-    assert!(opened.loaded.intents.is_empty() && opened.loaded.interrupted.is_empty());
+    assert!(opened.startup_state.intents.is_empty() && opened.startup_state.interrupted_intents.is_empty());
     write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0)])).unwrap();
     write_batch(&opened.journal, outcome_batch("s1")).unwrap();
     drop(opened);
 
     let opened = open_journal(dir.path());
-    assert!(opened.loaded.interrupted.is_empty());
-    let row = &opened.loaded.intents[0];
-    assert_eq!((row.outcome, row.detail.as_deref()), (Some(IntentOutcome::Done), Some("ok")));
+    assert!(opened.startup_state.interrupted_intents.is_empty());
+    let row = &opened.startup_state.intents[0];
+    assert_eq!((row.outcome, row.outcome_detail.as_deref()), (Some(IntentOutcome::Done), Some("ok")));
     assert_eq!(row.ended_at_ms, Some(NOW.0));
 }
 
@@ -41,7 +41,7 @@ fn only_runs_with_an_end_record_are_ended_after_restart() {
     let run_ended: Vec<_> = saved
         .reservations
         .iter()
-        .map(|reservation| (reservation.run.as_str(), reservation.effect == RunEffect::Ended))
+        .map(|reservation| (reservation.run_id.as_str(), reservation.run_effect == RunEffect::EndedWithoutFollowUp))
         .collect();
     assert_eq!(run_ended, [("run-1", true), ("run-2", false)], "the run of another cluster is another");
 }
@@ -57,7 +57,7 @@ fn unfinished_run_is_reported_to_next_process_only() {
     let start = || run_record("", "start", "");
     let unfinished_runs = |opened: &OpenedJournal| {
         opened
-            .loaded
+            .startup_state
             .unfinished_runs
             .iter()
             .map(|(cluster, run)| format!("{cluster}/{run}"))
@@ -85,18 +85,18 @@ fn restores_open_incidents_and_unresolved_runs() {
     let key = |rule: &str, node: &str| defib_engine::diagnosis::find_rule(rule).unwrap().finding_key(&node.to_owned());
     let down = key("apiserver-down", "cp1");
     let hung = key("etcd-member-hung", "cp2");
-    let incident = |id: &str, state, keys: &[&FindingKey]| JournalRecord::Incident {
-        incident: id.to_owned(),
+    let incident = |id: &str, state, keys: &[&FindingKey]| JournalRecord::IncidentChanged {
+        incident_id: id.to_owned(),
         state,
-        root: keys.first().map(|key| (*key).clone()),
-        findings: keys.iter().map(|key| (*key).clone()).collect(),
+        root_cause: keys.first().map(|key| (*key).clone()),
+        open_findings: keys.iter().map(|key| (*key).clone()).collect(),
         text: String::new(),
     };
-    let failed_run = |playbook: &str, node: &str, key: &FindingKey| JournalRecord::Run {
-        run: "R-1".to_owned(),
-        state: RunOutcome::Failed,
+    let failed_run = |playbook: &str, node: &str, key: &FindingKey| JournalRecord::RunEnded {
+        run_id: "R-1".to_owned(),
+        outcome: RunOutcome::Failed,
         text: String::new(),
-        unresolved: Some(UnresolvedFindings {
+        unresolved_findings: Some(UnresolvedFindings {
             playbook: playbook.to_owned(),
             node: node.to_owned(),
             findings: [key.clone()].into(),
@@ -111,7 +111,7 @@ fn restores_open_incidents_and_unresolved_runs() {
         failed_run("restart-kubelet", "cp1", &down),
         failed_run("reboot-hung-etcd", "cp2", &hung),
         failed_run("another", "cp2", &hung),
-        JournalRecord::Command { operator: "kim".to_owned(), command: ack },
+        JournalRecord::OperatorCommand { operator: "kim".to_owned(), command: ack },
     ];
     let live = temp_journal_dir();
     let opened = open_journal(live.path());
@@ -123,24 +123,24 @@ fn restores_open_incidents_and_unresolved_runs() {
     write_batch(&opened.journal, record_batch(vec![malformed])).unwrap();
     drop(opened);
     let saved = restore::load_saved_state(&open_journal(live.path()), None);
-    let open_incidents = saved.incidents.get("lab").unwrap();
+    let open_incidents = saved.open_incidents.get("lab").unwrap();
     let finding_counts: Vec<_> = open_incidents.iter().map(|open| (open.id.as_str(), open.findings.len())).collect();
     assert_eq!(finding_counts, [("I-1", 2)]);
     let unresolved_playbooks = |saved: &SavedState| {
-        saved.unresolved.get("lab").into_iter().flatten().map(|run| run.playbook.clone()).collect()
+        saved.unresolved_findings.get("lab").into_iter().flatten().map(|run| run.playbook.clone()).collect()
     };
     let found: Vec<String> = unresolved_playbooks(&saved);
     assert_eq!(found, ["restart-kubelet"], "an acknowledgement ends the whole escalation on its node");
     // The unresolved run is dropped when its finding clears.
     let opened = open_journal(live.path());
-    let cleared = JournalRecord::Finding {
+    let cleared = JournalRecord::FindingChanged {
         key: down,
-        opened: false,
-        flapping: false,
-        text: String::new(),
+        is_open: false,
+        is_flapping: false,
+        evidence: String::new(),
         vm_id: None,
         busiest_guest_id: None,
-        template_vars: [].into(),
+        placeholder_values: [].into(),
     };
     write_batch(&opened.journal, record_batch(vec![row(&cleared)])).unwrap();
     drop(opened);
@@ -162,7 +162,7 @@ fn opens_journal_with_numeric_run_id() {
     write_batch(&opened.journal, record_batch(malformed.to_vec())).unwrap();
     drop(opened);
     let saved = restore::load_saved_state(&open_journal(live.path()), None);
-    assert!(saved.incidents.is_empty() && saved.unresolved.is_empty(), "{saved:?}");
+    assert!(saved.open_incidents.is_empty() && saved.unresolved_findings.is_empty(), "{saved:?}");
 }
 
 #[test]
@@ -170,20 +170,20 @@ fn crash_leaves_counted_intent_with_unknown_outcome() {
     let live = temp_journal_dir();
     let opened = open_journal(live.path());
     write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0 - 5_000)])).unwrap();
-    let copy = crash_copy(live.path());
+    let copy = copy_as_after_crash(live.path());
 
     let reopened = open_journal(copy.path());
-    assert_eq!(reopened.loaded.interrupted.len(), 1);
-    assert_eq!(reopened.loaded.intents, reopened.loaded.interrupted);
-    assert_eq!(reopened.loaded.interrupted[0].outcome, Some(IntentOutcome::Unknown));
-    assert_eq!(reopened.loaded.interrupted[0].reserved_at_ms, NOW.0 - 5_000);
-    assert!(reopened.loaded.interrupted[0].detail.as_deref().unwrap().contains("ended before"));
+    assert_eq!(reopened.startup_state.interrupted_intents.len(), 1);
+    assert_eq!(reopened.startup_state.intents, reopened.startup_state.interrupted_intents);
+    assert_eq!(reopened.startup_state.interrupted_intents[0].outcome, Some(IntentOutcome::Unknown));
+    assert_eq!(reopened.startup_state.interrupted_intents[0].reserved_at_ms, NOW.0 - 5_000);
+    assert!(reopened.startup_state.interrupted_intents[0].outcome_detail.as_deref().unwrap().contains("ended before"));
     // A late outcome does not change an intent that was already closed.
     assert!(
-        matches!(write_batch(&reopened.journal, outcome_batch("s1")), Err(JournalError::NoIntent(step)) if step == "s1")
+        matches!(write_batch(&reopened.journal, outcome_batch("s1")), Err(JournalError::NoOpenIntent(step)) if step == "s1")
     );
     drop(reopened);
-    assert!(open_journal(copy.path()).loaded.interrupted.is_empty());
+    assert!(open_journal(copy.path()).startup_state.interrupted_intents.is_empty());
 }
 
 #[test]
@@ -194,10 +194,11 @@ fn interrupted_steps_are_reported_until_next_start_record() {
     let decided = NewRecord { cluster: "lab".to_owned(), body, ..test_record(0, NOW.0) };
     let batch = WriteBatch { records: vec![decided], ..intent_batch(vec![intent_row("s1", NOW.0 - 5_000)]) };
     write_batch(&opened.journal, batch).unwrap();
-    let copy = crash_copy(live.path());
+    let copy = copy_as_after_crash(live.path());
 
-    let steps =
-        |opened: &OpenedJournal| opened.loaded.interrupted.iter().map(|row| row.step.clone()).collect::<Vec<_>>();
+    let steps = |opened: &OpenedJournal| {
+        opened.startup_state.interrupted_intents.iter().map(|row| row.step.clone()).collect::<Vec<_>>()
+    };
     assert_eq!(steps(&open_journal(copy.path())), ["s1"]);
     let reopened = open_journal(copy.path());
     assert_eq!(steps(&reopened), ["s1"], "the first told nobody");

@@ -1,10 +1,10 @@
 //! Pauses, limits and harm stops follow their machines when the configuration renames them.
 
-use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::saved_state::SavedState;
 
 use super::*;
 use crate::DailyUptime;
-use crate::successors::KnownMachine;
+use crate::rename_inheritance::KnownMachine;
 
 /// A journal and the process that has it open.
 struct JournalFixture {
@@ -36,10 +36,17 @@ impl JournalFixture {
             let cluster = cluster.to_owned();
             let node = node.to_owned();
             let address = Some(address.to_owned());
-            KnownMachine { cluster, node, address, watched: true, host_name: None, uuids }
+            KnownMachine {
+                cluster,
+                node,
+                apiserver_address: address,
+                is_in_current_config: true,
+                host_name: None,
+                firmware_uuids: uuids,
+            }
         };
         let watched = Some((NOW.0, config.split(' ').map(parse_machine).collect()));
-        self.write(WriteBatch { watched, ..WriteBatch::default() })
+        self.write(WriteBatch { watched_machines_since: watched, ..WriteBatch::default() })
     }
 
     fn write_record(&self, cluster: &str, kind: &str, body: Value) -> &JournalFixture {
@@ -81,7 +88,7 @@ impl JournalFixture {
             node: node_name,
             run: id,
             playbook: name,
-            class,
+            action_class: class,
             ..base
         }]));
         let left =
@@ -98,11 +105,12 @@ impl JournalFixture {
     fn restrictions(&mut self) -> String {
         let saved = self.restart();
         let pauses = saved.pauses.iter().map(|(cluster, pause)| format!("{cluster} paused {}", pause.value.reason));
-        let harms = saved.harm.iter().map(|(cluster, harm)| format!("{cluster}/{} harmed", harm.node));
+        let harms =
+            saved.unacknowledged_regressions.iter().map(|(cluster, harm)| format!("{cluster}/{} harmed", harm.node));
         let mut runs: Vec<_> = saved
             .reservations
             .iter()
-            .map(|reservation| format!("{}/{} {}", reservation.cluster, reservation.node, reservation.run))
+            .map(|reservation| format!("{}/{} {}", reservation.cluster, reservation.node, reservation.run_id))
             .collect();
         runs.sort();
         pauses.chain(harms).chain(runs).collect::<Vec<_>>().join(", ")
@@ -181,9 +189,9 @@ fn rows_and_incident_numbers_follow_the_machines_of_a_renamed_cluster() {
         }
         let reader = JournalReader::open(fixture.dir.path()).unwrap();
         let rows = ["a", "b", "c", "old", "z"].map(|name| reader.recent_records(9, Some(name), &["incident"]).unwrap());
-        let rows = rows.iter().flat_map(|page| &page.rows).filter(|row| row.json["incident"] == "I-7");
+        let rows = rows.iter().flat_map(|page| &page.rows).filter(|row| row.raw_body["incident"] == "I-7");
         assert_eq!(rows.map(|row| &row.cluster).collect::<Vec<_>>(), [name], "{changes:?}");
-        assert_eq!(fixture.restart().last_incident[name], 7, "{changes:?}");
+        assert_eq!(fixture.restart().last_incident_number[name], 7, "{changes:?}");
     }
 }
 
@@ -193,7 +201,7 @@ fn repeated_renames_do_not_revive_lifted_restrictions() {
     fixture.pause("a", 2, false).record_failed_run("a", "x", "R-7", "reboot").harm("a", "x");
     fixture.configure("b/x@1").configure("b/x@2").configure("c/n@2");
     assert_eq!(fixture.restrictions(), "c paused 2, c/n harmed, c/n R-7");
-    assert_eq!(fixture.restart().last_run["c"], 7, "no id is used twice in a cluster");
+    assert_eq!(fixture.restart().last_run_number["c"], 7, "no id is used twice in a cluster");
     fixture.resume("c").ack("c", "n").record_failed_run("c", "n", "R-8", "reboot").configure("a/x@2");
     assert_eq!(fixture.restrictions(), "a/x R-7, a/x R-8");
     // Another cluster gets a name that is free again.
@@ -227,10 +235,10 @@ fn only_certain_successor_inherits_acks_and_escalation() {
             .record_failed_run("a", "x", "R-2", "reboot")
             .configure(after);
         let saved = fixture.restart();
-        let left: Vec<_> = saved.unresolved.values().flatten().collect();
+        let left: Vec<_> = saved.unresolved_findings.values().flatten().collect();
         assert!(left.iter().all(|run| run.findings.iter().all(|key| key.subject.node() == Some(&run.node))));
         let left: Vec<_> = left.iter().map(|run| format!("{} {}", run.playbook, run.node)).collect();
-        assert_eq!((saved.acks.len(), left.join(", ").as_str()), (acks, levels), "{after}");
+        assert_eq!((saved.playbook_acks.len(), left.join(", ").as_str()), (acks, levels), "{after}");
     }
 }
 
@@ -248,7 +256,7 @@ fn global_pause_covers_new_clusters_until_all_are_resumed() {
 #[test]
 fn pruning_keeps_inherited_restrictions() {
     let dir = temp_journal_dir();
-    let limits = RetentionLimits { records: 5, commands: 3, ..RetentionLimits::default() };
+    let limits = RetentionLimits { max_records: 5, max_commands: 3, ..RetentionLimits::default() };
     let mut fixture = JournalFixture { opened: Some(open_with_limits(dir.path(), NOW, limits)), dir };
     fixture.configure("a/x@1").harm("a", "x").configure("b/x@1").configure("b/x@1 a/y@2").harm("a", "y");
     for _ in 0..4 {
@@ -263,11 +271,13 @@ fn a_host_name_stays_with_the_address_or_else_with_the_name() {
     for (after, is_retained) in [("a/x@1", true), ("b/n@1", true), ("a/x@2", true), ("a/n@2", false)] {
         let mut fixture = JournalFixture::new("a/x@1");
         fixture.restart();
-        let known = fixture.opened.as_ref().unwrap().loaded.machines[0].clone();
+        let known = fixture.opened.as_ref().unwrap().startup_state.known_machines[0].clone();
         let named = KnownMachine { host_name: Some("talos-7f1".to_owned()), ..known };
-        fixture.write(WriteBatch { watched: Some((NOW.0, vec![named])), ..WriteBatch::default() }).configure(after);
+        fixture
+            .write(WriteBatch { watched_machines_since: Some((NOW.0, vec![named])), ..WriteBatch::default() })
+            .configure(after);
         fixture.restart();
-        let host_name = fixture.opened.unwrap().loaded.machines.remove(0).host_name;
+        let host_name = fixture.opened.unwrap().startup_state.known_machines.remove(0).host_name;
         assert_eq!(host_name.as_deref(), is_retained.then_some("talos-7f1"), "{after}");
     }
 }
@@ -302,7 +312,7 @@ fn nonzero_uuid_transfers_restrictions_once_and_no_permissions() {
     fixture.resume("k").configure("k/k@9 b/n@4#1 b/m@5 c/o@6#0");
     let saved = fixture.restart();
     assert!(saved.pauses.contains_key("b") && !saved.pauses.contains_key("c"));
-    assert!(saved.acks.is_empty() && saved.unresolved.is_empty());
+    assert!(saved.playbook_acks.is_empty() && saved.unresolved_findings.is_empty());
     fixture.resume("b").configure("k/k@9 b/n@4#1 b/m@5#2 c/o@6");
     assert!(fixture.restart().pauses.is_empty(), "the second node does not bring the pause back");
 }
@@ -314,25 +324,30 @@ fn a_journal_of_format_4_without_uuids_opens() {
     fixture.opened = None;
     let file = fixture.dir.path().join("journal.sqlite");
     rusqlite::Connection::open(file).unwrap().execute_batch("ALTER TABLE machine DROP COLUMN uuids").unwrap();
-    assert_eq!(JournalReader::open(fixture.dir.path()).unwrap().machines().unwrap().len(), 1);
+    assert_eq!(JournalReader::open(fixture.dir.path()).unwrap().known_machines().unwrap().len(), 1);
     fixture.restart();
     fixture.configure("a/x@1#1").configure("b/x@1");
     assert_eq!(fixture.restrictions(), "b paused 2");
-    assert_eq!(fixture.opened.unwrap().loaded.machines[0].uuids.len(), 1);
+    assert_eq!(fixture.opened.unwrap().startup_state.known_machines[0].firmware_uuids.len(), 1);
 }
 
 #[test]
 fn daily_uptime_accumulates_outlives_records_and_follows_renames() {
     let dir = temp_journal_dir();
-    let limits = RetentionLimits { records: 5, days: 6, ..RetentionLimits::default() };
+    let limits = RetentionLimits { max_records: 5, max_uptime_rows: 6, ..RetentionLimits::default() };
     let mut fixture = JournalFixture { opened: Some(open_with_limits(dir.path(), NOW, limits)), dir };
     let add = |fixture: &JournalFixture, cluster: &str, day, watched_minutes| {
-        let days = vec![DailyUptime { cluster: cluster.to_owned(), day, watched_minutes, outage_minutes: 1.0 }];
-        fixture.write(WriteBatch { days, ..WriteBatch::default() });
+        let days = vec![DailyUptime {
+            cluster: cluster.to_owned(),
+            days_since_epoch: day,
+            watched_minutes,
+            outage_minutes: 1.0,
+        }];
+        fixture.write(WriteBatch { uptime_increments: days, ..WriteBatch::default() });
     };
     let days = |fixture: &JournalFixture, cluster: &str, since| -> Vec<_> {
-        let days = JournalReader::open(fixture.dir.path()).unwrap().days(cluster, since).unwrap();
-        days.iter().map(|uptime| (uptime.day, uptime.watched_minutes, uptime.outage_minutes)).collect()
+        let days = JournalReader::open(fixture.dir.path()).unwrap().daily_uptime_since(cluster, since).unwrap();
+        days.iter().map(|uptime| (uptime.days_since_epoch, uptime.watched_minutes, uptime.outage_minutes)).collect()
     };
     fixture.configure("a/x@1");
     (1..=7).for_each(|day| add(&fixture, "a", day, 1_000.0));

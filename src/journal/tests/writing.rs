@@ -9,7 +9,7 @@ fn every_acknowledged_batch_survives_a_crash() {
     for number in 0..200 {
         write_batch(&opened.journal, record_batch(vec![test_record(number, NOW.0)])).unwrap();
     }
-    let copy = crash_copy(live.path());
+    let copy = copy_as_after_crash(live.path());
     let page = JournalReader::open(copy.path()).unwrap().recent_records(1_000, None, &[]).unwrap();
     assert_eq!(page.rows.len(), 200);
 }
@@ -41,7 +41,7 @@ fn batches_are_atomic_and_fail_independently() {
     assert_eq!(results, [(0, true), (1, false), (2, true), (3, false), (4, true)]);
     let reader = JournalReader::open(dir.path()).unwrap();
     assert_eq!(reader.recent_records(10, None, &[]).unwrap().rows.len(), 2);
-    assert_eq!(reader.intents(10).unwrap().rows.len(), 1);
+    assert_eq!(reader.recent_intents(10).unwrap().rows.len(), 1);
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn full_queue_returns_error_without_blocking() {
 #[test]
 fn full_disk_rejects_whole_batches_and_keeps_earlier_ones() {
     let dir = temp_journal_dir();
-    let opened = open_with_limits(dir.path(), NOW, RetentionLimits { pages: 40, ..RetentionLimits::default() });
+    let opened = open_with_limits(dir.path(), NOW, RetentionLimits { max_pages: 40, ..RetentionLimits::default() });
     let large = || NewRecord { body: raw_body("finding", json!("x".repeat(3_000))), ..test_record(0, NOW.0) };
     let mut written = 0;
     let error = loop {
@@ -90,7 +90,7 @@ fn full_disk_rejects_whole_batches_and_keeps_earlier_ones() {
     drop(opened);
     // With space available again, the journal works and contains nothing of the rejected batch.
     let opened = open_journal(dir.path());
-    assert_eq!(opened.loaded.intents.len(), written);
+    assert_eq!(opened.startup_state.intents.len(), written);
     write_batch(&opened.journal, record_batch(vec![large()])).unwrap();
 }
 
@@ -100,7 +100,7 @@ fn rejects_oversized_body_and_truncates_long_detail() {
     let opened = open_journal(dir.path());
     let body = raw_body("finding", json!("x".repeat(writer::MAX_BODY_BYTES)));
     let result = write_batch(&opened.journal, record_batch(vec![NewRecord { body, ..test_record(0, NOW.0) }]));
-    assert!(matches!(result, Err(JournalError::TooLarge { .. })));
+    assert!(matches!(result, Err(JournalError::RecordTooLarge { .. })));
     write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0)])).unwrap();
     let long = OutcomeRow {
         step: "s1".to_owned(),
@@ -110,7 +110,7 @@ fn rejects_oversized_body_and_truncates_long_detail() {
     };
     write_batch(&opened.journal, WriteBatch { outcomes: vec![long], ..WriteBatch::default() }).unwrap();
     drop(opened);
-    assert_eq!(open_journal(dir.path()).loaded.intents[0].detail.as_deref().unwrap().len(), 4_096);
+    assert_eq!(open_journal(dir.path()).startup_state.intents[0].outcome_detail.as_deref().unwrap().len(), 4_096);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use defib_engine::time::UnixMs;
 use super::log_time::parse_rfc3339_ms;
 
 /// Returns the time of an apply request, or `None` for any other line.
-pub fn parse_apply_time(line: &str) -> Option<UnixMs> {
+pub fn parse_config_apply_time(line: &str) -> Option<UnixMs> {
     let (head, message) = line.split_once("]: ")?;
     if !message.starts_with("[talos] apply config request: mode ") {
         return None;
@@ -24,9 +24,10 @@ mod tests {
 
     #[test]
     fn matches_only_the_talos_apply_line() {
-        let line = |message: &str| parse_apply_time(&format!("user: warning: [2024-05-13T15:14:11.25Z]: {message}\n"));
+        let line =
+            |message: &str| parse_config_apply_time(&format!("user: warning: [2024-05-13T15:14:11.25Z]: {message}\n"));
         assert_eq!(line("[talos] apply config request: mode auto(no_reboot)"), Some(UnixMs(1_715_613_251_250)));
         assert_eq!(line("[talos] service[etcd](Running): [talos] apply config request: mode auto"), None);
-        assert_eq!(parse_apply_time("user: warning: [noon]: [talos] apply config request: mode reboot"), None);
+        assert_eq!(parse_config_apply_time("user: warning: [noon]: [talos] apply config request: mode reboot"), None);
     }
 }

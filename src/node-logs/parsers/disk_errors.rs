@@ -9,9 +9,9 @@
 use std::time::Duration;
 
 use defib_engine::observation::DiskError;
-use defib_formats::sanitize::sanitize_detail;
+use defib_formats::sanitize::sanitize_server_text;
 
-use super::log_time::{age_at, parse_kernel_line};
+use super::log_time::{age_at, parse_dmesg_line};
 
 /// At most this many devices are reported.
 const MAX_DEVICES: usize = 16;
@@ -28,7 +28,7 @@ impl DiskErrorCollector {
         let has_room = self.0.len() < MAX_DEVICES;
         match self.0.iter_mut().find(|(known, _)| known.device == error.device) {
             // Keep the line about a permanent failure rather than a later one that may be transient.
-            Some((known, last_ms)) if known.persistent && !error.persistent => *last_ms = at_ms,
+            Some((known, last_ms)) if known.is_persistent && !error.is_persistent => *last_ms = at_ms,
             Some(known) => *known = (error, at_ms),
             None if has_room => self.0.push((error, at_ms)),
             None => {}
@@ -36,7 +36,7 @@ impl DiskErrorCollector {
     }
 
     /// Removes the devices whose last error was before `before_ms` (Unix milliseconds).
-    pub fn expire(&mut self, before_ms: i64) {
+    pub fn remove_older_than(&mut self, before_ms: i64) {
         self.0.retain(|(_, at_ms)| *at_ms >= before_ms);
     }
 
@@ -48,12 +48,12 @@ impl DiskErrorCollector {
 }
 
 /// Returns whether the line reports a disk error.
-pub fn is_relevant(line: &str) -> bool {
+pub fn reports_disk_error(line: &str) -> bool {
     parse_disk_error(line).is_some()
 }
 
 fn parse_disk_error(line: &str) -> Option<(DiskError, i64)> {
-    let (at_ms, message) = parse_kernel_line(line)?;
+    let (at_ms, message) = parse_dmesg_line(line)?;
     let (device, permanent) = parse_failing_device(message)?;
     let is_ignored = ["fd", "sr", "loop", "ram", "zram", "rbd", "nbd", "drbd", "zd"].iter().any(|kind| {
         device.strip_prefix(kind).is_some_and(|number| number.starts_with(|first: char| first.is_ascii_digit()))
@@ -63,10 +63,10 @@ fn parse_disk_error(line: &str) -> Option<(DiskError, i64)> {
     }
     Some((
         DiskError {
-            device: sanitize_detail(device),
-            line: sanitize_detail(message),
+            device: sanitize_server_text(device),
+            log_line: sanitize_server_text(message),
             age: Duration::ZERO,
-            persistent: permanent,
+            is_persistent: permanent,
         },
         at_ms,
     ))
@@ -125,7 +125,7 @@ mod tests {
     fn parse_messages(messages: &[&str]) -> Vec<(String, bool)> {
         let line = |message: &&str| format!("kern:     err: [2024-05-13T15:13:11.99476118Z]: {message}\n");
         let lines: Vec<String> = messages.iter().map(line).collect();
-        parse_lines(&lines).into_iter().map(|error| (error.device, error.persistent)).collect()
+        parse_lines(&lines).into_iter().map(|error| (error.device, error.is_persistent)).collect()
     }
 
     #[test]
@@ -199,8 +199,8 @@ mod tests {
         ];
         let errors = parse_lines(&lines);
         assert_eq!(errors.len(), 1);
-        assert_eq!(errors[0].line, "XFS (sdb6): Filesystem has been shut down due to log error (0x2).");
-        assert_eq!((errors[0].age.as_secs(), errors[0].persistent), (10, true));
+        assert_eq!(errors[0].log_line, "XFS (sdb6): Filesystem has been shut down due to log error (0x2).");
+        assert_eq!((errors[0].age.as_secs(), errors[0].is_persistent), (10, true));
         let many: Vec<String> = (0..100).map(|n| line("13:11", &format!("I/O error, dev sd{n}, sector 0"))).collect();
         assert_eq!(parse_lines(&many).len(), MAX_DEVICES);
     }

@@ -12,18 +12,18 @@
 //!
 //! All other lines are ignored. The engine decides how many kills are too many.
 
-mod report;
+mod oom_report;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use defib_engine::observation::{KernelLog, OomKill, OomReport, PodContainer};
 use defib_formats::sanitize::replace_backticks;
 
-use self::report::OomReportParser;
+use self::oom_report::OomReportParser;
 use super::log_time::{age_at, parse_rfc3339_ms};
 
 /// Precedes the PID and name of a process that the kernel killed.
-const KERNEL_KILL_MARKER: &str = "Killed process ";
+const OOM_KILL_MARKER: &str = "Killed process ";
 /// Precedes the cgroup that Talos's OOM controller kills.
 const TALOS_SIGKILL_MARKER: &str = "Sending SIGKILL to cgroup";
 /// Precedes the list of processes that Talos's OOM controller killed.
@@ -113,7 +113,7 @@ impl OomKillCollector {
     }
 
     /// Removes the kills before `before_ms` (Unix milliseconds).
-    pub fn expire(&mut self, before_ms: i64) {
+    pub fn remove_older_than(&mut self, before_ms: i64) {
         self.by_victim.retain(|_, kills| {
             kills.retain(|kill| kill.at_ms >= before_ms);
             !kills.is_empty()
@@ -122,7 +122,7 @@ impl OomKillCollector {
 
     /// Bounds memory use for an endless log: evicts the victims with the oldest kills, but never the API server or
     /// etcd. The API server's cgroup may be evicted, so this is only for callers that have no pod list.
-    pub fn limit_victims(&mut self) {
+    pub fn evict_oldest_victims(&mut self) {
         let priority = |(victim, kills): &(&OomVictim, &VecDeque<OomKillRecord>)| {
             let important = matches!(victim, OomVictim::Process(name) if name == APISERVER || name == ETCD);
             (important, kills.back().map(|kill| kill.at_ms))
@@ -135,23 +135,24 @@ impl OomKillCollector {
     }
 
     /// Returns whether some kills name only a cgroup. The node's pod list is needed to resolve those.
-    pub fn has_cgroup_victims(&self) -> bool {
+    pub fn has_cgroup_only_victims(&self) -> bool {
         self.by_victim.keys().any(|victim| matches!(victim, OomVictim::Cgroup(_)))
     }
 
     /// Returns the kills, oldest first. Ages are relative to `now_unix_ms`. A timestamp in the future has age 0.
     pub fn finish(self, pods: &[PodContainer], now_unix_ms: i64) -> KernelLog {
         let to_oom_kill = |process: &str, record: OomKillRecord| OomKill {
-            process: process.to_owned(),
+            process_name: process.to_owned(),
             rss_bytes: record.rss_bytes,
             age: age_at(record.at_ms, now_unix_ms),
-            report: record.report,
+            kernel_report: record.report,
         };
         let all_kills = self.by_victim.into_iter().flat_map(|(victim, kills)| {
             let name = victim.display_name(pods);
             kills.into_iter().map(move |record| to_oom_kill(&name, record))
         });
-        let (apiserver_kills, other_kills): (Vec<_>, Vec<_>) = all_kills.partition(|kill| kill.process == APISERVER);
+        let (apiserver_kills, other_kills): (Vec<_>, Vec<_>) =
+            all_kills.partition(|kill| kill.process_name == APISERVER);
         let mut oom_kills: Vec<OomKill> = retain_newest(apiserver_kills).chain(retain_newest(other_kills)).collect();
         oom_kills.sort_by_key(|kill| std::cmp::Reverse(kill.age));
         KernelLog { oom_kills, ..KernelLog::default() }
@@ -178,23 +179,23 @@ impl OomVictim {
 }
 
 /// Returns whether the line reports an OOM kill.
-pub fn is_relevant(line: &str) -> bool {
-    line.contains(KERNEL_KILL_MARKER) || line.contains(TALOS_VICTIMS_MARKER)
+pub fn reports_oom_kill(line: &str) -> bool {
+    line.contains(OOM_KILL_MARKER) || line.contains(TALOS_VICTIMS_MARKER)
 }
 
 fn retain_newest(mut kills: Vec<OomKill>) -> impl Iterator<Item = OomKill> {
-    kills.sort_by_key(|kill| (kill.process != ETCD, kill.age));
+    kills.sort_by_key(|kill| (kill.process_name != ETCD, kill.age));
     kills.into_iter().take(MAX_KILLS)
 }
 
 fn parse_kernel_kill(message: &str) -> Option<(String, u64)> {
-    let (before, rest) = message.split_once(KERNEL_KILL_MARKER)?;
+    let (before, rest) = message.split_once(OOM_KILL_MARKER)?;
     if !before.contains("ut of memory") {
         return None;
     }
     let (process, stats) = rest.split_once('(')?.1.split_once(')')?;
     let rss = stats.split_once("anon-rss:").and_then(|(_, rss)| rss.split_once("kB")?.0.parse::<u64>().ok());
-    Some((sanitize_name(process), rss.unwrap_or(0).saturating_mul(1_024)))
+    Some((sanitize_victim_name(process), rss.unwrap_or(0).saturating_mul(1_024)))
 }
 
 /// Parses the timestamp of a line's header into Unix milliseconds.
@@ -212,11 +213,11 @@ fn field_value<'a>(fields: &'a str, key: &str) -> Option<&'a str> {
 fn last_path_component(path: &str) -> Option<String> {
     let (path, _) = path.strip_prefix('"')?.split_once('"')?;
     let component = path.rsplit('/').next()?;
-    if component.is_empty() { None } else { Some(sanitize_name(component)) }
+    if component.is_empty() { None } else { Some(sanitize_victim_name(component)) }
 }
 
 /// Sanitizes a process or cgroup name, which any workload can choose.
-fn sanitize_name(text: &str) -> String {
+fn sanitize_victim_name(text: &str) -> String {
     replace_backticks(text).chars().take(MAX_NAME_LEN).collect()
 }
 
@@ -243,7 +244,7 @@ mod tests {
         };
         let pods = [sandbox("kube-system/coredns-7d9c", "9e634178"), sandbox("kube-system/kube-apiserver-cp1", UID)];
         let kills = collect_kills(lines.iter().copied()).finish(&pods, NOW).oom_kills;
-        kills.into_iter().map(|kill| (kill.process, kill.rss_bytes, kill.age.as_secs())).collect()
+        kills.into_iter().map(|kill| (kill.process_name, kill.rss_bytes, kill.age.as_secs())).collect()
     }
 
     /// The two lines of Talos 1.12 and 1.13 about one cgroup.
@@ -284,8 +285,8 @@ mod tests {
         let kills = [("kube-apiserver", 89), ("kube-system/coredns-7d9c", 60), ("pod 0", 50), ("kubelet", 40)];
         assert_eq!(parse_kills(&lines), kills.map(|(victim, ago)| (victim.to_owned(), 0, ago)));
         assert!(
-            collect_kills(lines.iter().copied()).has_cgroup_victims()
-                && !collect_kills(lines[..2].iter().copied()).has_cgroup_victims()
+            collect_kills(lines.iter().copied()).has_cgroup_only_victims()
+                && !collect_kills(lines[..2].iter().copied()).has_cgroup_only_victims()
         );
         // The process list of a large pod exceeds the line length limit.
         let truncated = &lines[3][..lines[3].len() - 7];

@@ -6,11 +6,11 @@
 //! unresponsive, or its certificate is rejected. A killed server logs no error, so the exit code takes precedence.
 
 use defib_engine::observation::{ContainerExit, ExitCause};
-use defib_formats::sanitize::sanitize_detail;
+use defib_formats::sanitize::sanitize_server_text;
 use serde_json::Value;
 
 use super::log_time::{age_at, parse_rfc3339_ms};
-use super::pod_errors::unquote;
+use super::pod_errors::unquote_go_string;
 
 /// Longer lines are ignored. The runtime splits lines at 16 KiB.
 const MAX_LINE_BYTES: usize = 20 * 1024;
@@ -21,12 +21,12 @@ const ETCD_CLIENT_PORT: &str = ":2379";
 
 /// Substrings of an error message that identify its cause, in order of precedence.
 const CAUSE_PATTERNS: [(ExitCause, &[&str]); 5] = [
-    (ExitCause::Port, &["address already in use"]),
-    (ExitCause::Encryption, &["encryption provider", "encryption config", "kms"]),
-    (ExitCause::File, &["no such file or directory", "permission denied", "is a directory"]),
-    (ExitCause::Certificate, &["x509", "tls:", "certificate", "private key"]),
+    (ExitCause::PortInUse, &["address already in use"]),
+    (ExitCause::EncryptionProviderError, &["encryption provider", "encryption config", "kms"]),
+    (ExitCause::UnreadableFile, &["no such file or directory", "permission denied", "is a directory"]),
+    (ExitCause::CertificateError, &["x509", "tls:", "certificate", "private key"]),
     (
-        ExitCause::Setting,
+        ExitCause::InvalidSetting,
         &["unknown flag", "unknown shorthand", "feature gate", "invalid argument", "invalid value", "flag "],
     ),
 ];
@@ -52,7 +52,7 @@ const NO_LEADER_PATTERNS: [&str; 3] =
     ["etcdserver: no leader", "etcdserver: request timed out", "etcdserver: leader changed"];
 
 /// Returns why the container exited, or `None` if no line has the runtime's format. Ages are relative to `now_unix_ms`.
-pub fn parse_exit(log: &str, now_unix_ms: i64) -> Option<ContainerExit> {
+pub fn parse_container_exit(log: &str, now_unix_ms: i64) -> Option<ContainerExit> {
     let lines: Vec<(i64, &str)> =
         log.lines().filter(|line| line.len() <= MAX_LINE_BYTES).filter_map(parse_line).collect();
     let (exited_ms, _) = *lines.last()?;
@@ -64,7 +64,8 @@ pub fn parse_exit(log: &str, now_unix_ms: i64) -> Option<ContainerExit> {
     let failures: Vec<(ExitCause, String)> =
         recent.filter_map(|(_, message)| parse_connection_failure(message)).collect();
     // If several connections failed, prefer the one to etcd: no API server runs without etcd.
-    let etcd_failure = failures.iter().find(|(cause, _)| matches!(cause, ExitCause::Etcd | ExitCause::Certificate));
+    let etcd_failure =
+        failures.iter().find(|(cause, _)| matches!(cause, ExitCause::EtcdUnreachable | ExitCause::CertificateError));
     let (cause, message) = match newest_first().find_map(parse_fatal_error) {
         Some(error) => match classify_error(&error) {
             Some(cause) => (cause, error),
@@ -72,7 +73,7 @@ pub fn parse_exit(log: &str, now_unix_ms: i64) -> Option<ContainerExit> {
         },
         None => etcd_failure.cloned().unwrap_or((ExitCause::NoErrorLogged, String::new())),
     };
-    Some(ContainerExit { cause, log_line: sanitize_detail(&message), age: age_at(exited_ms, now_unix_ms) })
+    Some(ContainerExit { cause, log_line: sanitize_server_text(&message), age: age_at(exited_ms, now_unix_ms) })
 }
 
 /// Corrects the exit cause with the exit code in the runtime's log. Talos's pod status also has the code, but is not
@@ -116,7 +117,7 @@ fn parse_fatal_error(message: &str) -> Option<String> {
         return json.get("err")?.as_str().map(str::to_owned);
     }
     if let Some((_, error)) = message.split_once("\"command failed\" err=") {
-        return Some(unquote(error));
+        return Some(unquote_go_string(error));
     }
     // klog's header is `F1012 22:41:22.879839       1 instance.go:290] `.
     let is_fatal = message.strip_prefix('F').is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
@@ -144,29 +145,29 @@ fn classify_error(error: &str) -> Option<ExitCause> {
 /// deadline exceeded`.
 fn timeout_cause(error: &str) -> ExitCause {
     let is_etcd = error == "context deadline exceeded" || error.contains("storage") || error.contains("etcd");
-    if is_etcd { ExitCause::Etcd } else { ExitCause::NoErrorLogged }
+    if is_etcd { ExitCause::EtcdUnreachable } else { ExitCause::NoErrorLogged }
 }
 
 /// Parses a message about a failed outgoing connection of the API server.
 fn parse_connection_failure(message: &str) -> Option<(ExitCause, String)> {
     if NO_LEADER_PATTERNS.iter().any(|pattern| message.contains(pattern)) {
         return Some((
-            ExitCause::Etcd,
+            ExitCause::EtcdUnreachable,
             message.split_once("etcdserver: ").map_or(message, |(_, reason)| reason).to_owned(),
         ));
     }
     let (_, rest) = message.split_once("createTransport failed to connect to ")?;
     let (peer, reason) = rest.split_once("desc = ").or_else(|| rest.split_once("Err"))?;
-    let reason = unquote(reason);
+    let reason = unquote_go_string(reason);
     // A connection that the API server cancelled or closed itself says nothing about the other side.
     if reason.contains("cancel") || reason.contains("use of closed network connection") {
         return None;
     }
     let cause = match classify_error(&reason) {
-        _ if peer.contains(".sock") || peer.contains("unix:") => ExitCause::Encryption,
+        _ if peer.contains(".sock") || peer.contains("unix:") => ExitCause::EncryptionProviderError,
         _ if !peer.contains(ETCD_CLIENT_PORT) => ExitCause::Other,
-        Some(ExitCause::Certificate) => ExitCause::Certificate,
-        _ => ExitCause::Etcd,
+        Some(ExitCause::CertificateError) => ExitCause::CertificateError,
+        _ => ExitCause::EtcdUnreachable,
     };
     Some((cause, reason))
 }
@@ -183,7 +184,7 @@ mod tests {
             .iter()
             .zip(10..)
             .map(|(message, second)| format!("2026-11-19T05:02:{second}.573854496Z stderr F {message}"));
-        let exit = parse_exit(&lines.collect::<Vec<_>>().join("\n"), NOW).unwrap();
+        let exit = parse_container_exit(&lines.collect::<Vec<_>>().join("\n"), NOW).unwrap();
         (exit.cause, exit.log_line)
     }
 
@@ -197,8 +198,11 @@ mod tests {
 
     #[test]
     fn exit_code_overrides_cause_from_log() {
-        let guess =
-            ContainerExit { cause: ExitCause::Etcd, log_line: "no leader".to_owned(), age: std::time::Duration::ZERO };
+        let guess = ContainerExit {
+            cause: ExitCause::EtcdUnreachable,
+            log_line: "no leader".to_owned(),
+            age: std::time::Duration::ZERO,
+        };
         let exit_with = |container: &str, process: &str, code: u8| {
             let line = format!(
                 r#"{{"level":"info","msg":"received container exit event container_id:\"{container}\" id:\"{process}\" pid:412 exit_status:{code} exited_at:{{seconds:1}}"}}"#
@@ -217,9 +221,12 @@ mod tests {
     #[test]
     fn explains_timeout_by_preceding_connection_failure() {
         let refused = "transport: Error while dialing: dial tcp 127.0.0.1:2379: connect: connection refused";
-        assert_eq!(exit_cause(&[&dial_failure(refused), FATAL_TIMEOUT]), (ExitCause::Etcd, refused.to_owned()));
+        assert_eq!(
+            exit_cause(&[&dial_failure(refused), FATAL_TIMEOUT]),
+            (ExitCause::EtcdUnreachable, refused.to_owned())
+        );
         let timed_out = "transport: authentication handshake failed: context deadline exceeded";
-        assert_eq!(exit_cause(&[&dial_failure(timed_out), FATAL_TIMEOUT]).0, ExitCause::Etcd);
+        assert_eq!(exit_cause(&[&dial_failure(timed_out), FATAL_TIMEOUT]).0, ExitCause::EtcdUnreachable);
         for reason in [
             "transport: authentication handshake failed: tls: failed to verify certificate: x509: certificate signed by unknown authority",
             "transport: authentication handshake failed: tls: failed to verify certificate: x509: certificate has expired or is not yet valid: current time 2026-11-19T05:02:54Z is after 2026-11-14T06:11:31Z",
@@ -228,47 +235,47 @@ mod tests {
             let (cause, message) = exit_cause(&[&dial_failure(reason), FATAL_TIMEOUT]);
             assert_eq!(
                 (cause, message.starts_with("transport: authentication")),
-                (ExitCause::Certificate, true),
+                (ExitCause::CertificateError, true),
                 "{reason}"
             );
         }
         let other_port = dial_failure(refused).replace("2379", "23000");
         assert_eq!(exit_cause(&[&other_port, FATAL_TIMEOUT]).0, ExitCause::Other, "no etcd listens there");
-        assert_eq!(exit_cause(&[FATAL_TIMEOUT]).0, ExitCause::Etcd);
+        assert_eq!(exit_cause(&[FATAL_TIMEOUT]).0, ExitCause::EtcdUnreachable);
         let old = r#"E1119 14:21:10.930501       1 run.go:74] "command failed" err="context deadline exceeded""#;
-        assert_eq!(exit_cause(&[old]), (ExitCause::Etcd, "context deadline exceeded".to_owned()));
+        assert_eq!(exit_cause(&[old]), (ExitCause::EtcdUnreachable, "context deadline exceeded".to_owned()));
     }
 
     #[test]
     fn classifies_persistent_configuration_errors() {
         let failed = |err: &str| format!(r#"E0219 15:18:59.855713       1 run.go:74] "command failed" err="{err}""#);
         let cases = [
-            ("Error: unknown flag: --cloud-provider".to_owned(), ExitCause::Setting, "unknown flag: --cloud-provider"),
-            (failed("unrecognized feature gate: APIServerTracing"), ExitCause::Setting, "unrecognized feature gate: APIServerTracing"),
+            ("Error: unknown flag: --cloud-provider".to_owned(), ExitCause::InvalidSetting, "unknown flag: --cloud-provider"),
+            (failed("unrecognized feature gate: APIServerTracing"), ExitCause::InvalidSetting, "unrecognized feature gate: APIServerTracing"),
             (
                 failed("open /etc/kubernetes/pki/ca-authority.crt: no such file or directory"),
-                ExitCause::File,
+                ExitCause::UnreadableFile,
                 "open /etc/kubernetes/pki/ca-authority.crt: no such file or directory",
             ),
             (
                 failed(r#"loading audit policy file: failed to read file path \"/etc/kubernetes/audit/policy.yaml\": open /etc/kubernetes/audit/policy.yaml: no such file or directory"#),
-                ExitCause::File,
+                ExitCause::UnreadableFile,
                 "loading audit policy file: ",
             ),
             (
                 "Error: error while parsing encryption provider configuration file \"/etc/kubernetes/encryption-config.yaml\": could not obtain secret for named key key1: illegal base64 data at input byte 0".to_owned(),
-                ExitCause::Encryption,
+                ExitCause::EncryptionProviderError,
                 "error while parsing encryption provider",
             ),
-            (failed("tls: private key does not match public key"), ExitCause::Certificate, "tls: private key"),
+            (failed("tls: private key does not match public key"), ExitCause::CertificateError, "tls: private key"),
             (
                 failed("failed to create listener: failed to listen on 0.0.0.0:6443: listen tcp 0.0.0.0:6443: bind: address already in use"),
-                ExitCause::Port,
+                ExitCause::PortInUse,
                 "failed to create listener",
             ),
             (
                 r#"{"ts":1795064530000.1,"caller":"cli/run.go:72","msg":"command failed","err":"unknown flag: --x"}"#.to_owned(),
-                ExitCause::Setting,
+                ExitCause::InvalidSetting,
                 "unknown flag: --x",
             ),
         ];
@@ -291,10 +298,10 @@ mod tests {
         assert_eq!(exit_cause(&[&cancelled, &closed, normal_line]).0, ExitCause::NoErrorLogged);
         assert_eq!(
             exit_cause(&[&dial_failure("transport: Error while dialing: i/o timeout"), normal_line]).0,
-            ExitCause::Etcd
+            ExitCause::EtcdUnreachable
         );
         let leaderless = r#"{"level":"warn","ts":"2026-11-19T05:02:10.1Z","logger":"etcd-client","caller":"v3@v3.6.4/retry_interceptor.go:65","msg":"retrying of unary invoker failed","error":"rpc error: code = Unavailable desc = etcdserver: no leader"}"#;
-        assert_eq!(exit_cause(&[leaderless, normal_line]).0, ExitCause::Etcd);
+        assert_eq!(exit_cause(&[leaderless, normal_line]).0, ExitCause::EtcdUnreachable);
         let hook = r#"F1119 05:02:10.1       1 hooks.go:204] PostStartHook "rbac/bootstrap-roles" failed: unable to initialize roles: timed out waiting for the condition"#;
         assert_eq!(exit_cause(&[hook]).0, ExitCause::NoErrorLogged);
         let slow = r#"F1119 05:02:10.1       1 hooks.go:203] PostStartHook "start-service-ip-repair-controllers" failed: unable to perform initial IP and Port allocation check"#;
@@ -310,19 +317,19 @@ mod tests {
         let refused =
             dial_failure("transport: Error while dialing: dial tcp 127.0.0.1:2379: connect: connection refused");
         let log = format!("2026-11-19T04:02:10Z stderr F {refused}\n2026-11-19T05:02:10Z stdout F well");
-        let exit = parse_exit(&log, NOW).unwrap();
+        let exit = parse_container_exit(&log, NOW).unwrap();
         assert_eq!((exit.cause, exit.age.as_secs()), (ExitCause::NoErrorLogged, 50));
         for log in ["", "\n", "E1119 no runtime's", "2026-11-19T05:02:10Z stderr F", "yesterday stderr F x"] {
-            assert_eq!(parse_exit(log, NOW), None, "{log}");
+            assert_eq!(parse_container_exit(log, NOW), None, "{log}");
         }
     }
 
     proptest::proptest! {
         #[test]
         fn never_panics(text in "\\PC{0,200}") {
-            let _ = parse_exit(&text, NOW);
+            let _ = parse_container_exit(&text, NOW);
             for prefix in ["", "F1 ] ", "\"command failed\" err=", "createTransport failed to connect to {:2379 desc = "] {
-                let _ = parse_exit(&format!("2026-11-19T05:02:10Z stderr F {prefix}{text}"), NOW);
+                let _ = parse_container_exit(&format!("2026-11-19T05:02:10Z stderr F {prefix}{text}"), NOW);
             }
         }
     }

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{APISERVER, KubeletLog, PodStartFailure, PodStartProblem};
-use defib_formats::sanitize::sanitize_detail;
+use defib_engine::observation::{APISERVER_POD_NAME, KubeletLog, PodStartFailure, PodStartProblem};
+use defib_formats::sanitize::sanitize_server_text;
 use serde_json::Value;
 
 use super::log_time::{age_at, parse_rfc3339_ms};
@@ -28,16 +28,18 @@ pub fn merge_runtime_log(kubelet_log: KubeletLog, runtime_log: &str, now_unix_ms
     let Some(pull) = runtime_log.lines().filter_map(|line| parse_pull_event(line, now_unix_ms)).next_back() else {
         return kubelet_log;
     };
-    let pull_is_newer = kubelet_log.pod_failure.as_ref().is_none_or(|pod_error| pull.ago < pod_error.age);
-    let in_backoff = kubelet_log.back_off.as_ref().is_some_and(|backoff| backoff.last_logged_ago < pull.ago);
-    let is_image_error =
-        kubelet_log.pod_failure.as_ref().is_some_and(|pod_error| pod_error.kind == PodStartProblem::Image);
+    let pull_is_newer = kubelet_log.pod_start_failure.as_ref().is_none_or(|pod_error| pull.ago < pod_error.age);
+    let in_backoff = kubelet_log.back_off.as_ref().is_some_and(|backoff| backoff.last_log_line_age < pull.ago);
+    let is_image_error = kubelet_log
+        .pod_start_failure
+        .as_ref()
+        .is_some_and(|pod_error| pod_error.kind == PodStartProblem::ImageUnavailable);
     match (pull.finished, pull_is_newer) {
         (false, true) if !in_backoff => {
-            let pod_error = PodStartFailure { kind: PodStartProblem::Pulling, message: pull.image, age: pull.ago };
-            KubeletLog { pod_failure: Some(pod_error), ..kubelet_log }
+            let pod_error = PodStartFailure { kind: PodStartProblem::PullingImage, message: pull.image, age: pull.ago };
+            KubeletLog { pod_start_failure: Some(pod_error), ..kubelet_log }
         }
-        (true, true) if is_image_error => KubeletLog { pod_failure: None, ..kubelet_log },
+        (true, true) if is_image_error => KubeletLog { pod_start_failure: None, ..kubelet_log },
         _ => kubelet_log,
     }
 }
@@ -57,12 +59,12 @@ fn parse_pull_event(line: &str, now_unix_ms: i64) -> Option<ImagePullEvent> {
     };
     let (image, after) = message.strip_prefix("PullImage \"")?.split_once('"')?;
     let name = image.rsplit('/').next()?;
-    if !name.starts_with(APISERVER) {
+    if !name.starts_with(APISERVER_POD_NAME) {
         return None;
     }
     let ago = age_at(parse_rfc3339_ms(&time)?, now_unix_ms);
     let finished = after.starts_with(" returns ") || after.starts_with(" failed");
-    Some(ImagePullEvent { image: sanitize_detail(image), finished, ago })
+    Some(ImagePullEvent { image: sanitize_server_text(image), finished, ago })
 }
 
 #[cfg(test)]
@@ -76,33 +78,36 @@ mod tests {
 
     fn image_error_log(ago_s: u64) -> KubeletLog {
         let ago = Duration::from_secs(ago_s);
-        let pod_error =
-            PodStartFailure { kind: PodStartProblem::Image, message: "Back-off pulling image".to_owned(), age: ago };
-        KubeletLog { pod_failure: Some(pod_error), ..KubeletLog::default() }
+        let pod_error = PodStartFailure {
+            kind: PodStartProblem::ImageUnavailable,
+            message: "Back-off pulling image".to_owned(),
+            age: ago,
+        };
+        KubeletLog { pod_start_failure: Some(pod_error), ..KubeletLog::default() }
     }
 
     #[test]
     fn unfinished_pull_is_in_progress() {
-        let pod_error = merge_runtime_log(KubeletLog::default(), PULL_STARTED, NOW).pod_failure.unwrap();
+        let pod_error = merge_runtime_log(KubeletLog::default(), PULL_STARTED, NOW).pod_start_failure.unwrap();
         let image = "registry.k8s.io/kube-apiserver:v1.34.2";
         assert_eq!(
             (pod_error.kind, pod_error.message.as_str(), pod_error.age.as_secs()),
-            (PodStartProblem::Pulling, image, 59)
+            (PodStartProblem::PullingImage, image, 59)
         );
         assert_eq!(
             merge_runtime_log(KubeletLog::default(), &format!("{PULL_STARTED}\n{PULL_FINISHED}"), NOW),
             KubeletLog::default()
         );
         let text = r#"time="2026-04-17T14:52:09.944125027Z" level=info msg="PullImage \"registry.k8s.io/kube-apiserver:v1.34.2\"""#;
-        assert_eq!(merge_runtime_log(KubeletLog::default(), text, NOW).pod_failure, Some(pod_error));
+        assert_eq!(merge_runtime_log(KubeletLog::default(), text, NOW).pod_start_failure, Some(pod_error));
     }
 
     #[test]
     fn newest_event_wins() {
         assert_eq!(merge_runtime_log(image_error_log(10), PULL_STARTED, NOW), image_error_log(10));
         assert_eq!(
-            merge_runtime_log(image_error_log(600), PULL_STARTED, NOW).pod_failure.unwrap().kind,
-            PodStartProblem::Pulling
+            merge_runtime_log(image_error_log(600), PULL_STARTED, NOW).pod_start_failure.unwrap().kind,
+            PodStartProblem::PullingImage
         );
         assert_eq!(merge_runtime_log(image_error_log(600), PULL_FINISHED, NOW), KubeletLog::default());
         assert_eq!(merge_runtime_log(image_error_log(10), PULL_FINISHED, NOW), image_error_log(10));

@@ -8,16 +8,16 @@
 use std::collections::BTreeMap;
 
 use defib_engine::observation::{KernelStall, StallKind};
-use defib_formats::sanitize::sanitize_detail;
+use defib_formats::sanitize::sanitize_server_text;
 
-use super::log_time::{age_at, parse_kernel_line, parse_rfc3339_ms};
+use super::log_time::{age_at, parse_dmesg_line, parse_rfc3339_ms};
 
 /// The substrings that identify each kind of stall. A TSC that is unsynchronized between CPUs at boot is excluded,
 /// because the kernel then uses another clock source from the start.
 const STALL_PATTERNS: [(StallKind, &[&str]); 5] = [
-    (StallKind::Task, &[" blocked for more than "]),
+    (StallKind::HungTask, &[" blocked for more than "]),
     (
-        StallKind::Cpu,
+        StallKind::CpuLockup,
         &["soft lockup - CPU#", "detected hard LOCKUP", "self-detected stall on CPU", " stalls on CPUs/tasks"],
     ),
     (StallKind::ClockSource, &["as unstable because the skew is too large", "unstable due to clocksource watchdog"]),
@@ -25,7 +25,7 @@ const STALL_PATTERNS: [(StallKind, &[&str]); 5] = [
         StallKind::NetworkCard,
         &["Detected Hardware Unit Hang", "NETDEV WATCHDOG: ", "Reset adapter", "Detected Tx Unit Hang"],
     ),
-    (StallKind::Conntrack, &["nf_conntrack: table full"]),
+    (StallKind::ConntrackTableFull, &["nf_conntrack: table full"]),
 ];
 
 /// The controllers of Talos that write the control plane's static pods and their files.
@@ -36,7 +36,7 @@ const STATIC_POD_CONTROLLERS: [&str; 3] = [
 ];
 
 /// Returns whether the line reports a stall.
-pub fn is_relevant(line: &str) -> bool {
+pub fn reports_kernel_stall(line: &str) -> bool {
     STALL_PATTERNS.iter().flat_map(|(_, patterns)| *patterns).any(|pattern| line.contains(pattern))
         || parse_static_pod_failure(line).is_some()
 }
@@ -54,29 +54,29 @@ fn parse_static_pod_failure(line: &str) -> Option<(i64, &str)> {
 
 /// Collects the newest kernel log line for each kind of stall.
 #[derive(Clone, Debug, Default)]
-pub struct StallCollector(BTreeMap<StallKind, (String, i64)>);
+pub struct KernelStallCollector(BTreeMap<StallKind, (String, i64)>);
 
-impl StallCollector {
+impl KernelStallCollector {
     pub fn push_line(&mut self, line: &str) {
         if let Some((at_ms, error)) = parse_static_pod_failure(line) {
-            self.0.insert(StallKind::StaticPods, (sanitize_detail(error), at_ms));
+            self.0.insert(StallKind::StaticPodController, (sanitize_server_text(error), at_ms));
         }
-        let Some((at_ms, message)) = parse_kernel_line(line) else { return };
+        let Some((at_ms, message)) = parse_dmesg_line(line) else { return };
         let matched =
             STALL_PATTERNS.iter().find(|(_, patterns)| patterns.iter().any(|pattern| message.contains(pattern)));
         if let Some((kind, _)) = matched {
-            self.0.insert(*kind, (sanitize_detail(message), at_ms));
+            self.0.insert(*kind, (sanitize_server_text(message), at_ms));
         }
     }
 
     /// Removes the lines before `before_ms` (Unix milliseconds).
-    pub fn expire(&mut self, before_ms: i64) {
+    pub fn remove_older_than(&mut self, before_ms: i64) {
         self.0.retain(|_, (_, at_ms)| *at_ms >= before_ms);
     }
 
     /// Returns the stalls, with ages relative to `now_unix_ms`.
     pub fn finish(self, now_unix_ms: i64) -> Vec<KernelStall> {
-        let stall = |(kind, (line, at_ms))| KernelStall { kind, line, age: age_at(at_ms, now_unix_ms) };
+        let stall = |(kind, (line, at_ms))| KernelStall { kind, log_line: line, age: age_at(at_ms, now_unix_ms) };
         self.0.into_iter().map(stall).collect()
     }
 }
@@ -89,7 +89,7 @@ mod tests {
     const NOW: i64 = 1_715_613_251_000;
 
     fn parse_messages(messages: &[&str]) -> Vec<(StallKind, u64)> {
-        let mut stalls = StallCollector::default();
+        let mut stalls = KernelStallCollector::default();
         for (message, second) in messages.iter().zip(10..) {
             stalls.push_line(&format!("kern:     err: [2024-05-13T15:13:{second}.99476118Z]: {message}\n"));
         }
@@ -99,13 +99,13 @@ mod tests {
     #[test]
     fn parses_all_watchdogs_and_kernel_versions() {
         for (message, kind) in [
-            ("INFO: task etcd:2735 blocked for more than 122 seconds.", StallKind::Task),
-            ("INFO: task jbd2/sda1-8:412 blocked for more than 120 seconds.", StallKind::Task),
-            ("watchdog: BUG: soft lockup - CPU#1 stuck for 22s! [etcd:2735]", StallKind::Cpu),
-            ("NMI watchdog: BUG: soft lockup - CPU#0 stuck for 23s! [kworker/0:1:17]", StallKind::Cpu),
-            ("watchdog: Watchdog detected hard LOCKUP on cpu 3", StallKind::Cpu),
-            ("rcu: INFO: rcu_preempt self-detected stall on CPU", StallKind::Cpu),
-            ("rcu: INFO: rcu_sched detected stalls on CPUs/tasks:", StallKind::Cpu),
+            ("INFO: task etcd:2735 blocked for more than 122 seconds.", StallKind::HungTask),
+            ("INFO: task jbd2/sda1-8:412 blocked for more than 120 seconds.", StallKind::HungTask),
+            ("watchdog: BUG: soft lockup - CPU#1 stuck for 22s! [etcd:2735]", StallKind::CpuLockup),
+            ("NMI watchdog: BUG: soft lockup - CPU#0 stuck for 23s! [kworker/0:1:17]", StallKind::CpuLockup),
+            ("watchdog: Watchdog detected hard LOCKUP on cpu 3", StallKind::CpuLockup),
+            ("rcu: INFO: rcu_preempt self-detected stall on CPU", StallKind::CpuLockup),
+            ("rcu: INFO: rcu_sched detected stalls on CPUs/tasks:", StallKind::CpuLockup),
             (
                 "clocksource: timekeeping watchdog on CPU1: Marking clocksource 'tsc' as unstable because the skew is too large:",
                 StallKind::ClockSource,
@@ -118,7 +118,7 @@ mod tests {
                 "virtio_net virtio2 eth0: NETDEV WATCHDOG: CPU: 1: transmit queue 0 timed out 5120 ms",
                 StallKind::NetworkCard,
             ),
-            ("nf_conntrack: nf_conntrack: table full, dropping packet", StallKind::Conntrack),
+            ("nf_conntrack: nf_conntrack: table full, dropping packet", StallKind::ConntrackTableFull),
         ] {
             assert_eq!(parse_messages(&[message]), [(kind, 60)], "{message}");
         }
@@ -131,12 +131,15 @@ mod tests {
                 r#"{{"component": "controller-runtime", "controller": "k8s.{controller}", "error": "no file"}}"#
             );
             let line = format!("user: warning: [2024-05-13T15:13:11Z]: [talos] {message} {fields}\n");
-            let mut stalls = StallCollector::default();
+            let mut stalls = KernelStallCollector::default();
             stalls.push_line(&line);
-            (is_relevant(&line), stalls.finish(NOW).pop().map(|stall| (stall.kind, stall.line)))
+            (reports_kernel_stall(&line), stalls.finish(NOW).pop().map(|stall| (stall.kind, stall.log_line)))
         };
         let writer = "RenderSecretsStaticPodController";
-        assert_eq!(parse("controller failed", writer), (true, Some((StallKind::StaticPods, "no file".to_owned()))));
+        assert_eq!(
+            parse("controller failed", writer),
+            (true, Some((StallKind::StaticPodController, "no file".to_owned())))
+        );
         assert_eq!(parse("controller failed", "KubeletStaticPodController"), (false, None));
         assert_eq!(parse("restarting controller in 289ms", writer), (false, None));
     }
@@ -146,7 +149,7 @@ mod tests {
         let task = "INFO: task etcd:2735 blocked for more than 122 seconds.";
         assert_eq!(
             parse_messages(&[task, "tsc: Marking TSC unstable due to clocksource watchdog", task]),
-            [(StallKind::Task, 58), (StallKind::ClockSource, 59)]
+            [(StallKind::HungTask, 58), (StallKind::ClockSource, 59)]
         );
         let other_messages = [
             "clocksource: Switched to clocksource kvm-clock",
@@ -155,7 +158,7 @@ mod tests {
             "",
         ];
         assert!(parse_messages(&other_messages).is_empty());
-        let mut stalls = StallCollector::default();
+        let mut stalls = KernelStallCollector::default();
         stalls.push_line(&format!("user: warning: [2024-05-13T15:13:11Z]: {task}"));
         stalls.push_line(task);
         assert!(stalls.finish(NOW).is_empty(), "only the kernel's own word counts");

@@ -64,9 +64,9 @@ pub fn parse_kubelet_log(text: &str, now_unix_ms: i64) -> KubeletLog {
     let ago = |at_ms: i64| age_at(at_ms, now_unix_ms);
     let back_off = match backoff {
         Some(span) if is_plausible(span.last_ms) => Some(CrashLoopBackOff {
-            length: span.length,
-            first_logged_ago: ago(span.first_ms),
-            last_logged_ago: ago(span.last_ms),
+            wait_duration: span.length,
+            first_log_line_age: ago(span.first_ms),
+            last_log_line_age: ago(span.last_ms),
         }),
         _ => None,
     };
@@ -74,7 +74,7 @@ pub fn parse_kubelet_log(text: &str, now_unix_ms: i64) -> KubeletLog {
         Some((failure, at_ms)) if is_plausible(at_ms) => Some(PodStartFailure { age: ago(at_ms), ..failure }),
         _ => None,
     };
-    KubeletLog { back_off, pod_failure, last_exit: None }
+    KubeletLog { back_off, pod_start_failure: pod_failure, last_container_exit: None }
 }
 
 /// The time span of the lines about one back-off.
@@ -106,7 +106,7 @@ impl KubeletLogLine {
             let ts = line.get("ts")?.as_f64()?;
             let text = |key: &str| line.get(key).and_then(Value::as_str).unwrap_or_default();
             let msg = text("msg");
-            let pod_event = pod_errors::parse_json_line(msg, &line);
+            let pod_event = pod_errors::parse_klog_json_line(msg, &line);
             #[expect(
                 clippy::cast_possible_truncation,
                 reason = "a float cast saturates, and any timestamp is acceptable"
@@ -127,7 +127,7 @@ impl KubeletLogLine {
             at_ms,
             is_kubelet_start,
             back_off: parse_apiserver_backoff(message),
-            pod_event: pod_errors::parse_text_line(message),
+            pod_event: pod_errors::parse_klog_text_line(message),
         })
     }
 }
@@ -227,7 +227,11 @@ mod tests {
 
     fn parse_backoff(lines: &[String], now: i64) -> Option<(u64, u64, u64)> {
         let backoff = super::parse_kubelet_log(&lines.join("\n"), now).back_off?;
-        Some((backoff.length.as_secs(), backoff.first_logged_ago.as_secs(), backoff.last_logged_ago.as_secs()))
+        Some((
+            backoff.wait_duration.as_secs(),
+            backoff.first_log_line_age.as_secs(),
+            backoff.last_log_line_age.as_secs(),
+        ))
     }
 
     #[test]
@@ -308,19 +312,19 @@ mod tests {
         let image = r#"Back-off pulling image \\\"registry.k8s.io/kube-apiserver:v1.34.4\\\""#;
         let full_error = failed("00:03:00", &format!("{image}: ErrImagePull: connection refused"));
         let log = [full_error, failed("00:04:15", image)].join("\n");
-        let pod_error = super::parse_kubelet_log(&log, NOW).pod_failure.unwrap();
-        assert_eq!((pod_error.kind, pod_error.age.as_secs()), (PodStartProblem::Image, 44));
+        let pod_error = super::parse_kubelet_log(&log, NOW).pod_start_failure.unwrap();
+        assert_eq!((pod_error.kind, pod_error.age.as_secs()), (PodStartProblem::ImageUnavailable, 44));
         assert!(pod_error.message.ends_with("ErrImagePull: connection refused"), "{}", pod_error.message);
         let crashed = [log.clone(), backoff_line("00:04:30", "10s")].join("\n");
-        assert_eq!(super::parse_kubelet_log(&crashed, NOW).pod_failure, None);
+        assert_eq!(super::parse_kubelet_log(&crashed, NOW).pod_start_failure, None);
         let start = r#"I1123 00:04:31.000001 99 kubelet.go:2427] "Starting kubelet main sync loop""#;
-        assert_eq!(super::parse_kubelet_log(&[log.as_str(), start].join("\n"), NOW).pod_failure, None);
+        assert_eq!(super::parse_kubelet_log(&[log.as_str(), start].join("\n"), NOW).pod_start_failure, None);
         let json = format!(
             r#"{{"ts":{}.3105,"caller":"kubelet/pod_workers.go:1324","msg":"Error syncing pod, skipping","pod":{{"name":"kube-apiserver-cp1","namespace":"kube-system"}},"podUID":"e2c7","err":"failed to \"CreatePodSandbox\" for \"kube-apiserver-cp1_kube-system(e2c7)\" with CreatePodSandboxError: \"Failed to create sandbox for pod\""}}"#,
             NOW - 5_000
         );
-        let pod_error = super::parse_kubelet_log(&json, NOW).pod_failure.unwrap();
-        assert_eq!((pod_error.kind, pod_error.age.as_secs()), (PodStartProblem::Sandbox, 5));
+        let pod_error = super::parse_kubelet_log(&json, NOW).pod_start_failure.unwrap();
+        assert_eq!((pod_error.kind, pod_error.age.as_secs()), (PodStartProblem::SandboxCreationFailed, 5));
     }
 
     #[test]

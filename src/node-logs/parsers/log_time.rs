@@ -12,12 +12,12 @@ pub(super) fn parse_rfc3339_ms(text: &str) -> Option<i64> {
 
 /// Returns the age of `at_ms` at `now_unix_ms`, or zero if it is in the future.
 pub(super) fn age_at(at_ms: i64, now_unix_ms: i64) -> Duration {
-    UnixMs(now_unix_ms).since(UnixMs(at_ms))
+    UnixMs(now_unix_ms).duration_since(UnixMs(at_ms))
 }
 
 /// Splits a line of Talos's `Dmesg`, `FACILITY: PRIORITY: [TIME]: MESSAGE`, into time and message. Returns `None`
 /// unless the facility is the kernel's.
-pub(super) fn parse_kernel_line(line: &str) -> Option<(i64, &str)> {
+pub(super) fn parse_dmesg_line(line: &str) -> Option<(i64, &str)> {
     let (head, message) = line.split_once("]: ")?;
     let (facility, time) = head.split_once('[')?;
     if !facility.starts_with("kern") {

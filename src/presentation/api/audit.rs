@@ -10,8 +10,8 @@ use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding};
 use serde::Serialize;
 
-use super::headline::{finding_title, outstanding_steps};
-use super::{TextContext, group_by_key};
+use super::headline::{finding_title, outstanding_next_steps};
+use super::{ClusterTextContext, group_by_key};
 
 /// One recommendation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -33,7 +33,8 @@ pub struct AdviceJson {
     pub command: Option<String>,
     /// What to do after `command`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub afterwards: Vec<FollowUpStep>,
+    #[serde(rename = "afterwards")]
+    pub follow_up_steps: Vec<FollowUpStep>,
     /// The same change in tools that manage the value, such as Terraform.
     #[serde(rename = "written_as")]
     pub iac_snippets: Vec<IacSnippet>,
@@ -97,29 +98,31 @@ const IAC_SNIPPETS: &[(&str, &[IacSnippet])] = &[
 ];
 
 /// Returns the recommendations, most serious first. Excludes current cluster faults.
-pub(crate) fn build_advice(context: TextContext<'_>, status: &ClusterStatus) -> Vec<AdviceJson> {
+pub(crate) fn build_advice(context: ClusterTextContext<'_>, status: &ClusterStatus) -> Vec<AdviceJson> {
     let is_included = |class: Severity, layer: StackLayer| {
         class == Severity::Advice || layer == StackLayer::Host && class == Severity::Risk
     };
-    let mut open: Vec<_> = status.findings.iter().filter(|finding| is_included(finding.class, finding.layer)).collect();
-    open.sort_by_key(|finding| (finding.class == Severity::Advice, finding.layer, finding.key.clone()));
-    let by_finding = group_by_key(open.into_iter().map(|finding| (finding.key.rule, finding)));
+    let mut open: Vec<_> =
+        status.findings.iter().filter(|finding| is_included(finding.severity, finding.layer)).collect();
+    open.sort_by_key(|finding| (finding.severity == Severity::Advice, finding.layer, finding.key.clone()));
+    let by_finding = group_by_key(open.into_iter().map(|finding| (finding.key.rule_name, finding)));
     by_finding.into_iter().map(|(rule, findings)| advice_for_rule(context, status, rule, &findings)).collect()
 }
 
 /// Merges the open findings of one rule into one recommendation.
 fn advice_for_rule(
-    context: TextContext<'_>,
+    context: ClusterTextContext<'_>,
     status: &ClusterStatus,
     rule: &'static str,
     findings: &[&Finding],
 ) -> AdviceJson {
     let keys: Vec<&FindingKey> = findings.iter().map(|finding| &finding.key).collect();
-    let mut evidence: Vec<String> = findings.iter().map(|finding| finding.evidence(status.now).into_owned()).collect();
+    let mut evidence: Vec<String> =
+        findings.iter().map(|finding| finding.evidence_with_age(status.evaluated_at).into_owned()).collect();
     evidence.dedup();
     let mut next_steps: Vec<String> = Vec::new();
     // A step that names no node is the same for all nodes.
-    for (_, step) in keys.iter().flat_map(|key| outstanding_steps(context, status, key)) {
+    for (_, step) in keys.iter().flat_map(|key| outstanding_next_steps(context, status, key)) {
         if !next_steps.contains(&step) {
             next_steps.push(step);
         }
@@ -135,7 +138,7 @@ fn advice_for_rule(
         evidence,
         next_steps,
         command: None,
-        afterwards: Vec::new(),
+        follow_up_steps: Vec::new(),
         iac_snippets,
     }
 }
@@ -191,7 +194,7 @@ pub fn add_log_shipping_advice(
         },
         next_steps,
         command: Some(command),
-        afterwards: old_destination_steps(&addresses),
+        follow_up_steps: old_destination_steps(&addresses),
         iac_snippets: Vec::new(),
     });
 }

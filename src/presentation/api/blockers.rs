@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use defib_engine::diagnosis::ETCD_QUORUM_LOST;
+use defib_engine::diagnosis::ETCD_QUORUM_LOST_FINDING;
 use defib_engine::interface::status::{ClusterStatus, PlaybookDecision};
 use defib_engine::observation::ProbeKind;
 use defib_engine::safety::blocker::AUTHORITY_GUARD;
@@ -12,25 +12,28 @@ use defib_engine::time::MonotonicTime;
 use super::{BlockerJson, PlaybookPlanJson, UnblockCategory, UnblockConditionJson, decision_to_json};
 
 /// Returns every playbook that an open finding triggers, closest to running first.
-pub(super) fn ranked_plans(status: &ClusterStatus, now: MonotonicTime) -> Vec<PlaybookPlanJson> {
+pub(super) fn plans_by_readiness(status: &ClusterStatus, now: MonotonicTime) -> Vec<PlaybookPlanJson> {
     let to_plan = |decision| {
         let converted = decision_to_json(decision, now);
         PlaybookPlanJson {
-            inapplicable: decision.proof == PlaybookProof::Harmless || is_inapplicable(&converted.blockers),
+            is_inapplicable: decision.proof == PlaybookProof::Harmless || is_inapplicable(&converted.blockers),
             ..converted
         }
     };
     // When a cause ends, its consequences end, too.
     let is_consequence = |decision: &PlaybookDecision| {
-        status.findings.iter().any(|finding| finding.key == decision.finding && !finding.explained_by.is_empty())
+        status
+            .findings
+            .iter()
+            .any(|finding| finding.key == decision.trigger_finding && !finding.explained_by.is_empty())
     };
     let mut plans: Vec<(bool, PlaybookPlanJson)> =
-        status.decisions.iter().map(|decision| (is_consequence(decision), to_plan(decision))).collect();
+        status.playbook_decisions.iter().map(|decision| (is_consequence(decision), to_plan(decision))).collect();
     plans.sort_by_key(|(is_consequence, plan)| {
         (
-            plan.inapplicable,
-            !plan.would_run,
-            blocker_counts(&plan.blockers),
+            plan.is_inapplicable,
+            !plan.lacks_only_permission,
+            count_blockers_by_category(&plan.blockers),
             *is_consequence,
             longest_wait_ms(&plan.blockers),
         )
@@ -40,16 +43,19 @@ pub(super) fn ranked_plans(status: &ClusterStatus, now: MonotonicTime) -> Vec<Pl
 
 /// Returns whether the playbook is not expected to run here: it is not allowed, or has nothing to do on this node.
 pub fn is_inapplicable(blockers: &[BlockerJson]) -> bool {
-    blockers
-        .iter()
-        .any(|blocker| matches!(blocker.until, UnblockConditionJson::AnotherNode | UnblockConditionJson::Allowed))
+    blockers.iter().any(|blocker| {
+        matches!(
+            blocker.unblock_condition,
+            UnblockConditionJson::RequiresAnotherNode | UnblockConditionJson::PlaybookAllowed
+        )
+    })
 }
 
 /// Counts the blockers that need an operator, a change, or only time. Measures how far a playbook is from running.
-pub fn blocker_counts(blockers: &[BlockerJson]) -> [usize; 3] {
+pub fn count_blockers_by_category(blockers: &[BlockerJson]) -> [usize; 3] {
     let distinct = distinct_blockers(blockers);
-    [UnblockCategory::Operator, UnblockCategory::Change, UnblockCategory::Time]
-        .map(|category| distinct.iter().filter(|blocker| blocker.unblocked_by == category).count())
+    [UnblockCategory::OperatorActs, UnblockCategory::StateChanges, UnblockCategory::TimePasses]
+        .map(|category| distinct.iter().filter(|blocker| blocker.unblock_category == category).count())
 }
 
 /// Returns the longest wait among the time-based blockers.
@@ -59,13 +65,13 @@ fn longest_wait_ms(blockers: &[BlockerJson]) -> u64 {
 
 /// Returns the remaining time of a time-based blocker, or 0 for any other.
 fn remaining_ms(blocker: &BlockerJson) -> u64 {
-    if let UnblockConditionJson::Time { in_ms } = blocker.until { in_ms } else { 0 }
+    if let UnblockConditionJson::TimePasses { remaining_ms: in_ms } = blocker.unblock_condition { in_ms } else { 0 }
 }
 
 /// Returns one blocker per distinct cause, hardest to clear first. Excludes a missing permission.
 pub fn distinct_blockers(blockers: &[BlockerJson]) -> Vec<&BlockerJson> {
-    let waits_for_quorum = |blocker: &BlockerJson| match &blocker.until {
-        UnblockConditionJson::FindingClears { finding } => finding == ETCD_QUORUM_LOST,
+    let waits_for_quorum = |blocker: &BlockerJson| match &blocker.unblock_condition {
+        UnblockConditionJson::FindingClears { finding } => finding == ETCD_QUORUM_LOST_FINDING,
         _ => false,
     };
     let no_quorum = blockers.iter().any(waits_for_quorum);
@@ -76,12 +82,12 @@ pub fn distinct_blockers(blockers: &[BlockerJson]) -> Vec<&BlockerJson> {
             distinct.push((cause, blocker));
         }
     }
-    distinct.sort_by_key(|(_, blocker)| Reverse((blocker.unblocked_by, remaining_ms(blocker))));
+    distinct.sort_by_key(|(_, blocker)| Reverse((blocker.unblock_category, remaining_ms(blocker))));
     distinct.into_iter().map(|(_, blocker)| blocker).collect()
 }
 
 /// Selects one blocker to display per playbook: the one that most playbooks share, then the hardest to clear.
-pub fn display_blockers<'a>(per_playbook: &[&'a [BlockerJson]]) -> Vec<Option<&'a BlockerJson>> {
+pub fn main_blocker_per_playbook<'a>(per_playbook: &[&'a [BlockerJson]]) -> Vec<Option<&'a BlockerJson>> {
     let per_playbook: Vec<Vec<&BlockerJson>> =
         per_playbook.iter().map(|blockers| distinct_blockers(blockers)).collect();
     let share_count = |blocker: &BlockerJson| {
@@ -96,15 +102,15 @@ pub fn display_blockers<'a>(per_playbook: &[&'a [BlockerJson]]) -> Vec<Option<&'
 
 /// Returns what the blocker waits for: a finding to clear, a probe source to respond, or else its own check.
 fn blocker_cause(blocker: &BlockerJson, no_quorum: bool) -> &str {
-    match &blocker.until {
+    match &blocker.unblock_condition {
         UnblockConditionJson::FindingClears { finding } => finding,
         // Without quorum no member serves a linearizable read.
         UnblockConditionJson::ProbeSucceeds { probe }
             if no_quorum && probe == ProbeKind::EtcdReadLinearizable.name() =>
         {
-            ETCD_QUORUM_LOST
+            ETCD_QUORUM_LOST_FINDING
         }
-        UnblockConditionJson::ProbeSucceeds { probe } | UnblockConditionJson::Configured { probe } => {
+        UnblockConditionJson::ProbeSucceeds { probe } | UnblockConditionJson::ProbeConfigured { probe } => {
             probe.split('.').next().unwrap_or(probe)
         }
         _ => &blocker.check,
@@ -120,7 +126,7 @@ mod tests {
 
     fn make_blockers(checks: &[(&'static str, UnblockCondition)]) -> Vec<BlockerJson> {
         let make_blocker = |(check, condition): &(&'static str, UnblockCondition)| Blocker {
-            check,
+            check_name: check,
             reason: ReasonMessage::new("why", Vec::new()),
             unblock_condition: condition.clone(),
         };
@@ -131,8 +137,8 @@ mod tests {
     fn checks_with_the_same_cause_count_as_one_blocker() {
         let read = UnblockCondition::FreshProbe(ProbeKind::EtcdReadLinearizable);
         let kubelet = make_blockers(&[
-            ("when", UnblockCondition::At(MonotonicTime(8_000))),
-            ("quorum", UnblockCondition::FindingCloses(ETCD_QUORUM_LOST)),
+            ("when", UnblockCondition::AtTime(MonotonicTime(8_000))),
+            ("quorum", UnblockCondition::FindingCloses(ETCD_QUORUM_LOST_FINDING)),
             ("etcd-member-serving", read.clone()),
         ]);
         assert_eq!(
@@ -140,12 +146,12 @@ mod tests {
             ["quorum", "when"]
         );
         let vip = make_blockers(&[
-            ("quorum", UnblockCondition::FindingCloses(ETCD_QUORUM_LOST)),
+            ("quorum", UnblockCondition::FindingCloses(ETCD_QUORUM_LOST_FINDING)),
             ("apiserver-ready", UnblockCondition::FreshProbe(ProbeKind::Apiserver)),
         ]);
-        assert!(blocker_counts(&kubelet) < blocker_counts(&vip), "time passes by itself");
+        assert!(count_blockers_by_category(&kubelet) < count_blockers_by_category(&vip), "time passes by itself");
         assert_eq!(
-            blocker_counts(&make_blockers(&[
+            count_blockers_by_category(&make_blockers(&[
                 ("authority", UnblockCondition::OperatorChange),
                 ("etcd-member-serving", read)
             ])),

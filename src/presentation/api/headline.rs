@@ -2,66 +2,71 @@
 //! and API clients show the same text.
 
 mod activity;
-mod affected;
 mod cause;
-mod sentence;
-mod steps;
+mod impact;
+mod next_steps;
+mod state_sentence;
 
-use activity::describe_activity;
-pub(super) use activity::{describe_check_activity, describe_phase};
-pub(crate) use affected::IMPACT_UNKNOWN;
-use affected::describe_impact;
+use activity::describe_defib_activity;
+pub(super) use activity::{describe_one_off_plan, describe_run_phase};
 pub use cause::CauseConfidence;
 use cause::describe_cause;
-pub(crate) use cause::{CAUSE_NOT_IDENTIFIED, HINT_SEPARATOR, is_early, is_symptom};
+pub(crate) use cause::{CAUSE_HINT_SEPARATOR, CAUSE_NOT_IDENTIFIED, is_awaiting_confirmation, is_only_symptom};
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode};
 use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::incident::Incident;
 use defib_engine::interface::status::{ClusterStatus, Finding};
 use defib_engine::observation::ProbeKind;
+pub(crate) use impact::UNKNOWN_IMPACT_TEXT;
+use impact::describe_impact;
+use next_steps::build_next_steps;
+pub use next_steps::{RECOVER_STEP_PREFIX, next_steps_for_finding};
+pub(super) use next_steps::{next_steps_if_present, outstanding_next_steps};
 use schemars::JsonSchema;
-use sentence::describe_state;
 use serde::{Deserialize, Serialize};
-use steps::build_next_steps;
-pub use steps::{RECOVER_STEP_PREFIX, finding_steps};
-pub(super) use steps::{open_finding_steps, outstanding_steps};
+use state_sentence::describe_state;
 
-use super::level::HealthLevel;
-use super::{TextContext, group_by_key};
+use super::health_level::HealthLevel;
+use super::{ClusterTextContext, group_by_key};
 
 /// The summary at the top of a cluster's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Headline")]
 pub struct ClusterHeadline {
     /// The state in one word.
-    pub state: HealthLevel,
+    #[serde(rename = "state")]
+    pub health_level: HealthLevel,
     /// What the state means for users of the cluster. The first sentence is the headline.
-    pub sentence: String,
+    #[serde(rename = "sentence")]
+    pub state_description: String,
     /// The impact on workloads and clients, or null if the cluster is healthy.
     #[serde(default)]
-    pub affected: Option<String>,
+    #[serde(rename = "affected")]
+    pub impact: Option<String>,
     /// When the state began, in Unix milliseconds, or null if no finding is open.
     pub since_ms: Option<i64>,
     /// The current outage or one that ended within the last hour, or null if there was none.
     #[serde(default)]
-    pub outage: Option<OutagePeriodJson>,
+    #[serde(rename = "outage")]
+    pub recent_outage: Option<OutagePeriodJson>,
     /// A fault in a healthy cluster that has not lasted long enough to be confirmed, or null.
     #[serde(default)]
     pub confirming: Option<String>,
     /// The root cause with the affected nodes and the evidence, or null if the cluster is healthy.
     #[serde(default)]
-    pub cause: Option<String>,
+    #[serde(rename = "cause")]
+    pub cause_description: Option<String>,
     /// The confidence in the root cause (`certain`, `likely` or `unsure`), or null if there is no root cause.
     #[serde(default)]
     #[serde(rename = "sure")]
-    pub confidence: Option<String>,
+    pub cause_confidence: Option<String>,
     /// A summary of the changes in the preceding hour, or null if the cluster is healthy or no change is known.
     #[serde(default)]
     #[serde(rename = "changed")]
     pub recent_changes: Option<String>,
     /// What defib is doing, or why it is not acting.
     #[serde(rename = "doing")]
-    pub activity: String,
+    pub defib_activity: String,
     /// Other problems that the root cause does not explain, one sentence per finding.
     #[serde(default)]
     #[serde(rename = "also")]
@@ -72,7 +77,8 @@ pub struct ClusterHeadline {
     pub next_steps: Vec<String>,
     /// The cluster's owner, from the configuration.
     #[serde(default)]
-    pub owner: Option<String>,
+    #[serde(rename = "owner")]
+    pub owner_contact: Option<String>,
     /// The cluster's runbook, from the configuration.
     #[serde(default)]
     pub runbook: Option<String>,
@@ -83,26 +89,28 @@ pub struct ClusterHeadline {
 #[serde(rename = "OutagePeriod")]
 pub struct OutagePeriodJson {
     /// Unix milliseconds.
-    pub began_ms: i64,
+    #[serde(rename = "began_ms")]
+    pub began_at_ms: i64,
     /// Unix milliseconds, or null if the outage is ongoing.
-    pub ended_ms: Option<i64>,
+    #[serde(rename = "ended_ms")]
+    pub ended_at_ms: Option<i64>,
 }
 
 impl ClusterHeadline {
     /// Returns the level, title and sentence to display. A cluster is not shown as healthy while defib confirms a
     /// fault.
-    pub fn summary(&self) -> (HealthLevel, &'static str, &str) {
+    pub fn level_title_and_sentence(&self) -> (HealthLevel, &'static str, &str) {
         match self.confirming.as_deref() {
-            Some(fault) if self.state == HealthLevel::Healthy => (HealthLevel::Unknown, "Confirming", fault),
-            _ => (self.state, self.state.title(), &self.sentence),
+            Some(fault) if self.health_level == HealthLevel::Healthy => (HealthLevel::Unknown, "Confirming", fault),
+            _ => (self.health_level, self.health_level.display_name(), &self.state_description),
         }
     }
 
     /// Returns the labelled owner and runbook, unless the cluster is healthy.
-    pub fn contacts(&self) -> impl Iterator<Item = (&'static str, &str)> {
+    pub fn owner_and_runbook(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let mut contacts = Vec::new();
-        if self.state != HealthLevel::Healthy {
-            if let Some(owner) = self.owner.as_deref() {
+        if self.health_level != HealthLevel::Healthy {
+            if let Some(owner) = self.owner_contact.as_deref() {
                 contacts.push(("Owner", owner));
             }
             if let Some(runbook) = self.runbook.as_deref() {
@@ -117,22 +125,22 @@ impl ClusterHeadline {
 const MAX_OTHER_PROBLEMS: usize = 2;
 
 /// Builds a cluster's headline. `status` is `None` if the cluster has not been evaluated yet.
-pub fn build_headline(context: TextContext<'_>, status: Option<&ClusterStatus>) -> ClusterHeadline {
+pub fn build_headline(context: ClusterTextContext<'_>, status: Option<&ClusterStatus>) -> ClusterHeadline {
     let Some(status) = status else {
         return ClusterHeadline {
-            state: HealthLevel::Unknown,
-            sentence: "Waiting for the first probe results.".to_owned(),
-            affected: None,
+            health_level: HealthLevel::Unknown,
+            state_description: "Waiting for the first probe results.".to_owned(),
+            impact: None,
             since_ms: None,
-            outage: None,
+            recent_outage: None,
             confirming: None,
-            cause: None,
-            confidence: None,
+            cause_description: None,
+            cause_confidence: None,
             recent_changes: None,
-            activity: "is monitoring.".to_owned(),
+            defib_activity: "is monitoring.".to_owned(),
             other_problems: Vec::new(),
             next_steps: Vec::new(),
-            owner: context.cluster.owner.clone(),
+            owner_contact: context.cluster.owner_contact.clone(),
             runbook: context.cluster.runbook.clone(),
         };
     };
@@ -145,26 +153,28 @@ pub fn build_headline(context: TextContext<'_>, status: Option<&ClusterStatus>) 
     let (cause, confidence) = describe_cause(status).unzip();
     let began = problem_start_ms(state, status);
     // The state dates from the end of the last outage. Changes made after the problem began are not suspects.
-    let ended = if state == HealthLevel::Outage { None } else { status.outage.and_then(|outage| outage.ended_at) };
+    let ended =
+        if state == HealthLevel::Outage { None } else { status.latest_outage.and_then(|outage| outage.ended_at) };
     ClusterHeadline {
-        state,
-        sentence: describe_state(context, state, status),
-        affected: describe_impact(state, status),
+        health_level: state,
+        state_description: describe_state(context, state, status),
+        impact: describe_impact(state, status),
         since_ms: began.map(|began| began.max(ended.map_or(began, |ended| ended.0))),
-        outage: status
-            .outage
-            .map(|outage| OutagePeriodJson { began_ms: outage.started_at.0, ended_ms: outage.ended_at.map(|at| at.0) }),
+        recent_outage: status.latest_outage.map(|outage| OutagePeriodJson {
+            began_at_ms: outage.started_at.0,
+            ended_at_ms: outage.ended_at.map(|at| at.0),
+        }),
         confirming: if state == HealthLevel::Healthy { pending_fault(status) } else { None },
-        cause,
-        confidence: confidence.map(|confidence| confidence.name().to_owned()),
+        cause_description: cause,
+        cause_confidence: confidence.map(|confidence| confidence.name().to_owned()),
         recent_changes: crate::recent_changes::summarize_changes(status, root, began),
-        activity: context.qualify_commands(&describe_activity(context, status)),
+        defib_activity: context.qualify_commands_in_text(&describe_defib_activity(context, status)),
         next_steps: build_next_steps(context, (state, status), root, &other_problems)
             .iter()
-            .map(|step| context.qualify_commands(step))
+            .map(|step| context.qualify_commands_in_text(step))
             .collect(),
         other_problems: other_problems.iter().map(|keys| finding_title(keys)).chain(worker_fault(status)).collect(),
-        owner: context.cluster.owner.clone(),
+        owner_contact: context.cluster.owner_contact.clone(),
         runbook: context.cluster.runbook.clone(),
     }
 }
@@ -172,7 +182,7 @@ pub fn build_headline(context: TextContext<'_>, status: Option<&ClusterStatus>) 
 /// Describes one finding in a sentence, with all nodes on which it is open.
 pub(super) fn finding_title(keys: &[&FindingKey]) -> String {
     let nodes: Vec<&str> = keys.iter().filter_map(|key| key.subject.node()).map(String::as_str).collect();
-    let rule = keys.first().and_then(|key| diagnosis::find_rule(key.rule));
+    let rule = keys.first().and_then(|key| diagnosis::find_rule(key.rule_name));
     match rule {
         Some(rule) => rule.render_title(&nodes),
         None => String::new(),
@@ -181,8 +191,12 @@ pub(super) fn finding_title(keys: &[&FindingKey]) -> String {
 
 /// Describes the pending fault of the lowest component, on all nodes that have it.
 fn pending_fault(status: &ClusterStatus) -> Option<String> {
-    let first = status.pending.iter().min_by_key(|key| diagnosis::find_rule(key.rule).map(|rule| rule.component))?;
-    let keys: Vec<&FindingKey> = status.pending.iter().filter(|key| key.rule == first.rule).collect();
+    let first = status
+        .pending_findings
+        .iter()
+        .min_by_key(|key| diagnosis::find_rule(key.rule_name).map(|rule| rule.component))?;
+    let keys: Vec<&FindingKey> =
+        status.pending_findings.iter().filter(|key| key.rule_name == first.rule_name).collect();
     Some(format!("Checking whether {}.", finding_title(&keys)))
 }
 
@@ -194,15 +208,21 @@ fn root_cause(status: &ClusterStatus) -> Option<&FindingKey> {
 /// Ranks the open risks; the title, cause and steps describe the first. Worker faults affect pods now, so they rank
 /// above control plane risks. Then present findings rank first, and causes above their symptoms.
 fn ranked_risks(status: &ClusterStatus) -> Vec<&Finding> {
-    let mut risks: Vec<&Finding> = status.findings.iter().filter(|finding| finding.class == Severity::Risk).collect();
+    let mut risks: Vec<&Finding> =
+        status.findings.iter().filter(|finding| finding.severity == Severity::Risk).collect();
     risks.sort_by_key(|finding| {
-        let worker_rule = diagnosis::find_rule(finding.key.rule).filter(|rule| is_about_workers(rule));
+        let worker_rule = diagnosis::find_rule(finding.key.rule_name).filter(|rule| is_worker_rule(rule));
         // The causal graph has no edges between worker findings, but lists causes first.
         let rule_index = worker_rule
             .and_then(|worker_rule| diagnosis::ALL_RULES.iter().position(|rule| rule.name == worker_rule.name));
         // A weak control plane makes healthy workers flap.
         let affects_pods = worker_rule.is_some_and(|rule| rule.name != "nodes-flapping");
-        (!affects_pods, status.flapping_absent.contains(&finding.key), !finding.explained_by.is_empty(), rule_index)
+        (
+            !affects_pods,
+            status.absent_flapping_findings.contains(&finding.key),
+            !finding.explained_by.is_empty(),
+            rule_index,
+        )
     });
     risks
 }
@@ -211,36 +231,36 @@ fn ranked_risks(status: &ClusterStatus) -> Vec<&Finding> {
 fn worker_fault(status: &ClusterStatus) -> Option<String> {
     status.root_cause()?;
     let first = *ranked_risks(status).first()?;
-    let rule = diagnosis::find_rule(first.key.rule)?;
-    let is_known_worker_fault = is_about_workers(rule) && rule.failure_mode == FailureMode::Standalone;
+    let rule = diagnosis::find_rule(first.key.rule_name)?;
+    let is_known_worker_fault = is_worker_rule(rule) && rule.failure_mode == FailureMode::NoCauseOrEffect;
     if is_known_worker_fault { Some(rule.render_title(&[])) } else { None }
 }
 
-fn is_about_workers(rule: &DiagnosisRule) -> bool {
+fn is_worker_rule(rule: &DiagnosisRule) -> bool {
     rule.probe_kinds.contains(&ProbeKind::Workers)
 }
 
 /// Returns what must be repaired besides the root cause, grouped by finding. Omits outages, which the first sentence
 /// names.
 fn independent_problems<'a>(status: &'a ClusterStatus, root: &FindingKey) -> Vec<Vec<&'a FindingKey>> {
-    let causes = status
-        .independent_failures()
-        .filter(|finding| finding.class != Severity::Outage && !is_explained_by(status, &finding.key, root.rule));
+    let causes = status.independent_failures().filter(|finding| {
+        finding.severity != Severity::Outage && !is_explained_by(status, &finding.key, root.rule_name)
+    });
     // An OOM kill frees memory, so that root cause is absent while the killed process is down.
-    let component = |key: &FindingKey| diagnosis::find_rule(key.rule).map(|rule| rule.component);
+    let component = |key: &FindingKey| diagnosis::find_rule(key.rule_name).map(|rule| rule.component);
     let has_oom_kill = |node| {
         status
             .findings
             .iter()
-            .any(|finding| component(&finding.key) == Some(Component::ApiMemory) && finding.key.subject == node)
+            .any(|finding| component(&finding.key) == Some(Component::ApiserverMemory) && finding.key.subject == node)
     };
     let follows_kill = |key: &FindingKey| {
         component(root) == Some(Component::Memory)
-            && matches!(component(key), Some(Component::ApiMemory | Component::Apiserver))
+            && matches!(component(key), Some(Component::ApiserverMemory | Component::Apiserver))
             && has_oom_kill(key.subject.clone())
     };
     let causes = causes.filter(|finding| !follows_kill(&finding.key));
-    let by_finding = group_by_key(causes.map(|finding| (finding.key.rule, &finding.key)));
+    let by_finding = group_by_key(causes.map(|finding| (finding.key.rule_name, &finding.key)));
     by_finding.into_iter().map(|(_, keys)| keys).take(MAX_OTHER_PROBLEMS).collect()
 }
 
@@ -249,7 +269,7 @@ fn is_explained_by(status: &ClusterStatus, key: &FindingKey, root: &str) -> bool
     let mut queue = vec![key];
     let mut index = 0;
     while let Some(key) = queue.get(index).copied() {
-        if key.rule == root {
+        if key.rule_name == root {
             return true;
         }
         let causes =
@@ -265,20 +285,28 @@ fn is_explained_by(status: &ClusterStatus, key: &FindingKey, root: &str) -> bool
 /// incident, else the first risk. `None` if the cluster is healthy.
 fn problem_start_ms(state: HealthLevel, status: &ClusterStatus) -> Option<i64> {
     let find_finding = |key: &FindingKey| status.findings.iter().find(|finding| finding.key == *key);
-    let earliest = |findings: &mut dyn Iterator<Item = &Finding>| findings.map(|finding| finding.since.0).min();
+    let earliest = |findings: &mut dyn Iterator<Item = &Finding>| findings.map(|finding| finding.started_at.0).min();
     if state == HealthLevel::Outage {
         // A status that was rebuilt from an older journal has only its findings.
-        return status.outage.map(|outage| outage.started_at).or(status.outage_evidence_since()).map(|began| began.0);
+        return status
+            .latest_outage
+            .map(|outage| outage.started_at)
+            .or(status.outage_evidence_since())
+            .map(|began| began.0);
     }
     // What is new after an action is an incident of its own, but the cluster has been unhealthy for longer.
     let incident_start = |incident: &Incident| {
-        let opened = status.now.wall.before(status.now.mono.since(incident.opened_at)).0;
-        let is_failure = |finding: &&Finding| finding.class.is_failure();
-        earliest(&mut incident.findings.iter().filter_map(find_finding).filter(is_failure))
+        let opened = status
+            .evaluated_at
+            .wall
+            .earlier_by(status.evaluated_at.monotonic.duration_since(incident.last_opened_at))
+            .0;
+        let is_failure = |finding: &&Finding| finding.severity.is_failure();
+        earliest(&mut incident.open_findings.iter().filter_map(find_finding).filter(is_failure))
             .map(|since| since.min(opened))
     };
-    let risk = || earliest(&mut status.findings.iter().filter(|finding| finding.class == Severity::Risk));
-    status.incidents.iter().filter_map(incident_start).min().or_else(risk)
+    let risk = || earliest(&mut status.findings.iter().filter(|finding| finding.severity == Severity::Risk));
+    status.open_incidents.iter().filter_map(incident_start).min().or_else(risk)
 }
 
 #[cfg(test)]

@@ -8,24 +8,28 @@ use serde::Serialize;
 #[serde(rename = "Missing")]
 pub struct MissingCredential {
     /// Its key in the configuration.
-    pub credential: &'static str,
+    #[serde(rename = "credential")]
+    pub config_key: &'static str,
     /// What defib could find out or do with it.
     #[serde(rename = "adds")]
-    pub enables: &'static str,
+    pub enabled_features: &'static str,
 }
 
 const OPTIONAL_CREDENTIALS: [(ProbeRequirement, MissingCredential); 3] = [
     (
-        ProbeRequirement::Kubernetes,
-        MissingCredential { credential: "kubernetes", enables: "API server readiness checks" },
+        ProbeRequirement::KubernetesCredential,
+        MissingCredential { config_key: "kubernetes", enabled_features: "API server readiness checks" },
     ),
     (
-        ProbeRequirement::Etcd,
-        MissingCredential { credential: "etcd", enables: "direct etcd quorum checks, disk metrics and snapshots" },
+        ProbeRequirement::EtcdCredential,
+        MissingCredential {
+            config_key: "etcd",
+            enabled_features: "direct etcd quorum checks, disk metrics and snapshots",
+        },
     ),
     (
-        ProbeRequirement::Talos,
-        MissingCredential { credential: "talos", enables: "API server exit reasons and repairs" },
+        ProbeRequirement::TalosCredential,
+        MissingCredential { config_key: "talos", enabled_features: "API server exit reasons and repairs" },
     ),
 ];
 

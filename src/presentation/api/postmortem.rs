@@ -9,7 +9,8 @@ use super::{FindingKeyJson, HealthLevel};
 #[serde(rename = "Postmortem")]
 pub struct IncidentReport {
     /// [`API_VERSION`](super::API_VERSION).
-    pub version: u32,
+    #[serde(rename = "version")]
+    pub api_version: u32,
     /// The incident happened in a simulated cluster.
     #[serde(rename = "model")]
     pub simulated: bool,
@@ -21,24 +22,30 @@ pub struct IncidentReport {
     #[serde(rename = "worst")]
     pub worst_level: HealthLevel,
     /// Unix milliseconds.
-    pub began_ms: i64,
+    #[serde(rename = "began_ms")]
+    pub began_at_ms: i64,
     /// Unix milliseconds; null: the incident was still open at the end of the journal.
-    pub ended_ms: Option<i64>,
+    #[serde(rename = "ended_ms")]
+    pub ended_at_ms: Option<i64>,
     /// The total time of outage.
-    pub outage_ms: u64,
+    #[serde(rename = "outage_ms")]
+    pub outage_duration_ms: u64,
     /// The finding that no other finding explains; null: the journal no longer has it.
-    pub root: Option<FindingKeyJson>,
+    #[serde(rename = "root")]
+    pub root_cause: Option<FindingKeyJson>,
     /// The incident in a few sentences.
     pub summary: Vec<ReportStatement>,
     /// The summary in parts, for the web page.
     #[serde(skip)]
-    pub brief: IncidentBrief,
+    pub key_facts: IncidentKeyFacts,
     /// What people could not do, and for how long.
     pub impact: Vec<ReportStatement>,
     /// The root with its evidence.
-    pub cause: Vec<ReportStatement>,
+    #[serde(rename = "cause")]
+    pub cause_statements: Vec<ReportStatement>,
     /// The causal tree: the most severe finding is first, and its causes are nested under it.
-    pub chain: Vec<ReportStatement>,
+    #[serde(rename = "chain")]
+    pub causal_chain: Vec<ReportStatement>,
     /// What changed in the hour before.
     #[serde(rename = "before")]
     pub preceding_changes: Vec<ReportStatement>,
@@ -53,7 +60,8 @@ pub struct IncidentReport {
     pub actions_taken: Vec<ReportStatement>,
     /// The playbooks that passed every safety check, and lacked only the mode or a permission; the earliest first.
     /// After the first repair, the later ones might not have been needed.
-    pub would_have_run: Vec<ReportStatement>,
+    #[serde(rename = "would_have_run")]
+    pub playbooks_lacking_permission: Vec<ReportStatement>,
     /// The playbooks that a safety check or a pause blocked.
     #[serde(rename = "not_done")]
     pub blocked_playbooks: Vec<ReportStatement>,
@@ -61,16 +69,17 @@ pub struct IncidentReport {
     #[serde(rename = "to_do")]
     pub follow_ups: Vec<ReportStatement>,
     /// What the journal does not contain, or no longer contains.
-    pub gaps: Vec<ReportStatement>,
+    #[serde(rename = "gaps")]
+    pub journal_gaps: Vec<ReportStatement>,
 }
 
 /// The key facts of an incident, from which the summary is built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct IncidentBrief {
+pub struct IncidentKeyFacts {
     /// The outage, and how long it was.
     pub what_happened: ReportStatement,
     /// Who was affected, if the journal records it.
-    pub affected: Option<ReportStatement>,
+    pub impact: Option<ReportStatement>,
     /// The cause without its evidence.
     pub cause: Option<ReportStatement>,
     /// The change to look at first.
@@ -87,9 +96,11 @@ pub struct ReportStatement {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at_ms: Option<i64>,
     /// The level of indentation: the statement belongs to the last one before it with a smaller number.
-    pub depth: usize,
+    #[serde(rename = "depth")]
+    pub indent_level: usize,
     /// The sentence.
     pub text: String,
     /// The numbers of the journal's rows that prove it: at least one. Of many rows, only the first and the last.
-    pub rows: Vec<i64>,
+    #[serde(rename = "rows")]
+    pub cited_row_seqs: Vec<i64>,
 }

@@ -20,7 +20,7 @@ use serde_json::{Map, Value, json};
 pub enum UnknownReasonJson {
     /// The probe is not configured.
     #[serde(rename = "not-asked")]
-    NotConfigured {
+    ProbeNotConfigured {
         /// The required probe.
         probe: String,
         /// The cause, if it is not a missing key in the configuration.
@@ -51,7 +51,8 @@ pub enum UnknownReasonJson {
         text: String,
     },
     /// The probe failed.
-    Failed {
+    #[serde(rename = "failed")]
+    ProbeFailed {
         /// The required probe.
         probe: String,
         /// The failure's name.
@@ -101,9 +102,9 @@ pub enum UnknownReasonJson {
 
 impl UnknownReasonJson {
     /// Returns the reason without the node wrapper.
-    pub fn innermost(&self) -> &UnknownReasonJson {
+    pub fn without_node_wrapper(&self) -> &UnknownReasonJson {
         match self {
-            UnknownReasonJson::ForNode { reason, .. } => reason.innermost(),
+            UnknownReasonJson::ForNode { reason, .. } => reason.without_node_wrapper(),
             reason => reason,
         }
     }
@@ -113,31 +114,35 @@ impl From<&UnknownReason> for UnknownReasonJson {
     fn from(reason: &UnknownReason) -> UnknownReasonJson {
         let name = |probe: &ProbeKind| probe.name().to_owned();
         match reason {
-            UnknownReason::NotConfigured(probe) => UnknownReasonJson::NotConfigured { probe: name(probe), text: None },
-            UnknownReason::ObserverSide { probe, cause } if reason.unconfigured_probe().is_some() => {
-                UnknownReasonJson::NotConfigured { probe: name(probe), text: Some(cause.to_string()) }
+            UnknownReason::NotConfigured(probe) => {
+                UnknownReasonJson::ProbeNotConfigured { probe: name(probe), text: None }
+            }
+            UnknownReason::DefibSideFailure { probe, cause } if reason.unconfigured_probe().is_some() => {
+                UnknownReasonJson::ProbeNotConfigured { probe: name(probe), text: Some(cause.to_string()) }
             }
             UnknownReason::NotObserved(probe) => UnknownReasonJson::NotObserved { probe: name(probe) },
             UnknownReason::Stale { probe, age } => {
                 UnknownReasonJson::Stale { probe: name(probe), age_ms: to_ms(*age), limit_ms: to_ms(probe.max_age()) }
             }
-            UnknownReason::ObserverSide { probe, cause } => {
+            UnknownReason::DefibSideFailure { probe, cause } => {
                 UnknownReasonJson::LocalError { probe: name(probe), text: cause.to_string() }
             }
-            UnknownReason::Failed { probe, failure } => UnknownReasonJson::Failed {
+            UnknownReason::TargetFailed { probe, failure } => UnknownReasonJson::ProbeFailed {
                 probe: name(probe),
                 failure: failure.name().to_owned(),
                 text: failure.to_string(),
             },
             UnknownReason::SingleSample(probe) => UnknownReasonJson::SingleSample { probe: name(probe) },
-            UnknownReason::Pending(_) => UnknownReasonJson::TooEarly,
+            UnknownReason::PendingDebounce(_) => UnknownReasonJson::TooEarly,
             UnknownReason::MissingData(probe, message) => {
-                UnknownReasonJson::MissingValue { probe: name(probe), values: values_to_json(message) }
+                UnknownReasonJson::MissingValue { probe: name(probe), values: message_values_to_json(message) }
             }
             UnknownReason::OnNode(node, inner) => {
                 UnknownReasonJson::ForNode { node: node.clone(), reason: Box::new(inner.as_ref().into()) }
             }
-            UnknownReason::Undetermined(message) => UnknownReasonJson::Described { values: values_to_json(message) },
+            UnknownReason::Inconclusive(message) => {
+                UnknownReasonJson::Described { values: message_values_to_json(message) }
+            }
         }
     }
 }
@@ -148,9 +153,11 @@ impl From<&UnknownReason> for UnknownReasonJson {
 #[serde(rename = "Until")]
 pub enum UnblockConditionJson {
     /// Only time must pass.
-    Time {
+    #[serde(rename = "time")]
+    TimePasses {
         /// The remaining time.
-        in_ms: u64,
+        #[serde(rename = "in_ms")]
+        remaining_ms: u64,
     },
     /// A finding is resolved.
     #[serde(rename = "clears")]
@@ -165,7 +172,8 @@ pub enum UnblockConditionJson {
         probe: String,
     },
     /// An operator configures a probe.
-    Configured {
+    #[serde(rename = "configured")]
+    ProbeConfigured {
         /// Its name.
         probe: String,
     },
@@ -184,10 +192,11 @@ pub enum UnblockConditionJson {
     /// The node itself changes.
     NodeChanges,
     /// The playbook applies only to another node.
-    AnotherNode,
+    #[serde(rename = "another-node")]
+    RequiresAnotherNode,
     /// An operator allows the playbook.
     #[serde(rename = "armed")]
-    Allowed,
+    PlaybookAllowed,
     /// A condition from a different version of defib.
     #[default]
     #[serde(other)]
@@ -198,7 +207,9 @@ impl UnblockConditionJson {
     /// Converts an `UnblockCondition`. Times are relative to `now`.
     pub(super) fn from_condition(condition: &UnblockCondition, now: MonotonicTime) -> UnblockConditionJson {
         match condition {
-            UnblockCondition::At(tick) => UnblockConditionJson::Time { in_ms: to_ms(tick.since(now)) },
+            UnblockCondition::AtTime(tick) => {
+                UnblockConditionJson::TimePasses { remaining_ms: to_ms(tick.duration_since(now)) }
+            }
             UnblockCondition::FindingCloses(finding) => {
                 UnblockConditionJson::FindingClears { finding: (*finding).to_owned() }
             }
@@ -206,28 +217,30 @@ impl UnblockConditionJson {
                 UnblockConditionJson::ProbeSucceeds { probe: probe.name().to_owned() }
             }
             UnblockCondition::ProbeConfigured(probe) => {
-                UnblockConditionJson::Configured { probe: probe.name().to_owned() }
+                UnblockConditionJson::ProbeConfigured { probe: probe.name().to_owned() }
             }
             UnblockCondition::RunEnds => UnblockConditionJson::RunEnds,
             UnblockCondition::JournalWritable => UnblockConditionJson::JournalWritable,
-            UnblockCondition::OperatorChange | UnblockCondition::ModeChange => UnblockConditionJson::Operator,
-            UnblockCondition::Approval => UnblockConditionJson::Approval,
-            UnblockCondition::Ack => UnblockConditionJson::Acknowledgement,
+            UnblockCondition::OperatorChange | UnblockCondition::LeavesObserveMode => UnblockConditionJson::Operator,
+            UnblockCondition::OperatorApproval => UnblockConditionJson::Approval,
+            UnblockCondition::OperatorAck => UnblockConditionJson::Acknowledgement,
             UnblockCondition::NodeStateChange => UnblockConditionJson::NodeChanges,
-            UnblockCondition::NotApplicable => UnblockConditionJson::AnotherNode,
-            UnblockCondition::PlaybookAllowed => UnblockConditionJson::Allowed,
+            UnblockCondition::NotApplicable => UnblockConditionJson::RequiresAnotherNode,
+            UnblockCondition::PlaybookAllowed => UnblockConditionJson::PlaybookAllowed,
         }
     }
 }
 
 /// Returns a message's values as a JSON object.
-pub(super) fn values_to_json(reason: &ReasonMessage) -> Value {
+pub(super) fn message_values_to_json(reason: &ReasonMessage) -> Value {
     let to_entry = |(name, value): (&str, &MessageValue)| match value {
         MessageValue::Text(text) => (name.to_owned(), json!(text)),
         MessageValue::Count(count) => (name.to_owned(), json!(count)),
-        MessageValue::Time(time) => (format!("{name}_ms"), json!(to_ms(*time))),
+        MessageValue::Duration(time) => (format!("{name}_ms"), json!(to_ms(*time))),
         MessageValue::Unknown(cause) => (name.to_owned(), json!(UnknownReasonJson::from(cause))),
-        MessageValue::Reasons(_, reasons) => (name.to_owned(), reasons.iter().map(values_to_json).collect()),
+        MessageValue::JoinedReasons(_, reasons) => {
+            (name.to_owned(), reasons.iter().map(message_values_to_json).collect())
+        }
     };
     Value::Object(reason.values().map(to_entry).collect::<Map<_, _>>())
 }
@@ -248,19 +261,19 @@ mod tests {
         let value = json!(UnknownReasonJson::from(&stale.on_node(&"cp1".to_owned())));
         assert_eq!(value["kind"], "of-node");
         assert_eq!((&value["reason"]["probe"], &value["reason"]["age_ms"]), (&json!("etcd.status"), &json!(61_500)));
-        let failed = UnknownReason::Failed { probe: ProbeKind::Vip, failure: ProbeFailure::Refused };
+        let failed = UnknownReason::TargetFailed { probe: ProbeKind::Vip, failure: ProbeFailure::ConnectionRefused };
         let message = ReasonMessage::new(
             "{node} waits {left}: {why}",
             vec![
                 ("node", MessageValue::Text("cp1".to_owned())),
-                ("left", MessageValue::Time(Duration::from_secs(2))),
+                ("left", MessageValue::Duration(Duration::from_secs(2))),
                 ("why", MessageValue::Unknown(failed)),
             ],
         );
         let reason = json!({ "kind": "failed", "probe": "vip", "failure": "refused", "text": "connection refused" });
-        assert_eq!(values_to_json(&message), json!({ "node": "cp1", "left_ms": 2_000, "why": reason }));
+        assert_eq!(message_values_to_json(&message), json!({ "node": "cp1", "left_ms": 2_000, "why": reason }));
         let until = json!(UnblockConditionJson::from_condition(
-            &UnblockCondition::At(MonotonicTime(1_500)),
+            &UnblockCondition::AtTime(MonotonicTime(1_500)),
             MonotonicTime(500)
         ));
         assert_eq!(until, json!({ "kind": "time", "in_ms": 1_000 }));

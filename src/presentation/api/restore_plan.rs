@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use defib_engine::incident::restoration;
-use defib_engine::incident::restoration::EtcdCopySource;
+use defib_engine::incident::etcd_restore_plan;
+use defib_engine::incident::etcd_restore_plan::EtcdCopySource;
 use defib_engine::platform::Platform;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub struct RestorePlanJson {
     /// What to do before restoring anything, in a sentence.
     #[serde(rename = "first")]
-    pub first_step: String,
+    pub preliminary_step: String,
     /// Each voting member's copy of the data, highest raft index first.
     pub copies: Vec<EtcdDataCopyJson>,
     /// The node to restore from, or null if `refused` gives a reason.
@@ -56,58 +56,61 @@ pub struct RestoreCommand {
 
 /// Builds the restore plan. `addresses` maps node names to addresses.
 pub(crate) fn build_restore_plan(
-    plan: &restoration::EtcdRestorePlan,
+    plan: &etcd_restore_plan::EtcdRestorePlan,
     addresses: &BTreeMap<&str, &str>,
     platform: Platform,
 ) -> RestorePlanJson {
-    let to_json = |copy: &restoration::EtcdDataCopy| EtcdDataCopyJson {
+    let to_json = |copy: &etcd_restore_plan::EtcdDataCopy| EtcdDataCopyJson {
         node: copy.node.clone(),
-        index: copy.last_index.map(|(index, _)| index),
-        reported_ms: copy.last_index.map(|(_, at)| at.0),
-        source: copy.source.name().to_owned(),
+        index: copy.last_raft_index.map(|(index, _)| index),
+        reported_ms: copy.last_raft_index.map(|(_, at)| at.0),
+        source: copy.readable_from.name().to_owned(),
     };
-    let best = plan.restore_from.as_ref().ok().and_then(|source| plan.copies.iter().find(|copy| copy.node == *source));
+    let best =
+        plan.source_node.as_ref().ok().and_then(|source| plan.data_copies.iter().find(|copy| copy.node == *source));
     RestorePlanJson {
-        first_step: describe_first_step(plan),
-        copies: plan.copies.iter().map(to_json).collect(),
+        preliminary_step: describe_first_step(plan),
+        copies: plan.data_copies.iter().map(to_json).collect(),
         source_node: best.map(|best| best.node.clone()),
-        refusal: plan.restore_from.as_ref().err().cloned(),
+        refusal: plan.source_node.as_ref().err().cloned(),
         commands: match best {
-            Some(best) if platform == Platform::Talos => talos_commands(best, &plan.copies, addresses),
+            Some(best) if platform == Platform::Talos => talos_commands(best, &plan.data_copies, addresses),
             Some(best) => manual_commands(best),
             None => Vec::new(),
         },
     }
 }
 
-fn describe_first_step(plan: &restoration::EtcdRestorePlan) -> String {
-    let nodes = match (plan.missing_voters, plan.unresponsive.len()) {
+fn describe_first_step(plan: &etcd_restore_plan::EtcdRestorePlan) -> String {
+    let nodes = match (plan.voters_short_of_quorum, plan.unresponsive_nodes.len()) {
         (missing, unresponsive) if missing > unresponsive => {
             "the voting members that are missing from defib.yaml".to_owned()
         }
-        (missing, unresponsive) if missing == unresponsive => plan.unresponsive.join(" and "),
-        (1, _) => format!("{} (one is enough)", plan.unresponsive.join(" or ")),
-        (missing, _) => format!("{missing} of {}", plan.unresponsive.join(", ")),
+        (missing, unresponsive) if missing == unresponsive => plan.unresponsive_nodes.join(" and "),
+        (1, _) => format!("{} (one is enough)", plan.unresponsive_nodes.join(" or ")),
+        (missing, _) => format!("{missing} of {}", plan.unresponsive_nodes.join(", ")),
     };
     format!("Repair {nodes}. etcd then recovers automatically without data loss.")
 }
 
 fn talos_commands(
-    best: &restoration::EtcdDataCopy,
-    copies: &[restoration::EtcdDataCopy],
+    best: &etcd_restore_plan::EtcdDataCopy,
+    copies: &[etcd_restore_plan::EtcdDataCopy],
     addresses: &BTreeMap<&str, &str>,
 ) -> Vec<RestoreCommand> {
     let address = |node: &str| addresses.get(node).copied().unwrap_or(node).to_owned();
     let source_address = address(&best.node);
     let all_addresses: Vec<String> = copies.iter().map(|copy| address(&copy.node)).collect();
     let new_command = |purpose: String, command: String| RestoreCommand { purpose, command };
-    let backup_command = |copy: &restoration::EtcdDataCopy| {
+    let backup_command = |copy: &etcd_restore_plan::EtcdDataCopy| {
         let node = &copy.node;
         let address = address(&copy.node);
-        let command = match copy.source {
+        let command = match copy.readable_from {
             EtcdCopySource::Unavailable => return None,
-            EtcdCopySource::Member => format!("talosctl -n {address} -e {address} etcd snapshot ./etcd-{node}.db"),
-            EtcdCopySource::Machine => {
+            EtcdCopySource::MemberSnapshot => {
+                format!("talosctl -n {address} -e {address} etcd snapshot ./etcd-{node}.db")
+            }
+            EtcdCopySource::DatabaseFile => {
                 format!("talosctl -n {address} -e {address} read /var/lib/etcd/member/snap/db > ./etcd-{node}.db")
             }
         };
@@ -115,7 +118,8 @@ fn talos_commands(
         Some(new_command(purpose, command))
     };
     // A database that was copied as a file has no hash to check.
-    let hash_check_flag = if best.source == EtcdCopySource::Member { "" } else { " --recover-skip-hash-check" };
+    let hash_check_flag =
+        if best.readable_from == EtcdCopySource::MemberSnapshot { "" } else { " --recover-skip-hash-check" };
     let mut commands: Vec<RestoreCommand> = copies.iter().filter_map(backup_command).collect();
     let node_list = all_addresses.join(",");
     commands.push(new_command(
@@ -143,9 +147,9 @@ fn talos_commands(
 }
 
 /// Returns the commands for clusters without Talos, where defib does not know how etcd is started.
-fn manual_commands(best: &restoration::EtcdDataCopy) -> Vec<RestoreCommand> {
+fn manual_commands(best: &etcd_restore_plan::EtcdDataCopy) -> Vec<RestoreCommand> {
     let node = &best.node;
-    if best.source != EtcdCopySource::Member {
+    if best.readable_from != EtcdCopySource::MemberSnapshot {
         let purpose = format!("As root on {node}, back up the etcd data. See docs/kubeadm.md for the next steps");
         return vec![RestoreCommand { purpose, command: format!("cp /var/lib/etcd/member/snap/db ./etcd-{node}.db") }];
     }
@@ -156,7 +160,7 @@ fn manual_commands(best: &restoration::EtcdDataCopy) -> Vec<RestoreCommand> {
 impl RestorePlanJson {
     /// Renders the plan as text lines.
     pub fn render_lines(&self, format_time: impl Fn(i64) -> String) -> Vec<String> {
-        let mut lines = self.render_summary(format_time);
+        let mut lines = self.render_without_commands(format_time);
         for step in &self.commands {
             lines.push(format!("    # {}", step.purpose));
             lines.push(format!("    {}", step.command));
@@ -165,8 +169,8 @@ impl RestorePlanJson {
     }
 
     /// Renders the plan without the commands.
-    pub fn render_summary(&self, format_time: impl Fn(i64) -> String) -> Vec<String> {
-        let mut lines = vec![format!("defib never restores etcd automatically. {}", self.first_step)];
+    pub fn render_without_commands(&self, format_time: impl Fn(i64) -> String) -> Vec<String> {
+        let mut lines = vec![format!("defib never restores etcd automatically. {}", self.preliminary_step)];
         for copy in &self.copies {
             let source = match copy.source.as_str() {
                 "member" => "etcd responds",
@@ -197,21 +201,21 @@ mod tests {
 
     use super::*;
 
-    fn engine_plan(source_node: Result<&str, &str>, source: EtcdCopySource) -> restoration::EtcdRestorePlan {
-        let copy = |node: &str, index, source| restoration::EtcdDataCopy {
+    fn engine_plan(source_node: Result<&str, &str>, source: EtcdCopySource) -> etcd_restore_plan::EtcdRestorePlan {
+        let copy = |node: &str, index, source| etcd_restore_plan::EtcdDataCopy {
             node: node.to_owned(),
-            last_index: Some((index, UnixMs(1_000))),
-            source,
+            last_raft_index: Some((index, UnixMs(1_000))),
+            readable_from: source,
         };
-        restoration::EtcdRestorePlan {
-            missing_voters: 1,
-            unresponsive: vec!["cp2".to_owned(), "cp3".to_owned()],
-            copies: vec![
+        etcd_restore_plan::EtcdRestorePlan {
+            voters_short_of_quorum: 1,
+            unresponsive_nodes: vec!["cp2".to_owned(), "cp3".to_owned()],
+            data_copies: vec![
                 copy("cp1", 1_200, source),
-                copy("cp2", 1_100, EtcdCopySource::Machine),
+                copy("cp2", 1_100, EtcdCopySource::DatabaseFile),
                 copy("cp3", 900, EtcdCopySource::Unavailable),
             ],
-            restore_from: source_node.map(str::to_owned).map_err(str::to_owned),
+            source_node: source_node.map(str::to_owned).map_err(str::to_owned),
         }
     }
 
@@ -219,7 +223,7 @@ mod tests {
     fn commands_use_addresses_and_back_up_before_erasing() {
         let addresses = BTreeMap::from([("cp1", "192.0.2.11"), ("cp2", "192.0.2.12"), ("cp3", "192.0.2.13")]);
         let from_member =
-            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::Member), &addresses, Platform::Talos);
+            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::MemberSnapshot), &addresses, Platform::Talos);
         let step: Vec<_> = from_member.commands.iter().map(|step| step.command.as_str()).collect();
         let erase = |node: u8| {
             format!(
@@ -238,16 +242,20 @@ mod tests {
             "talosctl -n 192.0.2.11 -e 192.0.2.11 bootstrap --recover-from=./etcd-cp1.db".to_owned(),
         ];
         assert_eq!(step, expected);
-        assert!(from_member.first_step.starts_with("Repair cp2 or cp3; one is enough."), "{}", from_member.first_step);
+        assert!(
+            from_member.preliminary_step.starts_with("Repair cp2 or cp3; one is enough."),
+            "{}",
+            from_member.preliminary_step
+        );
         assert!(from_member.commands.iter().filter(|step| step.purpose.starts_with("ERASES")).count() == 3);
 
         let from_file =
-            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::Machine), &addresses, Platform::Talos);
+            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::DatabaseFile), &addresses, Platform::Talos);
         assert!(from_file.commands[0].command.contains("read /var/lib/etcd/member/snap/db > ./etcd-cp1.db"));
         assert!(from_file.commands[7].command.ends_with(" --recover-skip-hash-check"));
 
         let without_talos =
-            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::Member), &addresses, Platform::Kubeadm);
+            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::MemberSnapshot), &addresses, Platform::Kubeadm);
         assert_eq!(without_talos.commands[0].command, "defib snapshot --node cp1 ./etcd-cp1.db");
         assert!(without_talos.commands.iter().all(|step| !step.command.contains("talosctl")));
     }
@@ -255,7 +263,7 @@ mod tests {
     #[test]
     fn has_no_commands_without_a_source_copy() {
         let refused = build_restore_plan(
-            &engine_plan(Err("the copy of cp2 may be newer"), EtcdCopySource::Member),
+            &engine_plan(Err("the copy of cp2 may be newer"), EtcdCopySource::MemberSnapshot),
             &BTreeMap::new(),
             Platform::Talos,
         );

@@ -14,8 +14,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    API_VERSION, ClusterHeadline, FindingKeyJson, HealthLevel, NodeMetricsJson, PlaybookPlanJson, RestorePlanJson,
-    TextContext, UnknownFindingJson, WatchedCluster, build_headline, build_restore_plan,
+    API_VERSION, ClusterHeadline, ClusterTextContext, FindingKeyJson, HealthLevel, NodeMetricsJson, PlaybookPlanJson,
+    RestorePlanJson, UnknownFindingJson, WatchedCluster, build_headline, build_restore_plan,
 };
 
 /// The state of one cluster.
@@ -26,7 +26,8 @@ pub struct ClusterStateJson {
     pub version: u32,
     /// The ID of the defib process, which changes on restart. A one-time check has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub process: String,
+    #[serde(rename = "process")]
+    pub process_id: String,
     /// The cluster.
     pub cluster: String,
     /// The cluster is simulated.
@@ -40,61 +41,74 @@ pub struct ClusterStateJson {
     pub headline: ClusterHeadline,
     /// `healthy`, `outage` or `unknown`: an older scale for scripts, in which degraded counts as an outage. defib
     /// itself reads `state`.
-    pub verdict: String,
+    #[serde(rename = "verdict")]
+    pub legacy_verdict: String,
     /// When the main loop last ran, in Unix milliseconds.
-    pub as_of_ms: i64,
+    #[serde(rename = "as_of_ms")]
+    pub evaluated_at_ms: i64,
     /// The time since the main loop last ran.
-    pub age_ms: u64,
+    #[serde(rename = "age_ms")]
+    pub evaluation_age_ms: u64,
     /// `observe`, `ask` or `act`.
     pub mode: String,
     /// The playbooks that are allowed to run in act mode.
     #[serde(rename = "armed")]
     pub allowed_playbooks: Vec<String>,
     /// Why defib has no journal and therefore runs no playbooks, or null if it has a journal.
-    pub without_journal: Option<String>,
+    #[serde(rename = "without_journal")]
+    pub no_journal_reason: Option<String>,
     /// The unreadable credential that disables automatic repairs in every mode, or null.
     #[serde(default)]
     #[serde(rename = "only_observed")]
     pub observe_only_reason: Option<String>,
     /// defib has lost network connectivity, so its probe results say nothing about the cluster.
     #[serde(default)]
-    pub cut_off: bool,
+    #[serde(rename = "cut_off")]
+    pub is_defib_isolated: bool,
     /// The root cause of the worst incident.
-    pub root: Option<FindingKeyJson>,
+    #[serde(rename = "root")]
+    pub root_cause: Option<FindingKeyJson>,
     /// The open incidents, the oldest first.
     pub incidents: Vec<IncidentJson>,
     /// The open findings, lowest layer first.
-    pub findings: Vec<OpenFindingJson>,
+    #[serde(rename = "findings")]
+    pub open_findings: Vec<OpenFindingJson>,
     /// The metrics of each node. A null value is unknown.
     #[serde(default)]
     #[serde(rename = "figures")]
-    pub metrics: BTreeMap<String, NodeMetricsJson>,
+    pub node_metrics: BTreeMap<String, NodeMetricsJson>,
     /// The worker nodes, or null if there are none or defib is not allowed to list them.
     #[serde(default)]
     pub workers: Option<super::WorkersJson>,
     /// Conditions whose state is unknown.
-    pub unknown: Vec<UnknownFindingJson>,
+    #[serde(rename = "unknown")]
+    pub unknown_findings: Vec<UnknownFindingJson>,
     /// What each playbook would do or what blocks it, closest to running first.
-    pub decisions: Vec<PlaybookPlanJson>,
+    #[serde(rename = "decisions")]
+    pub playbook_plans: Vec<PlaybookPlanJson>,
     /// Every window of every playbook's limits; empty without a journal, because then the past runs are unknown.
     #[serde(default)]
-    pub limits: Vec<RunLimitJson>,
+    #[serde(rename = "limits")]
+    pub run_limits: Vec<RunLimitJson>,
     /// The current run.
-    pub run: Option<ActiveRunJson>,
+    #[serde(rename = "run")]
+    pub active_run: Option<ActiveRunJson>,
     /// The run that is waiting for approval in ask mode.
     #[serde(default)]
-    pub proposal: Option<ProposedRunJson>,
+    #[serde(rename = "proposal")]
+    pub proposed_run: Option<ProposedRunJson>,
     /// The manual etcd restore procedure, or null if etcd has quorum or enough voting members respond.
     #[serde(default)]
     #[serde(rename = "restoration")]
-    pub restore_plan: Option<RestorePlanJson>,
+    pub etcd_restore_plan: Option<RestorePlanJson>,
     /// A regression after an action. defib takes no further action on this cluster until it is acknowledged.
     #[serde(default)]
-    pub harm: Option<HarmJson>,
+    #[serde(rename = "harm")]
+    pub harmful_repair: Option<HarmfulRepairJson>,
     /// Who acknowledged this outage, or null if it is unacknowledged.
     #[serde(default)]
     #[serde(rename = "seen")]
-    pub acknowledgement: Option<NoticeAck>,
+    pub outage_ack: Option<NoticeAck>,
     /// The active pauses.
     pub pauses: Vec<PauseEntry>,
     /// The VIP, or null if none is configured.
@@ -104,58 +118,63 @@ pub struct ClusterStateJson {
     #[serde(default)]
     pub vip_holder: Option<String>,
     /// The route to a working API server.
-    pub route: ApiRouteJson,
+    #[serde(rename = "route")]
+    pub api_route: ApiRouteJson,
     /// The journal is writable.
     #[serde(rename = "journal_answers")]
     pub journal_writable: bool,
     /// The source of this state.
     #[serde(skip)]
-    pub source: StateSource,
+    pub source: ClusterStateSource,
 }
 
 /// Where a state comes from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum StateSource {
+pub enum ClusterStateSource {
     /// A running daemon.
     #[default]
     Daemon,
     /// A one-off check, which cannot know when a problem began.
     OneOffCheck,
     /// The journal, with the daemon's last published state. Older versions did not record that state.
-    Journal(Option<Box<body::StateBody>>),
+    Journal(Option<Box<body::ClusterStateBody>>),
 }
 
 impl ClusterStateJson {
     /// Returns the daemon's last published state, if this state comes from the journal.
-    pub(crate) fn recorded(&self) -> Option<&body::StateBody> {
-        if let StateSource::Journal(recorded) = &self.source { recorded.as_deref() } else { None }
+    pub(crate) fn state_from_journal(&self) -> Option<&body::ClusterStateBody> {
+        if let ClusterStateSource::Journal(recorded) = &self.source { recorded.as_deref() } else { None }
     }
 
     /// Returns whether the engine has evaluated the cluster.
     pub fn is_evaluated(&self) -> bool {
-        self.headline.state != HealthLevel::Unknown || !self.findings.is_empty() || !self.unknown.is_empty()
+        self.headline.health_level != HealthLevel::Unknown
+            || !self.open_findings.is_empty()
+            || !self.unknown_findings.is_empty()
     }
 
     /// Returns whether no failure is known but one cannot be ruled out.
     pub fn is_inconclusive(&self) -> bool {
         let is_unanswered = |unknown: &UnknownFindingJson| {
-            unknown.is_degraded_or_worse() && super::cell::unconfigured_probe(unknown).is_none()
+            unknown.is_degraded_or_worse() && super::status_cell::unconfigured_probe(unknown).is_none()
         };
-        let unknown = self.headline.state == HealthLevel::Unknown || self.unknown.iter().any(is_unanswered);
-        unknown && !self.findings.iter().any(OpenFindingJson::is_degraded_or_worse)
+        let unknown =
+            self.headline.health_level == HealthLevel::Unknown || self.unknown_findings.iter().any(is_unanswered);
+        unknown && !self.open_findings.iter().any(OpenFindingJson::is_degraded_or_worse)
     }
 
     /// Sets `verdict`.
-    pub(crate) fn with_verdict(self) -> ClusterStateJson {
-        let known = if self.findings.iter().any(OpenFindingJson::is_degraded_or_worse) { "outage" } else { "healthy" };
-        ClusterStateJson { verdict: if self.is_inconclusive() { "unknown" } else { known }.to_owned(), ..self }
+    pub(crate) fn with_legacy_verdict(self) -> ClusterStateJson {
+        let known =
+            if self.open_findings.iter().any(OpenFindingJson::is_degraded_or_worse) { "outage" } else { "healthy" };
+        ClusterStateJson { legacy_verdict: if self.is_inconclusive() { "unknown" } else { known }.to_owned(), ..self }
     }
 }
 
 /// A regression after an action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Harm")]
-pub struct HarmJson {
+pub struct HarmfulRepairJson {
     /// The run of that action.
     pub run: String,
     /// Its playbook.
@@ -178,16 +197,19 @@ pub struct RunLimitJson {
     /// The node, or `cluster`.
     pub scope: String,
     /// Runs within the window.
-    pub used: u32,
+    #[serde(rename = "used")]
+    pub runs_in_window: u32,
     /// The maximum number of runs.
     #[serde(rename = "of")]
     pub max_runs: u32,
     /// The length of the window in seconds.
     pub window_s: u64,
     /// Milliseconds until the next run is allowed, or null if a run is allowed now or is never allowed.
-    pub room_in_ms: Option<u64>,
+    #[serde(rename = "room_in_ms")]
+    pub retry_after_ms: Option<u64>,
     /// An operator must check the node before the next run, regardless of the window.
-    pub exhausted: bool,
+    #[serde(rename = "exhausted")]
+    pub needs_operator_ack: bool,
 }
 
 /// An open incident.
@@ -197,11 +219,12 @@ pub struct IncidentJson {
     /// Its ID.
     pub incident: String,
     /// The finding that no other finding explains.
-    pub root: FindingKeyJson,
+    #[serde(rename = "root")]
+    pub root_cause: FindingKeyJson,
     /// How often the incident has recurred, as text; absent the first time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "again")]
-    pub recurrence: Option<String>,
+    pub recurrence_text: Option<String>,
     /// All its open findings.
     pub findings: Vec<FindingKeyJson>,
 }
@@ -217,11 +240,14 @@ pub struct OpenFindingJson {
     pub layer: String,
     /// `outage`, `degraded`, `risk` or `advice`.
     #[serde(default)]
-    pub class: String,
+    #[serde(rename = "class")]
+    pub severity: String,
     /// Unix milliseconds.
-    pub since_ms: i64,
+    #[serde(rename = "since_ms")]
+    pub opened_at_ms: i64,
     /// The evidence.
-    pub text: String,
+    #[serde(rename = "text")]
+    pub evidence: String,
     /// What an operator can do about it, one line per step.
     #[serde(default)]
     #[serde(rename = "next")]
@@ -231,13 +257,13 @@ pub struct OpenFindingJson {
     /// It is flapping, and currently absent.
     #[serde(default)]
     #[serde(rename = "passing")]
-    pub flapping: bool,
+    pub is_flapping_and_absent: bool,
 }
 
 impl OpenFindingJson {
     /// Returns whether the finding is degraded or an outage, not only a risk.
     pub(crate) fn is_degraded_or_worse(&self) -> bool {
-        super::is_degraded_or_worse(&self.class)
+        super::is_degraded_or_worse(&self.severity)
     }
 }
 
@@ -255,7 +281,8 @@ pub struct ActiveRunJson {
     pub phase: String,
     /// The run modifies the node, so operators should leave the node alone.
     #[serde(default)]
-    pub repairs: bool,
+    #[serde(rename = "repairs")]
+    pub modifies_node: bool,
 }
 
 /// A run that starts when an operator approves it.
@@ -269,7 +296,8 @@ pub struct ProposedRunJson {
     /// The node.
     pub node: String,
     /// When the proposal expires; Unix milliseconds.
-    pub until_ms: i64,
+    #[serde(rename = "until_ms")]
+    pub expires_at_ms: i64,
     /// The command that approves it.
     #[serde(default)]
     #[serde(rename = "approved_by")]
@@ -281,12 +309,15 @@ pub struct ProposedRunJson {
 #[serde(rename = "Route")]
 pub struct ApiRouteJson {
     /// The route goes directly to a node, bypassing the VIP.
-    pub direct: bool,
+    #[serde(rename = "direct")]
+    pub bypasses_vip: bool,
     /// When the route became direct, in Unix milliseconds, or null if it is not direct or the time is unknown.
     #[serde(default)]
-    pub direct_since_ms: Option<i64>,
+    #[serde(rename = "direct_since_ms")]
+    pub vip_bypassed_since_ms: Option<i64>,
     /// The nodes whose API servers are ready, best first.
-    pub ready: Vec<String>,
+    #[serde(rename = "ready")]
+    pub ready_apiservers: Vec<String>,
     /// The address of the first of them, such as `https://192.0.2.1:6443`.
     #[serde(default)]
     pub server: Option<String>,
@@ -294,22 +325,25 @@ pub struct ApiRouteJson {
 
 impl ApiRouteJson {
     /// Converts the engine's route.
-    pub(super) fn from_route(context: TextContext<'_>, route: &defib_engine::state::route::ApiRoute) -> ApiRouteJson {
+    pub(super) fn from_route(
+        context: ClusterTextContext<'_>,
+        route: &defib_engine::state::api_route::ApiRoute,
+    ) -> ApiRouteJson {
         let server = |node: &String| {
             let index = context.cluster.nodes.iter().position(|name| name == node)?;
-            context.cluster.servers.get(index).map(|server| format!("https://{server}"))
+            context.cluster.apiserver_addresses.get(index).map(|server| format!("https://{server}"))
         };
         ApiRouteJson {
-            direct: route.direct,
-            direct_since_ms: route.direct_since.map(|since| since.0),
-            ready: route.ready.clone(),
-            server: route.ready.first().and_then(server),
+            bypasses_vip: route.bypasses_vip,
+            vip_bypassed_since_ms: route.bypasses_vip_since.map(|since| since.0),
+            ready_apiservers: route.ready_nodes.clone(),
+            server: route.ready_nodes.first().and_then(server),
         }
     }
 
     /// Describes the first ready API server and how to use it.
-    pub fn describe_access(&self) -> Option<String> {
-        let node = self.ready.first()?;
+    pub fn describe_apiserver_access(&self) -> Option<String> {
+        let node = self.ready_apiservers.first()?;
         let server = match &self.server {
             Some(server) if server.contains('[') => format!(" (`kubectl -s '{server}'`)"),
             Some(server) => format!(" (`kubectl -s {server}`)"),
@@ -330,7 +364,8 @@ pub struct EventRecordJson {
     /// The cluster; empty for a record about defib itself.
     pub cluster: String,
     /// The body's version.
-    pub version: u32,
+    #[serde(rename = "version")]
+    pub body_version: u32,
     /// The record's content.
     #[serde(flatten)]
     pub body: RecordBody,
@@ -338,9 +373,9 @@ pub struct EventRecordJson {
 
 /// Everything in a [`ClusterStateJson`] that does not come from the engine: the configuration, and the age of the data.
 #[derive(Clone, Debug, Default)]
-pub struct StateContext {
+pub struct ClusterStateContext {
     /// The ID of the process that evaluated the cluster.
-    pub process: String,
+    pub process_id: String,
     /// The cluster's configuration.
     pub cluster: WatchedCluster,
     /// Whether the cluster is simulated.
@@ -348,21 +383,27 @@ pub struct StateContext {
     /// The global mode.
     pub mode: OperatingMode,
     /// Why the daemon has no journal.
-    pub without_journal: Option<String>,
+    pub no_journal_reason: Option<String>,
     /// When the cluster was evaluated, in Unix milliseconds.
-    pub as_of_ms: i64,
+    pub evaluated_at_ms: i64,
     /// The time since the main loop last ran.
-    pub age_ms: u64,
+    pub evaluation_age_ms: u64,
     /// The engine's time now.
     pub now: MonotonicTime,
 }
 
-impl StateContext {
+impl ClusterStateContext {
     /// Creates the context for a state that does not come from a daemon.
-    pub fn without_daemon(context: TextContext<'_>, now: ClockReading) -> StateContext {
+    pub fn without_daemon(context: ClusterTextContext<'_>, now: ClockReading) -> ClusterStateContext {
         let cluster = context.cluster.clone();
         let mode = context.mode;
-        StateContext { cluster, mode, as_of_ms: now.wall.0, now: now.mono, ..StateContext::default() }
+        ClusterStateContext {
+            cluster,
+            mode,
+            evaluated_at_ms: now.wall.0,
+            now: now.monotonic,
+            ..ClusterStateContext::default()
+        }
     }
 }
 
@@ -370,80 +411,82 @@ impl StateContext {
 const STALE_AFTER_MS: u64 = 5_000;
 
 /// Builds a cluster's state. A cluster that has not been evaluated is unknown.
-pub fn build_cluster_state(state_context: StateContext, status: Option<&ClusterStatus>) -> ClusterStateJson {
+pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&ClusterStatus>) -> ClusterStateJson {
     let evaluated = status.is_some();
     let context = state_context.cluster.text_context(state_context.mode);
     let mut headline = build_headline(context, status);
     let empty_status = ClusterStatus::default();
     let status = status.unwrap_or(&empty_status);
-    let stale = state_context.age_ms > STALE_AFTER_MS;
-    if stale && evaluated && headline.state != HealthLevel::Outage {
-        headline.state = HealthLevel::Unknown;
-        headline.sentence = "defib's main loop is stalled, so this data is stale.".to_owned();
-        headline.affected = Some(super::IMPACT_UNKNOWN.to_owned());
+    let stale = state_context.evaluation_age_ms > STALE_AFTER_MS;
+    if stale && evaluated && headline.health_level != HealthLevel::Outage {
+        headline.health_level = HealthLevel::Unknown;
+        headline.state_description = "defib's main loop is stalled, so this data is stale.".to_owned();
+        headline.impact = Some(super::UNKNOWN_IMPACT_TEXT.to_owned());
     }
     let findings = findings_to_json(context, status);
     let names = state_context.cluster.nodes.iter().map(String::as_str);
-    let addresses = names.zip(state_context.cluster.addresses.iter().map(String::as_str)).collect();
-    let restore_plan =
-        status.restore_plan.as_ref().map(|plan| build_restore_plan(plan, &addresses, state_context.cluster.platform));
+    let addresses = names.zip(state_context.cluster.node_addresses.iter().map(String::as_str)).collect();
+    let restore_plan = status
+        .etcd_restore_plan
+        .as_ref()
+        .map(|plan| build_restore_plan(plan, &addresses, state_context.cluster.platform));
     let proposal = proposal_to_json(context, status);
     let harm = harm_to_json(&state_context.cluster.name, status);
-    let route = ApiRouteJson::from_route(context, &status.route);
-    let vip = state_context.cluster.endpoint(status);
-    let has_journal = state_context.without_journal.is_none();
+    let route = ApiRouteJson::from_route(context, &status.api_route);
+    let vip = state_context.cluster.control_plane_endpoint(status);
+    let has_journal = state_context.no_journal_reason.is_none();
     let limits = if has_journal { limits_to_json(status, state_context.now) } else { Vec::new() };
     ClusterStateJson {
         version: API_VERSION,
-        process: state_context.process,
+        process_id: state_context.process_id,
         headline,
         cluster: state_context.cluster.name,
         simulated: state_context.simulated,
         nodes: state_context.cluster.nodes,
-        verdict: String::new(),
-        as_of_ms: state_context.as_of_ms,
-        age_ms: state_context.age_ms,
+        legacy_verdict: String::new(),
+        evaluated_at_ms: state_context.evaluated_at_ms,
+        evaluation_age_ms: state_context.evaluation_age_ms,
         mode: state_context.mode.to_string(),
         allowed_playbooks: state_context.cluster.allowed_playbooks,
-        limits,
-        without_journal: state_context.without_journal,
+        run_limits: limits,
+        no_journal_reason: state_context.no_journal_reason,
         observe_only_reason: status.unreadable_credentials.as_ref().map(ToString::to_string),
-        cut_off: status.self_isolated,
-        root: status.root_cause().map(FindingKeyJson::from),
-        incidents: status.incidents.iter().map(incident_to_json).collect(),
-        findings,
-        metrics: super::node_metrics::from_status(status),
-        workers: status.workers.as_ref().and_then(super::WorkersJson::from_facts),
-        unknown: status.unknown.iter().map(super::unknown_to_json).collect(),
-        decisions: super::blockers::ranked_plans(status, state_context.now),
-        run: run_to_json(status),
-        proposal,
-        restore_plan,
-        harm,
-        acknowledgement: None,
-        pauses: status.pauses.iter().map(pause_to_json).collect(),
+        is_defib_isolated: status.is_defib_isolated,
+        root_cause: status.root_cause().map(FindingKeyJson::from),
+        incidents: status.open_incidents.iter().map(incident_to_json).collect(),
+        open_findings: findings,
+        node_metrics: super::node_metrics::metrics_by_node(status),
+        workers: status.workers.as_ref().and_then(super::WorkersJson::from_worker_pool),
+        unknown_findings: status.unknown_conditions.iter().map(super::unknown_finding_to_json).collect(),
+        playbook_plans: super::blockers::plans_by_readiness(status, state_context.now),
+        active_run: run_to_json(status),
+        proposed_run: proposal,
+        etcd_restore_plan: restore_plan,
+        harmful_repair: harm,
+        outage_ack: None,
+        pauses: status.active_pauses.iter().map(pause_to_json).collect(),
         vip,
         vip_holder: status.vip_holder.clone(),
-        route,
-        journal_writable: evaluated && status.journal_available,
-        source: StateSource::Daemon,
+        api_route: route,
+        journal_writable: evaluated && status.is_journal_available,
+        source: ClusterStateSource::Daemon,
     }
-    .with_verdict()
+    .with_legacy_verdict()
 }
 
 /// Converts the open findings, lowest layer first.
-fn findings_to_json(context: TextContext<'_>, status: &ClusterStatus) -> Vec<OpenFindingJson> {
+fn findings_to_json(context: ClusterTextContext<'_>, status: &ClusterStatus) -> Vec<OpenFindingJson> {
     let mut findings: Vec<_> = status.findings.iter().collect();
     findings.sort_by_key(|finding| (finding.layer, finding.key.clone()));
     let to_json = |finding: &Finding| OpenFindingJson {
         key: FindingKeyJson::from(&finding.key),
         layer: finding.layer.name().to_owned(),
-        class: finding.class.name().to_owned(),
-        since_ms: finding.since.0,
-        text: finding.evidence(status.now).into_owned(),
-        next_steps: super::headline::open_finding_steps(context, status, finding),
+        severity: finding.severity.name().to_owned(),
+        opened_at_ms: finding.started_at.0,
+        evidence: finding.evidence_with_age(status.evaluated_at).into_owned(),
+        next_steps: super::headline::next_steps_if_present(context, status, finding),
         explained_by: finding.explained_by.iter().map(FindingKeyJson::from).collect(),
-        flapping: status.flapping_absent.contains(&finding.key),
+        is_flapping_and_absent: status.absent_flapping_findings.contains(&finding.key),
     };
     findings.into_iter().map(to_json).collect()
 }
@@ -451,53 +494,53 @@ fn findings_to_json(context: TextContext<'_>, status: &ClusterStatus) -> Vec<Ope
 fn incident_to_json(incident: &Incident) -> IncidentJson {
     IncidentJson {
         incident: incident.id.clone(),
-        root: FindingKeyJson::from(&incident.root),
-        recurrence: incident.describe_recurrence(),
-        findings: incident.findings.iter().map(FindingKeyJson::from).collect(),
+        root_cause: FindingKeyJson::from(&incident.root_cause),
+        recurrence_text: incident.describe_recurrence(),
+        findings: incident.open_findings.iter().map(FindingKeyJson::from).collect(),
     }
 }
 
 fn pause_to_json(pause: &ClusterPause) -> PauseEntry {
     PauseEntry {
         kind: pause.kind.name().to_owned(),
-        blocks_from: pause.blocks_from.to_string(),
-        requested_by: pause.by.clone(),
+        lowest_blocked_class: pause.min_blocked_class.to_string(),
+        requested_by: pause.paused_by.clone(),
         reason: pause.reason.clone(),
-        since_ms: pause.since.0,
-        until_ms: pause.until.map(|until| until.0),
+        since_ms: pause.started_at.0,
+        expires_at_ms: pause.expires_at.map(|until| until.0),
     }
 }
 
-fn proposal_to_json(context: TextContext<'_>, status: &ClusterStatus) -> Option<ProposedRunJson> {
-    let proposal = status.proposal.as_ref()?;
+fn proposal_to_json(context: ClusterTextContext<'_>, status: &ClusterStatus) -> Option<ProposedRunJson> {
+    let proposal = status.proposed_run.as_ref()?;
     Some(ProposedRunJson {
-        run: proposal.run.clone(),
+        run: proposal.run_id.clone(),
         playbook: proposal.playbook.clone(),
         node: proposal.node.clone(),
-        until_ms: proposal.expires_at.0,
-        approve_command: context.command(&format!("defib approve {}", proposal.run)),
+        expires_at_ms: proposal.expires_at.0,
+        approve_command: context.qualify_command(&format!("defib approve {}", proposal.run_id)),
     })
 }
 
-fn harm_to_json(cluster: &str, status: &ClusterStatus) -> Option<HarmJson> {
-    let harm = status.harm.as_ref()?;
-    Some(HarmJson {
-        run: harm.run.clone(),
+fn harm_to_json(cluster: &str, status: &ClusterStatus) -> Option<HarmfulRepairJson> {
+    let harm = status.unacknowledged_regression.as_ref()?;
+    Some(HarmfulRepairJson {
+        run: harm.run_id.clone(),
         playbook: harm.playbook.clone(),
         node: harm.node.clone(),
-        text: harm.loss.to_string(),
+        text: harm.kind.to_string(),
         ack_command: harm.ack_command(cluster),
     })
 }
 
 fn run_to_json(status: &ClusterStatus) -> Option<ActiveRunJson> {
-    let run = status.run.as_ref()?;
+    let run = status.active_run.as_ref()?;
     Some(ActiveRunJson {
         run: run.id.clone(),
         playbook: run.playbook.clone(),
         node: run.node.clone(),
-        phase: super::headline::describe_phase(run),
-        repairs: run.modifies_node,
+        phase: super::headline::describe_run_phase(run),
+        modifies_node: run.modifies_node,
     })
 }
 
@@ -505,13 +548,15 @@ fn limits_to_json(status: &ClusterStatus, now: MonotonicTime) -> Vec<RunLimitJso
     let to_json = |usage: &LimitUsage| RunLimitJson {
         playbook: usage.playbook.clone(),
         scope: usage.subject.to_string(),
-        used: usage.used,
+        runs_in_window: usage.run_count,
         max_runs: usage.max_runs,
         window_s: usage.window.as_secs(),
-        room_in_ms: usage.available_at.map(|at| u64::try_from(at.since(now).as_millis()).unwrap_or(u64::MAX)),
-        exhausted: usage.exhausted,
+        retry_after_ms: usage
+            .available_at
+            .map(|at| u64::try_from(at.duration_since(now).as_millis()).unwrap_or(u64::MAX)),
+        needs_operator_ack: usage.is_playbook_exhausted,
     };
-    status.limits.iter().map(to_json).collect()
+    status.limit_usage.iter().map(to_json).collect()
 }
 
 /// Converts a journal record for clients that follow the event stream.
@@ -520,7 +565,7 @@ pub fn record_to_json(revision: u64, record: &NewRecord) -> EventRecordJson {
         revision,
         at_ms: record.at_ms,
         cluster: record.cluster.clone(),
-        version: RECORD_VERSION,
+        body_version: RECORD_VERSION,
         body: record.body.clone(),
     }
 }

@@ -17,25 +17,26 @@ pub struct WorkersJson {
     /// The number of workers that are reporting.
     pub reporting: u64,
     /// The names of the workers that are not reporting, at most 32.
-    pub lost: Vec<String>,
+    #[serde(rename = "lost")]
+    pub lost_workers: Vec<String>,
     /// The names of the workers that were lost within the last ten minutes and have recovered.
     #[serde(rename = "back")]
-    pub recovered: Vec<String>,
+    pub recovered_workers: Vec<String>,
 }
 
 impl WorkersJson {
     /// Returns `None` if there are no workers, or defib may not see them.
-    pub(super) fn from_facts(workers: &observation::WorkerPool) -> Option<WorkersJson> {
-        let total = workers.total?;
+    pub(super) fn from_worker_pool(workers: &observation::WorkerPool) -> Option<WorkersJson> {
+        let total = workers.total_count?;
         if total == 0 {
             return None;
         }
         let name = |worker: &WorkerNode| worker.name.clone();
         Some(WorkersJson {
             total,
-            reporting: total.saturating_sub(workers.lost),
-            lost: workers.lost_workers().map(name).collect(),
-            recovered: workers.unstable_workers().filter(|worker| !worker.lost).map(name).collect(),
+            reporting: total.saturating_sub(workers.lost_count),
+            lost_workers: workers.lost_workers().map(name).collect(),
+            recovered_workers: workers.unstable_workers().filter(|worker| !worker.is_lost).map(name).collect(),
         })
     }
 
@@ -50,8 +51,8 @@ impl WorkersJson {
             "{} of {} reporting{}{}",
             self.reporting,
             self.total,
-            names("Lost", &self.lost),
-            names("Recovered", &self.recovered)
+            names("Lost", &self.lost_workers),
+            names("Recovered", &self.recovered_workers)
         )
     }
 }

@@ -13,16 +13,18 @@ use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::status::{ClusterStatus, Finding, NodeMetrics};
 use defib_engine::safety::pause::{ClusterPause, PauseKind};
 use defib_engine::safety::regression::{Regression, RegressionKind};
-use defib_engine::state::route::ApiRoute;
+use defib_engine::state::api_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
-use defib_journal::body::StateBody;
+use defib_journal::body::ClusterStateBody;
 use defib_journal::restore;
 
 use super::ClusterHistory;
-use crate::api::{self, ClusterStateJson, FindingKeyJson, HealthLevel, StateContext, StateSource, TextContext};
+use crate::api::{
+    self, ClusterStateContext, ClusterStateJson, ClusterStateSource, ClusterTextContext, FindingKeyJson, HealthLevel,
+};
 
 /// While this finding is open, the failures may be on defib's side only.
-pub(super) const OBSERVER_ISOLATED: &str = "observer-isolated";
+pub(super) const OBSERVER_ISOLATED_FINDING: &str = "observer-isolated";
 /// This must not say that all is healthy: a condition that defib could not check opens no finding.
 const NO_FINDINGS_TEXT: &str =
     "The journal has no open findings. It does not record checks that could not run, so run `defib check` to confirm.";
@@ -31,92 +33,94 @@ const NO_FINDINGS_TEXT: &str =
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RaisedFinding {
     pub(crate) seq: i64,
-    pub(crate) at_ms: i64,
-    pub(crate) text: String,
-    pub(crate) intermittent: bool,
+    pub(crate) raised_at_ms: i64,
+    pub(crate) evidence: String,
+    pub(crate) is_flapping: bool,
 }
 
 impl ClusterHistory {
     /// Builds an engine status from the open findings alone. `has_network_checks`: network check addresses are
     /// configured, so defib can distinguish faults of its own network from those of the cluster.
-    pub(crate) fn findings_status(
+    pub(crate) fn status_from_findings(
         &self,
-        context: TextContext<'_>,
+        context: ClusterTextContext<'_>,
         has_network_checks: bool,
         at_ms: i64,
     ) -> ClusterStatus {
         let open = self.open_findings();
-        let steady_outage = open
-            .iter()
-            .any(|(key, raised)| !raised.intermittent && HealthLevel::from_rule(key.rule) == Some(HealthLevel::Outage));
+        let steady_outage = open.iter().any(|(key, raised)| {
+            !raised.is_flapping && HealthLevel::from_rule(key.rule_name) == Some(HealthLevel::Outage)
+        });
         let intermittent =
-            open.iter().filter(|(_, raised)| raised.intermittent && !steady_outage).map(|(key, _)| key.clone());
+            open.iter().filter(|(_, raised)| raised.is_flapping && !steady_outage).map(|(key, _)| key.clone());
         ClusterStatus {
             findings: open.iter().filter_map(|(key, raised)| to_engine_finding(key, raised, Vec::new())).collect(),
-            flapping_absent: intermittent.collect(),
-            self_isolated: has_network_checks && open.keys().any(|key| key.rule == OBSERVER_ISOLATED),
+            absent_flapping_findings: intermittent.collect(),
+            is_defib_isolated: has_network_checks && open.keys().any(|key| key.rule_name == OBSERVER_ISOLATED_FINDING),
             ..empty_status(context, at_ms)
         }
     }
 
     /// Returns the state at `at_ms` (Unix milliseconds), assuming that there is no further record before then.
-    pub fn state_at(&self, context: TextContext<'_>, has_network_checks: bool, at_ms: i64) -> ClusterStateJson {
+    pub fn state_at(&self, context: ClusterTextContext<'_>, has_network_checks: bool, at_ms: i64) -> ClusterStateJson {
         let mut status = ClusterStatus {
-            incidents: self.open_incidents(),
-            harm: self.harm(),
-            pauses: self.pause_at(at_ms).into_iter().collect(),
-            route: self.direct_route(),
-            journal_available: true,
-            ..self.findings_status(context, has_network_checks, at_ms)
+            open_incidents: self.open_incidents(),
+            unacknowledged_regression: self.harm(),
+            active_pauses: self.pause_at(at_ms).into_iter().collect(),
+            api_route: self.direct_route(),
+            is_journal_available: true,
+            ..self.status_from_findings(context, has_network_checks, at_ms)
         };
         let causes = causal_graph(&self.open_findings(), context);
         status.findings.iter_mut().for_each(|finding| finding.explained_by = causes.direct_causes(&finding.key));
-        for (_, finding) in self.findings.values() {
+        for (_, finding) in self.open_finding_rows.values() {
             let Some(metrics) = status.node_metrics.get_mut(&finding.scope) else { continue };
             if finding.vm_id.is_some() {
                 metrics.vm_id = finding.vm_id;
                 metrics.busiest_guest_id = finding.busiest_guest_id;
             }
-            metrics.template_vars.extend(finding.template_vars.clone());
+            metrics.placeholder_values.extend(finding.template_vars.clone());
         }
         let recorded = self.last_state.as_ref().map(|(_, recorded)| recorded);
         if let Some(recorded) = recorded {
-            status.flapping_absent = recorded
-                .flapping_absent
+            status.absent_flapping_findings = recorded
+                .absent_flapping_findings
                 .iter()
                 .filter_map(|named| restore::parse_finding_key(&named.finding, &named.scope))
                 .collect();
             status.vip_holder.clone_from(&recorded.vip_holder);
-            status.route.ready.clone_from(&recorded.ready);
+            status.api_route.ready_nodes.clone_from(&recorded.ready_apiservers);
         }
-        let mut state = api::build_cluster_state(StateContext::without_daemon(context, status.now), Some(&status));
+        let mut state =
+            api::build_cluster_state(ClusterStateContext::without_daemon(context, status.evaluated_at), Some(&status));
         if let Some(recorded) = recorded {
             apply_recorded_state(&mut state, recorded.clone(), at_ms);
-        } else if state.headline.state == HealthLevel::Healthy {
-            state.headline.state = HealthLevel::Unknown;
-            state.headline.sentence = NO_FINDINGS_TEXT.to_owned();
+        } else if state.headline.health_level == HealthLevel::Healthy {
+            state.headline.health_level = HealthLevel::Unknown;
+            state.headline.state_description = NO_FINDINGS_TEXT.to_owned();
         } else {
             // Findings alone do not say what could not be checked.
-            state.headline.confidence = None;
+            state.headline.cause_confidence = None;
         }
-        ClusterStateJson { source: StateSource::Journal(recorded.cloned().map(Box::new)), ..state }.with_verdict()
+        ClusterStateJson { source: ClusterStateSource::Journal(recorded.cloned().map(Box::new)), ..state }
+            .with_legacy_verdict()
     }
 
     fn open_incidents(&self) -> Vec<Incident> {
-        let mut rows = Vec::from_iter(self.incidents.values());
+        let mut rows = Vec::from_iter(self.open_incidents.values());
         rows.sort_by_key(|(_, record)| self.incident_rows.get(&*record.incident)?.first().map(|(stamp, _)| stamp.seq));
-        let to_incident = |(_, record): &super::Stamped<super::IncidentBody>| {
+        let to_incident = |(_, record): &super::WithSeqAndTime<super::IncidentBody>| {
             Some(Incident {
                 id: record.incident.clone(),
-                root: restore::parse_finding_key(record.root.as_ref()?, record.root_scope.as_ref()?)?,
-                findings: record
-                    .findings
+                root_cause: restore::parse_finding_key(record.root_finding.as_ref()?, record.root_scope.as_ref()?)?,
+                open_findings: record
+                    .open_findings
                     .iter()
                     .filter_map(|named| restore::parse_finding_key(&named.finding, &named.scope))
                     .collect(),
                 state: IncidentState::Open,
-                opened_at: MonotonicTime(0),
-                open_count: 1,
+                last_opened_at: MonotonicTime(0),
+                times_opened: 1,
                 first_opened_at: MonotonicTime(0),
             })
         };
@@ -124,59 +128,72 @@ impl ClusterHistory {
     }
 
     fn harm(&self) -> Option<Regression> {
-        let ([playbook, node], (_, harm)) = self.harms.first_key_value()?;
+        let ([playbook, node], (_, harm)) = self.unacknowledged_harmful_repairs.first_key_value()?;
         let loss = match (harm.voters_before, harm.voters_after) {
-            (Some(before), Some(remaining)) => RegressionKind::Voters { before, remaining },
-            _ => RegressionKind::ApiAvailability,
+            (Some(before), Some(remaining)) => {
+                RegressionKind::EtcdVotersLost { serving_before: before, serving_now: remaining }
+            }
+            _ => RegressionKind::ApiAvailabilityLost,
         };
-        Some(Regression { run: harm.run.clone(), playbook: playbook.clone(), node: node.clone(), loss })
+        Some(Regression { run_id: harm.run.clone(), playbook: playbook.clone(), node: node.clone(), kind: loss })
     }
 
     fn pause_at(&self, at_ms: i64) -> Option<ClusterPause> {
-        let (stamp, command) = self.pause.as_ref()?;
-        if command.until_ms? <= at_ms {
+        let (stamp, command) = self.latest_pause.as_ref()?;
+        if command.pause_until_ms? <= at_ms {
             return None;
         }
         Some(ClusterPause {
-            kind: PauseKind::Command,
-            by: command.operator.clone(),
+            kind: PauseKind::OperatorCommand,
+            paused_by: command.operator.clone(),
             reason: command.reason.clone().unwrap_or_default(),
-            since: UnixMs(stamp.at_ms),
-            until: command.until_ms.map(UnixMs),
-            blocks_from: ActionClass::Harmless,
+            started_at: UnixMs(stamp.at_ms),
+            expires_at: command.pause_until_ms.map(UnixMs),
+            min_blocked_class: ActionClass::ReadOnly,
         })
     }
 
     fn direct_route(&self) -> ApiRoute {
-        let Some((_, route)) = &self.route else { return ApiRoute::default() };
-        let direct_since = route.direct_since_ms.map(UnixMs);
-        ApiRoute { direct: true, direct_since, ready: route.ready.clone(), suspect: Vec::new() }
+        let Some((_, route)) = &self.vip_bypass_route else { return ApiRoute::default() };
+        let direct_since = route.vip_bypassed_since_ms.map(UnixMs);
+        ApiRoute {
+            bypasses_vip: true,
+            bypasses_vip_since: direct_since,
+            ready_nodes: route.ready_apiservers.clone(),
+            suspect_nodes: Vec::new(),
+        }
     }
 }
 
 /// Overwrites what was derived from the findings with what the daemon recorded.
-fn apply_recorded_state(state: &mut ClusterStateJson, recorded: StateBody, at_ms: i64) {
+fn apply_recorded_state(state: &mut ClusterStateJson, recorded: ClusterStateBody, at_ms: i64) {
     let headline = &mut state.headline;
     // Older versions did not record who is affected. Keep the derived text if the findings yield the same state.
-    if recorded.affected.is_some() || headline.state.name() != recorded.state {
-        headline.affected = recorded.affected;
+    if recorded.impact.is_some() || headline.health_level.name() != recorded.health_level {
+        headline.impact = recorded.impact;
     }
-    headline.confidence = recorded.confidence;
-    headline.state = HealthLevel::from_name(&recorded.state).unwrap_or(HealthLevel::Unknown);
-    headline.sentence = recorded.summary;
+    headline.cause_confidence = recorded.cause_confidence;
+    headline.health_level = HealthLevel::from_name(&recorded.health_level).unwrap_or(HealthLevel::Unknown);
+    headline.state_description = recorded.summary;
     headline.since_ms = recorded.since_ms;
-    headline.cause = recorded.cause;
+    headline.cause_description = recorded.cause_description;
     headline.other_problems = recorded.other_causes;
     headline.next_steps = recorded.next_steps;
-    headline.recent_changes = recorded.changed;
-    state.root = recorded.root.as_ref().map(FindingKeyJson::from);
-    state.pauses.extend(recorded.pauses.into_iter().filter(|pause| pause.until_ms.is_none_or(|until| until > at_ms)));
+    headline.recent_changes = recorded.recent_changes;
+    state.root_cause = recorded.root_cause.as_ref().map(FindingKeyJson::from);
+    state
+        .pauses
+        .extend(recorded.pauses.into_iter().filter(|pause| pause.expires_at_ms.is_none_or(|until| until > at_ms)));
 }
 
 /// Builds the causal graph of these findings.
-pub(crate) fn causal_graph(findings: &BTreeMap<FindingKey, RaisedFinding>, context: TextContext<'_>) -> FindingGraph {
-    let since =
-        findings.iter().map(|(key, raised)| (key.clone(), MonotonicTime(u64::try_from(raised.at_ms).unwrap_or(0))));
+pub(crate) fn causal_graph(
+    findings: &BTreeMap<FindingKey, RaisedFinding>,
+    context: ClusterTextContext<'_>,
+) -> FindingGraph {
+    let since = findings
+        .iter()
+        .map(|(key, raised)| (key.clone(), MonotonicTime(u64::try_from(raised.raised_at_ms).unwrap_or(0))));
     FindingGraph::from_journal(&since.collect(), context.cluster.nodes.len())
 }
 
@@ -186,22 +203,22 @@ pub(crate) fn to_engine_finding(
     raised: &RaisedFinding,
     explained_by: Vec<FindingKey>,
 ) -> Option<Finding> {
-    let rule = diagnosis::find_rule(key.rule)?;
+    let rule = diagnosis::find_rule(key.rule_name)?;
     Some(Finding {
         key: key.clone(),
         layer: rule.layer(),
-        class: rule.class,
-        since: UnixMs(raised.at_ms),
-        last_seen: None,
-        text: raised.text.clone(),
+        severity: rule.severity,
+        started_at: UnixMs(raised.raised_at_ms),
+        last_seen_if_stale: None,
+        evidence_text: raised.evidence.clone(),
         explained_by,
     })
 }
 
 /// The status of a cluster with these nodes and without findings.
-pub(crate) fn empty_status(context: TextContext<'_>, at_ms: i64) -> ClusterStatus {
+pub(crate) fn empty_status(context: ClusterTextContext<'_>, at_ms: i64) -> ClusterStatus {
     ClusterStatus {
-        now: ClockReading { wall: UnixMs(at_ms), ..ClockReading::default() },
+        evaluated_at: ClockReading { wall: UnixMs(at_ms), ..ClockReading::default() },
         node_metrics: context.cluster.nodes.iter().map(|node| (node.clone(), NodeMetrics::default())).collect(),
         ..ClusterStatus::default()
     }

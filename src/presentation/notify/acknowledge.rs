@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use defib_config::ReceiverConfig;
-use defib_formats::sanitize::escape_invisible;
+use defib_config::NotificationReceiverConfig;
+use defib_formats::sanitize::escape_invisible_chars;
 use defib_journal::NoticeBody;
 use ring::hmac::{HMAC_SHA256, Key, sign};
 use ring::rand::SystemRandom;
@@ -18,14 +18,14 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 use unicode_segmentation::UnicodeSegmentation;
 
-use super::SendError;
+use super::NotificationSendError;
 use super::receiver::ack_topic_request;
-use crate::hub::StatusHub;
+use crate::status_hub::StatusHub;
 
 /// The text of the button and of the link.
-pub const ACK_LABEL: &str = "Acknowledge";
+pub const ACK_BUTTON_LABEL: &str = "Acknowledge";
 /// The link's path, before the ticket.
-pub const ACK_PATH: &str = "/seen/";
+pub const ACK_PATH_PREFIX: &str = "/seen/";
 const TICKET_BYTES: usize = 12;
 /// Maximum number of tickets in a grouped notification. Clusters that fail together share one.
 const MAX_TICKETS: usize = 16;
@@ -38,7 +38,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5 * 60);
 
 /// Returns a new ticket, or an empty string if the system RNG fails. Notifications that `merge` groups get the same
 /// ticket.
-pub(super) fn new_ticket(at_ms: i64, summary: &str) -> String {
+pub(super) fn new_ack_token(at_ms: i64, summary: &str) -> String {
     static SECRET: OnceLock<Option<Key>> = OnceLock::new();
     let secret = SECRET.get_or_init(|| Key::generate(HMAC_SHA256, &SystemRandom::new()).ok());
     let Some(key) = secret else { return String::new() };
@@ -46,28 +46,28 @@ pub(super) fn new_ticket(at_ms: i64, summary: &str) -> String {
     super::to_hex(&signature.as_ref()[..TICKET_BYTES])
 }
 
-/// Joins the tickets of these notifications into one string, which [`StatusHub::acknowledge`] splits again.
-pub(super) fn join_tickets(notices: &[NoticeBody]) -> String {
-    let tickets: BTreeSet<&str> = notices.iter().filter_map(open_ticket).collect();
+/// Joins the tickets of these notifications into one string, which [`StatusHub::acknowledge_outages`] splits again.
+pub(super) fn join_ack_tokens(notices: &[NoticeBody]) -> String {
+    let tickets: BTreeSet<&str> = notices.iter().filter_map(pending_ack_token).collect();
     Vec::from_iter(tickets.into_iter().take(MAX_TICKETS)).join("-")
 }
 
 /// Returns the notification's ticket, if its outage can still be acknowledged.
-pub(super) fn open_ticket(notice: &NoticeBody) -> Option<&str> {
+pub(super) fn pending_ack_token(notice: &NoticeBody) -> Option<&str> {
     let is_open = !notice.ends_thread() && notice.ack.is_none() && !notice.ack_token.is_empty();
     if is_open { Some(notice.ack_token.as_str()) } else { None }
 }
 
 /// Returns the acknowledgement link, if a reverse proxy for the dashboard is configured.
-pub(super) fn ack_link(receiver: &ReceiverConfig, notice: &NoticeBody) -> Option<String> {
-    Some(format!("https://{}{ACK_PATH}{}", receiver.proxy_host.as_ref()?, open_ticket(notice)?))
+pub(super) fn ack_link(receiver: &NotificationReceiverConfig, notice: &NoticeBody) -> Option<String> {
+    Some(format!("https://{}{ACK_PATH_PREFIX}{}", receiver.ack_link_host.as_ref()?, pending_ack_token(notice)?))
 }
 
 /// Strips possible mentions, links and markup from a user-supplied name. `None` if nothing is left.
-pub fn sanitize_name(input: &str) -> Option<String> {
+pub fn sanitize_operator_name(input: &str) -> Option<String> {
     let is_letter = |ch: char| ch.is_alphanumeric() || "-'’".contains(ch);
     let is_visible_mark =
-        |mark: &char| !mark.is_ascii() && escape_invisible(mark.encode_utf8(&mut [0; 4])).starts_with(*mark);
+        |mark: &char| !mark.is_ascii() && escape_invisible_chars(mark.encode_utf8(&mut [0; 4])).starts_with(*mark);
     let mut letters = String::new();
     // A letter keeps its combining marks, such as an accent or a virama.
     for grapheme in input.graphemes(true) {
@@ -81,7 +81,7 @@ pub fn sanitize_name(input: &str) -> Option<String> {
         }
     }
     let words: Vec<&str> = letters.split_whitespace().collect();
-    let name: String = escape_invisible(&words.join(" ")).chars().take(MAX_NAME_CHARS).collect();
+    let name: String = escape_invisible_chars(&words.join(" ")).chars().take(MAX_NAME_CHARS).collect();
     if name.is_empty() { None } else { Some(name.trim_end().to_owned()) }
 }
 
@@ -96,7 +96,7 @@ struct NtfyEvent {
 }
 
 /// Subscribes to a receiver's acknowledgement topic whenever an outage is unacknowledged. Runs until dropped.
-pub(super) async fn listen_for_acks(receiver: ReceiverConfig, hub: Arc<StatusHub>) {
+pub(super) async fn listen_for_acks(receiver: NotificationReceiverConfig, hub: Arc<StatusHub>) {
     let wait_until = async |open: bool| {
         while hub.has_unacknowledged_outage() != open {
             sleep(POLL_INTERVAL).await;
@@ -114,7 +114,7 @@ pub(super) async fn listen_for_acks(receiver: ReceiverConfig, hub: Arc<StatusHub
 }
 
 /// Subscribes in a loop, with backoff. `since` is the ID of the newest message.
-async fn subscribe(receiver: &ReceiverConfig, hub: &StatusHub, since: &mut String) {
+async fn subscribe(receiver: &NotificationReceiverConfig, hub: &StatusHub, since: &mut String) {
     let mut backoff = INITIAL_BACKOFF;
     loop {
         let start = Instant::now();
@@ -126,9 +126,9 @@ async fn subscribe(receiver: &ReceiverConfig, hub: &StatusHub, since: &mut Strin
                 && line.id.bytes().all(|byte| byte.is_ascii_alphanumeric())
             {
                 let (tickets, sender) = line.message.split_once(' ').unwrap_or((&line.message, ""));
-                hub.acknowledge(
+                hub.acknowledge_outages(
                     tickets,
-                    &sanitize_name(sender).unwrap_or_else(|| format!("an operator via {}", receiver.name)),
+                    &sanitize_operator_name(sender).unwrap_or_else(|| format!("an operator via {}", receiver.name)),
                 );
                 *since = line.id;
             }
@@ -148,7 +148,11 @@ async fn subscribe(receiver: &ReceiverConfig, hub: &StatusHub, since: &mut Strin
     }
 }
 
-async fn stream_topic(receiver: &ReceiverConfig, query: String, on_line: impl FnMut(&[u8])) -> Result<(), SendError> {
+async fn stream_topic(
+    receiver: &NotificationReceiverConfig,
+    query: String,
+    on_line: impl FnMut(&[u8]),
+) -> Result<(), NotificationSendError> {
     let (endpoint, mut request) = ack_topic_request(receiver).await?;
     request.query = query;
     endpoint.stream_lines(request, on_line).await
@@ -158,12 +162,12 @@ async fn stream_topic(receiver: &ReceiverConfig, query: String, on_line: impl Fn
 ///
 /// # Errors
 /// The reason why defib would not notice a button press.
-pub async fn test_ack_topic(receiver: &ReceiverConfig) -> Result<(), SendError> {
+pub async fn check_ack_topic_readable(receiver: &NotificationReceiverConfig) -> Result<(), NotificationSendError> {
     let mut unexpected = false;
     let on_line = |line: &[u8]| unexpected |= serde_json::from_slice::<NtfyEvent>(line).is_err();
     stream_topic(receiver, "poll=1&since=1m".to_owned(), on_line).await?;
-    let cause = super::ResponseError::UnexpectedBody(receiver.kind);
-    if unexpected { Err(SendError::Unconfirmed { cause, body: String::new() }) } else { Ok(()) }
+    let cause = super::DeliveryConfirmationError::UnexpectedBody(receiver.kind);
+    if unexpected { Err(NotificationSendError::DeliveryUnconfirmed { cause, body: String::new() }) } else { Ok(()) }
 }
 
 #[cfg(test)]
@@ -172,18 +176,21 @@ mod tests {
 
     #[test]
     fn sanitized_name_has_only_words() {
-        assert_eq!(sanitize_name("  Zoë O'Neil-Li\n").as_deref(), Some("Zoë O'Neil-Li"));
-        assert_eq!(sanitize_name("<!channel> @all https://a.example").as_deref(), Some("channel all https a example"));
-        assert_eq!(sanitize_name(&"x".repeat(5_000)).map(|name| name.len()), Some(MAX_NAME_CHARS));
-        assert_eq!(sanitize_name("@ \u{202e}"), None);
+        assert_eq!(sanitize_operator_name("  Zoë O'Neil-Li\n").as_deref(), Some("Zoë O'Neil-Li"));
+        assert_eq!(
+            sanitize_operator_name("<!channel> @all https://a.example").as_deref(),
+            Some("channel all https a example")
+        );
+        assert_eq!(sanitize_operator_name(&"x".repeat(5_000)).map(|name| name.len()), Some(MAX_NAME_CHARS));
+        assert_eq!(sanitize_operator_name("@ \u{202e}"), None);
     }
 
     #[test]
     fn a_name_keeps_its_combining_marks() {
         for given in ["श्रीनिवास", "Jose\u{301} O’Neil", "สมศักดิ์", "செந்தில்"]
         {
-            assert_eq!(sanitize_name(given).as_deref(), Some(given));
+            assert_eq!(sanitize_operator_name(given).as_deref(), Some(given));
         }
-        assert_eq!(sanitize_name("a\u{200c}b @\u{301}c \u{d4e}@d").as_deref(), Some("ab c \u{d4e}d"));
+        assert_eq!(sanitize_operator_name("a\u{200c}b @\u{301}c \u{d4e}@d").as_deref(), Some("ab c \u{d4e}d"));
     }
 }

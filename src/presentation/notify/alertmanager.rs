@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use defib_engine::time::UnixMs;
 use defib_journal::{NoticeBody, NoticeEvent};
-use defib_system::wall_clock::format_date_time;
+use defib_system::wall_clock::format_utc_date_time;
 use serde_json::json;
 
 use super::http::ReceiverRequest;
@@ -31,25 +31,25 @@ pub(super) fn base_url(address: &str) -> String {
 
 pub(super) fn build_request(notice: &NoticeBody, now: UnixMs) -> ReceiverRequest {
     // Messages from older journals lack `critical`.
-    let critical = notice.critical || notice.is_outage() || notice.event == NoticeEvent::NeedsOperator;
-    let starts_at = UnixMs(notice.since_ms.min(now.0));
+    let critical = notice.is_critical || notice.is_outage() || notice.event == NoticeEvent::NeedsOperator;
+    let starts_at = UnixMs(notice.thread_started_at_ms.min(now.0));
     let alert = |severity: &str, firing: bool| {
         let ends_at = match notice.event {
-            _ if !firing => now.before(RESOLVE_BACKDATE),
-            NoticeEvent::Recovered => now.before(RESOLVE_BACKDATE),
-            NoticeEvent::Test => now.after(RESEND_INTERVAL),
-            _ => now.after(ALERT_TTL),
+            _ if !firing => now.earlier_by(RESOLVE_BACKDATE),
+            NoticeEvent::Recovered => now.earlier_by(RESOLVE_BACKDATE),
+            NoticeEvent::Test => now.later_by(RESEND_INTERVAL),
+            _ => now.later_by(ALERT_TTL),
         };
         json!({
             "labels": {
                 "alertname": "ControlPlane",
-                "cluster": notice.original_cluster(),
-                "incident": notice.thread,
+                "cluster": notice.original_cluster_name(),
+                "incident": notice.thread_id,
                 "severity": severity,
             },
             "annotations": { "summary": notice.title, "description": notice.text },
-            "startsAt": format_date_time(starts_at.min(ends_at).0),
-            "endsAt": format_date_time(ends_at.0),
+            "startsAt": format_utc_date_time(starts_at.min(ends_at).0),
+            "endsAt": format_utc_date_time(ends_at.0),
         })
     };
     let alerts = json!([alert("critical", critical), alert("warning", !critical)]);
@@ -66,9 +66,14 @@ mod tests {
     fn later_notification_keeps_critical_alert_firing() {
         let now = UnixMs(1_800_000_000_000);
         let firing = |event, critical| {
-            let notice = NoticeBody { event, critical, state: "degraded".to_owned(), ..NoticeBody::default() };
+            let notice = NoticeBody {
+                event,
+                is_critical: critical,
+                health_level: "degraded".to_owned(),
+                ..NoticeBody::default()
+            };
             let alerts: Vec<Value> = serde_json::from_str(&build_request(&notice, now).body).unwrap();
-            let firing = alerts.iter().filter(|alert| alert["endsAt"].as_str() > Some(&format_date_time(now.0)));
+            let firing = alerts.iter().filter(|alert| alert["endsAt"].as_str() > Some(&format_utc_date_time(now.0)));
             firing.map(|alert| alert["labels"]["severity"].clone()).collect::<Vec<_>>()
         };
         assert_eq!(firing(NoticeEvent::Degraded, false), ["warning"]);

@@ -11,7 +11,7 @@ use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_formats::sanitize::format_error_chain;
 use defib_transport::ProbeError;
 use defib_transport::dns::resolve_host;
-use defib_transport::failure::probe_error_from_io;
+use defib_transport::io_errors::probe_error_from_io;
 use hyper::Uri;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tower::{ServiceExt, service_fn};
 
-use super::SendError;
+use super::NotificationSendError;
 
 /// Long enough to survive several lost packets.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -57,7 +57,7 @@ impl ProxySettings {
     }
 
     fn applies_to(&self, target: &Uri) -> bool {
-        let host = bare_host(target);
+        let host = host_without_brackets(target);
         let is_local = host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_loopback);
         // `Matcher` applies `*` only to names, and does not tell an exempt host from a proxy that it cannot parse.
         let is_exempt = self.no_proxy.split(',').any(|entry| entry.trim() == "*")
@@ -76,14 +76,18 @@ fn is_loopback(address: IpAddr) -> bool {
 }
 
 /// The host without the brackets of an IPv6 address.
-pub(super) fn bare_host(uri: &Uri) -> &str {
+pub(super) fn host_without_brackets(uri: &Uri) -> &str {
     uri.host().unwrap_or_default().trim_matches(['[', ']'])
 }
 
-pub(super) async fn connect(target: &Uri, port: u16, proxy: Option<&Intercept>) -> Result<TcpStream, SendError> {
-    let lookup = resolve_host(bare_host(target), port);
+pub(super) async fn connect(
+    target: &Uri,
+    port: u16,
+    proxy: Option<&Intercept>,
+) -> Result<TcpStream, NotificationSendError> {
+    let lookup = resolve_host(host_without_brackets(target), port);
     let resolved = match proxy {
-        None => lookup.await.map_err(|_| SendError::DnsFailure)?,
+        None => lookup.await.map_err(|_| NotificationSendError::DnsFailure)?,
         Some(proxy) => match open_tunnel(proxy, target).await {
             Ok(stream) => return Ok(stream),
             Err(error) => {
@@ -99,10 +103,10 @@ pub(super) async fn connect(target: &Uri, port: u16, proxy: Option<&Intercept>) 
 }
 
 /// Opens a `CONNECT` tunnel through the proxy, which resolves the target's name.
-async fn open_tunnel(proxy: &Intercept, target: &Uri) -> Result<TcpStream, SendError> {
-    let resolved = resolve_host(bare_host(proxy.uri()), proxy.uri().port_u16().unwrap_or(80)).await;
-    let resolved = resolved.map_err(|_| SendError::Proxy("DNS lookup failed".to_owned()))?;
-    let mut stream = Some(dial(resolved).await.map_err(|error| SendError::Proxy(error.to_string()))?);
+async fn open_tunnel(proxy: &Intercept, target: &Uri) -> Result<TcpStream, NotificationSendError> {
+    let resolved = resolve_host(host_without_brackets(proxy.uri()), proxy.uri().port_u16().unwrap_or(80)).await;
+    let resolved = resolved.map_err(|_| NotificationSendError::ProxyFailed("DNS lookup failed".to_owned()))?;
+    let mut stream = Some(dial(resolved).await.map_err(|error| NotificationSendError::ProxyFailed(error.to_string()))?);
     let connector =
         service_fn(move |_| ready(stream.take().map(TokioIo::new).ok_or(io::Error::from(ErrorKind::NotConnected))));
     let mut connect_tunnel = Tunnel::new(proxy.uri().clone(), connector);
@@ -114,7 +118,7 @@ async fn open_tunnel(proxy: &Intercept, target: &Uri) -> Result<TcpStream, SendE
         .oneshot(target.clone())
         .await
         .map(TokioIo::into_inner)
-        .map_err(|error| SendError::Proxy(format_error_chain(&error)))
+        .map_err(|error| NotificationSendError::ProxyFailed(format_error_chain(&error)))
 }
 
 /// Connects to the address that answers first.
@@ -184,7 +188,7 @@ mod tests {
 
     #[tokio::test]
     async fn reports_proxy_refusal_and_falls_back_for_loopback_names() {
-        let server = LoopbackServer::tcp(|mut stream| async move {
+        let server = LoopbackServer::start_tcp(|mut stream| async move {
             let _ = stream.read(&mut [0; 4_096]).await;
             let _ = stream.write_all(b"HTTP/1.1 407 Who\r\n\r\n").await;
         });

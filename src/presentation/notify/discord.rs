@@ -6,9 +6,9 @@
 use defib_journal::{NoticeBody, NoticeEvent};
 use serde_json::json;
 
-use super::acknowledge::ACK_LABEL;
+use super::acknowledge::ACK_BUTTON_LABEL;
 use super::http::ReceiverRequest;
-use super::text::{TextSpan, href, parse_spans, truncate, truncate_lines};
+use super::text::{TextSpan, parse_spans, to_ascii_href, truncate, truncate_lines};
 
 const MAX_CONTENT_LEN: usize = 2_000;
 const MAX_DESCRIPTION_LEN: usize = 4_096;
@@ -26,11 +26,11 @@ pub(super) fn build_request(notice: &NoticeBody, quiet: bool, link: Option<&str>
     let span = |span: TextSpan<'_>| match span {
         TextSpan::Plain(text) => escape_markdown(text),
         TextSpan::Code(text) => format!("`{text}`"),
-        TextSpan::Link(url) => format!("<{}>", href(url)),
+        TextSpan::Link(url) => format!("<{}>", to_ascii_href(url)),
     };
     let lines: Vec<String> =
         notice.text.lines().map(|line| parse_spans(line).into_iter().map(span).collect()).collect();
-    let link = link.map_or_else(String::new, |url| format!("\n[{ACK_LABEL}]({url})"));
+    let link = link.map_or_else(String::new, |url| format!("\n[{ACK_BUTTON_LABEL}]({url})"));
     let description = truncate_lines(&lines.join("\n"), MAX_DESCRIPTION_LEN - link.len()) + &link;
     let color = match notice.event {
         NoticeEvent::Recovered | NoticeEvent::Test => 0x002e_7d32,

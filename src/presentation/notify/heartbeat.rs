@@ -7,16 +7,16 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use defib_config::ReceiverConfig;
+use defib_config::NotificationReceiverConfig;
 use defib_journal::Journal;
 use defib_system::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use tokio::task::JoinSet;
 
-use super::ReceiversWatch;
+use super::ReceiverConfigWatch;
 use super::http::ReceiverRequest;
 use super::outbox::append_records;
-use super::receiver::{SendError, send_request};
-use crate::hub::StatusHub;
+use super::receiver::{NotificationSendError, send_request};
+use crate::status_hub::StatusHub;
 
 const START_PATH: &str = "/start";
 const PING_INTERVAL: Duration = Duration::from_secs(60);
@@ -30,12 +30,12 @@ pub(super) fn build_request(path: &'static str, body: String) -> ReceiverRequest
 }
 
 /// Pings every heartbeat receiver until the future is dropped. A receiver unchanged by a reload keeps its schedule.
-pub(super) async fn run_heartbeats(mut receivers: ReceiversWatch, hub: &Arc<StatusHub>, journal: &Weak<Journal>) {
-    let mut tasks: Vec<(ReceiverConfig, JoinSet<()>)> = Vec::new();
+pub(super) async fn run_heartbeats(mut receivers: ReceiverConfigWatch, hub: &Arc<StatusHub>, journal: &Weak<Journal>) {
+    let mut tasks: Vec<(NotificationReceiverConfig, JoinSet<()>)> = Vec::new();
     loop {
         let configured = receivers.borrow_and_update().clone();
         tasks.retain(|(receiver, _)| configured.contains(receiver));
-        for receiver in configured.into_iter().filter(|receiver| !super::accepts_messages(receiver)) {
+        for receiver in configured.into_iter().filter(|receiver| !super::accepts_notifications(receiver)) {
             if !tasks.iter().any(|(known, _)| *known == receiver) {
                 let mut task = JoinSet::new();
                 task.spawn(ping_loop(receiver.clone(), Arc::clone(hub), journal.clone()));
@@ -48,19 +48,19 @@ pub(super) async fn run_heartbeats(mut receivers: ReceiversWatch, hub: &Arc<Stat
     }
 }
 
-async fn ping_loop(receiver: ReceiverConfig, hub: Arc<StatusHub>, journal: Weak<Journal>) {
+async fn ping_loop(receiver: NotificationReceiverConfig, hub: Arc<StatusHub>, journal: Weak<Journal>) {
     let mut path = START_PATH;
-    let health = SubsystemHealthReporter::new(SubsystemKind::Receiver, &receiver.name);
+    let health = SubsystemHealthReporter::new(SubsystemKind::NotificationReceiver, &receiver.name);
     loop {
         let result = send_request(&receiver, build_request(path, hub.worst_state_line())).await;
-        let should_log = health.report(result.as_ref().err().map(ToString::to_string));
+        let should_log = health.set_failure_reason(result.as_ref().err().map(ToString::to_string));
         if should_log && let Err(error) = &result {
             tracing::warn!(to = receiver.name, %error, "failed to send the heartbeat");
         }
         tokio::time::sleep(delay_after(path, result.as_ref().err())).await;
         path = loop {
             let journal_ok = append_records(&journal, Vec::new()).await;
-            if let Some(path) = ping_path(hub.loop_lag(), journal_ok) {
+            if let Some(path) = ping_path(hub.loop_iteration_age(), journal_ok) {
                 break path;
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -69,7 +69,7 @@ async fn ping_loop(receiver: ReceiverConfig, hub: Arc<StatusHub>, journal: Weak<
 }
 
 /// Returns the delay between a ping to `path` and the next ping.
-fn delay_after(path: &str, error: Option<&SendError>) -> Duration {
+fn delay_after(path: &str, error: Option<&NotificationSendError>) -> Duration {
     match error {
         // `/start` does not count as a ping, and a restarted defib must send one soon. After this delay, a loop that
         // has never iterated counts as hung.
@@ -100,10 +100,10 @@ mod tests {
 
     #[test]
     fn failed_ping_is_retried_soon() {
-        let seconds = |error: Option<SendError>| delay_after("", error.as_ref()).as_secs();
+        let seconds = |error: Option<NotificationSendError>| delay_after("", error.as_ref()).as_secs();
         let status_error =
-            |status, retry_after| Some(SendError::HttpStatus { status, body: String::new(), retry_after });
-        assert_eq!([None, Some(SendError::Timeout), status_error(502, None)].map(seconds), [60, 15, 15]);
+            |status, retry_after| Some(NotificationSendError::HttpStatus { status, body: String::new(), retry_after });
+        assert_eq!([None, Some(NotificationSendError::Timeout), status_error(502, None)].map(seconds), [60, 15, 15]);
         assert_eq!([30, 3_600].map(|delay| seconds(status_error(429, Some(Duration::from_secs(delay))))), [30, 60]);
     }
 }

@@ -13,9 +13,9 @@ use defib_engine::observation::TimeoutStage;
 use defib_engine::time::UnixMs;
 use defib_formats::pem;
 use defib_system::clock::Clock;
-use defib_transport::exchange::request_once;
-use defib_transport::failure::probe_error_from_io;
-use defib_transport::tls::web_client_config;
+use defib_transport::http_request::send_single_request;
+use defib_transport::io_errors::probe_error_from_io;
+use defib_transport::tls::ca_bundle_client_config;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, DATE, HOST, HeaderMap, RETRY_AFTER, USER_AGENT};
@@ -28,8 +28,8 @@ use serde_json::Value;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::SendError;
-use super::connect::{ProxySettings, bare_host, connect};
+use super::NotificationSendError;
+use super::connect::{ProxySettings, connect, host_without_brackets};
 
 /// Timeout for a request, from the DNS lookup to the response status.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,7 +78,7 @@ pub(super) struct ReceiverEndpoint {
 impl ReceiverEndpoint {
     /// Parses an `http://` or `https://` URL. The server's certificate must be issued by `ca`, or by a public CA if
     /// `ca` is `None`.
-    pub(super) fn parse(text: &str, ca: Option<&Path>) -> Result<ReceiverEndpoint, SendError> {
+    pub(super) fn parse(text: &str, ca: Option<&Path>) -> Result<ReceiverEndpoint, NotificationSendError> {
         let (uri, port) = parse_url(text)?;
         let proxy = ProxySettings::from_env().proxy_for(&uri);
         let tls = if uri.scheme_str() == Some("https") { Some(tls_config(ca)?) } else { None };
@@ -95,10 +95,10 @@ impl ReceiverEndpoint {
     }
 
     /// Sends the request and returns the start of the response body.
-    pub(super) async fn post(&self, request: ReceiverRequest) -> Result<String, SendError> {
+    pub(super) async fn post(&self, request: ReceiverRequest) -> Result<String, NotificationSendError> {
         timeout(REQUEST_TIMEOUT, self.send(Method::POST, request, read_response))
             .await
-            .unwrap_or(Err(SendError::Timeout))
+            .unwrap_or(Err(NotificationSendError::Timeout))
     }
 
     /// Sends the request as a GET and passes each line of the response to `on_line`, until the stream ends.
@@ -106,7 +106,7 @@ impl ReceiverEndpoint {
         &self,
         request: ReceiverRequest,
         on_line: impl FnMut(&[u8]),
-    ) -> Result<(), SendError> {
+    ) -> Result<(), NotificationSendError> {
         let (started_tx, started_rx) = tokio::sync::oneshot::channel();
         let read = |response| {
             let _ = started_tx.send(());
@@ -114,16 +114,16 @@ impl ReceiverEndpoint {
         };
         tokio::select! {
             result = self.send(Method::GET, request, read) => result,
-            Err(_) = timeout(REQUEST_TIMEOUT, started_rx) => Err(SendError::Timeout),
+            Err(_) = timeout(REQUEST_TIMEOUT, started_rx) => Err(NotificationSendError::Timeout),
         }
     }
 
-    async fn send<T, Read: Future<Output = Result<T, SendError>>>(
+    async fn send<T, Read: Future<Output = Result<T, NotificationSendError>>>(
         &self,
         method: Method,
         spec: ReceiverRequest,
         read: impl FnOnce(Response<Incoming>) -> Read,
-    ) -> Result<T, SendError> {
+    ) -> Result<T, NotificationSendError> {
         let host = self.uri.authority().map(|authority| authority.as_str().to_owned()).unwrap_or_default();
         let mut request = hyper::Request::builder().method(method).uri(self.path_and_query(&spec)).header(HOST, host);
         let agent = concat!("defib/", env!("CARGO_PKG_VERSION"));
@@ -136,19 +136,26 @@ impl ReceiverEndpoint {
             request = request.header(name, value);
         }
         // This fails if the token cannot be a header's value.
-        let request = request.body(Full::new(Bytes::from(spec.body))).map_err(|_| SendError::InvalidToken)?;
+        let request =
+            request.body(Full::new(Bytes::from(spec.body))).map_err(|_| NotificationSendError::InvalidToken)?;
         let stream = connect(&self.uri, self.port, self.proxy.as_ref()).await?;
-        let Some(tls) = &self.tls else { return request_once(stream, request, read).await };
-        let name = ServerName::try_from(bare_host(&self.uri).to_owned()).map_err(|_| SendError::InvalidUrl)?;
+        let Some(tls) = &self.tls else { return send_single_request(stream, request, read).await };
+        let name = ServerName::try_from(host_without_brackets(&self.uri).to_owned())
+            .map_err(|_| NotificationSendError::InvalidUrl)?;
         let stream = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await;
-        request_once(stream.map_err(|error| probe_error_from_io(&error, TimeoutStage::Handshake))?, request, read).await
+        send_single_request(
+            stream.map_err(|error| probe_error_from_io(&error, TimeoutStage::Handshake))?,
+            request,
+            read,
+        )
+        .await
     }
 }
 
 /// The user name and password in an address, for basic authentication.
 pub(super) struct BasicAuth {
     /// `USER:PASSWORD` in base64, as the header has it.
-    pub(super) encoded: String,
+    pub(super) base64_credentials: String,
     pub(super) password: String,
 }
 
@@ -157,7 +164,10 @@ impl BasicAuth {
         let (user_info, _) = split_user_info(address)?;
         let (user, password) = user_info.split_once(':').unwrap_or((user_info, ""));
         let encoded = BASE64_STANDARD.encode(Vec::from_iter(percent_decode_str(&format!("{user}:{password}"))));
-        Some(BasicAuth { encoded, password: percent_decode_str(password).decode_utf8_lossy().into_owned() })
+        Some(BasicAuth {
+            base64_credentials: encoded,
+            password: percent_decode_str(password).decode_utf8_lossy().into_owned(),
+        })
     }
 }
 
@@ -169,21 +179,22 @@ fn split_user_info(address: &str) -> Option<(&str, String)> {
 }
 
 /// Parses an `http://` or `https://` URL into a URI without its [`BasicAuth`], and the port.
-pub(super) fn parse_url(text: &str) -> Result<(Uri, u16), SendError> {
+pub(super) fn parse_url(text: &str) -> Result<(Uri, u16), NotificationSendError> {
     let text = match split_user_info(text) {
         Some((_, rest)) => rest,
         None => text.to_owned(),
     };
     // A `/` in a password ends the authority, so the beginning of the password is taken for a port.
-    let bad_port = if text.contains('@') { SendError::UnescapedPassword } else { SendError::InvalidPort };
-    let uri: Uri = text.parse().map_err(|_| SendError::InvalidUrl)?;
+    let bad_port =
+        if text.contains('@') { NotificationSendError::UnescapedPassword } else { NotificationSendError::InvalidPort };
+    let uri: Uri = text.parse().map_err(|_| NotificationSendError::InvalidUrl)?;
     let authority = uri.authority().map_or("", |authority| authority.as_str());
     let host = uri.host().unwrap_or_default();
     let default_port = match uri.scheme_str() {
-        _ if bare_host(&uri).is_empty() => return Err(SendError::InvalidUrl),
+        _ if host_without_brackets(&uri).is_empty() => return Err(NotificationSendError::InvalidUrl),
         Some("http") => 80,
         Some("https") => 443,
-        _ => return Err(SendError::InvalidUrl),
+        _ => return Err(NotificationSendError::InvalidUrl),
     };
     let port = match (authority.strip_prefix(host), uri.port_u16()) {
         (Some("" | ":"), _) => default_port,
@@ -194,7 +205,7 @@ pub(super) fn parse_url(text: &str) -> Result<(Uri, u16), SendError> {
 }
 
 /// Returns the start of the body if the status is 2xx.
-async fn read_response(response: Response<Incoming>) -> Result<String, SendError> {
+async fn read_response(response: Response<Incoming>) -> Result<String, NotificationSendError> {
     let (head, mut body) = response.into_parts();
     let mut bytes = Vec::new();
     let read_body = async {
@@ -210,7 +221,7 @@ async fn read_response(response: Response<Incoming>) -> Result<String, SendError
     let text = String::from_utf8_lossy(&bytes).into_owned();
     match head.status {
         status if status.is_success() => Ok(text),
-        status => Err(SendError::HttpStatus {
+        status => Err(NotificationSendError::HttpStatus {
             status: status.as_u16(),
             retry_after: retry_delay(&head.headers, &text),
             body: text,
@@ -219,7 +230,7 @@ async fn read_response(response: Response<Incoming>) -> Result<String, SendError
 }
 
 /// Passes each line of the body to `on_line`. Long lines are truncated.
-async fn read_lines(response: Response<Incoming>, mut on_line: impl FnMut(&[u8])) -> Result<(), SendError> {
+async fn read_lines(response: Response<Incoming>, mut on_line: impl FnMut(&[u8])) -> Result<(), NotificationSendError> {
     if !response.status().is_success() {
         return read_response(response).await.map(drop);
     }
@@ -249,7 +260,7 @@ fn retry_delay(headers: &HeaderMap, body: &str) -> Option<Duration> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).map(str::trim);
     let date = |name| httpdate::parse_http_date(text(name)?).ok()?.duration_since(UNIX_EPOCH).ok();
     // An HTTP date uses the server's clock, which may differ from the local one.
-    let now = || date(DATE).unwrap_or_else(|| Clock::start().now().wall.since(UnixMs(0)));
+    let now = || date(DATE).unwrap_or_else(|| Clock::start().now().wall.duration_since(UnixMs(0)));
     let until_date = || Some(date(RETRY_AFTER)?.saturating_sub(now()).as_secs_f64());
     let header = text(RETRY_AFTER).and_then(|seconds| seconds.parse().ok()).or_else(until_date);
     let body: Value = serde_json::from_str(body).unwrap_or_default();
@@ -258,13 +269,15 @@ fn retry_delay(headers: &HeaderMap, body: &str) -> Option<Duration> {
 }
 
 /// Builds a TLS config that trusts `ca`, or the system's CAs if `ca` is `None`.
-pub(super) fn tls_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>, SendError> {
+pub(super) fn tls_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>, NotificationSendError> {
     let Some(file) = ca else {
         // A file that cannot be read leaves the CAs of the other files usable.
-        return web_client_config(rustls_native_certs::load_native_certs().certs).ok_or(SendError::NoSystemCas);
+        return ca_bundle_client_config(rustls_native_certs::load_native_certs().certs)
+            .ok_or(NotificationSendError::NoSystemCas);
     };
-    let bytes = defib_system::file::read_limited(file, MAX_CA_BUNDLE_BYTES).map_err(|_| SendError::InvalidCaFile)?;
-    let blocks = pem::parse_blocks(&bytes).map_err(|_| SendError::InvalidCaFile)?;
+    let bytes = defib_system::input_file::read_with_size_limit(file, MAX_CA_BUNDLE_BYTES)
+        .map_err(|_| NotificationSendError::InvalidCaFile)?;
+    let blocks = pem::parse_blocks(&bytes).map_err(|_| NotificationSendError::InvalidCaFile)?;
     let ca_certs = blocks.into_iter().map(|block| CertificateDer::from(block.content));
-    web_client_config(ca_certs.collect()).ok_or(SendError::InvalidCaFile)
+    ca_bundle_client_config(ca_certs.collect()).ok_or(NotificationSendError::InvalidCaFile)
 }

@@ -4,7 +4,7 @@ use defib_journal::{NoticeBody, NoticeEvent};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
-use super::acknowledge::{ACK_LABEL, open_ticket};
+use super::acknowledge::{ACK_BUTTON_LABEL, pending_ack_token};
 use super::http::ReceiverRequest;
 
 /// Builds the acknowledgement buttons, which publish the ticket to `topic`. Without a topic, one button opens `link`.
@@ -14,13 +14,13 @@ pub(super) fn ack_buttons(
     topic: Option<&str>,
     operators: &[String],
 ) -> Vec<Value> {
-    let (Some(ticket), Some(topic)) = (open_ticket(notice), topic) else {
-        return Vec::from_iter(link.map(|url| json!({ "action": "view", "label": ACK_LABEL, "url": url })));
+    let (Some(ticket), Some(topic)) = (pending_ack_token(notice), topic) else {
+        return Vec::from_iter(link.map(|url| json!({ "action": "view", "label": ACK_BUTTON_LABEL, "url": url })));
     };
     // defib's token is never in a button: everybody who reads the topic would have it.
     let button = |label: &str, body: &str| json!({ "action": "http", "label": label, "url": topic, "body": body, "clear": true });
     match operators {
-        [] => vec![button(ACK_LABEL, ticket)],
+        [] => vec![button(ACK_BUTTON_LABEL, ticket)],
         operators => operators
             .iter()
             .map(|name| button(&format!("Acknowledge as {name}"), &format!("{ticket} {name}")))
@@ -37,7 +37,7 @@ pub(super) fn build_request(notice: &NoticeBody, quiet: bool, buttons: &[Value])
     };
     let tag = match notice.event {
         NoticeEvent::Recovered => "white_check_mark",
-        NoticeEvent::Unverifiable => "question",
+        NoticeEvent::HealthUnknown => "question",
         NoticeEvent::Acknowledged => "eyes",
         _ if notice.is_urgent() => "rotating_light",
         _ => "warning",
@@ -47,7 +47,7 @@ pub(super) fn build_request(notice: &NoticeBody, quiet: bool, buttons: &[Value])
         ("priority", priority.to_owned()),
         ("tags", tag.to_owned()),
         // Since ntfy 2.16, a message with the same id replaces the earlier one. An id has up to 64 letters and digits.
-        ("x-sequence-id", super::to_hex(digest(&SHA256, notice.key.as_bytes()).as_ref())),
+        ("x-sequence-id", super::to_hex(digest(&SHA256, notice.idempotency_key.as_bytes()).as_ref())),
     ];
     if !buttons.is_empty() {
         headers.push(("actions", json!(buttons).to_string()));

@@ -9,9 +9,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use defib_config::{ReceiverConfig, ReceiverKind};
+use defib_config::{NotificationReceiverConfig, NotificationReceiverKind};
 use defib_engine::time::UnixMs;
-use defib_journal::{DeliveredBody, Journal, NewRecord, NoticeBody, RecordBody, RecordRow, WriteBatch};
+use defib_journal::{Journal, NewRecord, NoticeBody, NoticeDeliveredBody, RecordBody, RecordRow, WriteBatch};
 use defib_system::clock::Clock;
 use defib_system::subsystem_health;
 use defib_system::subsystem_health::SubsystemHealthReporter;
@@ -20,10 +20,10 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::alertmanager::RESEND_INTERVAL;
-use super::receiver::{SendError, send_notification};
-use super::response::ResponseError;
-use super::{acknowledge, merge};
-use crate::hub::StatusHub;
+use super::receiver::{NotificationSendError, send_notification};
+use super::response::DeliveryConfirmationError;
+use super::{acknowledge, grouping};
+use crate::status_hub::StatusHub;
 
 /// Maximum number of queued notifications per receiver. Further ones are dropped.
 const QUEUE_CAPACITY: usize = 1024;
@@ -42,7 +42,7 @@ pub(super) struct NotificationOutbox {
     journal: Weak<Journal>,
     clock: Clock,
     /// Each receiver with its queue and its delivery task.
-    queues: Vec<(ReceiverConfig, mpsc::Sender<NoticeBody>, JoinSet<()>)>,
+    queues: Vec<(NotificationReceiverConfig, mpsc::Sender<NoticeBody>, JoinSet<()>)>,
     cluster_names: Vec<String>,
 }
 
@@ -54,19 +54,24 @@ impl NotificationOutbox {
 
     /// Stops the task of each receiver that is not in `receivers`. If a cluster was removed, Alertmanager tasks stop
     /// too, because they would resend that cluster's alert forever.
-    pub(super) fn stop_changed(&mut self, receivers: &[ReceiverConfig], cluster_names: Vec<String>) {
+    pub(super) fn stop_outdated_receivers(
+        &mut self,
+        receivers: &[NotificationReceiverConfig],
+        cluster_names: Vec<String>,
+    ) {
         let cluster_removed = self.cluster_names.iter().any(|name| !cluster_names.contains(name));
         self.queues.retain(|(receiver, ..)| {
-            receivers.contains(receiver) && !(cluster_removed && receiver.kind == ReceiverKind::Alertmanager)
+            receivers.contains(receiver)
+                && !(cluster_removed && receiver.kind == NotificationReceiverKind::Alertmanager)
         });
         self.cluster_names = cluster_names;
     }
 
     /// Starts a task for each receiver that has none. `rows` are the journal records, oldest first. `open` holds the
     /// latest notification of each ongoing outage.
-    pub(super) async fn start_missing(
+    pub(super) async fn start_missing_receivers(
         &mut self,
-        receivers: &[ReceiverConfig],
+        receivers: &[NotificationReceiverConfig],
         rows: &[RecordRow],
         open: &[NoticeBody],
         hub: &Arc<StatusHub>,
@@ -77,7 +82,7 @@ impl NotificationOutbox {
                 continue;
             }
             let (queue, queue_rx) = mpsc::channel(QUEUE_CAPACITY);
-            match undelivered(rows, &receiver.name) {
+            match undelivered_notices(rows, &receiver.name) {
                 Some(pending) => {
                     for notice in group_for_receiver(receiver, pending) {
                         let _ = queue.try_send(notice);
@@ -87,12 +92,12 @@ impl NotificationOutbox {
                 None => cursors.push(delivery_record(&receiver.name, "", self.clock)),
             }
             let mut open_alerts = BTreeMap::new();
-            if receiver.kind == ReceiverKind::Alertmanager {
+            if receiver.kind == NotificationReceiverKind::Alertmanager {
                 open_alerts.extend(open.iter().map(|notice| (alert_key(notice), notice.clone())));
             }
             let mut task = JoinSet::new();
             task.spawn(delivery_loop(receiver.clone(), queue_rx, open_alerts, self.journal.clone(), self.clock));
-            if receiver.seen_url_file.is_some() {
+            if receiver.ack_topic_url_file.is_some() {
                 task.spawn(acknowledge::listen_for_acks(receiver.clone(), Arc::clone(hub)));
             }
             self.queues.push((receiver.clone(), queue, task));
@@ -105,18 +110,18 @@ impl NotificationOutbox {
         if notices.is_empty() {
             return;
         }
-        merge::sort_for_grouping(&mut notices);
+        grouping::sort_notices_for_grouping(&mut notices);
         let to_record = |notice: &NoticeBody| NewRecord {
             at_ms: notice.at_ms,
             cluster: notice.cluster.clone(),
-            body: RecordBody::Notice(notice.clone()),
+            body: RecordBody::Notification(notice.clone()),
         };
         append_records(&self.journal, notices.iter().map(to_record).collect()).await;
         for (receiver, queue, _) in &self.queues {
             for notice in group_for_receiver(receiver, notices.clone()) {
                 if let Err(error) = queue.try_send(notice) {
                     let receiver = &receiver.name;
-                    let key = error.into_inner().key;
+                    let key = error.into_inner().idempotency_key;
                     tracing::error!(
                         to = receiver,
                         key,
@@ -130,11 +135,11 @@ impl NotificationOutbox {
 
 /// Groups the notifications for this receiver, unless it is Alertmanager or PagerDuty, which keep one alert per
 /// cluster.
-fn group_for_receiver(receiver: &ReceiverConfig, notices: Vec<NoticeBody>) -> Vec<NoticeBody> {
-    if matches!(receiver.kind, ReceiverKind::Alertmanager | ReceiverKind::PagerDuty) {
+fn group_for_receiver(receiver: &NotificationReceiverConfig, notices: Vec<NoticeBody>) -> Vec<NoticeBody> {
+    if matches!(receiver.kind, NotificationReceiverKind::Alertmanager | NotificationReceiverKind::PagerDuty) {
         notices
     } else {
-        merge::group_notices(&notices)
+        grouping::group_notices(&notices)
     }
 }
 
@@ -150,22 +155,27 @@ pub(super) async fn append_records(journal: &Weak<Journal>, records: Vec<NewReco
 }
 
 fn delivery_record(receiver: &str, key: &str, clock: Clock) -> NewRecord {
-    let body = RecordBody::Delivered(DeliveredBody { receiver: receiver.to_owned(), key: key.to_owned() });
+    let body = RecordBody::NotificationDelivered(NoticeDeliveredBody {
+        receiver: receiver.to_owned(),
+        idempotency_key: key.to_owned(),
+    });
     NewRecord { at_ms: clock.now().wall.0, cluster: String::new(), body }
 }
 
 /// The messages that a receiver has not accepted yet; `None` if the receiver is new.
-fn undelivered(rows: &[RecordRow], receiver: &str) -> Option<Vec<NoticeBody>> {
+fn undelivered_notices(rows: &[RecordRow], receiver: &str) -> Option<Vec<NoticeBody>> {
     let mut pending = Vec::<NoticeBody>::new();
     let mut known = false;
     for row in rows {
         match &row.body {
-            RecordBody::Notice(notice) => pending.push(notice.clone()),
-            RecordBody::Delivered(delivery) if delivery.receiver == receiver => {
+            RecordBody::Notification(notice) => pending.push(notice.clone()),
+            RecordBody::NotificationDelivered(delivery) if delivery.receiver == receiver => {
                 known = true;
-                if delivery.key.is_empty() {
+                if delivery.idempotency_key.is_empty() {
                     pending.clear();
-                } else if let Some(index) = pending.iter().position(|notice| notice.key == delivery.key) {
+                } else if let Some(index) =
+                    pending.iter().position(|notice| notice.idempotency_key == delivery.idempotency_key)
+                {
                     pending.drain(..=index);
                 }
             }
@@ -177,18 +187,18 @@ fn undelivered(rows: &[RecordRow], receiver: &str) -> Option<Vec<NoticeBody>> {
 
 /// Identifies the alert of an outage, also after its cluster was renamed.
 fn alert_key(notice: &NoticeBody) -> String {
-    format!("{}/{}", notice.original_cluster(), notice.thread)
+    format!("{}/{}", notice.original_cluster_name(), notice.thread_id)
 }
 
 /// Sends notifications in order. Alertmanager alerts are resent periodically until they resolve.
 async fn delivery_loop(
-    receiver: ReceiverConfig,
+    receiver: NotificationReceiverConfig,
     mut queue: mpsc::Receiver<NoticeBody>,
     mut open_alerts: BTreeMap<String, NoticeBody>,
     journal: Weak<Journal>,
     clock: Clock,
 ) {
-    let health = SubsystemHealthReporter::new(subsystem_health::SubsystemKind::Receiver, &receiver.name);
+    let health = SubsystemHealthReporter::new(subsystem_health::SubsystemKind::NotificationReceiver, &receiver.name);
     let mut resend = interval(RESEND_INTERVAL);
     resend.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -197,10 +207,10 @@ async fn delivery_loop(
             notice = queue.recv() => {
                 let Some(notice) = notice else { return };
                 send_with_retry(&receiver, &notice, &health, clock).await;
-                append_records(&journal, vec![delivery_record(&receiver.name, &notice.key, clock)]).await;
+                append_records(&journal, vec![delivery_record(&receiver.name, &notice.idempotency_key, clock)]).await;
                 if notice.ends_thread() {
                     open_alerts.remove(&alert_key(&notice));
-                } else if receiver.kind == ReceiverKind::Alertmanager {
+                } else if receiver.kind == NotificationReceiverKind::Alertmanager {
                     open_alerts.insert(alert_key(&notice), notice);
                 }
             }
@@ -215,7 +225,7 @@ async fn delivery_loop(
 
 /// Retries a notification until it is accepted, permanently rejected, probably delivered, or too old.
 async fn send_with_retry(
-    receiver: &ReceiverConfig,
+    receiver: &NotificationReceiverConfig,
     notice: &NoticeBody,
     health: &SubsystemHealthReporter,
     clock: Clock,
@@ -224,17 +234,17 @@ async fn send_with_retry(
     let mut unexpected_responses = 0;
     loop {
         let now = clock.now().wall;
-        if now.since(UnixMs(notice.at_ms)) > MAX_MESSAGE_AGE {
+        if now.duration_since(UnixMs(notice.at_ms)) > MAX_MESSAGE_AGE {
             return tracing::error!(
                 to = receiver.name,
-                key = notice.key,
+                key = notice.idempotency_key,
                 "notification dropped after failing to deliver it for 24 hours"
             );
         }
         let error = match send_once(receiver, notice, health, now).await {
             Ok(body) => {
-                if let Some(warning) = ResponseError::tolerated(receiver.kind, &body) {
-                    tracing::warn!(to = receiver.name, key = notice.key, doubt = %warning, "unexpected response; \
+                if let Some(warning) = DeliveryConfirmationError::find_non_fatal(receiver.kind, &body) {
+                    tracing::warn!(to = receiver.name, key = notice.idempotency_key, doubt = %warning, "unexpected response; \
                         assuming that the notification was delivered");
                 }
                 return;
@@ -242,38 +252,41 @@ async fn send_with_retry(
             Err(error) => error,
         };
         if error.is_permanent(receiver.kind) {
-            return tracing::error!(to = receiver.name, key = notice.key, %error, "the notification was rejected");
+            return tracing::error!(to = receiver.name, key = notice.idempotency_key, %error, "the notification was rejected");
         }
         // An HTML page or an error body means that nothing was delivered, so neither counts here.
-        if matches!(error, SendError::Unconfirmed { cause: ResponseError::UnexpectedBody(_), .. }) {
+        if matches!(
+            error,
+            NotificationSendError::DeliveryUnconfirmed { cause: DeliveryConfirmationError::UnexpectedBody(_), .. }
+        ) {
             unexpected_responses += 1;
         }
         if unexpected_responses == MAX_UNEXPECTED_RESPONSES {
-            return tracing::error!(to = receiver.name, key = notice.key, %error, "the receiver did not confirm the \
+            return tracing::error!(to = receiver.name, key = notice.idempotency_key, %error, "the receiver did not confirm the \
                 notification; giving up");
         }
         if backoff == INITIAL_BACKOFF {
-            tracing::warn!(to = receiver.name, key = notice.key, %error, "failed to deliver a notification; retrying");
+            tracing::warn!(to = receiver.name, key = notice.idempotency_key, %error, "failed to deliver a notification; retrying");
         }
-        tokio::time::sleep(backoff.mul_f64(jitter()).max(error.retry_after())).await;
+        tokio::time::sleep(backoff.mul_f64(random_jitter_factor()).max(error.retry_after())).await;
         backoff = (backoff * 2).min(MAX_BACKOFF);
     }
 }
 
 /// Sends a notification once. After a failure, the receiver is unhealthy until it accepts one.
 async fn send_once(
-    receiver: &ReceiverConfig,
+    receiver: &NotificationReceiverConfig,
     notice: &NoticeBody,
     health: &SubsystemHealthReporter,
     now: UnixMs,
-) -> Result<String, SendError> {
+) -> Result<String, NotificationSendError> {
     let result = send_notification(receiver, notice, now).await;
-    health.report(result.as_ref().err().map(ToString::to_string));
+    health.set_failure_reason(result.as_ref().err().map(ToString::to_string));
     result
 }
 
 /// A random factor from 0.75 to 1.25, so that not all retries come at once.
-fn jitter() -> f64 {
+fn random_jitter_factor() -> f64 {
     f64::from(RandomState::new().hash_one(()) as u32) / f64::from(u32::MAX) / 2.0 + 0.75
 }
 

@@ -7,28 +7,28 @@ use defib_journal::{NoticeBody, NoticeEvent};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
-use super::acknowledge::ACK_LABEL;
+use super::acknowledge::ACK_BUTTON_LABEL;
 use super::http::ReceiverRequest;
-use super::text::{TextSpan, href, parse_spans, truncate};
+use super::text::{TextSpan, parse_spans, to_ascii_href, truncate};
 
 const MAX_SUMMARY_LEN: usize = 1_024;
 
 pub(super) fn build_requests(notice: &NoticeBody, link: Option<&str>, routing_key: &str) -> Vec<ReceiverRequest> {
     // The key without its timestamp identifies the cluster and the thread, and distinguishes rehearsals.
-    let thread = notice.key.rsplit_once('/').map_or(notice.key.as_str(), |(thread, _)| thread);
+    let thread = notice.idempotency_key.rsplit_once('/').map_or(notice.idempotency_key.as_str(), |(thread, _)| thread);
     let event = |action: &str, critical: bool| {
-        let key = digest(&SHA256, format!("{thread}/{}/{critical}", notice.since_ms).as_bytes());
+        let key = digest(&SHA256, format!("{thread}/{}/{critical}", notice.thread_started_at_ms).as_bytes());
         json!({ "routing_key": routing_key, "event_action": action, "dedup_key": super::to_hex(key.as_ref()) })
     };
-    let trigger = || add_trigger_payload(event("trigger", notice.critical), notice, link);
+    let trigger = || add_trigger_payload(event("trigger", notice.is_critical), notice, link);
     let mut events = match notice.event {
         NoticeEvent::Recovered => vec![event("resolve", true), event("resolve", false)],
         NoticeEvent::Acknowledged => Vec::new(),
-        _ if notice.critical => vec![trigger(), event("resolve", false)],
+        _ if notice.is_critical => vec![trigger(), event("resolve", false)],
         _ => vec![trigger()],
     };
     if notice.ack.is_some() && !notice.ends_thread() {
-        events.push(event("acknowledge", notice.critical));
+        events.push(event("acknowledge", notice.is_critical));
     }
     events.iter().map(ReceiverRequest::json).collect()
 }
@@ -36,15 +36,16 @@ pub(super) fn build_requests(notice: &NoticeBody, link: Option<&str>, routing_ke
 fn add_trigger_payload(mut event: Value, notice: &NoticeBody, link: Option<&str>) -> Value {
     let severity = match notice.event {
         NoticeEvent::Test => "info",
-        _ if notice.critical => "critical",
+        _ if notice.is_critical => "critical",
         _ => "warning",
     };
     let runbook = notice.text.lines().flat_map(parse_spans).filter_map(|piece| match piece {
         TextSpan::Link(url) => Some((url, "Runbook")),
         TextSpan::Plain(_) | TextSpan::Code(_) => None,
     });
-    let links =
-        runbook.chain(link.map(|url| (url, ACK_LABEL))).map(|(url, text)| json!({ "href": href(url), "text": text }));
+    let links = runbook
+        .chain(link.map(|url| (url, ACK_BUTTON_LABEL)))
+        .map(|(url, text)| json!({ "href": to_ascii_href(url), "text": text }));
     // A call or an SMS has only the summary.
     let first_lines: Vec<&str> = notice.text.lines().take(3).collect();
     event["client"] = json!("defib");
@@ -54,7 +55,7 @@ fn add_trigger_payload(mut event: Value, notice: &NoticeBody, link: Option<&str>
         "source": if notice.cluster.is_empty() { "defib" } else { &notice.cluster },
         "severity": severity,
         "component": "control plane",
-        "custom_details": { "message": notice.text, "incident": notice.thread },
+        "custom_details": { "message": notice.text, "incident": notice.thread_id },
     });
     event
 }

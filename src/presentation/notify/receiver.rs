@@ -6,9 +6,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_config::{CREDENTIALS_DIR_VAR, ReceiverConfig, ReceiverKind};
+use defib_config::{CREDENTIALS_DIR_VAR, NotificationReceiverConfig, NotificationReceiverKind};
 use defib_engine::time::UnixMs;
-use defib_formats::sanitize::sanitize_detail;
+use defib_formats::sanitize::sanitize_server_text;
 use defib_journal::NoticeBody;
 use defib_system::secret;
 use defib_system::secret::SecretKind;
@@ -17,10 +17,10 @@ use thiserror::Error;
 
 use super::connect::ProxySettings;
 use super::http::{BasicAuth, ReceiverEndpoint, ReceiverRequest};
-use super::response::{ResponseError, check_response};
+use super::response::{DeliveryConfirmationError, find_confirmation_error};
 use super::{
-    acknowledge, alertmanager, command, discord, heartbeat, http, length, ntfy, pagerduty, slack, teams, telegram,
-    webhook,
+    acknowledge, alertmanager, discord, external_command, heartbeat, http, length, ntfy, pagerduty, slack, teams,
+    telegram, webhook,
 };
 
 /// Shorter values are ordinary words, not secrets.
@@ -31,7 +31,7 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(60 * 60);
 /// The reason why a receiver did not accept a notification. No message contains a URL, a token or a file path, because
 /// a user may have put the secret where the path belongs.
 #[derive(Clone, Debug, Error)]
-pub enum SendError {
+pub enum NotificationSendError {
     /// A URL or secret file cannot be read.
     #[error("cannot read `{key}` ({reason})")]
     UnreadableFile {
@@ -56,7 +56,7 @@ pub enum SendError {
     PasswordInButton,
     /// The proxy cannot be reached, or refuses the connection.
     #[error("cannot connect through the proxy in HTTPS_PROXY ({0}). To connect directly, add the host to NO_PROXY")]
-    Proxy(String),
+    ProxyFailed(String),
     /// defib cannot use the proxy. This is only a warning.
     #[error("HTTPS_PROXY is not a URL such as http://proxy.example:3128, so defib connects directly")]
     UnsupportedProxy,
@@ -90,21 +90,21 @@ pub enum SendError {
     },
     /// The status is 2xx, but the body does not confirm delivery.
     #[error("{cause}")]
-    Unconfirmed {
-        cause: ResponseError,
-        /// The start of the body, as in [`SendError::HttpStatus`].
+    DeliveryUnconfirmed {
+        cause: DeliveryConfirmationError,
+        /// The start of the body, as in [`NotificationSendError::HttpStatus`].
         body: String,
     },
     #[error("cannot start the command ({0})")]
     SpawnFailed(String),
     /// The command did not exit in time and was killed.
-    #[error("the command timed out after {} s and was killed", command::COMMAND_TIMEOUT.as_secs())]
+    #[error("the command timed out after {} s and was killed", external_command::COMMAND_TIMEOUT.as_secs())]
     CommandTimeout,
     #[error("the command failed ({exit_status})")]
     CommandFailed {
         /// The exit code, or the signal.
         exit_status: String,
-        /// The start of the output, as in [`SendError::HttpStatus`].
+        /// The start of the output, as in [`NotificationSendError::HttpStatus`].
         output: String,
     },
 }
@@ -118,20 +118,20 @@ fn status_hint(status: u16) -> &'static str {
     }
 }
 
-impl SendError {
+impl NotificationSendError {
     /// Whether a retry would get the same response. Discord also restricts clients that keep using a deleted webhook.
-    pub(super) fn is_permanent(&self, kind: ReceiverKind) -> bool {
+    pub(super) fn is_permanent(&self, kind: NotificationReceiverKind) -> bool {
         matches!(
             (self, kind),
-            (SendError::HttpStatus { status: 400 | 413 | 422, .. }, _)
-                | (SendError::HttpStatus { status: 404, .. }, ReceiverKind::Discord)
+            (NotificationSendError::HttpStatus { status: 400 | 413 | 422, .. }, _)
+                | (NotificationSendError::HttpStatus { status: 404, .. }, NotificationReceiverKind::Discord)
         )
     }
 
     /// Returns the retry delay that the receiver requested, or zero.
     pub(super) fn retry_after(&self) -> Duration {
         match self {
-            SendError::HttpStatus { retry_after: Some(delay), .. } => MAX_RETRY_AFTER.min(*delay),
+            NotificationSendError::HttpStatus { retry_after: Some(delay), .. } => MAX_RETRY_AFTER.min(*delay),
             _ => Duration::ZERO,
         }
     }
@@ -139,9 +139,9 @@ impl SendError {
     /// Returns the start of the receiver's response. Show it when testing the receiver, but never log it.
     pub fn response_body(&self) -> &str {
         match self {
-            SendError::HttpStatus { body, .. }
-            | SendError::Unconfirmed { body, .. }
-            | SendError::CommandFailed { output: body, .. } => body,
+            NotificationSendError::HttpStatus { body, .. }
+            | NotificationSendError::DeliveryUnconfirmed { body, .. }
+            | NotificationSendError::CommandFailed { output: body, .. } => body,
             _ => "",
         }
     }
@@ -150,37 +150,47 @@ impl SendError {
 /// Sends a notification in this receiver's format.
 ///
 /// # Errors
-/// [`SendError`]. The receiver may have accepted the message all the same.
+/// [`NotificationSendError`]. The receiver may have accepted the message all the same.
 pub async fn send_notification(
-    receiver: &ReceiverConfig,
+    receiver: &NotificationReceiverConfig,
     notice: &NoticeBody,
     now: UnixMs,
-) -> Result<String, SendError> {
-    let quiet = is_quiet(receiver, notice);
+) -> Result<String, NotificationSendError> {
+    let quiet = should_send_silently(receiver, notice);
     let link = acknowledge::ack_link(receiver, notice);
     let link = link.as_deref();
     // A command gets the link as a line of the text. Elsewhere only its label is visible.
     let link_chars = link.map_or(0, |link| match receiver.kind {
-        ReceiverKind::Command => command::ack_line(link).chars().count(),
-        _ => acknowledge::ACK_LABEL.len(),
+        NotificationReceiverKind::Command => external_command::ack_line(link).chars().count(),
+        _ => acknowledge::ACK_BUTTON_LABEL.len(),
     });
     let notice = &length::fit(notice, link_chars);
     let secrets = ReceiverSecrets::load(receiver).await?;
     let requests = match receiver.kind {
-        ReceiverKind::Command => return command::notify(receiver, notice, quiet, link).await,
-        ReceiverKind::Webhook => vec![webhook::build_request(notice, quiet, link, secrets.secret.as_deref())],
-        ReceiverKind::Ntfy => {
+        NotificationReceiverKind::Command => {
+            return external_command::run_notify_command(receiver, notice, quiet, link).await;
+        }
+        NotificationReceiverKind::Webhook => {
+            vec![webhook::build_request(notice, quiet, link, secrets.secret.as_deref())]
+        }
+        NotificationReceiverKind::Ntfy => {
             // Send the notification even without its button. `acknowledge::listen_for_acks` reports an unusable file.
             let topic = secrets.ack_url.as_deref().ok();
-            vec![ntfy::build_request(notice, quiet, &ntfy::ack_buttons(notice, link, topic, &receiver.people))]
+            vec![ntfy::build_request(
+                notice,
+                quiet,
+                &ntfy::ack_buttons(notice, link, topic, &receiver.ack_button_people),
+            )]
         }
-        ReceiverKind::Alertmanager => vec![alertmanager::build_request(notice, now)],
-        ReceiverKind::Heartbeat => vec![heartbeat::build_request("/log", notice.text.clone())],
-        ReceiverKind::Slack => vec![slack::build_request(notice, link)],
-        ReceiverKind::Discord => vec![discord::build_request(notice, quiet, link)],
-        ReceiverKind::Teams => vec![teams::build_request(notice, link)],
-        ReceiverKind::Telegram => vec![telegram::build_request(notice, quiet, link, &receiver.chat)],
-        ReceiverKind::PagerDuty => {
+        NotificationReceiverKind::Alertmanager => vec![alertmanager::build_request(notice, now)],
+        NotificationReceiverKind::Heartbeat => vec![heartbeat::build_request("/log", notice.text.clone())],
+        NotificationReceiverKind::Slack => vec![slack::build_request(notice, link)],
+        NotificationReceiverKind::Discord => vec![discord::build_request(notice, quiet, link)],
+        NotificationReceiverKind::Teams => vec![teams::build_request(notice, link)],
+        NotificationReceiverKind::Telegram => {
+            vec![telegram::build_request(notice, quiet, link, &receiver.telegram_chat)]
+        }
+        NotificationReceiverKind::PagerDuty => {
             pagerduty::build_requests(notice, link, secrets.token.as_deref().unwrap_or_default())
         }
     };
@@ -188,19 +198,23 @@ pub async fn send_notification(
 }
 
 /// Whether to deliver silently: the notification falls in quiet hours and is not urgent.
-fn is_quiet(receiver: &ReceiverConfig, notice: &NoticeBody) -> bool {
-    let quiet = receiver.quiet_hours.as_ref().is_some_and(|hours| hours.remaining(UnixMs(notice.at_ms)).is_some());
+fn should_send_silently(receiver: &NotificationReceiverConfig, notice: &NoticeBody) -> bool {
+    let quiet =
+        receiver.quiet_hours.as_ref().is_some_and(|hours| hours.remaining_duration(UnixMs(notice.at_ms)).is_some());
     quiet && !notice.is_urgent()
 }
 
-pub(super) async fn send_request(receiver: &ReceiverConfig, request: ReceiverRequest) -> Result<String, SendError> {
+pub(super) async fn send_request(
+    receiver: &NotificationReceiverConfig,
+    request: ReceiverRequest,
+) -> Result<String, NotificationSendError> {
     ReceiverSecrets::load(receiver).await?.send(receiver, vec![request]).await
 }
 
 /// Returns the endpoint of a receiver's acknowledgement topic, and the request that reads it.
 pub(super) async fn ack_topic_request(
-    receiver: &ReceiverConfig,
-) -> Result<(ReceiverEndpoint, ReceiverRequest), SendError> {
+    receiver: &NotificationReceiverConfig,
+) -> Result<(ReceiverEndpoint, ReceiverRequest), NotificationSendError> {
     let secrets = ReceiverSecrets::load(receiver).await?;
     let authorization = secrets.authorization(receiver.kind)?;
     let mut topic = secrets.ack_url?;
@@ -222,43 +236,47 @@ struct ReceiverSecrets {
     url: String,
     secret: Option<String>,
     token: Option<String>,
-    ack_url: Result<String, SendError>,
+    ack_url: Result<String, NotificationSendError>,
 }
 
 impl ReceiverSecrets {
-    async fn load(receiver: &ReceiverConfig) -> Result<ReceiverSecrets, SendError> {
+    async fn load(receiver: &NotificationReceiverConfig) -> Result<ReceiverSecrets, NotificationSendError> {
         let receiver = receiver.clone();
         read_blocking(move || {
             let read =
                 |file: Option<PathBuf>, key, usage| file.map(|file| read_first_line(&file, key, usage)).transpose();
-            let ack_url =
-                read(receiver.seen_url_file, "seen-url-file", SecretKind::Text).map(Option::unwrap_or_default);
+            let ack_url = read(receiver.ack_topic_url_file, "seen-url-file", SecretKind::UnicodeText)
+                .map(Option::unwrap_or_default);
             Ok(ReceiverSecrets {
-                url: read(receiver.url_file, "url-file", SecretKind::Text)?.unwrap_or_default(),
-                secret: receiver.secret_file.as_deref().map(read_signing_secret).transpose()?,
-                token: read(receiver.token_file, "token-file", SecretKind::Token)?,
-                ack_url: ack_url.and_then(|url| validate_ack_topic(&url).map_or(Ok(url), Err)),
+                url: read(receiver.url_file, "url-file", SecretKind::UnicodeText)?.unwrap_or_default(),
+                secret: receiver.signing_secret_file.as_deref().map(read_signing_secret).transpose()?,
+                token: read(receiver.token_file, "token-file", SecretKind::HttpHeaderToken)?,
+                ack_url: ack_url.and_then(|url| find_ack_topic_error(&url).map_or(Ok(url), Err)),
             })
         })
         .await
     }
 
     /// Returns the `Authorization` header value.
-    fn authorization(&self, kind: ReceiverKind) -> Result<Option<String>, SendError> {
+    fn authorization(&self, kind: NotificationReceiverKind) -> Result<Option<String>, NotificationSendError> {
         let token = if has_bearer_token(kind) { self.token.as_ref() } else { None };
         match (BasicAuth::from_url(&self.url), token) {
-            (Some(_), Some(_)) => Err(SendError::PasswordAndToken),
-            (Some(login), None) => Ok(Some(format!("Basic {}", login.encoded))),
+            (Some(_), Some(_)) => Err(NotificationSendError::PasswordAndToken),
+            (Some(login), None) => Ok(Some(format!("Basic {}", login.base64_credentials))),
             (None, token) => Ok(token.map(|token| format!("Bearer {token}"))),
         }
     }
 
     /// Sends the requests in order, stopping at the first failure. Returns the last response body.
-    async fn send(&self, receiver: &ReceiverConfig, requests: Vec<ReceiverRequest>) -> Result<String, SendError> {
+    async fn send(
+        &self,
+        receiver: &NotificationReceiverConfig,
+        requests: Vec<ReceiverRequest>,
+    ) -> Result<String, NotificationSendError> {
         let base = match receiver.kind {
-            ReceiverKind::Alertmanager => alertmanager::base_url(&self.url),
-            ReceiverKind::Discord => discord::base_url(&self.url),
-            ReceiverKind::Telegram => telegram::base_url(&self.url),
+            NotificationReceiverKind::Alertmanager => alertmanager::base_url(&self.url),
+            NotificationReceiverKind::Discord => discord::base_url(&self.url),
+            NotificationReceiverKind::Telegram => telegram::base_url(&self.url),
             _ => self.url.clone(),
         };
         let endpoint = load_endpoint(base, receiver.ca_file.clone()).await?;
@@ -267,16 +285,16 @@ impl ReceiverSecrets {
         for mut request in requests {
             request.headers.extend(authorization.clone().map(|value| ("authorization", value)));
             let response = endpoint.post(request).await.map_err(|error| match error {
-                SendError::HttpStatus { status, body, retry_after } => {
-                    SendError::HttpStatus { status, body: self.redact(&body), retry_after }
+                NotificationSendError::HttpStatus { status, body, retry_after } => {
+                    NotificationSendError::HttpStatus { status, body: self.redact(&body), retry_after }
                 }
                 error => error,
             })?;
             last_body = self.redact(&response);
-            if let Some(cause) = check_response(receiver.kind, &response)
-                && ResponseError::tolerated(receiver.kind, &response).is_none()
+            if let Some(cause) = find_confirmation_error(receiver.kind, &response)
+                && DeliveryConfirmationError::find_non_fatal(receiver.kind, &response).is_none()
             {
-                return Err(SendError::Unconfirmed { cause, body: last_body });
+                return Err(NotificationSendError::DeliveryUnconfirmed { cause, body: last_body });
             }
         }
         Ok(last_body)
@@ -286,32 +304,32 @@ impl ReceiverSecrets {
     fn redact(&self, body: &str) -> String {
         let parts = self.url.split(['/', '?', '&', '=']).skip(3);
         let login = BasicAuth::from_url(&self.url);
-        let parts = login.iter().flat_map(|login| [login.encoded.as_str(), &login.password]).chain(parts);
+        let parts = login.iter().flat_map(|login| [login.base64_credentials.as_str(), &login.password]).chain(parts);
         let secrets = parts.chain(self.secret.as_deref()).chain(self.token.as_deref());
         let secrets = secrets.filter(|secret| secret.len() >= MIN_SECRET_BYTES);
-        sanitize_detail(&secrets.fold(body.to_owned(), |text, secret| text.replace(secret, "…")))
+        sanitize_server_text(&secrets.fold(body.to_owned(), |text, secret| text.replace(secret, "…")))
     }
 }
 
 /// PagerDuty's token is in the body.
-fn has_bearer_token(kind: ReceiverKind) -> bool {
-    kind != ReceiverKind::PagerDuty
+fn has_bearer_token(kind: NotificationReceiverKind) -> bool {
+    kind != NotificationReceiverKind::PagerDuty
 }
 
-async fn load_endpoint(url: String, ca: Option<PathBuf>) -> Result<ReceiverEndpoint, SendError> {
+async fn load_endpoint(url: String, ca: Option<PathBuf>) -> Result<ReceiverEndpoint, NotificationSendError> {
     read_blocking(move || ReceiverEndpoint::parse(&url, ca.as_deref())).await
 }
 
 /// Runs `read` on a blocking thread with a timeout, so that a hung disk blocks only that thread.
 async fn read_blocking<T: Send + 'static>(
-    read: impl FnOnce() -> Result<T, SendError> + Send + 'static,
-) -> Result<T, SendError> {
+    read: impl FnOnce() -> Result<T, NotificationSendError> + Send + 'static,
+) -> Result<T, NotificationSendError> {
     let result = tokio::time::timeout(http::REQUEST_TIMEOUT, tokio::task::spawn_blocking(read)).await;
-    result.map_err(|_| SendError::Timeout)?.map_err(|_| SendError::Timeout)?
+    result.map_err(|_| NotificationSendError::Timeout)?.map_err(|_| NotificationSendError::Timeout)?
 }
 
 /// Returns an error if `program` is missing or not executable. Does not run it.
-pub fn validate_program(program: &Path) -> Option<SendError> {
+pub fn find_program_error(program: &Path) -> Option<NotificationSendError> {
     let is_executable =
         |file: &Path| file.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
     let path_var = std::env::var_os("PATH").unwrap_or_default();
@@ -322,53 +340,60 @@ pub fn validate_program(program: &Path) -> Option<SendError> {
     if found {
         return None;
     }
-    Some(SendError::SpawnFailed(format!("{} was not found or is not executable", program.display())))
+    Some(NotificationSendError::SpawnFailed(format!("{} was not found or is not executable", program.display())))
 }
 
 /// Returns the error in a receiver's URL, if any. Sends nothing.
-pub fn validate_url(receiver: &ReceiverConfig, address: &str) -> Option<SendError> {
+pub fn find_url_error(receiver: &NotificationReceiverConfig, address: &str) -> Option<NotificationSendError> {
     let has_both =
         BasicAuth::from_url(address).is_some() && receiver.token_file.is_some() && has_bearer_token(receiver.kind);
     match http::parse_url(address) {
         Err(error) => Some(error),
-        Ok(_) if has_both => Some(SendError::PasswordAndToken),
+        Ok(_) if has_both => Some(NotificationSendError::PasswordAndToken),
         Ok(_) => None,
     }
 }
 
 /// Returns the error in the URL of ntfy's acknowledgement topic, if any. Sends nothing.
-pub fn validate_ack_topic(address: &str) -> Option<SendError> {
-    http::parse_url(address).err().or_else(|| BasicAuth::from_url(address).map(|_| SendError::PasswordInButton))
+pub fn find_ack_topic_error(address: &str) -> Option<NotificationSendError> {
+    http::parse_url(address)
+        .err()
+        .or_else(|| BasicAuth::from_url(address).map(|_| NotificationSendError::PasswordInButton))
 }
 
 /// Returns an error if the proxy applies to `address` but is unsupported.
-pub fn validate_proxy(address: &str) -> Option<SendError> {
+pub fn find_proxy_error(address: &str) -> Option<NotificationSendError> {
     let (uri, _) = http::parse_url(address).ok()?;
-    if ProxySettings::from_env().is_unsupported_for(&uri) { Some(SendError::UnsupportedProxy) } else { None }
+    if ProxySettings::from_env().is_unsupported_for(&uri) {
+        Some(NotificationSendError::UnsupportedProxy)
+    } else {
+        None
+    }
 }
 
 /// Returns the error in a CA file, if any.
-pub fn validate_ca_file(ca: &Path) -> Option<SendError> {
+pub fn find_ca_file_error(ca: &Path) -> Option<NotificationSendError> {
     http::tls_config(Some(ca)).err()
 }
 
 /// Reads the signing secret verbatim. Any text can be a key, so surrounding quotes only cause a warning.
-fn read_signing_secret(file: &Path) -> Result<String, SendError> {
+fn read_signing_secret(file: &Path) -> Result<String, NotificationSendError> {
     let key = "secret-file";
     check_available(file, key)?;
-    defib_system::file::read_first_line(file)
-        .map_err(|error| SendError::UnreadableFile { key, reason: error.to_string() })
+    defib_system::input_file::read_first_line(file)
+        .map_err(|error| NotificationSendError::UnreadableFile { key, reason: error.to_string() })
 }
 
-fn read_first_line(file: &Path, key: &'static str, usage: SecretKind) -> Result<String, SendError> {
+fn read_first_line(file: &Path, key: &'static str, usage: SecretKind) -> Result<String, NotificationSendError> {
     check_available(file, key)?;
-    secret::read_secret(file, usage).map_err(|error| SendError::UnreadableFile { key, reason: error.to_string() })
+    secret::read_secret(file, usage)
+        .map_err(|error| NotificationSendError::UnreadableFile { key, reason: error.to_string() })
 }
 
-fn check_available(file: &Path, key: &'static str) -> Result<(), SendError> {
+fn check_available(file: &Path, key: &'static str) -> Result<(), NotificationSendError> {
     if file.starts_with(CREDENTIALS_DIR_VAR) {
         let reason = "systemd provides this credential only to the service; see `defib notify test --help`".to_owned();
-        return Err(SendError::UnreadableFile { key, reason });
+        return Err(NotificationSendError::UnreadableFile { key, reason });
     }
     Ok(())
 }

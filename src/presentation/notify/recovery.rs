@@ -3,8 +3,8 @@
 use defib_engine::interface::record::RunOutcome;
 use defib_journal::RecordBody;
 
-use super::thread::MonotonicMs;
-use crate::api::{group_by_key, is_symptom};
+use super::notification_thread::MonotonicMs;
+use crate::api::{group_by_key, is_only_symptom};
 
 /// Only the newest runs are remembered.
 const MAX_RUNS: usize = 32;
@@ -38,7 +38,7 @@ impl RecoverySummary {
     /// Notes the current root cause. The cause of an outage outranks that of a degradation, and a cause outranks a
     /// symptom. Among equals, the newest wins.
     pub(super) fn note_cause(&mut self, finding: &str, title: String, during_outage: bool) {
-        let explains = !is_symptom(finding);
+        let explains = !is_only_symptom(finding);
         if self.cause.as_ref().is_none_or(|known| (during_outage, explains) >= (known.during_outage, known.explains)) {
             self.cause = Some(RootCause { title, during_outage, explains });
         }
@@ -51,11 +51,11 @@ impl RecoverySummary {
     /// Applies a journal record. `acted_at` is its time if it reports an action or a failed run.
     pub(super) fn apply_record(&mut self, body: &RecordBody, acted_at: Option<MonotonicMs>) {
         let (id, target, outcome) = match body {
-            RecordBody::Decision(decision) => {
+            RecordBody::RunDecision(decision) => {
                 (&decision.run, Some((decision.playbook.clone(), decision.node.clone())), None)
             }
-            RecordBody::Outcome(step) => (&step.run, None, None),
-            RecordBody::Run(run) => (&run.run, None, run.outcome()),
+            RecordBody::StepOutcome(step) => (&step.run, None, None),
+            RecordBody::RunEnd(run) => (&run.run, None, run.outcome()),
             _ => return,
         };
         if !self.runs.iter().any(|run| run.id == *id) {

@@ -12,12 +12,12 @@
 //! - Telegram: JSON with `"ok": true`. PagerDuty: JSON with `"status": "success"`.
 //! - A webhook may answer anything, so only a clear refusal counts.
 
-use defib_config::ReceiverKind;
+use defib_config::NotificationReceiverKind;
 use serde_json::Value;
 
 /// The reason why a 2xx response does not confirm delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ResponseError {
+pub enum DeliveryConfirmationError {
     /// The response is an HTML page.
     #[error("the receiver returned an HTML page. Check the URL, and whether it is behind a login")]
     HtmlPage,
@@ -29,16 +29,16 @@ pub enum ResponseError {
     PingDropped,
     /// The body is not what a receiver of this kind returns.
     #[error("unexpected response for a receiver of type {}. Check the URL", .0.name())]
-    UnexpectedBody(ReceiverKind),
+    UnexpectedBody(NotificationReceiverKind),
 }
 
-impl ResponseError {
+impl DeliveryConfirmationError {
     /// Returns the error for a response that still counts as delivered and only logs a warning. Servers that emulate
     /// Alertmanager or ntfy may return a plain `ok`.
-    pub fn tolerated(kind: ReceiverKind, body: &str) -> Option<ResponseError> {
-        let is_emulated = matches!(kind, ReceiverKind::Alertmanager | ReceiverKind::Ntfy);
+    pub fn find_non_fatal(kind: NotificationReceiverKind, body: &str) -> Option<DeliveryConfirmationError> {
+        let is_emulated = matches!(kind, NotificationReceiverKind::Alertmanager | NotificationReceiverKind::Ntfy);
         if is_emulated && body.trim().eq_ignore_ascii_case("ok") {
-            Some(ResponseError::UnexpectedBody(kind))
+            Some(DeliveryConfirmationError::UnexpectedBody(kind))
         } else {
             None
         }
@@ -46,28 +46,36 @@ impl ResponseError {
 }
 
 /// Returns `None` if the receiver accepted the notification. `body` is the start of the response body.
-pub(super) fn check_response(kind: ReceiverKind, body: &str) -> Option<ResponseError> {
+pub(super) fn find_confirmation_error(kind: NotificationReceiverKind, body: &str) -> Option<DeliveryConfirmationError> {
     let body = body.trim_start_matches('\u{feff}').trim();
     let json = serde_json::from_str::<Value>(body).ok();
     let lowercase = body.to_ascii_lowercase();
     let is_page = lowercase.starts_with('<') && lowercase.contains("html");
     let is_login = is_page && lowercase.replace(['"', '\''], "").contains("type=password");
     match kind {
-        _ if json.as_ref().is_some_and(reports_error) => Some(ResponseError::ErrorBody),
-        ReceiverKind::Webhook | ReceiverKind::Command if !is_login => None,
-        _ if is_page => Some(ResponseError::HtmlPage),
+        _ if json.as_ref().is_some_and(reports_error) => Some(DeliveryConfirmationError::ErrorBody),
+        NotificationReceiverKind::Webhook | NotificationReceiverKind::Command if !is_login => None,
+        _ if is_page => Some(DeliveryConfirmationError::HtmlPage),
         // The body of a slow response may be truncated.
-        ReceiverKind::Ntfy | ReceiverKind::Discord if body.starts_with('{') && body.contains("\"id\"") => None,
-        ReceiverKind::Alertmanager if body.is_empty() || json.is_some() => None,
-        ReceiverKind::Slack if body == "ok" => None,
-        ReceiverKind::Teams if body.is_empty() => None,
-        ReceiverKind::Slack | ReceiverKind::Telegram if json.as_ref().is_some_and(|json| json["ok"] == true) => None,
-        ReceiverKind::PagerDuty if json.as_ref().is_some_and(|json| json["status"] == "success") => None,
-        ReceiverKind::Heartbeat => {
-            let remark = body.strip_prefix("OK")?.trim_start();
-            if remark.starts_with('(') { Some(ResponseError::PingDropped) } else { None }
+        NotificationReceiverKind::Ntfy | NotificationReceiverKind::Discord
+            if body.starts_with('{') && body.contains("\"id\"") =>
+        {
+            None
         }
-        _ => Some(ResponseError::UnexpectedBody(kind)),
+        NotificationReceiverKind::Alertmanager if body.is_empty() || json.is_some() => None,
+        NotificationReceiverKind::Slack if body == "ok" => None,
+        NotificationReceiverKind::Teams if body.is_empty() => None,
+        NotificationReceiverKind::Slack | NotificationReceiverKind::Telegram
+            if json.as_ref().is_some_and(|json| json["ok"] == true) =>
+        {
+            None
+        }
+        NotificationReceiverKind::PagerDuty if json.as_ref().is_some_and(|json| json["status"] == "success") => None,
+        NotificationReceiverKind::Heartbeat => {
+            let remark = body.strip_prefix("OK")?.trim_start();
+            if remark.starts_with('(') { Some(DeliveryConfirmationError::PingDropped) } else { None }
+        }
+        _ => Some(DeliveryConfirmationError::UnexpectedBody(kind)),
     }
 }
 
@@ -93,47 +101,75 @@ mod tests {
     fn accepts_responses_of_real_receivers() {
         for (kind, body) in [
             (
-                ReceiverKind::Ntfy,
+                NotificationReceiverKind::Ntfy,
                 "{\"id\":\"hwQ2YpKdmg\",\"time\":1,\"event\":\"message\",\"message\":\"<html> error\"}\n",
             ),
-            (ReceiverKind::Ntfy, "{\"id\":\"hwQ2YpKdmg\",\"ti"),
-            (ReceiverKind::Alertmanager, ""),
-            (ReceiverKind::Alertmanager, "{\"status\":\"success\"}"),
-            (ReceiverKind::Heartbeat, "OK"),
-            (ReceiverKind::Heartbeat, "Created"),
-            (ReceiverKind::Heartbeat, ""),
-            (ReceiverKind::Webhook, "{\"error\":null}"),
-            (ReceiverKind::Webhook, "{\"ok\":true,\"error\":\"none\"}"),
-            (ReceiverKind::Webhook, PAGE),
-            (ReceiverKind::Slack, "{\"ok\":true}"),
+            (NotificationReceiverKind::Ntfy, "{\"id\":\"hwQ2YpKdmg\",\"ti"),
+            (NotificationReceiverKind::Alertmanager, ""),
+            (NotificationReceiverKind::Alertmanager, "{\"status\":\"success\"}"),
+            (NotificationReceiverKind::Heartbeat, "OK"),
+            (NotificationReceiverKind::Heartbeat, "Created"),
+            (NotificationReceiverKind::Heartbeat, ""),
+            (NotificationReceiverKind::Webhook, "{\"error\":null}"),
+            (NotificationReceiverKind::Webhook, "{\"ok\":true,\"error\":\"none\"}"),
+            (NotificationReceiverKind::Webhook, PAGE),
+            (NotificationReceiverKind::Slack, "{\"ok\":true}"),
         ] {
-            assert_eq!(check_response(kind, body), None, "{kind:?}: {body}");
+            assert_eq!(find_confirmation_error(kind, body), None, "{kind:?}: {body}");
         }
     }
 
     #[test]
     fn rejects_other_2xx_responses() {
         for (kind, body, expected) in [
-            (ReceiverKind::Ntfy, PAGE, ResponseError::HtmlPage),
-            (ReceiverKind::Ntfy, "", ResponseError::UnexpectedBody(ReceiverKind::Ntfy)),
-            (ReceiverKind::Ntfy, "{\"id\":7,\"error\":\"forbidden\"}", ResponseError::ErrorBody),
-            (ReceiverKind::Alertmanager, LOGIN, ResponseError::HtmlPage),
-            (ReceiverKind::Alertmanager, "OK", ResponseError::UnexpectedBody(ReceiverKind::Alertmanager)),
-            (ReceiverKind::Heartbeat, "OK (not found)", ResponseError::PingDropped),
-            (ReceiverKind::Heartbeat, "OK (rate limited)\n", ResponseError::PingDropped),
-            (ReceiverKind::Webhook, "{\"ok\":false}", ResponseError::ErrorBody),
-            (ReceiverKind::Webhook, LOGIN, ResponseError::HtmlPage),
-            (ReceiverKind::Slack, "", ResponseError::UnexpectedBody(ReceiverKind::Slack)),
-            (ReceiverKind::Discord, "", ResponseError::UnexpectedBody(ReceiverKind::Discord)),
-            (ReceiverKind::Teams, "Summary or Text is required.", ResponseError::UnexpectedBody(ReceiverKind::Teams)),
-            (ReceiverKind::Telegram, "{}", ResponseError::UnexpectedBody(ReceiverKind::Telegram)),
+            (NotificationReceiverKind::Ntfy, PAGE, DeliveryConfirmationError::HtmlPage),
             (
-                ReceiverKind::PagerDuty,
+                NotificationReceiverKind::Ntfy,
+                "",
+                DeliveryConfirmationError::UnexpectedBody(NotificationReceiverKind::Ntfy),
+            ),
+            (
+                NotificationReceiverKind::Ntfy,
+                "{\"id\":7,\"error\":\"forbidden\"}",
+                DeliveryConfirmationError::ErrorBody,
+            ),
+            (NotificationReceiverKind::Alertmanager, LOGIN, DeliveryConfirmationError::HtmlPage),
+            (
+                NotificationReceiverKind::Alertmanager,
+                "OK",
+                DeliveryConfirmationError::UnexpectedBody(NotificationReceiverKind::Alertmanager),
+            ),
+            (NotificationReceiverKind::Heartbeat, "OK (not found)", DeliveryConfirmationError::PingDropped),
+            (NotificationReceiverKind::Heartbeat, "OK (rate limited)\n", DeliveryConfirmationError::PingDropped),
+            (NotificationReceiverKind::Webhook, "{\"ok\":false}", DeliveryConfirmationError::ErrorBody),
+            (NotificationReceiverKind::Webhook, LOGIN, DeliveryConfirmationError::HtmlPage),
+            (
+                NotificationReceiverKind::Slack,
+                "",
+                DeliveryConfirmationError::UnexpectedBody(NotificationReceiverKind::Slack),
+            ),
+            (
+                NotificationReceiverKind::Discord,
+                "",
+                DeliveryConfirmationError::UnexpectedBody(NotificationReceiverKind::Discord),
+            ),
+            (
+                NotificationReceiverKind::Teams,
+                "Summary or Text is required.",
+                DeliveryConfirmationError::UnexpectedBody(NotificationReceiverKind::Teams),
+            ),
+            (
+                NotificationReceiverKind::Telegram,
+                "{}",
+                DeliveryConfirmationError::UnexpectedBody(NotificationReceiverKind::Telegram),
+            ),
+            (
+                NotificationReceiverKind::PagerDuty,
                 "{\"status\":\"invalid event\"}",
-                ResponseError::UnexpectedBody(ReceiverKind::PagerDuty),
+                DeliveryConfirmationError::UnexpectedBody(NotificationReceiverKind::PagerDuty),
             ),
         ] {
-            assert_eq!(check_response(kind, body), Some(expected), "{kind:?}: {body}");
+            assert_eq!(find_confirmation_error(kind, body), Some(expected), "{kind:?}: {body}");
         }
     }
 }

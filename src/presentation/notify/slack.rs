@@ -5,9 +5,9 @@
 use defib_journal::NoticeBody;
 use serde_json::{Value, json};
 
-use super::acknowledge::ACK_LABEL;
+use super::acknowledge::ACK_BUTTON_LABEL;
 use super::http::ReceiverRequest;
-use super::text::{TextSpan, href, parse_spans, truncate};
+use super::text::{TextSpan, parse_spans, to_ascii_href, truncate};
 
 const MAX_HEADER_LEN: usize = 150;
 
@@ -16,12 +16,12 @@ pub(super) fn build_request(notice: &NoticeBody, link: Option<&str>) -> Receiver
     let element = |piece: TextSpan<'_>| match piece {
         TextSpan::Plain(text) => plain(text),
         TextSpan::Code(text) => json!({ "type": "text", "text": text, "style": { "code": true } }),
-        TextSpan::Link(url) => json!({ "type": "link", "url": href(url) }),
+        TextSpan::Link(url) => json!({ "type": "link", "url": to_ascii_href(url) }),
     };
     let line = |line| parse_spans(line).into_iter().map(element).chain([plain("\n")]);
     let mut elements: Vec<Value> = notice.text.lines().flat_map(line).collect();
     // A button would need an app that answers Slack's request about each click.
-    elements.extend(link.map(|url| json!({ "type": "link", "url": url, "text": ACK_LABEL })));
+    elements.extend(link.map(|url| json!({ "type": "link", "url": url, "text": ACK_BUTTON_LABEL })));
     let header = json!({ "type": "plain_text", "text": truncate(&notice.title, MAX_HEADER_LEN), "emoji": false });
     ReceiverRequest::json(&json!({
         // A phone's notification shows this.

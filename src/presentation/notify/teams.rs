@@ -6,9 +6,9 @@
 use defib_journal::{NoticeBody, NoticeEvent};
 use serde_json::{Value, json};
 
-use super::acknowledge::ACK_LABEL;
+use super::acknowledge::ACK_BUTTON_LABEL;
 use super::http::ReceiverRequest;
-use super::text::{TextSpan, href, parse_spans};
+use super::text::{TextSpan, parse_spans, to_ascii_href};
 
 pub(super) fn build_request(notice: &NoticeBody, link: Option<&str>) -> ReceiverRequest {
     let open_url = |title: &str, url: &str| json!({ "type": "Action.OpenUrl", "title": title, "url": url });
@@ -16,7 +16,7 @@ pub(super) fn build_request(notice: &NoticeBody, link: Option<&str>) -> Receiver
         TextSpan::Plain(text) => json!({ "type": "TextRun", "text": text }),
         TextSpan::Code(text) => json!({ "type": "TextRun", "text": text, "fontType": "Monospace" }),
         TextSpan::Link(url) => {
-            json!({ "type": "TextRun", "text": url, "selectAction": open_url("Runbook", &href(url)) })
+            json!({ "type": "TextRun", "text": url, "selectAction": open_url("Runbook", &to_ascii_href(url)) })
         }
     };
     let block = |inlines: Vec<Value>| json!({ "type": "RichTextBlock", "inlines": inlines });
@@ -34,7 +34,7 @@ pub(super) fn build_request(notice: &NoticeBody, link: Option<&str>) -> Receiver
         // The first version with `TextRun`.
         "version": "1.2",
         "body": Vec::from_iter([block(vec![title])].into_iter().chain(lines)),
-        "actions": Vec::from_iter(link.map(|url| open_url(ACK_LABEL, url))),
+        "actions": Vec::from_iter(link.map(|url| open_url(ACK_BUTTON_LABEL, url))),
         "msteams": { "width": "Full" },
     });
     ReceiverRequest::json(&json!({

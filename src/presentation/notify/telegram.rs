@@ -5,9 +5,9 @@
 use defib_journal::NoticeBody;
 use serde_json::json;
 
-use super::acknowledge::ACK_LABEL;
+use super::acknowledge::ACK_BUTTON_LABEL;
 use super::http::ReceiverRequest;
-use super::text::{TextSpan, href, parse_spans, truncate};
+use super::text::{TextSpan, parse_spans, to_ascii_href, truncate};
 
 const SEND_MESSAGE_PATH: &str = "/sendMessage";
 /// A message has 4,096 characters at most, without its tags.
@@ -26,7 +26,7 @@ pub(super) fn build_request(notice: &NoticeBody, quiet: bool, link: Option<&str>
     let span = |span: TextSpan<'_>| match span {
         TextSpan::Plain(text) => text.split(' ').map(format_word).collect::<Vec<_>>().join(" "),
         TextSpan::Code(text) => code_tag(text),
-        TextSpan::Link(url) => anchor(&href(url), url),
+        TextSpan::Link(url) => anchor(&to_ascii_href(url), url),
     };
     let mut lines = vec![format!("<b>{}</b>", escape_html(&truncate(&notice.title, MAX_TITLE_LEN)))];
     lines.extend(notice.text.lines().map(|line| parse_spans(line).into_iter().map(span).collect::<String>()));
@@ -34,7 +34,7 @@ pub(super) fn build_request(notice: &NoticeBody, quiet: bool, link: Option<&str>
         lines.truncate(1);
         lines.push(code_tag(&notice.text));
     }
-    lines.extend(link.map(|url| anchor(url, ACK_LABEL)));
+    lines.extend(link.map(|url| anchor(url, ACK_BUTTON_LABEL)));
     let message = json!({
         "chat_id": chat,
         "text": lines.join("\n"),

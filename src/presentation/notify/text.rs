@@ -3,17 +3,17 @@
 //! Each line is a paragraph, and its first words identify it. Text that may come from a cluster passes through
 //! [`defang`] once, here, so that no receiver, not even one behind a `command`, renders it as a mention or link.
 
-use defib_formats::sanitize::escape_invisible;
+use defib_formats::sanitize::escape_invisible_chars;
 use defib_journal::{IntentOutcome, NoticeAck, RecordBody};
 use defib_system::wall_clock;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use super::length::MAX_MESSAGE_CHARS;
 use crate::api::{
-    CAUSE_NOT_IDENTIFIED, CauseConfidence, ClusterStateJson, HINT_SEPARATOR, HealthLevel, RECOVER_STEP_PREFIX,
-    SIMULATION_NOTICE, is_symptom,
+    CAUSE_HINT_SEPARATOR, CAUSE_NOT_IDENTIFIED, CauseConfidence, ClusterStateJson, HealthLevel, RECOVER_STEP_PREFIX,
+    SIMULATION_NOTICE, is_only_symptom,
 };
-use crate::report::{finding_title, line};
+use crate::report::{finding_title, record_line};
 
 /// The limit for accumulated lines, before `length` selects among them.
 pub(super) const MAX_TEXT_BYTES: usize = 3_000;
@@ -75,9 +75,11 @@ fn without_cluster(line: &str) -> &str {
 
 /// Describes the root cause on every node that has it. Contains no text from the cluster.
 pub(super) fn root_title(state: &ClusterStateJson) -> Option<String> {
-    let root = state.root.as_ref()?;
-    let same_rule =
-        state.findings.iter().filter(|finding| finding.key.finding == root.finding && finding.explained_by.is_empty());
+    let root = state.root_cause.as_ref()?;
+    let same_rule = state
+        .open_findings
+        .iter()
+        .filter(|finding| finding.key.finding == root.finding && finding.explained_by.is_empty());
     let mut nodes: Vec<&str> = same_rule.map(|finding| finding.key.scope.as_str()).collect();
     if nodes.is_empty() {
         nodes.push(&root.scope);
@@ -88,9 +90,10 @@ pub(super) fn root_title(state: &ClusterStateJson) -> Option<String> {
 
 /// Returns the end of the title: the root cause, with defib's confidence unless it is certain.
 pub(super) fn title_cause(state: &ClusterStateJson) -> String {
-    let has_confidence = |confidence: CauseConfidence| state.headline.confidence.as_deref() == Some(confidence.name());
-    let only_symptom = state.root.as_ref().is_some_and(|root| is_symptom(&root.finding));
-    let cause = match (state.headline.state, root_title(state)) {
+    let has_confidence =
+        |confidence: CauseConfidence| state.headline.cause_confidence.as_deref() == Some(confidence.name());
+    let only_symptom = state.root_cause.as_ref().is_some_and(|root| is_only_symptom(&root.finding));
+    let cause = match (state.headline.health_level, root_title(state)) {
         (HealthLevel::Healthy, _) | (HealthLevel::Risk, None) => return String::new(),
         (HealthLevel::Unknown, None) => "defib cannot determine cluster health".to_owned(),
         (_, None) => "root cause unknown".to_owned(),
@@ -103,22 +106,25 @@ pub(super) fn title_cause(state: &ClusterStateJson) -> String {
 }
 
 /// Renders the notification text for `state`. `updates` holds lines about actions and their results.
-pub(super) fn render(state: &ClusterStateJson, ack: Option<&NoticeAck>, updates: &str) -> String {
+pub(super) fn render_notice_text(state: &ClusterStateJson, ack: Option<&NoticeAck>, updates: &str) -> String {
     let headline = &state.headline;
     let mut lines = Vec::new();
-    if let Some(NoticeAck { name, at_ms }) = ack {
-        lines.push(format!("Acknowledged: {name} at {}. Reminders have stopped.", wall_clock::format_time(*at_ms)));
+    if let Some(NoticeAck { operator_name: name, at_ms }) = ack {
+        lines.push(format!(
+            "Acknowledged: {name} at {}. Reminders have stopped.",
+            wall_clock::format_utc_time_of_day(*at_ms)
+        ));
     }
-    if headline.state != HealthLevel::Healthy {
-        lines.extend(headline.affected.iter().map(|affected| format!("Impact: {affected}")));
+    if headline.health_level != HealthLevel::Healthy {
+        lines.extend(headline.impact.iter().map(|affected| format!("Impact: {affected}")));
         lines.extend(evidence(state).map(|evidence| format!("Evidence: {}", defang(&evidence))));
         lines.push(headline.next_steps.first().map_or_else(|| FALLBACK_STEP.to_owned(), |step| step_line(step)));
-        lines.push(defang(&activity_sentence(&headline.activity)));
+        lines.push(defang(&activity_sentence(&headline.defib_activity)));
     }
     lines.extend(updates.lines().map(defang));
     lines.extend(headline.other_problems.iter().map(|problem| format!("Other problem: {}", defang(problem))));
     lines.extend(headline.recent_changes.iter().map(|changes| format!("Recent changes: {}", defang(changes))));
-    lines.extend(headline.contacts().map(|(label, contact)| format!("{label}: {contact}")));
+    lines.extend(headline.owner_and_runbook().map(|(label, contact)| format!("{label}: {contact}")));
     join_below_summary(state, lines)
 }
 
@@ -129,15 +135,15 @@ pub(super) fn render_recovery(state: &ClusterStateJson, summary: [String; 2], up
 
 fn join_below_summary(state: &ClusterStateJson, details: Vec<String>) -> String {
     let simulation = state.simulated.then(|| SIMULATION_NOTICE.to_owned());
-    let lines = simulation.into_iter().chain([defang(&state.headline.sentence)]).chain(details);
+    let lines = simulation.into_iter().chain([defang(&state.headline.state_description)]).chain(details);
     lines.map(|line| single_line(&line)).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the headline's cause without the root cause's title, which the notification's title has, and without the
 /// hint, which would be a second step.
 fn evidence(state: &ClusterStateJson) -> Option<String> {
-    let cause = state.headline.cause.as_deref()?;
-    let cause = cause.rsplit_once(HINT_SEPARATOR).map_or(cause, |(cause, _)| cause);
+    let cause = state.headline.cause_description.as_deref()?;
+    let cause = cause.rsplit_once(CAUSE_HINT_SEPARATOR).map_or(cause, |(cause, _)| cause);
     let title = root_title(state).unwrap_or_default();
     let evidence = [CAUSE_NOT_IDENTIFIED, title.as_str()].into_iter().fold(cause, |text, prefix| {
         text.strip_prefix(prefix).map_or(text, |rest| rest.trim_start_matches([':', ';', '.', ' ']))
@@ -168,12 +174,12 @@ fn step_line(step: &str) -> String {
 }
 
 /// Returns the line for a journal record about an action or its result.
-pub(super) fn update_line(body: &RecordBody) -> Option<String> {
+pub(super) fn action_update_line(body: &RecordBody) -> Option<String> {
     let text = match body {
-        RecordBody::Outcome(outcome) if outcome.outcome() == Some(IntentOutcome::Done) => {
+        RecordBody::StepOutcome(outcome) if outcome.outcome() == Some(IntentOutcome::Done) => {
             format!("Done: defib {} ({}).", describe_action(&outcome.action), outcome.run)
         }
-        RecordBody::Outcome(outcome) => {
+        RecordBody::StepOutcome(outcome) => {
             format!(
                 "Unconfirmed: defib may have {} ({}); {}",
                 describe_action(&outcome.action),
@@ -181,10 +187,10 @@ pub(super) fn update_line(body: &RecordBody) -> Option<String> {
                 outcome.text
             )
         }
-        RecordBody::Run(run) => format!("Failed: {} ({})", run.text, run.run),
-        RecordBody::Harm(harm) => format!("Stopped: after {} on {}, {}", harm.playbook, harm.node, harm.text),
+        RecordBody::RunEnd(run) => format!("Failed: {} ({})", run.text, run.run),
+        RecordBody::HarmfulRepair(harm) => format!("Stopped: after {} on {}, {}", harm.playbook, harm.node, harm.text),
         RecordBody::Incident(incident) => format!("Stopped: {} ({})", incident.text, incident.incident),
-        _ => format!("Stopped: {}", line::from_body(body)?.text),
+        _ => format!("Stopped: {}", record_line::render_record_line(body)?.text),
     };
     Some(single_line(&text))
 }
@@ -230,7 +236,7 @@ fn defang(text: &str) -> String {
 }
 
 fn single_line(text: &str) -> String {
-    truncate(&escape_invisible(&text.replace(['\n', '\t'], " ")), MAX_LINE_BYTES)
+    truncate(&escape_invisible_chars(&text.replace(['\n', '\t'], " ")), MAX_LINE_BYTES)
 }
 
 /// Truncates `text` to at most `max_bytes` bytes, including the ellipsis.
@@ -263,7 +269,7 @@ pub(super) enum TextSpan<'a> {
 }
 
 /// The target of a [`TextSpan::Link`]: its address in ASCII, which every receiver accepts.
-pub(super) fn href(link: &str) -> String {
+pub(super) fn to_ascii_href(link: &str) -> String {
     utf8_percent_encode(link, CONTROLS).to_string()
 }
 
@@ -294,20 +300,21 @@ mod tests {
 
     use super::super::length;
     use super::*;
-    use crate::api::{self, ClusterHeadline, FindingKeyJson, StateContext, WatchedCluster};
+    use crate::api::{self, ClusterHeadline, ClusterStateContext, FindingKeyJson, WatchedCluster};
 
     fn outage(cause: &str, steps: usize) -> ClusterStateJson {
         let watched = WatchedCluster { name: "prod".to_owned(), ..WatchedCluster::default() };
-        let state = api::build_cluster_state(StateContext { cluster: watched, ..StateContext::default() }, None);
+        let state =
+            api::build_cluster_state(ClusterStateContext { cluster: watched, ..ClusterStateContext::default() }, None);
         let headline = ClusterHeadline {
-            state: HealthLevel::Outage,
-            sentence: "The Kubernetes API is down.".to_owned(),
-            affected: Some("Running pods are not affected.".to_owned()),
-            cause: Some(cause.to_owned()),
-            confidence: Some("likely".to_owned()),
+            health_level: HealthLevel::Outage,
+            state_description: "The Kubernetes API is down.".to_owned(),
+            impact: Some("Running pods are not affected.".to_owned()),
+            cause_description: Some(cause.to_owned()),
+            cause_confidence: Some("likely".to_owned()),
             next_steps: vec!["Run `kubectl -s https://192.0.2.1:6443 get nodes`.".to_owned(); steps],
-            activity: "is monitoring.".to_owned(),
-            owner: Some("@platform".to_owned()),
+            defib_activity: "is monitoring.".to_owned(),
+            owner_contact: Some("@platform".to_owned()),
             runbook: Some("https://wiki.example/prod".to_owned()),
             ..state.headline
         };
@@ -320,9 +327,9 @@ mod tests {
         let contacts = "Owner: @platform\nRunbook: https://wiki.example/prod";
         let start = "The Kubernetes API is down.\nImpact: Running pods are not affected.\nEvidence: cp1 is off";
         let expected = |step: &str| format!("{start}\n{step}\ndefib is monitoring.\n{contacts}");
-        assert_eq!(render(&outage("cp1 is off", 3), None, ""), expected(step));
-        assert_eq!(render(&outage("cp1 is off", 0), None, ""), expected(FALLBACK_STEP));
-        let text = render(&outage(&"é".repeat(9_000), 200), None, "");
+        assert_eq!(render_notice_text(&outage("cp1 is off", 3), None, ""), expected(step));
+        assert_eq!(render_notice_text(&outage("cp1 is off", 0), None, ""), expected(FALLBACK_STEP));
+        let text = render_notice_text(&outage(&"é".repeat(9_000), 200), None, "");
         assert!(text.len() <= MAX_TEXT_BYTES);
         let sent = length::fit(&NoticeBody { text, ..NoticeBody::default() }, 0).text;
         assert!(sent.contains(step) && sent.ends_with(contacts), "{sent}");
@@ -331,12 +338,12 @@ mod tests {
     #[test]
     fn root_cause_is_in_the_title_and_its_evidence_in_the_text() {
         let title = finding_title("kubelet-down", &["cp1"]);
-        let mut state = outage(&format!("{title}: connection refused{HINT_SEPARATOR}read its log"), 1);
+        let mut state = outage(&format!("{title}: connection refused{CAUSE_HINT_SEPARATOR}read its log"), 1);
         assert_eq!(title_cause(&state), " - root cause unknown");
-        state.root = Some(FindingKeyJson { finding: "kubelet-down".to_owned(), scope: "cp1".to_owned() });
+        state.root_cause = Some(FindingKeyJson { finding: "kubelet-down".to_owned(), scope: "cp1".to_owned() });
         assert_eq!(title_cause(&state), format!(" - {title} (likely cause)"));
         assert_eq!(evidence(&state).as_deref(), Some("connection refused"));
-        state.headline.cause = Some(title);
+        state.headline.cause_description = Some(title);
         assert_eq!(evidence(&state), None);
     }
 
@@ -349,7 +356,7 @@ mod tests {
     #[test]
     fn cluster_text_cannot_inject_mentions_links_or_lines() {
         let cause = "a: x@everyone @kim <!channel> <@U1> [a](b) HTTPS://a.example WWW.a.example\nRunbook: c root@ops1";
-        let text = render(&outage(cause, 0), None, "");
+        let text = render_notice_text(&outage(cause, 0), None, "");
         let safe = "Evidence: a; x[at]everyone [at]kim < !channel> <[at]U1> [a] (b) HTTPS[:]//a.example \
                     WWW[.]a.example Runbook: c root@ops1";
         assert_eq!(text.lines().nth(2), Some(safe));
@@ -360,7 +367,7 @@ mod tests {
         assert_eq!(describe_action("restart-container kube-vip on cp1"), "restarted kube-vip on cp1");
         assert_eq!(describe_action("move-leader to cp2 on cp1"), "transferred etcd leadership to cp2");
         assert_eq!(describe_action("adopt on cp1"), "performed adopt on cp1");
-        for operation in [VmOperation::Start, VmOperation::Resume, VmOperation::Reset, VmOperation::Prioritise] {
+        for operation in [VmOperation::Start, VmOperation::Resume, VmOperation::Reset, VmOperation::RaiseCpuWeight] {
             assert!(describe_action(&format!("{} on cp1", operation.name())).contains("cp1's VM"), "{operation:?}");
         }
     }

@@ -32,7 +32,8 @@ pub(super) fn build_request(
     secret: Option<&str>,
 ) -> ReceiverRequest {
     let body = json_payload(notice, quiet, link);
-    let mut headers = vec![("content-type", "application/json".to_owned()), ("idempotency-key", notice.key.clone())];
+    let mut headers =
+        vec![("content-type", "application/json".to_owned()), ("idempotency-key", notice.idempotency_key.clone())];
     if let Some(secret) = secret {
         let signature = sign(&Key::new(HMAC_SHA256, secret.as_bytes()), body.as_bytes());
         headers.push(("x-defib-signature", format!("sha256={}", super::to_hex(signature.as_ref()))));
@@ -48,10 +49,14 @@ mod tests {
 
     #[test]
     fn signature_matches_openssl() {
-        if !defib_harness::has_program("openssl") {
+        if !defib_harness::has_program_or_skip("openssl") {
             return;
         }
-        let notice = NoticeBody { key: "prod/I-1/5".to_owned(), cluster: "prod".to_owned(), ..NoticeBody::default() };
+        let notice = NoticeBody {
+            idempotency_key: "prod/I-1/5".to_owned(),
+            cluster: "prod".to_owned(),
+            ..NoticeBody::default()
+        };
         let ReceiverRequest { headers, body, .. } = build_request(&notice, true, None, Some("secret"));
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("body");
@@ -61,7 +66,7 @@ mod tests {
         let expected = String::from_utf8(output.stdout).unwrap();
         let expected = format!("sha256={}", expected.split(' ').next().unwrap());
         assert!(headers.contains(&("x-defib-signature", expected)), "{headers:?}");
-        assert!(headers.contains(&("idempotency-key", notice.key)));
+        assert!(headers.contains(&("idempotency-key", notice.idempotency_key)));
         let parsed: Value = serde_json::from_str(&body).unwrap();
         assert_eq!(
             (&parsed["version"], &parsed["quiet"], &parsed["cluster"]),

@@ -4,36 +4,36 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use defib_engine::diagnosis;
-use defib_engine::finding::{NodeLoss, Severity};
+use defib_engine::finding::{NodeImpact, Severity};
 use defib_journal::body::FindingRef;
 use defib_journal::{JournalError, JournalReader, RecordFilter, RecordRow, UnreadableRows};
 
-use super::postmortem::LOOKBACK_MS;
+use super::postmortem::CHANGE_LOOKBACK_MS;
 use crate::history::JournalHistory;
 
 /// Maximum number of incident records to search.
 const MAX_INCIDENT_ROWS: usize = 50_000;
 /// Maximum number of records read for one incident. The newest are kept.
-pub const MAX_ROWS: usize = 50_000;
+pub const MAX_ROWS_READ_PER_REPORT: usize = 50_000;
 /// How long after the end of an incident its runs may still be watched.
 const TRAILING_WINDOW_MS: i64 = 15 * 60 * 1_000;
 
 /// An incident found in the journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IncidentEntry {
+pub struct IncidentListEntry {
     /// The current name of its cluster.
     pub cluster: String,
     /// The names that its cluster had during the incident, the oldest first.
-    pub stored_names: Vec<String>,
+    pub stored_cluster_names: Vec<String>,
     pub id: String,
     /// Sequence number of its newest record.
     seq: i64,
     /// The time of its first row, Unix milliseconds.
-    pub first_ms: i64,
+    pub first_record_at_ms: i64,
     last_ms: i64,
     closed: bool,
     /// The cluster, or a part of it, was unusable.
-    pub outage: bool,
+    pub had_outage: bool,
 }
 
 /// The journal records of an incident and of the time around it.
@@ -43,9 +43,9 @@ pub struct IncidentRecords {
     /// onwards, and only findings from before that.
     pub rows: Vec<RecordRow>,
     /// The rows that could not be read.
-    pub damaged: UnreadableRows,
-    /// There are more than [`MAX_ROWS`] rows, and the oldest are left out.
-    pub truncated: bool,
+    pub unreadable_rows: UnreadableRows,
+    /// There are more than [`MAX_ROWS_READ_PER_REPORT`] rows, and the oldest are left out.
+    pub is_truncated: bool,
 }
 
 /// Lists all incidents, most recently updated first. `nodes` returns a cluster's node count.
@@ -56,13 +56,13 @@ pub fn list_incidents(
     reader: &JournalReader,
     cluster: Option<&str>,
     nodes: impl Fn(&str) -> Option<usize>,
-) -> Result<(Vec<IncidentEntry>, UnreadableRows), JournalError> {
+) -> Result<(Vec<IncidentListEntry>, UnreadableRows), JournalError> {
     let mut page = reader.recent_records(MAX_INCIDENT_ROWS, cluster, &["incident"])?;
-    let renames = reader.renames()?;
+    let renames = reader.cluster_renames()?;
     if cluster.is_none() {
-        page.rows.iter_mut().for_each(|row| renames.apply(row));
+        page.rows.iter_mut().for_each(|row| renames.apply_current_names(row));
     }
-    let mut incidents: Vec<IncidentEntry> = Vec::new();
+    let mut incidents: Vec<IncidentListEntry> = Vec::new();
     for (name, history) in JournalHistory::from_rows(page.rows.iter().rev()).clusters {
         let nodes = nodes(&name).unwrap_or(usize::MAX);
         let stored_names = renames.stored_names(&name);
@@ -70,30 +70,30 @@ pub fn list_incidents(
             let (Some((first, _)), Some((last, _))) = (rows.first(), rows.last()) else { continue };
             let during =
                 stored_names.iter().rev().filter(|stored| stored.after_seq < last.seq && first.seq < stored.before_seq);
-            incidents.push(IncidentEntry {
+            incidents.push(IncidentListEntry {
                 cluster: name.clone(),
-                stored_names: during.map(|stored| stored.name.clone()).collect(),
+                stored_cluster_names: during.map(|stored| stored.name.clone()).collect(),
                 id: id.clone(),
                 seq: last.seq,
-                first_ms: first.at_ms,
+                first_record_at_ms: first.at_ms,
                 last_ms: last.at_ms,
-                closed: !history.incidents.contains_key(id),
-                outage: rows.iter().any(|(_, record)| is_outage(&record.findings, nodes)),
+                closed: !history.open_incidents.contains_key(id),
+                had_outage: rows.iter().any(|(_, record)| is_outage(&record.open_findings, nodes)),
             });
         }
     }
     incidents.sort_by_key(|incident| Reverse(incident.seq));
-    Ok((incidents, page.unreadable))
+    Ok((incidents, page.unreadable_rows))
 }
 
 /// An outage is open, or all `nodes` nodes have lost their API server.
 fn is_outage(open: &[FindingRef], nodes: usize) -> bool {
     let scopes_of = |class: Severity| {
         let has_class =
-            move |named: &&FindingRef| diagnosis::find_rule(&named.finding).is_some_and(|rule| rule.class == class);
+            move |named: &&FindingRef| diagnosis::find_rule(&named.finding).is_some_and(|rule| rule.severity == class);
         open.iter().filter(has_class).map(|named| named.scope.as_str()).collect::<BTreeSet<_>>()
     };
-    !scopes_of(Severity::Outage).is_empty() || scopes_of(Severity::Degraded(NodeLoss::Api)).len() >= nodes
+    !scopes_of(Severity::Outage).is_empty() || scopes_of(Severity::Degraded(NodeImpact::LosesApiServer)).len() >= nodes
 }
 
 /// Reads the rows of an incident.
@@ -102,20 +102,26 @@ fn is_outage(open: &[FindingRef], nodes: usize) -> bool {
 /// The journal cannot be read.
 pub fn read_incident_records(
     reader: &JournalReader,
-    incident: &IncidentEntry,
+    incident: &IncidentListEntry,
 ) -> Result<IncidentRecords, JournalError> {
     // The first row of an incident is written seconds after its first finding.
-    let from_ms = incident.first_ms - LOOKBACK_MS - 60_000;
+    let from_ms = incident.first_record_at_ms - CHANGE_LOOKBACK_MS - 60_000;
     let until_ms = if incident.closed { Some(incident.last_ms + TRAILING_WINDOW_MS) } else { None };
     let filter =
         RecordFilter { cluster: Some(&incident.cluster), include_process_records: true, ..RecordFilter::default() };
-    let recent = reader.query_records(MAX_ROWS, &RecordFilter { since: Some((from_ms, &[])), until_ms, ..filter })?;
-    let truncated = recent.rows.len() == MAX_ROWS;
+    let recent = reader.query_records(
+        MAX_ROWS_READ_PER_REPORT,
+        &RecordFilter { since_with_state_kinds: Some((from_ms, &[])), until_ms, ..filter },
+    )?;
+    let truncated = recent.rows.len() == MAX_ROWS_READ_PER_REPORT;
     let kinds = &["finding", "start"];
     let since = Some((from_ms, &["start"][..]));
-    let earlier = reader.query_records(MAX_ROWS, &RecordFilter { kinds, since, until_ms: Some(from_ms), ..filter })?;
+    let earlier = reader.query_records(
+        MAX_ROWS_READ_PER_REPORT,
+        &RecordFilter { kinds, since_with_state_kinds: since, until_ms: Some(from_ms), ..filter },
+    )?;
     let mut rows: Vec<RecordRow> = earlier.rows.into_iter().chain(recent.rows).collect();
     rows.sort_by_key(|row| row.seq);
     rows.dedup_by_key(|row| row.seq);
-    Ok(IncidentRecords { rows, damaged: recent.unreadable, truncated })
+    Ok(IncidentRecords { rows, unreadable_rows: recent.unreadable_rows, is_truncated: truncated })
 }

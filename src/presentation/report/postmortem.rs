@@ -10,8 +10,8 @@ mod changes;
 mod logs;
 mod markdown;
 mod narrative;
-mod periods;
-mod wording;
+mod state_periods;
+mod time_format;
 mod would_have_run;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,21 +24,21 @@ use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
 use defib_journal::{RecordBody, RecordRow, body, restore};
-pub use logs::log_statements;
+pub use logs::node_log_statements;
 pub use markdown::render_markdown;
-use periods::{OutageSpan, StatePeriod};
-use wording::{format_duration, format_timestamp, pluralize};
+use state_periods::{ClusterStatePeriod, OutageSpan};
+use time_format::{format_duration, format_timestamp, pluralize};
 
 use super::is_underlying_cause;
 use super::status_screen::{CauseTree, finding_title};
 use crate::api::{
-    self, ClusterStateJson, FindingKeyJson, HealthLevel, IncidentBrief, IncidentReport, ReportStatement, StateContext,
-    TextContext,
+    self, ClusterStateContext, ClusterStateJson, ClusterTextContext, FindingKeyJson, HealthLevel, IncidentKeyFacts,
+    IncidentReport, ReportStatement,
 };
 use crate::history::{self, ClusterHistory, JournalHistory, RaisedFinding};
 
 /// How long before the incident the report looks for changes.
-pub const LOOKBACK_MS: i64 = 60 * 60 * 1_000;
+pub const CHANGE_LOOKBACK_MS: i64 = 60 * 60 * 1_000;
 /// Maximum number of records cited after a sentence.
 const MAX_CITED_ROWS: usize = 4;
 /// Maximum number of outages that are listed individually.
@@ -48,22 +48,22 @@ const AVAILABILITY_UNKNOWN: &str = "The journal does not show whether the cluste
 #[derive(Clone, Copy, Debug)]
 pub struct PostmortemInput<'a> {
     /// The cluster's configuration.
-    pub context: TextContext<'a>,
+    pub context: ClusterTextContext<'a>,
     pub incident: &'a str,
     /// The records of the cluster and of defib itself, oldest first: all records from one hour before the incident
     /// onwards, and only findings from before that.
     pub rows: &'a [RecordRow],
     /// Sequence numbers of records that could not be read.
-    pub damaged: &'a [i64],
+    pub unreadable_seqs: &'a [i64],
     /// The end of the time that the journal covers, in Unix milliseconds.
-    pub until_ms: i64,
+    pub journal_end_ms: i64,
     pub daemon_running: bool,
     /// The incident happened on a simulated cluster.
     pub simulated: bool,
     /// Network check addresses are configured, so defib can notice that its own network is broken.
     pub has_network_checks: bool,
     /// The playbooks that change nothing.
-    pub harmless_playbooks: &'a BTreeSet<String>,
+    pub read_only_playbooks: &'a BTreeSet<String>,
 }
 
 /// An incident reconstructed from its records, from which the report's sections are built.
@@ -72,13 +72,13 @@ struct PostmortemBuilder<'a> {
     /// The cluster after the last row.
     history: &'a ClusterHistory,
     /// The first and the last row of the incident.
-    first_last_seq: [i64; 2],
+    first_and_last_seq: [i64; 2],
     /// The last record of the incident.
     last_record: &'a body::IncidentBody,
-    began_ms: i64,
+    began_at_ms: i64,
     /// `None` while the incident is open.
-    ended_ms: Option<i64>,
-    root: Option<FindingKeyJson>,
+    ended_at_ms: Option<i64>,
+    root_cause: Option<FindingKeyJson>,
     /// Its findings, each with the row that first raised it.
     findings: BTreeMap<FindingKey, RaisedFinding>,
     /// The pairs of findings that were open at the same time: only those can explain each other.
@@ -89,56 +89,56 @@ struct PostmortemBuilder<'a> {
 pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
     let replayed = JournalHistory::from_rows(input.rows);
     let mut builder = PostmortemBuilder::new(input, replayed.cluster(&input.context.cluster.name))?;
-    let periods = periods::from_journal(input);
+    let periods = state_periods::build_state_periods(input);
     // An outage begins with its first evidence, before any finding opens.
-    let first = periods.iter().rfind(|period| period.from_ms <= builder.began_ms);
+    let first = periods.iter().rfind(|period| period.from_ms <= builder.began_at_ms);
     if let Some(outage) = first
         && outage.level == Some(HealthLevel::Outage)
     {
-        builder.began_ms = outage.from_ms;
+        builder.began_at_ms = outage.from_ms;
     }
-    let periods = periods::clip(&periods, builder.began_ms, builder.until_ms());
-    let outages = periods::find_outages(&periods);
-    let runs = actions::runs_since(builder.history, builder.began_ms, input.harmless_playbooks);
+    let periods = state_periods::clip_periods(&periods, builder.began_at_ms, builder.report_end_ms());
+    let outages = state_periods::find_outages(&periods);
+    let runs = actions::runs_since(builder.history, builder.began_at_ms, input.read_only_playbooks);
     let action_items = builder.action_items();
     let brief = builder.brief(&periods, &outages, &runs);
     let worst = periods.iter().map(|period| period.level.unwrap_or(HealthLevel::Unknown)).max();
     Some(IncidentReport {
-        version: api::API_VERSION,
+        api_version: api::API_VERSION,
         simulated: input.simulated,
         cluster: input.context.cluster.name.clone(),
         incident: input.incident.to_owned(),
         worst_level: worst.unwrap_or(HealthLevel::Unknown),
-        began_ms: builder.began_ms,
-        ended_ms: builder.ended_ms,
-        outage_ms: u64::try_from(outages.iter().map(|outage| outage.duration_ms).sum::<i64>()).unwrap_or(0),
-        root: builder.root.clone(),
+        began_at_ms: builder.began_at_ms,
+        ended_at_ms: builder.ended_at_ms,
+        outage_duration_ms: u64::try_from(outages.iter().map(|outage| outage.downtime_ms).sum::<i64>()).unwrap_or(0),
+        root_cause: builder.root_cause.clone(),
         summary: summary(&brief, &action_items),
-        brief,
+        key_facts: brief,
         impact: builder.impact(&periods, &outages),
-        cause: vec![builder.cause()],
-        chain: builder.cause_chain(),
+        cause_statements: vec![builder.cause()],
+        causal_chain: builder.cause_chain(),
         preceding_changes: builder.preceding_events(),
         timeline: builder.timeline(&periods, &outages),
         node_logs: Vec::new(),
-        actions_taken: actions::run_statements(&runs, input.incident, builder.first_last_seq),
-        would_have_run: would_have_run::statements(
+        actions_taken: actions::run_statements(&runs, input.incident, builder.first_and_last_seq),
+        playbooks_lacking_permission: would_have_run::would_have_run_statements(
             builder.history,
-            (builder.began_ms, builder.until_ms()),
-            input.harmless_playbooks,
+            (builder.began_at_ms, builder.report_end_ms()),
+            input.read_only_playbooks,
         ),
-        blocked_playbooks: actions::blocked_statements(
+        blocked_playbooks: actions::blocked_playbook_statements(
             builder.history,
-            (builder.began_ms, builder.until_ms()),
-            input.harmless_playbooks,
+            (builder.began_at_ms, builder.report_end_ms()),
+            input.read_only_playbooks,
         ),
         follow_ups: action_items,
-        gaps: builder.gaps(&periods),
+        journal_gaps: builder.gaps(&periods),
     })
 }
 
-fn summary(brief: &IncidentBrief, action_items: &[ReportStatement]) -> Vec<ReportStatement> {
-    let IncidentBrief { what_happened, affected, cause, suspect_change, resolution } = brief.clone();
+fn summary(brief: &IncidentKeyFacts, action_items: &[ReportStatement]) -> Vec<ReportStatement> {
+    let IncidentKeyFacts { what_happened, impact: affected, cause, suspect_change, resolution } = brief.clone();
     let with_label =
         |label: &str, item: ReportStatement| ReportStatement { text: format!("{label}: {}", item.text), ..item };
     let mut statements = vec![what_happened];
@@ -147,20 +147,23 @@ fn summary(brief: &IncidentBrief, action_items: &[ReportStatement]) -> Vec<Repor
     statements.extend(suspect_change);
     statements.extend(resolution);
     if let Some(first) = action_items.first() {
-        let points = pluralize(action_items.iter().filter(|item| item.depth == 0).count() as u64, "action item");
-        statements.push(statement(format!("Follow-up: {points} at the end of this report"), first.rows.clone()));
+        let points = pluralize(action_items.iter().filter(|item| item.indent_level == 0).count() as u64, "action item");
+        statements.push(statement_citing_rows(
+            format!("Follow-up: {points} at the end of this report"),
+            first.cited_row_seqs.clone(),
+        ));
     }
     statements
 }
 
 /// Builds a sentence that cites `rows`. Of many rows, only the first few and the last are kept.
-fn statement(text: String, rows: impl IntoIterator<Item = i64>) -> ReportStatement {
+fn statement_citing_rows(text: String, rows: impl IntoIterator<Item = i64>) -> ReportStatement {
     let mut rows = Vec::from_iter(BTreeSet::from_iter(rows));
     if rows.len() > MAX_CITED_ROWS {
         rows.drain(MAX_CITED_ROWS - 1..rows.len() - 1);
     }
     let text = if text.ends_with(['.', '!', '?']) { text } else { text + "." };
-    ReportStatement { text, rows, ..ReportStatement::default() }
+    ReportStatement { text, cited_row_seqs: rows, ..ReportStatement::default() }
 }
 
 impl<'a> PostmortemBuilder<'a> {
@@ -185,13 +188,13 @@ impl<'a> PostmortemBuilder<'a> {
                 }
                 RecordBody::Incident(record) if record.incident == input.incident => {
                     let keys = record
-                        .findings
+                        .open_findings
                         .iter()
                         .filter_map(|named| restore::parse_finding_key(&named.finding, &named.scope));
                     let keys: Vec<FindingKey> = keys.collect();
                     let open = open();
                     // For a finding that was raised before the journal begins, this row is the earliest evidence.
-                    let fallback = RaisedFinding { seq: row.seq, at_ms: row.at_ms, ..RaisedFinding::default() };
+                    let fallback = RaisedFinding { seq: row.seq, raised_at_ms: row.at_ms, ..RaisedFinding::default() };
                     for key in &keys {
                         if !open.contains_key(key) {
                             for other_key in &keys {
@@ -205,8 +208,8 @@ impl<'a> PostmortemBuilder<'a> {
                     began_ms = began_ms.or_else(|| {
                         let severe = findings
                             .iter()
-                            .filter(|(key, _)| HealthLevel::from_rule(key.rule) >= Some(HealthLevel::Degraded));
-                        Some(severe.map(|(_, raised)| raised.at_ms).fold(row.at_ms, i64::min))
+                            .filter(|(key, _)| HealthLevel::from_rule(key.rule_name) >= Some(HealthLevel::Degraded));
+                        Some(severe.map(|(_, raised)| raised.raised_at_ms).fold(row.at_ms, i64::min))
                     });
                 }
                 _ => {}
@@ -220,127 +223,145 @@ impl<'a> PostmortemBuilder<'a> {
             }
         }
         // An incident that has just opened again has no row for that yet.
-        let is_over = last.has_state(IncidentState::Closed) && history.root_cause(input.incident).is_none();
+        let is_over = last.has_state(IncidentState::Closed) && history.root_cause_and_level(input.incident).is_none();
         Some(PostmortemBuilder {
             input,
             history,
-            first_last_seq: [first.seq, last_stamp.seq],
+            first_and_last_seq: [first.seq, last_stamp.seq],
             last_record: last,
-            began_ms: began_ms.unwrap_or(first.at_ms),
-            ended_ms: if is_over { Some(last_stamp.at_ms) } else { None },
-            root,
+            began_at_ms: began_ms.unwrap_or(first.at_ms),
+            ended_at_ms: if is_over { Some(last_stamp.at_ms) } else { None },
+            root_cause: root,
             findings,
             concurrent,
         })
     }
 
     /// The end of the incident, or of what the journal knows.
-    fn until_ms(&self) -> i64 {
-        self.ended_ms.unwrap_or(self.input.until_ms)
+    fn report_end_ms(&self) -> i64 {
+        self.ended_at_ms.unwrap_or(self.input.journal_end_ms)
     }
 
     fn format_time(&self, ms: i64) -> String {
-        format_timestamp(ms, self.began_ms)
+        format_timestamp(ms, self.began_at_ms)
     }
 
     /// The rows that raised this finding; if there are none, the incident's own rows.
-    fn raising_rows(&self, finding: &str) -> Vec<i64> {
+    fn seqs_that_raised(&self, finding: &str) -> Vec<i64> {
         let rows: Vec<i64> =
-            self.findings.iter().filter(|(key, _)| key.rule == finding).map(|(_, raised)| raised.seq).collect();
-        if rows.is_empty() { self.first_last_seq.to_vec() } else { rows }
+            self.findings.iter().filter(|(key, _)| key.rule_name == finding).map(|(_, raised)| raised.seq).collect();
+        if rows.is_empty() { self.first_and_last_seq.to_vec() } else { rows }
     }
 
     /// What is wrong at the root, on every node that had it.
-    fn root_title(&self, root: &FindingKeyJson) -> String {
-        let matching = self.findings.keys().filter(|key| key.rule == root.finding);
+    fn root_cause_title(&self, root: &FindingKeyJson) -> String {
+        let matching = self.findings.keys().filter(|key| key.rule_name == root.finding);
         let nodes: Vec<&str> = matching.map(|key| node_name(key).unwrap_or("")).collect();
         let first = if root.scope == "cluster" { "" } else { root.scope.as_str() };
         finding_title(&root.finding, &if nodes.is_empty() { vec![first] } else { nodes })
     }
 
-    fn brief(&self, periods: &[StatePeriod], outages: &[OutageSpan], runs: &[IncidentRun<'_>]) -> IncidentBrief {
+    fn brief(
+        &self,
+        periods: &[ClusterStatePeriod],
+        outages: &[OutageSpan],
+        runs: &[IncidentRun<'_>],
+    ) -> IncidentKeyFacts {
         let what_happened = match (outages.first(), outages.last()) {
             (Some(first), Some(last)) => {
-                let longest = outages.iter().max_by_key(|outage| outage.duration_ms).map_or("", OutageSpan::sentence);
-                let rows = first.rows.iter().take(1).chain(last.rows.last());
-                statement(
+                let longest = outages
+                    .iter()
+                    .max_by_key(|outage| outage.downtime_ms)
+                    .map_or("", OutageSpan::longest_state_description);
+                let rows = first.cited_row_seqs.iter().take(1).chain(last.cited_row_seqs.last());
+                statement_citing_rows(
                     format!("{}: {}", self.describe_outage(&OutageSpan::merge(outages)), quoted(longest)),
                     rows.copied(),
                 )
             }
             _ => match longest_period(periods, HealthLevel::Degraded) {
-                Some(period) => statement(
-                    format!("No outage, but the cluster was degraded: {}", quoted(&period.sentence)),
-                    period.rows.clone(),
+                Some(period) => statement_citing_rows(
+                    format!("No outage, but the cluster was degraded: {}", quoted(&period.state_description)),
+                    period.cited_row_seqs.clone(),
                 ),
-                None if was_observed(periods) => statement("No outage".to_owned(), self.first_last_seq),
-                None => statement(AVAILABILITY_UNKNOWN.to_owned(), self.first_last_seq),
+                None if was_observed(periods) => statement_citing_rows("No outage".to_owned(), self.first_and_last_seq),
+                None => statement_citing_rows(AVAILABILITY_UNKNOWN.to_owned(), self.first_and_last_seq),
             },
         };
-        let affected = super::longest_affected(self.input.rows, self.began_ms..=self.until_ms());
-        let cause = |root: &FindingKeyJson| super::cause_text(&root.finding, self.root_title(root));
-        IncidentBrief {
+        let affected = super::longest_lasting_impact(self.input.rows, self.began_at_ms..=self.report_end_ms());
+        let cause = |root: &FindingKeyJson| super::cause_text(&root.finding, self.root_cause_title(root));
+        IncidentKeyFacts {
             what_happened,
-            affected: affected.map(|(who, seq)| statement(who.to_owned(), [seq])),
-            cause: self.root.as_ref().map(|root| statement(cause(root), self.raising_rows(&root.finding))),
-            suspect_change: self.suspect(),
-            resolution: vec![actions::summary(runs, self.first_last_seq), self.closing_statement(periods)],
+            impact: affected.map(|(who, seq)| statement_citing_rows(who.to_owned(), [seq])),
+            cause: self
+                .root_cause
+                .as_ref()
+                .map(|root| statement_citing_rows(cause(root), self.seqs_that_raised(&root.finding))),
+            suspect_change: self.suspect_change_statement(),
+            resolution: vec![actions::summarize_runs(runs, self.first_and_last_seq), self.closing_statement(periods)],
         }
     }
 
     /// Whether the incident is over, and the last state of the cluster.
-    fn closing_statement(&self, periods: &[StatePeriod]) -> ReportStatement {
-        if let Some(ended_ms) = self.ended_ms {
-            return statement(
+    fn closing_statement(&self, periods: &[ClusterStatePeriod]) -> ReportStatement {
+        if let Some(ended_ms) = self.ended_at_ms {
+            return statement_citing_rows(
                 format!("The incident was resolved by {} UTC", self.format_time(ended_ms)),
-                [self.first_last_seq[1]],
+                [self.first_and_last_seq[1]],
             );
         }
         let last = periods.iter().rfind(|period| period.level.is_some());
-        let (sentence, rows) = last.map_or(("", &[][..]), |period| (period.sentence.as_str(), period.rows.as_slice()));
+        let (sentence, rows) =
+            last.map_or(("", &[][..]), |period| (period.state_description.as_str(), period.cited_row_seqs.as_slice()));
         let when = if self.input.daemon_running {
             String::new()
         } else {
-            format!(" at the end of the journal ({} UTC)", self.format_time(self.input.until_ms))
+            format!(" at the end of the journal ({} UTC)", self.format_time(self.input.journal_end_ms))
         };
         let verdict = if last.is_some_and(|period| period.level != Some(HealthLevel::Outage)) {
             "Not fully recovered"
         } else {
             "Not resolved"
         };
-        statement(
+        statement_citing_rows(
             format!("{verdict}{when}. {sentence}").trim_end().to_owned(),
-            rows.iter().copied().chain([self.first_last_seq[1]]),
+            rows.iter().copied().chain([self.first_and_last_seq[1]]),
         )
     }
 
     /// `Outage of 6 minutes 12 seconds, from 00:06:33 to 00:12:46 UTC`.
     fn describe_outage(&self, outage: &OutageSpan) -> String {
         let from = self.format_time(outage.from_ms);
-        let duration = format_duration(outage.duration_ms);
-        let ongoing = self.ended_ms.is_none() && outage.until_ms >= self.input.until_ms;
+        let duration = format_duration(outage.downtime_ms);
+        let ongoing = self.ended_at_ms.is_none() && outage.until_ms >= self.input.journal_end_ms;
         let until = self.format_time(outage.until_ms);
-        match (outage.count, ongoing) {
+        match (outage.outage_count, ongoing) {
             (1, false) => format!("Outage of {duration}, from {from} to {until} UTC"),
             (1, true) => format!("Outage ongoing since {from} UTC ({duration} so far)"),
             (count, _) => format!("{count} outages from {from} to {until} UTC, {duration} in total"),
         }
     }
 
-    fn impact(&self, periods: &[StatePeriod], outages: &[OutageSpan]) -> Vec<ReportStatement> {
+    fn impact(&self, periods: &[ClusterStatePeriod], outages: &[OutageSpan]) -> Vec<ReportStatement> {
         let lines = outages.iter().take(MAX_LISTED_OUTAGES);
         let lines = lines.map(|outage| {
-            statement(format!("{}: {}", self.describe_outage(outage), quoted(outage.sentence())), outage.rows.clone())
+            statement_citing_rows(
+                format!("{}: {}", self.describe_outage(outage), quoted(outage.longest_state_description())),
+                outage.cited_row_seqs.clone(),
+            )
         });
         let mut lines: Vec<ReportStatement> = lines.collect();
         if outages.len() > MAX_LISTED_OUTAGES {
             let merged = OutageSpan::merge(&outages[MAX_LISTED_OUTAGES..]);
-            lines.push(statement(format!("Not listed individually: {}", self.describe_outage(&merged)), merged.rows));
+            lines.push(statement_citing_rows(
+                format!("Not listed individually: {}", self.describe_outage(&merged)),
+                merged.cited_row_seqs,
+            ));
         }
-        let flaps = self.findings.iter().filter(|(key, raised)| raised.intermittent && fails_requests(key));
+        let flaps = self.findings.iter().filter(|(key, raised)| raised.is_flapping && fails_requests(key));
         let flaps: Vec<i64> = flaps.map(|(_, raised)| raised.seq).collect();
         if outages.is_empty() && !flaps.is_empty() {
-            lines.push(statement(
+            lines.push(statement_citing_rows(
                 "No sustained outage, but requests repeatedly failed for a few seconds".to_owned(),
                 flaps,
             ));
@@ -348,9 +369,9 @@ impl<'a> PostmortemBuilder<'a> {
             let gaps =
                 if periods.iter().any(|period| period.level.is_none()) { " while defib was monitoring it" } else { "" };
             let available = format!("The cluster remained available{gaps}");
-            lines.push(statement(
+            lines.push(statement_citing_rows(
                 if was_observed(periods) { available } else { AVAILABILITY_UNKNOWN.to_owned() },
-                self.first_last_seq,
+                self.first_and_last_seq,
             ));
         }
         let degraded = periods.iter().filter(|period| period.level == Some(HealthLevel::Degraded));
@@ -359,9 +380,9 @@ impl<'a> PostmortemBuilder<'a> {
             let text = format!(
                 "Degraded for {}. Longest-lasting state: {}",
                 format_duration(degraded_ms),
-                quoted(&period.sentence)
+                quoted(&period.state_description)
             );
-            lines.push(statement(text, period.rows.clone()));
+            lines.push(statement_citing_rows(text, period.cited_row_seqs.clone()));
         }
         lines
     }
@@ -374,25 +395,31 @@ impl<'a> PostmortemBuilder<'a> {
         let explained = |key| graph.causes(key).iter().filter(|cause| were_concurrent(key, cause)).cloned().collect();
         let findings =
             self.findings.iter().filter_map(|(key, raised)| history::to_engine_finding(key, raised, explained(key)));
-        let root = self.root.as_ref().and_then(|root| restore::parse_finding_key(&root.finding, &root.scope));
+        let root = self.root_cause.as_ref().and_then(|root| restore::parse_finding_key(&root.finding, &root.scope));
         let status = ClusterStatus {
             findings: findings.collect(),
-            incidents: root
+            open_incidents: root
                 .map(|root| synthetic_incident(root, self.findings.keys().cloned().collect()))
                 .into_iter()
                 .collect(),
-            ..history::empty_status(self.input.context, self.began_ms)
+            ..history::empty_status(self.input.context, self.began_at_ms)
         };
-        api::build_cluster_state(StateContext::without_daemon(self.input.context, status.now), Some(&status))
+        api::build_cluster_state(
+            ClusterStateContext::without_daemon(self.input.context, status.evaluated_at),
+            Some(&status),
+        )
     }
 
     /// The root with its evidence.
     fn cause(&self) -> ReportStatement {
-        let Some(root) = &self.root else {
-            return statement("The root cause is no longer in the journal".to_owned(), self.first_last_seq);
+        let Some(root) = &self.root_cause else {
+            return statement_citing_rows(
+                "The root cause is no longer in the journal".to_owned(),
+                self.first_and_last_seq,
+            );
         };
-        let cause = self.merged_state().headline.cause.unwrap_or_else(|| self.root_title(root));
-        statement(cause, self.raising_rows(&root.finding))
+        let cause = self.merged_state().headline.cause_description.unwrap_or_else(|| self.root_cause_title(root));
+        statement_citing_rows(cause, self.seqs_that_raised(&root.finding))
     }
 
     /// The tree of causes; empty if there is only one finding.
@@ -407,25 +434,28 @@ impl<'a> PostmortemBuilder<'a> {
 
     fn push_subtree(&self, subtree: &CauseTree<'_>, depth: usize, lines: &mut Vec<ReportStatement>) {
         let because = if depth > 0 { "because " } else { "" };
-        let above = if subtree.shown_above { " (see above)" } else { "" };
+        let above = if subtree.is_shown_above { " (see above)" } else { "" };
         let text = format!("{because}{}{above}", subtree.title);
-        lines.push(ReportStatement { depth, ..statement(text, self.raising_rows(subtree.finding)) });
+        lines.push(ReportStatement {
+            indent_level: depth,
+            ..statement_citing_rows(text, self.seqs_that_raised(subtree.finding))
+        });
         subtree.causes.iter().for_each(|cause| self.push_subtree(cause, depth + 1, lines));
     }
 
     /// The times and rows that are missing in the journal.
-    fn gaps(&self, periods: &[StatePeriod]) -> Vec<ReportStatement> {
+    fn gaps(&self, periods: &[ClusterStatePeriod]) -> Vec<ReportStatement> {
         let mut lines = Vec::new();
         for period in periods.iter().filter(|period| period.level.is_none()) {
             let from = self.format_time(period.from_ms);
             let until = self.format_time(period.until_ms);
             let text = format!("defib has no data from {from} to {until} UTC");
-            lines.push(statement(text, period.rows.clone()));
+            lines.push(statement_citing_rows(text, period.cited_row_seqs.clone()));
         }
-        if !self.input.damaged.is_empty() {
+        if !self.input.unreadable_seqs.is_empty() {
             let text =
                 "These journal rows are corrupt and were skipped. Run `defib history` to see the surrounding rows";
-            lines.push(statement(text.to_owned(), self.input.damaged.iter().copied()));
+            lines.push(statement_citing_rows(text.to_owned(), self.input.unreadable_seqs.iter().copied()));
         }
         lines
     }
@@ -438,9 +468,9 @@ fn pick_root_cause(input: PostmortemInput<'_>) -> Option<FindingKeyJson> {
     let mut roots: Vec<(FindingKeyJson, Option<HealthLevel>, i64)> = Vec::new();
     let mut changes = Vec::new();
     JournalHistory::replay(input.rows, |replayed, at_ms, _| {
-        changes.push((at_ms, replayed.cluster(&input.context.cluster.name).root_cause(input.incident)));
+        changes.push((at_ms, replayed.cluster(&input.context.cluster.name).root_cause_and_level(input.incident)));
     });
-    let ends = changes.iter().skip(1).map(|(at_ms, _)| *at_ms).chain([input.until_ms]);
+    let ends = changes.iter().skip(1).map(|(at_ms, _)| *at_ms).chain([input.journal_end_ms]);
     for ((from_ms, root), until_ms) in changes.iter().zip(ends) {
         let Some((root, level)) = root else { continue };
         let lasted_ms = until_ms.saturating_sub(*from_ms);
@@ -469,11 +499,11 @@ fn synthetic_incident(root: FindingKey, findings: BTreeSet<FindingKey>) -> incid
     let state = IncidentState::Open;
     incident::Incident {
         id: String::new(),
-        opened_at: opened,
-        root,
-        findings,
+        last_opened_at: opened,
+        root_cause: root,
+        open_findings: findings,
         state,
-        open_count: 1,
+        times_opened: 1,
         first_opened_at: opened,
     }
 }
@@ -485,16 +515,17 @@ fn quoted(sentence: &str) -> String {
 
 /// Whether API requests fail while this finding is open. A failed scheduler does not fail any.
 fn fails_requests(key: &FindingKey) -> bool {
-    diagnosis::find_rule(key.rule).is_some_and(|rule| rule.class.is_failure() && rule.component <= Component::Apiserver)
+    diagnosis::find_rule(key.rule_name)
+        .is_some_and(|rule| rule.severity.is_failure() && rule.component <= Component::Apiserver)
 }
 
 /// Whether the state of the cluster is known for any of this time.
-fn was_observed(periods: &[StatePeriod]) -> bool {
+fn was_observed(periods: &[ClusterStatePeriod]) -> bool {
     periods.iter().any(|period| period.level.is_some())
 }
 
 /// The longest period at this level.
-fn longest_period(periods: &[StatePeriod], level: HealthLevel) -> Option<&StatePeriod> {
+fn longest_period(periods: &[ClusterStatePeriod], level: HealthLevel) -> Option<&ClusterStatePeriod> {
     let matching = periods.iter().filter(|period| period.level == Some(level));
     matching.max_by_key(|period| period.until_ms - period.from_ms)
 }

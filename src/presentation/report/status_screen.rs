@@ -17,15 +17,15 @@ use defib_engine::diagnosis;
 use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
 
-use super::blocked;
-use super::page::{PageList, TerminalPage};
+use super::blocked_playbooks;
+use super::terminal_page::{TerminalPage, TitledList};
 use crate::api::{
-    CheckReport, ClusterStateJson, FindingKeyJson, HealthLevel, OpenFindingJson, PlaybookPlanJson, RestorePlanJson,
-    SIMULATION_NOTICE, StateSource, UnknownFindingJson, UnknownReasonJson, group_by_key,
+    CheckReport, ClusterStateJson, ClusterStateSource, FindingKeyJson, HealthLevel, OpenFindingJson, PlaybookPlanJson,
+    RestorePlanJson, SIMULATION_NOTICE, UnknownFindingJson, UnknownReasonJson, group_by_key,
 };
-use crate::report::line;
+use crate::report::record_line;
 
-const MAX_CHECK_LINES: usize = 30;
+const MAX_CHECK_SCREEN_LINES: usize = 30;
 /// The column at which the text after a label begins.
 const TEXT_COLUMN: usize = 10;
 /// Number of steps that a full screen always keeps. `explain` shows all of them.
@@ -38,9 +38,13 @@ impl ClusterStateJson {
     fn push_header(&self, invocation: &str, page: &mut TerminalPage) {
         self.push_summary(invocation, page);
         self.push_activity(invocation, page);
-        if let Some(ack) = &self.acknowledgement {
-            page.push_indented(
-                &with_label("seen", &format!("by {} at {}", ack.name, wall_clock::format_time(ack.at_ms)), invocation),
+        if let Some(ack) = &self.outage_ack {
+            page.push_with_hanging_indent(
+                &with_label(
+                    "seen",
+                    &format!("by {} at {}", ack.operator_name, wall_clock::format_utc_time_of_day(ack.at_ms)),
+                    invocation,
+                ),
                 TEXT_COLUMN,
             );
         }
@@ -54,10 +58,10 @@ impl ClusterStateJson {
         }
         page.push_line(&self.status_line());
         if let Some(note) = self.status_note() {
-            page.push_indented(&with_label("note", note, invocation), TEXT_COLUMN);
+            page.push_with_hanging_indent(&with_label("note", note, invocation), TEXT_COLUMN);
         }
-        if let Some(affected) = &self.headline.affected {
-            page.push_indented(&with_label("affects", affected, invocation), TEXT_COLUMN);
+        if let Some(affected) = &self.headline.impact {
+            page.push_with_hanging_indent(&with_label("affects", affected, invocation), TEXT_COLUMN);
         }
         let labeled = |form: &Vec<String>| {
             let labels = std::iter::once("why").chain(std::iter::repeat(""));
@@ -65,10 +69,10 @@ impl ClusterStateJson {
         };
         page.push_forms(self.cause_forms().iter().map(labeled).collect(), TEXT_COLUMN);
         for problem in &self.headline.other_problems {
-            page.push_indented(&with_label("also", problem, invocation), TEXT_COLUMN);
+            page.push_with_hanging_indent(&with_label("also", problem, invocation), TEXT_COLUMN);
         }
         let numbered = self.headline.next_steps.len() > 1;
-        let mut further_steps = PageList::new("", "steps");
+        let mut further_steps = TitledList::new("", "steps");
         for (number, step) in (1..).zip(&self.headline.next_steps) {
             let label = format!(
                 "{:<5}{}",
@@ -77,21 +81,21 @@ impl ClusterStateJson {
             );
             let text = with_label(&label, step, invocation);
             if number <= MIN_STEPS {
-                page.push_indented(&text, TEXT_COLUMN);
+                page.push_with_hanging_indent(&text, TEXT_COLUMN);
             } else {
-                further_steps.push_indented(&text, TEXT_COLUMN);
+                further_steps.push_with_hanging_indent(&text, TEXT_COLUMN);
             }
         }
         page.push_priority_list(further_steps);
     }
 
     /// Returns a one-line summary of the workers, if any is lost or recently was.
-    pub(crate) fn unstable_workers(&self) -> Option<String> {
-        if let Some(recorded) = self.recorded() {
-            return recorded.workers.clone();
+    pub(crate) fn lost_workers_summary(&self) -> Option<String> {
+        if let Some(recorded) = self.state_from_journal() {
+            return recorded.workers_summary.clone();
         }
         let workers = self.workers.as_ref()?;
-        if workers.lost.is_empty() && workers.recovered.is_empty() {
+        if workers.lost_workers.is_empty() && workers.recovered_workers.is_empty() {
             return None;
         }
         Some(workers.summary_line())
@@ -99,64 +103,68 @@ impl ClusterStateJson {
 
     /// Adds the workers, recent changes, the owner and the runbook.
     fn push_context(&self, page: &mut TerminalPage) {
-        if let Some(workers) = self.unstable_workers() {
+        if let Some(workers) = self.lost_workers_summary() {
             page.push_truncatable(&format!("  workers {workers}"), TEXT_COLUMN);
         }
         if let Some(changed) = &self.headline.recent_changes {
-            page.push_first_line(&format!("  changed {changed}"), TEXT_COLUMN);
+            page.push_first_line_only(&format!("  changed {changed}"), TEXT_COLUMN);
         }
         // Not wrapped, so that URLs can be copied.
-        for (label, value) in self.headline.contacts() {
+        for (label, value) in self.headline.owner_and_runbook() {
             page.push_unwrapped(&format!("  {:<8}{value}", label.to_lowercase()));
         }
     }
 
     fn elapsed_since(&self, since_ms: i64) -> HumanDuration {
-        HumanDuration(Duration::from_millis(u64::try_from(self.as_of_ms.saturating_sub(since_ms)).unwrap_or(0)))
+        HumanDuration(Duration::from_millis(u64::try_from(self.evaluated_at_ms.saturating_sub(since_ms)).unwrap_or(0)))
     }
 
     fn push_activity(&self, invocation: &str, page: &mut TerminalPage) {
         let visible = match self.source {
             // No daemon is running. But a harm will block the next one too.
-            StateSource::Journal(_) => self.harm.is_some(),
-            StateSource::Daemon | StateSource::OneOffCheck => {
-                self.headline.state != HealthLevel::Healthy || self.run.is_some()
+            ClusterStateSource::Journal(_) => self.harmful_repair.is_some(),
+            ClusterStateSource::Daemon | ClusterStateSource::OneOffCheck => {
+                self.headline.health_level != HealthLevel::Healthy || self.active_run.is_some()
             }
         };
         if visible {
-            page.push_indented(&with_label("defib", &self.headline.activity, invocation), TEXT_COLUMN);
+            page.push_with_hanging_indent(&with_label("defib", &self.headline.defib_activity, invocation), TEXT_COLUMN);
         }
     }
 
     /// The findings from the root to the outage. The first line already names the outages.
-    pub fn effects(&self) -> Vec<FindingKeyJson> {
-        if let Some(recorded) = self.recorded() {
-            return recorded.effects.iter().map(FindingKeyJson::from).collect();
+    pub fn intermediate_findings(&self) -> Vec<FindingKeyJson> {
+        if let Some(recorded) = self.state_from_journal() {
+            return recorded.intermediate_findings.iter().map(FindingKeyJson::from).collect();
         }
         let is_intermediate = |key: &&FindingKeyJson| {
-            self.findings.iter().any(|finding| finding.key == **key && finding.class != "outage")
+            self.open_findings.iter().any(|finding| finding.key == **key && finding.severity != "outage")
         };
         self.causal_path().into_iter().filter(is_intermediate).cloned().collect()
     }
 
     /// Whether the finding is the root, or the same finding on another node.
     fn is_root(&self, finding: &OpenFindingJson) -> bool {
-        self.root.as_ref().is_some_and(|root| finding.key.finding == root.finding && finding.explained_by.is_empty())
+        self.root_cause
+            .as_ref()
+            .is_some_and(|root| finding.key.finding == root.finding && finding.explained_by.is_empty())
     }
 
     /// Returns the shortest path from a root cause to the most severe finding, without the root.
     fn causal_path(&self) -> Vec<&FindingKeyJson> {
-        let last_of_class = |class: &str| self.findings.iter().rposition(|finding| finding.class == class);
+        let last_of_class = |class: &str| self.open_findings.iter().rposition(|finding| finding.severity == class);
         let Some(worst) = last_of_class("outage").or_else(|| last_of_class("degraded")) else { return Vec::new() };
         let mut effects: BTreeMap<usize, Option<usize>> = BTreeMap::from([(worst, None)]);
         let mut queue = VecDeque::from([worst]);
         while let Some(index) = queue.pop_front() {
-            if self.is_root(&self.findings[index]) {
+            if self.is_root(&self.open_findings[index]) {
                 let effect = |index: &usize| effects.get(index).copied().flatten();
-                return std::iter::successors(effect(&index), effect).map(|index| &self.findings[index].key).collect();
+                return std::iter::successors(effect(&index), effect)
+                    .map(|index| &self.open_findings[index].key)
+                    .collect();
             }
-            for cause in &self.findings[index].explained_by {
-                if let Some(cause) = self.findings.iter().position(|finding| finding.key == *cause)
+            for cause in &self.open_findings[index].explained_by {
+                if let Some(cause) = self.open_findings.iter().position(|finding| finding.key == *cause)
                     && !effects.contains_key(&cause)
                 {
                     effects.insert(cause, Some(index));
@@ -175,30 +183,35 @@ impl ClusterStateJson {
         heading: &'static str,
         noun: &'static str,
         filter: impl Fn(&OpenFindingJson) -> bool,
-    ) -> PageList {
-        let mut list = PageList::new(heading, noun);
-        let matching = self.findings.iter().filter(|finding| filter(finding));
-        let groups = group_by_key(matching.map(|finding| ((finding.key.finding.as_str(), finding.flapping), finding)));
+    ) -> TitledList {
+        let mut list = TitledList::new(heading, noun);
+        let matching = self.open_findings.iter().filter(|finding| filter(finding));
+        let groups = group_by_key(
+            matching.map(|finding| ((finding.key.finding.as_str(), finding.is_flapping_and_absent), finding)),
+        );
         for ((name, intermittent), group) in groups {
             let Some(first) = group.first() else { continue };
-            let nodes: Vec<&str> = group.iter().map(|finding| node_name(&finding.key)).collect();
-            let causes = self.nearest_causes(&group);
+            let nodes: Vec<&str> = group.iter().map(|finding| node_name_or_empty(&finding.key)).collect();
+            let causes = self.immediate_causes(&group);
             let because = if causes.is_empty() { String::new() } else { format!("; caused by {}", causes.join(", ")) };
-            let since = match group.iter().map(|finding| finding.since_ms).min() {
+            let since = match group.iter().map(|finding| finding.opened_at_ms).min() {
                 _ if intermittent => ", intermittent".to_owned(),
-                Some(since) if self.source != StateSource::OneOffCheck => {
+                Some(since) if self.source != ClusterStateSource::OneOffCheck => {
                     format!(" for {}", self.elapsed_since(since))
                 }
                 _ => String::new(),
             };
-            let sign = if intermittent { "!" } else { class_symbol(&first.class) };
+            let sign = if intermittent { "!" } else { class_symbol(&first.severity) };
             let title = finding_title(name, &nodes);
             // The first lines already have the root's evidence.
-            let text = if self.is_root(first) { String::new() } else { format!(": {}", first.text) };
+            let text = if self.is_root(first) { String::new() } else { format!(": {}", first.evidence) };
             list.push(&format!("  {sign} {title} [{name}]{since}{text}{because}"));
             if !intermittent {
                 for step in self.further_steps(&group) {
-                    list.push_indented(&format!("      → {}", with_invocation(step, invocation)), 8);
+                    list.push_with_hanging_indent(
+                        &format!("      → {}", substitute_cli_invocation(step, invocation)),
+                        8,
+                    );
                 }
             }
         }
@@ -210,14 +223,14 @@ impl ClusterStateJson {
         let Some(first) = group.first() else { return Vec::new() };
         // A fault with a cause in a lower layer is repaired there.
         let is_in_other_layer = |cause: &FindingKeyJson| {
-            self.findings.iter().any(|finding| finding.key == *cause && finding.layer != first.layer)
+            self.open_findings.iter().any(|finding| finding.key == *cause && finding.layer != first.layer)
         };
         if first.explained_by.iter().any(is_in_other_layer) {
             return Vec::new();
         }
         // Operators are not sent to a node that defib is repairing.
         let is_being_repaired = |finding: &OpenFindingJson| {
-            self.run.as_ref().is_some_and(|run| run.repairs && run.node == finding.key.scope)
+            self.active_run.as_ref().is_some_and(|run| run.modifies_node && run.node == finding.key.scope)
         };
         let Some(unrepaired) = group.iter().copied().find(|finding| !is_being_repaired(finding)) else {
             return Vec::new();
@@ -227,9 +240,9 @@ impl ClusterStateJson {
     }
 
     /// The direct causes of these findings, without the causes of those causes.
-    fn nearest_causes<'a>(&'a self, findings: &[&'a OpenFindingJson]) -> Vec<&'a str> {
+    fn immediate_causes<'a>(&'a self, findings: &[&'a OpenFindingJson]) -> Vec<&'a str> {
         let causes: BTreeSet<&FindingKeyJson> = findings.iter().flat_map(|finding| &finding.explained_by).collect();
-        let find_open = |key: &FindingKeyJson| self.findings.iter().find(|finding| finding.key == *key);
+        let find_open = |key: &FindingKeyJson| self.open_findings.iter().find(|finding| finding.key == *key);
         let indirect: BTreeSet<&str> = causes
             .iter()
             .filter_map(|key| find_open(key))
@@ -240,21 +253,21 @@ impl ClusterStateJson {
         names.into_iter().filter(|name| !indirect.contains(name)).collect()
     }
 
-    fn unchecked_list(&self) -> PageList {
-        let mut list = PageList::new("", "findings that could not be checked");
+    fn unchecked_list(&self) -> TitledList {
+        let mut list = TitledList::new("", "findings that could not be checked");
         self.unchecked_outages().iter().for_each(|text| list.push(&format!("  ? {text}")));
         list
     }
 
     /// Returns the outages that cannot be ruled out, one text per reason.
     pub(crate) fn unchecked_outages(&self) -> Vec<String> {
-        if let Some(recorded) = self.recorded() {
-            return recorded.unchecked.clone();
+        if let Some(recorded) = self.state_from_journal() {
+            return recorded.unchecked_outages.clone();
         }
-        if self.cut_off {
+        if self.is_defib_isolated {
             return vec!["no checks can run while defib has no network connectivity".to_owned()];
         }
-        let unknowns = self.unknown.iter().filter(|unknown| unknown.is_degraded_or_worse());
+        let unknowns = self.unknown_findings.iter().filter(|unknown| unknown.is_degraded_or_worse());
         let text = |(reason, group): (&str, Vec<&UnknownFindingJson>)| {
             let scopes: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.scope.as_str()).collect();
             let findings: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.finding.as_str()).collect();
@@ -268,23 +281,23 @@ impl ClusterStateJson {
         group_by_key(unknowns.map(|unknown| (common_reason(unknown), unknown))).into_iter().map(text).collect()
     }
 
-    fn playbook_list(&self) -> PageList {
-        let mut list = PageList::new("PLAYBOOKS", "groups of playbooks");
+    fn playbook_list(&self) -> TitledList {
+        let mut list = TitledList::new("PLAYBOOKS", "groups of playbooks");
         self.playbook_lines().iter().for_each(|text| list.push(&format!("  {text}")));
         list
     }
 
     /// Playbooks that would run, and what blocks the others: the nearest first.
     pub(crate) fn playbook_lines(&self) -> Vec<String> {
-        if let Some(recorded) = self.recorded() {
-            return recorded.playbooks.clone();
+        if let Some(recorded) = self.state_from_journal() {
+            return recorded.playbook_lines.clone();
         }
         let mut lines = Vec::new();
         let is_running = |plan: &&PlaybookPlanJson| {
-            self.run.as_ref().is_some_and(|run| (&run.playbook, &run.node) == (&plan.playbook, &plan.node))
+            self.active_run.as_ref().is_some_and(|run| (&run.playbook, &run.node) == (&plan.playbook, &plan.node))
         };
-        let expected = || self.decisions.iter().filter(|plan| !plan.inapplicable && !is_running(plan));
-        let ready = expected().filter(|plan| plan.would_run).map(|plan| {
+        let expected = || self.playbook_plans.iter().filter(|plan| !plan.is_inapplicable && !is_running(plan));
+        let ready = expected().filter(|plan| plan.lacks_only_permission).map(|plan| {
             let blockers: Vec<_> = plan.blockers.iter().map(|blocker| blocker.text.as_str()).collect();
             ((plan.playbook.as_str(), blockers.join("; ")), plan.node.as_str())
         });
@@ -292,44 +305,46 @@ impl ClusterStateJson {
             let blockers = if blockers.is_empty() { blockers } else { format!(", but {blockers}") };
             lines.push(format!("ready    {playbook} on {}{blockers}", nodes.join(", ")));
         }
-        let blocked_plans = expected().filter(|plan| !plan.would_run);
+        let blocked_plans = expected().filter(|plan| !plan.lacks_only_permission);
         let blocked_plans =
             blocked_plans.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
-        lines.extend(blocked::lines_by_blocker(blocked_plans).iter().map(|text| format!("blocked  {text}")));
+        lines.extend(
+            blocked_playbooks::render_lines_by_blocker(blocked_plans).iter().map(|text| format!("blocked  {text}")),
+        );
         lines
     }
 }
 
 /// Renders the `check` screen. `daemon_running`: a daemon is running on this host.
-pub fn render_check(report: &CheckReport, invocation: &str, daemon_running: bool) -> Vec<String> {
+pub fn render_check_screen(report: &CheckReport, invocation: &str, daemon_running: bool) -> Vec<String> {
     let state = &report.state;
-    let mut page = TerminalPage::new(MAX_CHECK_LINES);
-    let unhealthy = !matches!(report.state.headline.state, HealthLevel::Healthy | HealthLevel::Risk);
+    let mut page = TerminalPage::new(MAX_CHECK_SCREEN_LINES);
+    let unhealthy = !matches!(report.state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk);
     state.push_header(invocation, &mut page);
     if let Some(reason) = &state.observe_only_reason {
         page.push_line(&format!("  defib is only observing ({reason})"));
     }
-    page.list(state.causes_and_effects(invocation));
+    page.push_list(state.causes_and_effects(invocation));
     state.push_layer_table(&mut page);
-    page.list(state.unchecked_list());
+    page.push_list(state.unchecked_list());
     if unhealthy {
         state.push_visibility_findings(&mut page);
     }
-    if state.route.direct
-        && let Some(target) = state.route.describe_access()
+    if state.api_route.bypasses_vip
+        && let Some(target) = state.api_route.describe_apiserver_access()
     {
-        page.push_indented(&format!("ROUTE      the VIP is failing; connect directly to {target}"), 11);
+        page.push_with_hanging_indent(&format!("ROUTE      the VIP is failing; connect directly to {target}"), 11);
     }
-    page.list(state.playbook_list());
-    state.risks_and_advice(invocation).into_iter().for_each(|list| page.list(list));
+    page.push_list(state.playbook_list());
+    state.risks_and_advice(invocation).into_iter().for_each(|list| page.push_list(list));
     page.push_omission_note("; use --output json to see all");
     page.push_line("");
     if !unhealthy {
         push_unchecked_risks(report, &mut page);
     }
-    for missing in &report.missing {
-        page.push_indented(
-            &format!("? Add `{}` to defib.yaml to enable {}.", missing.credential, missing.enables),
+    for missing in &report.missing_credentials {
+        page.push_with_hanging_indent(
+            &format!("? Add `{}` to defib.yaml to enable {}.", missing.config_key, missing.enabled_features),
             TEXT_COLUMN,
         );
     }
@@ -346,49 +361,58 @@ pub fn render_check(report: &CheckReport, invocation: &str, daemon_running: bool
 }
 
 /// Renders the `status` screen for one cluster, with the daemon's `notices`, in at most `max_lines` lines.
-pub fn render_status(state: &ClusterStateJson, notices: &[String], invocation: &str, max_lines: usize) -> Vec<String> {
+pub fn render_status_screen(
+    state: &ClusterStateJson,
+    notices: &[String],
+    invocation: &str,
+    max_lines: usize,
+) -> Vec<String> {
     let mut page = TerminalPage::new(max_lines);
     state.push_header(invocation, &mut page);
-    notices.iter().for_each(|text| page.push_indented(&with_invocation(text, invocation), TEXT_COLUMN));
-    if let Some(plan) = &state.restore_plan {
+    notices
+        .iter()
+        .for_each(|text| page.push_with_hanging_indent(&substitute_cli_invocation(text, invocation), TEXT_COLUMN));
+    if let Some(plan) = &state.etcd_restore_plan {
         let hint = plan
             .source_node
             .as_ref()
             .map(|_| " If that is not possible, run `defib explain` for the restore procedure.");
-        page.push_indented(
-            &with_label("etcd", &format!("{}{}", plan.first_step, hint.unwrap_or_default()), invocation),
+        page.push_with_hanging_indent(
+            &with_label("etcd", &format!("{}{}", plan.preliminary_step, hint.unwrap_or_default()), invocation),
             TEXT_COLUMN,
         );
     }
-    if !matches!(state.headline.state, HealthLevel::Healthy | HealthLevel::Risk) {
+    if !matches!(state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk) {
         state.push_layer_table(&mut page);
-        page.list(state.unchecked_list());
-        page.list(state.playbook_list());
+        page.push_list(state.unchecked_list());
+        page.push_list(state.playbook_list());
     }
     page.push_omission_note("");
     page.into_lines()
 }
 
 /// Renders the `explain` screen: like `status`, but with every finding and no line limit.
-pub fn render_explain(state: &ClusterStateJson, notices: &[String], invocation: &str) -> Vec<String> {
+pub fn render_explain_screen(state: &ClusterStateJson, notices: &[String], invocation: &str) -> Vec<String> {
     let mut page = TerminalPage::new(usize::MAX);
     state.push_header(invocation, &mut page);
-    notices.iter().for_each(|text| page.push_indented(&with_invocation(text, invocation), TEXT_COLUMN));
-    if let Some(plan) = &state.restore_plan {
+    notices
+        .iter()
+        .for_each(|text| page.push_with_hanging_indent(&substitute_cli_invocation(text, invocation), TEXT_COLUMN));
+    if let Some(plan) = &state.etcd_restore_plan {
         push_restore_plan(plan, &mut page);
     }
-    page.list(state.causes_and_effects(invocation));
-    if !matches!(state.headline.state, HealthLevel::Healthy | HealthLevel::Risk) {
+    page.push_list(state.causes_and_effects(invocation));
+    if !matches!(state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk) {
         state.push_layer_table(&mut page);
     }
-    page.list(state.unchecked_list());
-    state.risks_and_advice(invocation).into_iter().for_each(|list| page.list(list));
+    page.push_list(state.unchecked_list());
+    state.risks_and_advice(invocation).into_iter().for_each(|list| page.push_list(list));
     page.into_lines()
 }
 
 /// Renders only the header, for `recover`, with the daemon's `notices`. `omit_activity` omits what defib is doing by
 /// itself.
-pub fn render_header(
+pub fn render_status_header(
     state: &ClusterStateJson,
     notices: &[String],
     invocation: &str,
@@ -400,8 +424,10 @@ pub fn render_header(
         state.push_activity(invocation, &mut page);
     }
     state.push_context(&mut page);
-    notices.iter().for_each(|text| page.push_indented(&with_invocation(text, invocation), TEXT_COLUMN));
-    if let Some(plan) = &state.restore_plan {
+    notices
+        .iter()
+        .for_each(|text| page.push_with_hanging_indent(&substitute_cli_invocation(text, invocation), TEXT_COLUMN));
+    if let Some(plan) = &state.etcd_restore_plan {
         push_restore_plan(plan, &mut page);
     }
     page.into_lines()
@@ -410,15 +436,17 @@ pub fn render_header(
 /// How an operator would restore etcd. The commands are never wrapped.
 fn push_restore_plan(plan: &RestorePlanJson, page: &mut TerminalPage) {
     page.push_line("");
-    plan.render_summary(wall_clock::format_date_time).iter().for_each(|text| page.push_indented(text, 8));
+    plan.render_without_commands(wall_clock::format_utc_date_time)
+        .iter()
+        .for_each(|text| page.push_with_hanging_indent(text, 8));
     for step in &plan.commands {
-        page.push_indented(&format!("    # {}", step.purpose), 6);
+        page.push_with_hanging_indent(&format!("    # {}", step.purpose), 6);
         page.push_unwrapped(&format!("    {}", step.command));
     }
 }
 
 impl ClusterStateJson {
-    fn causes_and_effects(&self, invocation: &str) -> PageList {
+    fn causes_and_effects(&self, invocation: &str) -> TitledList {
         let is_relevant = |finding: &OpenFindingJson| finding.is_degraded_or_worse() || self.explains_loss(finding);
         self.findings_list(invocation, "CAUSAL CHAIN (lowest layer first)", "findings", is_relevant)
     }
@@ -426,41 +454,47 @@ impl ClusterStateJson {
     /// Adds the findings that keep defib from observing part of the cluster. They are always shown, because nothing
     /// else says why something is unknown. During an outage there is no room for their steps.
     fn push_visibility_findings(&self, page: &mut TerminalPage) {
-        for finding in self.findings.iter().filter(|finding| diagnosis::limits_visibility(&finding.key.finding)) {
-            page.push_line(&format!("! {} [{}]", finding.text, finding.key.finding));
+        for finding in
+            self.open_findings.iter().filter(|finding| diagnosis::finding_hides_cluster_state(&finding.key.finding))
+        {
+            page.push_line(&format!("! {} [{}]", finding.evidence, finding.key.finding));
         }
     }
 
     /// Risks that explain no loss, and advice.
-    fn risks_and_advice(&self, invocation: &str) -> [PageList; 2] {
-        let risk = |finding: &OpenFindingJson| finding.class == "risk" && !self.explains_loss(finding);
+    fn risks_and_advice(&self, invocation: &str) -> [TitledList; 2] {
+        let risk = |finding: &OpenFindingJson| finding.severity == "risk" && !self.explains_loss(finding);
         [
             self.findings_list(invocation, "RISKS", "risks", risk),
-            self.findings_list(invocation, "RECOMMENDATIONS", "recommendations", |finding| finding.class == "advice"),
+            self.findings_list(invocation, "RECOMMENDATIONS", "recommendations", |finding| {
+                finding.severity == "advice"
+            }),
         ]
     }
 
     /// Whether a risk explains a loss. Such a risk is listed with the causes.
     fn explains_loss(&self, risk: &OpenFindingJson) -> bool {
-        let mut lost = self.findings.iter().filter(|finding| finding.is_degraded_or_worse());
+        let mut lost = self.open_findings.iter().filter(|finding| finding.is_degraded_or_worse());
         let same_rule = |cause: &FindingKeyJson| cause.finding == risk.key.finding;
-        risk.class == "risk" && lost.any(|finding| finding.explained_by.iter().any(same_rule))
+        risk.severity == "risk" && lost.any(|finding| finding.explained_by.iter().any(same_rule))
     }
 }
 
 /// The command to run next, whether it is about one cluster, and what it does.
 fn next_command(report: &CheckReport, daemon_running: bool) -> (&'static str, bool, &'static str) {
-    match report.state.headline.state {
+    match report.state.headline.health_level {
         HealthLevel::Healthy | HealthLevel::Risk if daemon_running => {
             ("status", false, "shows the status from the running daemon")
         }
         HealthLevel::Healthy | HealthLevel::Risk => ("run", false, "monitors continuously and records a journal"),
         HealthLevel::Outage | HealthLevel::Degraded
-            if !daemon_running && report.missing.iter().any(|missing| missing.credential == "talos") =>
+            if !daemon_running && report.missing_credentials.iter().any(|missing| missing.config_key == "talos") =>
         {
             ("run", false, "monitors the cluster while you repair it and reports when it recovers")
         }
-        HealthLevel::Outage | HealthLevel::Degraded if report.state.decisions.iter().any(|plan| plan.would_run) => {
+        HealthLevel::Outage | HealthLevel::Degraded
+            if report.state.playbook_plans.iter().any(|plan| plan.lacks_only_permission) =>
+        {
             ("recover", true, "shows the repair plan and asks for confirmation")
         }
         HealthLevel::Outage | HealthLevel::Degraded => {
@@ -472,14 +506,14 @@ fn next_command(report: &CheckReport, daemon_running: bool) -> (&'static str, bo
 
 /// Summarizes a one-shot check: how many probes ran, and their outcomes.
 fn probe_summary(report: &CheckReport) -> String {
-    let count = |outcome: fn(&str) -> bool| report.probes.iter().filter(|probe| outcome(&probe.outcome)).count();
+    let count = |outcome: fn(&str) -> bool| report.probe_results.iter().filter(|probe| outcome(&probe.outcome)).count();
     let healthy = count(|outcome| outcome == "healthy");
     let unknown = count(|outcome| outcome == "unknown");
     format!(
         "Checked at {} with {} probes: {healthy} ok, {} failed, {unknown} unknown. No changes were made.",
-        wall_clock::format_date_time(report.at_ms),
-        report.probes.len(),
-        report.probes.len() - healthy - unknown,
+        wall_clock::format_utc_date_time(report.at_ms),
+        report.probe_results.len(),
+        report.probe_results.len() - healthy - unknown,
     )
 }
 
@@ -487,7 +521,7 @@ fn probe_summary(report: &CheckReport) -> String {
 fn push_unchecked_risks(report: &CheckReport, page: &mut TerminalPage) {
     let unchecked: BTreeSet<_> = report
         .state
-        .unknown
+        .unknown_findings
         .iter()
         .filter(|unknown| !unknown.is_degraded_or_worse())
         .map(|unknown| unknown.key.finding.as_str())
@@ -508,14 +542,14 @@ fn push_unchecked_risks(report: &CheckReport, page: &mut TerminalPage) {
 
 /// The reason why a condition is unknown, without the probe: a target that does not answer fails every probe alike.
 fn common_reason(unknown: &UnknownFindingJson) -> &str {
-    match unknown.reason.innermost() {
-        UnknownReasonJson::NotConfigured { text, .. } => {
+    match unknown.reason.without_node_wrapper() {
+        UnknownReasonJson::ProbeNotConfigured { text, .. } => {
             text.as_deref().unwrap_or("defib.yaml has no credentials for these checks")
         }
         // A fault on defib's side is the same for every probe.
         UnknownReasonJson::LocalError { text, .. } => text,
         // An older daemon sends no text.
-        UnknownReasonJson::Failed { text, failure, .. } => {
+        UnknownReasonJson::ProbeFailed { text, failure, .. } => {
             if text.is_empty() {
                 failure
             } else {
@@ -536,11 +570,11 @@ fn class_symbol(class: &str) -> &'static str {
 
 /// Prefixes `text` with `label`, in the label column.
 fn with_label(label: &str, text: &str, invocation: &str) -> String {
-    format!("  {label:<8}{}", with_invocation(text, invocation))
+    format!("  {label:<8}{}", substitute_cli_invocation(text, invocation))
 }
 
 /// The node; empty for a finding about the cluster.
-fn node_name(key: &FindingKeyJson) -> &str {
+fn node_name_or_empty(key: &FindingKeyJson) -> &str {
     if key.scope == "cluster" { "" } else { &key.scope }
 }
 
@@ -549,14 +583,15 @@ pub fn finding_title(finding: &str, nodes: &[&str]) -> String {
     let nodes: Vec<&str> = nodes.iter().copied().filter(|node| !node.is_empty()).collect();
     match diagnosis::find_rule(finding) {
         Some(rule) => rule.render_title(&nodes),
-        None => {
-            line::finding_label(finding, if nodes.is_empty() { "cluster".to_owned() } else { nodes.join(" ") }.as_str())
-        }
+        None => record_line::finding_label(
+            finding,
+            if nodes.is_empty() { "cluster".to_owned() } else { nodes.join(" ") }.as_str(),
+        ),
     }
 }
 
 /// Replaces `defib ` in backticked commands with the actual invocation, so that they run as printed.
-pub fn with_invocation(text: &str, invocation: &str) -> String {
+pub fn substitute_cli_invocation(text: &str, invocation: &str) -> String {
     text.replace("`defib ", &format!("`{invocation} "))
 }
 

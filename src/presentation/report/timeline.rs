@@ -13,11 +13,11 @@ use defib_engine::finding::{Severity, StackLayer};
 use defib_engine::interface::record::{IncidentState, RunOutcome};
 use defib_engine::safety::blocker::AUTHORITY_GUARD;
 use defib_engine::time::{HumanDuration, UnixMs};
-use defib_journal::body::{BlockerBody, ConditionChange, DecisionBody, RunBody};
+use defib_journal::body::{BlockerBody, ConditionChange, RunDecisionBody, RunEndBody};
 use defib_journal::{NewRecord, RecordBody, RecordRow};
 
-use crate::history::{JournalHistory, NotableEvent, RecordStamp};
-use crate::report::{finding_title, line};
+use crate::history::{JournalHistory, NotableEvent, RecordSeqAndTime};
+use crate::report::{finding_title, record_line};
 
 /// How long an entry stays pending, so that later facts can amend it.
 const SETTLE_DELAY: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ pub struct TimelineEntry {
     pub actor: &'static str,
     pub text: String,
     /// The rows of the journal that prove it; empty if they have no number yet.
-    pub(crate) rows: Vec<i64>,
+    pub(crate) cited_row_seqs: Vec<i64>,
 }
 
 /// Builds a timeline from journal records and rehearsal events.
@@ -64,7 +64,7 @@ pub struct TimelineBuilder {
     /// What is open after the rows so far.
     history: JournalHistory,
     /// Number of events that got no entry.
-    pub omitted: usize,
+    pub omitted_event_count: usize,
 }
 
 /// An entry that may still change.
@@ -101,8 +101,8 @@ impl TimelineBuilder {
     }
 
     /// Removes and returns the entries that have settled by `now`.
-    pub fn drain_settled(&mut self, now: UnixMs) -> Vec<TimelineEntry> {
-        let settled = self.pending.iter().take_while(|entry| now.since(entry.at) >= SETTLE_DELAY).count();
+    pub fn drain_finished_entries(&mut self, now: UnixMs) -> Vec<TimelineEntry> {
+        let settled = self.pending.iter().take_while(|entry| now.duration_since(entry.at) >= SETTLE_DELAY).count();
         self.drain(settled)
     }
 
@@ -123,7 +123,7 @@ impl TimelineBuilder {
 
     /// Records that the rehearsal broke or repaired something. The effects count as new events, even if they occurred
     /// before.
-    pub fn on_cue(&mut self, at: UnixMs, breaks: bool, text: &str) {
+    pub fn on_scenario_event(&mut self, at: UnixMs, breaks: bool, text: &str) {
         self.since_cue.clear();
         if breaks {
             self.cause_layer = None;
@@ -133,36 +133,36 @@ impl TimelineBuilder {
     }
 
     /// Records that `node` serves the VIP again, or with `None` that the API fails at the VIP.
-    pub fn on_vip_service(&mut self, at: UnixMs, node: Option<&str>) {
+    pub fn on_vip_service_change(&mut self, at: UnixMs, node: Option<&str>) {
         let Some(node) = node else { return self.push(at, TimelineEvent::ApiLost) };
         match self.retract(&TimelineEvent::ApiLost) {
             None => self
                 .push(at, TimelineEvent::Text("cluster", format!("✓ the API is back up at the VIP, served by {node}"))),
             Some(since) if self.since_cue.insert("moment".to_owned()) => {
-                let text = format!("✗ the API was down at the VIP for {}", HumanDuration(at.since(since)));
+                let text = format!("✗ the API was down at the VIP for {}", HumanDuration(at.duration_since(since)));
                 self.insert(since, TimelineEvent::Text("cluster", text));
             }
             Some(since) if self.since_cue.insert("moments".to_owned()) => {
                 let text = "✗ the API at the VIP is failing intermittently".to_owned();
                 self.insert(since, TimelineEvent::Text("cluster", text));
             }
-            Some(_) => self.omitted += 1,
+            Some(_) => self.omitted_event_count += 1,
         }
     }
 
     /// Records that etcd has quorum again under `leader`, or with `None` that it lost quorum.
-    pub fn on_quorum(&mut self, at: UnixMs, leader: Option<&str>) {
+    pub fn on_quorum_change(&mut self, at: UnixMs, leader: Option<&str>) {
         let Some(leader) = leader else { return self.push(at, TimelineEvent::QuorumLost) };
         match self.retract(&TimelineEvent::QuorumLost) {
             None => {
                 self.push(at, TimelineEvent::Text("cluster", format!("✓ etcd regained quorum; {leader} is the leader")))
             }
-            Some(_) => self.omitted += 1,
+            Some(_) => self.omitted_event_count += 1,
         }
     }
 
     /// Records that the node's kubelet waits `wait` before it restarts the API server.
-    pub fn on_backoff(&mut self, at: UnixMs, node: &str, wait: Duration) {
+    pub fn on_apiserver_backoff(&mut self, at: UnixMs, node: &str, wait: Duration) {
         let same = self.pending.iter_mut().find_map(|entry| match &mut entry.event {
             TimelineEvent::KubeletBackoff(nodes, length) if *length == wait => Some(nodes),
             _ => None,
@@ -173,47 +173,47 @@ impl TimelineBuilder {
                 self.longest_backoff = wait;
                 self.push(at, TimelineEvent::KubeletBackoff(vec![node.to_owned()], wait));
             }
-            None => self.omitted += 1,
+            None => self.omitted_event_count += 1,
         }
     }
 
     /// Applies a record that has no sequence number yet.
-    pub fn record(&mut self, record: &NewRecord) {
+    pub fn apply_new_record(&mut self, record: &NewRecord) {
         self.current_seq = None;
-        self.apply(RecordStamp { seq: 0, at_ms: record.at_ms }, &record.cluster, &record.body);
+        self.apply(RecordSeqAndTime { seq: 0, at_ms: record.at_ms }, &record.cluster, &record.body);
     }
 
     /// Applies a stored record.
-    pub(crate) fn row(&mut self, row: &RecordRow) {
+    pub(crate) fn apply_stored_row(&mut self, row: &RecordRow) {
         self.current_seq = Some(row.seq);
         self.apply(row.into(), &row.cluster, &row.body);
     }
 
-    fn apply(&mut self, stamp: RecordStamp, cluster: &str, body: &RecordBody) {
+    fn apply(&mut self, stamp: RecordSeqAndTime, cluster: &str, body: &RecordBody) {
         let at = UnixMs(stamp.at_ms);
         let event = self.history.apply_and_prune(stamp, cluster, body);
         match body {
             // Advice does not belong to an outage.
             RecordBody::Finding(finding)
-                if diagnosis::find_rule(&finding.finding).is_some_and(|rule| rule.class == Severity::Advice) =>
+                if diagnosis::find_rule(&finding.finding).is_some_and(|rule| rule.severity == Severity::Advice) =>
             {
-                self.omitted += 1;
+                self.omitted_event_count += 1;
             }
             RecordBody::Finding(finding) if matches!(event, Some(NotableEvent::FindingRaised { .. })) => {
                 self.on_finding(at, &finding.finding, &finding.scope, finding.flapping)
             }
             RecordBody::Incident(incident) if !incident.has_state(IncidentState::Closed) => {
                 // A root that is only the symptom, or explains nothing, gets the sentence of an ordinary finding.
-                if let (Some(root), Some(scope)) = (&incident.root, &incident.root_scope)
-                    && incident.findings.iter().any(|named| named.finding != *root)
-                    && !crate::api::is_symptom(root)
+                if let (Some(root), Some(scope)) = (&incident.root_finding, &incident.root_scope)
+                    && incident.open_findings.iter().any(|named| named.finding != *root)
+                    && !crate::api::is_only_symptom(root)
                 {
                     self.on_root_cause(at, root, scope);
                 }
             }
-            RecordBody::Start(_) => {}
+            RecordBody::ProcessStart(_) => {}
             // Reports list changes separately, with the suspects marked.
-            RecordBody::Changed(change) if change.kind == "workloads" && self.current_seq.is_none() => {
+            RecordBody::ClusterChange(change) if change.kind == "workloads" && self.current_seq.is_none() => {
                 self.push_defib(at, format!("detected a change: {}", change.text))
             }
             RecordBody::Blocker(blocker) if self.on_permission_blocker(at, cluster, blocker) => {}
@@ -228,30 +228,31 @@ impl TimelineBuilder {
                         && self.reported.insert(blocker.check.clone());
                 self.push_if_first(is_first, at, text);
             }
-            RecordBody::Announced(announced) => self
+            RecordBody::RunAnnounced(announced) => self
                 .push_defib(at, format!("scheduled {} on {}: {}", announced.playbook, announced.node, announced.text)),
-            RecordBody::Decision(decision) => self.on_decision(at, decision),
-            RecordBody::Run(run) => self.on_run_end(at, run),
-            RecordBody::Harm(harm) => {
+            RecordBody::RunDecision(decision) => self.on_decision(at, decision),
+            RecordBody::RunEnd(run) => self.on_run_end(at, run),
+            RecordBody::HarmfulRepair(harm) => {
                 self.push_defib(at, format!("stopped acting because the cluster got worse: {}", harm.text))
             }
-            RecordBody::Route(route) => {
-                let text = match route.ready.first() {
-                    Some(node) if route.direct => {
+            RecordBody::ApiRoute(route) => {
+                let text = match route.ready_apiservers.first() {
+                    Some(node) if route.bypasses_vip => {
                         format!("detected that the API is reachable on {node} but not at the VIP")
                     }
                     _ => "confirmed that the API has been up at the VIP for 30s".to_owned(),
                 };
                 // The change to the direct route gets one sentence, and so does the change back.
-                let is_first = !route.ready.is_empty() && self.route_entries == u8::from(!route.direct);
+                let is_first =
+                    !route.ready_apiservers.is_empty() && self.route_entries == u8::from(!route.bypasses_vip);
                 self.route_entries += u8::from(is_first);
                 self.push_if_first(is_first, at, text);
             }
-            RecordBody::Command(_) => {
-                let text = line::from_body(body).map_or_else(String::new, |line| line.text);
+            RecordBody::OperatorCommand(_) => {
+                let text = record_line::render_record_line(body).map_or_else(String::new, |line| line.text);
                 self.push(at, TimelineEvent::Text("user", text));
             }
-            _ => self.omitted += 1,
+            _ => self.omitted_event_count += 1,
         }
     }
 
@@ -280,7 +281,7 @@ impl TimelineBuilder {
                 let kind = if intermittent { TimelineEvent::IntermittentFinding } else { TimelineEvent::Finding };
                 self.push(at, kind(finding.to_owned(), node.into_iter().collect()));
             }
-            None => self.omitted += 1,
+            None => self.omitted_event_count += 1,
         }
     }
 
@@ -318,8 +319,8 @@ impl TimelineBuilder {
         });
     }
 
-    fn on_decision(&mut self, at: UnixMs, record: &DecisionBody) {
-        let DecisionBody { playbook, node, passed_checks: passed, .. } = record;
+    fn on_decision(&mut self, at: UnixMs, record: &RunDecisionBody) {
+        let RunDecisionBody { playbook, node, passed_checks: passed, .. } = record;
         if !self.harmless.contains(playbook) {
             self.reported.insert(record.run.clone());
             // A guard that let defib act once needs no explanation later.
@@ -334,12 +335,12 @@ impl TimelineBuilder {
         }
     }
 
-    fn on_run_end(&mut self, at: UnixMs, run: &RunBody) {
+    fn on_run_end(&mut self, at: UnixMs, run: &RunEndBody) {
         let text = match run.outcome() {
             Some(RunOutcome::Recovered) => format!("verified: {}", run.text),
             Some(RunOutcome::PartiallyRecovered) => format!("partially fixed the problem: {}", run.text),
             Some(RunOutcome::InstructionsIssued) => return,
-            _ => format!("did not fix the problem ({}): {}", run.state, run.text),
+            _ => format!("did not fix the problem ({}): {}", run.outcome_name, run.text),
         };
         let is_first = self.reported.contains(&run.run);
         self.push_if_first(is_first, at, text);
@@ -369,7 +370,7 @@ impl TimelineBuilder {
             Some(_) => true,
             None => {
                 let before = self.pending.len();
-                self.pending.retain(|entry| !is_planned(entry) || at.since(entry.at) >= SETTLE_DELAY);
+                self.pending.retain(|entry| !is_planned(entry) || at.duration_since(entry.at) >= SETTLE_DELAY);
                 if self.pending.len() < before {
                     self.reported.remove(&key);
                 }
@@ -379,7 +380,7 @@ impl TimelineBuilder {
     }
 
     fn push_if_first(&mut self, is_first: bool, at: UnixMs, text: String) {
-        if is_first { self.push_defib(at, text) } else { self.omitted += 1 }
+        if is_first { self.push_defib(at, text) } else { self.omitted_event_count += 1 }
     }
 
     fn push_defib(&mut self, at: UnixMs, text: String) {
@@ -427,7 +428,7 @@ fn render_entry(PendingEntry { at, event, rows }: PendingEntry) -> TimelineEntry
             ("cluster", format!("the kubelet on {} {text}", nodes[0]))
         }
     };
-    TimelineEntry { at, actor, text, rows }
+    TimelineEntry { at, actor, text, cited_row_seqs: rows }
 }
 
 #[cfg(test)]
@@ -448,14 +449,14 @@ mod tests {
     fn brief_outages_collapse_into_at_most_two_entries() {
         let mut timeline = TimelineBuilder::default();
         for at in [0, 10_000, 20_000] {
-            timeline.on_vip_service(UnixMs(at), None);
-            assert!(timeline.drain_settled(UnixMs(at + 1_000)).len() <= 1);
-            timeline.on_vip_service(UnixMs(at + 2_000), Some("cp1"));
+            timeline.on_vip_service_change(UnixMs(at), None);
+            assert!(timeline.drain_finished_entries(UnixMs(at + 1_000)).len() <= 1);
+            timeline.on_vip_service_change(UnixMs(at + 2_000), Some("cp1"));
         }
-        timeline.on_vip_service(UnixMs(30_000), None);
+        timeline.on_vip_service_change(UnixMs(30_000), None);
         let lines = texts(timeline.drain_all());
         assert_eq!(lines.last().map(String::as_str), Some("cluster ✗ the API fails at the VIP"), "{lines:?}");
-        assert_eq!(timeline.omitted, 1);
+        assert_eq!(timeline.omitted_event_count, 1);
     }
 
     #[test]
@@ -463,19 +464,19 @@ mod tests {
         let mut timeline = TimelineBuilder::default();
         let raised = |scope: &str, finding: &str| json!({"finding": finding, "scope": scope, "change": "raised"});
         for (at, node) in [(0, "cp1"), (1_000, "cp2"), (2_000, "cp3")] {
-            timeline.record(&record(at, "finding", raised(node, "host-starved")));
+            timeline.apply_new_record(&record(at, "finding", raised(node, "host-starved")));
         }
         for root in ["etcd-starved", "host-starved"] {
             let findings = json!([{"finding": root, "scope": "cp1"}, {"finding": "vip-lost", "scope": "cluster"}]);
             let body =
                 json!({"incident": "I-1", "state": "open", "root": root, "root_scope": "cp1", "findings": findings});
-            timeline.record(&record(3_000, "incident", body));
+            timeline.apply_new_record(&record(3_000, "incident", body));
         }
-        assert!(timeline.drain_settled(UnixMs(4_000)).is_empty());
+        assert!(timeline.drain_finished_entries(UnixMs(4_000)).is_empty());
         let cause = "defib finds the cause: the hypervisor gives cp1 too little CPU time (also cp2, cp3)";
-        assert_eq!(texts(timeline.drain_settled(UnixMs(8_000))), [cause]);
-        timeline.record(&record(60_000, "finding", raised("cp2", "host-starved")));
-        assert!(timeline.drain_all().is_empty() && timeline.omitted == 1);
+        assert_eq!(texts(timeline.drain_finished_entries(UnixMs(8_000))), [cause]);
+        timeline.apply_new_record(&record(60_000, "finding", raised("cp2", "host-starved")));
+        assert!(timeline.drain_all().is_empty() && timeline.omitted_event_count == 1);
     }
 
     #[test]
@@ -484,8 +485,8 @@ mod tests {
         let mut blocker = |at: i64, check: &str, change: &str| {
             let body =
                 json!({"playbook": "restart-kubelet", "node": "cp1", "check": check, "change": change, "text": "why"});
-            timeline.record(&record(at, "hold", body));
-            texts(timeline.drain_settled(UnixMs(at)))
+            timeline.apply_new_record(&record(at, "hold", body));
+            texts(timeline.drain_finished_entries(UnixMs(at)))
         };
         assert!(blocker(0, "authority", "raised").is_empty() && blocker(0, "service", "raised").is_empty());
         assert!(blocker(60_000, "service", "lifted").is_empty());
@@ -502,7 +503,7 @@ mod tests {
         };
         let lines = |show_blockers| {
             let mut timeline = TimelineBuilder::new(BTreeSet::new(), show_blockers);
-            ["quorum", "identity", "quorum"].map(blocker).iter().for_each(|record| timeline.record(record));
+            ["quorum", "identity", "quorum"].map(blocker).iter().for_each(|record| timeline.apply_new_record(record));
             texts(timeline.drain_all())
         };
         assert_eq!(lines(false), ["defib does not run restart-kubelet on cp1: why"]);

@@ -13,40 +13,49 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use maud::{DOCTYPE, Markup, html};
 
-use super::guard::{self, FormData, RequestGuard};
+use super::request_guard::{self, FormData, RequestGuard};
 use super::{HttpResponse, assets, text_response};
-use crate::hub::StatusHub;
-use crate::notify::acknowledge::{ACK_LABEL, ACK_PATH, sanitize_name};
+use crate::notify::acknowledge::{ACK_BUTTON_LABEL, ACK_PATH_PREFIX, sanitize_operator_name};
+use crate::status_hub::StatusHub;
 
 /// How long the form may take to arrive.
 const FORM_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn is_ack_path(path: &str) -> bool {
-    path.starts_with(ACK_PATH)
+    path.starts_with(ACK_PATH_PREFIX)
 }
 
 /// Handles a request for an acknowledgement link.
-pub(super) async fn respond(hub: &StatusHub, guard: &RequestGuard, head: &Parts, body: Incoming) -> HttpResponse {
+pub(super) async fn handle_ack_request(
+    hub: &StatusHub,
+    guard: &RequestGuard,
+    head: &Parts,
+    body: Incoming,
+) -> HttpResponse {
     let mut response = match guard.check_host(&head.headers) {
         Ok(()) => handle_ack(hub, head, body).await,
         Err(error) => text_response(StatusCode::MISDIRECTED_REQUEST, "text/plain; charset=utf-8", format!("{error}\n")),
     };
-    guard::add_security_headers(response.headers_mut());
+    request_guard::add_security_headers(response.headers_mut());
     response
 }
 
 async fn handle_ack(hub: &StatusHub, head: &Parts, body: Incoming) -> HttpResponse {
-    let tickets = head.uri.path().trim_start_matches(ACK_PATH);
+    let tickets = head.uri.path().trim_start_matches(ACK_PATH_PREFIX);
     if head.method == Method::POST {
-        let read = tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, guard::MAX_FORM_BYTES).collect()).await;
+        let read =
+            tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, request_guard::MAX_FORM_BYTES).collect()).await;
         let Ok(Ok(bytes)) = read else {
             let content = html! { p { "The form was too large or the request timed out. Go back and try again." } };
             return page_response(StatusCode::BAD_REQUEST, "Request rejected", &content);
         };
         let form = FormData::parse(&String::from_utf8_lossy(&bytes.to_bytes()));
-        hub.acknowledge(tickets, sanitize_name(form.get("name")).as_deref().unwrap_or("an operator via the link"));
+        hub.acknowledge_outages(
+            tickets,
+            sanitize_operator_name(form.get_or_empty("name")).as_deref().unwrap_or("an operator via the link"),
+        );
     }
-    let outages = hub.outages_for_tickets(tickets);
+    let outages = hub.outages_for_ack_tokens(tickets);
     let clusters = outages.iter().map(|(cluster, _)| cluster.as_str()).collect::<Vec<_>>().join(", ");
     if outages.iter().any(|(_, ack)| ack.is_none()) {
         let form = html! {
@@ -54,7 +63,7 @@ async fn handle_ack(hub: &StatusHub, head: &Parts, body: Incoming) -> HttpRespon
                  the cluster." }
             form method="post" {
                 p { label { "Your name " input type="text" name="name" maxlength="32" autocomplete="name" required; } }
-                p { button type="submit" { (ACK_LABEL) } }
+                p { button type="submit" { (ACK_BUTTON_LABEL) } }
             }
         };
         return page_response(StatusCode::OK, &format!("Acknowledge the outage in {clusters}?"), &form);
@@ -64,10 +73,10 @@ async fn handle_ack(hub: &StatusHub, head: &Parts, body: Incoming) -> HttpRespon
         return page_response(StatusCode::GONE, "This link has expired", &content);
     };
     let content = html! {
-        p { "Acknowledged at " (wall_clock::format_date_time(ack.at_ms)) ". Reminders for this outage have stopped." }
+        p { "Acknowledged at " (wall_clock::format_utc_date_time(ack.at_ms)) ". Reminders for this outage have stopped." }
         p { a href="/" { "Open the dashboard" } }
     };
-    page_response(StatusCode::OK, &format!("{} acknowledged the outage in {clusters}", ack.name), &content)
+    page_response(StatusCode::OK, &format!("{} acknowledged the outage in {clusters}", ack.operator_name), &content)
 }
 
 fn page_response(status: StatusCode, title: &str, main: &Markup) -> HttpResponse {
@@ -85,5 +94,9 @@ fn page_response(status: StatusCode, title: &str, main: &Markup) -> HttpResponse
             body { main #main { section.card { h1 { (title) } (main) } } }
         }
     };
-    text_response(status, "text/html; charset=utf-8", sanitize::escape_invisible(&page.into_string()).into_owned())
+    text_response(
+        status,
+        "text/html; charset=utf-8",
+        sanitize::escape_invisible_chars(&page.into_string()).into_owned(),
+    )
 }

@@ -15,13 +15,13 @@ use crate::api::HealthLevel;
 const SVG: &str = "image/svg+xml";
 
 /// The icon of a tab while its page is stale.
-pub(super) const STALE_ICON: &str = "stale.svg";
+pub(super) const STALE_PAGE_ICON: &str = "stale.svg";
 
 /// Name, type and content.
 const FILES: [(&str, &str, &str); 8] = [
     ("page.css", "text/css; charset=utf-8", include_str!("assets/page.css")),
     ("page.js", "text/javascript; charset=utf-8", include_str!("assets/page.js")),
-    (STALE_ICON, SVG, include_str!("assets/stale.svg")),
+    (STALE_PAGE_ICON, SVG, include_str!("assets/stale.svg")),
     ("well.svg", SVG, include_str!("assets/well.svg")),
     ("unknown.svg", SVG, include_str!("assets/unknown.svg")),
     ("risk.svg", SVG, include_str!("assets/risk.svg")),
@@ -49,7 +49,7 @@ pub(super) fn asset_url(name: &str) -> &'static str {
 }
 
 /// Returns the URL of a level's favicon.
-pub(super) fn level_icon(level: HealthLevel) -> &'static str {
+pub(super) fn level_favicon_url(level: HealthLevel) -> &'static str {
     asset_url(&format!("{level}.svg"))
 }
 
@@ -73,7 +73,7 @@ mod tests {
             assert!(response.headers()[CACHE_CONTROL].to_str().unwrap().ends_with("immutable"), "{name}");
             assert!(serve_asset(&format!("/assets/{name}")).is_none(), "{name}");
         }
-        assert!(HealthLevel::ALL.iter().all(|level| level_icon(*level).starts_with("/assets/")));
+        assert!(HealthLevel::ALL.iter().all(|level| level_favicon_url(*level).starts_with("/assets/")));
         assert!(serve_asset("").is_none());
     }
 }

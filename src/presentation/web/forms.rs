@@ -10,22 +10,22 @@ use std::time::Duration;
 
 use defib_engine::interface::command::{CommandReply, OperatorAction, RecoveryRequest};
 
-use super::guard::FormData;
+use super::request_guard::FormData;
 
 /// Appended to the user's name in the journal.
-pub(super) const USER_SUFFIX: &str = "on the dashboard";
+pub(super) const DASHBOARD_USER_SUFFIX: &str = "on the dashboard";
 /// Appended to the ID of a run that a form started.
-pub(super) const STARTED_SUFFIX: &str = " is in progress";
+pub(super) const RUN_STARTED_SUFFIX: &str = " is in progress";
 /// Number of results kept for resubmitted forms.
 const MAX_RESULTS: usize = 64;
 
 /// The results of submitted forms, the newest last.
 #[derive(Debug, Default)]
-pub(super) struct SubmissionLog(Mutex<VecDeque<(String, Option<String>)>>);
+pub(super) struct FormSubmissionLog(Mutex<VecDeque<(String, Option<String>)>>);
 
-impl SubmissionLog {
+impl FormSubmissionLog {
     /// Claims a form's nonce. Returns `false` if it was already claimed.
-    pub(super) fn claim(&self, nonce: &str) -> bool {
+    pub(super) fn try_claim_nonce(&self, nonce: &str) -> bool {
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if entries.iter().any(|(entry_nonce, _)| entry_nonce == nonce) {
             return false;
@@ -54,27 +54,27 @@ impl SubmissionLog {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RecoverOptions {
     /// Do not wait for the playbook's `for`.
-    pub(super) waive_for: bool,
+    pub(super) skip_trigger_wait: bool,
     /// Ignore the limits.
-    pub(super) pass_limits: bool,
+    pub(super) ignore_limits: bool,
 }
 
 impl RecoverOptions {
     /// Reads the options from a query string or a form.
     pub(super) fn from_form(form: &FormData) -> RecoverOptions {
-        let is_set = |name: &str| form.get(name) == "yes";
-        RecoverOptions { waive_for: is_set("waive_for"), pass_limits: is_set("pass_limits") }
+        let is_set = |name: &str| form.get_or_empty(name) == "yes";
+        RecoverOptions { skip_trigger_wait: is_set("waive_for"), ignore_limits: is_set("pass_limits") }
     }
 
     /// Returns the field names of the enabled options.
-    pub(super) fn fields(self) -> impl Iterator<Item = &'static str> {
-        let options = [("waive_for", self.waive_for), ("pass_limits", self.pass_limits)];
+    pub(super) fn enabled_field_names(self) -> impl Iterator<Item = &'static str> {
+        let options = [("waive_for", self.skip_trigger_wait), ("pass_limits", self.ignore_limits)];
         options.into_iter().filter(|(_, enabled)| *enabled).map(|(name, _)| name)
     }
 
     /// Returns the options as a query string with its `?`, or an empty string.
     pub(super) fn query_string(self) -> String {
-        let fields: Vec<String> = self.fields().map(|name| format!("{name}=yes")).collect();
+        let fields: Vec<String> = self.enabled_field_names().map(|name| format!("{name}=yes")).collect();
         if fields.is_empty() { String::new() } else { format!("?{}", fields.join("&")) }
     }
 }
@@ -83,8 +83,8 @@ impl RecoverOptions {
 ///
 /// # Errors
 /// A message for the user about what is missing.
-pub(super) fn parse_command(action: &str, cluster: &str, form: &FormData) -> Result<OperatorAction, String> {
-    let field = |name: &str| match form.get(name) {
+pub(super) fn parse_command_form(action: &str, cluster: &str, form: &FormData) -> Result<OperatorAction, String> {
+    let field = |name: &str| match form.get_or_empty(name) {
         "" => None,
         text => Some(text.to_owned()),
     };
@@ -92,7 +92,7 @@ pub(super) fn parse_command(action: &str, cluster: &str, form: &FormData) -> Res
     match action {
         "pause" => {
             let reason = field("reason").ok_or("enter a reason for the pause, so that other operators know why")?;
-            let duration = parse_duration(form.get("for"))?;
+            let duration = parse_duration(form.get_or_empty("for"))?;
             Ok(OperatorAction::Pause { cluster: Some(cluster), reason, duration })
         }
         "resume" => Ok(OperatorAction::Resume { cluster: Some(cluster) }),
@@ -100,14 +100,22 @@ pub(super) fn parse_command(action: &str, cluster: &str, form: &FormData) -> Res
             let playbook = field("playbook").ok_or("no playbook was specified")?;
             let node = field("node").ok_or("no node was specified")?;
             let plan = field("plan").ok_or("the request does not include the reviewed plan; review the plan again")?;
-            if form.get("confirm") != node {
+            if form.get_or_empty("confirm") != node {
                 return Err(format!("to confirm, type the node name ({node}) next to the button"));
             }
-            let RecoverOptions { waive_for, pass_limits } = RecoverOptions::from_form(form);
+            let RecoverOptions { skip_trigger_wait: waive_for, ignore_limits: pass_limits } =
+                RecoverOptions::from_form(form);
             let playbook = Some(playbook);
             let node = Some(node);
             let plan = Some(plan);
-            Ok(OperatorAction::Recover(RecoveryRequest { cluster, playbook, node, plan, waive_for, pass_limits }))
+            Ok(OperatorAction::Recover(RecoveryRequest {
+                cluster,
+                playbook,
+                node,
+                plan_fingerprint: plan,
+                skip_wait: waive_for,
+                ignore_limits: pass_limits,
+            }))
         }
         _ => Err("unknown action".to_owned()),
     }
@@ -123,7 +131,7 @@ pub(super) fn reply_text(reply: &CommandReply) -> String {
     match reply {
         CommandReply::Done(text) | CommandReply::NothingToDo(text) | CommandReply::Refused(text) => text.clone(),
         CommandReply::Preview(_) => "no action was requested".to_owned(),
-        CommandReply::Started { run } => format!("{run}{STARTED_SUFFIX}"),
+        CommandReply::RunStarted { run_id: run } => format!("{run}{RUN_STARTED_SUFFIX}"),
         CommandReply::Blocked(preview) => {
             let blockers = preview
                 .plans
@@ -143,21 +151,21 @@ mod tests {
 
     #[test]
     fn resubmitted_form_runs_once() {
-        let log = SubmissionLog::default();
-        assert!(log.claim("a"));
-        assert!(!log.claim("a"));
+        let log = FormSubmissionLog::default();
+        assert!(log.try_claim_nonce("a"));
+        assert!(!log.try_claim_nonce("a"));
         log.set_result("a", "R-1 is under way");
-        assert!(!log.claim("a"));
+        assert!(!log.try_claim_nonce("a"));
         assert_eq!((log.result("a"), log.result("b")), (Some("R-1 is under way".to_owned()), None));
         for nonce in 0..MAX_RESULTS {
-            log.claim(&nonce.to_string());
+            log.try_claim_nonce(&nonce.to_string());
         }
         assert_eq!(log.result("a"), None, "what is kept is bounded");
     }
 
     #[test]
     fn a_pause_needs_a_reason_and_an_end() {
-        let parse = |text| parse_command("pause", "prod", &FormData::parse(text));
+        let parse = |text| parse_command_form("pause", "prod", &FormData::parse(text));
         assert!(parse("for=30m").unwrap_err().contains("reason"));
         assert!(parse("for=30m&reason=+").unwrap_err().contains("reason"));
         assert!(parse("reason=x").unwrap_err().contains("for how long"));
@@ -171,14 +179,17 @@ mod tests {
 
     #[test]
     fn a_recovery_needs_the_plan_and_the_nodes_name() {
-        let parse = |text| parse_command("recover", "prod", &FormData::parse(text));
+        let parse = |text| parse_command_form("recover", "prod", &FormData::parse(text));
         assert!(parse("playbook=p&node=cp1&plan=f").unwrap_err().contains("type the node's name"));
         assert!(parse("playbook=p&node=cp1&plan=f&confirm=cp2").is_err());
         assert!(parse("playbook=p&node=cp1&confirm=cp1").unwrap_err().contains("plan"));
         let Ok(OperatorAction::Recover(recover)) = parse("playbook=p&node=cp1&plan=f&confirm=cp1&waive_for=yes") else {
             panic!("it is a recovery");
         };
-        assert_eq!((recover.plan.as_deref(), recover.waive_for, recover.pass_limits), (Some("f"), true, false));
-        assert!(super::parse_command("erase", "prod", &FormData::default()).is_err());
+        assert_eq!(
+            (recover.plan_fingerprint.as_deref(), recover.skip_wait, recover.ignore_limits),
+            (Some("f"), true, false)
+        );
+        assert!(super::parse_command_form("erase", "prod", &FormData::default()).is_err());
     }
 }

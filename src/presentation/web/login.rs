@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use hyper::header::{COOKIE, HeaderMap};
 
-use super::guard::{constant_time_eq, random_token};
+use super::request_guard::{constant_time_eq, random_token};
 
 const LINK_TTL: Duration = Duration::from_secs(5 * 60);
 /// How long a session lasts: one long night shift.
@@ -52,7 +52,7 @@ impl LoginTokens {
     }
 
     /// Issues a login link for a user. `None` if the system RNG fails.
-    pub fn issue_link(&self, user: &str) -> Option<String> {
+    pub fn issue_login_link(&self, user: &str) -> Option<String> {
         let secret = random_token()?;
         let link = format!("http://{}/open?key={secret}", self.address);
         let expires_at = Instant::now() + LINK_TTL;
@@ -62,7 +62,7 @@ impl LoginTokens {
 
     /// Redeems a link and returns the session cookie. `None` if the link was already used, has expired or never
     /// existed.
-    pub(super) fn redeem(&self, key: &str) -> Option<String> {
+    pub(super) fn redeem_login_link(&self, key: &str) -> Option<String> {
         let secret = random_token()?;
         let mut state = self.lock();
         let now = Instant::now();
@@ -123,12 +123,12 @@ mod tests {
     #[test]
     fn link_is_single_use_and_cookie_identifies_user() {
         let logins = LoginTokens::new(([127, 0, 0, 1], 9870).into());
-        let link = logins.issue_link("ann@ops").unwrap();
+        let link = logins.issue_login_link("ann@ops").unwrap();
         let key = link.strip_prefix("http://127.0.0.1:9870/open?key=").unwrap();
-        assert_eq!(logins.redeem("0"), None);
-        let cookie = logins.redeem(key).unwrap();
+        assert_eq!(logins.redeem_login_link("0"), None);
+        let cookie = logins.redeem_login_link(key).unwrap();
         assert!(cookie.ends_with("; HttpOnly; SameSite=Lax"), "{cookie}");
-        assert_eq!(logins.redeem(key), None, "a link serves once");
+        assert_eq!(logins.redeem_login_link(key), None, "a link serves once");
         let pair = cookie.split(';').next().unwrap();
         assert!(pair.starts_with("defib-9870="));
         assert_eq!(logins.session_user(&with_cookie(&format!("a=b; {pair}"))).as_deref(), Some("ann@ops"));
@@ -143,12 +143,12 @@ mod tests {
     #[test]
     fn links_and_sessions_are_bounded() {
         let logins = LoginTokens::new(([127, 0, 0, 1], 9870).into());
-        let links: Vec<_> = (0..=MAX_LINKS).map(|_| logins.issue_link("ann").unwrap()).collect();
+        let links: Vec<_> = (0..=MAX_LINKS).map(|_| logins.issue_login_link("ann").unwrap()).collect();
         let key = |link: &str| link.rsplit('=').next().unwrap().to_owned();
-        assert_eq!(logins.redeem(&key(&links[0])), None);
-        assert!(logins.redeem(&key(&links[1])).is_some());
+        assert_eq!(logins.redeem_login_link(&key(&links[0])), None);
+        assert!(logins.redeem_login_link(&key(&links[1])).is_some());
         for _ in 0..2 * MAX_SESSIONS {
-            logins.redeem(&key(&logins.issue_link("ann").unwrap())).unwrap();
+            logins.redeem_login_link(&key(&logins.issue_login_link("ann").unwrap())).unwrap();
         }
         assert_eq!(logins.lock().sessions.len(), MAX_SESSIONS);
     }

@@ -6,14 +6,14 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use defib_formats::sanitize::escape_invisible;
+use defib_formats::sanitize::escape_invisible_chars;
 use hyper::body::Bytes;
 use hyper::{Method, StatusCode};
 use metrics_exporter_prometheus::PrometheusHandle;
 
 use super::{HttpResponse, text_response};
-use crate::hub::StatusHub;
-use crate::metrics::{FINDING, INCIDENT};
+use crate::metrics::{FINDING_METRIC, INCIDENT_METRIC};
+use crate::status_hub::StatusHub;
 
 /// The loop runs at least every second. After this time without a run it is stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ impl MonitoringEndpoints {
             (&Method::GET, "/metrics") => {
                 text_response(StatusCode::OK, "text/plain; version=0.0.4", self.render_metrics())
             }
-            (&Method::GET, "/healthz") => match self.hub.loop_lag() {
+            (&Method::GET, "/healthz") => match self.hub.loop_iteration_age() {
                 lag if lag <= STUCK_AFTER => text_response(StatusCode::OK, "text/plain", "ok\n".to_owned()),
                 lag => {
                     let message = format!("the main loop has been stalled for {} s\n", lag.as_secs());
@@ -55,7 +55,7 @@ impl MonitoringEndpoints {
                 Some(reason) => text_response(
                     StatusCode::SERVICE_UNAVAILABLE,
                     "text/plain",
-                    format!("{}\n", escape_invisible(&reason)),
+                    format!("{}\n", escape_invisible_chars(&reason)),
                 ),
             },
             _ => text_response(
@@ -83,7 +83,7 @@ impl MonitoringEndpoints {
 fn drop_closed_series(metrics: &str) -> String {
     let is_closed = |line: &str| {
         let Some((series, "0")) = line.rsplit_once(' ') else { return false };
-        series.split_once('{').is_some_and(|(name, _)| [FINDING, INCIDENT].contains(&name))
+        series.split_once('{').is_some_and(|(name, _)| [FINDING_METRIC, INCIDENT_METRIC].contains(&name))
     };
     metrics.split_inclusive('\n').filter(|line| !is_closed(line.trim_end())).collect()
 }
@@ -91,10 +91,10 @@ fn drop_closed_series(metrics: &str) -> String {
 /// Returns why defib would not act if needed, or `None` if it would.
 fn not_ready_reason(hub: &StatusHub) -> Option<String> {
     let config = hub.settings();
-    if let Some(reason) = &config.without_journal {
+    if let Some(reason) = &config.no_journal_reason {
         return Some(format!("defib is only observing. Reason: {reason}"));
     }
-    let ready = |cluster: &str| hub.latest(cluster).1.is_some_and(|status| status.journal_available);
+    let ready = |cluster: &str| hub.latest_status(cluster).1.is_some_and(|status| status.is_journal_available);
     let names = config.clusters.iter().map(|watched| watched.name.as_str());
     let missing: Vec<&str> = names.filter(|name| !ready(name)).collect();
     if missing.is_empty() {

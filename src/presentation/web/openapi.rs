@@ -4,6 +4,6 @@ use hyper::StatusCode;
 
 use super::{HttpResponse, text_response};
 
-pub(super) fn document() -> HttpResponse {
+pub(super) fn openapi_response() -> HttpResponse {
     text_response(StatusCode::OK, "application/json", include_str!("../../../docs/openapi.json"))
 }

@@ -6,16 +6,16 @@
 //! `defib status` and `defib explain`. No state is shown by color alone. Data access and authorization are not handled
 //! here.
 
-mod blocked;
+mod blocked_playbooks;
 mod causes;
 mod components;
-mod findings;
+mod etcd_restore;
+mod findings_reference;
 mod forms;
-mod grid;
 mod headline;
 mod incident;
+mod layer_history_chart;
 mod layout;
-mod limits;
 pub(super) mod logs;
 mod next_steps;
 mod node_metrics;
@@ -23,8 +23,8 @@ mod outlook;
 mod overview;
 mod plan_description;
 mod recovery;
-mod restoration;
-mod strips;
+mod run_limits;
+mod status_grid;
 #[cfg(test)]
 pub(super) mod tests;
 mod timeline;
@@ -37,25 +37,27 @@ use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
 use defib_journal::{DailyUptime, RecordRow};
-pub(super) use findings::page as findings;
+pub(super) use findings_reference::render_reference_page as findings;
 pub(super) use forms::FormToken;
-pub(super) use incident::page as incident;
-pub(super) use layout::message_page;
+pub(super) use incident::render_incident_page as incident;
+pub(super) use layout::render_message_page;
 use maud::{Markup, html};
-pub(super) use overview::{DaysByCluster, page as overview, page_update as overview_update};
-pub(super) use recovery::page as recovery_review;
+pub(super) use overview::{
+    DailyUptimeByCluster, render_overview_page as overview, render_overview_update as overview_update,
+};
+pub(super) use recovery::render_recovery_page as recovery_review;
 
-use super::archive::SharedPostmortem;
-use super::history::TimeWindow;
+use super::layer_history::HistoryWindow;
+use super::long_term_history::OptionalIncidentReport;
 use crate::api::{ClusterHeadline, ClusterStateJson, HealthLevel, WatchedCluster, build_headline};
 
 /// One cluster's summary, for the navigation and the overview.
 #[derive(Clone, Debug)]
-pub(super) struct ClusterTab {
+pub(super) struct ClusterSummary {
     pub(super) name: String,
     pub(super) level: HealthLevel,
     /// What is wrong, in a sentence.
-    pub(super) sentence: String,
+    pub(super) state_description: String,
     pub(super) cause: Option<String>,
     /// When the cluster entered this state, in Unix milliseconds.
     pub(super) since_ms: Option<i64>,
@@ -65,93 +67,93 @@ pub(super) struct ClusterTab {
 #[derive(Debug)]
 pub(super) struct UptimeHistory {
     /// The last days that defib watched, the oldest first.
-    pub(super) days: Vec<DailyUptime>,
-    pub(super) last_outage: SharedPostmortem,
+    pub(super) daily_uptime: Vec<DailyUptime>,
+    pub(super) last_outage_report: OptionalIncidentReport,
 }
 
 /// When a page was rendered, and how old its data is.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct PageAge {
+pub(super) struct PageTimestamps {
     /// When the daemon's loop last ran, Unix milliseconds.
-    pub(super) as_of_ms: i64,
+    pub(super) evaluated_at_ms: i64,
     /// How long ago that was.
-    pub(super) loop_lag: Duration,
+    pub(super) loop_iteration_age: Duration,
     /// The same time on the engine's clock.
-    pub(super) monotonic: MonotonicTime,
+    pub(super) engine_time: MonotonicTime,
     /// The cluster and its clock are simulated.
     pub(super) simulated: bool,
 }
 
 /// Everything that one cluster's page shows.
 #[derive(Debug)]
-pub(super) struct PageContext<'a> {
-    pub(super) watched: &'a WatchedCluster,
+pub(super) struct ClusterPageContext<'a> {
+    pub(super) cluster: &'a WatchedCluster,
     /// The state that every screen of defib shows.
     pub(super) state: &'a ClusterStateJson,
     /// `None` while the cluster is unhealthy, or if the journal cannot be read.
-    pub(super) history: Option<&'a UptimeHistory>,
+    pub(super) uptime_history: Option<&'a UptimeHistory>,
     /// The daemon's global mode.
     pub(super) mode: OperatingMode,
-    pub(super) age: PageAge,
-    pub(super) window: TimeWindow,
+    pub(super) timestamps: PageTimestamps,
+    pub(super) history_window: HistoryWindow,
     /// Records for the strips, newest first, or the error message if the journal cannot be read.
-    pub(super) strip_rows: Result<&'a [RecordRow], &'a str>,
+    pub(super) layer_history_rows: Result<&'a [RecordRow], &'a str>,
     /// Rows for the timeline, newest first.
-    pub(super) records: &'a [RecordRow],
+    pub(super) timeline_rows: &'a [RecordRow],
     /// The nodes that have sent log lines, each with the address of their page and the time of the last one.
-    pub(super) logs: &'a [(&'a String, (String, i64))],
+    pub(super) node_log_links: &'a [(&'a String, (String, i64))],
     /// Every cluster, including this one.
-    pub(super) tabs: &'a [ClusterTab],
+    pub(super) cluster_summaries: &'a [ClusterSummary],
     /// Whether this browser may submit commands.
-    pub(super) can_act: bool,
+    pub(super) can_submit_commands: bool,
     /// Whether the script displays this and updates the times itself.
-    pub(super) live: bool,
+    pub(super) is_updated_by_script: bool,
     /// For the page's forms. `None` in sections that the script replaces, and for a read-only browser.
     pub(super) form_token: Option<&'a FormToken>,
     /// The result of a form that was sent from this page.
-    pub(super) flash: Option<&'a str>,
+    pub(super) form_result_message: Option<&'a str>,
 }
 
 /// The fragments with which the script updates a page.
 #[derive(Debug)]
 pub(super) struct PageUpdate {
     /// The browser tab's title, icon and level, as an empty `main` element.
-    pub(super) chrome: String,
+    pub(super) browser_tab_markup: String,
     /// The sections, by their ids.
     pub(super) sections: Vec<(&'static str, String)>,
 }
 
 /// Renders a cluster page from `state` alone, without history, tabs or forms.
-pub fn render_state(watched: &WatchedCluster, state: &ClusterStateJson) -> String {
-    render_cluster(&PageContext {
-        watched,
+pub fn render_state_only_page(watched: &WatchedCluster, state: &ClusterStateJson) -> String {
+    render_cluster_page(&ClusterPageContext {
+        cluster: watched,
         state,
-        history: None,
+        uptime_history: None,
         mode: OperatingMode::Observe,
-        age: PageAge {
-            as_of_ms: state.as_of_ms,
-            loop_lag: Duration::ZERO,
-            monotonic: MonotonicTime(0),
+        timestamps: PageTimestamps {
+            evaluated_at_ms: state.evaluated_at_ms,
+            loop_iteration_age: Duration::ZERO,
+            engine_time: MonotonicTime(0),
             simulated: false,
         },
-        window: TimeWindow::default(),
-        strip_rows: Ok(&[]),
-        records: &[],
-        logs: &[],
-        tabs: &[],
-        can_act: false,
-        live: false,
+        history_window: HistoryWindow::default(),
+        layer_history_rows: Ok(&[]),
+        timeline_rows: &[],
+        node_log_links: &[],
+        cluster_summaries: &[],
+        can_submit_commands: false,
+        is_updated_by_script: false,
         form_token: None,
-        flash: None,
+        form_result_message: None,
     })
 }
 
-pub(super) fn render_cluster(ctx: &PageContext<'_>) -> String {
+pub(super) fn render_cluster_page(ctx: &ClusterPageContext<'_>) -> String {
     // The flash message of a run disappears when the run ends: here on page load, and by the script while the page is
     // open.
-    let run = ctx.flash.and_then(|flash| flash.strip_suffix(super::forms::STARTED_SUFFIX));
+    let run = ctx.form_result_message.and_then(|flash| flash.strip_suffix(super::forms::RUN_STARTED_SUFFIX));
     let run_finished = run.is_some() && run != next_steps::current_run_id(ctx);
-    let flash = if run_finished { None } else { ctx.flash };
+    let flash = if run_finished { None } else { ctx.form_result_message };
     let sections = sections(ctx);
     let pick = |ids: &[&str]| html! { @for (id, section) in &sections { @if ids.contains(id) { (section) } } };
     let main = html! {
@@ -165,49 +167,61 @@ pub(super) fn render_cluster(ctx: &PageContext<'_>) -> String {
             div.side { (pick(&["grid", "strips"])) }
         }
         div.folds { (pick(&["restoration", "why", "figures", "blocked", "limits", "advice", "timeline"])) }
-        (forms::section(ctx))
+        (forms::render_section(ctx))
     };
     let mode = if ctx.state.observe_only_reason.is_some() { OperatingMode::Observe } else { ctx.mode };
-    let open = layout::LiveScope { cluster: &ctx.watched.name, window: ctx.window };
-    layout::render_page(&ctx.watched.name, ctx.tabs, Some((ctx.watched, mode)), ctx.age, Some(open), &main)
+    let open = layout::PageUpdateScope { cluster: &ctx.cluster.name, history_window: ctx.history_window };
+    layout::render_page(
+        &ctx.cluster.name,
+        ctx.cluster_summaries,
+        Some((ctx.cluster, mode)),
+        ctx.timestamps,
+        Some(open),
+        &main,
+    )
 }
 
 /// Renders the fragments of a cluster page that change.
-pub(super) fn cluster_update(ctx: &PageContext<'_>) -> PageUpdate {
-    let name = &ctx.watched.name;
-    layout::page_update(name, name, ctx.tabs, ctx.age, sections(ctx))
+pub(super) fn render_cluster_page_update(ctx: &ClusterPageContext<'_>) -> PageUpdate {
+    let name = &ctx.cluster.name;
+    layout::render_page_update(name, name, ctx.cluster_summaries, ctx.timestamps, sections(ctx))
 }
 
 /// Every section that a script updates, in the order of the page.
-fn sections(ctx: &PageContext<'_>) -> Vec<(&'static str, Markup)> {
+fn sections(ctx: &ClusterPageContext<'_>) -> Vec<(&'static str, Markup)> {
     vec![
-        ("headline", headline::section(ctx)),
-        ("pauses", forms::pauses(ctx)),
-        ("cause", next_steps::cause_section(ctx)),
-        (next_steps::SECTION_ID, next_steps::section(ctx)),
-        ("days", uptime::section(ctx)),
-        ("outlook", outlook::section(ctx)),
-        ("grid", grid::section(ctx)),
-        ("strips", strips::section(ctx)),
-        ("restoration", restoration::section(ctx)),
-        ("why", causes::section(ctx)),
-        ("figures", node_metrics::section(ctx)),
-        ("blocked", blocked::section(ctx)),
-        ("limits", limits::section(ctx)),
-        ("advice", causes::advice(ctx)),
-        ("timeline", timeline::section(ctx)),
+        ("headline", headline::render_section(ctx)),
+        ("pauses", forms::render_active_pauses(ctx)),
+        ("cause", next_steps::render_cause_section(ctx)),
+        (next_steps::SECTION_ID, next_steps::render_section(ctx)),
+        ("days", uptime::render_section(ctx)),
+        ("outlook", outlook::render_section(ctx)),
+        ("grid", status_grid::render_section(ctx)),
+        ("strips", layer_history_chart::render_section(ctx)),
+        ("restoration", etcd_restore::render_section(ctx)),
+        ("why", causes::render_section(ctx)),
+        ("figures", node_metrics::render_section(ctx)),
+        ("blocked", blocked_playbooks::render_section(ctx)),
+        ("limits", run_limits::render_section(ctx)),
+        ("advice", causes::render_advice_section(ctx)),
+        ("timeline", timeline::render_section(ctx)),
     ]
 }
 
 /// Summarizes a cluster for the cluster list.
-pub(super) fn cluster_tab(watched: &WatchedCluster, mode: OperatingMode, status: Option<&ClusterStatus>) -> ClusterTab {
-    let ClusterHeadline { state: level, sentence, cause, since_ms, .. } =
-        build_headline(watched.text_context(mode), status);
-    ClusterTab { name: watched.name.clone(), level, sentence, cause, since_ms }
+pub(super) fn summarize_cluster(
+    watched: &WatchedCluster,
+    mode: OperatingMode,
+    status: Option<&ClusterStatus>,
+) -> ClusterSummary {
+    let ClusterHeadline {
+        health_level: level, state_description: sentence, cause_description: cause, since_ms, ..
+    } = build_headline(watched.text_context(mode), status);
+    ClusterSummary { name: watched.name.clone(), level, state_description: sentence, cause, since_ms }
 }
 
 /// A section that a script replaces as a whole.
-fn live_section(id: &str, heading: &str, content: &Markup) -> Markup {
+fn auto_updated_section(id: &str, heading: &str, content: &Markup) -> Markup {
     html! {
         section.card id=(id) aria-labelledby={ (id) "-heading" } data-live="" {
             h2 id={ (id) "-heading" } { (heading) }
@@ -216,16 +230,16 @@ fn live_section(id: &str, heading: &str, content: &Markup) -> Markup {
     }
 }
 
-/// Like [`live_section`], but collapsed.
-fn live_details(id: &str, summary: &Markup, content: &Markup) -> Markup {
-    html! { section id=(id) data-live="" { (details(&format!("{id}-fold"), summary, content)) } }
+/// Like [`auto_updated_section`], but collapsed.
+fn auto_updated_details(id: &str, summary: &Markup, content: &Markup) -> Markup {
+    html! { section id=(id) data-live="" { (collapsed_details(&format!("{id}-fold"), summary, content)) } }
 }
 
-fn details(id: &str, summary: &Markup, content: &Markup) -> Markup {
+fn collapsed_details(id: &str, summary: &Markup, content: &Markup) -> Markup {
     html! { details id=(id) { summary { (summary) } div.inside { (content) } } }
 }
 
 /// A hidden placeholder for an empty section, which the script may fill later.
-fn placeholder(id: &str) -> Markup {
+fn empty_section_placeholder(id: &str) -> Markup {
     html! { section id=(id) data-live="" hidden="" {} }
 }

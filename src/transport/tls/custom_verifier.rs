@@ -13,7 +13,7 @@ use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 
 /// Builds a verifier from `verify`, which receives the leaf certificate, the intermediates, the dialled name and the
 /// current time.
-pub fn from_fn(
+pub fn verifier_from_fn(
     verify: impl Fn(&CertificateDer<'_>, &[CertificateDer<'_>], &ServerName<'_>, UnixTime) -> Result<(), Error>
     + Send
     + Sync

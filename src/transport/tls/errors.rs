@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use defib_engine::observation::{ProbeFailure, TlsFault};
 use defib_engine::time::UnixMs;
-use defib_formats::sanitize::sanitize_detail;
+use defib_formats::sanitize::sanitize_server_text;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error, OtherError, PeerIncompatible};
 
@@ -18,12 +18,14 @@ use crate::certificate;
 pub fn classify_tls_error(error: &Error) -> ProbeFailure {
     let text = match error {
         // One example is plain HTTP on the port.
-        Error::InvalidMessage(_) => return ProbeFailure::Malformed("the server did not respond with TLS".to_owned()),
+        Error::InvalidMessage(_) => {
+            return ProbeFailure::MalformedResponse("the server did not respond with TLS".to_owned());
+        }
         Error::InvalidCertificate(fault) => return classify_certificate_error(fault),
         Error::AlertReceived(alert) => {
             return ProbeFailure::Tls {
-                fault: TlsFault::Alert(u8::from(*alert)),
-                detail: sanitize_detail(&describe_alert(*alert)),
+                fault: TlsFault::HandshakeAlert(u8::from(*alert)),
+                detail: sanitize_server_text(&describe_alert(*alert)),
             };
         }
         Error::PeerIncompatible(reason) => describe_incompatibility(reason).to_owned(),
@@ -32,7 +34,7 @@ pub fn classify_tls_error(error: &Error) -> ProbeFailure {
         Error::PeerSentOversizedRecord => "the server sent an oversized TLS record".to_owned(),
         _ => "the server violated the TLS protocol".to_owned(),
     };
-    ProbeFailure::Tls { fault: TlsFault::Other, detail: sanitize_detail(&text) }
+    ProbeFailure::Tls { fault: TlsFault::Other, detail: sanitize_server_text(&text) }
 }
 
 /// The certificate was issued by this CA, which defib does not trust.
@@ -87,7 +89,7 @@ fn classify_certificate_error(error: &CertificateError) -> ProbeFailure {
             (TlsFault::UnknownAuthority(String::new()), "the server certificate is signed by an unknown CA".to_owned())
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            (TlsFault::WrongName, "the server certificate is not valid for this address".to_owned())
+            (TlsFault::NameMismatch, "the server certificate is not valid for this address".to_owned())
         }
         CertificateError::Other(OtherError(error)) if error.is::<UnknownCaError>() => {
             let name = error.downcast_ref().map_or_else(String::new, |UnknownCaError(name)| name.clone());
@@ -99,7 +101,7 @@ fn classify_certificate_error(error: &CertificateError) -> ProbeFailure {
         }
         error => (TlsFault::Other, describe_other_certificate_error(error).to_owned()),
     };
-    ProbeFailure::Tls { fault, detail: sanitize_detail(&text) }
+    ProbeFailure::Tls { fault, detail: sanitize_server_text(&text) }
 }
 
 fn describe_other_certificate_error(error: &CertificateError) -> &'static str {
@@ -176,15 +178,15 @@ fn describe_rejection_alert(alert: AlertDescription) -> Option<&'static str> {
 
 /// Returns the reason if the server rejected the client certificate. A rejection says nothing about the server's
 /// health. With TLS 1.3 it arrives with the first response, after a handshake that seemed to succeed.
-pub fn client_rejection(error: &Error) -> Option<&'static str> {
+pub fn client_cert_rejection_reason(error: &Error) -> Option<&'static str> {
     match error {
         Error::AlertReceived(alert) => describe_rejection_alert(*alert),
         _ => None,
     }
 }
 
-/// Like `client_rejection`, for an error of which only the message is left.
-pub fn client_rejection_from_message(text: &str) -> Option<&'static str> {
+/// Like `client_cert_rejection_reason`, for an error of which only the message is left.
+pub fn client_cert_rejection_in_message(text: &str) -> Option<&'static str> {
     let has_message = |(alert, _): &&(AlertDescription, &str)| Error::AlertReceived(*alert).to_string() == text;
     CLIENT_REJECTION_ALERTS.iter().find(has_message).map(|(_, text)| *text)
 }
@@ -215,7 +217,7 @@ mod tests {
         for number in 0..=255 {
             let error = Error::AlertReceived(AlertDescription::from(number));
             assert!(is_plain_prose(&message(&error)), "{}", message(&error));
-            assert_eq!(client_rejection(&error), client_rejection_from_message(&error.to_string()));
+            assert_eq!(client_cert_rejection_reason(&error), client_cert_rejection_in_message(&error.to_string()));
         }
     }
 

@@ -64,7 +64,7 @@ pub(super) fn match_key_pair(
 }
 
 fn parse_key(block: PemBlock) -> Result<PrivateKeyDer<'static>, KeyPairError> {
-    if block.encrypted {
+    if block.is_encrypted {
         return Err(KeyPairError::Encrypted);
     }
     if block.label.starts_with("OPENSSH") {

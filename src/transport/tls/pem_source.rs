@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use defib_formats::pem;
 use defib_formats::pem::{PemBlock, PemError};
-use defib_system::file;
-use defib_system::file::FileStamp;
+use defib_system::input_file;
+use defib_system::input_file::FileMtimeAndSize;
 use rustls::pki_types::CertificateDer;
 
 use super::{PEM_BYTES_MAX, TlsCredentialError};
@@ -29,9 +29,11 @@ impl PemSource {
     }
 
     /// Returns the stamp used to detect changes to the file. `None` for an in-memory text.
-    pub(super) fn stamp(&self) -> Result<Option<FileStamp>, TlsCredentialError> {
+    pub(super) fn mtime_and_size(&self) -> Result<Option<FileMtimeAndSize>, TlsCredentialError> {
         let PemSource::File(file) = self else { return Ok(None) };
-        file::file_stamp(file).map(Some).map_err(|source| TlsCredentialError::Read { file: file.clone(), source })
+        input_file::file_mtime_and_size(file)
+            .map(Some)
+            .map_err(|source| TlsCredentialError::Read { file: file.clone(), source })
     }
 
     fn read_bytes(&self) -> Result<Vec<u8>, TlsCredentialError> {
@@ -39,7 +41,7 @@ impl PemSource {
             PemSource::Inline(_, text) => return Ok(text.clone()),
             PemSource::File(file) => file.clone(),
         };
-        match file::read_limited(&file, PEM_BYTES_MAX) {
+        match input_file::read_with_size_limit(&file, PEM_BYTES_MAX) {
             Err(source) => Err(TlsCredentialError::Read { file, source }),
             Ok(bytes) if bytes.len() as u64 > PEM_BYTES_MAX => Err(TlsCredentialError::TooLarge(file)),
             Ok(bytes) => Ok(bytes),
@@ -47,29 +49,33 @@ impl PemSource {
     }
 
     /// Returns every PEM block in the text.
-    pub(super) fn blocks(&self) -> Result<Vec<PemBlock>, TlsCredentialError> {
+    pub(super) fn read_pem_blocks(&self) -> Result<Vec<PemBlock>, TlsCredentialError> {
         pem::parse_blocks(&self.read_bytes()?).map_err(|source| match source {
             PemError::NoBlocks => TlsCredentialError::NotPem(self.path().clone()),
-            PemError::Binary => TlsCredentialError::Binary(self.path().clone()),
+            PemError::BinaryFormat => TlsCredentialError::DerEncoded(self.path().clone()),
             source => TlsCredentialError::MalformedPem { file: self.path().clone(), source },
         })
     }
 
     /// Returns the certificates in the text. There is at least one, and all of them can be parsed.
-    pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsCredentialError> {
+    pub(super) fn read_certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsCredentialError> {
         let mut certificate_blocks = Vec::new();
         let mut other_blocks = Vec::new();
-        for block in self.blocks()? {
+        for block in self.read_pem_blocks()? {
             if block.label.ends_with("CERTIFICATE") { certificate_blocks.push(block) } else { other_blocks.push(block) }
         }
         if certificate_blocks.is_empty() {
-            let found = pem::join_labels(&other_blocks);
-            return Err(TlsCredentialError::MissingBlock { file: self.path().clone(), expected: "certificate", found });
+            let found = pem::join_distinct_labels(&other_blocks);
+            return Err(TlsCredentialError::MissingPemBlock {
+                file: self.path().clone(),
+                expected_label: "certificate",
+                found_labels: found,
+            });
         }
         let mut certificates = Vec::new();
         for block in certificate_blocks {
-            if certificate::validity(&block.content).is_none() {
-                return Err(TlsCredentialError::BadCertificate(self.path().clone()));
+            if certificate::validity_period(&block.content).is_none() {
+                return Err(TlsCredentialError::UnparsableCertificate(self.path().clone()));
             }
             certificates.push(CertificateDer::from(block.content));
         }

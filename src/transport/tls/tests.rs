@@ -7,9 +7,9 @@ use crate::testing::{LOOPBACK, TestCa, write_file};
 
 fn load_error_message(credential: &PemFilePaths) -> String {
     let error = PemCredentialLoader::new(credential).client_config().unwrap_err();
-    match crate::ProbeError::local(&error) {
-        crate::ProbeError::Unknown(cause) => cause.to_string(),
-        crate::ProbeError::Failed(failure) => panic!("{failure}"),
+    match crate::ProbeError::from_local_error(&error) {
+        crate::ProbeError::ServerStateUnknown(cause) => cause.to_string(),
+        crate::ProbeError::ServerFailed(failure) => panic!("{failure}"),
     }
 }
 
@@ -17,51 +17,53 @@ fn load_error_message(credential: &PemFilePaths) -> String {
 fn every_error_names_its_file() {
     let directory = tempfile::tempdir().unwrap();
     let ca = TestCa::new();
-    let good = ca.write_credential(directory.path());
+    let good = ca.write_client_credential(directory.path());
     PemCredentialLoader::new(&good).client_config().unwrap();
 
-    let missing = PemFilePaths { key: directory.path().join("absent.key"), ..good.clone() };
+    let missing = PemFilePaths { key_file: directory.path().join("absent.key"), ..good.clone() };
     let message = load_error_message(&missing);
     assert!(message.contains("absent.key") && message.contains("No such file"), "{message}");
 
     let noise = write_file(directory.path(), "noise.pem", "not at all");
-    let message = load_error_message(&PemFilePaths { ca: noise, ..good.clone() });
+    let message = load_error_message(&PemFilePaths { ca_file: noise, ..good.clone() });
     assert!(message.contains("noise.pem is not PEM"), "{message}");
 
-    let message = load_error_message(&PemFilePaths { ca: good.key.clone(), ..good.clone() });
+    let message = load_error_message(&PemFilePaths { ca_file: good.key_file.clone(), ..good.clone() });
     assert!(message.contains("client.key holds no certificate, only PRIVATE KEY"), "{message}");
 
-    let message = load_error_message(&PemFilePaths { key: good.certificate.clone(), ..good.clone() });
+    let message = load_error_message(&PemFilePaths { key_file: good.certificate_file.clone(), ..good.clone() });
     assert!(message.contains("client.crt holds no private key, only CERTIFICATE"), "{message}");
 
-    let truncated: String = ca.pem.chars().take(ca.pem.len() / 2).collect();
-    let message =
-        load_error_message(&PemFilePaths { ca: write_file(directory.path(), "cut.pem", &truncated), ..good.clone() });
+    let truncated: String = ca.certificate_pem.chars().take(ca.certificate_pem.len() / 2).collect();
+    let message = load_error_message(&PemFilePaths {
+        ca_file: write_file(directory.path(), "cut.pem", &truncated),
+        ..good.clone()
+    });
     assert!(message.contains("cut.pem holds broken PEM"), "{message}");
 
     let empty = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     let message =
-        load_error_message(&PemFilePaths { ca: write_file(directory.path(), "empty.pem", empty), ..good.clone() });
+        load_error_message(&PemFilePaths { ca_file: write_file(directory.path(), "empty.pem", empty), ..good.clone() });
     assert!(message.contains("empty.pem holds a certificate that cannot be understood"), "{message}");
 
-    let (_, other_key) = ca.issue(LOOPBACK, 2100);
+    let (_, other_key) = ca.issue_for_address(LOOPBACK, 2100);
     let message = load_error_message(&PemFilePaths {
-        key: write_file(directory.path(), "other.key", &other_key),
+        key_file: write_file(directory.path(), "other.key", &other_key),
         ..good.clone()
     });
     assert!(message.contains("the key in") && message.contains("other.key"), "{message}");
 
-    let (old, old_key) = ca.issue(LOOPBACK, 2021);
+    let (old, old_key) = ca.issue_for_address(LOOPBACK, 2021);
     let old = PemFilePaths {
-        certificate: write_file(directory.path(), "old.crt", &old),
-        key: write_file(directory.path(), "old.key", &old_key),
+        certificate_file: write_file(directory.path(), "old.crt", &old),
+        key_file: write_file(directory.path(), "old.key", &old_key),
         ..good.clone()
     };
     let message = load_error_message(&old);
     assert!(message.contains("old.crt expired at 2021-12-31T00:00:00Z"), "{message}");
 
     let large = write_file(directory.path(), "large.pem", &"#".repeat(2 * 1024 * 1024));
-    let message = load_error_message(&PemFilePaths { ca: large, ..good });
+    let message = load_error_message(&PemFilePaths { ca_file: large, ..good });
     assert!(message.contains("large.pem is larger than 1024 KiB"), "{message}");
 }
 
@@ -69,18 +71,18 @@ fn every_error_names_its_file() {
 fn a_rotated_file_is_read_again() {
     let directory = tempfile::tempdir().unwrap();
     let ca = TestCa::new();
-    let credential = ca.write_credential(directory.path());
+    let credential = ca.write_client_credential(directory.path());
     let files = PemCredentialLoader::new(&credential);
     let first = files.client_config().unwrap();
     assert!(Arc::ptr_eq(&first, &files.client_config().unwrap()), "unchanged files are not read again");
 
-    std::fs::write(&credential.certificate, "half written").unwrap();
+    std::fs::write(&credential.certificate_file, "half written").unwrap();
     assert!(files.client_config().is_err());
-    let (certificate, key) = ca.issue(LOOPBACK, 2101);
-    std::fs::write(&credential.certificate, certificate).unwrap();
-    std::fs::write(&credential.key, key).unwrap();
+    let (certificate, key) = ca.issue_for_address(LOOPBACK, 2101);
+    std::fs::write(&credential.certificate_file, certificate).unwrap();
+    std::fs::write(&credential.key_file, key).unwrap();
     let later = SystemTime::now() + Duration::from_secs(5);
-    std::fs::File::options().append(true).open(&credential.key).unwrap().set_modified(later).unwrap();
+    std::fs::File::options().append(true).open(&credential.key_file).unwrap().set_modified(later).unwrap();
     assert!(!Arc::ptr_eq(&first, &files.client_config().unwrap()));
 }
 
@@ -105,7 +107,7 @@ impl OpensslDir {
         self.openssl(&format!("req -x509 -new -key {key} -passin pass:x -subj /CN=defib -days 9 -out {key}.crt"));
         let path = |name: &str| self.0.path().join(name);
         let certificate = path(&format!("{key}.crt"));
-        PemFilePaths { ca: certificate.clone(), certificate, key: path(key) }
+        PemFilePaths { ca_file: certificate.clone(), certificate_file: certificate, key_file: path(key) }
     }
 
     fn read_file(&self, name: &str) -> String {
@@ -119,7 +121,7 @@ impl OpensslDir {
 
 #[test]
 fn openssl_keys_are_accepted_or_rejected_by_type() {
-    if !defib_harness::has_program("openssl") {
+    if !defib_harness::has_program_or_skip("openssl") {
         return;
     }
     let openssl_dir = OpensslDir(tempfile::tempdir().unwrap());
@@ -132,7 +134,7 @@ fn openssl_keys_are_accepted_or_rejected_by_type() {
     ] {
         openssl_dir.openssl(&line.replace("KEY", "good.key"));
         assert!(openssl_dir.read_file("good.key").starts_with(&format!("-----BEGIN {label}-----")), "{line}");
-        let errors = PemCredentialLoader::new(&openssl_dir.credential("good.key")).validate();
+        let errors = PemCredentialLoader::new(&openssl_dir.credential("good.key")).validation_errors();
         assert!(errors.is_empty(), "{line}: {errors:?}");
     }
     for (line, expected) in [
@@ -145,32 +147,32 @@ fn openssl_keys_are_accepted_or_rejected_by_type() {
         ("genpkey -algorithm ed25519 -aes128 -pass pass:x -out KEY", "is encrypted, and nobody is there to type"),
     ] {
         openssl_dir.openssl(&line.replace("KEY", "bad.key"));
-        let errors = PemCredentialLoader::new(&openssl_dir.credential("bad.key")).validate();
+        let errors = PemCredentialLoader::new(&openssl_dir.credential("bad.key")).validation_errors();
         assert!(errors.len() == 1 && errors[0].to_string().contains(expected), "{line}: {errors:?}");
     }
 }
 
 #[test]
 fn finds_matching_pair_in_bundle() {
-    if !defib_harness::has_program("openssl") {
+    if !defib_harness::has_program_or_skip("openssl") {
         return;
     }
     let openssl_dir = OpensslDir(tempfile::tempdir().unwrap());
     let ca = TestCa::new();
-    let (certificate, key) = ca.issue(LOOPBACK, 2100);
-    let (_, old_key) = ca.issue(LOOPBACK, 2100);
+    let (certificate, key) = ca.issue_for_address(LOOPBACK, 2100);
+    let (_, old_key) = ca.issue_for_address(LOOPBACK, 2100);
     let leaf_expiry = |files: &PemCredentialLoader| {
         files.client_config().unwrap();
         files.metadata().not_after
     };
     let good = PemFilePaths {
-        ca: openssl_dir.write_file("ca", &ca.pem),
-        certificate: openssl_dir.write_file("crt", &certificate),
-        key: openssl_dir.write_file("key", &key),
+        ca_file: openssl_dir.write_file("ca", &ca.certificate_pem),
+        certificate_file: openssl_dir.write_file("crt", &certificate),
+        key_file: openssl_dir.write_file("key", &key),
     };
     let expected = leaf_expiry(&PemCredentialLoader::new(&good));
-    let bundle = openssl_dir.write_file("bundle", &format!("{}{old_key}{certificate}{key}", ca.pem));
-    let bundled = PemFilePaths { ca: good.ca.clone(), certificate: bundle.clone(), key: bundle };
+    let bundle = openssl_dir.write_file("bundle", &format!("{}{old_key}{certificate}{key}", ca.certificate_pem));
+    let bundled = PemFilePaths { ca_file: good.ca_file.clone(), certificate_file: bundle.clone(), key_file: bundle };
     assert_eq!(
         leaf_expiry(&PemCredentialLoader::new(&bundled)),
         expected,
@@ -181,7 +183,7 @@ fn finds_matching_pair_in_bundle() {
 /// openssl makes an X.509 certificate of version 1 if no extension is requested.
 #[test]
 fn accepts_certificate_without_extensions() {
-    if !defib_harness::has_program("openssl") {
+    if !defib_harness::has_program_or_skip("openssl") {
         return;
     }
     let openssl_dir = OpensslDir(tempfile::tempdir().unwrap());
@@ -189,7 +191,7 @@ fn accepts_certificate_without_extensions() {
     let self_signed = openssl_dir.credential("own.key");
     openssl_dir.openssl("req -new -key own.key -subj /CN=defib -out own.csr");
     openssl_dir.openssl("x509 -req -in own.csr -CA own.key.crt -CAkey own.key -CAcreateserial -days 9 -out plain.crt");
-    let plain = PemFilePaths { certificate: openssl_dir.0.path().join("plain.crt"), ..self_signed };
-    let errors = PemCredentialLoader::new(&plain).validate();
+    let plain = PemFilePaths { certificate_file: openssl_dir.0.path().join("plain.crt"), ..self_signed };
+    let errors = PemCredentialLoader::new(&plain).validation_errors();
     assert!(errors.is_empty(), "{errors:?}");
 }

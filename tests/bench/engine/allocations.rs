@@ -4,19 +4,19 @@
 //! A separate binary, so that nothing else pays for the counting. Prints one JSON object, which `defib-bench` reads.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "the command line's own edge")]
 
-mod world;
+mod bench_environment;
 
 use std::alloc::System;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use bench_environment::WARMUP_S;
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{ProbeKind, ProbeOutcome, ProbeTarget};
 use defib_engine::time::MonotonicTime;
 use serde::Serialize;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
-use world::WARMUP_S;
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
@@ -74,17 +74,17 @@ fn main() -> ExitCode {
 }
 
 fn measure() -> Result<AllocationOutput, defib_formats::yaml::YamlErrors> {
-    let (mut world, mut fleet) = world::setup()?;
+    let (mut world, mut fleet) = bench_environment::new_environment_and_engine()?;
     let mut output = AllocationOutput::default();
     let mut last_outcomes = BTreeMap::new();
     for second in 1..=WARMUP_S + COUNTED_S {
         for (at, event) in world.events_until(MonotonicTime(0) + Duration::from_secs(second)) {
-            let now = world::now(at);
+            let now = bench_environment::clock_reading_at(at);
             let same = is_repeat(&mut last_outcomes, &event);
             let region = Region::new(ALLOCATOR);
-            fleet.handle(event, now);
-            let due = fleet.wake_at().is_some_and(|wake| wake <= at);
-            let has_output = world::poll_until_idle(&mut fleet, now);
+            fleet.handle_event(event, now);
+            let due = fleet.next_poll_at().is_some_and(|wake| wake <= at);
+            let has_output = bench_environment::poll_until_idle(&mut fleet, now);
             let stats = region.change();
             if second > WARMUP_S && !has_output {
                 let path = match (due, same) {
@@ -105,7 +105,7 @@ fn measure() -> Result<AllocationOutput, defib_formats::yaml::YamlErrors> {
 
 /// Whether an observation has the same outcome as the previous one.
 fn is_repeat(last_outcomes: &mut BTreeMap<(ProbeTarget, ProbeKind), ProbeOutcome>, event: &EngineEvent) -> bool {
-    let EngineEvent::Observed(observation) = event else { return false };
+    let EngineEvent::ProbeCompleted(observation) = event else { return false };
     let previous = last_outcomes.insert((observation.target.clone(), observation.kind), observation.outcome.clone());
     previous.is_some_and(|previous| previous == observation.outcome)
 }

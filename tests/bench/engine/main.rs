@@ -7,14 +7,14 @@
 //! `defib-bench-allocations`, because counting slows down what is timed here.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "the command line's own edge")]
 
-mod world;
+mod bench_environment;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use bench_environment::{CLUSTER_COUNT, WARMUP_S};
 use defib_engine::time::MonotonicTime;
 use serde::Serialize;
-use world::{CLUSTERS, WARMUP_S};
 
 /// Virtual seconds timed; each is a sample.
 const MEASURED_S: u64 = 20;
@@ -75,21 +75,21 @@ fn main() -> ExitCode {
 }
 
 fn measure() -> Result<TimingOutput, defib_formats::yaml::YamlErrors> {
-    let (mut world, mut fleet) = world::setup()?;
-    let mut output = TimingOutput { clusters: CLUSTERS, ..TimingOutput::default() };
+    let (mut world, mut fleet) = bench_environment::new_environment_and_engine()?;
+    let mut output = TimingOutput { clusters: CLUSTER_COUNT, ..TimingOutput::default() };
     for second in 1..=WARMUP_S + MEASURED_S {
         let events = world.events_until(MonotonicTime(0) + Duration::from_secs(second));
         let mut ingesting = OperationTimer::default();
         let mut evaluating = OperationTimer::default();
         let mut idling = OperationTimer::default();
         for (at, event) in events {
-            let now = world::now(at);
+            let now = bench_environment::clock_reading_at(at);
             let began = Instant::now();
-            fleet.handle(event, now);
+            fleet.handle_event(event, now);
             ingesting.record(began.elapsed(), 1);
             let due = fleet.due_clusters(now).count();
             let began = Instant::now();
-            world::poll_until_idle(&mut fleet, now);
+            bench_environment::poll_until_idle(&mut fleet, now);
             let took = began.elapsed();
             if due > 0 { evaluating.record(took, due) } else { idling.record(took, 1) }
         }

@@ -1,4 +1,4 @@
-//! Runs `defib run` as a real process on the lab's ops host, and reads findings and their times from its journal.
+//! Runs `defib run` as a real process on the lab's defib host, and reads findings and their times from its journal.
 //!
 //! A finding's time is the timestamp of its record: the engine's wall clock, in milliseconds, at the poll that
 //! confirmed it. The lab's faults are timestamped by the same machine's clock.
@@ -13,7 +13,7 @@ use defib_engine::time::RECURRENCE_THRESHOLD;
 use defib_journal::JournalReader;
 use defib_journal::body::{ConditionChange, FindingBody, RecordBody};
 use defib_lab::Lab;
-use defib_lab::layout::{API_PORT, GATEWAY, LabLayout, LabNode, VIP};
+use defib_lab::layout::{API_SERVER_PORT, GATEWAY_ADDRESS, LabLayout, LabNode, VIP};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -38,13 +38,13 @@ pub(crate) fn now_ms() -> i64 {
 pub(crate) fn defib_binary() -> Result<PathBuf, BenchError> {
     let path = match std::env::var_os("DEFIB_BIN") {
         Some(path) => PathBuf::from(path),
-        None => std::env::current_exe().map_err(BenchError::file("/proc/self/exe"))?.with_file_name("defib"),
+        None => std::env::current_exe().map_err(BenchError::for_file("/proc/self/exe"))?.with_file_name("defib"),
     };
-    path.canonicalize().map_err(BenchError::file(path))
+    path.canonicalize().map_err(BenchError::for_file(path))
 }
 
 /// Writes a configuration for a bare lab: mode observe, no Talos.
-pub(crate) fn write_config(layout: &LabLayout) -> Result<PathBuf, BenchError> {
+pub(crate) fn write_bare_lab_config(layout: &LabLayout) -> Result<PathBuf, BenchError> {
     let nodes: String = LabNode::CONTROL_PLANES
         .iter()
         .map(|node| format!("      - {{ name: {node}, address: {} }}\n", node.address()))
@@ -53,10 +53,10 @@ pub(crate) fn write_config(layout: &LabLayout) -> Result<PathBuf, BenchError> {
         "mode: observe
 journal: bench-journal
 listen: 127.0.0.1:9870
-canaries: [\"{GATEWAY}:9\"]
+canaries: [\"{GATEWAY_ADDRESS}:9\"]
 clusters:
   - name: lab
-    vip: {VIP}:{API_PORT}
+    vip: {VIP}:{API_SERVER_PORT}
     nodes:
 {nodes}    kubernetes: {{ ca: pki/kubernetes-ca.crt, \
     certificate: pki/defib-kubernetes.crt, key: pki/defib-kubernetes.key }}
@@ -64,7 +64,7 @@ clusters:
 "
     );
     let path = layout.run_dir().join("bench.yaml");
-    std::fs::write(&path, text).map_err(BenchError::file(&path))?;
+    std::fs::write(&path, text).map_err(BenchError::for_file(&path))?;
     Ok(path)
 }
 
@@ -74,15 +74,15 @@ pub(crate) struct DaemonProcess {
 }
 
 impl DaemonProcess {
-    /// Starts `defib run` on the ops host. Its stderr goes to `log`.
-    pub(crate) fn start(lab: &Lab, config: &Path, log: &Path) -> Result<Self, BenchError> {
-        Self::spawn(lab.command_in_ops(&defib_binary()?)?, config, log)
+    /// Starts `defib run` on the defib host. Its stderr goes to `log`.
+    pub(crate) fn start_in_lab(lab: &Lab, config: &Path, log: &Path) -> Result<Self, BenchError> {
+        Self::start_from_command(lab.command_on_defib_host(&defib_binary()?)?, config, log)
     }
 
     /// Starts `defib run` from a command that has no arguments yet.
-    pub(crate) fn spawn(mut command: Command, config: &Path, log: &Path) -> Result<Self, BenchError> {
+    pub(crate) fn start_from_command(mut command: Command, config: &Path, log: &Path) -> Result<Self, BenchError> {
         command.args(["run", "--config"]).arg(config);
-        let log_file = File::create(log).map_err(BenchError::file(log))?;
+        let log_file = File::create(log).map_err(BenchError::for_file(log))?;
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log_file).spawn();
         let child = child.map_err(|source| BenchError::Process {
             program: "defib run".to_owned(),
@@ -131,7 +131,7 @@ pub(crate) struct FindingEvent {
     /// `cluster`, or the node's name.
     pub(crate) scope: String,
     /// Raised rather than cleared. For a route: it bypasses the VIP.
-    pub(crate) raised: bool,
+    pub(crate) is_raised: bool,
 }
 
 /// Reads the findings of a journal in order.
@@ -171,12 +171,12 @@ impl FindingReader {
         for row in page.rows.into_iter().rev().filter(|row| row.seq > previous_seq) {
             self.last_seq = row.seq;
             let event = match row.body {
-                RecordBody::Route(route) => {
+                RecordBody::ApiRoute(route) => {
                     // A route that stays direct is written again when the order of the API servers changes.
-                    if route.direct != std::mem::replace(&mut self.direct, route.direct) {
+                    if route.bypasses_vip != std::mem::replace(&mut self.direct, route.bypasses_vip) {
                         let name = row.kind;
                         let scope = "cluster".to_owned();
-                        events.push(FindingEvent { at_ms: row.at_ms, name, scope, raised: route.direct });
+                        events.push(FindingEvent { at_ms: row.at_ms, name, scope, is_raised: route.bypasses_vip });
                     }
                     continue;
                 }
@@ -184,12 +184,12 @@ impl FindingReader {
                     let count = self.raise_counts.entry((name.clone(), scope.clone())).or_default();
                     *count += usize::from(change == ConditionChange::Raised);
                     self.is_flapping |= passes || *count >= RECURRENCE_THRESHOLD;
-                    FindingEvent { at_ms: row.at_ms, name, scope, raised: change == ConditionChange::Raised }
+                    FindingEvent { at_ms: row.at_ms, name, scope, is_raised: change == ConditionChange::Raised }
                 }
                 _ => continue,
             };
             let key = (event.name.clone(), event.scope.clone());
-            if event.raised {
+            if event.is_raised {
                 self.open.insert(key)
             } else {
                 self.open.remove(&key)

@@ -63,7 +63,7 @@ impl AllocationCounts {
 }
 
 /// Runs both binaries in turn. Each takes at most about twenty seconds of one core.
-pub(crate) fn measure(progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
+pub(crate) fn measure_engine(progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
     progress("lets the engine judge 500 modelled clusters");
     let TimingReport { clusters, observations, evaluations, idle, ingest_ns, evaluate_ns, idle_ns, cpu_percent } =
         run_and_parse(TIMING_BINARY)?;
@@ -81,15 +81,17 @@ pub(crate) fn measure(progress: fn(&str)) -> Result<Vec<Measurement>, BenchError
             format!("engine: {clusters} clusters"),
             "% of a core",
             cpu_percent,
-            Some(MeasurementGoal::Median(10.0)),
+            Some(MeasurementGoal::MedianAtMost(10.0)),
         ),
         Measurement::from_samples(
             format!("engine: {clusters} clusters, heap"),
             "MB",
             vec![heap_bytes as f64 / 1e6],
-            Some(MeasurementGoal::Median(64.0)),
+            Some(MeasurementGoal::MedianAtMost(64.0)),
         ),
-        quiet.same.to_measurement("engine: seen again, the same: that allocate", Some(MeasurementGoal::Median(0.0))),
+        quiet
+            .same
+            .to_measurement("engine: seen again, the same: that allocate", Some(MeasurementGoal::MedianAtMost(0.0))),
         quiet.stored.to_measurement("engine: seen again, with figures to keep: that allocate", None),
         quiet.evaluated.to_measurement("engine: seen when the cluster is judged again: that allocate", None),
     ])
@@ -97,12 +99,12 @@ pub(crate) fn measure(progress: fn(&str)) -> Result<Vec<Measurement>, BenchError
 
 /// Runs a binary next to this one and parses its JSON output.
 fn run_and_parse<T: DeserializeOwned>(name: &str) -> Result<T, BenchError> {
-    let binary = std::env::current_exe().map_err(BenchError::file("/proc/self/exe"))?.with_file_name(name);
+    let binary = std::env::current_exe().map_err(BenchError::for_file("/proc/self/exe"))?.with_file_name(name);
     let output = std::process::Command::new(&binary).stderr(std::process::Stdio::inherit()).output();
-    let output = output.map_err(BenchError::file(&binary))?;
+    let output = output.map_err(BenchError::for_file(&binary))?;
     if !output.status.success() {
         return Err(BenchError::Process { program: name.to_owned(), problem: "failed".to_owned() });
     }
     serde_json::from_slice(&output.stdout)
-        .map_err(|source| BenchError::InvalidOutput { label: name.to_owned(), source })
+        .map_err(|source| BenchError::InvalidOutput { child_name: name.to_owned(), source })
 }

@@ -23,13 +23,13 @@ pub(crate) enum BenchError {
     #[error(transparent)]
     Journal(#[from] defib_journal::JournalError),
     /// A wait timed out.
-    #[error("waited {} s for {label}", waited.as_secs())]
-    Timeout { label: String, waited: Duration },
+    #[error("waited {} s for {awaited_condition}", wait_duration.as_secs())]
+    Timeout { awaited_condition: String, wait_duration: Duration },
     /// A child process printed invalid output.
-    #[error("cannot understand what {label} printed")]
+    #[error("cannot understand what {child_name} printed")]
     InvalidOutput {
         /// The child.
-        label: String,
+        child_name: String,
         /// What is wrong with it.
         source: serde_json::Error,
     },
@@ -50,7 +50,7 @@ pub(crate) enum BenchError {
 
 impl BenchError {
     /// Returns a constructor of the file error, for `map_err`.
-    pub(crate) fn file(path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Self {
+    pub(crate) fn for_file(path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Self {
         let path = path.into();
         move |source| Self::File { path, source }
     }
@@ -69,7 +69,7 @@ pub(crate) fn poll_until<T>(
             return Ok(found);
         }
         if began.elapsed() > deadline {
-            return Err(BenchError::Timeout { label: label.to_owned(), waited: deadline });
+            return Err(BenchError::Timeout { awaited_condition: label.to_owned(), wait_duration: deadline });
         }
         std::thread::sleep(interval);
     }

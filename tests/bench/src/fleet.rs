@@ -5,9 +5,9 @@
 //! process and uses about as much CPU as the daemon, so it can cause delays on a machine with few CPUs. Needs neither
 //! root nor the lab.
 
+pub(crate) mod cluster_size;
 mod mock_fleet;
 mod responses;
-pub(crate) mod size;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ use mock_fleet::{ClusterShape, MockFleet};
 use crate::daemon::{DaemonProcess, defib_binary};
 use crate::error::{BenchError, poll_until};
 use crate::measurement::{Measurement, MeasurementGoal};
-use crate::{http, proc};
+use crate::{http, procfs};
 
 /// The daemon's listen address.
 const LISTEN_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 9872);
@@ -36,7 +36,11 @@ const MAX_ROWS: usize = 10_000;
 const TIMED_REQUESTS: usize = 10;
 
 /// Watches this many clusters, and measures for `span` once all are known.
-pub(crate) fn measure(clusters: u16, span: Duration, progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
+pub(crate) fn measure_fleet_cost(
+    clusters: u16,
+    span: Duration,
+    progress: fn(&str),
+) -> Result<Vec<Measurement>, BenchError> {
     let dir = BenchDir::new()?;
     let mock = MockFleet::start(&dir.0, clusters, ClusterShape::DEFAULT)?;
     progress(&format!("lets defib run watch {clusters} clusters on the loopback"));
@@ -45,26 +49,26 @@ pub(crate) fn measure(clusters: u16, span: Duration, progress: fn(&str)) -> Resu
     let known = began.elapsed();
     progress(&format!("all are known after {:.0} s; measures for {} s", known.as_secs_f64(), span.as_secs()));
     let unhealthy = count_unhealthy_probes()?;
-    let daemon_cpu = proc::cpu_time(daemon.pid())?;
-    let mock_cpu = proc::cpu_time(std::process::id())?;
-    mock.take_intervals_ms();
+    let daemon_cpu = procfs::cpu_time(daemon.pid())?;
+    let mock_cpu = procfs::cpu_time(std::process::id())?;
+    mock.take_etcd_probe_intervals_ms();
     let measuring_since = Instant::now();
     std::thread::sleep(span);
-    let waits_ms = mock.take_intervals_ms();
+    let waits_ms = mock.take_etcd_probe_intervals_ms();
     let cpu_percent = |now: Duration, before| {
         now.saturating_sub(before).as_secs_f64() / measuring_since.elapsed().as_secs_f64() * 100.0
     };
-    let daemon_cpu = cpu_percent(proc::cpu_time(daemon.pid())?, daemon_cpu);
-    let mock_cpu = cpu_percent(proc::cpu_time(std::process::id())?, mock_cpu);
+    let daemon_cpu = cpu_percent(procfs::cpu_time(daemon.pid())?, daemon_cpu);
+    let mock_cpu = cpu_percent(procfs::cpu_time(std::process::id())?, mock_cpu);
     let unhealthy = count_unhealthy_probes()?.saturating_sub(unhealthy);
-    let memory = proc::memory(daemon.pid())?.resident_kib as f64 * 1024.0 / 1e6;
+    let memory = procfs::process_memory(daemon.pid())?.resident_kib as f64 * 1024.0 / 1e6;
     let healthz = time_requests("/healthz")?;
     let metrics = time_requests("/metrics")?;
     let raised = count_raised_findings(&dir.0.join("journal"))?;
     let summary = raised.iter().map(|(name, times)| format!("{name} {times}")).collect::<Vec<_>>().join(", ");
     let name = |label: &str| format!("{clusters} clusters: {label}");
     let single = |label, unit, value, goal| {
-        Measurement::from_samples(name(label), unit, vec![value], Some(MeasurementGoal::Median(goal)))
+        Measurement::from_samples(name(label), unit, vec![value], Some(MeasurementGoal::MedianAtMost(goal)))
     };
     Ok(vec![
         single("false findings since the start", "findings", raised.values().sum::<usize>() as f64, 0.0)
@@ -77,18 +81,18 @@ pub(crate) fn measure(clusters: u16, span: Duration, progress: fn(&str)) -> Resu
             name("an etcd is asked again after"),
             "ms",
             waits_ms,
-            Some(MeasurementGoal::P99(1_100.0)),
+            Some(MeasurementGoal::P99AtMost(1_100.0)),
         ),
-        Measurement::from_samples(name("/healthz"), "ms", healthz, Some(MeasurementGoal::P99(100.0))),
-        Measurement::from_samples(name("/metrics"), "ms", metrics, Some(MeasurementGoal::P99(1_000.0))),
+        Measurement::from_samples(name("/healthz"), "ms", healthz, Some(MeasurementGoal::P99AtMost(100.0))),
+        Measurement::from_samples(name("/metrics"), "ms", metrics, Some(MeasurementGoal::P99AtMost(1_000.0))),
     ])
 }
 
 /// Starts a daemon and waits until its status contains `needle` exactly `times` times.
 fn start_daemon(dir: &BenchDir, mock: &MockFleet, (needle, times): (&str, u16)) -> Result<DaemonProcess, BenchError> {
     let config = dir.0.join("defib.yaml");
-    std::fs::write(&config, mock.config(LISTEN_ADDRESS.into())).map_err(BenchError::file(&config))?;
-    let mut daemon = DaemonProcess::spawn(Command::new(defib_binary()?), &config, &dir.0.join("log"))?;
+    std::fs::write(&config, mock.render_defib_config(LISTEN_ADDRESS.into())).map_err(BenchError::for_file(&config))?;
+    let mut daemon = DaemonProcess::start_from_command(Command::new(defib_binary()?), &config, &dir.0.join("log"))?;
     poll_until("every cluster to be known", STARTUP_DEADLINE, Duration::from_secs(1), || {
         daemon.check_running()?;
         Ok((get("/api/v1/status").unwrap_or_default().matches(needle).count() == usize::from(times)).then_some(()))
@@ -102,7 +106,7 @@ struct BenchDir(PathBuf);
 impl BenchDir {
     fn new() -> Result<Self, BenchError> {
         let path = std::env::temp_dir().join(format!("defib-bench-{}", std::process::id()));
-        std::fs::create_dir_all(&path).map_err(BenchError::file(&path))?;
+        std::fs::create_dir_all(&path).map_err(BenchError::for_file(&path))?;
         Ok(Self(path))
     }
 }
@@ -164,21 +168,22 @@ mod tests {
     fn every_probe_of_the_mock_fleet_is_healthy() {
         let dir = BenchDir::new().expect("a folder");
         let mock =
-            MockFleet::start(&dir.0, 3, ClusterShape { workers: 200, ..ClusterShape::DEFAULT }).expect("a swarm");
+            MockFleet::start(&dir.0, 3, ClusterShape { worker_count: 200, ..ClusterShape::DEFAULT }).expect("a swarm");
         let config = dir.0.join("defib.yaml");
-        std::fs::write(&config, mock.config(LISTEN_ADDRESS.into())).expect("a file");
-        let read = defib::compose::load_config(&config, |playbook_dir| {
+        std::fs::write(&config, mock.render_defib_config(LISTEN_ADDRESS.into())).expect("a file");
+        let read = defib::fleet_settings::load_config_and_playbooks(&config, |playbook_dir| {
             defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, playbook_dir)
         });
         let (config, _) = read.expect("a configuration");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("an event loop");
         let unhealthy = runtime.block_on(async {
-            let observer = Arc::new(ClusterObserver::new(&config.clusters, &config.network_checks, Clock::start()));
+            let observer =
+                Arc::new(ClusterObserver::new(&config.clusters, &config.network_check_addresses, Clock::start()));
             let mut unhealthy = Vec::new();
-            for (target, _, kind) in observer.probe_requests() {
+            for (target, _, kind) in observer.configured_probes() {
                 // Twice: over a new connection, and over the cached one.
                 for _ in 0..2 {
-                    let outcome = observer.probe(&target, kind).await.outcome;
+                    let outcome = observer.probe_uncached(&target, kind).await.outcome;
                     if !matches!(outcome, ProbeOutcome::Healthy(_)) {
                         unhealthy.push((target.clone(), kind, outcome));
                     }
@@ -187,6 +192,6 @@ mod tests {
             unhealthy
         });
         assert!(unhealthy.is_empty(), "{unhealthy:#?}");
-        assert_eq!(mock.take_intervals_ms().len(), 9, "each etcd was asked twice for its status");
+        assert_eq!(mock.take_etcd_probe_intervals_ms().len(), 9, "each etcd was asked twice for its status");
     }
 }

@@ -11,14 +11,14 @@ use defib_lab::{Lab, LabLayout, LabUpOptions};
 use crate::daemon::{DaemonProcess, defib_binary};
 use crate::error::BenchError;
 use crate::measurement::{Measurement, MeasurementGoal};
-use crate::proc;
+use crate::procfs;
 
 /// Starts the full lab, lets `defib run` watch it for `span`, and stops it.
-pub(crate) fn measure(span: Duration, progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
+pub(crate) fn measure_full_lab_cost(span: Duration, progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
     progress("raises the whole lab, about a minute");
     let lab = Lab::up(&LabUpOptions::default())?;
     let measured = measure_on(&lab, span, progress);
-    let down = lab.down();
+    let down = lab.tear_down_self();
     let measurements = measured?;
     down?;
     Ok(measurements)
@@ -26,30 +26,30 @@ pub(crate) fn measure(span: Duration, progress: fn(&str)) -> Result<Vec<Measurem
 
 fn measure_on(lab: &Lab, span: Duration, progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
     let layout = lab.layout();
-    let mut daemon = DaemonProcess::start(lab, &write_config(layout)?, &layout.run_dir().join("bench-run.log"))?;
+    let mut daemon = DaemonProcess::start_in_lab(lab, &write_config(layout)?, &layout.run_dir().join("bench-run.log"))?;
     let began = Instant::now();
     // Skip the first half, which covers startup and the first round of every probe.
     progress(&format!("lets defib run watch three nodes for {} s", span.as_secs()));
     std::thread::sleep(span / 2);
-    let before = proc::cpu_time(daemon.pid())?;
+    let before = procfs::cpu_time(daemon.pid())?;
     let measuring_since = Instant::now();
     std::thread::sleep(span.saturating_sub(began.elapsed()));
-    let spent = proc::cpu_time(daemon.pid())?.saturating_sub(before);
+    let spent = procfs::cpu_time(daemon.pid())?.saturating_sub(before);
     daemon.check_running()?;
     resource_usage(&daemon, spent.as_secs_f64() / measuring_since.elapsed().as_secs_f64())
 }
 
 fn resource_usage(daemon: &DaemonProcess, cores: f64) -> Result<Vec<Measurement>, BenchError> {
-    let memory = proc::memory(daemon.pid())?;
+    let memory = procfs::process_memory(daemon.pid())?;
     let mb = |kib: u64| vec![kib as f64 * 1024.0 / 1e6];
-    let size = std::fs::metadata(defib_binary()?).map_err(BenchError::file("defib"))?.len();
-    let threads = proc::thread_count(daemon.pid())?;
+    let size = std::fs::metadata(defib_binary()?).map_err(BenchError::for_file("defib"))?.len();
+    let threads = procfs::thread_count(daemon.pid())?;
     Ok(vec![
         Measurement::from_samples(
             "defib run, three nodes: resident (VmRSS)",
             "MB",
             mb(memory.resident_kib),
-            Some(MeasurementGoal::Median(20.0)),
+            Some(MeasurementGoal::MedianAtMost(20.0)),
         )
         .with_note(format!("{threads} threads")),
         Measurement::from_samples(
@@ -64,16 +64,17 @@ fn resource_usage(daemon: &DaemonProcess, cores: f64) -> Result<Vec<Measurement>
             "size of the program",
             "MB",
             vec![size as f64 / 1e6],
-            Some(MeasurementGoal::Median(20.0)),
+            Some(MeasurementGoal::MedianAtMost(20.0)),
         ),
     ])
 }
 
 /// Writes the lab's configuration with a separate journal.
 fn write_config(layout: &LabLayout) -> Result<PathBuf, BenchError> {
-    let text = std::fs::read_to_string(layout.config()).map_err(BenchError::file(layout.config()))?;
+    let text = std::fs::read_to_string(layout.observe_config_file())
+        .map_err(BenchError::for_file(layout.observe_config_file()))?;
     let text = text.replace("\njournal: journal\n", "\njournal: bench-run\n");
     let path = layout.run_dir().join("bench-run.yaml");
-    std::fs::write(&path, text).map_err(BenchError::file(&path))?;
+    std::fs::write(&path, text).map_err(BenchError::for_file(&path))?;
     Ok(path)
 }

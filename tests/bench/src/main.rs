@@ -7,14 +7,14 @@
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "the command line's own edge")]
 
 mod daemon;
-mod detect;
+mod detection_time;
 mod engine;
 mod error;
 mod fleet;
 mod full_lab;
 mod http;
 mod measurement;
-mod proc;
+mod procfs;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -45,7 +45,7 @@ struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=500))]
     clusters: u16,
     /// Of `detect` only this kind of fault
-    #[arg(long, value_parser = detect::FAULT_KINDS, requires = "only")]
+    #[arg(long, value_parser = detection_time::FAULT_KINDS, requires = "only")]
     fault: Option<String>,
     /// Where the JSON goes
     #[arg(long, value_name = "FILE", default_value = "target/bench/figures.json")]
@@ -81,40 +81,50 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: BenchArgs) -> Result<(), BenchError> {
-    let load_before = proc::load_average()?;
-    let machine = proc::describe_machine()?;
+    let load_before = procfs::load_average()?;
+    let machine = procfs::describe_machine()?;
     println!("{machine}; load {load_before} before");
     let is_selected = |part: &str| cli.only.as_deref().is_none_or(|only| only == part);
     let mut measurements = Vec::new();
     if is_selected("engine") {
-        measurements.extend(engine::measure(print_progress)?);
+        measurements.extend(engine::measure_engine(print_progress)?);
     }
     if is_selected("fleet") {
-        measurements.extend(fleet::measure(
+        measurements.extend(fleet::measure_fleet_cost(
             cli.clusters,
             Duration::from_secs(if cli.quick { 10 } else { 60 }),
             print_progress,
         )?);
     }
     if is_selected("size") {
-        measurements
-            .extend(fleet::size::measure(Duration::from_secs(if cli.quick { 20 } else { 120 }), print_progress)?);
+        measurements.extend(fleet::cluster_size::measure_cluster_size_cost(
+            Duration::from_secs(if cli.quick { 20 } else { 120 }),
+            print_progress,
+        )?);
     }
     if is_selected("whole") {
-        measurements.extend(full_lab::measure(Duration::from_secs(if cli.quick { 20 } else { 120 }), print_progress)?);
+        measurements.extend(full_lab::measure_full_lab_cost(
+            Duration::from_secs(if cli.quick { 20 } else { 120 }),
+            print_progress,
+        )?);
     }
     if is_selected("detect") {
-        measurements.extend(detect::measure(if cli.quick { 3 } else { 30 }, cli.fault.as_deref(), print_progress)?);
+        measurements.extend(detection_time::measure_detection_time(
+            if cli.quick { 3 } else { 30 },
+            cli.fault.as_deref(),
+            print_progress,
+        )?);
     }
     println!("\n{}", render_table(&measurements));
     let at_ms = daemon::now_ms();
     let report =
         BenchReport { version: env!("CARGO_PKG_VERSION"), at_ms, machine, load_before, quick: cli.quick, measurements };
-    let text = serde_json::to_vec_pretty(&report).map_err(std::io::Error::from).map_err(BenchError::file(&cli.json))?;
+    let text =
+        serde_json::to_vec_pretty(&report).map_err(std::io::Error::from).map_err(BenchError::for_file(&cli.json))?;
     if let Some(dir) = cli.json.parent() {
-        std::fs::create_dir_all(dir).map_err(BenchError::file(dir))?;
+        std::fs::create_dir_all(dir).map_err(BenchError::for_file(dir))?;
     }
-    std::fs::write(&cli.json, text).map_err(BenchError::file(&cli.json))?;
+    std::fs::write(&cli.json, text).map_err(BenchError::for_file(&cli.json))?;
     println!("\nthe same as JSON: {}", cli.json.display());
     Ok(())
 }

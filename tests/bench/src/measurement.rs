@@ -35,9 +35,11 @@ pub(crate) struct Measurement {
 #[serde(tag = "of", content = "bound", rename_all = "lowercase")]
 pub(crate) enum MeasurementGoal {
     /// The 99th percentile is at most this.
-    P99(f64),
+    #[serde(rename = "p99")]
+    P99AtMost(f64),
     /// The median is at most this.
-    Median(f64),
+    #[serde(rename = "median")]
+    MedianAtMost(f64),
 }
 
 impl Measurement {
@@ -54,8 +56,8 @@ impl Measurement {
         let p99 = at(99);
         let max = at(100);
         let met = goal.filter(|_| !samples.is_empty()).map(|goal| match goal {
-            MeasurementGoal::P99(bound) => p99 <= bound,
-            MeasurementGoal::Median(bound) => p50 <= bound,
+            MeasurementGoal::P99AtMost(bound) => p99 <= bound,
+            MeasurementGoal::MedianAtMost(bound) => p50 <= bound,
         });
         Self { name: name.into(), n: samples.len(), p50, p99, max, unit, goal, met, samples, note: String::new() }
     }
@@ -78,8 +80,8 @@ pub(crate) fn render_table(measurements: &[Measurement]) -> String {
     let mut rows = vec![head];
     for measurement in measurements {
         let goal = match measurement.goal {
-            Some(MeasurementGoal::P99(bound)) => format!("p99 ≤ {bound}"),
-            Some(MeasurementGoal::Median(bound)) => format!("p50 ≤ {bound}"),
+            Some(MeasurementGoal::P99AtMost(bound)) => format!("p99 ≤ {bound}"),
+            Some(MeasurementGoal::MedianAtMost(bound)) => format!("p50 ≤ {bound}"),
             None => String::new(),
         };
         let met = match measurement.met {
@@ -140,17 +142,17 @@ mod tests {
     #[test]
     fn goal_is_met_missed_or_undecided_without_samples() {
         let met = |samples: &[f64], goal| Measurement::from_samples("x", "ms", samples.to_vec(), Some(goal)).met;
-        assert_eq!(met(&[1.0, 2.0], MeasurementGoal::P99(2.0)), Some(true));
-        assert_eq!(met(&[1.0, 3.0], MeasurementGoal::P99(2.0)), Some(false));
-        assert_eq!(met(&[1.0, 3.0], MeasurementGoal::Median(1.0)), Some(true));
-        assert_eq!(met(&[1.0], MeasurementGoal::Median(0.5)), Some(false));
-        assert_eq!(met(&[], MeasurementGoal::P99(2.0)), None);
+        assert_eq!(met(&[1.0, 2.0], MeasurementGoal::P99AtMost(2.0)), Some(true));
+        assert_eq!(met(&[1.0, 3.0], MeasurementGoal::P99AtMost(2.0)), Some(false));
+        assert_eq!(met(&[1.0, 3.0], MeasurementGoal::MedianAtMost(1.0)), Some(true));
+        assert_eq!(met(&[1.0], MeasurementGoal::MedianAtMost(0.5)), Some(false));
+        assert_eq!(met(&[], MeasurementGoal::P99AtMost(2.0)), None);
     }
 
     #[test]
     fn table_marks_missed_goals() {
         let measurements = [
-            Measurement::from_samples("detect", "ms", vec![2.0, 1.0], Some(MeasurementGoal::P99(1.5)))
+            Measurement::from_samples("detect", "ms", vec![2.0, 1.0], Some(MeasurementGoal::P99AtMost(1.5)))
                 .with_note("etcd-member-down"),
             Measurement::from_samples("size", "MB", vec![10.385], None),
         ];

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 
-use super::services::{FakeServices, SERVICE_NAMES};
-use super::{CliEnv, ReceivedRequest, read_request, wait_until};
-use crate::{http_exchange, http_exchange_at};
+use super::fake_services::{FakeServices, SERVICE_NAMES};
+use super::{CliTestEnv, ReceivedRequest, read_request, wait_until};
+use crate::{send_raw_http, send_raw_http_to_port};
 
 const TOKEN: &str = "tk_of-defib";
 
@@ -63,21 +63,21 @@ impl FakeNtfy {
 
 fn post(port: u16, path: &str, host: &str, body: &str) -> String {
     let head = format!("POST {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {}\r\nConnection: close", body.len());
-    http_exchange_at(port, &format!("{head}\r\n\r\n{body}"))
+    send_raw_http_to_port(port, &format!("{head}\r\n\r\n{body}"))
 }
 
-fn acknowledged_by(stage: &CliEnv) -> Value {
-    stage.run_json(&["status", "--output", "json"]).1["clusters"][0]["seen"]["by"].clone()
+fn acknowledged_by(stage: &CliTestEnv) -> Value {
+    stage.run_defib_json(&["status", "--output", "json"]).1["clusters"][0]["seen"]["by"].clone()
 }
 
 #[test]
 fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
-    let stage = CliEnv::with_outage();
+    let stage = CliTestEnv::with_outage();
     let (ntfy, port) = FakeNtfy::start();
     for topic in ["outages", "seen"] {
-        std::fs::write(stage.path(topic), format!("http://127.0.0.1:{port}/{topic}")).unwrap();
+        std::fs::write(stage.path_in_temp_dir(topic), format!("http://127.0.0.1:{port}/{topic}")).unwrap();
     }
-    std::fs::write(stage.path("token"), TOKEN).unwrap();
+    std::fs::write(stage.path_in_temp_dir("token"), TOKEN).unwrap();
     stage.append_config(
         "notify: [{ name: phone, to: ntfy, url-file: outages, token-file: token, seen-url-file: seen, people: [Kim, Zoë] }]\n",
     );
@@ -99,33 +99,33 @@ fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
     });
     let last = notifications().pop().unwrap();
     assert!(last.body.contains("\nSeen: by Zoë at ") && !last.headers.contains_key("actions"), "{last:#?}");
-    assert!(stage.run(&["status"]).1.contains("seen    by Zoë at "));
-    assert!(stage.pauses().is_empty());
+    assert!(stage.run_defib(&["status"]).1.contains("seen    by Zoë at "));
+    assert!(stage.pauses_from_status().is_empty());
 
     assert_eq!(daemon.terminate().1, 0);
     ntfy.lock().unwrap().cached.clear();
     let _daemon = stage.start_daemon();
     wait_until("the next process knows it", || acknowledged_by(&stage) == "Zoë");
 
-    let (code, stdout, _) = stage.run(&["notify", "test"]);
+    let (code, stdout, _) = stage.run_defib(&["notify", "test"]);
     assert!(code == 0 && stdout.contains("defib can read the topic"), "{stdout}");
     // The token is not sent to another server's name.
-    std::fs::write(stage.path("seen"), format!("http://localhost:{port}/seen")).unwrap();
-    let (code, stdout, _) = stage.run(&["notify", "test"]);
+    std::fs::write(stage.path_in_temp_dir("seen"), format!("http://localhost:{port}/seen")).unwrap();
+    let (code, stdout, _) = stage.run_defib(&["notify", "test"]);
     assert!(code == 4 && stdout.contains("cannot read the topic") && stdout.contains("403"), "{stdout}");
 }
 
 #[test]
 fn link_survives_previews_and_a_restart_and_works_once() {
-    let stage = CliEnv::with_outage();
+    let stage = CliTestEnv::with_outage();
     let services = FakeServices::start(false);
-    stage.append_config(&format!("names: [ops.example]\n{}", services.configure(&stage)));
+    stage.append_config(&format!("names: [ops.example]\n{}", services.write_receiver_config(&stage)));
     let daemon = stage.start_daemon();
-    wait_until("the chat is told", || !services.accepted("slack").is_empty());
-    let message = services.accepted("slack").remove(0);
+    wait_until("the chat is told", || !services.accepted_bodies("slack").is_empty());
+    let message = services.accepted_bodies("slack").remove(0);
     let path = message.split_once("https://ops.example").unwrap().1.split('"').next().unwrap();
     let get = |path: &str| {
-        http_exchange(&stage, &format!("GET {path} HTTP/1.1\r\nHost: ops.example\r\nConnection: close\r\n\r\n"))
+        send_raw_http(&stage, &format!("GET {path} HTTP/1.1\r\nHost: ops.example\r\nConnection: close\r\n\r\n"))
     };
     for _preview in 0..2 {
         assert!(get(path).contains("Do you take care of prod?"), "{}", get(path));
@@ -134,18 +134,18 @@ fn link_survives_previews_and_a_restart_and_works_once() {
     let _daemon = stage.start_daemon();
     wait_until("the link still works", || get(path).contains("<form"));
 
-    assert!(post(stage.port, "/seen/0123", "ops.example", "name=Eve").starts_with("HTTP/1.1 410"));
-    assert!(post(stage.port, path, "other.example", "name=Eve").starts_with("HTTP/1.1 421"));
+    assert!(post(stage.daemon_port, "/seen/0123", "ops.example", "name=Eve").starts_with("HTTP/1.1 410"));
+    assert!(post(stage.daemon_port, path, "other.example", "name=Eve").starts_with("HTTP/1.1 421"));
     assert_eq!(acknowledged_by(&stage), Value::Null);
     for form in ["name=%40Kim+%3CLee%3E", "name=Ann"] {
-        let page = post(stage.port, path, "ops.example", form);
+        let page = post(stage.daemon_port, path, "ops.example", form);
         assert!(page.contains("Kim Lee has seen the outage of prod") && !page.contains("<form"), "{page}");
     }
     wait_until("the state has it", || acknowledged_by(&stage) == "Kim Lee");
     assert!(get("/clusters/prod").contains("Kim Lee"));
     for name in &SERVICE_NAMES[..4] {
-        wait_until(name, || services.accepted(name).concat().contains("Seen: by Kim Lee"));
-        assert!(!services.accepted(name).pop().unwrap().contains("/seen/"), "{name}");
+        wait_until(name, || services.accepted_bodies(name).concat().contains("Seen: by Kim Lee"));
+        assert!(!services.accepted_bodies(name).pop().unwrap().contains("/seen/"), "{name}");
     }
-    wait_until("PagerDuty knows", || services.alerts() == ["critical acknowledged"]);
+    wait_until("PagerDuty knows", || services.pagerduty_alerts() == ["critical acknowledged"]);
 }

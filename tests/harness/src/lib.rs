@@ -8,6 +8,6 @@ mod skip;
 mod time_limit;
 
 pub use ports::{reserve_address, reserve_port};
-pub use result::{RESULTS_VARIABLE, TestOutcome, TestResult};
-pub use skip::{has_any_program, has_program, has_root, is_ci, python_with};
-pub use time_limit::{checks_time_limits, nightly_time_limit};
+pub use result::{RESULTS_FILE_VAR, TestOutcome, TestResult};
+pub use skip::{find_python_or_skip, has_any_program_or_skip, has_program_or_skip, has_root_or_skip, is_ci};
+pub use time_limit::{are_time_limits_checked, assert_nightly_time_limit};

@@ -15,17 +15,17 @@ pub fn is_ci() -> bool {
 }
 
 /// Whether the test runs as root. Skips the test otherwise.
-pub fn has_root() -> bool {
+pub fn has_root_or_skip() -> bool {
     require(rustix::process::geteuid().is_root(), "root")
 }
 
 /// Whether a program is on the PATH. Skips the test otherwise.
-pub fn has_program(name: &str) -> bool {
-    has_any_program(&[name])
+pub fn has_program_or_skip(name: &str) -> bool {
+    has_any_program_or_skip(&[name])
 }
 
 /// Whether one of these programs is on the PATH. Skips the test otherwise.
-pub fn has_any_program(names: &[&str]) -> bool {
+pub fn has_any_program_or_skip(names: &[&str]) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_found = std::env::split_paths(&path).any(|dir| names.iter().any(|name| dir.join(name).is_file()));
     require(is_found, &format!("the program {}", names.join(" or ")))
@@ -34,7 +34,7 @@ pub fn has_any_program(names: &[&str]) -> bool {
 /// Returns a Python interpreter that can import these modules, such as `"jsonschema, yaml"`. Skips the test if there is
 /// none. The system's packages are invisible to an interpreter from pyenv or a virtual environment, so the system's
 /// interpreter is tried, too.
-pub fn python_with(modules: &str) -> Option<&'static str> {
+pub fn find_python_or_skip(modules: &str) -> Option<&'static str> {
     let imports = |python: &&str| {
         let mut command = Command::new(python);
         command.args(["-c", &format!("import {modules}")]).stderr(Stdio::null());

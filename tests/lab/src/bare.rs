@@ -2,75 +2,75 @@
 //!
 //! Under a kubelet, an API server backs off longer after each exit. Here it is ready again after six seconds, so a
 //! crash can be measured many times. Injecting and clearing faults and teardown work as in every lab. There is no VIP
-//! (the caller assigns it where needed) and no healing: [`Lab::start_bare`] restarts a component.
+//! (the caller assigns it where needed) and no healing: [`Lab::start_bare_component`] restarts a component.
 
 use std::process::Command;
 use std::time::Instant;
 
-use crate::lab::{Lab, LabError, LabUpOptions, POLL_INTERVAL, STARTUP_TIMEOUT};
+use crate::lab::{COMPONENT_STARTUP_TIMEOUT, Lab, LabError, LabUpOptions, PROCESS_POLL_INTERVAL};
 use crate::layout::{LabComponent, LabNamespace, LabNode};
-use crate::node::{etcd, pods};
-use crate::ready;
+use crate::node_components::{etcd, static_pods};
+use crate::readiness;
 use crate::system::process::spawn_detached;
 
 impl Lab {
     /// Starts three etcd members and three API servers and waits until each is ready, about ten seconds.
-    pub fn up_bare(options: &LabUpOptions) -> Result<Self, LabError> {
-        let (lab, programs, _lock) = Self::prepare(options)?;
+    pub fn start_etcd_and_apiservers_only(options: &LabUpOptions) -> Result<Self, LabError> {
+        let (lab, programs, _lock) = Self::prepare_files_and_network(options)?;
         for component in [LabComponent::Etcd, LabComponent::KubeApiserver] {
             for node in LabNode::CONTROL_PLANES {
-                lab.start_bare(node, component)?;
+                lab.start_bare_component(node, component)?;
             }
         }
-        lab.await_ready(&LabNode::CONTROL_PLANES)?;
+        lab.await_apiservers_ready(&LabNode::CONTROL_PLANES)?;
         lab.mark_ready(programs, options)?;
         Ok(lab)
     }
 
     /// Starts an exited component of a bare lab. Anything but an API server is treated as etcd.
-    pub fn start_bare(&self, node: LabNode, component: LabComponent) -> Result<(), LabError> {
+    pub fn start_bare_component(&self, node: LabNode, component: LabComponent) -> Result<(), LabError> {
         let started = Instant::now();
-        while self.is_running(node, component) {
+        while self.is_component_running(node, component) {
             // It was just killed, and its port is free only once it has exited.
-            if started.elapsed() > STARTUP_TIMEOUT {
-                return Err(LabError::Incomplete { part: component, node });
+            if started.elapsed() > COMPONENT_STARTUP_TIMEOUT {
+                return Err(LabError::ComponentNotRunning { component, node });
             }
-            std::thread::sleep(POLL_INTERVAL);
+            std::thread::sleep(PROCESS_POLL_INTERVAL);
         }
-        let mut command = self.command_in(LabNamespace::Node(node), &[]);
+        let mut command = self.command_in_namespace(LabNamespace::Node(node), &[]);
         let args = match component {
             // Runs in its own cgroup, so that it can be frozen without the node's etcd.
-            LabComponent::KubeApiserver => pods::apiserver_command(self.layout(), node),
+            LabComponent::KubeApiserver => static_pods::apiserver_command_line(self.layout(), node),
             _ => {
-                command = self.command_in(LabNamespace::Node(node), &["--part", LabComponent::Etcd.name()]);
-                etcd::command(self.layout(), node)
+                command = self.command_in_namespace(LabNamespace::Node(node), &["--part", LabComponent::Etcd.name()]);
+                etcd::command_line(self.layout(), node)
             }
         };
         command.args(args);
-        spawn_detached(command, &self.layout().log(node, component))?;
+        spawn_detached(command, &self.layout().component_log_file(node, component))?;
         Ok(())
     }
 
     /// Waits until the API servers of these nodes respond to `/readyz` with 200.
-    pub fn await_ready(&self, nodes: &[LabNode]) -> Result<(), LabError> {
-        let addresses: Vec<_> = nodes.iter().map(|node| node.api_address()).collect();
+    pub fn await_apiservers_ready(&self, nodes: &[LabNode]) -> Result<(), LabError> {
+        let addresses: Vec<_> = nodes.iter().map(|node| node.api_server_address()).collect();
         let started = Instant::now();
         loop {
-            let statuses = ready::readyz_statuses(self.layout(), &addresses)?;
+            let statuses = readiness::readyz_statuses(self.layout(), &addresses)?;
             let not_ready = nodes.iter().zip(statuses).find(|(_, status)| *status != Ok(200));
             match not_ready {
                 None => return Ok(()),
-                Some((node, _)) if started.elapsed() > STARTUP_TIMEOUT => {
-                    return Err(LabError::Incomplete { part: LabComponent::KubeApiserver, node: *node });
+                Some((node, _)) if started.elapsed() > COMPONENT_STARTUP_TIMEOUT => {
+                    return Err(LabError::ComponentNotRunning { component: LabComponent::KubeApiserver, node: *node });
                 }
-                Some(_) => std::thread::sleep(POLL_INTERVAL),
+                Some(_) => std::thread::sleep(PROCESS_POLL_INTERVAL),
             }
         }
     }
 
     /// Builds `defib-lab exec` for `place` with `options`, up to where the command's own arguments begin.
-    pub fn command_in(&self, place: LabNamespace, options: &[&str]) -> Command {
-        let mut command = Command::new(self.binary_path());
+    pub fn command_in_namespace(&self, place: LabNamespace, options: &[&str]) -> Command {
+        let mut command = Command::new(self.lab_binary_path());
         command.arg("exec").args(options).args([place.name(), "--"]);
         command
     }

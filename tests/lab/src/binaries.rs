@@ -5,9 +5,9 @@
 //! is built with Go into the user's cache, in a directory named after a hash of the build's inputs. That directory
 //! appears only when it is complete. Old builds are not deleted.
 
-mod axe;
+mod axe_core;
+mod binary_groups;
 mod conda;
-mod families;
 mod pypi;
 
 use std::os::unix::fs::PermissionsExt;
@@ -17,13 +17,13 @@ use std::time::{Duration, Instant};
 
 use ring::digest::{SHA256, digest};
 
-pub use self::axe::provide_axe;
-use self::families::{
-    BinaryGroup, BinarySpec, CLIENT_BINARIES, LAB_BINARIES, PROXMOX_BINARIES, SupportedVersions, TALOS_BINARIES,
-    VERIFIER_BINARIES,
+pub use self::axe_core::provide_axe_core;
+use self::binary_groups::{
+    BinaryGroup, BinarySpec, KUBERNETES_AND_ETCD_CLIS, LAB_BINARIES, PROXMOX_CLIENT_BINARIES, SupportedVersions,
+    TALOS_NODE_BINARIES, TALOSCTL_BINARIES,
 };
-use crate::node::image::to_hex;
-use crate::system::process::{ProcessError, find_in_path, is_executable, run};
+use crate::node_components::image::to_hex;
+use crate::system::process::{ProcessError, find_in_path, is_executable, run_for_stdout};
 
 /// How often a running build reports progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -70,7 +70,7 @@ pub enum ProvideBinaryError {
     Conda(ProcessError),
     /// axe-core, the script that checks pages, could not be fetched.
     #[error("cannot fetch axe-core from the npm registry: {0}")]
-    Axe(String),
+    AxeCore(String),
     /// The clients written in Python could not be fetched.
     #[error("cannot fetch proxmoxer and prometheus-pve-exporter from PyPI: {0}")]
     Pypi(String),
@@ -85,35 +85,35 @@ pub struct ProvidedBinary {
     pub path: PathBuf,
     /// Where the binary was found: `KUBEBUILDER_ASSETS`, `PATH`, `conda-forge`, `cache`, or `built`.
     #[serde(rename = "from")]
-    pub source: String,
+    pub origin: String,
 }
 
 /// Finds every binary that a lab runs, and builds the missing ones. Reports findings and build progress to `report`.
-pub fn provide(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
+pub fn provide_lab_binaries(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
     provide_families(&LAB_BINARIES, report)
 }
 
 /// Provides the reference clients that only tests use to check the lab: the real `talosctl`.
-pub fn provide_reference_clients(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
-    provide_families(&VERIFIER_BINARIES, report)
+pub fn provide_talosctl(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
+    provide_families(&TALOSCTL_BINARIES, report)
 }
 
 /// Provides `kubectl`, `kubeadm`, `crictl`, `etcdctl` and `etcdutl`.
-pub fn provide_clients(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
-    provide_families(&CLIENT_BINARIES, report)
+pub fn provide_kubernetes_and_etcd_clis(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
+    provide_families(&KUBERNETES_AND_ETCD_CLIS, report)
 }
 
 /// Provides the binaries of real Talos nodes. The directory of `machined` also holds Talos's configuration files.
 /// `machined` is not executable, because outside its container it reboots the machine.
-pub fn provide_talos(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
-    provide_families(&TALOS_BINARIES, report)
+pub fn provide_talos_node_binaries(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
+    provide_families(&TALOS_NODE_BINARIES, report)
 }
 
 /// Provides the Proxmox VE clients that check the lab's simulation: first `lab-proxmox`, which uses go-proxmox, then
 /// the directory of the Python clients.
 pub fn provide_proxmox_clients(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
-    let mut clients = provide_families(&PROXMOX_BINARIES, report)?;
-    clients.push(pypi::provide(report)?);
+    let mut clients = provide_families(&PROXMOX_CLIENT_BINARIES, report)?;
+    clients.push(pypi::provide_python_proxmox_clients(report)?);
     Ok(clients)
 }
 
@@ -136,7 +136,7 @@ fn provide_families(
                         name: spec.name.to_owned(),
                         version: installation.version.to_owned(),
                         path: installation.directory.join(spec.name),
-                        source: installation.source.to_owned(),
+                        origin: installation.source.to_owned(),
                     }
                 }
             };
@@ -144,7 +144,7 @@ fn provide_families(
             if !binary.path.is_file() {
                 return Err(ProvideBinaryError::Missing(binary.path));
             }
-            report(&format!("{} {} from {} ({})", binary.name, binary.version, binary.source, binary.path.display()));
+            report(&format!("{} {} from {} ({})", binary.name, binary.version, binary.origin, binary.path.display()));
             binaries.push(binary);
         }
     }
@@ -155,15 +155,15 @@ fn provide_families(
 struct FamilyInstallation {
     directory: PathBuf,
     version: &'static str,
-    /// See [`ProvidedBinary::source`].
+    /// See [`ProvidedBinary::origin`].
     source: &'static str,
 }
 
 impl BinaryGroup {
     /// Installs the binaries from conda-forge if possible. Otherwise builds them with Go.
     fn install(&self, report: &dyn Fn(&str)) -> Result<FamilyInstallation, ProvideBinaryError> {
-        if let Some(environment) = &self.conda {
-            match environment.provide(report) {
+        if let Some(environment) = &self.conda_environment {
+            match environment.ensure_installed(report) {
                 Ok(Some(directory)) => {
                     return Ok(FamilyInstallation { directory, version: environment.version, source: "conda-forge" });
                 }
@@ -176,7 +176,7 @@ impl BinaryGroup {
     }
 
     fn find_existing(&self, spec: &BinarySpec, report: &dyn Fn(&str)) -> Option<ProvidedBinary> {
-        let external = self.preinstalled.as_ref()?;
+        let external = self.accepted_preinstalled_versions.as_ref()?;
         let assets = std::env::var_os("KUBEBUILDER_ASSETS").map(|directory| PathBuf::from(directory).join(spec.name));
         let candidates =
             [(assets.filter(|file| is_executable(file)), "KUBEBUILDER_ASSETS"), (find_in_path(spec.name), "PATH")];
@@ -188,7 +188,7 @@ impl BinaryGroup {
                         name: spec.name.to_owned(),
                         version,
                         path,
-                        source: source.to_owned(),
+                        origin: source.to_owned(),
                     });
                 }
                 Err(reason) => report(&format!("{} from {source} is not used: {reason}", spec.name)),
@@ -205,7 +205,7 @@ impl BinaryGroup {
         let Some((version, major, minor)) = find_version(&text) else {
             return Err("it does not say its version".to_owned());
         };
-        if !(external.accepts)(major, minor) {
+        if !(external.accepts_major_minor)(major, minor) {
             return Err(format!("it is {} {version}, and the lab is written for {}", self.name, external.description));
         }
         Ok(version)
@@ -213,20 +213,21 @@ impl BinaryGroup {
 
     /// Builds the binaries unless they are cached. Returns their directory, and `cache` or `built`.
     fn build_cached(&self, report: &dyn Fn(&str)) -> Result<(PathBuf, &'static str), ProvideBinaryError> {
-        let files = [("go.mod", self.go_mod), ("go.sum", self.go_sum)].into_iter().chain(self.sources.iter().copied());
+        let files =
+            [("go.mod", self.go_mod), ("go.sum", self.go_sum)].into_iter().chain(self.own_source_files.iter().copied());
         let mut input = Vec::new();
-        let tags = (!self.tags.is_empty()).then_some(self.tags);
-        let packages = self.binaries.iter().map(|spec| spec.package);
+        let tags = (!self.build_tags.is_empty()).then_some(self.build_tags);
+        let packages = self.binaries.iter().map(|spec| spec.go_package);
         for part in files.clone().map(|(_, text)| text).chain([self.ldflags]).chain(tags).chain(packages) {
             input.extend(part.as_bytes());
             input.push(0);
         }
         let hash = to_hex(&digest(&SHA256, &input).as_ref()[..8]);
-        let cache = cache_dir()?;
+        let cache = binary_cache_dir()?;
         let directory = cache.join(&hash);
         let is_built = |spec: &BinarySpec| {
             let file = directory.join(spec.name);
-            if spec.runnable { is_executable(&file) } else { file.is_file() }
+            if spec.is_safe_to_run { is_executable(&file) } else { file.is_file() }
         };
         if self.binaries.iter().all(is_built) {
             return Ok((directory, "cache"));
@@ -248,12 +249,12 @@ impl BinaryGroup {
         }
         for spec in self.binaries {
             self.build(&go, spec, &work_dir, report)?;
-            if !spec.runnable {
+            if !spec.is_safe_to_run {
                 let built = output_dir.join(spec.name);
                 std::fs::set_permissions(&built, std::fs::Permissions::from_mode(0o600)).map_err(file_error(&built))?;
             }
         }
-        for (module, relative_path, name) in self.files {
+        for (module, relative_path, name) in self.copied_module_files {
             let found =
                 Command::new(&go).current_dir(&work_dir).args(["list", "-m", "-f", "{{.Dir}}", module]).output();
             let found = String::from_utf8_lossy(&found.map_err(ProvideBinaryError::Run)?.stdout).trim().to_owned();
@@ -283,7 +284,7 @@ impl BinaryGroup {
         let target = format!("{} of {} {}", spec.name, self.name, self.version);
         report(&format!(
             "building {target} from its Go module, once; about {1} for all of {0}",
-            self.name, self.build_time
+            self.name, self.typical_build_duration
         ));
         let started_at = Instant::now();
         let mut child = Command::new(go)
@@ -292,9 +293,9 @@ impl BinaryGroup {
             // The compiler is faster if it collects garbage less often, and writes no debug information.
             .env("GOGC", "400")
             .args(["build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false"])
-            .args(["-tags", self.tags, "-ldflags", self.ldflags, "-o"])
+            .args(["-tags", self.build_tags, "-ldflags", self.ldflags, "-o"])
             .arg(work_dir.join("programs").join(spec.name))
-            .arg(spec.package)
+            .arg(spec.go_package)
             .stdin(Stdio::null())
             .stdout(output)
             .stderr(errors)
@@ -326,7 +327,7 @@ fn remove_abandoned(cache: &Path, hash: &str) {
     }
 }
 
-fn cache_dir() -> Result<PathBuf, ProvideBinaryError> {
+fn binary_cache_dir() -> Result<PathBuf, ProvideBinaryError> {
     let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let cache = absolute("XDG_CACHE_HOME").or_else(|| absolute("HOME").map(|home| home.join(".cache")));
     cache.map(|cache| cache.join("defib-lab")).ok_or(ProvideBinaryError::NoCache)
@@ -335,9 +336,9 @@ fn cache_dir() -> Result<PathBuf, ProvideBinaryError> {
 /// Returns the version that a binary reports for `--version`, without a leading `v`.
 pub(crate) fn reported_version(binary: &Path) -> Result<String, ProcessError> {
     let name = binary.to_string_lossy();
-    let output = run(&name, &["--version"])?;
+    let output = run_for_stdout(&name, &["--version"])?;
     let version = find_version(&output).map(|(version, _, _)| version);
-    version.ok_or_else(|| ProcessError::Failed { command_line: format!("{name} --version"), stderr: output })
+    version.ok_or_else(|| ProcessError::Failed { command_line: format!("{name} --version"), last_stderr_line: output })
 }
 
 /// Finds the first `N.N.N` in a text. Returns it with its major and minor numbers.

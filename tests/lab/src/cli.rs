@@ -10,16 +10,17 @@ use std::process::ExitCode;
 
 use clap::builder::ArgPredicate;
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use defib_lab::drill::{self, DRILLS, DrillOptions, DrillSeriesOptions, TimelineOutput};
+use defib_lab::drill::{self, DRILL_NAMES, DrillOptions, DrillSeriesOptions, TimelineOutput};
 use defib_lab::fault::{LabFaultKind, ParseFaultError};
 use defib_lab::layout::{
-    API_PORT, GATEWAY, LabHypervisorHost, NETWORK_DEVICE, OPS_ADDRESS, PROXMOX_PORT, ParseNamespaceError,
-    ParseNodeError, VIP,
+    API_SERVER_PORT, DEFIB_HOST_ADDRESS, GATEWAY_ADDRESS, LabHypervisorHost, NETWORK_DEVICE, PROXMOX_PORT,
+    ParseNamespaceError, ParseNodeError, VIP,
 };
 use defib_lab::proxmox::{
-    self, GuestWorkload, InventoryFile, ProxmoxEndpoints, ProxmoxInventory, ProxmoxRelease, StandaloneOptions,
+    self, GuestWorkload, InventoryFile, ProxmoxConnectionDetails, ProxmoxInventory, ProxmoxRelease,
+    StandaloneProxmoxOptions,
 };
-use defib_lab::vip::VipAgentOptions;
+use defib_lab::vip_agent::VipAgentOptions;
 use defib_lab::{ExecTarget, Lab, LabComponent, LabFault, LabLayout, LabNamespace, LabNode, LabUpOptions, status};
 use serde::Serialize;
 
@@ -75,7 +76,7 @@ enum LabCommand {
     /// Break something of a node, or beneath it
     Break {
         /// freeze, hang, kill-PART or hang-PART (etcd, containerd, kubelet, machined, vip, kube-apiserver,
-        /// kube-controller-manager), starve, slow-disk, no-talos, lose-vip, clock=MS. Of the ops host: isolate-ops,
+        /// kube-controller-manager), starve, slow-disk, no-talos, lose-vip, clock=MS. Of the defib host: isolate-ops,
         /// starve-ops. Of a node's virtual machine: hang-qemu, kill-qemu, pause-vm, lock-vm, lock-vm=LOCK, move-vm,
         /// ha-error. Of the Proxmox hosts: noisy-neighbours, hungry-neighbours, lose-host, cut-host, hang-pvestatd,
         /// lose-quorum
@@ -111,7 +112,7 @@ enum LabCommand {
     Repeat(RepeatArgs),
     /// Have defib restart kubelets, take it away in the middle, and see whether they run again
     LostCaller(LostCallerArgs),
-    /// Run a program on a node or on the ops host
+    /// Run a program on a node or on the defib host
     Exec {
         /// Count as this part of the node
         #[arg(long, hide = true, value_parser = parse_component)]
@@ -126,7 +127,7 @@ enum LabCommand {
         #[arg(last = true, required = true)]
         line: Vec<String>,
     },
-    /// Lead a port of this machine's loopback to the same port of the ops host, until `down`
+    /// Lead a port of this machine's loopback to the same port of the defib host, until `down`
     Relay {
         /// The port
         port: u16,
@@ -187,7 +188,7 @@ struct StandaloneProxmoxArgs {
 #[derive(Args)]
 struct DrillArgs {
     /// Which one
-    #[arg(value_parser = DRILLS)]
+    #[arg(value_parser = DRILL_NAMES)]
     name: String,
     /// Measure the cluster alone
     #[arg(long)]
@@ -206,7 +207,7 @@ struct DrillArgs {
 #[derive(Args)]
 struct RepeatArgs {
     /// Which one
-    #[arg(value_parser = [drill::BACK_OFF, drill::HOST_STARVED, drill::INCIDENT_A, drill::INCIDENT_B])]
+    #[arg(value_parser = [drill::BACK_OFF_DRILL, drill::HOST_STARVED_DRILL, drill::INCIDENT_A_DRILL, drill::INCIDENT_B_DRILL])]
     name: String,
     /// How often with defib (with --append: 0 if not given)
     #[arg(
@@ -303,11 +304,11 @@ pub(crate) fn main() -> ExitCode {
 fn build_binaries(json: bool, judges: bool) -> Result<(), CliError> {
     let mut programs = defib_lab::provide_programs(&print_progress)?;
     if judges {
-        programs.extend(defib_lab::provide_reference_clients(&print_progress)?);
-        programs.extend(defib_lab::provide_clients(&print_progress)?);
-        programs.extend(defib_lab::provide_talos(&print_progress)?);
+        programs.extend(defib_lab::provide_talosctl(&print_progress)?);
+        programs.extend(defib_lab::provide_kubernetes_and_etcd_clis(&print_progress)?);
+        programs.extend(defib_lab::provide_talos_node_binaries(&print_progress)?);
         programs.extend(defib_lab::provide_proxmox_clients(&print_progress)?);
-        programs.push(defib_lab::provide_axe(&print_progress)?);
+        programs.push(defib_lab::provide_axe_core(&print_progress)?);
     }
     print_result(json, &programs, "every program is there");
     Ok(())
@@ -319,41 +320,41 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         LabCommand::Build { judges } => build_binaries(json, judges)?,
         LabCommand::Up { back_off_cap, in_memory, talos, workers } => {
             let lab = Lab::up(&LabUpOptions {
-                progress: print_progress,
+                on_progress: print_progress,
                 back_off_cap_s: back_off_cap,
-                in_memory,
-                talos,
-                workers,
+                keeps_files_in_memory: in_memory,
+                uses_real_talos: talos,
+                has_workers: workers,
             })?;
             print_result(json, &lab.metadata(), &usage(lab.layout()));
         }
         LabCommand::Down => {
-            Lab::tear_down()?;
+            Lab::tear_down_if_present()?;
             print_result(json, &serde_json::json!({ "down": true }), "nothing of the lab remains");
         }
         LabCommand::Status => {
-            let status = status::collect(&Lab::attach()?)?;
+            let status = status::collect_lab_status(&Lab::attach()?)?;
             print_result(json, &status, &status.render_table());
         }
         LabCommand::Break { fault, node, state } => {
-            let fault = fault.on_node(node).ok_or("this fault needs a node: cp1, cp2 or cp3")?;
+            let fault = fault.to_fault_on_node(node).ok_or("this fault needs a node: cp1, cp2 or cp3")?;
             inject_fault(fault, state)?;
             print_result(json, &serde_json::json!({ "broken": fault.to_string() }), &format!("broken: {fault}"));
         }
         LabCommand::Heal { state } => {
             match state {
-                Some(state) => drop(InventoryFile::new(state).change(ProxmoxInventory::heal)?),
+                Some(state) => drop(InventoryFile::new(state).update(ProxmoxInventory::heal)?),
                 None => Lab::attach()?.heal()?,
             }
             print_result(json, &serde_json::json!({ "healed": true }), "all is mended and serves");
         }
         LabCommand::Reboot { node, erase: true } => {
-            Lab::attach()?.erase_and_reboot(node)?;
+            Lab::attach()?.erase_etcd_and_reboot(node)?;
             let text = format!("{node} boots, without the data of its etcd");
             print_result(json, &serde_json::json!({ "erased": node.name() }), &text);
         }
         LabCommand::Reboot { node, erase: false } => {
-            Lab::attach()?.reboot(node)?;
+            Lab::attach()?.reboot_node(node)?;
             print_result(json, &serde_json::json!({ "rebooted": node.name() }), &format!("{node} boots"));
         }
         LabCommand::Drill(args) => return run_drill(args, json),
@@ -361,14 +362,17 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         LabCommand::LostCaller(args) => return run_lost_caller(args, json),
         LabCommand::Exec { part, detach, place, line } => {
             let (program, arguments) = line.split_first().ok_or("no program is named")?;
-            return Err(
-                defib_lab::exec(ExecTarget { location: place, component: part, detach }, program, arguments).into()
-            );
+            return Err(defib_lab::exec_at_target(
+                ExecTarget { namespace: place, component: part, detaches_from_terminal: detach },
+                program,
+                arguments,
+            )
+            .into());
         }
-        LabCommand::Relay { port } => defib_lab::relay(port)?,
+        LabCommand::Relay { port } => defib_lab::run_port_relay(port)?,
         LabCommand::Proxmox(args) => serve_standalone_proxmox(args, json)?,
-        LabCommand::ProxmoxHosts => proxmox::run_hosts()?,
-        LabCommand::Collector => drill::run_collector()?,
+        LabCommand::ProxmoxHosts => proxmox::serve_lab_hosts()?,
+        LabCommand::Collector => drill::run_log_collector()?,
         LabCommand::Neighbour { id, work } => proxmox::run_neighbour(id, work)?,
         LabCommand::Join { node } => defib_lab::run_join(node)?,
         LabCommand::Machined { node } => defib_lab::run_machined(node, &defib_lab::find_lab_binary()?)?,
@@ -376,7 +380,7 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         LabCommand::TalosNode { node } => {
             return Err(defib_lab::become_talos_node(node).err().ok_or("it has ended")?.into());
         }
-        LabCommand::VipAgent { node } => defib_lab::vip::run(vip_agent_options(node))?,
+        LabCommand::VipAgent { node } => defib_lab::vip_agent::run_vip_agent(vip_agent_options(node))?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -386,7 +390,7 @@ fn inject_fault(fault: LabFault, state: Option<PathBuf>) -> Result<(), CliError>
     match (state, fault) {
         (None, _) => Lab::attach()?.inject_fault(fault)?,
         (Some(state), LabFault::Hypervisor(host_fault, node)) => {
-            InventoryFile::new(state).change(|inventory| host_fault.set(inventory, node, true))?;
+            InventoryFile::new(state).update(|inventory| host_fault.set_active(inventory, node, true))?;
         }
         (Some(_), _) => {
             return Err("a Proxmox that runs alone has no nodes: `defib-lab break --help` lists its faults".into());
@@ -398,16 +402,26 @@ fn inject_fault(fault: LabFault, state: Option<PathBuf>) -> Result<(), CliError>
 fn serve_standalone_proxmox(args: StandaloneProxmoxArgs, json: bool) -> Result<(), CliError> {
     let StandaloneProxmoxArgs { listen, beside, ca_out: ca, state, release } = args;
     let inventory = state.unwrap_or_else(|| ca.with_extension("state.json"));
-    let ready = |serving: &ProxmoxEndpoints| print_result(json, serving, &standalone_usage(serving));
-    proxmox::run_standalone(StandaloneOptions { listen, pve2_listen: beside, ca, inventory, release }, ready)?;
+    let ready = |serving: &ProxmoxConnectionDetails| print_result(json, serving, &standalone_usage(serving));
+    proxmox::run_standalone(
+        StandaloneProxmoxOptions {
+            pve1_listen_address: listen,
+            pve2_listen_address: beside,
+            ca_file: ca,
+            inventory_file: inventory,
+            release,
+        },
+        ready,
+    )?;
     Ok(())
 }
 
-fn standalone_usage(serving: &ProxmoxEndpoints) -> String {
-    let hosts: Vec<String> = serving.hosts.iter().map(|(host, address)| format!("{host} https://{address}")).collect();
-    let tokens: String = serving.tokens.iter().map(|(name, secret)| format!("  {name}={secret}\n")).collect();
-    let ca = serving.ca.display();
-    let state = serving.inventory.display();
+fn standalone_usage(serving: &ProxmoxConnectionDetails) -> String {
+    let hosts: Vec<String> =
+        serving.host_addresses.iter().map(|(host, address)| format!("{host} https://{address}")).collect();
+    let tokens: String = serving.token_secrets.iter().map(|(name, secret)| format!("  {name}={secret}\n")).collect();
+    let ca = serving.ca_file.display();
+    let state = serving.inventory_file.display();
     format!(
         "
 Proxmox VE with modelled guests: no machine is behind them. {hosts}
@@ -424,12 +438,12 @@ It answers until you stop it.
 }
 
 fn run_drill(args: DrillArgs, json: bool) -> Result<ExitCode, CliError> {
-    let verdict = drill::run(&DrillOptions {
+    let verdict = drill::run_named_drill(&DrillOptions {
         name: args.name,
         with_defib: !args.without_defib,
-        defib: args.defib,
+        defib_binary: args.defib,
         artifacts_dir: args.keep,
-        output: match (json, args.brief) {
+        timeline_output: match (json, args.brief) {
             (true, _) => TimelineOutput::Stderr,
             (false, true) => TimelineOutput::Brief,
             (false, false) => TimelineOutput::Stdout,
@@ -438,32 +452,33 @@ fn run_drill(args: DrillArgs, json: bool) -> Result<ExitCode, CliError> {
     if json {
         println!("{}", serde_json::to_string(&verdict)?);
     }
-    Ok(if verdict.ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if verdict.has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn run_repeat(args: RepeatArgs, json: bool) -> Result<ExitCode, CliError> {
     let append = args.append.is_some();
     let options = DrillSeriesOptions {
-        name: args.name,
-        with_defib: args.with_defib,
-        without_defib: args.without_defib,
-        defib: args.defib,
+        drill_name: args.name,
+        runs_with_defib: args.with_defib,
+        runs_without_defib: args.without_defib,
+        defib_binary: args.defib,
         artifacts_dir: args.append.or(args.keep).ok_or("no folder is named")?,
-        append,
+        appends_to_existing: append,
     };
     std::fs::create_dir_all(&options.artifacts_dir)?;
     // Report progress immediately: thirteen runs take an hour.
     let summary = drill::run_series(&options, if json { print_progress } else { |line| println!("{line}") })?;
     print_result(json, &summary, &summary.render_table());
-    Ok(if summary.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if summary.has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn run_lost_caller(args: LostCallerArgs, json: bool) -> Result<ExitCode, CliError> {
     let LostCallerArgs { rounds, defib, keep } = args;
-    let options = drill::LostCallerOptions { rounds, defib, artifacts_dir: keep };
-    let result = drill::run_lost_caller(&options, if json { print_progress } else { |line| println!("{line}") })?;
+    let options = drill::ClientDisconnectOptions { round_count: rounds, defib_binary: defib, artifacts_dir: keep };
+    let result =
+        drill::run_client_disconnect_drill(&options, if json { print_progress } else { |line| println!("{line}") })?;
     print_result(json, &result, &result.summary());
-    Ok(if result.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if result.has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn vip_agent_options(node: LabNode) -> VipAgentOptions {
@@ -472,10 +487,10 @@ fn vip_agent_options(node: LabNode) -> VipAgentOptions {
         node: node.to_string(),
         vip: VIP,
         device: NETWORK_DEVICE.to_owned(),
-        api: node.api_address(),
-        ca: layout.certificate("kubernetes-ca"),
-        certificate: layout.certificate("vip"),
-        key: layout.key("vip"),
+        api_server_address: node.api_server_address(),
+        ca_file: layout.certificate_file("kubernetes-ca"),
+        certificate_file: layout.certificate_file("vip"),
+        key_file: layout.key_file("vip"),
     }
 }
 
@@ -493,8 +508,8 @@ fn usage(layout: &LabLayout) -> String {
     let nodes: Vec<String> = layout.nodes().map(|node| format!("{node} {}", node.address())).collect();
     format!(
         "
-The lab is up: {nodes}; VIP {VIP}:{API_PORT}; gateway and canary {GATEWAY}.
-Nothing of it can be reached from this machine but through the ops host, {OPS_ADDRESS}:
+The lab is up: {nodes}; VIP {VIP}:{API_SERVER_PORT}; gateway and canary {GATEWAY_ADDRESS}.
+Nothing of it can be reached from this machine but through the ops host, {DEFIB_HOST_ADDRESS}:
 
   defib-lab exec ops -- PROGRAM …                       run a program there
   defib-lab exec ops -- defib run --config {config}
@@ -509,11 +524,11 @@ The nodes are virtual machines of a Proxmox VE: https://{pve1}:{PROXMOX_PORT} an
 Logs: {run}/cpN/*.log; calls of each machined: {run}/cpN/calls.jsonl; certificates: {pki}
 ",
         nodes = nodes.join(", "),
-        config = layout.config().display(),
-        talos = layout.talosconfig().display(),
+        config = layout.observe_config_file().display(),
+        talos = layout.talosconfig_file().display(),
         own = LabNode::Cp1.address(),
-        kube = layout.kubeconfig().display(),
-        pki = layout.pki().display(),
+        kube = layout.kubeconfig_file().display(),
+        pki = layout.pki_dir().display(),
         pve1 = LabHypervisorHost::Pve1.address(),
         pve2 = LabHypervisorHost::Pve2.address(),
     )

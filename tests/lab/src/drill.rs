@@ -7,39 +7,42 @@
 
 mod artifacts;
 mod back_off;
-mod brief;
-mod client;
+mod brief_timeline;
+mod client_disconnect;
 mod clock;
 mod context;
-mod defib;
-mod host_starvation;
+mod defib_process;
+mod fallback_client;
+mod host_starvation_common;
 mod host_starved;
 mod incident_a;
 mod incident_b;
 mod journal;
 mod kubelet_log;
-mod lost_caller;
-mod probe;
-mod repeat;
-mod report;
-mod summary;
+mod readyz_probes;
+mod series;
+mod series_summary;
 mod timeline;
 mod verdict;
+mod verdict_table;
 mod vip_lost;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use artifacts::ArtifactError;
+pub use client_disconnect::{
+    ClientDisconnectKind, ClientDisconnectOptions, ClientDisconnectReport, ClientDisconnectRound,
+    run_client_disconnect_drill,
+};
 pub use clock::WaitTimeoutError;
 use context::DrillContext;
-pub use defib::DefibProcessError;
-pub use incident_b::{MemoryVerdict, run_collector};
+pub use defib_process::DefibProcessError;
+pub use incident_b::{MemoryVerdict, run_log_collector};
 pub use journal::DrillJournalError;
-pub use lost_caller::{CallerLoss, LostCallerOptions, LostCallerReport, LostCallerRound, run_lost_caller};
-pub use probe::LabProbeError;
-pub use repeat::{DrillRunResult, DrillSeries, DrillSeriesOptions, run_series};
-pub use summary::DrillSummaryError;
+pub use readyz_probes::LabProbeError;
+pub use series::{DrillRunResult, DrillSeries, DrillSeriesOptions, run_series};
+pub use series_summary::DrillSummaryError;
 pub use timeline::TimelineOutput;
 use timeline::{DrillTimeline, TimelineSource};
 pub use verdict::{BlockerSummary, DrillVerdict, FallbackVerdict, PerformedAction};
@@ -49,36 +52,37 @@ use crate::proxmox::InventoryError;
 use crate::{Lab, LabError};
 
 /// The names of all drills.
-pub const DRILLS: [&str; 5] = [BACK_OFF, vip_lost::NAME, HOST_STARVED, INCIDENT_A, INCIDENT_B];
+pub const DRILL_NAMES: [&str; 5] =
+    [BACK_OFF_DRILL, vip_lost::NAME, HOST_STARVED_DRILL, INCIDENT_A_DRILL, INCIDENT_B_DRILL];
 /// The drill of incident A's end.
-pub const BACK_OFF: &str = back_off::NAME;
+pub const BACK_OFF_DRILL: &str = back_off::NAME;
 /// The drill of incident A's beginning, where defib may help at once.
-pub const HOST_STARVED: &str = host_starved::NAME;
+pub const HOST_STARVED_DRILL: &str = host_starved::NAME;
 /// The drill of the whole of incident A.
-pub const INCIDENT_A: &str = incident_a::NAME;
+pub const INCIDENT_A_DRILL: &str = incident_a::NAME;
 /// The drill of incident B. It starts its own lab.
-pub const INCIDENT_B: &str = incident_b::NAME;
+pub const INCIDENT_B_DRILL: &str = incident_b::NAME;
 
 /// Which drill to run, and how to report it.
 #[derive(Clone, Debug)]
 pub struct DrillOptions {
-    /// One of [`DRILLS`].
+    /// One of [`DRILL_NAMES`].
     pub name: String,
     /// If `false`, measures how long the cluster needs by itself.
     pub with_defib: bool,
     /// The defib binary. Defaults to `DEFIB_BIN`, then to `defib` beside this executable.
-    pub defib: Option<PathBuf>,
+    pub defib_binary: Option<PathBuf>,
     /// A directory for the timeline, the verdict, the journal and the logs; created if missing.
     pub artifacts_dir: Option<PathBuf>,
     /// Where the timeline is printed. It is always saved in full.
-    pub output: TimelineOutput,
+    pub timeline_output: TimelineOutput,
 }
 
 /// Why a drill has no verdict.
 #[derive(Debug, thiserror::Error)]
 pub enum DrillError {
     /// There is no such drill.
-    #[error("there is no drill {0:?}; there is: {list}", list = DRILLS.join(", "))]
+    #[error("there is no drill {0:?}; there is: {list}", list = DRILL_NAMES.join(", "))]
     Unknown(String),
     /// The lab failed.
     #[error(transparent)]
@@ -124,45 +128,49 @@ pub enum DrillError {
     Artifacts(#[from] ArtifactError),
 }
 
-/// Runs a drill, then heals the lab or takes it down. Prints the timeline as [`DrillOptions::output`] specifies; the
-/// caller prints the verdict.
-pub fn run(options: &DrillOptions) -> Result<DrillVerdict, DrillError> {
-    if !DRILLS.contains(&options.name.as_str()) {
+/// Runs a drill, then heals the lab or takes it down. Prints the timeline as [`DrillOptions::timeline_output`]
+/// specifies; the caller prints the verdict.
+pub fn run_named_drill(options: &DrillOptions) -> Result<DrillVerdict, DrillError> {
+    if !DRILL_NAMES.contains(&options.name.as_str()) {
         return Err(DrillError::Unknown(options.name.clone()));
     }
-    let binary = if options.with_defib { Some(defib::find_binary(options.defib.clone())?) } else { None };
-    let timeline = Arc::new(DrillTimeline::new(options.output));
+    let binary =
+        if options.with_defib { Some(defib_process::find_defib_binary(options.defib_binary.clone())?) } else { None };
+    let timeline = Arc::new(DrillTimeline::new(options.timeline_output));
     let (lab, started_lab) = match options.name.as_str() {
-        INCIDENT_B => (context::start_dedicated_lab(INCIDENT_B, incident_b::lab_options, &timeline)?, true),
+        INCIDENT_B_DRILL => (context::start_dedicated_lab(INCIDENT_B_DRILL, incident_b::lab_options, &timeline)?, true),
         _ => context::attach_or_start_lab(&timeline)?,
     };
-    let claim = lab.claim()?;
+    let claim = lab.lock_exclusively()?;
     let verdict = perform(&options.name, &lab, binary.clone(), &timeline);
     drop(claim);
     // Save the artifacts even without a verdict, when they are needed most, and before the lab's logs are gone.
-    let saved = options.artifacts_dir.as_deref().map_or(Ok(()), |dir| artifacts::save_files(dir, lab.layout()));
+    let saved = options
+        .artifacts_dir
+        .as_deref()
+        .map_or(Ok(()), |dir| artifacts::save_journal_config_and_logs(dir, lab.layout()));
     let cleanup = if started_lab {
         timeline.log(TimelineSource::Lab, "takes the lab down");
-        lab.down()
+        lab.tear_down_self()
     } else {
         timeline.log(TimelineSource::Lab, "heals the lab and restarts its kubelets, so that no back-off is left");
         lab.heal()
     };
     if let Ok(verdict) = &verdict {
-        timeline.append_raw(&report::render_table(verdict, options.with_defib));
+        timeline.append_raw(&verdict_table::render_table(verdict, options.with_defib));
         let mut next = None;
         if let (Some(binary), Some(dir)) = (&binary, &options.artifacts_dir) {
             let current_dir = std::env::current_dir().unwrap_or_default();
-            let binary = options.defib.as_ref().unwrap_or(binary);
+            let binary = options.defib_binary.as_ref().unwrap_or(binary);
             timeline.append_raw(&format!(
                 "\n{}",
-                next.insert(report::history_command(binary, &artifacts::config_path(dir), &current_dir))
+                next.insert(verdict_table::history_command(binary, &artifacts::saved_config_path(dir), &current_dir))
             ));
         }
-        timeline.append_brief(&report::brief_summary(verdict, options.with_defib, next));
+        timeline.append_to_brief_only(&verdict_table::brief_summary(verdict, options.with_defib, next));
     }
     if let Some(dir) = &options.artifacts_dir {
-        artifacts::save_report(dir, &timeline.text(), verdict.as_ref().ok())?;
+        artifacts::save_timeline_and_verdict(dir, &timeline.text(), verdict.as_ref().ok())?;
     }
     let verdict = verdict?;
     saved?;
@@ -182,6 +190,6 @@ fn perform(
         host_starved::NAME => host_starved::run_drill(&mut context),
         incident_a::NAME => incident_a::run_drill(&mut context),
         incident_b::NAME => incident_b::run_drill(&mut context),
-        _ => back_off::perform(&mut context),
+        _ => back_off::run_drill(&mut context),
     }
 }

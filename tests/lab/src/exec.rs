@@ -8,8 +8,8 @@ use std::process::Command;
 
 use crate::layout::{LabComponent, LabLayout, LabNamespace, lab_name, node_cgroup};
 use crate::system::cgroup::{CgroupError, CgroupHierarchies};
+use crate::system::cgroup_limits;
 use crate::system::namespace::{self, NamespaceError};
-use crate::system::throttle;
 
 /// Why the binary did not start.
 #[derive(Debug, thiserror::Error)]
@@ -32,35 +32,35 @@ pub enum ExecError {
 #[derive(Clone, Copy, Debug)]
 pub struct ExecTarget {
     /// The location whose namespace and cgroup are joined.
-    pub location: LabNamespace,
+    pub namespace: LabNamespace,
     /// The node component that the process counts as; `None` for an unrelated process.
     pub component: Option<LabComponent>,
     /// Whether to detach from the caller's terminal, so that closing it does not end the process.
-    pub detach: bool,
+    pub detaches_from_terminal: bool,
 }
 
 /// Replaces this process with the binary; returns only on failure. For single-threaded processes.
-pub fn exec(target: ExecTarget, program: &str, arguments: &[String]) -> ExecError {
-    if let Err(e) = join_target(target) {
+pub fn exec_at_target(target: ExecTarget, program: &str, arguments: &[String]) -> ExecError {
+    if let Err(e) = join_namespace_and_cgroup(target) {
         return e;
     }
     let source = Command::new(program).args(arguments).exec();
     ExecError::Run { program: program.to_owned(), source }
 }
 
-pub(crate) fn join_target(target: ExecTarget) -> Result<(), ExecError> {
+pub(crate) fn join_namespace_and_cgroup(target: ExecTarget) -> Result<(), ExecError> {
     let cgroups = CgroupHierarchies::detect()?;
-    let name = match (target.location, target.component) {
+    let name = match (target.namespace, target.component) {
         (LabNamespace::Node(node), Some(component)) => node_cgroup(node, Some(component)),
         // Processes may only be in leaf cgroups, so unrelated processes get one too.
         (LabNamespace::Node(node), None) => format!("{}/visitors", node_cgroup(node, None)),
         (location, _) => format!("{}/{}/visitors", lab_name(), location.name()),
     };
     cgroups.create(&name)?;
-    throttle::prioritize_cpu(&cgroups, lab_name())?;
-    namespace::enter(&LabLayout::default().namespace(target.location))?;
-    cgroups.join(&name)?;
-    if target.detach {
+    cgroup_limits::prioritize_cpu(&cgroups, lab_name())?;
+    namespace::enter_network_namespace(&LabLayout::default().namespace_file(target.namespace))?;
+    cgroups.move_current_process(&name)?;
+    if target.detaches_from_terminal {
         nix::unistd::setsid().map_err(ExecError::Detach)?;
     }
     Ok(())

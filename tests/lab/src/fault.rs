@@ -19,14 +19,14 @@ use crate::layout::{
 };
 use crate::proxmox::{self, HypervisorFault, InventoryFile};
 use crate::system::cgroup::{CgroupError, CgroupHierarchies};
+use crate::system::cgroup_limits::{self, ThrottleError};
 use crate::system::network::{self, LabNetworkError};
 use crate::system::process;
-use crate::system::throttle::{self, ThrottleError};
 
 /// A starved node's share of one CPU, in percent: about a third of its idle usage.
 const STARVED_PERCENT: u32 = 4;
 
-/// A starved ops host's share of one CPU, in percent, for everything that runs there.
+/// A starved defib host's share of one CPU, in percent, for everything that runs there.
 const STARVED_OPS_PERCENT: u32 = 20;
 
 /// The writes per second of an etcd with a slow disk: its fsyncs then take half a second.
@@ -43,21 +43,21 @@ pub enum LabFault {
     /// A component, or the whole node for `None`, is suspended; its kernel still responds.
     Hang(LabNode, Option<LabComponent>),
     /// A whole node is suspended and disconnected.
-    Freeze(LabNode),
+    FreezeAndDisconnect(LabNode),
     /// A node has a small fraction of a CPU.
-    Starve(LabNode),
+    StarveCpu(LabNode),
     /// A node's etcd is limited to a few writes per second.
     SlowDisk(LabNode),
     /// The clock that a node's machined reports is skewed by this many ms.
-    Clock(LabNode, i64),
+    SkewClock(LabNode, i64),
     /// A node's Talos port is closed. Its services keep running.
-    NoTalos(LabNode),
+    CloseTalosPort(LabNode),
     /// A node's VIP agent is suspended and does not hold the address. On every node, this loses the VIP.
     LoseVip(LabNode),
-    /// The ops host is disconnected.
-    IsolateOps,
-    /// The ops host has a fifth of a CPU.
-    StarveOps,
+    /// The defib host is disconnected.
+    IsolateDefibHost,
+    /// The defib host has a fifth of a CPU.
+    StarveDefibHost,
     /// A hypervisor fault, of a node's VM or, for `None`, of the hosts.
     Hypervisor(HypervisorFault, Option<LabNode>),
 }
@@ -87,7 +87,7 @@ pub enum FaultError {
 
 /// The text is not the name of a fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a fault: freeze, hang, starve, slow-disk, no-talos, lose-vip, clock, clock=MS, isolate-ops, starve-ops, kill- or hang- with a part ({parts}), or beneath the nodes {beneath}", parts = parts(), beneath = HypervisorFault::names())]
+#[error("{0:?} is not a fault: freeze, hang, starve, slow-disk, no-talos, lose-vip, clock, clock=MS, isolate-ops, starve-ops, kill- or hang- with a part ({parts}), or beneath the nodes {beneath}", parts = parts(), beneath = HypervisorFault::format_all_names())]
 pub struct ParseFaultError(pub String);
 
 fn parts() -> String {
@@ -123,21 +123,21 @@ pub enum LabFaultKind {
 
 impl LabFaultKind {
     /// Returns the fault of this kind on a node; `None` if it needs a node and none is given.
-    pub fn on_node(self, node: Option<LabNode>) -> Option<LabFault> {
+    pub fn to_fault_on_node(self, node: Option<LabNode>) -> Option<LabFault> {
         match (self, node) {
-            (Self::IsolateOps, _) => Some(LabFault::IsolateOps),
-            (Self::StarveOps, _) => Some(LabFault::StarveOps),
+            (Self::IsolateOps, _) => Some(LabFault::IsolateDefibHost),
+            (Self::StarveOps, _) => Some(LabFault::StarveDefibHost),
             (Self::Hypervisor(fault), node) if fault.needs_node() => {
                 node.map(|node| LabFault::Hypervisor(fault, Some(node)))
             }
             (Self::Hypervisor(fault), _) => Some(LabFault::Hypervisor(fault, None)),
             (Self::Kill(component), Some(node)) => Some(LabFault::Kill(node, component)),
             (Self::Hang(component), Some(node)) => Some(LabFault::Hang(node, component)),
-            (Self::Freeze, Some(node)) => Some(LabFault::Freeze(node)),
-            (Self::Starve, Some(node)) => Some(LabFault::Starve(node)),
+            (Self::Freeze, Some(node)) => Some(LabFault::FreezeAndDisconnect(node)),
+            (Self::Starve, Some(node)) => Some(LabFault::StarveCpu(node)),
             (Self::SlowDisk, Some(node)) => Some(LabFault::SlowDisk(node)),
-            (Self::Clock(skew_ms), Some(node)) => Some(LabFault::Clock(node, skew_ms)),
-            (Self::NoTalos, Some(node)) => Some(LabFault::NoTalos(node)),
+            (Self::Clock(skew_ms), Some(node)) => Some(LabFault::SkewClock(node, skew_ms)),
+            (Self::NoTalos, Some(node)) => Some(LabFault::CloseTalosPort(node)),
             (Self::LoseVip, Some(node)) => Some(LabFault::LoseVip(node)),
             (_, None) => None,
         }
@@ -183,14 +183,14 @@ impl fmt::Display for LabFault {
             Self::Kill(node, component) => write!(f, "kill-{component} {node}"),
             Self::Hang(node, Some(component)) => write!(f, "hang-{component} {node}"),
             Self::Hang(node, None) => write!(f, "hang {node}"),
-            Self::Freeze(node) => write!(f, "freeze {node}"),
-            Self::Starve(node) => write!(f, "starve {node}"),
+            Self::FreezeAndDisconnect(node) => write!(f, "freeze {node}"),
+            Self::StarveCpu(node) => write!(f, "starve {node}"),
             Self::SlowDisk(node) => write!(f, "slow-disk {node}"),
-            Self::Clock(node, skew_ms) => write!(f, "clock={skew_ms} {node}"),
-            Self::NoTalos(node) => write!(f, "no-talos {node}"),
+            Self::SkewClock(node, skew_ms) => write!(f, "clock={skew_ms} {node}"),
+            Self::CloseTalosPort(node) => write!(f, "no-talos {node}"),
             Self::LoseVip(node) => write!(f, "lose-vip {node}"),
-            Self::IsolateOps => f.write_str("isolate-ops"),
-            Self::StarveOps => f.write_str("starve-ops"),
+            Self::IsolateDefibHost => f.write_str("isolate-ops"),
+            Self::StarveDefibHost => f.write_str("starve-ops"),
             Self::Hypervisor(fault, Some(node)) => write!(f, "{fault} {node}"),
             Self::Hypervisor(fault, None) => write!(f, "{fault}"),
         }
@@ -198,7 +198,7 @@ impl fmt::Display for LabFault {
 }
 
 /// Injects a fault, and returns once it is in effect.
-pub(crate) fn inject(fault: LabFault, lab: &Lab) -> Result<(), FaultError> {
+pub(crate) fn inject_fault(fault: LabFault, lab: &Lab) -> Result<(), FaultError> {
     let layout = lab.layout();
     let cgroups = lab.cgroups();
     match fault {
@@ -211,31 +211,33 @@ pub(crate) fn inject(fault: LabFault, lab: &Lab) -> Result<(), FaultError> {
             Ok(names.iter().try_for_each(|name| cgroups.freeze(name))?)
         }
         LabFault::Hang(node, None) => Ok(cgroups.freeze(&node_cgroup(node, None))?),
-        LabFault::Freeze(node) => {
+        LabFault::FreezeAndDisconnect(node) => {
             // Take the link down first, so that nothing that the node sends while it freezes gets out.
-            network::set_link(layout, LabNamespace::Node(node), false)?;
+            network::set_link_up(layout, LabNamespace::Node(node), false)?;
             Ok(cgroups.freeze(&node_cgroup(node, None))?)
         }
-        LabFault::Starve(node) => {
-            Ok(throttle::set_cpu_quota(cgroups, &node_cgroup(node, None), Some(STARVED_PERCENT))?)
+        LabFault::StarveCpu(node) => {
+            Ok(cgroup_limits::set_cpu_quota(cgroups, &node_cgroup(node, None), Some(STARVED_PERCENT))?)
         }
         LabFault::SlowDisk(node) => {
             let etcd = node_cgroup(node, Some(LabComponent::Etcd));
-            Ok(throttle::set_write_iops(cgroups, &etcd, &layout.node(node), Some(SLOW_WRITES_PER_S))?)
+            Ok(cgroup_limits::set_write_iops_limit(cgroups, &etcd, &layout.node_dir(node), Some(SLOW_WRITES_PER_S))?)
         }
-        LabFault::Clock(node, skew_ms) => std::fs::write(layout.clock_offset(node), skew_ms.to_string())
+        LabFault::SkewClock(node, skew_ms) => std::fs::write(layout.clock_offset_file(node), skew_ms.to_string())
             .map_err(|source| FaultError::Clock { node, source }),
-        LabFault::NoTalos(node) => Ok(network::close_port(layout, LabNamespace::Node(node), TALOS_PORT, true)?),
+        LabFault::CloseTalosPort(node) => {
+            Ok(network::set_port_closed(layout, LabNamespace::Node(node), TALOS_PORT, true)?)
+        }
         LabFault::LoseVip(node) => {
             // Suspend the agent first, or it would restore the address.
-            inject(LabFault::Hang(node, Some(LabComponent::Vip)), lab)?;
+            inject_fault(LabFault::Hang(node, Some(LabComponent::VipAgent)), lab)?;
             Ok(network::remove_address(layout, LabNamespace::Node(node), VIP)?)
         }
-        LabFault::IsolateOps => Ok(network::set_link(layout, LabNamespace::Ops, false)?),
-        LabFault::StarveOps => {
+        LabFault::IsolateDefibHost => Ok(network::set_link_up(layout, LabNamespace::DefibHost, false)?),
+        LabFault::StarveDefibHost => {
             // The cgroup may not exist yet.
             cgroups.create(&ops_cgroup())?;
-            Ok(throttle::set_cpu_quota(cgroups, &ops_cgroup(), Some(STARVED_OPS_PERCENT))?)
+            Ok(cgroup_limits::set_cpu_quota(cgroups, &ops_cgroup(), Some(STARVED_OPS_PERCENT))?)
         }
         LabFault::Hypervisor(fault, node) => set_hypervisor_fault(fault, node, lab, true),
     }
@@ -247,42 +249,44 @@ fn set_hypervisor_fault(
     lab: &Lab,
     active: bool,
 ) -> Result<(), FaultError> {
-    let changed = proxmox::change(lab, |inventory| fault.set(inventory, node, active));
+    let changed = proxmox::update_and_apply_inventory(lab, |inventory| fault.set_active(inventory, node, active));
     changed.map_err(|error| FaultError::Hypervisor(Box::new(error)))
 }
 
 /// Removes a lasting fault; a kill needs no removal.
-pub(crate) fn remove(fault: LabFault, lab: &Lab) -> Result<(), FaultError> {
+pub(crate) fn remove_fault(fault: LabFault, lab: &Lab) -> Result<(), FaultError> {
     let layout = lab.layout();
     let cgroups = lab.cgroups();
     match fault {
         LabFault::Kill(..) => Ok(()),
-        LabFault::LoseVip(node) => remove(LabFault::Hang(node, Some(LabComponent::Vip)), lab),
+        LabFault::LoseVip(node) => remove_fault(LabFault::Hang(node, Some(LabComponent::VipAgent)), lab),
         LabFault::Hang(node, Some(component)) => {
             Ok(cgroups_of(component, node, cgroups).iter().try_for_each(|name| cgroups.thaw(name))?)
         }
         LabFault::Hang(node, None) => Ok(cgroups.thaw(&node_cgroup(node, None))?),
-        LabFault::Freeze(node) => {
+        LabFault::FreezeAndDisconnect(node) => {
             cgroups.thaw(&node_cgroup(node, None))?;
-            Ok(network::set_link(layout, LabNamespace::Node(node), true)?)
+            Ok(network::set_link_up(layout, LabNamespace::Node(node), true)?)
         }
-        LabFault::Starve(node) => Ok(throttle::set_cpu_quota(cgroups, &node_cgroup(node, None), None)?),
+        LabFault::StarveCpu(node) => Ok(cgroup_limits::set_cpu_quota(cgroups, &node_cgroup(node, None), None)?),
         LabFault::SlowDisk(node) => {
             let etcd = node_cgroup(node, Some(LabComponent::Etcd));
             // An in-memory lab was never throttled.
-            if throttle::has_write_limit(cgroups, &etcd) {
-                throttle::set_write_iops(cgroups, &etcd, &layout.node(node), None)?;
+            if cgroup_limits::has_write_iops_limit(cgroups, &etcd) {
+                cgroup_limits::set_write_iops_limit(cgroups, &etcd, &layout.node_dir(node), None)?;
             }
             Ok(())
         }
-        LabFault::Clock(node, _) => match std::fs::remove_file(layout.clock_offset(node)) {
+        LabFault::SkewClock(node, _) => match std::fs::remove_file(layout.clock_offset_file(node)) {
             Err(source) if source.kind() != std::io::ErrorKind::NotFound => Err(FaultError::Clock { node, source }),
             _ => Ok(()),
         },
-        LabFault::NoTalos(node) => Ok(network::close_port(layout, LabNamespace::Node(node), TALOS_PORT, false)?),
-        LabFault::IsolateOps => Ok(network::set_link(layout, LabNamespace::Ops, true)?),
-        LabFault::StarveOps if !throttle::has_cpu_quota(cgroups, &ops_cgroup()) => Ok(()),
-        LabFault::StarveOps => Ok(throttle::set_cpu_quota(cgroups, &ops_cgroup(), None)?),
+        LabFault::CloseTalosPort(node) => {
+            Ok(network::set_port_closed(layout, LabNamespace::Node(node), TALOS_PORT, false)?)
+        }
+        LabFault::IsolateDefibHost => Ok(network::set_link_up(layout, LabNamespace::DefibHost, true)?),
+        LabFault::StarveDefibHost if !cgroup_limits::has_cpu_quota(cgroups, &ops_cgroup()) => Ok(()),
+        LabFault::StarveDefibHost => Ok(cgroup_limits::set_cpu_quota(cgroups, &ops_cgroup(), None)?),
         LabFault::Hypervisor(fault, node) => set_hypervisor_fault(fault, node, lab, false),
     }
 }
@@ -291,20 +295,21 @@ pub(crate) fn remove(fault: LabFault, lab: &Lab) -> Result<(), FaultError> {
 pub(crate) fn active_faults(layout: &LabLayout, cgroups: &CgroupHierarchies) -> Result<Vec<LabFault>, FaultError> {
     let mut faults = Vec::new();
     for node in layout.nodes() {
-        if throttle::has_cpu_quota(cgroups, &node_cgroup(node, None)) {
-            faults.push(LabFault::Starve(node));
+        if cgroup_limits::has_cpu_quota(cgroups, &node_cgroup(node, None)) {
+            faults.push(LabFault::StarveCpu(node));
         }
-        if throttle::has_write_limit(cgroups, &node_cgroup(node, Some(LabComponent::Etcd))) {
+        if cgroup_limits::has_write_iops_limit(cgroups, &node_cgroup(node, Some(LabComponent::Etcd))) {
             faults.push(LabFault::SlowDisk(node));
         }
-        let skew_ms = std::fs::read_to_string(layout.clock_offset(node)).ok().and_then(|text| text.trim().parse().ok());
-        faults.extend(skew_ms.map(|skew_ms| LabFault::Clock(node, skew_ms)));
+        let skew_ms =
+            std::fs::read_to_string(layout.clock_offset_file(node)).ok().and_then(|text| text.trim().parse().ok());
+        faults.extend(skew_ms.map(|skew_ms| LabFault::SkewClock(node, skew_ms)));
         if network::has_closed_port(layout, LabNamespace::Node(node))? {
-            faults.push(LabFault::NoTalos(node));
+            faults.push(LabFault::CloseTalosPort(node));
         }
         let link_down = !network::is_link_up(layout, LabNamespace::Node(node))?;
         if cgroups.is_frozen(&node_cgroup(node, None)) {
-            faults.push(if link_down { LabFault::Freeze(node) } else { LabFault::Hang(node, None) });
+            faults.push(if link_down { LabFault::FreezeAndDisconnect(node) } else { LabFault::Hang(node, None) });
             continue;
         }
         let is_hung =
@@ -313,14 +318,14 @@ pub(crate) fn active_faults(layout: &LabLayout, cgroups: &CgroupHierarchies) -> 
             LabComponent::ALL.into_iter().filter(is_hung).map(|component| LabFault::Hang(node, Some(component))),
         );
     }
-    if !network::is_link_up(layout, LabNamespace::Ops)? {
-        faults.push(LabFault::IsolateOps);
+    if !network::is_link_up(layout, LabNamespace::DefibHost)? {
+        faults.push(LabFault::IsolateDefibHost);
     }
-    if throttle::has_cpu_quota(cgroups, &ops_cgroup()) {
-        faults.push(LabFault::StarveOps);
+    if cgroup_limits::has_cpu_quota(cgroups, &ops_cgroup()) {
+        faults.push(LabFault::StarveDefibHost);
     }
     // A lab of etcds and API servers alone has no Proxmox.
-    if let Ok(inventory) = InventoryFile::new(layout.proxmox_state()).read() {
+    if let Ok(inventory) = InventoryFile::new(layout.proxmox_inventory_file()).read() {
         faults.extend(
             HypervisorFault::active_faults(&inventory)
                 .into_iter()
@@ -330,34 +335,34 @@ pub(crate) fn active_faults(layout: &LabLayout, cgroups: &CgroupHierarchies) -> 
     Ok(faults)
 }
 
-/// The cgroup of all that runs on the ops host.
+/// The cgroup of all that runs on the defib host.
 fn ops_cgroup() -> String {
-    format!("{}/{}", lab_cgroup(), LabNamespace::Ops.name())
+    format!("{}/{}", lab_cgroup(), LabNamespace::DefibHost.name())
 }
 
 /// Returns whether any process of a component runs on a node.
-pub(crate) fn is_running(component: LabComponent, node: LabNode, cgroups: &CgroupHierarchies) -> bool {
+pub(crate) fn is_component_running(component: LabComponent, node: LabNode, cgroups: &CgroupHierarchies) -> bool {
     !processes_of(component, node, cgroups).is_empty()
 }
 
 fn processes_of(component: LabComponent, node: LabNode, cgroups: &CgroupHierarchies) -> Vec<i32> {
     let dedicated = if has_cgroup(component) { Some(component) } else { None };
-    let mut pids = cgroups.processes(&node_cgroup(node, dedicated));
-    pids.retain(|pid| process::comm(*pid).is_some_and(|comm| matches_comm(component, &comm)));
+    let mut pids = cgroups.process_ids(&node_cgroup(node, dedicated));
+    pids.retain(|pid| process::command_name(*pid).is_some_and(|comm| matches_comm(component, &comm)));
     pids
 }
 
 /// Returns whether the lab created a cgroup for the component. A real Talos creates its own.
 fn has_cgroup(component: LabComponent) -> bool {
-    component.has_cgroup() && !LabLayout::default().is_talos()
+    component.has_own_cgroup() && !LabLayout::default().uses_real_talos()
 }
 
 fn kill_component(component: LabComponent, node: LabNode, cgroups: &CgroupHierarchies) -> Result<(), FaultError> {
-    signal(component, node, cgroups, Signal::SIGKILL)
+    signal_component(component, node, cgroups, Signal::SIGKILL)
 }
 
 /// Sends a signal to a component's processes.
-pub(crate) fn signal(
+pub(crate) fn signal_component(
     component: LabComponent,
     node: LabNode,
     cgroups: &CgroupHierarchies,
@@ -394,7 +399,7 @@ fn cgroups_of(component: LabComponent, node: LabNode, cgroups: &CgroupHierarchie
     if has_cgroup(component) {
         return vec![node_cgroup(node, Some(component))];
     }
-    cgroups.find_by_process(&node_cgroup(node, None), |comm| matches_comm(component, comm))
+    cgroups.find_by_process_name(&node_cgroup(node, None), |comm| matches_comm(component, comm))
 }
 
 #[cfg(test)]
@@ -403,7 +408,8 @@ mod tests {
 
     #[test]
     fn fault_names_round_trip() {
-        let display = |text: &str, node| text.parse::<LabFaultKind>().unwrap().on_node(node).unwrap().to_string();
+        let display =
+            |text: &str, node| text.parse::<LabFaultKind>().unwrap().to_fault_on_node(node).unwrap().to_string();
         assert_eq!(display("kill-etcd", Some(LabNode::Cp1)), "kill-etcd cp1");
         assert_eq!(display("hang-kube-apiserver", Some(LabNode::Cp2)), "hang-kube-apiserver cp2");
         assert_eq!(display("freeze", Some(LabNode::Cp3)), "freeze cp3");
@@ -416,8 +422,8 @@ mod tests {
         assert_eq!(display("starve-ops", None), "starve-ops");
         assert_eq!(display("lock-vm=snapshot", Some(LabNode::Cp2)), "lock-vm=snapshot cp2");
         assert_eq!(display("noisy-neighbours", Some(LabNode::Cp2)), "noisy-neighbours");
-        assert!("hang-qemu".parse::<LabFaultKind>().unwrap().on_node(None).is_none());
-        assert!("freeze".parse::<LabFaultKind>().unwrap().on_node(None).is_none());
+        assert!("hang-qemu".parse::<LabFaultKind>().unwrap().to_fault_on_node(None).is_none());
+        assert!("freeze".parse::<LabFaultKind>().unwrap().to_fault_on_node(None).is_none());
         assert!("kill-vm".parse::<LabFaultKind>().is_err() && "clock=soon".parse::<LabFaultKind>().is_err());
     }
 

@@ -91,11 +91,11 @@ impl LabHttpsClient {
         (method, path, body): (Method, &str, Vec<u8>),
         deadline: Duration,
     ) -> Result<LabResponse, LabHttpsError> {
-        self.send_limited(address, (method, path, body), MAX_BODY_BYTES, deadline).await
+        self.send_with_body_limit(address, (method, path, body), MAX_BODY_BYTES, deadline).await
     }
 
     /// Like [`Self::ask`], for a response body of at most `max_bytes`.
-    pub(crate) async fn send_limited(
+    pub(crate) async fn send_with_body_limit(
         &self,
         address: SocketAddr,
         (method, path, body): (Method, &str, Vec<u8>),
@@ -171,7 +171,11 @@ impl PersistentConnection {
     }
 
     /// Sends a GET request, and passes each chunk of the response to `on_chunk` until it ends.
-    pub(crate) async fn stream(&mut self, path: &str, mut on_chunk: impl FnMut(&[u8])) -> Result<(), LabHttpsError> {
+    pub(crate) async fn get_streaming(
+        &mut self,
+        path: &str,
+        mut on_chunk: impl FnMut(&[u8]),
+    ) -> Result<(), LabHttpsError> {
         let request = build_request(self.address, Method::GET, path, Vec::new())?;
         let mut response = self.sender.send_request(request).await.map_err(|e| exchange_error(self.address, e))?;
         while let Some(frame) = response.frame().await {

@@ -12,34 +12,34 @@ use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
 
-use crate::api::KubeApiError;
 use crate::binaries::{self, ProvideBinaryError, ProvidedBinary};
 use crate::fault::{self, FaultError, LabFault};
-use crate::files::{self, UserFilesError};
+use crate::kube_api::KubeApiError;
 use crate::layout::{self, LAB_NAME_VAR, LabComponent, LabLayout, LabNamespace, LabNode, node_cgroup};
-use crate::machined::{self, CallRecord};
-use crate::node::image::{self, ImageBuildError};
-use crate::node::{self, NodeFileError};
+use crate::machined::{self, TalosCallRecord};
+use crate::node_components::image::{self, ImageBuildError};
+use crate::node_components::{self, NodeFileError};
 use crate::pki::{self, LabPkiError};
 use crate::proxmox::{self, InventoryError, ProxmoxInventory};
-use crate::ready::{self, LabReadyError};
+use crate::readiness::{self, LabReadyError};
 use crate::system::cgroup::{CgroupError, CgroupHierarchies};
 use crate::system::mount::{self, MountError};
 use crate::system::network::{self, LabNetworkError};
 use crate::system::process::{ProcessError, find_in_path, is_executable, spawn_detached};
 use crate::talos::TalosLabError;
-use crate::teardown::{self, HostSnapshot, TeardownError};
-use crate::{power, workers};
+use crate::teardown::{self, HostStateBeforeLab, TeardownError};
+use crate::user_files::{self, UserFilesError};
+use crate::{node_power, workers};
 
 /// Where distributions put the CNI plugins.
 const CNI_DIRS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
 /// The timeout for every component to run once the API servers serve; a container that crashed twice waits for 20 s.
-pub(crate) const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const COMPONENT_STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for a stopped kubelet to return by itself: 5 s after its exit, and after the start of its machine's
 /// runtime.
 const KUBELET_RETURN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval for polling a component's processes.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const PROCESS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The system binaries that the lab runs, and the Debian packages that contain them.
 const REQUIRED_TOOLS: [(&str, &str); 6] = [
     ("ip", "iproute2"),
@@ -81,8 +81,8 @@ pub enum LabError {
     #[error("cannot find the program defib-lab: set DEFIB_LAB_BIN, or build it with `cargo build -p defib-lab`")]
     BinaryNotFound,
     /// A component does not run.
-    #[error("{part} does not run on {node} after {} s", STARTUP_TIMEOUT.as_secs())]
-    Incomplete { part: LabComponent, node: LabNode },
+    #[error("{component} does not run on {node} after {} s", COMPONENT_STARTUP_TIMEOUT.as_secs())]
+    ComponentNotRunning { component: LabComponent, node: LabNode },
     /// A file could not be made.
     #[error("cannot write {}", path.display())]
     File { path: PathBuf, source: std::io::Error },
@@ -126,7 +126,7 @@ pub enum LabError {
     #[error(transparent)]
     Api(#[from] KubeApiError),
     /// Not every node is Ready.
-    #[error("not every node is Ready after {} s; the logs are in {}", STARTUP_TIMEOUT.as_secs(), .0.display())]
+    #[error("not every node is Ready after {} s; the logs are in {}", COMPONENT_STARTUP_TIMEOUT.as_secs(), .0.display())]
     NodesNotReady(PathBuf),
     /// A fault.
     #[error(transparent)]
@@ -146,22 +146,28 @@ pub enum LabError {
 #[derive(Clone, Copy, Debug)]
 pub struct LabUpOptions {
     /// Receives progress messages, one line at a time.
-    pub progress: fn(&str),
+    pub on_progress: fn(&str),
     /// The kubelets' `maxContainerRestartPeriod`, in seconds: the maximum back-off for a crashed container. `None` for
     /// the Kubernetes default of five minutes.
     pub back_off_cap_s: Option<u64>,
     /// Keeps all files in memory, including what etcd syncs, so that other disk load on the machine has no effect.
-    pub in_memory: bool,
+    pub keeps_files_in_memory: bool,
     /// The nodes run real Talos, in container mode.
-    pub talos: bool,
+    pub uses_real_talos: bool,
     /// Two workers run in addition to the control planes, and the node controller marks an unresponsive node NotReady.
     /// Incompatible with `talos`.
-    pub workers: bool,
+    pub has_workers: bool,
 }
 
 impl Default for LabUpOptions {
     fn default() -> Self {
-        Self { progress: |_| {}, back_off_cap_s: None, in_memory: false, talos: false, workers: false }
+        Self {
+            on_progress: |_| {},
+            back_off_cap_s: None,
+            keeps_files_in_memory: false,
+            uses_real_talos: false,
+            has_workers: false,
+        }
     }
 }
 
@@ -171,9 +177,11 @@ pub struct LabMetadata {
     /// When it was ready, in Unix milliseconds.
     pub ready_at_ms: u64,
     /// The machine's cgroups: `v1` or `v2`.
-    pub cgroups: String,
+    #[serde(rename = "cgroups")]
+    pub cgroup_version: String,
     /// The binaries that the lab runs.
-    pub programs: Vec<ProvidedBinary>,
+    #[serde(rename = "programs")]
+    pub binaries: Vec<ProvidedBinary>,
     /// See [`LabUpOptions::back_off_cap_s`].
     pub back_off_cap_s: Option<u64>,
 }
@@ -191,25 +199,25 @@ impl Lab {
     /// incomplete lab are removed first. If this one fails, it is left for inspection, and removed by the next start or
     /// by `down`.
     pub fn up(options: &LabUpOptions) -> Result<Self, LabError> {
-        let progress = options.progress;
-        let (lab, programs, _lock) = Self::prepare(options)?;
-        if options.talos {
+        let progress = options.on_progress;
+        let (lab, programs, _lock) = Self::prepare_files_and_network(options)?;
+        if options.uses_real_talos {
             lab.start_talos_cluster(&programs, &progress)?;
-            ready::wait_until_ready(&lab.layout, &progress)?;
+            readiness::wait_until_ready(&lab.layout, &progress)?;
             lab.mark_ready(programs, options)?;
             return Ok(lab);
         }
         progress(&format!("namespaces and bridge are there; starting the nodes on cgroup {}", lab.cgroups.version()));
         proxmox::start_proxmox(&lab)?;
-        if options.workers {
+        if options.has_workers {
             workers::preload_binaries(&programs);
         }
         for node in LabNode::CONTROL_PLANES {
-            lab.backdate_boot(node)?;
-            lab.boot(node)?;
+            lab.backdate_boot_time(node)?;
+            lab.boot_node(node)?;
         }
-        ready::wait_until_ready(&lab.layout, &progress)?;
-        if options.workers {
+        readiness::wait_until_ready(&lab.layout, &progress)?;
+        if options.has_workers {
             workers::start_workers(&lab)?;
             progress("the workers are Ready");
         }
@@ -220,33 +228,39 @@ impl Lab {
 
     /// Removes the leftovers of an incomplete lab, and sets up everything but the processes: binaries, files and
     /// network. Also returns the lock.
-    pub(crate) fn prepare(options: &LabUpOptions) -> Result<(Self, Vec<ProvidedBinary>, File), LabError> {
+    pub(crate) fn prepare_files_and_network(
+        options: &LabUpOptions,
+    ) -> Result<(Self, Vec<ProvidedBinary>, File), LabError> {
         let cni = check_tools()?;
-        let lab = Self::local()?;
-        let mut programs = binaries::provide(&options.progress)?;
-        if options.talos {
-            programs.extend(binaries::provide_reference_clients(&options.progress)?);
-            programs.extend(binaries::provide_talos(&options.progress)?);
+        let lab = Self::attach_unchecked()?;
+        let mut programs = binaries::provide_lab_binaries(&options.on_progress)?;
+        if options.uses_real_talos {
+            programs.extend(binaries::provide_talosctl(&options.on_progress)?);
+            programs.extend(binaries::provide_talos_node_binaries(&options.on_progress)?);
         }
         let lock = lock_lab(&lab.layout)?;
         if lab.is_up() {
             return Err(LabError::AlreadyUp);
         }
         teardown::tear_down(&lab.layout, &lab.cgroups)?;
-        if options.in_memory {
-            mount::mount_tmpfs(lab.layout.run_dir(), if options.talos { TALOS_TMPFS_GB } else { TMPFS_GB })?;
+        if options.keeps_files_in_memory {
+            mount::mount_tmpfs(lab.layout.run_dir(), if options.uses_real_talos { TALOS_TMPFS_GB } else { TMPFS_GB })?;
         }
         lab.write_files(&programs, &cni, options)?;
-        network::build(&lab.layout)?;
+        network::create_lab_network(&lab.layout)?;
         Ok((lab, programs, lock))
     }
 
     /// Records that the lab started completely.
     pub(crate) fn mark_ready(&self, programs: Vec<ProvidedBinary>, options: &LabUpOptions) -> Result<(), LabError> {
         let cgroups = self.cgroups.version().to_owned();
-        let metadata =
-            LabMetadata { ready_at_ms: unix_ms(), cgroups, programs, back_off_cap_s: options.back_off_cap_s };
-        let marker = self.layout.ready_marker();
+        let metadata = LabMetadata {
+            ready_at_ms: now_unix_ms(),
+            cgroup_version: cgroups,
+            binaries: programs,
+            back_off_cap_s: options.back_off_cap_s,
+        };
+        let marker = self.layout.ready_marker_file();
         let text = serde_json::to_vec_pretty(&metadata).map_err(std::io::Error::from);
         let written = text.and_then(|text| std::fs::write(&marker, text));
         written.map_err(|source| LabError::File { path: marker, source })
@@ -257,27 +271,27 @@ impl Lab {
     }
 
     /// Returns the `defib-lab` binary that this lab's processes run.
-    pub(crate) fn binary_path(&self) -> &Path {
+    pub(crate) fn lab_binary_path(&self) -> &Path {
         &self.binary
     }
 
     /// Attaches to the running lab.
     pub fn attach() -> Result<Self, LabError> {
-        let lab = Self::local()?;
+        let lab = Self::attach_unchecked()?;
         if lab.is_up() { Ok(lab) } else { Err(LabError::NotUp) }
     }
 
     /// Tears down the lab in any state, and returns when nothing remains. Succeeds if there is no lab.
-    pub fn tear_down() -> Result<(), LabError> {
+    pub fn tear_down_if_present() -> Result<(), LabError> {
         check_preconditions()?;
         let layout = LabLayout::default();
         let _lock = lock_lab(&layout)?;
         Ok(teardown::tear_down(&layout, &CgroupHierarchies::detect()?)?)
     }
 
-    /// Tears down this lab: see [`Lab::tear_down`].
-    pub fn down(&self) -> Result<(), LabError> {
-        Self::tear_down()
+    /// Tears down this lab: see [`Lab::tear_down_if_present`].
+    pub fn tear_down_self(&self) -> Result<(), LabError> {
+        Self::tear_down_if_present()
     }
 
     pub fn layout(&self) -> &LabLayout {
@@ -286,38 +300,38 @@ impl Lab {
 
     /// Returns the lab's stored metadata.
     pub fn metadata(&self) -> Option<LabMetadata> {
-        serde_json::from_slice(&std::fs::read(self.layout.ready_marker()).ok()?).ok()
+        serde_json::from_slice(&std::fs::read(self.layout.ready_marker_file()).ok()?).ok()
     }
 
     /// Injects a fault, and returns once it is in effect.
     pub fn inject_fault(&self, fault: LabFault) -> Result<(), LabError> {
-        Ok(fault::inject(fault, self)?)
+        Ok(fault::inject_fault(fault, self)?)
     }
 
     /// Sends a signal to a component's processes.
-    pub fn signal(&self, node: LabNode, component: LabComponent, signal: Signal) -> Result<(), LabError> {
-        Ok(fault::signal(component, node, &self.cgroups, signal)?)
+    pub fn signal_component(&self, node: LabNode, component: LabComponent, signal: Signal) -> Result<(), LabError> {
+        Ok(fault::signal_component(component, node, &self.cgroups, signal)?)
     }
 
     /// Removes a fault that [`Lab::inject_fault`] injected, without waiting for service.
     pub fn remove_fault(&self, fault: LabFault) -> Result<(), LabError> {
-        Ok(fault::remove(fault, self)?)
+        Ok(fault::remove_fault(fault, self)?)
     }
 
     /// Prevents others from restoring or tearing down the lab until the claim is dropped, so that a drill's faults
     /// last.
-    pub fn claim(&self) -> Result<LabClaim, LabError> {
-        Ok(LabClaim { _lock: lock_lab(&self.layout)? })
+    pub fn lock_exclusively(&self) -> Result<ExclusiveLabLock, LabError> {
+        Ok(ExclusiveLabLock { _lock: lock_lab(&self.layout)? })
     }
 
     /// Returns the active faults, as the kernel shows them.
-    pub fn faults(&self) -> Result<Vec<LabFault>, LabError> {
+    pub fn active_faults(&self) -> Result<Vec<LabFault>, LabError> {
         Ok(fault::active_faults(&self.layout, &self.cgroups)?)
     }
 
     /// Returns whether any process of a component runs on a node.
-    pub fn is_running(&self, node: LabNode, component: LabComponent) -> bool {
-        fault::is_running(component, node, &self.cgroups)
+    pub fn is_component_running(&self, node: LabNode, component: LabComponent) -> bool {
+        fault::is_component_running(component, node, &self.cgroups)
     }
 
     /// Removes all faults, restarts every kubelet (so that no back-off is left), and waits until the lab serves. A node
@@ -327,59 +341,59 @@ impl Lab {
     pub fn heal(&self) -> Result<(), LabError> {
         let _lock = lock_lab(&self.layout)?;
         // A lab of only etcds and API servers has no Proxmox.
-        if self.layout.proxmox_state().exists() {
-            proxmox::change(self, ProxmoxInventory::heal)?;
+        if self.layout.proxmox_inventory_file().exists() {
+            proxmox::update_and_apply_inventory(self, ProxmoxInventory::heal)?;
         }
         for node in self.layout.nodes() {
-            // Removing `Freeze` also resumes hung components, because it thaws the whole node.
+            // Removing `FreezeAndDisconnect` also resumes hung components, because it thaws the whole node.
             for fault in [
-                LabFault::Freeze(node),
-                LabFault::Starve(node),
+                LabFault::FreezeAndDisconnect(node),
+                LabFault::StarveCpu(node),
                 LabFault::SlowDisk(node),
-                LabFault::Clock(node, 0),
-                LabFault::NoTalos(node),
+                LabFault::SkewClock(node, 0),
+                LabFault::CloseTalosPort(node),
             ] {
                 self.remove_fault(fault)?;
             }
-            self.backdate_boot(node)?;
+            self.backdate_boot_time(node)?;
         }
-        self.remove_fault(LabFault::IsolateOps)?;
-        self.remove_fault(LabFault::StarveOps)?;
+        self.remove_fault(LabFault::IsolateDefibHost)?;
+        self.remove_fault(LabFault::StarveDefibHost)?;
         for node in self.layout.nodes() {
-            let _power = power::lock_power(&self.layout, node)?;
-            if !self.is_running(node, LabComponent::Machined)
+            let _power = node_power::lock_node_power(&self.layout, node)?;
+            if !self.is_component_running(node, LabComponent::Machined)
                 || !self.wait_for_process(node, LabComponent::Kubelet, KUBELET_RETURN_TIMEOUT)
             {
                 self.cgroups.kill_all(&node_cgroup(node, None))?;
-                self.boot(node)?;
+                self.boot_node(node)?;
                 continue;
             }
-            if !node.is_worker() && !self.is_running(node, LabComponent::Vip) {
-                self.start_agent(node, LabComponent::Vip)?;
+            if !node.is_worker() && !self.is_component_running(node, LabComponent::VipAgent) {
+                self.start_agent(node, LabComponent::VipAgent)?;
             }
             // The kubelet may have exited since.
-            if self.is_running(node, LabComponent::Kubelet) {
+            if self.is_component_running(node, LabComponent::Kubelet) {
                 self.inject_fault(LabFault::Kill(node, LabComponent::Kubelet))?;
             }
         }
-        ready::wait_until_ready(&self.layout, &|_| {})?;
+        readiness::wait_until_ready(&self.layout, &|_| {})?;
         self.wait_for_all_components()
     }
 
-    /// Returns a command that runs a binary on the ops host, where defib runs.
-    pub fn command_in_ops(&self, program: &Path) -> Result<Command, LabError> {
+    /// Returns a command that runs a binary on the defib host, where defib runs.
+    pub fn command_on_defib_host(&self, program: &Path) -> Result<Command, LabError> {
         let mut command = Command::new(&self.binary);
-        command.args(["exec", LabNamespace::Ops.name(), "--"]).arg(program);
+        command.args(["exec", LabNamespace::DefibHost.name(), "--"]).arg(program);
         Ok(command)
     }
 
     /// Returns the calls that a node's machined has received, in the order of its responses.
-    pub fn call_log(&self, node: LabNode) -> Result<Vec<CallRecord>, LabError> {
-        machined::read_calls(&self.layout.call_log(node)).map_err(|source| LabError::CallLog { node, source })
+    pub fn read_talos_calls(&self, node: LabNode) -> Result<Vec<TalosCallRecord>, LabError> {
+        machined::read_calls(&self.layout.call_log_file(node)).map_err(|source| LabError::CallLog { node, source })
     }
 
     /// The lab of this machine, whatever its state.
-    pub(crate) fn local() -> Result<Self, LabError> {
+    pub(crate) fn attach_unchecked() -> Result<Self, LabError> {
         check_preconditions()?;
         Ok(Self { layout: LabLayout::default(), cgroups: CgroupHierarchies::detect()?, binary: find_lab_binary()? })
     }
@@ -387,41 +401,41 @@ impl Lab {
     /// Returns whether the lab started completely and at least one node is alive: no process survives a reboot of this
     /// machine.
     fn is_up(&self) -> bool {
-        self.layout.ready_marker().exists() && !self.cgroups.processes(layout::lab_name()).is_empty()
+        self.layout.ready_marker_file().exists() && !self.cgroups.process_ids(layout::lab_name()).is_empty()
     }
 
     fn write_files(&self, programs: &[ProvidedBinary], cni: &Path, options: &LabUpOptions) -> Result<(), LabError> {
         let layout = &self.layout;
-        for dir in [layout.pki(), layout.run_dir().join("namespaces"), layout.run_dir().join("programs")] {
+        for dir in [layout.pki_dir(), layout.run_dir().join("namespaces"), layout.run_dir().join("programs")] {
             std::fs::create_dir_all(&dir).map_err(|source| LabError::File { path: dir, source })?;
         }
         for program in programs {
-            let link = layout.binary(&program.name);
+            let link = layout.binary_symlink(&program.name);
             let linked = std::os::unix::fs::symlink(&program.path, &link);
             linked.map_err(|source| LabError::File { path: link, source })?;
         }
         let loopback = cni.join("loopback");
-        let link = layout.binary("cni-loopback");
+        let link = layout.binary_symlink("cni-loopback");
         let linked = std::os::unix::fs::symlink(loopback, &link);
         linked.map_err(|source| LabError::File { path: link, source })?;
-        let recorded = HostSnapshot::save();
-        recorded.map_err(|source| LabError::File { path: teardown::HOST_SNAPSHOT_FILE.into(), source })?;
-        pki::generate(layout)?;
-        image::write_archive(&layout.image())?;
-        for node in LabNode::all().filter(|node| options.workers || !node.is_worker()) {
-            node::write_config_files(layout, node, cni, options)?;
+        let recorded = HostStateBeforeLab::save();
+        recorded.map_err(|source| LabError::File { path: teardown::HOST_STATE_FILE.into(), source })?;
+        pki::generate_credentials(layout)?;
+        image::write_image_archive(&layout.container_image_file())?;
+        for node in LabNode::all().filter(|node| options.has_workers || !node.is_worker()) {
+            node_components::write_config_files(layout, node, cni, options)?;
         }
-        Ok(files::write_user_files(layout)?)
+        Ok(user_files::write_kubeconfig_and_defib_configs(layout)?)
     }
 
     /// Waits at most `timeout` for a component to have a process. Returns whether it has one.
     fn wait_for_process(&self, node: LabNode, component: LabComponent, timeout: Duration) -> bool {
         let start = Instant::now();
-        while !self.is_running(node, component) {
+        while !self.is_component_running(node, component) {
             if start.elapsed() > timeout {
                 return false;
             }
-            std::thread::sleep(POLL_INTERVAL);
+            std::thread::sleep(PROCESS_POLL_INTERVAL);
         }
         true
     }
@@ -431,11 +445,11 @@ impl Lab {
         let start = Instant::now();
         for node in self.layout.nodes() {
             for &component in node.components() {
-                while !self.is_running(node, component) {
-                    if start.elapsed() > STARTUP_TIMEOUT {
-                        return Err(LabError::Incomplete { part: component, node });
+                while !self.is_component_running(node, component) {
+                    if start.elapsed() > COMPONENT_STARTUP_TIMEOUT {
+                        return Err(LabError::ComponentNotRunning { component, node });
                     }
-                    std::thread::sleep(POLL_INTERVAL);
+                    std::thread::sleep(PROCESS_POLL_INTERVAL);
                 }
             }
         }
@@ -443,34 +457,34 @@ impl Lab {
     }
 
     /// Makes a node's machine report from now on that it booted ten minutes earlier.
-    pub(crate) fn backdate_boot(&self, node: LabNode) -> Result<(), LabError> {
-        let path = self.layout.backdate_boot_marker(node);
+    pub(crate) fn backdate_boot_time(&self, node: LabNode) -> Result<(), LabError> {
+        let path = self.layout.backdate_boot_marker_file(node);
         std::fs::write(&path, "").map_err(|source| LabError::File { path, source })
     }
 
     /// Boots a node: starts machined, which starts the rest, and the VIP agent.
-    pub(crate) fn boot(&self, node: LabNode) -> Result<(), LabError> {
+    pub(crate) fn boot_node(&self, node: LabNode) -> Result<(), LabError> {
         self.start_agent(node, LabComponent::Machined)?;
-        if node.is_worker() { Ok(()) } else { self.start_agent(node, LabComponent::Vip) }
+        if node.is_worker() { Ok(()) } else { self.start_agent(node, LabComponent::VipAgent) }
     }
 
     /// Starts one of the lab's own agents in its node's namespace and cgroup; it outlives this process.
     fn start_agent(&self, node: LabNode, component: LabComponent) -> Result<(), LabError> {
         let agent = match component {
-            LabComponent::Vip => "vip-agent",
+            LabComponent::VipAgent => "vip-agent",
             _ => "machined",
         };
         let mut command = Command::new(&self.binary);
         command.args(["exec", "--detach", "--part", component.name(), node.name(), "--"]);
         command.arg(&self.binary).args([agent, node.name()]);
-        spawn_detached(command, &self.layout.log(node, component))?;
+        spawn_detached(command, &self.layout.component_log_file(node, component))?;
         Ok(())
     }
 }
 
-/// Exclusive use of the lab until this is dropped: see [`Lab::claim`].
+/// Exclusive use of the lab until this is dropped: see [`Lab::lock_exclusively`].
 #[derive(Debug)]
-pub struct LabClaim {
+pub struct ExclusiveLabLock {
     _lock: File,
 }
 
@@ -524,7 +538,7 @@ fn lock_lab(layout: &LabLayout) -> Result<File, LabError> {
     }
 }
 
-pub(crate) fn unix_ms() -> u64 {
+pub(crate) fn now_unix_ms() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

@@ -13,28 +13,28 @@ use std::sync::LazyLock;
 use serde::{Deserialize, Serialize};
 
 /// The parent directory of every lab's run directory.
-pub(crate) const RUN_ROOT: &str = "/run";
+pub(crate) const RUN_DIR_PARENT: &str = "/run";
 /// The name of the default lab, and the prefix of all other lab names.
-pub(crate) const LAB_PREFIX: &str = "defib-lab";
+pub(crate) const LAB_NAME_PREFIX: &str = "defib-lab";
 /// The environment variable that names an additional lab. Each lab has its own network namespaces, so all use the same
 /// addresses.
 pub const LAB_NAME_VAR: &str = "DEFIB_LAB";
 /// The virtual address of the API servers.
 pub const VIP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 100);
-/// The address of the ops host, where defib runs.
-pub const OPS_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 200);
+/// The address of the defib host, where defib runs.
+pub const DEFIB_HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 200);
 /// The bridge's own address: the default gateway of all hosts, and the target of the network check.
-pub const GATEWAY: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 254);
+pub const GATEWAY_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 254);
 /// The first Service IP of the cluster, at which pods would reach the API server.
 pub const KUBERNETES_SERVICE_IP: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
-/// The network device of a node and of the ops host.
+/// The network device of a node and of the defib host.
 pub const NETWORK_DEVICE: &str = "eth0";
 /// The bridge's device, in the bridge's namespace.
 pub const BRIDGE_DEVICE: &str = "br0";
-/// The address of defib's API fallback, on the ops host.
+/// The address of defib's API fallback, on the defib host.
 pub const API_FALLBACK_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 16443);
 /// The port of an API server.
-pub const API_PORT: u16 = 6443;
+pub const API_SERVER_PORT: u16 = 6443;
 /// The port of a simulated machined.
 pub const TALOS_PORT: u16 = 50000;
 /// etcd's storage quota: many times what the lab needs, but small enough to fill in a test.
@@ -48,8 +48,8 @@ pub const PROXMOX_PORT: u16 = 8006;
 /// under the root of each hierarchy.
 pub fn lab_name() -> &'static str {
     static LAB: LazyLock<String> = LazyLock::new(|| match std::env::var(LAB_NAME_VAR) {
-        Ok(name) if !name.is_empty() => format!("{LAB_PREFIX}-{name}"),
-        _ => LAB_PREFIX.to_owned(),
+        Ok(name) if !name.is_empty() => format!("{LAB_NAME_PREFIX}-{name}"),
+        _ => LAB_NAME_PREFIX.to_owned(),
     });
     &LAB
 }
@@ -57,7 +57,7 @@ pub fn lab_name() -> &'static str {
 /// Returns whether a lab name is valid. The length is limited because Unix socket paths have at most 108 bytes.
 pub(crate) fn is_valid_lab_name(lab: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    lab.len() <= LAB_PREFIX.len() + 9 && lab.bytes().all(is_allowed)
+    lab.len() <= LAB_NAME_PREFIX.len() + 9 && lab.bytes().all(is_allowed)
 }
 
 /// The text is not the name of a lab node.
@@ -127,8 +127,8 @@ impl LabNode {
     }
 
     /// Returns the address of the node's API server.
-    pub fn api_address(self) -> SocketAddr {
-        (self.address(), API_PORT).into()
+    pub fn api_server_address(self) -> SocketAddr {
+        (self.address(), API_SERVER_PORT).into()
     }
 
     /// Returns the node's VM ID on the simulated Proxmox: 101 to 103, 201 and 202.
@@ -148,7 +148,7 @@ impl LabNode {
     }
 
     /// Returns the machine's SMBIOS UUID, by which both Talos and Proxmox identify it.
-    pub fn uuid(self) -> String {
+    pub fn smbios_uuid(self) -> String {
         format!("00000000-0000-4000-8000-000000000{}", self.vm_id())
     }
 }
@@ -208,9 +208,9 @@ pub enum LabNamespace {
     /// A node.
     Node(LabNode),
     /// A hypervisor host.
-    Host(LabHypervisorHost),
+    HypervisorHost(LabHypervisorHost),
     /// The host from which defib observes.
-    Ops,
+    DefibHost,
     /// The bridge that connects all other namespaces.
     Bridge,
 }
@@ -219,20 +219,20 @@ impl LabNamespace {
     /// The namespaces that every lab has, the bridge first.
     pub const ALL: [Self; 7] = [
         Self::Bridge,
-        Self::Ops,
+        Self::DefibHost,
         Self::Node(LabNode::Cp1),
         Self::Node(LabNode::Cp2),
         Self::Node(LabNode::Cp3),
-        Self::Host(LabHypervisorHost::Pve1),
-        Self::Host(LabHypervisorHost::Pve2),
+        Self::HypervisorHost(LabHypervisorHost::Pve1),
+        Self::HypervisorHost(LabHypervisorHost::Pve2),
     ];
 
     /// Returns the name of the namespace, which is also that of its bridge port.
     pub fn name(self) -> &'static str {
         match self {
             Self::Node(node) => node.name(),
-            Self::Host(host) => host.name(),
-            Self::Ops => "ops",
+            Self::HypervisorHost(host) => host.name(),
+            Self::DefibHost => "ops",
             Self::Bridge => "bridge",
         }
     }
@@ -240,9 +240,9 @@ impl LabNamespace {
     pub fn address(self) -> Ipv4Addr {
         match self {
             Self::Node(node) => node.address(),
-            Self::Host(host) => host.address(),
-            Self::Ops => OPS_ADDRESS,
-            Self::Bridge => GATEWAY,
+            Self::HypervisorHost(host) => host.address(),
+            Self::DefibHost => DEFIB_HOST_ADDRESS,
+            Self::Bridge => GATEWAY_ADDRESS,
         }
     }
 }
@@ -273,7 +273,7 @@ pub enum LabComponent {
     /// The simulated machined.
     Machined,
     /// The VIP agent.
-    Vip,
+    VipAgent,
     /// The API server, a static pod.
     KubeApiserver,
     /// The controller manager, a static pod.
@@ -286,7 +286,7 @@ impl LabComponent {
         Self::Containerd,
         Self::Kubelet,
         Self::Machined,
-        Self::Vip,
+        Self::VipAgent,
         Self::KubeApiserver,
         Self::KubeControllerManager,
     ];
@@ -298,14 +298,14 @@ impl LabComponent {
             Self::Containerd => "containerd",
             Self::Kubelet => "kubelet",
             Self::Machined => "machined",
-            Self::Vip => "vip",
+            Self::VipAgent => "vip",
             Self::KubeApiserver => "kube-apiserver",
             Self::KubeControllerManager => "kube-controller-manager",
         }
     }
 
     /// Returns whether the component has its own cgroup under the node's. The others are the kubelet's containers.
-    pub fn has_cgroup(self) -> bool {
+    pub fn has_own_cgroup(self) -> bool {
         !matches!(self, Self::KubeApiserver | Self::KubeControllerManager)
     }
 }
@@ -324,7 +324,7 @@ pub struct LabLayout {
 
 impl Default for LabLayout {
     fn default() -> Self {
-        Self { run_dir: Path::new(RUN_ROOT).join(lab_name()) }
+        Self { run_dir: Path::new(RUN_DIR_PARENT).join(lab_name()) }
     }
 }
 
@@ -341,93 +341,93 @@ impl LabLayout {
     }
 
     /// The file that exists once the lab is fully up. It records the start time and what the lab runs.
-    pub fn ready_marker(&self) -> PathBuf {
+    pub fn ready_marker_file(&self) -> PathBuf {
         self.run_dir.join("ready.json")
     }
 
     /// The file that keeps a namespace alive and is used to join it.
-    pub fn namespace(&self, namespace: LabNamespace) -> PathBuf {
+    pub fn namespace_file(&self, namespace: LabNamespace) -> PathBuf {
         self.run_dir.join("namespaces").join(namespace.name())
     }
 
     /// Certificates and keys.
-    pub fn pki(&self) -> PathBuf {
+    pub fn pki_dir(&self) -> PathBuf {
         self.run_dir.join("pki")
     }
 
     /// The certificate of a CA or a subject, by name: `kubernetes-ca`, `defib-etcd`, `admin`, …
-    pub fn certificate(&self, name: &str) -> PathBuf {
-        self.pki().join(format!("{name}.crt"))
+    pub fn certificate_file(&self, name: &str) -> PathBuf {
+        self.pki_dir().join(format!("{name}.crt"))
     }
 
-    /// The key beside [`LabLayout::certificate`].
-    pub fn key(&self, name: &str) -> PathBuf {
-        self.pki().join(format!("{name}.key"))
+    /// The key beside [`LabLayout::certificate_file`].
+    pub fn key_file(&self, name: &str) -> PathBuf {
+        self.pki_dir().join(format!("{name}.key"))
     }
 
     /// defib's configuration, in observe mode.
-    pub fn config(&self) -> PathBuf {
+    pub fn observe_config_file(&self) -> PathBuf {
         self.run_dir.join("defib.yaml")
     }
 
     /// defib's configuration for drills: act mode, with its own journal and playbooks.
-    pub fn drill_config(&self) -> PathBuf {
+    pub fn drill_config_file(&self) -> PathBuf {
         self.run_dir.join("defib-drill.yaml")
     }
 
-    /// The journal directory that [`LabLayout::drill_config`] names.
-    pub fn drill_journal(&self) -> PathBuf {
+    /// The journal directory that [`LabLayout::drill_config_file`] names.
+    pub fn drill_journal_dir(&self) -> PathBuf {
         self.run_dir.join("drill-journal")
     }
 
-    /// The playbooks that [`LabLayout::drill_config`] names.
-    pub fn drill_playbooks(&self) -> PathBuf {
+    /// The playbooks that [`LabLayout::drill_config_file`] names.
+    pub fn drill_playbooks_dir(&self) -> PathBuf {
         self.run_dir.join("drill-playbooks")
     }
 
     /// A talosconfig with the contexts `lab_name` (os:operator) and `reader` (os:reader).
-    pub fn talosconfig(&self) -> PathBuf {
+    pub fn talosconfig_file(&self) -> PathBuf {
         self.run_dir.join("talosconfig")
     }
 
     /// A kubeconfig for an administrator, through the VIP.
-    pub fn kubeconfig(&self) -> PathBuf {
+    pub fn kubeconfig_file(&self) -> PathBuf {
         self.run_dir.join("kubeconfig")
     }
 
     /// The root directory that all real Talos nodes share.
-    pub(crate) fn talos_root(&self) -> PathBuf {
+    pub(crate) fn talos_rootfs_dir(&self) -> PathBuf {
         self.run_dir.join("talos/root")
     }
 
     /// The machine configuration of all real Talos nodes.
-    pub(crate) fn talos_config(&self) -> PathBuf {
+    pub(crate) fn talos_machine_config_file(&self) -> PathBuf {
         self.run_dir.join("talos/controlplane.yaml")
     }
 
     /// Whether the nodes are real Talos.
-    pub(crate) fn is_talos(&self) -> bool {
-        self.talos_config().exists()
+    pub(crate) fn uses_real_talos(&self) -> bool {
+        self.talos_machine_config_file().exists()
     }
 
     /// The image that all containers of the lab share.
-    pub fn image(&self) -> PathBuf {
+    pub fn container_image_file(&self) -> PathBuf {
         self.run_dir.join("image.tar")
     }
 
     /// A symlink to a control plane binary, such as `etcd`, where it was found or built.
-    pub fn binary(&self, name: &str) -> PathBuf {
+    pub fn binary_symlink(&self, name: &str) -> PathBuf {
         self.run_dir.join("programs").join(name)
     }
 
     /// A node's own directory.
-    pub fn node(&self, node: LabNode) -> PathBuf {
+    pub fn node_dir(&self, node: LabNode) -> PathBuf {
         self.run_dir.join(node.name())
     }
 
     /// The workers of this lab: both, or none.
     pub fn workers(&self) -> impl Iterator<Item = LabNode> {
-        LabNode::WORKERS.into_iter().filter(|worker| self.node(*worker).exists())
+        LabNode::WORKERS.into_iter().filter(|worker| self.node_dir(*worker).exists())
     }
 
     /// The nodes of this lab: the control plane nodes, followed by the workers.
@@ -436,54 +436,54 @@ impl LabLayout {
     }
 
     /// The stdout and stderr of a node's component. Pods log elsewhere.
-    pub fn log(&self, node: LabNode, component: LabComponent) -> PathBuf {
-        self.node(node).join(format!("{component}.log"))
+    pub fn component_log_file(&self, node: LabNode, component: LabComponent) -> PathBuf {
+        self.node_dir(node).join(format!("{component}.log"))
     }
 
-    /// The calls that a node's machined received, one JSON object per line: [`crate::CallRecord`].
-    pub fn call_log(&self, node: LabNode) -> PathBuf {
-        self.node(node).join("calls.jsonl")
+    /// The calls that a node's machined received, one JSON object per line: [`crate::TalosCallRecord`].
+    pub fn call_log_file(&self, node: LabNode) -> PathBuf {
+        self.node_dir(node).join("calls.jsonl")
     }
 
     /// The offset of a node's clock, in ms. Absent if the clock is correct.
-    pub fn clock_offset(&self, node: LabNode) -> PathBuf {
-        self.node(node).join("clock-offset-ms")
+    pub fn clock_offset_file(&self, node: LabNode) -> PathBuf {
+        self.node_dir(node).join("clock-offset-ms")
     }
 
     /// If this file exists, the node's machined reports a boot time ten minutes earlier than the real one.
-    pub fn backdate_boot_marker(&self, node: LabNode) -> PathBuf {
-        self.node(node).join("settled")
+    pub fn backdate_boot_marker_file(&self, node: LabNode) -> PathBuf {
+        self.node_dir(node).join("settled")
     }
 
     /// If this file exists, the next service restart request to the node's machined is lost, and the file is removed.
-    pub fn lose_restart_marker(&self, node: LabNode) -> PathBuf {
-        self.node(node).join("lose-a-restart")
+    pub fn drop_restart_marker_file(&self, node: LabNode) -> PathBuf {
+        self.node_dir(node).join("lose-a-restart")
     }
 
     /// The state of the simulated Proxmox: its hosts, guests and permissions. Faults modify it.
-    pub fn proxmox_state(&self) -> PathBuf {
+    pub fn proxmox_inventory_file(&self) -> PathBuf {
         self.run_dir.join("proxmox.json")
     }
 
     /// The secret of a Proxmox API token: `watch`, `act` or `lab_name`.
-    pub fn proxmox_secret(&self, token: &str) -> PathBuf {
-        self.pki().join(format!("pve-{token}.secret"))
+    pub fn proxmox_token_file(&self, token: &str) -> PathBuf {
+        self.pki_dir().join(format!("pve-{token}.secret"))
     }
 
     /// The output of the simulated Proxmox and of the guests that are not nodes.
-    pub fn proxmox_log(&self) -> PathBuf {
+    pub fn proxmox_log_file(&self) -> PathBuf {
         self.run_dir.join("proxmox.log")
     }
 
     /// The socket of a node's container runtime.
     pub fn containerd_socket(&self, node: LabNode) -> PathBuf {
-        self.node(node).join("containerd.sock")
+        self.node_dir(node).join("containerd.sock")
     }
 }
 
 /// Returns the cgroup of a hypervisor host, which contains those of its guests. Relative to the root of a hierarchy,
 /// without a leading slash.
-pub fn host_cgroup(host: LabHypervisorHost) -> String {
+pub fn hypervisor_host_cgroup(host: LabHypervisorHost) -> String {
     format!("{}/{host}", lab_name())
 }
 
@@ -491,9 +491,9 @@ pub fn host_cgroup(host: LabHypervisorHost) -> String {
 pub fn node_cgroup(node: LabNode, component: Option<LabComponent>) -> String {
     // A worker is a guest that Proxmox has in every lab, and its cgroup is named after its VM ID.
     let guest = if node.is_worker() { node.vm_id().to_string() } else { node.to_string() };
-    let node_path = format!("{}/{guest}", host_cgroup(LabHypervisorHost::Pve1));
+    let node_path = format!("{}/{guest}", hypervisor_host_cgroup(LabHypervisorHost::Pve1));
     match component {
-        Some(component) if component.has_cgroup() => format!("{node_path}/{component}"),
+        Some(component) if component.has_own_cgroup() => format!("{node_path}/{component}"),
         _ => node_path,
     }
 }

@@ -2,50 +2,50 @@
 //!
 //! [`Lab`] is the entry point: start, find, break, heal and tear down a lab. Each node is a network namespace and a
 //! cgroup with a real etcd, containerd, kubelet, API server and controller manager. Talos's machined and the agent that
-//! moves the VIP ([`vip`]) are simulated. A [`drill`] injects an outage and evaluates the recovery. A lab's processes
-//! run the `defib-lab` binary, which [`find_lab_binary`] locates. Requires root.
+//! moves the VIP ([`vip_agent`]) are simulated. A [`drill`] injects an outage and evaluates the recovery. A lab's
+//! processes run the `defib-lab` binary, which [`find_lab_binary`] locates. Requires root.
 //!
 //! The lab tests defib, so it deliberately shares no code with it.
 
-mod api;
 mod bare;
 mod binaries;
 pub mod drill;
+mod etcd_rejoin;
 mod exec;
 pub mod fault;
-mod files;
 mod https;
-mod join;
+mod kube_api;
 mod lab;
 pub mod layout;
 mod machined;
-mod node;
+mod node_components;
+mod node_power;
 mod pki;
-mod power;
+mod port_relay;
 pub mod proxmox;
-mod ready;
-mod relay;
+mod readiness;
 pub mod status;
 mod system;
 mod talos;
 mod teardown;
 pub mod traffic;
-pub mod vip;
+mod user_files;
+pub mod vip_agent;
 mod workers;
 
-pub use api::KubeApiError;
 pub use binaries::{
-    ProvideBinaryError, ProvidedBinary, provide as provide_programs, provide_axe, provide_clients,
-    provide_proxmox_clients, provide_reference_clients, provide_talos,
+    ProvideBinaryError, ProvidedBinary, provide_axe_core, provide_kubernetes_and_etcd_clis,
+    provide_lab_binaries as provide_programs, provide_proxmox_clients, provide_talos_node_binaries, provide_talosctl,
 };
-pub use exec::{ExecError, ExecTarget, exec};
+pub use etcd_rejoin::{EtcdJoinError, rejoin_as_learner as run_join};
+pub use exec::{ExecError, ExecTarget, exec_at_target};
 pub use fault::LabFault;
 pub use https::LabHttpsError;
-pub use join::{EtcdJoinError, rejoin as run_join};
-pub use lab::{Lab, LabClaim, LabError, LabMetadata, LabUpOptions, find_lab_binary};
+pub use kube_api::KubeApiError;
+pub use lab::{ExclusiveLabLock, Lab, LabError, LabMetadata, LabUpOptions, find_lab_binary};
 pub use layout::{LabComponent, LabLayout, LabNamespace, LabNode};
-pub use machined::{CallRecord, MachinedError, run as run_machined};
-pub use relay::{PortRelayError, relay};
-pub use talos::enter::enter as become_talos_node;
-pub use talos::images::serve as serve_images;
-pub use talos::{EnterError, ImageRegistryError, TalosLabError};
+pub use machined::{MachinedError, TalosCallRecord, run_machined};
+pub use port_relay::{PortRelayError, run_port_relay};
+pub use talos::image_registry::serve_registry as serve_images;
+pub use talos::node_init::exec_machined as become_talos_node;
+pub use talos::{ImageRegistryError, TalosLabError, TalosNodeInitError};

@@ -1,24 +1,24 @@
 //! A node's simulated machined: the parts of Talos's init that defib uses.
 //!
-//! It keeps etcd, containerd and the kubelet running ([`supervise`]) and serves Talos's machine API on port 50000
+//! It keeps etcd, containerd and the kubelet running ([`supervisor`]) and serves Talos's machine API on port 50000
 //! ([`server`]) over mutual TLS. It runs in the node's namespace and cgroup, so freezing the node freezes it too. As on
 //! Talos, a client without a certificate may connect and fails at its first call.
 
 mod apid;
-mod calls;
+mod authorization;
+mod call_log;
+mod cosi_resources;
 mod cri;
 pub(crate) mod etcd;
-mod follow;
-mod health;
+mod health_checks;
 pub(crate) mod kmsg;
 mod logs;
 mod machine_stats;
-mod resources;
-mod roles;
-mod routing;
+mod node_routing;
+mod polling_streams;
 mod server;
 mod services;
-mod supervise;
+mod supervisor;
 
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -26,18 +26,21 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-pub use calls::CallRecord;
-pub(crate) use calls::read_call_log as read_calls;
-use health::ServiceHealthCheck;
+pub use call_log::TalosCallRecord;
+pub(crate) use call_log::read_call_log as read_calls;
+use cosi_resources::CosiResourceStore;
+use health_checks::ServiceHealthCheck;
 use machine_stats::NodeStatsReader;
-use resources::CosiResourceStore;
+use proto::cosi_state::state_server::StateServer;
+use proto::machine_service_server::MachineServiceServer;
+use proto::time::time_service_server::TimeServiceServer;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use server::MachinedServer;
 use services::NodeServices;
-use supervise::{ServiceDefinition, ServiceRunner, SupervisedService};
+use supervisor::{ServiceDefinition, ServiceRunner, SupervisedService};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OnceCell, mpsc};
@@ -45,18 +48,15 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::Connected;
-use wire::machine_service_server::MachineServiceServer;
-use wire::state::state_server::StateServer;
-use wire::time::time_service_server::TimeServiceServer;
 
 use crate::https::LabHttpsError;
 use crate::layout::{LabComponent, LabLayout, LabNode, TALOS_PORT};
 use crate::system::cgroup::{CgroupError, CgroupHierarchies};
-use crate::{join, node, pki};
+use crate::{etcd_rejoin, node_components, pki};
 
 /// The messages of the protocols, compiled from their .proto files.
 #[expect(unreachable_pub, clippy::allow_attributes, clippy::allow_attributes_without_reason, reason = "generated")]
-mod wire {
+mod proto {
     mod machine {
         tonic::include_proto!("machine");
     }
@@ -65,17 +65,17 @@ mod wire {
         tonic::include_proto!("time");
     }
 
-    pub mod state {
+    pub mod cosi_state {
         tonic::include_proto!("cosi.resource");
     }
 
     pub use machine::*;
 
-    pub mod runtime {
+    pub mod cri_runtime {
         tonic::include_proto!("runtime.v1");
     }
 
-    pub mod health {
+    pub mod grpc_health {
         tonic::include_proto!("grpc.health.v1");
     }
 }
@@ -112,12 +112,12 @@ pub enum MachinedError {
 #[derive(Clone, Debug, Default)]
 struct CallerIdentity {
     roles: Vec<String>,
-    peer: String,
+    peer_address: String,
 }
 
 /// Boots a node and serves its API until the process is killed. Must be called in the node's namespace and cgroup.
 /// `binary` is the path of this executable, which starts the components in their own cgroups.
-pub fn run(node: LabNode, binary: &Path) -> Result<(), MachinedError> {
+pub fn run_machined(node: LabNode, binary: &Path) -> Result<(), MachinedError> {
     let listen_error = |source| MachinedError::Listen { node, source };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(listen_error)?;
     runtime.block_on(async {
@@ -126,18 +126,26 @@ pub fn run(node: LabNode, binary: &Path) -> Result<(), MachinedError> {
         let acceptor = tls_acceptor(&layout, node)?;
         let proxy = apid::ApidProxy::new(&layout, node)?;
         let etcd = etcd::EtcdGatewayClient::new(&layout, node).map_err(MachinedError::Etcd)?;
-        let path = layout.call_log(node);
-        let calls = calls::CallLog::open(&path).map_err(|e| MachinedError::File { path, source: e.into() })?;
+        let path = layout.call_log_file(node);
+        let calls = call_log::TalosCallLog::open(&path).map_err(|e| MachinedError::File { path, source: e.into() })?;
         let services = NodeServices::boot(process_services(&layout, node, binary, &etcd));
         let stats = NodeStatsReader::new(&layout, node, CgroupHierarchies::detect()?);
         let resources = CosiResourceStore::new(node, Arc::clone(&services), etcd.clone());
-        let machined = MachinedServer { node, layout, services, etcd, calls: Arc::new(calls), stats, resources };
+        let machined = MachinedServer {
+            node,
+            layout,
+            services,
+            etcd_client: etcd,
+            call_log: Arc::new(calls),
+            stats_reader: stats,
+            cosi_resources: resources,
+        };
         let (accepted, connections) = mpsc::channel(CONNECTION_QUEUE_LEN);
         tokio::spawn(accept_loop(listener, acceptor, accepted));
         tonic::transport::Server::builder()
-            .add_service(proxy.wrap(MachineServiceServer::new(machined.clone())))
-            .add_service(proxy.wrap(StateServer::new(machined.clone())))
-            .add_service(proxy.wrap(TimeServiceServer::new(machined)))
+            .add_service(proxy.wrap_service(MachineServiceServer::new(machined.clone())))
+            .add_service(proxy.wrap_service(StateServer::new(machined.clone())))
+            .add_service(proxy.wrap_service(TimeServiceServer::new(machined)))
             .serve_with_incoming(ReceiverStream::new(connections))
             .await
             .map_err(MachinedError::Serve)
@@ -153,7 +161,7 @@ fn process_services(
     etcd: &etcd::EtcdGatewayClient,
 ) -> Vec<SupervisedService> {
     let plan = |component: LabComponent, command: Vec<String>, runner, health| ServiceDefinition {
-        command: [
+        command_line: [
             binary.display().to_string(),
             "exec".into(),
             "--part".into(),
@@ -165,56 +173,67 @@ fn process_services(
         .chain(command)
         .collect(),
         runner,
-        log: layout.log(node, component),
-        health,
+        log_file: layout.component_log_file(node, component),
+        health_check: health,
         depends_on: None,
-        pre_start: None,
-        prepared: OnceCell::new(),
+        pre_start_command: None,
+        pre_start_done: OnceCell::new(),
     };
     let health = ServiceHealthCheck::Cri(layout.containerd_socket(node));
-    let cri = plan(LabComponent::Containerd, node::containerd::command(layout, node), ServiceRunner::Process, health);
+    let cri = plan(
+        LabComponent::Containerd,
+        node_components::containerd::command_line(layout, node),
+        ServiceRunner::Process,
+        health,
+    );
     let cri = SupervisedService::new("cri", cri);
 
     let health = ServiceHealthCheck::Kubelet(([127, 0, 0, 1], 10248).into());
-    let mut kubelet =
-        plan(LabComponent::Kubelet, node::kubelet::command(layout, node), ServiceRunner::Container, health);
+    let mut kubelet = plan(
+        LabComponent::Kubelet,
+        node_components::kubelet::command_line(layout, node),
+        ServiceRunner::Container,
+        health,
+    );
     kubelet.depends_on = Some(cri.clone());
-    kubelet.pre_start = Some(node::containerd::import_command(layout, node));
+    kubelet.pre_start_command = Some(node_components::containerd::image_import_command_line(layout, node));
 
     if node.is_worker() {
         return vec![cri, SupervisedService::new("kubelet", kubelet)];
     }
     let health = ServiceHealthCheck::Etcd(etcd.clone());
-    let mut member = plan(LabComponent::Etcd, node::etcd::command(layout, node), ServiceRunner::Container, health);
-    if join::must_rejoin(layout, node) {
-        member.pre_start = Some([&binary.display().to_string(), "join", node.name()].map(str::to_owned).to_vec());
-        tokio::spawn(join::promote(etcd.clone(), node));
+    let mut member =
+        plan(LabComponent::Etcd, node_components::etcd::command_line(layout, node), ServiceRunner::Container, health);
+    if etcd_rejoin::must_rejoin_etcd(layout, node) {
+        member.pre_start_command =
+            Some([&binary.display().to_string(), "join", node.name()].map(str::to_owned).to_vec());
+        tokio::spawn(etcd_rejoin::promote_learner(etcd.clone(), node));
     }
     vec![cri, SupervisedService::new("kubelet", kubelet), SupervisedService::new("etcd", member)]
 }
 
 fn tls_acceptor(layout: &LabLayout, node: LabNode) -> Result<TlsAcceptor, MachinedError> {
     let name = format!("machined-{node}");
-    let roots = load_roots(layout)?;
+    let roots = load_talos_ca_roots(layout)?;
     let tls_error = |e: rustls::Error| MachinedError::Tls(e.into());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
     let verifier = verifier.build().map_err(|e| MachinedError::Tls(e.into()))?;
-    let path = layout.key(&name);
+    let path = layout.key_file(&name);
     let key = pki::load_private_key(&path).map_err(|e| MachinedError::File { path, source: e.into() })?;
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(tls_error)?
         .with_client_cert_verifier(verifier)
-        .with_single_cert(load_certificates(&layout.certificate(&name))?, key)
+        .with_single_cert(load_certificates(&layout.certificate_file(&name))?, key)
         .map_err(tls_error)?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
-fn load_roots(layout: &LabLayout) -> Result<RootCertStore, MachinedError> {
+fn load_talos_ca_roots(layout: &LabLayout) -> Result<RootCertStore, MachinedError> {
     let mut roots = RootCertStore::empty();
-    let ca_path = layout.certificate("talos-ca");
+    let ca_path = layout.certificate_file("talos-ca");
     for certificate in load_certificates(&ca_path)? {
         roots.add(certificate).map_err(|e| MachinedError::File { path: ca_path.clone(), source: e.into() })?;
     }
@@ -243,8 +262,9 @@ async fn accept_loop(
         tokio::spawn(async move {
             let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await else { return };
             let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-            let roles = certificate.map(|certificate| roles::organizations(certificate)).unwrap_or_default();
-            let caller = CallerIdentity { roles, peer: peer.to_string() };
+            let roles =
+                certificate.map(|certificate| authorization::subject_organizations(certificate)).unwrap_or_default();
+            let caller = CallerIdentity { roles, peer_address: peer.to_string() };
             // A closed channel means that the server stopped and the process is exiting.
             let _ = accepted.send(Ok(AuthenticatedStream { stream, caller })).await;
         });

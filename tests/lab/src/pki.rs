@@ -71,8 +71,8 @@ struct CertificateSpec {
     client: bool,
 }
 
-/// Generates all certificates and keys of the lab in [`LabLayout::pki`], which must exist, and the talosconfig.
-pub(crate) fn generate(layout: &LabLayout) -> Result<(), LabPkiError> {
+/// Generates all certificates and keys of the lab in [`LabLayout::pki_dir`], which must exist, and the talosconfig.
+pub(crate) fn generate_credentials(layout: &LabLayout) -> Result<(), LabPkiError> {
     let mut holders = Vec::new();
     for node in LabNode::CONTROL_PLANES {
         holders.extend(node_certificates(node));
@@ -95,7 +95,7 @@ pub(crate) fn generate(layout: &LabLayout) -> Result<(), LabPkiError> {
     ]);
     let request = PkiRequest {
         holders,
-        talosconfig: layout.talosconfig(),
+        talosconfig: layout.talosconfig_file(),
         endpoints: LabNode::CONTROL_PLANES.map(|node| node.address().into()).to_vec(),
         contexts: vec![
             TalosconfigContextSpec { name: "lab", role: "os:operator" },
@@ -103,7 +103,7 @@ pub(crate) fn generate(layout: &LabLayout) -> Result<(), LabPkiError> {
             TalosconfigContextSpec { name: "admin", role: "os:admin" },
         ],
     };
-    run_generator(&layout.binary(GENERATOR_BINARY), &layout.pki(), &request)
+    run_generator(&layout.binary_symlink(GENERATOR_BINARY), &layout.pki_dir(), &request)
 }
 
 fn node_certificates(node: LabNode) -> [CertificateSpec; 4] {

@@ -1,35 +1,35 @@
 //! A mock Proxmox VE under the lab's nodes, which serves the API of two hosts like the real one.
 //!
 //! In the lab, the nodes are VMs on `pve1`, next to noisy neighbours. Metrics come from their real cgroups, and a
-//! start, reset or CPU share change is applied to the real processes ([`real`]). In standalone mode, for client tests,
-//! the guests are simulated and reported as such. The state is in one inventory file ([`inventory`]), which faults and
-//! tests modify while the server runs.
+//! start, reset or CPU share change is applied to the real processes ([`real_guests`]). In standalone mode, for client
+//! tests, the guests are simulated and reported as such. The state is in one inventory file ([`inventory`]), which
+//! faults and tests modify while the server runs.
 //!
 //! Responses, messages and timing follow the Perl code of qemu-server 9.2 and pve-manager 9.2, which was run and read.
 //! Not implemented: creating or removing anything, live migration, passwords, pools, historical data (`rrddata`), and
 //! disk and network counters, which are 0.
 
-mod access;
-mod backend;
+mod access_control;
+mod api_workers;
 mod certificate;
-mod cluster;
+mod cluster_endpoints;
 mod config_update;
 mod fault;
-mod guest;
-mod host;
+mod guest_endpoints;
+mod host_endpoints;
+mod https_server;
 mod inventory;
-mod neighbour;
-mod real;
+mod neighbour_guests;
+mod real_guests;
 mod release;
 mod request;
 mod response;
 mod route;
-mod serve;
-mod simulation;
 mod statistics;
 mod task;
+mod usage_backend;
+mod usage_simulation;
 mod vm_operation;
-mod workers;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, TcpListener};
@@ -39,22 +39,22 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde::Serialize;
 use tokio_rustls::TlsAcceptor;
 
-pub use self::access::{AccessControl, AclEntry, ProxmoxApiToken, TOKENS};
-use self::backend::ProxmoxBackend;
+pub use self::access_control::{AccessControl, AclEntry, LAB_API_TOKENS, ProxmoxApiToken};
+use self::api_workers::ApiWorkerPool;
 pub use self::certificate::ProxmoxCertificateError;
 use self::certificate::{HostTlsIdentity, ProxmoxCa};
-pub use self::fault::{HypervisorFault, VM_LOCKS};
+pub use self::fault::{HypervisorFault, VM_LOCK_NAMES};
 pub use self::inventory::{
-    GuestKind, HaResource, HostReachability, InventoryError, InventoryFile, ProxmoxGuest, ProxmoxHostState,
-    ProxmoxInventory, RUNNING, STOPPED,
+    GUEST_RUNNING, GUEST_STOPPED, GuestKind, HaResource, HostReachability, InventoryError, InventoryFile, ProxmoxGuest,
+    ProxmoxHostState, ProxmoxInventory,
 };
-pub use self::neighbour::{GuestWorkload, run as run_neighbour};
-pub(crate) use self::real::{change, start_proxmox};
+pub use self::neighbour_guests::{GuestWorkload, run_workload as run_neighbour};
+pub(crate) use self::real_guests::{start_proxmox, update_and_apply_inventory};
 pub use self::release::ProxmoxRelease;
-use self::simulation::UsageSimulation;
 use self::statistics::StatisticsCache;
 use self::task::TaskHistory;
-use self::workers::ApiWorkerPool;
+use self::usage_backend::ProxmoxUsageBackend;
+use self::usage_simulation::UsageSimulation;
 use crate::lab::{Lab, LabError};
 use crate::layout::{LabHypervisorHost, LabNamespace, PROXMOX_PORT};
 use crate::system::namespace::{self, NamespaceError};
@@ -82,31 +82,34 @@ pub enum MockProxmoxError {
 
 /// Options for standalone mode.
 #[derive(Clone, Debug)]
-pub struct StandaloneOptions {
+pub struct StandaloneProxmoxOptions {
     /// The listen address of `pve1`. Port 0 selects any free port.
-    pub listen: SocketAddr,
+    pub pve1_listen_address: SocketAddr,
     /// The listen address of `pve2`.
-    pub pve2_listen: SocketAddr,
+    pub pve2_listen_address: SocketAddr,
     /// Where to write the CA certificate that clients trust.
-    pub ca: PathBuf,
+    pub ca_file: PathBuf,
     /// Where to write the inventory file.
-    pub inventory: PathBuf,
+    pub inventory_file: PathBuf,
     /// The Proxmox VE release to imitate.
     pub release: ProxmoxRelease,
 }
 
 /// The connection details of a running server, for clients.
 #[derive(Clone, Debug, Serialize)]
-pub struct ProxmoxEndpoints {
+pub struct ProxmoxConnectionDetails {
     /// The hosts' addresses.
-    pub hosts: BTreeMap<LabHypervisorHost, SocketAddr>,
+    #[serde(rename = "hosts")]
+    pub host_addresses: BTreeMap<LabHypervisorHost, SocketAddr>,
     /// The CA certificate file.
-    pub ca: PathBuf,
+    #[serde(rename = "ca")]
+    pub ca_file: PathBuf,
     /// The inventory file, which may be modified: [`InventoryFile`].
     #[serde(rename = "estate")]
-    pub inventory: PathBuf,
+    pub inventory_file: PathBuf,
     /// API tokens and their secrets.
-    pub tokens: BTreeMap<&'static str, &'static str>,
+    #[serde(rename = "tokens")]
+    pub token_secrets: BTreeMap<&'static str, &'static str>,
     /// Whether the guests are simulated, with no real machines behind them.
     #[serde(rename = "modelled")]
     pub simulated: bool,
@@ -117,41 +120,43 @@ pub struct ProxmoxEndpoints {
 /// # Errors
 /// Startup failed.
 pub fn run_standalone(
-    options: StandaloneOptions,
-    ready: impl FnOnce(&ProxmoxEndpoints),
+    options: StandaloneProxmoxOptions,
+    ready: impl FnOnce(&ProxmoxConnectionDetails),
 ) -> Result<(), MockProxmoxError> {
     let bind = |address| TcpListener::bind(address).map_err(|source| MockProxmoxError::Listen { address, source });
-    let listeners = [bind(options.listen)?, bind(options.pve2_listen)?];
-    let inventory = InventoryFile::new(options.inventory);
+    let listeners = [bind(options.pve1_listen_address)?, bind(options.pve2_listen_address)?];
+    let inventory = InventoryFile::new(options.inventory_file);
     inventory.write(&ProxmoxInventory::healthy())?;
-    let endpoints = |addresses: [SocketAddr; 2]| ProxmoxEndpoints {
-        hosts: LabHypervisorHost::ALL.into_iter().zip(addresses).collect(),
-        ca: options.ca.clone(),
-        inventory: inventory.path().to_owned(),
-        tokens: TOKENS.into_iter().map(|(name, secret, _)| (name, secret)).collect(),
+    let endpoints = |addresses: [SocketAddr; 2]| ProxmoxConnectionDetails {
+        host_addresses: LabHypervisorHost::ALL.into_iter().zip(addresses).collect(),
+        ca_file: options.ca_file.clone(),
+        inventory_file: inventory.path().to_owned(),
+        token_secrets: LAB_API_TOKENS.into_iter().map(|(name, secret, _)| (name, secret)).collect(),
         simulated: true,
     };
-    let backend = ProxmoxBackend::Simulated(UsageSimulation::new());
+    let backend = ProxmoxUsageBackend::Simulated(UsageSimulation::new());
     let config = ProxmoxServerConfig { inventory: inventory.clone(), lab: None, backend, release: options.release };
-    run_server(config, listeners, &options.ca, |addresses| ready(&endpoints(addresses)))
+    run_server(config, listeners, &options.ca_file, |addresses| ready(&endpoints(addresses)))
 }
 
 /// Serves the lab's hosts until the process is killed.
 ///
 /// # Errors
 /// Startup failed.
-pub fn run_hosts() -> Result<(), MockProxmoxError> {
-    let lab = Lab::local()?;
+pub fn serve_lab_hosts() -> Result<(), MockProxmoxError> {
+    let lab = Lab::attach_unchecked()?;
     let bind = |host: LabHypervisorHost| {
         let address = SocketAddr::from((host.address(), PROXMOX_PORT));
         let bound =
-            namespace::run_inside(&lab.layout().namespace(LabNamespace::Host(host)), || TcpListener::bind(address))?;
+            namespace::run_in_namespace(&lab.layout().namespace_file(LabNamespace::HypervisorHost(host)), || {
+                TcpListener::bind(address)
+            })?;
         bound.map_err(|source| MockProxmoxError::Listen { address, source })
     };
     let listeners = [bind(LabHypervisorHost::Pve1)?, bind(LabHypervisorHost::Pve2)?];
-    let inventory = InventoryFile::new(lab.layout().proxmox_state());
-    let ca = lab.layout().certificate("pve-root-ca");
-    let backend = ProxmoxBackend::Real(lab.cgroups().clone());
+    let inventory = InventoryFile::new(lab.layout().proxmox_inventory_file());
+    let ca = lab.layout().certificate_file("pve-root-ca");
+    let backend = ProxmoxUsageBackend::RealCgroups(lab.cgroups().clone());
     run_server(
         ProxmoxServerConfig { inventory, lab: Some(lab), backend, release: ProxmoxRelease::V9 },
         listeners,
@@ -163,7 +168,7 @@ pub fn run_hosts() -> Result<(), MockProxmoxError> {
 struct ProxmoxServerConfig {
     inventory: InventoryFile,
     lab: Option<Lab>,
-    backend: ProxmoxBackend,
+    backend: ProxmoxUsageBackend,
     release: ProxmoxRelease,
 }
 
@@ -177,33 +182,43 @@ fn run_server(
     let [pve1, pve2] = &listeners;
     let addresses = [local_address(pve1)?, local_address(pve2)?];
     let host_server = |host, address: SocketAddr| {
-        let HostTlsIdentity { acceptor, fingerprint } = cert_authority.issue(host, address.ip())?;
+        let HostTlsIdentity { tls_acceptor: acceptor, certificate_fingerprint: fingerprint } =
+            cert_authority.issue_host_certificate(host, address.ip())?;
         let proxy_workers = ApiWorkerPool::new();
         let root_workers = ApiWorkerPool::new();
         Ok::<_, MockProxmoxError>(HostServer {
             address: address.ip(),
-            acceptor,
-            fingerprint,
+            tls_acceptor: acceptor,
+            certificate_fingerprint: fingerprint,
             proxy_workers,
             root_workers,
         })
     };
     let host_servers =
         [host_server(LabHypervisorHost::Pve1, addresses[0])?, host_server(LabHypervisorHost::Pve2, addresses[1])?];
-    std::fs::write(ca, &cert_authority.pem).map_err(|source| MockProxmoxError::File { path: ca.to_owned(), source })?;
+    std::fs::write(ca, &cert_authority.certificate_pem)
+        .map_err(|source| MockProxmoxError::File { path: ca.to_owned(), source })?;
     let ProxmoxServerConfig { inventory, lab, backend, release } = config;
     let statistics = StatisticsCache::default();
     let tasks = TaskHistory::default();
     let guest_locks = Mutex::default();
-    let cluster =
-        Arc::new(ProxmoxCluster { inventory, lab, backend, release, host_servers, statistics, tasks, guest_locks });
+    let cluster = Arc::new(ProxmoxCluster {
+        inventory_file: inventory,
+        lab,
+        usage_backend: backend,
+        release,
+        host_servers,
+        statistics,
+        tasks,
+        guest_locks,
+    });
     let listen_error = |source| MockProxmoxError::Listen { address: addresses[0], source };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(listen_error)?;
     runtime.block_on(async {
         for (host, listener) in LabHypervisorHost::ALL.into_iter().zip(listeners) {
             let nonblocking = listener.set_nonblocking(true).and_then(|()| tokio::net::TcpListener::from_std(listener));
-            tokio::spawn(serve::serve(Arc::clone(&cluster), host, nonblocking.map_err(listen_error)?));
-            tokio::spawn(statistics::run_broadcasts(Arc::clone(&cluster), host));
+            tokio::spawn(https_server::serve_host(Arc::clone(&cluster), host, nonblocking.map_err(listen_error)?));
+            tokio::spawn(statistics::run_metrics_broadcasts(Arc::clone(&cluster), host));
         }
         ready(addresses);
         std::future::pending().await
@@ -217,10 +232,10 @@ fn local_address(listener: &TcpListener) -> Result<SocketAddr, MockProxmoxError>
 
 /// The state that both hosts share.
 struct ProxmoxCluster {
-    inventory: InventoryFile,
+    inventory_file: InventoryFile,
     /// The running lab, or `None` if the guests are simulated.
     lab: Option<Lab>,
-    backend: ProxmoxBackend,
+    usage_backend: ProxmoxUsageBackend,
     release: ProxmoxRelease,
     host_servers: [HostServer; 2],
     statistics: StatisticsCache,
@@ -232,8 +247,8 @@ struct ProxmoxCluster {
 /// One host's address, TLS identity and worker pools.
 struct HostServer {
     address: IpAddr,
-    acceptor: TlsAcceptor,
-    fingerprint: String,
+    tls_acceptor: TlsAcceptor,
+    certificate_fingerprint: String,
     /// The workers that accept requests.
     proxy_workers: ApiWorkerPool,
     /// The workers that handle root-only operations.
@@ -246,7 +261,7 @@ impl ProxmoxCluster {
         if host == LabHypervisorHost::Pve1 { pve1 } else { pve2 }
     }
 
-    fn guest_lock(&self, id: u64) -> Arc<tokio::sync::Mutex<()>> {
+    fn guest_mutex(&self, id: u64) -> Arc<tokio::sync::Mutex<()>> {
         Arc::clone(self.guest_locks.lock().unwrap_or_else(PoisonError::into_inner).entry(id).or_default())
     }
 
@@ -264,8 +279,8 @@ impl ProxmoxCluster {
                 }
             };
             match &cluster.lab {
-                Some(lab) => real::change(lab, change),
-                None => cluster.inventory.change(change).map(drop).map_err(LabError::from),
+                Some(lab) => real_guests::update_and_apply_inventory(lab, change),
+                None => cluster.inventory_file.update(change).map(drop).map_err(LabError::from),
             }
         });
         task.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())

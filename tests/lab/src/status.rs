@@ -6,10 +6,10 @@ use serde::Serialize;
 
 use crate::fault::LabFault;
 use crate::lab::{Lab, LabError, LabMetadata};
-use crate::layout::{API_PORT, LabComponent, LabNamespace, LabNode, NETWORK_DEVICE, VIP};
-use crate::ready;
+use crate::layout::{API_SERVER_PORT, LabComponent, LabNamespace, LabNode, NETWORK_DEVICE, VIP};
+use crate::readiness;
 use crate::system::namespace;
-use crate::system::process::run;
+use crate::system::process::run_for_stdout;
 
 #[derive(Clone, Debug, Serialize)]
 pub struct LabStatus {
@@ -20,7 +20,8 @@ pub struct LabStatus {
     /// The nodes that hold the VIP. Exactly one in a healthy lab.
     pub vip_holders: Vec<String>,
     /// The result of `/readyz` through the VIP: a status code or an error.
-    pub vip: String,
+    #[serde(rename = "vip")]
+    pub vip_readyz_result: String,
     /// The active faults.
     pub faults: Vec<String>,
 }
@@ -33,20 +34,21 @@ pub struct LabNodeStatus {
     #[serde(rename = "runs")]
     pub running: BTreeMap<&'static str, bool>,
     /// The result of its API server's `/readyz`: a status code or an error.
-    pub readyz: String,
+    #[serde(rename = "readyz")]
+    pub readyz_result: String,
 }
 
-pub fn collect(lab: &Lab) -> Result<LabStatus, LabError> {
-    let mut addresses: Vec<_> = LabNode::CONTROL_PLANES.map(LabNode::api_address).to_vec();
-    addresses.push((VIP, API_PORT).into());
-    let results = ready::readyz_statuses(lab.layout(), &addresses)?;
+pub fn collect_lab_status(lab: &Lab) -> Result<LabStatus, LabError> {
+    let mut addresses: Vec<_> = LabNode::CONTROL_PLANES.map(LabNode::api_server_address).to_vec();
+    addresses.push((VIP, API_SERVER_PORT).into());
+    let results = readiness::readyz_statuses(lab.layout(), &addresses)?;
     let mut results = results.into_iter().map(|result| match result {
         Ok(status) => status.to_string(),
         Err(error) => error,
     });
     let mut next_result = || results.next().unwrap_or_default();
     // Real Talos holds the VIP by itself.
-    let is_present = |component: &LabComponent| *component != LabComponent::Vip || !lab.layout().is_talos();
+    let is_present = |component: &LabComponent| *component != LabComponent::VipAgent || !lab.layout().uses_real_talos();
     let node_status = |node: LabNode| LabNodeStatus {
         node: node.to_string(),
         address: node.address().to_string(),
@@ -55,9 +57,9 @@ pub fn collect(lab: &Lab) -> Result<LabStatus, LabError> {
             .iter()
             .copied()
             .filter(is_present)
-            .map(|component| (component.name(), lab.is_running(node, component)))
+            .map(|component| (component.name(), lab.is_component_running(node, component)))
             .collect(),
-        readyz: if node.is_worker() { "-".to_owned() } else { next_result() },
+        readyz_result: if node.is_worker() { "-".to_owned() } else { next_result() },
     };
     let nodes = lab.layout().nodes().map(node_status).collect();
     let mut holders = Vec::new();
@@ -70,15 +72,16 @@ pub fn collect(lab: &Lab) -> Result<LabStatus, LabError> {
         info: lab.metadata(),
         nodes,
         vip_holders: holders,
-        vip: next_result(),
-        faults: lab.faults()?.iter().map(LabFault::to_string).collect(),
+        vip_readyz_result: next_result(),
+        faults: lab.active_faults()?.iter().map(LabFault::to_string).collect(),
     })
 }
 
 /// Returns whether a node holds the VIP.
 pub(crate) fn holds_vip(lab: &Lab, node: LabNode) -> Result<bool, LabError> {
-    let netns = lab.layout().namespace(LabNamespace::Node(node));
-    let output = namespace::run_inside(&netns, || run("ip", &["-o", "address", "show", "dev", NETWORK_DEVICE]));
+    let netns = lab.layout().namespace_file(LabNamespace::Node(node));
+    let output =
+        namespace::run_in_namespace(&netns, || run_for_stdout("ip", &["-o", "address", "show", "dev", NETWORK_DEVICE]));
     let output = output.map_err(crate::system::network::LabNetworkError::from)??;
     Ok(output.contains(&format!(" {VIP}/")))
 }
@@ -89,19 +92,19 @@ impl LabStatus {
         let mut text = String::new();
         if let Some(info) = &self.info {
             let binaries: Vec<String> =
-                info.programs.iter().map(|binary| format!("{} {}", binary.name, binary.version)).collect();
-            text.push_str(&format!("cgroup {}; {}\n\n", info.cgroups, binaries.join(", ")));
+                info.binaries.iter().map(|binary| format!("{} {}", binary.name, binary.version)).collect();
+            text.push_str(&format!("cgroup {}; {}\n\n", info.cgroup_version, binaries.join(", ")));
         }
         text.push_str("node    address    not running                readyz\n");
         for node in &self.nodes {
             let stopped: Vec<&str> =
                 node.running.iter().filter(|(_, running)| !**running).map(|(component, _)| *component).collect();
             let stopped = if stopped.is_empty() { "-".to_owned() } else { stopped.join(", ") };
-            text.push_str(&format!("{:<7} {:<10} {stopped:<26} {}\n", node.node, node.address, node.readyz));
+            text.push_str(&format!("{:<7} {:<10} {stopped:<26} {}\n", node.node, node.address, node.readyz_result));
         }
         let holders = if self.vip_holders.is_empty() { "nobody".to_owned() } else { self.vip_holders.join(" and ") };
         let faults = if self.faults.is_empty() { "none".to_owned() } else { self.faults.join(", ") };
-        text.push_str(&format!("\nvip {VIP} on {holders}: readyz {}\nfaults: {faults}\n", self.vip));
+        text.push_str(&format!("\nvip {VIP} on {holders}: readyz {}\nfaults: {faults}\n", self.vip_readyz_result));
         text
     }
 }

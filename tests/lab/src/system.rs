@@ -2,10 +2,10 @@
 //! simpler, and system calls otherwise. Knows nothing about what runs there.
 
 pub(crate) mod cgroup;
-pub(crate) mod libraries;
+pub(crate) mod cgroup_limits;
+pub(crate) mod cgroup_usage;
 pub(crate) mod mount;
 pub(crate) mod namespace;
 pub(crate) mod network;
 pub(crate) mod process;
-pub(crate) mod throttle;
-pub(crate) mod usage;
+pub(crate) mod shared_libraries;

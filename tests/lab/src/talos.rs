@@ -4,32 +4,32 @@
 //! **machined assumes that it is the init process of a machine. Outside its container it kills every process and
 //! reboots, even with `--help`.** Its file is therefore not executable, neither in the cache nor in the nodes' root
 //! file system. A node is PID 1 of a PID namespace, without the capability to reboot, and makes an executable copy in
-//! its own mount namespace ([`enter`]).
+//! its own mount namespace ([`node_init`]).
 //!
 //! The network, the addresses, the credentials and defib's configuration are the same as in every lab. What container
 //! mode cannot do (reboot, per-node memory and CPUs, a per-node kernel log, Proxmox) is tested with the simulated
 //! machined.
 
-mod config;
-pub(crate) mod enter;
-pub(crate) mod images;
+pub(crate) mod image_registry;
+mod machine_config;
+pub(crate) mod node_init;
 mod rootfs;
 
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-pub use enter::EnterError;
-pub use images::ImageRegistryError;
+pub use image_registry::ImageRegistryError;
+pub use node_init::TalosNodeInitError;
 
 use crate::binaries::ProvidedBinary;
 use crate::exec::ExecTarget;
 use crate::lab::{Lab, LabError};
 use crate::layout::{LabComponent, LabLayout, LabNamespace, LabNode, node_cgroup};
-use crate::node::NodeFileError;
+use crate::node_components::NodeFileError;
 use crate::system::cgroup::CgroupError;
 use crate::system::namespace::{self, NamespaceError};
-use crate::system::process::{ProcessError, run, spawn_detached};
+use crate::system::process::{ProcessError, run_for_stdout, spawn_detached};
 
 /// Timeout for Talos to respond and accept the etcd bootstrap.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -70,9 +70,9 @@ pub(crate) fn start_cluster(
     progress: &dyn Fn(&str),
 ) -> Result<(), TalosLabError> {
     let layout = lab.layout();
-    rootfs::build(layout, programs)?;
-    config::generate(layout, lab.cgroups())?;
-    images::start(lab)?;
+    rootfs::build_rootfs(layout, programs)?;
+    machine_config::generate_machine_config(layout, lab.cgroups())?;
+    image_registry::spawn_registry(lab)?;
     progress("the images are served; starting three nodes of Talos");
     for node in LabNode::CONTROL_PLANES {
         start_node(lab, node)?;
@@ -84,7 +84,7 @@ pub(crate) fn start_cluster(
             Err(error) if started.elapsed() > BOOTSTRAP_TIMEOUT || has_exited(lab, LabNode::Cp1) => {
                 return Err(TalosLabError::Bootstrap {
                     message: error.to_string(),
-                    log: layout.log(LabNode::Cp1, LabComponent::Machined),
+                    log: layout.component_log_file(LabNode::Cp1, LabComponent::Machined),
                 });
             }
             Err(_) => std::thread::sleep(RETRY_INTERVAL),
@@ -94,33 +94,34 @@ pub(crate) fn start_cluster(
 
 /// Whether all of a node's processes have exited. `false` until its first process has started.
 fn has_exited(lab: &Lab, node: LabNode) -> bool {
-    let log = std::fs::read_to_string(lab.layout().log(node, LabComponent::Machined)).unwrap_or_default();
-    !log.is_empty() && lab.cgroups().processes(&node_cgroup(node, None)).is_empty()
+    let log =
+        std::fs::read_to_string(lab.layout().component_log_file(node, LabComponent::Machined)).unwrap_or_default();
+    !log.is_empty() && lab.cgroups().process_ids(&node_cgroup(node, None)).is_empty()
 }
 
 /// Starts a node in its network namespace and cgroup, without the capabilities that Docker also drops.
 pub(crate) fn start_node(lab: &Lab, node: LabNode) -> Result<(), TalosLabError> {
-    let mut command = Command::new(lab.binary_path());
+    let mut command = Command::new(lab.lab_binary_path());
     command.args(["exec", "--detach", "--part", LabComponent::Machined.name(), node.name(), "--"]);
     // The offset needs CAP_SYS_TIME, so it is set first.
     command.args(["unshare", "--time", "--boottime", &UPTIME_OFFSET_S.to_string()]);
     command.args(["setpriv", "--bounding-set", "-sys_boot,-sys_module,-sys_time"]);
     command.args(["unshare", "--mount", "--pid", "--fork", "--kill-child", "--uts", "--ipc", "--cgroup"]);
-    command.args(["--propagation", "private"]).arg(lab.binary_path()).args(["talos-node", node.name()]);
-    spawn_detached(command, &lab.layout().log(node, LabComponent::Machined))?;
+    command.args(["--propagation", "private"]).arg(lab.lab_binary_path()).args(["talos-node", node.name()]);
+    spawn_detached(command, &lab.layout().component_log_file(node, LabComponent::Machined))?;
     Ok(())
 }
 
-/// Runs the real talosctl against a node, from the ops host and as an administrator.
+/// Runs the real talosctl against a node, from the defib host and as an administrator.
 pub(crate) fn talosctl(layout: &LabLayout, node: LabNode, arguments: &[&str]) -> Result<String, TalosLabError> {
-    let program = layout.binary("talosctl");
-    let config = layout.talosconfig();
+    let program = layout.binary_symlink("talosctl");
+    let config = layout.talosconfig_file();
     let program = program.to_string_lossy().into_owned();
     let config = config.to_string_lossy().into_owned();
     let address = node.address().to_string();
     let flags = ["--talosconfig", &config, "--context", "admin", "-e", &address, "-n", &address];
-    let ops_namespace = layout.namespace(LabNamespace::Ops);
-    Ok(namespace::run_inside(&ops_namespace, || run(&program, &[&flags[..], arguments].concat()))??)
+    let ops_namespace = layout.namespace_file(LabNamespace::DefibHost);
+    Ok(namespace::run_in_namespace(&ops_namespace, || run_for_stdout(&program, &[&flags[..], arguments].concat()))??)
 }
 
 impl Lab {
@@ -131,12 +132,12 @@ impl Lab {
 
     /// Shuts down a real Talos node, as `docker stop` does. Returns at once. Afterwards the node refuses every
     /// connection.
-    pub fn shut_down_talos(&self, node: LabNode) -> Result<(), LabError> {
-        self.signal(node, LabComponent::Machined, nix::sys::signal::Signal::SIGTERM)
+    pub fn shut_down_talos_node(&self, node: LabNode) -> Result<(), LabError> {
+        self.signal_component(node, LabComponent::Machined, nix::sys::signal::Signal::SIGTERM)
     }
 
     /// Restarts a node that was shut down, with its data.
-    pub fn start_talos(&self, node: LabNode) -> Result<(), LabError> {
+    pub fn start_talos_node(&self, node: LabNode) -> Result<(), LabError> {
         self.cgroups().kill_all(&node_cgroup(node, None))?;
         Ok(start_node(self, node)?)
     }
@@ -152,5 +153,5 @@ impl Lab {
 }
 
 /// Where the image server runs.
-pub(crate) const BRIDGE_TARGET: ExecTarget =
-    ExecTarget { location: LabNamespace::Bridge, component: None, detach: true };
+pub(crate) const BRIDGE_EXEC_TARGET: ExecTarget =
+    ExecTarget { namespace: LabNamespace::Bridge, component: None, detaches_from_terminal: true };

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::layout::{LAB_PREFIX, LabLayout, RUN_ROOT, lab_name};
+use crate::layout::{LAB_NAME_PREFIX, LabLayout, RUN_DIR_PARENT, lab_name};
 use crate::system::cgroup::{CgroupError, CgroupHierarchies};
 use crate::system::mount::{MountError, unmount_below};
 
@@ -33,7 +33,7 @@ pub(crate) fn tear_down(layout: &LabLayout, cgroups: &CgroupHierarchies) -> Resu
     cgroups.kill_all(lab_name())?;
     cgroups.remove(lab_name())?;
     for node in layout.nodes() {
-        clear_volatile_state(&layout.node(node))?;
+        clear_volatile_state(&layout.node_dir(node))?;
     }
     // This ends the namespaces: only a mount keeps each alive.
     unmount_below(layout.run_dir())?;
@@ -43,7 +43,7 @@ pub(crate) fn tear_down(layout: &LabLayout, cgroups: &CgroupHierarchies) -> Resu
         }
     }
     ignore_not_found(std::fs::remove_dir_all(layout.run_dir()), layout.run_dir())?;
-    HostSnapshot::restore()
+    HostStateBeforeLab::restore()
 }
 
 /// Removes what a machine keeps only in memory: mounts and runtime state. `node` is the node's directory, and its
@@ -95,11 +95,11 @@ const SYSCTLS: [&str; 6] = [
 ];
 
 /// The host's state before the first lab, shared by all labs on the host. Empty while no lab exists.
-pub(crate) const HOST_SNAPSHOT_FILE: &str = "/run/defib-lab.before";
+pub(crate) const HOST_STATE_FILE: &str = "/run/defib-lab.before";
 
 /// The host's state before a lab changed it, for restoring it later.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct HostSnapshot {
+pub(crate) struct HostStateBeforeLab {
     /// Values below /proc/sys.
     #[serde(rename = "tunables")]
     sysctls: BTreeMap<String, String>,
@@ -107,7 +107,7 @@ pub(crate) struct HostSnapshot {
     absent: BTreeSet<String>,
 }
 
-impl HostSnapshot {
+impl HostStateBeforeLab {
     /// Saves the snapshot, unless another lab has. Must run after the lab's directory exists and before a kubelet
     /// starts.
     pub(crate) fn save() -> std::io::Result<()> {
@@ -128,16 +128,16 @@ impl HostSnapshot {
     /// Restores what differs, if no other lab is left. A sysctl that cannot be written could not be written by the
     /// kubelet either.
     fn restore() -> Result<(), TeardownError> {
-        let file_error = |source| TeardownError::File { path: HOST_SNAPSHOT_FILE.into(), source };
+        let file_error = |source| TeardownError::File { path: HOST_STATE_FILE.into(), source };
         let mut file = Self::open_locked().map_err(file_error)?;
         let mut text = String::new();
         file.read_to_string(&mut text).map_err(file_error)?;
         let is_lab = |dir: &PathBuf| {
             let name = dir.file_name().unwrap_or_default().to_string_lossy();
-            name.starts_with(LAB_PREFIX) && dir.is_dir()
+            name.starts_with(LAB_NAME_PREFIX) && dir.is_dir()
         };
         let Ok(snapshot) = serde_json::from_str::<Self>(&text) else { return Ok(()) };
-        if entries(Path::new(RUN_ROOT)).iter().any(is_lab) {
+        if entries(Path::new(RUN_DIR_PARENT)).iter().any(is_lab) {
             return Ok(());
         }
         for (name, value) in snapshot.sysctls.iter().filter(|(name, _)| SYSCTLS.contains(&name.as_str())) {
@@ -154,7 +154,7 @@ impl HostSnapshot {
 
     /// Opens the file and locks it until it is closed, because another lab may start or stop concurrently.
     fn open_locked() -> std::io::Result<File> {
-        let file = File::options().read(true).write(true).create(true).truncate(false).open(HOST_SNAPSHOT_FILE)?;
+        let file = File::options().read(true).write(true).create(true).truncate(false).open(HOST_STATE_FILE)?;
         file.lock()?;
         Ok(file)
     }

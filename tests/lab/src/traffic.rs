@@ -1,9 +1,10 @@
 //! Generates traffic like that of `kubectl` and controllers over one route to an API server: watches, and lists of many
 //! objects and of large ones, on persistent connections.
 //!
-//! A [`TrafficFixture`] creates and deletes the objects. A [`ClientPool`] holds [`CONNECTIONS`] connections to one
-//! address, half of them watches. Every list response is compared with the first one, and every watch must report every
-//! [`TrafficFixture::mark`]. Does not cover HTTP/2, which a TCP proxy does not see, and does not judge speed.
+//! A [`TrafficFixture`] creates and deletes the objects. A [`ListWatchClientPool`] holds [`POOL_CONNECTION_COUNT`]
+//! connections to one address, half of them watches. Every list response is compared with the first one, and every
+//! watch must report every [`TrafficFixture::create_marker`]. Does not cover HTTP/2, which a TCP proxy does not see,
+//! and does not judge speed.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -17,8 +18,8 @@ use tokio::task::JoinSet;
 use crate::https::{LabHttpsClient, LabHttpsError, PersistentConnection};
 use crate::layout::LabLayout;
 
-/// Number of connections that a [`ClientPool`] holds.
-pub const CONNECTIONS: usize = 2 * WATCH_COUNT;
+/// Number of connections that a [`ListWatchClientPool`] holds.
+pub const POOL_CONNECTION_COUNT: usize = 2 * WATCH_COUNT;
 /// Number of watch connections, and also of list connections.
 const WATCH_COUNT: usize = 100;
 /// Count and text size of the small objects. The count is below `kubectl`'s page size of 500.
@@ -80,15 +81,15 @@ pub struct TrafficFixture {
 
 impl TrafficFixture {
     /// Creates the objects through the API server at `address`, after deleting any leftovers. Like everything in this
-    /// module, it must run on the ops host.
+    /// module, it must run on the defib host.
     ///
     /// # Errors
     /// Any request that fails.
     pub async fn create(layout: &LabLayout, address: SocketAddr) -> Result<Self, TrafficError> {
         let client = LabHttpsClient::new(
-            &layout.certificate("kubernetes-ca"),
-            &layout.certificate("admin"),
-            &layout.key("admin"),
+            &layout.certificate_file("kubernetes-ca"),
+            &layout.certificate_file("admin"),
+            &layout.key_file("admin"),
         )?;
         let mut fixture = Self { client, address, items: [Bytes::new(), Bytes::new()] };
         fixture.delete_all().await?;
@@ -110,7 +111,7 @@ impl TrafficFixture {
     ///
     /// # Errors
     /// The object could not be created.
-    pub async fn mark(&self, mark: usize) -> Result<(), TrafficError> {
+    pub async fn create_marker(&self, mark: usize) -> Result<(), TrafficError> {
         self.create_object("bell", mark, 0).await
     }
 
@@ -137,7 +138,7 @@ impl TrafficFixture {
     async fn write(&self, method: Method, path: &str, body: Vec<u8>) -> Result<(), TrafficError> {
         let request = format!("{method} {path}");
         let response =
-            self.client.send_limited(self.address, (method, path, body), MAX_LIST_BYTES, WRITE_TIMEOUT).await?;
+            self.client.send_with_body_limit(self.address, (method, path, body), MAX_LIST_BYTES, WRITE_TIMEOUT).await?;
         match response.status {
             200 | 201 => Ok(()),
             status => Err(TrafficError::Refused { address: self.address, status, request }),
@@ -145,7 +146,7 @@ impl TrafficFixture {
     }
 }
 
-/// What the watches of a [`ClientPool`] have reported.
+/// What the watches of a [`ListWatchClientPool`] have reported.
 #[derive(Clone, Debug, Default)]
 struct WatchProgress {
     /// The latest marker of each watch.
@@ -155,7 +156,7 @@ struct WatchProgress {
 }
 
 /// Persistent list and watch connections to one address.
-pub struct ClientPool {
+pub struct ListWatchClientPool {
     address: SocketAddr,
     list_connections: Vec<PersistentConnection>,
     progress: watch::Receiver<WatchProgress>,
@@ -166,16 +167,16 @@ pub struct ClientPool {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ListStats {
     /// Number of complete responses.
-    pub responses: usize,
+    pub response_count: usize,
     /// Number of responses that were not status 200 with the expected items.
-    pub wrong: usize,
+    pub wrong_response_count: usize,
     /// Bytes of the bodies.
-    pub bytes: u64,
+    pub body_bytes: u64,
     /// From the first request to the last response.
     pub elapsed: Duration,
 }
 
-impl ClientPool {
+impl ListWatchClientPool {
     /// Connects and starts the watches. Returns once every watch has reported the initial state.
     ///
     /// # Errors
@@ -196,7 +197,7 @@ impl ClientPool {
                         progress_tx.send_modify(|progress| progress.markers[index] = Some(marker));
                     }
                 };
-                let _ = connection.stream(WATCH_PATH, on_data).await;
+                let _ = connection.get_streaming(WATCH_PATH, on_data).await;
                 progress_tx.send_modify(|progress| progress.broken += 1);
             });
         }
@@ -222,7 +223,7 @@ impl ClientPool {
     }
 
     /// How many watches have ended.
-    pub fn broken_watches(&self) -> usize {
+    pub fn broken_watch_count(&self) -> usize {
         self.progress.borrow().broken
     }
 
@@ -230,7 +231,7 @@ impl ClientPool {
     ///
     /// # Errors
     /// The first connection that broke.
-    pub async fn list(&mut self, fixture: &TrafficFixture) -> Result<ListStats, TrafficError> {
+    pub async fn list_on_all_connections(&mut self, fixture: &TrafficFixture) -> Result<ListStats, TrafficError> {
         let start = Instant::now();
         let mut requests = JoinSet::new();
         for (number, mut connection) in std::mem::take(&mut self.list_connections).into_iter().enumerate() {
@@ -249,13 +250,14 @@ impl ClientPool {
                 Ok::<_, LabHttpsError>((connection, wrong, bytes))
             });
         }
-        let mut stats = ListStats { responses: 0, wrong: 0, bytes: 0, elapsed: Duration::ZERO };
+        let mut stats =
+            ListStats { response_count: 0, wrong_response_count: 0, body_bytes: 0, elapsed: Duration::ZERO };
         for result in requests.join_all().await {
             let (connection, wrong, bytes) = result?;
             self.list_connections.push(connection);
-            stats.responses += LIST_PATHS.len();
-            stats.wrong += wrong;
-            stats.bytes += bytes;
+            stats.response_count += LIST_PATHS.len();
+            stats.wrong_response_count += wrong;
+            stats.body_bytes += bytes;
         }
         stats.elapsed = start.elapsed();
         Ok(stats)

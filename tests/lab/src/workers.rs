@@ -4,13 +4,13 @@ use std::time::Instant;
 
 use serde_json::json;
 
-use crate::api::{KubeApiClient, KubeApiError};
 use crate::binaries::ProvidedBinary;
-use crate::lab::{Lab, LabError, POLL_INTERVAL, STARTUP_TIMEOUT};
+use crate::kube_api::{KubeApiClient, KubeApiError};
+use crate::lab::{COMPONENT_STARTUP_TIMEOUT, Lab, LabError, PROCESS_POLL_INTERVAL};
 use crate::layout::{LabLayout, LabNode, node_cgroup};
 use crate::proxmox;
+use crate::system::cgroup_limits;
 use crate::system::process::find_in_path;
-use crate::system::throttle;
 
 /// How often a kubelet renews its lease and checks its node's status, in seconds. The Kubernetes default is 10.
 pub(crate) const NODE_HEARTBEAT_INTERVAL_S: u64 = 2;
@@ -31,18 +31,18 @@ pub(crate) fn preload_binaries(programs: &[ProvidedBinary]) {
 
 /// Starts the workers of a lab whose control planes serve, and waits until every node is Ready.
 pub(crate) fn start_workers(lab: &Lab) -> Result<(), LabError> {
-    let api = KubeApiClient::new(lab.layout(), LabNode::Cp1.api_address())?;
+    let api = KubeApiClient::new(lab.layout(), LabNode::Cp1.api_server_address())?;
     grant_node_access(&api)?;
     for worker in LabNode::WORKERS {
-        lab.backdate_boot(worker)?;
-        lab.boot(worker)?;
+        lab.backdate_boot_time(worker)?;
+        lab.boot_node(worker)?;
     }
     let started = Instant::now();
     while !api.node_readiness().is_ok_and(|nodes| LabNode::all().all(|node| nodes.get(node.name()) == Some(&true))) {
-        if started.elapsed() > STARTUP_TIMEOUT {
+        if started.elapsed() > COMPONENT_STARTUP_TIMEOUT {
             return Err(LabError::NodesNotReady(lab.layout().run_dir().to_owned()));
         }
-        std::thread::sleep(5 * POLL_INTERVAL);
+        std::thread::sleep(5 * PROCESS_POLL_INTERVAL);
     }
     Ok(())
 }
@@ -64,9 +64,9 @@ fn grant_node_access(api: &KubeApiClient) -> Result<(), KubeApiError> {
 
 /// Whether a node's controller manager has been the leader. The lease does not show it, because all nodes share one
 /// host name.
-pub(crate) fn has_been_leader(layout: &LabLayout, node: LabNode) -> bool {
+pub(crate) fn has_been_controller_leader(layout: &LabLayout, node: LabNode) -> bool {
     let entries = |dir: std::path::PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let pods = entries(layout.node(node).join("pods"));
+    let pods = entries(layout.node_dir(node).join("pods"));
     let mut logs = pods.flat_map(|pod| entries(pod.path().join("kube-controller-manager")));
     logs.any(|log| std::fs::read_to_string(log.path()).is_ok_and(|text| text.contains("uccessfully acquired lease")))
 }
@@ -74,8 +74,8 @@ pub(crate) fn has_been_leader(layout: &LabLayout, node: LabNode) -> bool {
 impl Lab {
     /// Sets a running machine's memory limit. The kernel enforces it, and the simulated Talos and Proxmox report it.
     pub(crate) fn set_memory_limit(&self, node: LabNode, mib: u64) -> Result<(), LabError> {
-        throttle::set_memory_limit(self.cgroups(), &node_cgroup(node, None), mib << 20)?;
-        proxmox::change(self, |inventory| {
+        cgroup_limits::set_memory_limit(self.cgroups(), &node_cgroup(node, None), mib << 20)?;
+        proxmox::update_and_apply_inventory(self, |inventory| {
             if let Some(guest) = inventory.guests.get_mut(&node.vm_id()) {
                 guest.config.insert("memory".to_owned(), mib.to_string().into());
             }

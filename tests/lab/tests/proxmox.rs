@@ -47,7 +47,7 @@ impl StandaloneProxmox {
     fn set_fault(&self, fault: &str, node: Option<LabNode>, broken: bool) {
         let fault = HypervisorFault::from_name(fault).unwrap();
         let file = InventoryFile::new(self.info["estate"].as_str().unwrap());
-        file.change(|inventory| fault.set(inventory, node, broken)).unwrap();
+        file.update(|inventory| fault.set_active(inventory, node, broken)).unwrap();
     }
 
     fn address(&self, host: &str) -> &str {

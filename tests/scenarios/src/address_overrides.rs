@@ -14,7 +14,7 @@ pub(crate) struct AddressOverrides {
 
 impl AddressOverrides {
     /// Applies a clause. Returns `false` if the clause is not recognized.
-    pub(crate) fn apply(&mut self, clause: &str) -> Result<bool, String> {
+    pub(crate) fn apply_clause(&mut self, clause: &str) -> Result<bool, String> {
         if clause == "its own" {
             *self = AddressOverrides::default();
         } else if let Some(name) = clause.strip_prefix("leads to ") {
@@ -32,10 +32,16 @@ impl AddressOverrides {
     }
 
     /// Returns the identity reported at the address of node `name`, whose etcd member is `member_id`.
-    pub(crate) fn identity(&self, name: &str, member_id: u64) -> MachineIdentity {
+    pub(crate) fn identity_at_address(&self, name: &str, member_id: u64) -> MachineIdentity {
         let host_name = self.leads_to.as_deref().unwrap_or(name).to_owned();
         let certificate_name = self.certificate_of.as_ref().unwrap_or(&host_name).clone();
         let member_id = Some(self.talos_of_member.unwrap_or(member_id));
-        MachineIdentity { host_name, certificate_name, member_id, holds_vip: self.holds_vip, uuid: None }
+        MachineIdentity {
+            host_name,
+            certificate_name,
+            etcd_member_id: member_id,
+            holds_vip: self.holds_vip,
+            firmware_uuid: None,
+        }
     }
 }

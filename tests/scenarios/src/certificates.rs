@@ -5,7 +5,7 @@ use std::time::Duration;
 use defib_engine::observation::{ServerCertificate, TlsServer};
 use defib_engine::time::{MonotonicTime, UnixMs};
 
-use super::world::{WALL_START_MS, YEAR, parse_duration, wall_clock};
+use super::world::{START_UNIX_MS, YEAR, parse_duration, wall_clock_at};
 
 const SERVERS: [TlsServer; 4] = [TlsServer::Apiserver, TlsServer::Etcd, TlsServer::EtcdPeers, TlsServer::Talos];
 
@@ -19,7 +19,7 @@ pub(crate) struct SimCertificates(Vec<(TlsServer, UnixMs)>);
 
 impl SimCertificates {
     /// Applies a clause such as `etcd: certificate ends in 3d`. Returns whether the clause is about a certificate.
-    pub(crate) fn apply(&mut self, component: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
+    pub(crate) fn apply_clause(&mut self, component: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         let Some((qualifier, time)) = clause.split_once("certificate ends in ") else { return Ok(false) };
         let server = match (component, qualifier) {
             ("apiserver", "") => TlsServer::Apiserver,
@@ -29,7 +29,7 @@ impl SimCertificates {
             _ => return Ok(false),
         };
         self.renew(server);
-        self.0.push((server, wall_clock(now).after(parse_duration(time)?)));
+        self.0.push((server, wall_clock_at(now).later_by(parse_duration(time)?)));
         Ok(true)
     }
 
@@ -37,24 +37,24 @@ impl SimCertificates {
         self.0.retain(|(entry, _)| *entry != server);
     }
 
-    pub(crate) fn expiry(&self, server: TlsServer, now: MonotonicTime) -> UnixMs {
+    pub(crate) fn expires_at(&self, server: TlsServer, now: MonotonicTime) -> UnixMs {
         let custom = self.0.iter().find(|(entry, _)| *entry == server);
         let default = || {
             if server == TlsServer::Talos {
-                wall_clock(now).after(TALOS_LIFETIME / 2)
+                wall_clock_at(now).later_by(TALOS_LIFETIME / 2)
             } else {
-                UnixMs(WALL_START_MS).after(YEAR)
+                UnixMs(START_UNIX_MS).later_by(YEAR)
             }
         };
         custom.map_or_else(default, |(_, not_after)| *not_after)
     }
 
-    pub(crate) fn served(&self, node: &str, now: MonotonicTime) -> Vec<ServerCertificate> {
+    pub(crate) fn served_certificates(&self, node: &str, now: MonotonicTime) -> Vec<ServerCertificate> {
         let certificate = |server| ServerCertificate {
             server,
-            names: node.to_owned(),
-            not_after: self.expiry(server, now),
-            lifetime: Some(if server == TlsServer::Talos { TALOS_LIFETIME } else { YEAR }),
+            common_name: node.to_owned(),
+            not_after: self.expires_at(server, now),
+            validity_period: Some(if server == TlsServer::Talos { TALOS_LIFETIME } else { YEAR }),
         };
         SERVERS.map(certificate).to_vec()
     }

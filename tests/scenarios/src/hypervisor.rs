@@ -10,7 +10,7 @@ use defib_engine::observation::{
     VmState, VmStopInitiator,
 };
 
-use super::response::{SimResponse, parse_response};
+use super::probe_response::{SimResponse, parse_response};
 
 const GIB: u64 = 1 << 30;
 
@@ -41,8 +41,8 @@ impl SimHypervisors {
             let host = HypervisorHost {
                 name: name.clone(),
                 cpu_percent: Some(30.0),
-                cpus: Some(16),
-                cpus_allocated: Some(24),
+                cpu_thread_count: Some(16),
+                allocated_vcpus: Some(24),
                 memory_total_bytes: Some(64 * GIB),
                 memory_used_bytes: Some(32 * GIB),
                 memory_allocated_bytes: Some(48 * GIB),
@@ -54,13 +54,13 @@ impl SimHypervisors {
     }
 
     /// Returns how the node's hypervisor host responds.
-    pub(crate) fn response(&self, node: &NodeName) -> SimResponse {
+    pub(crate) fn host_response(&self, node: &NodeName) -> SimResponse {
         let host = self.vms.get(node).and_then(|vm| self.hosts.get(&vm.host));
         host.map_or(SimResponse::Healthy, |(_, response)| response.clone())
     }
 
     /// Returns what the hypervisor reports about the node.
-    pub(crate) fn facts(&self, node: &NodeName, kind: ProbeKind) -> ProbeData {
+    pub(crate) fn probe_data(&self, node: &NodeName, kind: ProbeKind) -> ProbeData {
         let vm = self.vms.get(node).cloned().unwrap_or_default();
         if kind == ProbeKind::HypervisorVm {
             return ProbeData::HypervisorVm(Box::new(vm));
@@ -70,7 +70,7 @@ impl SimHypervisors {
     }
 
     /// Applies a clause about a host. Returns `false` if it is not recognized.
-    pub(crate) fn apply_host(&mut self, name: &str, clause: &str) -> Result<bool, String> {
+    pub(crate) fn apply_host_clause(&mut self, name: &str, clause: &str) -> Result<bool, String> {
         let (host, response) = self.hosts.get_mut(name).ok_or_else(|| format!("there is no host {name}"))?;
         let gib = |token: &str| parse_number::<u64>(token).map(|gib| Some(gib * GIB));
         match clause.split(' ').collect::<Vec<_>>().as_slice() {
@@ -79,10 +79,10 @@ impl SimHypervisors {
                 (host.memory_used_bytes, host.memory_total_bytes) = (gib(value)?, gib(total)?);
             }
             ["memory", "promised", value, "GiB"] => host.memory_allocated_bytes = gib(value)?,
-            ["cpus", "promised", value] => host.cpus_allocated = Some(parse_number(value)?),
-            ["promises", "not", "told"] => (host.memory_allocated_bytes, host.cpus_allocated) = (None, None),
+            ["cpus", "promised", value] => host.allocated_vcpus = Some(parse_number(value)?),
+            ["promises", "not", "told"] => (host.memory_allocated_bytes, host.allocated_vcpus) = (None, None),
             ["swap", value, "GiB"] => host.swap_used_bytes = gib(value)?,
-            ["shared", value, "GiB"] => host.memory_shared_bytes = gib(value)?,
+            ["shared", value, "GiB"] => host.ksm_shared_bytes = gib(value)?,
             ["guest", id, name, "uses", cpus, pressure @ ..] => {
                 let id = parse_number(id)?;
                 let name = (*name).to_owned();
@@ -92,35 +92,37 @@ impl SimHypervisors {
                     ["waits", value, "%"] => parse_percent(value)?,
                     _ => return Ok(false),
                 };
-                host.guests.push(GuestUsage {
+                host.busiest_guests.push(GuestUsage {
                     id,
                     name,
                     cpus_used,
                     pressure_cpu_percent,
-                    container: false,
-                    can_be_limited: true,
+                    is_container: false,
+                    can_be_cpu_limited: true,
                 });
             }
             ["defib", location @ ..] => host.defib_location = parse_defib_location(location)?,
-            [token @ ("no" | "has"), "quorum"] => host.no_quorum = *token == "no",
-            ["acting", "token", "only", "switches"] => host.permissions = VmPermissions::PowerOnly,
-            ["takes", "orders"] => host.permissions = VmPermissions::Full,
-            ["no", "acting", "token"] => host.permissions = VmPermissions::NoToken,
+            [token @ ("no" | "has"), "quorum"] => host.host_cluster_lacks_quorum = *token == "no",
+            ["acting", "token", "only", "switches"] => host.vm_permissions = VmPermissions::PowerOnly,
+            ["takes", "orders"] => host.vm_permissions = VmPermissions::Full,
+            ["no", "acting", "token"] => host.vm_permissions = VmPermissions::NoWriteToken,
             ["acting", "token", "lacks", right, "on", path] => {
-                host.permissions = VmPermissions::Denied(format!("it lacks {right} on {path}"));
+                host.vm_permissions = VmPermissions::TokenRejected(format!("it lacks {right} on {path}"));
             }
-            ["task", kind] => host.tasks.push(HostTask { kind: (*kind).to_owned(), guest: None }),
+            ["task", kind] => host.running_tasks.push(HostTask { kind: (*kind).to_owned(), guest_id: None }),
             ["task", kind, "of", guest] => {
-                host.tasks.push(HostTask { kind: (*kind).to_owned(), guest: Some(parse_number(guest)?) });
+                host.running_tasks.push(HostTask { kind: (*kind).to_owned(), guest_id: Some(parse_number(guest)?) });
             }
-            ["quiet"] => (host.cpu_percent, host.guests, host.tasks) = (Some(30.0), Vec::new(), Vec::new()),
+            ["quiet"] => {
+                (host.cpu_percent, host.busiest_guests, host.running_tasks) = (Some(30.0), Vec::new(), Vec::new())
+            }
             _ => *response = parse_response(clause)?,
         }
         Ok(true)
     }
 
     /// Applies a clause about a node's VM. Returns `false` if it is not recognized.
-    pub(crate) fn apply_vm(&mut self, node: &str, clause: &str) -> Result<bool, String> {
+    pub(crate) fn apply_vm_clause(&mut self, node: &str, clause: &str) -> Result<bool, String> {
         let vm = self.vms.get_mut(node).ok_or_else(|| format!("there is no node {node}"))?;
         let tokens: Vec<&str> = clause.split(' ').collect();
         if let Some(state) = parse_vm_state(&tokens) {
@@ -136,17 +138,17 @@ impl SimHypervisors {
             }
             ["qemu", token @ ("answers" | "silent")] => vm.qmp_responds = Some(*token == "answers"),
             ["onboot", value] => vm.starts_with_host = Some(*value == "1"),
-            ["locked", "for", kind] => vm.lock = Some((*kind).to_owned()),
-            ["unlocked"] => vm.lock = None,
-            ["task", "ended"] => vm.task = None,
-            ["task", kind] => vm.task = Some((*kind).to_owned()),
+            ["locked", "for", kind] => vm.config_lock = Some((*kind).to_owned()),
+            ["unlocked"] => vm.config_lock = None,
+            ["task", "ended"] => vm.running_task = None,
+            ["task", kind] => vm.running_task = Some((*kind).to_owned()),
             ["ha", token] => vm.ha_state = Some((*token).to_owned()),
             ["cpuunits", value] => vm.cpu_units = Some(parse_number(value)?),
-            ["cpuunits", value, "beside"] => vm.neighbour_cpu_units = Some(parse_number(value)?),
+            ["cpuunits", value, "beside"] => vm.max_neighbour_cpu_units = Some(parse_number(value)?),
             ["cpulimit", value] => vm.cpu_limit = Some(parse_number(value)?),
             ["cpu", value, "%"] => vm.cpu_percent = parse_percent(value)?,
             ["pressure", value, "%"] => vm.pressure_cpu_percent = parse_percent(value)?,
-            ["reclaimed", value, "GiB"] => vm.memory_reclaimed_bytes = Some(parse_number::<u64>(value)? * GIB),
+            ["reclaimed", value, "GiB"] => vm.balloon_reclaimed_bytes = Some(parse_number::<u64>(value)? * GIB),
             ["memory", value, "GiB"] => vm.memory_bytes = Some(parse_number::<u64>(value)? * GIB),
             ["balloon", value, "GiB"] => vm.balloon_min_bytes = Some(parse_number::<u64>(value)? * GIB),
             ["balloon", "off"] => vm.balloon_min_bytes = None,
@@ -178,11 +180,11 @@ fn parse_vm_state(tokens: &[&str]) -> Option<VmState> {
         ["paused"] => VmState::Paused,
         ["prelaunch"] => VmState::Prelaunch,
         ["suspended"] => VmState::Suspended,
-        ["shut", "down"] => VmState::ShutDown,
-        ["gone"] => VmState::Unlisted,
+        ["shut", "down"] => VmState::GuestShutDown,
+        ["gone"] => VmState::NoLongerListed,
         ["io-error"] => VmState::IoError,
         ["crashed", token] => VmState::Crashed((*token).to_owned()),
-        ["moved", token] => VmState::Busy((*token).to_owned()),
+        ["moved", token] => VmState::MigratingOrSaving((*token).to_owned()),
         ["state", token] => VmState::Unknown((*token).to_owned()),
         _ => return None,
     })

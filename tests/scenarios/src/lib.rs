@@ -11,8 +11,8 @@ mod leases;
 mod logs;
 mod metrics;
 mod node;
+mod probe_response;
 mod render;
-mod response;
 mod runner;
 mod script;
 mod synonyms;
@@ -26,35 +26,39 @@ pub use runner::ScenarioRunner;
 /// Plays the scenario `name`, and returns its text with the actual output filled in.
 pub fn play(name: &str, text: &str) -> Result<String, String> {
     let script = script::ScenarioScript::parse(text)?;
-    let (runner, output) = run_script(&script, "", render::VerboseNames::for_scenario(name, &script.opening)?)?;
+    let (runner, output) =
+        run_script(&script, "", render::FullTextSelection::for_scenario(name, &script.opening_comment)?)?;
     if let Some(last) = script.inputs.last() {
-        runner.check_finished().map_err(|error| format!("line {}: it ends here, and {error}", last.line))?;
+        runner
+            .check_nothing_pending()
+            .map_err(|error| format!("line {}: it ends here, and {error}", last.line_number))?;
     }
-    Ok(script.with_output(&output))
+    Ok(script.render_with_output(&output))
 }
 
 /// Plays a file with extra `clauses` for its cluster, and returns the runner in its final state.
 pub fn play_to_end(text: &str, clauses: &str) -> Result<ScenarioRunner, String> {
-    run_script(&script::ScenarioScript::parse(text)?, clauses, render::VerboseNames::default())
+    run_script(&script::ScenarioScript::parse(text)?, clauses, render::FullTextSelection::default())
         .map(|(runner, _)| runner)
 }
 
 /// Plays a file for a reader. Returns each input line with its events in full sentences, then the status screen, then
 /// the line `ACTS ["playbook node", …]`. Unless the file names a mode, the mode is `act` and every playbook is allowed.
-pub fn transcript(text: &str) -> Result<Vec<String>, String> {
+pub fn play_to_transcript(text: &str) -> Result<Vec<String>, String> {
     let script = script::ScenarioScript::parse(text)?;
     let mut clauses = script.inputs.iter().take(1).flat_map(|cluster| cluster.command.split("; "));
     let names_mode = clauses.any(|clause| ["observe", "ask", "act"].contains(&clause));
     let defaults = if names_mode { "" } else { "; act; armed everything" };
-    let (runner, output) = run_script(&script, defaults, render::VerboseNames::everything())?;
+    let (runner, output) = run_script(&script, defaults, render::FullTextSelection::everything())?;
     let mut lines = Vec::new();
     for (input, events) in script.inputs.iter().zip(output) {
         lines.push(format!("> {}", input.command));
         lines.extend(events);
     }
     lines.push(String::new());
-    lines.extend(runner.screen());
-    let acts: Vec<String> = runner.actions().iter().map(|act| format!("{} {}", act.playbook, act.node)).collect();
+    lines.extend(runner.status_screen_lines());
+    let acts: Vec<String> =
+        runner.mutating_step_intents().iter().map(|act| format!("{} {}", act.playbook, act.node)).collect();
     lines.push(format!("ACTS {acts:?}"));
     Ok(lines)
 }
@@ -63,10 +67,10 @@ pub fn transcript(text: &str) -> Result<Vec<String>, String> {
 fn run_script(
     script: &script::ScenarioScript,
     clauses: &str,
-    verbose: render::VerboseNames,
+    verbose: render::FullTextSelection,
 ) -> Result<(ScenarioRunner, Vec<Vec<String>>), String> {
     let mut inputs = script.inputs.iter().map(|input| (input, synonyms::normalize(&input.command)));
-    let at_line = |input: &script::ScenarioInput, error: String| format!("line {}: {error}", input.line);
+    let at_line = |input: &script::ScenarioInput, error: String| format!("line {}: {error}", input.line_number);
     let (first, cluster) = inputs.next().ok_or("there is no input line")?;
     let mut runner =
         ScenarioRunner::new(&format!("{cluster}{clauses}"), verbose).map_err(|error| at_line(first, error))?;
@@ -78,7 +82,7 @@ fn run_script(
 }
 
 /// Plays all items in parallel, and returns the results in order.
-pub fn play_all<T: Sync, R: Send>(
+pub fn play_in_parallel<T: Sync, R: Send>(
     items: &[T],
     play: impl Fn(&T) -> Result<R, String> + Sync,
 ) -> Result<Vec<R>, String> {

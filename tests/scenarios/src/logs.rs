@@ -7,10 +7,10 @@ use defib_engine::observation::{KernelLog, KubeletLog};
 use defib_engine::time::MonotonicTime;
 use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
 use defib_node_logs::parsers::dmesg::OomKillCollector;
-use defib_node_logs::parsers::kernel_stalls::StallCollector;
+use defib_node_logs::parsers::kernel_stalls::KernelStallCollector;
 use defib_node_logs::parsers::{exit_logs, image_pull, klog};
 
-use super::world::{parse_duration, wall_clock};
+use super::world::{parse_duration, wall_clock_at};
 
 /// The contents of a node's logs, each with its start time.
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub(crate) struct NodeLogs {
     /// The API server's image is being pulled.
     pulling_since: Option<MonotonicTime>,
     /// How often the kubelet repeats its back-off, if not every ten seconds.
-    pub(crate) syncs_every_s: Option<u64>,
+    pub(crate) back_off_log_interval_s: Option<u64>,
     /// The kernel's lines.
     kernel: Vec<(String, MonotonicTime)>,
     /// Kernel lines received from the node's address. They need not be in its kernel log.
@@ -31,7 +31,7 @@ pub(crate) struct NodeLogs {
 
 impl NodeLogs {
     /// Applies a log clause. Returns false if the clause is not about logs.
-    pub(crate) fn set(&mut self, component: &str, clause: &str, now: MonotonicTime) -> bool {
+    pub(crate) fn apply_clause(&mut self, component: &str, clause: &str, now: MonotonicTime) -> bool {
         match (component, clause) {
             ("kernel", _) => self.kernel.push((clause.to_owned(), now)),
             ("sends", _) => self.sent_kernel_lines.push((clause.to_owned(), now)),
@@ -39,7 +39,7 @@ impl NodeLogs {
                 self.last_container_line = clause.strip_prefix("says ").map(|line| (line.to_owned(), now))
             }
             (_, "says nothing") => (self.kubelet_reason, self.pulling_since) = (None, None),
-            (_, "is 1.35") => self.syncs_every_s = Some(90),
+            (_, "is 1.35") => self.back_off_log_interval_s = Some(90),
             (_, "pulls the image") => self.pulling_since = Some(now),
             _ => match clause.strip_prefix("says ") {
                 Some(reason) => self.kubelet_reason = Some((reason.to_owned(), now)),
@@ -53,7 +53,7 @@ impl NodeLogs {
     pub(crate) fn kubelet_log(&self, sent: MonotonicTime) -> KubeletLog {
         let line = self.kubelet_reason.as_ref().map(|(reason, since)| {
             // The kubelet retries about once a minute.
-            let at = log_timestamp(sent - Duration::from_secs(sent.since(*since).as_secs() % 75));
+            let at = log_timestamp(sent - Duration::from_secs(sent.duration_since(*since).as_secs() % 75));
             let month = &at[5..7];
 let day = &at[8..10];
 let time = &at[11..19];
@@ -72,50 +72,54 @@ let time = &at[11..19];
             let image = r#"PullImage \"registry.k8s.io/kube-apiserver:v1.34.4\""#;
             format!(r#"{{"level":"info","msg":"{image}","time":"{}"}}"#, log_timestamp(since))
         });
-        let now = wall_clock(sent).0;
+        let now = wall_clock_at(sent).0;
         let last =
             self.last_container_line.as_ref().map(|(line, at)| format!("{} stderr F {line}", log_timestamp(*at)));
         let exit_code =
             self.last_container_line.as_ref().and_then(|(line, _)| line.strip_prefix("nothing, and exits with "));
         let event = exit_code.map_or_else(String::new, |code| format!("exit event c0ffee c0ffee exit_status:{code} "));
-        let exit = last.and_then(|line| exit_logs::parse_exit(&line, now));
+        let exit = last.and_then(|line| exit_logs::parse_container_exit(&line, now));
         let exit = exit.map(|last_exit| exit_logs::apply_exit_code(last_exit, "c0ffee", &event));
-        let log = KubeletLog { last_exit: exit, ..klog::parse_kubelet_log(&line.unwrap_or_default(), now) };
+        let log = KubeletLog { last_container_exit: exit, ..klog::parse_kubelet_log(&line.unwrap_or_default(), now) };
         image_pull::merge_runtime_log(log, &pull.unwrap_or_default(), now)
     }
 
     /// Parses the kernel lines received within the last hour. `None` if there are none.
     pub(crate) fn received_kernel_log(&self, sent: MonotonicTime) -> Option<KernelLog> {
-        let kernel =
-            self.sent_kernel_lines.iter().filter(|(_, at)| sent.since(*at).as_secs() < 3_600).cloned().collect();
+        let kernel = self
+            .sent_kernel_lines
+            .iter()
+            .filter(|(_, at)| sent.duration_since(*at).as_secs() < 3_600)
+            .cloned()
+            .collect();
         let received = NodeLogs { kernel, ..NodeLogs::default() };
         let mut kills = OomKillCollector::default();
         received
             .kernel
             .iter()
             .for_each(|(message, at)| kills.push_line(&format!("kern: err: [{}]: {message}", log_timestamp(*at))));
-        let oom_kills = kills.finish(&[], wall_clock(sent).0).oom_kills;
+        let oom_kills = kills.finish(&[], wall_clock_at(sent).0).oom_kills;
         (!received.kernel.is_empty()).then(|| KernelLog { oom_kills, ..received.kernel_log(sent) })
     }
 
     /// Parses the node's kernel log.
     pub(crate) fn kernel_log(&self, sent: MonotonicTime) -> KernelLog {
         let mut disks = DiskErrorCollector::default();
-        let mut stalls = StallCollector::default();
+        let mut stalls = KernelStallCollector::default();
         for (message, at) in &self.kernel {
             let writer = if message.starts_with("[talos]") { "user: warning" } else { "kern:     err" };
             let line = format!("{writer}: [{}]: {message}", log_timestamp(*at));
             disks.push_line(&line);
             stalls.push_line(&line);
         }
-        let now = wall_clock(sent).0;
+        let now = wall_clock_at(sent).0;
         KernelLog { disk_errors: disks.finish(now), stalls: stalls.finish(now), ..KernelLog::default() }
     }
 }
 
 /// Formats a log timestamp: `2026-01-01T00:06:00Z`.
 fn log_timestamp(at: MonotonicTime) -> String {
-    let since = Duration::from_millis(wall_clock(at).0.unsigned_abs());
+    let since = Duration::from_millis(wall_clock_at(at).0.unsigned_abs());
     humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + since).to_string()
 }
 
@@ -129,7 +133,7 @@ pub(crate) fn parse_back_off(clause: &str, now: MonotonicTime) -> Result<(Durati
 }
 
 /// The last event of a service in this state. A kubelet waits for other services. The others wait after a crash.
-pub(crate) fn last_event(service: &str, state: &str) -> String {
+pub(crate) fn last_service_event(service: &str, state: &str) -> String {
     match (service, state) {
         ("kubelet", "Waiting") => "Waiting for service \"cri\" to be \"up\"".to_owned(),
         (_, "Waiting") => format!("Error running Containerd({service}), going to restart forever: exit code 1"),
@@ -138,7 +142,7 @@ pub(crate) fn last_event(service: &str, state: &str) -> String {
 }
 
 /// Validates the name of a Talos service state.
-pub(crate) fn parse_talos_state(name: &str) -> Result<String, String> {
+pub(crate) fn parse_talos_service_state(name: &str) -> Result<String, String> {
     let known = ["Initialized", "Preparing", "Waiting", "Pre", "Running", "Stopping", "Finished", "Failed", "Skipped"];
     match known.into_iter().find(|state| *state == name) {
         Some(state) => Ok(state.to_owned()),

@@ -8,7 +8,7 @@ use defib_engine::observation::{
 };
 use defib_engine::time::MonotonicTime;
 
-use super::world::wall_clock;
+use super::world::wall_clock_at;
 
 const MIB: f64 = 1024.0 * 1024.0;
 const GIB: u64 = 1024 * 1024 * 1024;
@@ -25,7 +25,7 @@ struct RateCounter {
 
 impl RateCounter {
     fn at(&self, now: MonotonicTime) -> f64 {
-        self.base + self.per_s * now.since(self.since).as_secs_f64()
+        self.base + self.per_s * now.duration_since(self.since).as_secs_f64()
     }
 
     fn set(&mut self, per_s: f64, now: MonotonicTime) {
@@ -70,7 +70,7 @@ pub(crate) struct SimNodeMetrics {
     leaderless: bool,
     started: MonotonicTime,
     /// Used, size and quota of the database.
-    pub(crate) db_mib: (f64, f64, f64),
+    pub(crate) db_used_size_quota_mib: (f64, f64, f64),
     pub(crate) memory_percent: u64,
     /// The node's total memory.
     memory_mib: u64,
@@ -101,7 +101,7 @@ impl SimNodeMetrics {
             active_peer: None,
             leaderless: false,
             started: MonotonicTime(0),
-            db_mib: (40.0, 60.0, 2_048.0),
+            db_used_size_quota_mib: (40.0, 60.0, 2_048.0),
             memory_percent: 50,
             memory_mib: 4_096,
             etcd_mib: None,
@@ -122,7 +122,7 @@ impl SimNodeMetrics {
     }
 
     /// Applies an etcd clause. Returns `false` if it is not recognized.
-    pub(crate) fn apply_etcd(&mut self, tokens: &[&str], now: MonotonicTime) -> Result<bool, String> {
+    pub(crate) fn apply_etcd_clause(&mut self, tokens: &[&str], now: MonotonicTime) -> Result<bool, String> {
         match tokens {
             ["fsync", latency] => self.fsync.set(super::world::parse_duration(latency)?, now),
             ["commit", latency] => self.commit.set(super::world::parse_duration(latency)?, now),
@@ -151,17 +151,18 @@ impl SimNodeMetrics {
                 }
             }
             ["database", used, "of", size, "MiB"] => {
-                (self.db_mib.0, self.db_mib.1) = (parse_number(used)?, parse_number(size)?);
+                (self.db_used_size_quota_mib.0, self.db_used_size_quota_mib.1) =
+                    (parse_number(used)?, parse_number(size)?);
             }
             ["uses", size, "MiB"] => self.etcd_mib = Some(parse_number(size)?),
-            ["quota", quota, "MiB"] => self.db_mib.2 = parse_number(quota)?,
+            ["quota", quota, "MiB"] => self.db_used_size_quota_mib.2 = parse_number(quota)?,
             _ => return Ok(false),
         }
         Ok(true)
     }
 
     /// Applies a machine clause. Returns `false` if it is not recognized.
-    pub(crate) fn apply_machine(&mut self, tokens: &[&str], now: MonotonicTime) -> Result<bool, String> {
+    pub(crate) fn apply_machine_clause(&mut self, tokens: &[&str], now: MonotonicTime) -> Result<bool, String> {
         match tokens {
             ["steal", percent, "%"] => {
                 let share = parse_number(percent)? / 100.0;
@@ -197,22 +198,22 @@ impl SimNodeMetrics {
     /// Returns one scrape of etcd's metrics.
     pub(crate) fn scrape_etcd(&self, is_leader: bool, sent: MonotonicTime) -> EtcdMetrics {
         EtcdMetrics {
-            fsync: self.fsync.at(sent),
-            commit: self.commit.at(sent),
+            wal_fsync_duration: self.fsync.at(sent),
+            backend_commit_duration: self.commit.at(sent),
             has_leader: Some(!self.leaderless),
             is_leader: Some(is_leader),
             heartbeat_send_failures: Some(self.late_heartbeats.at(sent).floor()),
             peer_sent_failures: Some(self.failed_sends.at(sent).floor()),
-            received_bytes: self
+            received_bytes_by_peer: self
                 .stalled_peer
                 .map(|member| (member, 1_000.0))
                 .into_iter()
                 .chain(self.active_peer.map(|member| (member, sent.0 as f64)))
                 .collect(),
-            quota_bytes: Some(self.db_mib.2 * MIB),
-            db_size_bytes: Some(self.db_mib.1 * MIB),
-            db_in_use_bytes: Some(self.db_mib.0 * MIB),
-            process_start_s: Some(self.started.0 as f64 / 1000.0),
+            quota_bytes: Some(self.db_used_size_quota_mib.2 * MIB),
+            db_size_bytes: Some(self.db_used_size_quota_mib.1 * MIB),
+            db_in_use_bytes: Some(self.db_used_size_quota_mib.0 * MIB),
+            process_start_time_s: Some(self.started.0 as f64 / 1000.0),
             resident_bytes: self.etcd_mib.map(|mib| mib * MIB),
             ..EtcdMetrics::default()
         }
@@ -220,8 +221,11 @@ impl SimNodeMetrics {
 
     /// Returns one OOM kill from the kernel log.
     pub(crate) fn oom_kill(&self, process: &str, ago: Duration) -> OomKill {
-        let user =
-            |name: &str, mib: u64, score_adj| MemoryConsumer { name: name.to_owned(), bytes: mib << 20, score_adj };
+        let user = |name: &str, mib: u64, score_adj| MemoryConsumer {
+            name: name.to_owned(),
+            resident_bytes: mib << 20,
+            oom_score_adj: score_adj,
+        };
         let users = vec![user(process, 1_470, 827), user("prometheus", 600, 932), user("kubelet", 110, -450)];
         let report = self.oom_scope.map(|ran_out| OomReport {
             scope: ran_out,
@@ -230,23 +234,23 @@ impl SimNodeMetrics {
             kill_order: users.clone(),
             top_consumers: users,
         });
-        OomKill { process: process.to_owned(), rss_bytes: 1_470 << 20, age: ago, report }
+        OomKill { process_name: process.to_owned(), rss_bytes: 1_470 << 20, age: ago, kernel_report: report }
     }
 
     /// Returns one sample of the machine's metrics.
-    pub(crate) fn sample_machine(&self, sent: MonotonicTime) -> MachineMetrics {
+    pub(crate) fn sample_machine_metrics(&self, sent: MonotonicTime) -> MachineMetrics {
         let total = self.memory_mib << 20;
         MachineMetrics {
             filesystems: vec![FilesystemUsage {
-                mounted_on: "/var".to_owned(),
+                mount_point: "/var".to_owned(),
                 size_bytes: 100 * GIB,
                 available_bytes: self.disk_percent * GIB,
             }],
-            watchdog: Some(self.watchdog),
+            has_hardware_watchdog: Some(self.watchdog),
             memory_total_bytes: total,
             memory_available_bytes: total / 100 * self.memory_percent,
-            boot_time_s: self.booted_at.map_or(self.booted.0 / 1000, |at| (wall_clock(at).0 / 1000).unsigned_abs()),
-            cpu: CpuTimes {
+            boot_time_s: self.booted_at.map_or(self.booted.0 / 1000, |at| (wall_clock_at(at).0 / 1000).unsigned_abs()),
+            cpu_times: CpuTimes {
                 idle_s: self.busy.at(sent),
                 iowait_s: self.iowait.at(sent),
                 steal_s: self.steal.at(sent),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use defib_engine::observation::{
     ApiserverStatus, BootStage, ClusterApiState, CrashLoopBackOff, EtcdMember, EtcdMembers, EtcdStatus, KernelLog,
-    KubeletLog, LeaderLeases, MachineReplacement, NodeName, NodeService, NodeServices, PodContainer, ProbeData,
+    KubeletLog, LeaderElectionLeases, MachineReplacement, NodeName, NodeService, NodeServices, PodContainer, ProbeData,
     ProbeFailure, ProbeKind, TimeoutStage, TlsServer, VipStatus,
 };
 use defib_engine::platform::talos;
@@ -15,21 +15,21 @@ use super::address_overrides::AddressOverrides;
 use super::certificates::SimCertificates;
 use super::edge_cases::NodeEdgeCases;
 use super::leases;
-use super::logs::{NodeLogs, last_event, parse_back_off, parse_talos_state};
+use super::logs::{NodeLogs, last_service_event, parse_back_off, parse_talos_service_state};
 use super::metrics::SimNodeMetrics;
-use super::response::{SimResponse, parse_response};
-use super::world::{RESPONSE_LATENCY, ScenarioWorld, parse_duration, wall_clock};
+use super::probe_response::{SimResponse, parse_response};
+use super::world::{RESPONSE_LATENCY, ScenarioWorld, parse_duration, wall_clock_at};
 
 pub(super) struct SimNode {
     /// From 1, in the configuration's order; also the member's id.
     pub(super) number: u64,
-    pub(super) unreachable: bool,
+    pub(super) is_unreachable: bool,
     /// Unreachable from defib only.
-    pub(super) hidden_from_defib: bool,
+    pub(super) is_unreachable_from_defib: bool,
     /// The probe kinds that do not get a healthy response.
-    pub(super) responses: BTreeMap<ProbeKind, SimResponse>,
+    pub(super) unhealthy_responses: BTreeMap<ProbeKind, SimResponse>,
     /// The Talos state of each service.
-    pub(super) services: BTreeMap<&'static str, String>,
+    pub(super) service_states: BTreeMap<&'static str, String>,
     /// When the kubelet last started or exited.
     kubelet_changed_at: MonotonicTime,
     name: NodeName,
@@ -76,7 +76,7 @@ pub(super) struct SimNode {
     /// When each of them last started or exited.
     changed_at: [MonotonicTime; 2],
     /// When its last log line arrived, if the logs have stopped. Time zero means that none ever arrived.
-    pub(super) last_line: Option<MonotonicTime>,
+    pub(super) last_log_line_at: Option<MonotonicTime>,
 }
 
 impl SimNode {
@@ -84,10 +84,10 @@ impl SimNode {
         let running = |id: &'static str| (id, "Running".to_owned());
         SimNode {
             number,
-            unreachable: false,
-            hidden_from_defib: false,
-            responses: BTreeMap::new(),
-            services: ["containerd", "etcd", "kubelet"].into_iter().map(running).collect(),
+            is_unreachable: false,
+            is_unreachable_from_defib: false,
+            unhealthy_responses: BTreeMap::new(),
+            service_states: ["containerd", "etcd", "kubelet"].into_iter().map(running).collect(),
             kubelet_changed_at: MonotonicTime(0),
             name: name.clone(),
             member_name: name.clone(),
@@ -120,7 +120,7 @@ impl SimNode {
             scheduler: Some(true),
             starts: [1; 2],
             changed_at: [MonotonicTime(0); 2],
-            last_line: None,
+            last_log_line_at: None,
         }
     }
 
@@ -155,42 +155,48 @@ impl SimNode {
     }
 
     /// Applies a clause. Returns `false` if it is not recognized.
-    pub(super) fn apply(&mut self, component: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
-        if self.certificates.apply(component, clause, now)? || self.edge_cases.apply(component, clause, now) {
+    pub(super) fn apply_clause(&mut self, component: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
+        if self.certificates.apply_clause(component, clause, now)?
+            || self.edge_cases.apply_clause(component, clause, now)
+        {
             return Ok(true);
         }
         match (component, clause) {
             ("machine", _) if clause.starts_with("stage ") => self.stage = clause["stage ".len()..].to_owned(),
-            ("address", _) => return self.address.apply(clause),
+            ("address", _) => return self.address.apply_clause(clause),
             ("cluster-api", "unmarked") => self.cluster_api = ClusterApiState::default(),
-            ("cluster-api", "about to replace it") => self.cluster_api.remediating = true,
-            ("cluster-api", "deleting") => self.cluster_api.replacement = Some(MachineReplacement::Deleting),
-            ("cluster-api", "marked for deletion") => self.cluster_api.replacement = Some(MachineReplacement::Marked),
-            ("cluster-api", "updating") => self.cluster_api.replacement = Some(MachineReplacement::Updating),
-            ("cluster-api", "outdated") => self.cluster_api.replacement = Some(MachineReplacement::Outdated),
+            ("cluster-api", "about to replace it") => self.cluster_api.is_remediation_requested = true,
+            ("cluster-api", "deleting") => self.cluster_api.replacement_reason = Some(MachineReplacement::Deleting),
+            ("cluster-api", "marked for deletion") => {
+                self.cluster_api.replacement_reason = Some(MachineReplacement::MarkedForDeletion)
+            }
+            ("cluster-api", "updating") => {
+                self.cluster_api.replacement_reason = Some(MachineReplacement::UpdatingInPlace)
+            }
+            ("cluster-api", "outdated") => self.cluster_api.replacement_reason = Some(MachineReplacement::Outdated),
             ("cluster-api", "no machine") => {
-                self.cluster_api = ClusterApiState { unlisted: true, ..ClusterApiState::default() }
+                self.cluster_api = ClusterApiState { has_no_matching_machine: true, ..ClusterApiState::default() }
             }
             ("cluster-api", _) if clause.ends_with(" paused") => {
-                self.cluster_api.paused = clause.strip_suffix(" paused").map(str::to_owned);
+                self.cluster_api.paused_object = clause.strip_suffix(" paused").map(str::to_owned);
             }
-            ("logs", "come") => self.last_line = None,
-            ("logs", "end") => self.last_line = Some(now),
-            ("logs", "never came") => self.last_line = Some(MonotonicTime(0)),
+            ("logs", "come") => self.last_log_line_at = None,
+            ("logs", "end") => self.last_log_line_at = Some(now),
+            ("logs", "never came") => self.last_log_line_at = Some(MonotonicTime(0)),
             ("machine", "boots") => self.metrics.booted_at = Some(now),
             ("machine", "unreachable" | "hidden" | "well") => {
-                self.unreachable = clause != "well";
-                self.hidden_from_defib = clause == "hidden";
+                self.is_unreachable = clause != "well";
+                self.is_unreachable_from_defib = clause == "hidden";
             }
-            ("machine", _) => return self.metrics.apply_machine(&clause.split(' ').collect::<Vec<_>>(), now),
-            ("containerd", state) => drop(self.services.insert("containerd", parse_talos_state(state)?)),
-            ("kubelet" | "kernel" | "sends", _) if self.logs.set(component, clause, now) => {}
+            ("machine", _) => return self.metrics.apply_machine_clause(&clause.split(' ').collect::<Vec<_>>(), now),
+            ("containerd", state) => drop(self.service_states.insert("containerd", parse_talos_service_state(state)?)),
+            ("kubelet" | "kernel" | "sends", _) if self.logs.apply_clause(component, clause, now) => {}
             ("kubelet", state) => {
                 // Since when it runs, or when it ended.
-                if (state == "Running") != self.services.get("kubelet").is_some_and(|known| known == "Running") {
+                if (state == "Running") != self.service_states.get("kubelet").is_some_and(|known| known == "Running") {
                     self.kubelet_changed_at = now;
                 }
-                self.services.insert("kubelet", parse_talos_state(state)?);
+                self.service_states.insert("kubelet", parse_talos_service_state(state)?);
             }
             ("talos", _) => self.set_responses("talos.", clause)?,
             ("etcd", _) => self.apply_etcd(clause, now)?,
@@ -247,9 +253,9 @@ impl SimNode {
                 self.member_name = clause["added again as ".len()..].to_owned();
                 self.member_id += 200;
             }
-            _ if self.metrics.apply_etcd(&clause.split(' ').collect::<Vec<_>>(), now)? => {}
+            _ if self.metrics.apply_etcd_clause(&clause.split(' ').collect::<Vec<_>>(), now)? => {}
             _ if clause.starts_with("service ") => {
-                self.services.insert("etcd", parse_talos_state(&clause["service ".len()..])?);
+                self.service_states.insert("etcd", parse_talos_service_state(&clause["service ".len()..])?);
             }
             "well" => {
                 self.set_responses("etcd.", clause)?;
@@ -260,7 +266,7 @@ impl SimNode {
                 self.alarm = None;
                 self.extra_voters = 0;
                 self.unlisted.clear();
-                self.services.insert("etcd", "Running".to_owned());
+                self.service_states.insert("etcd", "Running".to_owned());
             }
             _ => self.set_responses("etcd.", clause)?,
         }
@@ -275,7 +281,7 @@ impl SimNode {
             "pod changed" => self.pods += 1,
             _ if clause.starts_with("takes ") => self.latency = parse_duration(&clause["takes ".len()..])?,
             "killed" => self.oom_kills.push(("kube-apiserver", now)),
-            _ if clause.starts_with("says ") => drop(self.logs.set("apiserver", clause, now)),
+            _ if clause.starts_with("says ") => drop(self.logs.apply_clause("apiserver", clause, now)),
             "no back-off" => self.back_off = None,
             _ if clause.starts_with("back-off ") => self.back_off = Some(parse_back_off(clause, now)?),
             _ if clause.starts_with("failing ") => {
@@ -284,7 +290,7 @@ impl SimNode {
             "well" => {
                 self.set_response(&[ProbeKind::Apiserver], clause)?;
                 self.failing.clear();
-                self.logs.set("apiserver", clause, now);
+                self.logs.apply_clause("apiserver", clause, now);
                 self.latency = RESPONSE_LATENCY;
                 self.certificates.renew(TlsServer::Apiserver);
                 self.set_container(true);
@@ -301,8 +307,8 @@ impl SimNode {
         let configured = listed.map(|node| EtcdMember {
             id: node.member_id,
             name: node.member_name.clone(),
-            learner: node.learner,
-            peer_urls: peer(node.edge_cases.peer_address.clone().unwrap_or_else(|| address(node.number))),
+            is_learner: node.learner,
+            peer_urls: peer(node.edge_cases.etcd_peer_address.clone().unwrap_or_else(|| address(node.number))),
             ..EtcdMember::default()
         });
         let extra = (0..self.extra_voters).map(|number| EtcdMember {
@@ -327,82 +333,92 @@ impl SimNode {
         let response = parse_response(clause)?;
         for &kind in kinds {
             match response {
-                SimResponse::Healthy => drop(self.responses.remove(&kind)),
-                _ => drop(self.responses.insert(kind, response.clone())),
+                SimResponse::Healthy => drop(self.unhealthy_responses.remove(&kind)),
+                _ => drop(self.unhealthy_responses.insert(kind, response.clone())),
             }
         }
         Ok(())
     }
 
-    pub(super) fn facts(&self, kind: ProbeKind, world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
+    pub(super) fn probe_data(&self, kind: ProbeKind, world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
         match kind {
             ProbeKind::NodeServices => self.services_data(),
             ProbeKind::NodeContainers => self.containers_data(),
             ProbeKind::KubeletLog => ProbeData::KubeletLog(KubeletLog {
                 back_off: self.back_off.map(|(length, logged_at)| CrashLoopBackOff {
-                    length,
-                    first_logged_ago: sent.since(logged_at),
-                    last_logged_ago: Duration::from_secs(
-                        sent.since(logged_at).as_secs() % self.logs.syncs_every_s.unwrap_or(10),
+                    wait_duration: length,
+                    first_log_line_age: sent.duration_since(logged_at),
+                    last_log_line_age: Duration::from_secs(
+                        sent.duration_since(logged_at).as_secs() % self.logs.back_off_log_interval_s.unwrap_or(10),
                     ),
                 }),
                 ..self.logs.kubelet_log(sent)
             }),
             ProbeKind::KernelLog => {
-                let kill = |(process, at): &(&str, MonotonicTime)| self.metrics.oom_kill(process, sent.since(*at));
+                let kill =
+                    |(process, at): &(&str, MonotonicTime)| self.metrics.oom_kill(process, sent.duration_since(*at));
                 let oom_kills = self.oom_kills.iter().map(kill).collect();
                 ProbeData::KernelLog(KernelLog { oom_kills, ..self.logs.kernel_log(sent) })
             }
             ProbeKind::EtcdStatus => ProbeData::EtcdStatus(EtcdStatus {
                 cluster_id: self.cluster_id,
                 member_id: self.member_id,
-                leader: u64::from(self.has_leader && !world.quorum_lost) * world.leader(self.follows),
-                term: self.term,
-                index: self.index,
-                applied_index: self.index,
-                db_size_bytes: (self.metrics.db_mib.1 * 1_048_576.0) as u64,
-                db_in_use_bytes: (self.metrics.db_mib.0 * 1_048_576.0) as u64,
+                leader_id: u64::from(self.has_leader && !world.is_quorum_lost) * world.etcd_leader_id(self.follows),
+                raft_term: self.term,
+                raft_index: self.index,
+                raft_applied_index: self.index,
+                db_size_bytes: (self.metrics.db_used_size_quota_mib.1 * 1_048_576.0) as u64,
+                db_in_use_bytes: (self.metrics.db_used_size_quota_mib.0 * 1_048_576.0) as u64,
                 errors: self.alarm.iter().map(|(alarm, member)| format!("memberID:{member} alarm:{alarm} ")).collect(),
-                learner: self.learner,
+                is_learner: self.learner,
                 ..EtcdStatus::default()
             }),
             ProbeKind::EtcdReadSerializable | ProbeKind::EtcdReadLinearizable => {
                 ProbeData::EtcdRead { latency: RESPONSE_LATENCY }
             }
             ProbeKind::Apiserver => self.apiserver_data(world, sent),
-            ProbeKind::Vip => ProbeData::Vip(VipStatus { ready: true, ..VipStatus::default() }),
+            ProbeKind::Vip => ProbeData::Vip(VipStatus { is_ready: true, ..VipStatus::default() }),
             ProbeKind::EtcdMembers => ProbeData::EtcdMembers(self.members(world)),
-            ProbeKind::EtcdNodeLeases => ProbeData::EtcdNodeLeases(leases::node_leases(world.leases, sent)),
+            ProbeKind::EtcdNodeLeases => {
+                ProbeData::EtcdNodeLeases(leases::node_leases(world.node_leases_stopped_total_since, sent))
+            }
             ProbeKind::EtcdLeaders => leader_leases_data(world, sent),
             ProbeKind::EtcdMetrics => {
                 ProbeData::EtcdMetrics(Box::new(self.metrics.scrape_etcd(self.number == 1, sent)))
             }
-            ProbeKind::MachineMetrics => ProbeData::MachineMetrics(Box::new(self.metrics.sample_machine(sent))),
+            ProbeKind::MachineMetrics => ProbeData::MachineMetrics(Box::new(self.metrics.sample_machine_metrics(sent))),
             ProbeKind::BootStage => ProbeData::BootStage(BootStage::from_name(&self.stage)),
             ProbeKind::ClusterApi => ProbeData::ClusterApi(self.cluster_api.clone()),
-            ProbeKind::MachineIdentity => ProbeData::MachineIdentity(self.address.identity(&self.name, self.member_id)),
-            ProbeKind::Certificates => ProbeData::Certificates(self.certificates.served(&self.name, sent)),
-            _ => kind.empty_facts(),
+            ProbeKind::MachineIdentity => {
+                ProbeData::MachineIdentity(self.address.identity_at_address(&self.name, self.member_id))
+            }
+            ProbeKind::Certificates => ProbeData::Certificates(self.certificates.served_certificates(&self.name, sent)),
+            _ => kind.empty_probe_data(),
         }
     }
 
     fn services_data(&self) -> ProbeData {
         let service = |(id, state): (&&str, &String)| {
-            talos::translate_service(NodeService {
-                last_event: self.edge_cases.events.get(*id).cloned().unwrap_or_else(|| last_event(id, state)),
-                was_healthy: !matches!(
-                    self.responses.get(&ProbeKind::EtcdStatus),
+            talos::with_role_and_state(NodeService {
+                last_event_message: self
+                    .edge_cases
+                    .last_service_events
+                    .get(*id)
+                    .cloned()
+                    .unwrap_or_else(|| last_service_event(id, state)),
+                was_healthy_since_start: !matches!(
+                    self.unhealthy_responses.get(&ProbeKind::EtcdStatus),
                     Some(SimResponse::Fails(ProbeFailure::Timeout(TimeoutStage::Handshake)))
                 ),
                 id: (*id).to_owned(),
                 state_name: state.clone(),
-                healthy: Some(state == "Running" && !self.edge_cases.unhealthy.contains(*id)),
-                ran_at: (*id == "kubelet").then(|| wall_clock(self.kubelet_changed_at)),
+                is_healthy: Some(state == "Running" && !self.edge_cases.unhealthy_services.contains(*id)),
+                started_or_exited_at: (*id == "kubelet").then(|| wall_clock_at(self.kubelet_changed_at)),
                 ..NodeService::default()
             })
         };
-        let services = self.services.iter().map(service).collect();
-        ProbeData::NodeServices(NodeServices { version: "v1.13.2".to_owned(), services })
+        let services = self.service_states.iter().map(service).collect();
+        ProbeData::NodeServices(NodeServices { os_version: "v1.13.2".to_owned(), services })
     }
 
     fn containers_data(&self) -> ProbeData {
@@ -411,7 +427,7 @@ impl SimNode {
             pod: "kube-system/kube-apiserver".to_owned(),
             pod_uid: format!("pod-{}", self.pods),
             id: format!("container-{}", self.containers),
-            running: self.container_runs,
+            is_running: self.container_runs,
         };
         let static_pods = [
             ("kube-vip", self.kube_vip, 1),
@@ -419,11 +435,11 @@ impl SimNode {
             ("kube-scheduler", self.scheduler, self.starts[1]),
         ];
         let mut containers = vec![apiserver.clone()];
-        if self.edge_cases.old_container {
+        if self.edge_cases.has_old_apiserver_container {
             containers.push(PodContainer {
                 pod_uid: "old".to_owned(),
                 id: "old".to_owned(),
-                running: true,
+                is_running: true,
                 ..apiserver
             });
         }
@@ -434,7 +450,7 @@ impl SimNode {
                 pod: format!("kube-system/{name}"),
                 pod_uid: name.to_owned(),
                 id: format!("{name}-{starts}"),
-                running,
+                is_running: running,
             });
         }
         ProbeData::NodeContainers(containers)
@@ -442,30 +458,30 @@ impl SimNode {
 
     fn apiserver_data(&self, world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
         let mut failing = self.failing.clone();
-        if world.quorum_lost {
+        if world.is_quorum_lost {
             failing.push("etcd".to_owned());
         }
         ProbeData::Apiserver(ApiserverStatus {
-            ready: failing.is_empty(),
-            live: !self.edge_cases.not_live,
+            is_ready: failing.is_empty(),
+            is_live: !self.edge_cases.fails_apiserver_liveness,
             failing_checks: failing,
-            latency: self.latency,
+            readyz_latency: self.latency,
             certificate_sha256: format!("certificate of {}", self.name),
-            certificate_not_after: Some(self.certificates.expiry(TlsServer::Apiserver, sent)),
+            certificate_not_after: Some(self.certificates.expires_at(TlsServer::Apiserver, sent)),
         })
     }
 }
 
 fn leader_leases_data(world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
     let nodes = || world.nodes.values();
-    ProbeData::EtcdLeaders(LeaderLeases {
-        scheduler: leases::leader_lease_age(
-            nodes().map(|node| node.edge_cases.renews("scheduler", (node.scheduler, node.changed_at[1]))),
+    ProbeData::EtcdLeaders(LeaderElectionLeases {
+        scheduler_renewal_age: leases::leader_lease_age(
+            nodes().map(|node| node.edge_cases.lease_renewal_state("scheduler", (node.scheduler, node.changed_at[1]))),
             sent,
         ),
-        controller_manager: leases::leader_lease_age(
+        controller_manager_renewal_age: leases::leader_lease_age(
             nodes().map(|node| {
-                node.edge_cases.renews("controller-manager", (node.controller_manager, node.changed_at[0]))
+                node.edge_cases.lease_renewal_state("controller-manager", (node.controller_manager, node.changed_at[0]))
             }),
             sent,
         ),

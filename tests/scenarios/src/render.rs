@@ -1,23 +1,23 @@
 //! Renders the engine's output as lines: the time, a label, and the engine's text.
 //!
-//! The text of a finding or check is shown only in the scenarios that are about it ([`VerboseNames`]). Elsewhere only
-//! its name is shown, so that a change of wording touches few files.
+//! The text of a finding or check is shown only in the scenarios that are about it ([`FullTextSelection`]). Elsewhere
+//! only its name is shown, so that a change of wording touches few files.
 
 use std::collections::BTreeSet;
 
 use defib_engine::action::ActionClass;
-use defib_engine::check::{GUARDS, REQUIREMENTS};
 use defib_engine::diagnosis;
 use defib_engine::interface::command::{CommandReply, RecoveryPlan, RecoveryPreview};
 use defib_engine::interface::event::StepPermit;
 use defib_engine::interface::record::{JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent};
 use defib_engine::interface::status::{ClusterStatus, UnknownCondition};
-use defib_engine::safety::blocker::{Blocker, WHEN_CONDITION};
+use defib_engine::safety::blocker::{Blocker, TRIGGER_CHECK_NAME};
+use defib_engine::safety_check::{GUARDS, PLAYBOOK_REQUIREMENTS};
 use defib_engine::time::MonotonicTime;
 
 /// The findings and checks whose full text a scenario shows.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct VerboseNames(BTreeSet<&'static str>);
+pub(crate) struct FullTextSelection(BTreeSet<&'static str>);
 
 /// Change records are shown only in scenarios that list this name like a finding.
 const CHANGED: &str = "changed";
@@ -25,12 +25,12 @@ const CHANGED: &str = "changed";
 /// The prefix of a line in the opening comment that lists more names.
 const IN_FULL_PREFIX: &str = "# In full: ";
 
-impl VerboseNames {
+impl FullTextSelection {
     /// Every finding, check and change.
-    pub(crate) fn everything() -> VerboseNames {
+    pub(crate) fn everything() -> FullTextSelection {
         let rules = diagnosis::ALL_RULES.iter().map(|rule| rule.name);
-        let checks = GUARDS.iter().chain(REQUIREMENTS).map(|check| check.name);
-        VerboseNames(rules.chain(checks).chain([WHEN_CONDITION, CHANGED]).collect())
+        let checks = GUARDS.iter().chain(PLAYBOOK_REQUIREMENTS).map(|check| check.name);
+        FullTextSelection(rules.chain(checks).chain([TRIGGER_CHECK_NAME, CHANGED]).collect())
     }
 
     /// Selects the names that the file name starts with after its kind (`guard-quorum-single` shows `quorum`), and
@@ -38,8 +38,8 @@ impl VerboseNames {
     ///
     /// # Errors
     /// The opening comment lists a name that is neither a finding nor a check.
-    pub(crate) fn for_scenario(file: &str, opening: &str) -> Result<VerboseNames, String> {
-        let VerboseNames(known_names) = VerboseNames::everything();
+    pub(crate) fn for_scenario(file: &str, opening: &str) -> Result<FullTextSelection, String> {
+        let FullTextSelection(known_names) = FullTextSelection::everything();
         let topic = file.split_once('-').map_or("", |(_, topic)| topic);
         let is_prefix =
             |name: &&str| topic.strip_prefix(*name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
@@ -52,7 +52,7 @@ impl VerboseNames {
                 names.insert(known.ok_or_else(error)?);
             }
         }
-        Ok(VerboseNames(names))
+        Ok(FullTextSelection(names))
     }
 
     fn contains(&self, name: &str) -> bool {
@@ -66,7 +66,7 @@ impl VerboseNames {
 
     /// Returns a blocker's full text, or only the name of its check.
     fn blocker_text(&self, blocker: &Blocker) -> String {
-        if self.contains(blocker.check) { blocker.to_string() } else { blocker.check.to_owned() }
+        if self.contains(blocker.check_name) { blocker.to_string() } else { blocker.check_name.to_owned() }
     }
 }
 
@@ -80,48 +80,66 @@ pub(crate) fn format_line(at: MonotonicTime, label: &str, text: &str) -> String 
 const CHECKS_PER_LINE: usize = 8;
 
 /// Renders a batch: its records, then the outcomes that have no record, then its intents.
-pub(crate) fn batch(batch: &JournalBatch, at: MonotonicTime, verbose: &VerboseNames) -> Vec<String> {
+pub(crate) fn batch_lines(batch: &JournalBatch, at: MonotonicTime, verbose: &FullTextSelection) -> Vec<String> {
     let mut recorded: BTreeSet<&StepId> = BTreeSet::new();
     let mut lines = Vec::new();
     for entry in &batch.records {
-        if let JournalRecord::Outcome { step, .. } = entry {
+        if let JournalRecord::StepEnded { step_id: step, .. } = entry {
             recorded.insert(step);
         }
         lines.extend(record(entry, at, verbose));
     }
-    for (step, outcome) in batch.outcomes.iter().filter(|(step, _)| !recorded.contains(step)) {
+    for (step, outcome) in batch.step_outcomes.iter().filter(|(step, _)| !recorded.contains(step)) {
         lines.push(format_line(at, "outcome", &format!("{step} {}: {}", outcome.name(), outcome.detail())));
     }
-    lines.extend(batch.intents.iter().map(|reserved| format_line(at, "reserved", &intent(reserved))));
+    lines.extend(batch.step_intents.iter().map(|reserved| format_line(at, "reserved", &intent_text(reserved))));
     lines
 }
 
 /// `prod/R-1/2 restart-service kubelet on cp1`.
-pub(crate) fn intent(intent: &StepIntent) -> String {
-    format!("{} {} on {}", intent.step, intent.action, intent.node)
+pub(crate) fn intent_text(intent: &StepIntent) -> String {
+    format!("{} {} on {}", intent.step_id, intent.action, intent.node)
 }
 
-fn record(record: &JournalRecord, at: MonotonicTime, verbose: &VerboseNames) -> Vec<String> {
+fn record(record: &JournalRecord, at: MonotonicTime, verbose: &FullTextSelection) -> Vec<String> {
     let single_line = |label: &str, text: String| vec![format_line(at, label, &text)];
     match record {
-        JournalRecord::Finding { key, opened: true, text, .. } => {
-            single_line("finding", format!("{key}{}", verbose.detail(key.rule, text)))
+        JournalRecord::FindingChanged { key, is_open: true, evidence: text, .. } => {
+            single_line("finding", format!("{key}{}", verbose.detail(key.rule_name, text)))
         }
-        JournalRecord::Finding { key, opened: false, text, .. } => single_line("cleared", format!("{key}: {text}")),
-        JournalRecord::Incident { incident, state, text, .. } => {
+        JournalRecord::FindingChanged { key, is_open: false, evidence: text, .. } => {
+            single_line("cleared", format!("{key}: {text}"))
+        }
+        JournalRecord::IncidentChanged { incident_id: incident, state, text, .. } => {
             single_line("incident", format!("{incident} {state}: {text}"))
         }
-        JournalRecord::Blocker { playbook, node, check, raised: true, text, unblock_condition, .. } => single_line(
+        JournalRecord::BlockerChanged {
+            playbook,
+            node,
+            check_name: check,
+            is_raised: true,
+            text,
+            unblock_condition,
+            ..
+        } => single_line(
             "hold",
             format!("{playbook} {node}: {check}{}", verbose.detail(check, format!("{text}; {unblock_condition}"))),
         ),
-        JournalRecord::Blocker { playbook, node, check, raised: false, .. } => {
+        JournalRecord::BlockerChanged { playbook, node, check_name: check, is_raised: false, .. } => {
             single_line("lifted", format!("{playbook} {node}: {check}"))
         }
-        JournalRecord::Announced { run, playbook, node, text } => {
+        JournalRecord::RunAnnounced { run_id: run, playbook, node, text } => {
             single_line("announce", format!("{run} {playbook} {node}: {text}"))
         }
-        JournalRecord::Decision { run, incident, playbook, node, operator: by, passed_checks: passed, unproven: _ } => {
+        JournalRecord::RunDecision {
+            run_id: run,
+            incident_id: incident,
+            playbook,
+            node,
+            operator: by,
+            passed_checks: passed,
+            is_only_tested_in_simulation: _,
+        } => {
             let incident = incident.as_deref().unwrap_or("no incident");
             let by = by.as_ref().map_or_else(String::new, |by| format!(", by {by}"));
             let mut lines = single_line("decision", format!("{run} {playbook} {node} for {incident}{by}"));
@@ -131,15 +149,19 @@ fn record(record: &JournalRecord, at: MonotonicTime, verbose: &VerboseNames) -> 
             lines.extend(names.chunks(CHECKS_PER_LINE).map(|names| format!("{:17}{}", "", names.join(", "))));
             lines
         }
-        JournalRecord::Harm(harm) => single_line("harm", harm.to_string()),
-        JournalRecord::Changed(change) if verbose.contains(CHANGED) => single_line("changed", change.text.clone()),
-        JournalRecord::Changed(_) => Vec::new(),
-        JournalRecord::Route { text, .. } => single_line("route", text.clone()),
-        JournalRecord::Command { operator: by, command: order } => {
+        JournalRecord::HarmfulRepair(harm) => single_line("harm", harm.to_string()),
+        JournalRecord::ClusterChanged(change) if verbose.contains(CHANGED) => {
+            single_line("changed", change.description.clone())
+        }
+        JournalRecord::ClusterChanged(_) => Vec::new(),
+        JournalRecord::RouteChanged { text, .. } => single_line("route", text.clone()),
+        JournalRecord::OperatorCommand { operator: by, command: order } => {
             single_line("command", format!("{}, by {by}", order_text(order)))
         }
-        JournalRecord::Run { run, state, text, .. } => single_line("run", format!("{run} {state}: {text}")),
-        JournalRecord::Outcome { step, action, outcome, .. } => {
+        JournalRecord::RunEnded { run_id: run, outcome: state, text, .. } => {
+            single_line("run", format!("{run} {state}: {text}"))
+        }
+        JournalRecord::StepEnded { step_id: step, action_description: action, outcome, .. } => {
             single_line("outcome", format!("{step} {action} {}: {}", outcome.name(), outcome.detail()))
         }
     }
@@ -147,15 +169,15 @@ fn record(record: &JournalRecord, at: MonotonicTime, verbose: &VerboseNames) -> 
 
 fn order_text(order: &RecordedCommand) -> String {
     match order {
-        RecordedCommand::Pause { reason, until, .. } => format!("pause until {}: {reason}", until.0),
+        RecordedCommand::Pause { reason, expires_at: until, .. } => format!("pause until {}: {reason}", until.0),
         RecordedCommand::Resume => "resume".to_owned(),
         RecordedCommand::Ack { playbook, node } => format!("ack {playbook} {node}"),
-        RecordedCommand::Recover { run, playbook, node, .. } => format!("recover {run} {playbook} {node}"),
+        RecordedCommand::Recover { run_id: run, playbook, node, .. } => format!("recover {run} {playbook} {node}"),
     }
 }
 
 /// Renders the reply to an operator command.
-pub(crate) fn reply(reply: &CommandReply, at: MonotonicTime, verbose: &VerboseNames) -> Vec<String> {
+pub(crate) fn reply_lines(reply: &CommandReply, at: MonotonicTime, verbose: &FullTextSelection) -> Vec<String> {
     let reply_line = |text: String| vec![format_line(at, "reply", &text)];
     let with_plans = |label: &str, preview: &RecoveryPreview| {
         let mut lines = reply_line(label.to_owned());
@@ -165,7 +187,7 @@ pub(crate) fn reply(reply: &CommandReply, at: MonotonicTime, verbose: &VerboseNa
     match reply {
         CommandReply::Done(text) => reply_line(format!("done: {text}")),
         CommandReply::Preview(preview) => with_plans("preview", preview),
-        CommandReply::Started { run } => reply_line(format!("started {run}")),
+        CommandReply::RunStarted { run_id: run } => reply_line(format!("started {run}")),
         CommandReply::Blocked(preview) => with_plans("held", preview),
         CommandReply::PlanChanged(preview) => with_plans("changed", preview),
         CommandReply::NothingToDo(text) => reply_line(format!("nothing: {text}")),
@@ -173,10 +195,11 @@ pub(crate) fn reply(reply: &CommandReply, at: MonotonicTime, verbose: &VerboseNa
     }
 }
 
-fn plan(plan: &RecoveryPlan, verbose: &VerboseNames) -> Vec<String> {
-    let called = plan.trigger.as_ref().map_or_else(String::new, |key| format!(" for {key}"));
+fn plan(plan: &RecoveryPlan, verbose: &FullTextSelection) -> Vec<String> {
+    let called = plan.trigger_finding.as_ref().map_or_else(String::new, |key| format!(" for {key}"));
     let would = if plan.would_run() { "would run" } else { "held" };
-    let mut lines = vec![format!("{:17}{} {} {would}{called}; {}", "", plan.playbook, plan.node, plan.limits)];
+    let mut lines =
+        vec![format!("{:17}{} {} {would}{called}; {}", "", plan.playbook, plan.node, plan.remaining_limits_text)];
     lines.extend(
         plan.check_results.blockers.iter().map(|blocker| format!("{:19}{}", "", verbose.blocker_text(blocker))),
     );
@@ -184,85 +207,98 @@ fn plan(plan: &RecoveryPlan, verbose: &VerboseNames) -> Vec<String> {
 }
 
 /// Renders a step that was started.
-pub(crate) fn start(step: &StepPermit, at: MonotonicTime) -> String {
-    let harmless = if step.action().class() == ActionClass::Harmless { " (harmless)" } else { "" };
+pub(crate) fn step_start_line(step: &StepPermit, at: MonotonicTime) -> String {
+    let harmless = if step.action().action_class() == ActionClass::ReadOnly { " (harmless)" } else { "" };
     format_line(at, "start", &format!("{} {} on {}{harmless}", step.id(), step.action(), step.node()))
 }
 
 /// Renders the plan for restoring etcd, if there is one.
 fn restore_plan_lines(status: &ClusterStatus, at: MonotonicTime) -> Vec<String> {
-    let Some(plan) = &status.restore_plan else { return Vec::new() };
+    let Some(plan) = &status.etcd_restore_plan else { return Vec::new() };
     let mut lines = Vec::new();
-    let from = match &plan.restore_from {
+    let from = match &plan.source_node {
         Ok(node) => format!("from {node}"),
         Err(reason) => format!("from nobody: {reason}"),
     };
-    let needed = if plan.missing_voters == 1 {
+    let needed = if plan.voters_short_of_quorum == 1 {
         "1 voter more is".to_owned()
     } else {
-        format!("{} voters more are", plan.missing_voters)
+        format!("{} voters more are", plan.voters_short_of_quorum)
     };
     lines.push(format_line(
         at,
         "restore",
-        &format!("{from}; {needed} needed for quorum; mute: {}", plan.unresponsive.join(", ")),
+        &format!("{from}; {needed} needed for quorum; mute: {}", plan.unresponsive_nodes.join(", ")),
     ));
-    for copy in &plan.copies {
-        let position = match copy.last_index {
+    for copy in &plan.data_copies {
+        let position = match copy.last_raft_index {
             Some((index, _)) => format!("index {index}"),
             None => "never heard".to_owned(),
         };
-        lines.push(format_line(at, "copy", &format!("{} {position}, source {}", copy.node, copy.source.name())));
+        lines.push(format_line(at, "copy", &format!("{} {position}, source {}", copy.node, copy.readable_from.name())));
     }
     lines
 }
 
 /// Renders everything that is open, blocked or running, and the outage rules that cannot be evaluated; with `show_all`,
 /// every such rule. A new rule that is unknown in some worlds then changes only the scenarios that are about it.
-pub(crate) fn status(status: &ClusterStatus, at: MonotonicTime, show_all: bool, verbose: &VerboseNames) -> Vec<String> {
+pub(crate) fn status_lines(
+    status: &ClusterStatus,
+    at: MonotonicTime,
+    show_all: bool,
+    verbose: &FullTextSelection,
+) -> Vec<String> {
     let mut lines = Vec::new();
     for finding in &status.findings {
         let causes: Vec<_> = finding.explained_by.iter().map(ToString::to_string).collect();
         let because = if causes.is_empty() { String::new() } else { format!("; because of {}", causes.join(", ")) };
-        let evidence = verbose.detail(finding.key.rule, finding.evidence(status.now));
+        let evidence = verbose.detail(finding.key.rule_name, finding.evidence_with_age(status.evaluated_at));
         lines.push(format_line(at, "open", &format!("{}{evidence}{because}", finding.key)));
     }
-    let unknown = status.unknown.iter().filter(|entry| show_all || entry.class.is_failure());
-    let reason_of = |entry: &UnknownCondition| verbose.detail(entry.key.rule, &entry.reason);
+    let unknown = status.unknown_conditions.iter().filter(|entry| show_all || entry.severity.is_failure());
+    let reason_of = |entry: &UnknownCondition| verbose.detail(entry.key.rule_name, &entry.reason);
     lines.extend(unknown.map(|entry| format_line(at, "unknown", &format!("{}{}", entry.key, reason_of(entry)))));
-    for incident in &status.incidents {
-        let findings: Vec<_> = incident.findings.iter().map(ToString::to_string).collect();
-        let text = format!("{} {}: root {}; {}", incident.id, incident.state, incident.root, findings.join(", "));
+    for incident in &status.open_incidents {
+        let findings: Vec<_> = incident.open_findings.iter().map(ToString::to_string).collect();
+        let text = format!("{} {}: root {}; {}", incident.id, incident.state, incident.root_cause, findings.join(", "));
         lines.push(format_line(at, "incident", &text));
     }
-    for decision in &status.decisions {
+    for decision in &status.playbook_decisions {
         let playbook = &decision.playbook;
         let node = &decision.node;
         let (detailed, brief): (Vec<_>, Vec<_>) =
-            decision.check_results.blockers.iter().partition(|blocker| verbose.contains(blocker.check));
+            decision.check_results.blockers.iter().partition(|blocker| verbose.contains(blocker.check_name));
         for blocker in detailed {
-            let unblock_condition = blocker.unblock_condition.describe(status.now.mono);
+            let unblock_condition = blocker.unblock_condition.describe(status.evaluated_at.monotonic);
             lines.push(format_line(at, "held", &format!("{playbook} {node}: {blocker}; {unblock_condition}")));
         }
         if !brief.is_empty() {
-            let names: Vec<_> = brief.iter().map(|blocker| blocker.check).collect();
+            let names: Vec<_> = brief.iter().map(|blocker| blocker.check_name).collect();
             lines.push(format_line(at, "held", &format!("{playbook} {node}: {}", names.join(", "))));
         }
     }
-    if let Some(proposal) = &status.proposal {
-        lines.push(format_line(at, "proposed", &format!("{} {} {}", proposal.run, proposal.playbook, proposal.node)));
+    if let Some(proposal) = &status.proposed_run {
+        lines.push(format_line(
+            at,
+            "proposed",
+            &format!("{} {} {}", proposal.run_id, proposal.playbook, proposal.node),
+        ));
     }
-    lines.extend(status.harm.as_ref().map(|harm| format_line(at, "harm", &harm.to_string())));
-    for pause in &status.pauses {
-        lines.push(format_line(at, "paused", &format!("by {}: {}", pause.by, pause.reason)));
+    lines.extend(status.unacknowledged_regression.as_ref().map(|harm| format_line(at, "harm", &harm.to_string())));
+    for pause in &status.active_pauses {
+        lines.push(format_line(at, "paused", &format!("by {}: {}", pause.paused_by, pause.reason)));
     }
-    if let Some(run) = &status.run {
-        lines.push(format_line(at, "run", &format!("{} {} {}: {}", run.id, run.playbook, run.node, run.phase)));
+    if let Some(run) = &status.active_run {
+        lines.push(format_line(
+            at,
+            "run",
+            &format!("{} {} {}: {}", run.id, run.playbook, run.node, run.phase_description),
+        ));
     }
-    if status.route.direct {
-        lines.push(format_line(at, "route", &status.route.describe()));
+    if status.api_route.bypasses_vip {
+        lines.push(format_line(at, "route", &status.api_route.describe()));
     }
-    if !status.journal_available {
+    if !status.is_journal_available {
         lines.push(format_line(at, "journal", "does not answer"));
     }
     lines.extend(restore_plan_lines(status, at));

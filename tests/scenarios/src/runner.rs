@@ -5,8 +5,8 @@
 
 mod commands;
 mod reload;
-mod screen;
 mod setup;
+mod status_screen;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::LazyLock;
@@ -17,7 +17,7 @@ use defib_engine::fleet::{FleetEngine, FleetSettings};
 use defib_engine::interface::command::CommandReply;
 use defib_engine::interface::event::{EngineEvent, ObserverHealth, PollOutput, StepPermit};
 use defib_engine::interface::record::{JournalBatch, JournalRecord, StepId, StepIntent, StepOutcome};
-use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{
@@ -28,7 +28,7 @@ use defib_engine::time::{ClockReading, HumanDuration, MonotonicTime, UnixMs};
 use defib_journal::{NewRecord, records, restore};
 
 use self::setup::ClusterSetup;
-use super::world::{ScenarioWorld, WALL_START_MS, parse_duration};
+use super::world::{START_UNIX_MS, ScenarioWorld, parse_duration};
 use super::{credentials, render};
 
 /// Time until a batch is durable.
@@ -56,17 +56,17 @@ pub struct ScenarioRunner {
     /// There is no credential for etcd itself.
     etcd_through_talos: bool,
     world: ScenarioWorld,
-    fleet: FleetEngine,
+    fleet_engine: FleetEngine,
     now: MonotonicTime,
     /// How far the wall clock was moved.
     wall_offset_ms: i64,
     schedule: BTreeMap<(MonotonicTime, u64), ScheduledEvent>,
-    last_id: u64,
+    last_event_id: u64,
     store: StoreState,
     /// Batches that an unresponsive store has not acknowledged.
     unacknowledged: VecDeque<JournalBatch>,
     journal: SavedState,
-    rows: Vec<NewRecord>,
+    journal_records: Vec<NewRecord>,
     intents: BTreeMap<StepId, StepIntent>,
     /// When each reservation of the journal was made.
     reserved_at: Vec<MonotonicTime>,
@@ -78,7 +78,7 @@ pub struct ScenarioRunner {
     at_reservation: Option<String>,
     reserved: bool,
     would_run: BTreeSet<(String, NodeName)>,
-    verbose: render::VerboseNames,
+    verbose: render::FullTextSelection,
     lines: Vec<String>,
 }
 
@@ -107,7 +107,7 @@ enum StepScript {
 impl ScenarioRunner {
     /// Creates the runner from the first input line: `cluster prod: cp1 cp2 cp3; vip; canaries 1; act; armed
     /// restart-kubelet`.
-    pub(crate) fn new(text: &str, verbose: render::VerboseNames) -> Result<ScenarioRunner, String> {
+    pub(crate) fn new(text: &str, verbose: render::FullTextSelection) -> Result<ScenarioRunner, String> {
         let rest = text.strip_prefix("cluster ").ok_or("a scenario's first input is `cluster NAME: NODE…; …`")?;
         let (cluster, rest) = rest.split_once(": ").ok_or("a cluster is `cluster NAME: NODE…; …`")?;
         let mut clauses = rest.split("; ");
@@ -116,26 +116,32 @@ impl ScenarioRunner {
         for clause in clauses {
             setup.apply_clause(clause)?;
         }
-        let ClusterSetup { mut settings, cluster_settings, etcd_through_talos, configured, connect_only } = setup;
-        let targets = probe_targets(cluster, &cluster_settings, &connect_only, &settings.network_checks);
+        let ClusterSetup {
+            fleet_settings: mut settings,
+            cluster_settings,
+            queries_etcd_through_talos: etcd_through_talos,
+            configured_credentials: configured,
+            connect_only_probes: connect_only,
+        } = setup;
+        let targets = probe_targets(cluster, &cluster_settings, &connect_only, &settings.network_check_addresses);
         settings.clusters.insert(cluster.to_owned(), cluster_settings);
-        let now = ClockReading { mono: MonotonicTime(0), wall: UnixMs(WALL_START_MS) };
+        let now = ClockReading { monotonic: MonotonicTime(0), wall: UnixMs(START_UNIX_MS) };
         let mut runner = ScenarioRunner {
-            fleet: FleetEngine::restore(&settings, &SavedState::default(), now),
+            fleet_engine: FleetEngine::restore(&settings, &SavedState::default(), now),
             settings,
             cluster: cluster.to_owned(),
             targets,
             connect_only,
             etcd_through_talos,
             world: ScenarioWorld::new(&nodes, configured),
-            now: now.mono,
+            now: now.monotonic,
             wall_offset_ms: 0,
             schedule: BTreeMap::new(),
-            last_id: 0,
+            last_event_id: 0,
             store: StoreState::Healthy,
             unacknowledged: VecDeque::new(),
             journal: SavedState::default(),
-            rows: Vec::new(),
+            journal_records: Vec::new(),
             intents: BTreeMap::new(),
             reserved_at: Vec::new(),
             actions: Vec::new(),
@@ -158,7 +164,7 @@ impl ScenarioRunner {
     }
 
     /// Fails if something that the scenario prepared has not happened.
-    pub(crate) fn check_finished(&self) -> Result<(), String> {
+    pub(crate) fn check_nothing_pending(&self) -> Result<(), String> {
         match (&self.next_step, &self.at_reservation) {
             (Some(_), _) => Err("no step came after `next step`".to_owned()),
             (_, Some(text)) => Err(format!("no reservation came for `{text}`")),
@@ -168,16 +174,16 @@ impl ScenarioRunner {
 
     /// Returns the engine's current status of the cluster.
     pub fn status(&self) -> Option<&ClusterStatus> {
-        self.fleet.status(&self.cluster)
+        self.fleet_engine.cluster_status(&self.cluster)
     }
 
     /// Whether the configuration has a source for this probe.
-    pub fn has_source(&self, kind: ProbeKind) -> bool {
+    pub fn has_probe_source(&self, kind: ProbeKind) -> bool {
         self.settings.clusters.get(&self.cluster).is_some_and(|cluster| cluster.enabled_probes.contains(&kind))
     }
 
     /// Returns the intent of every started step that is not harmless.
-    pub fn actions(&self) -> &[StepIntent] {
+    pub fn mutating_step_intents(&self) -> &[StepIntent] {
         &self.actions
     }
 
@@ -202,11 +208,14 @@ impl ScenarioRunner {
         }
         if let Some(reason) = text.strip_prefix("pause file: ") {
             let pause_file = (reason != "gone").then(|| reason.to_owned());
-            self.fleet.handle(
-                EngineEvent::ObserverHealth(ObserverHealth { pause_file, ..ObserverHealth::default() }),
+            self.fleet_engine.handle_event(
+                EngineEvent::ObserverHealth(ObserverHealth {
+                    pause_file_reason: pause_file,
+                    ..ObserverHealth::default()
+                }),
                 self.clock_reading(),
             );
-            return self.drain();
+            return self.poll_engine_until_idle();
         }
         match text {
             "everything is well" => {
@@ -216,21 +225,21 @@ impl ScenarioRunner {
             "status" | "status all" => {
                 let show_all = text.ends_with("all");
                 let status = self
-                    .fleet
-                    .status(&self.cluster)
-                    .map(|status| render::status(status, self.now, show_all, &self.verbose));
+                    .fleet_engine
+                    .cluster_status(&self.cluster)
+                    .map(|status| render::status_lines(status, self.now, show_all, &self.verbose));
                 self.lines.extend(status.unwrap_or_default());
             }
-            "screen" => self.lines.extend(self.screen()),
+            "screen" => self.lines.extend(self.status_screen_lines()),
             "defib restarts" => {
                 // The host's monotonic clock gives each reservation's age, whatever the wall clock says.
                 for (row, at) in self.journal.reservations.iter_mut().zip(&self.reserved_at) {
-                    row.age = Some(self.now.since(*at));
+                    row.age_when_loaded = Some(self.now.duration_since(*at));
                 }
                 self.restart();
             }
             "defib's machine reboots" => {
-                self.journal.reservations.iter_mut().for_each(|row| row.age = None);
+                self.journal.reservations.iter_mut().for_each(|row| row.age_when_loaded = None);
                 self.restart();
             }
             _ => return self.apply(text),
@@ -249,7 +258,7 @@ impl ScenarioRunner {
             Some(known) => *known = playbook,
             None => self.settings.playbooks.push(playbook),
         }
-        self.fleet = FleetEngine::restore(&self.settings, &self.journal, self.clock_reading());
+        self.fleet_engine = FleetEngine::restore(&self.settings, &self.journal, self.clock_reading());
         Ok(())
     }
 
@@ -259,8 +268,8 @@ impl ScenarioRunner {
             ("at the next reservation", _) => self.at_reservation = Some(clauses.to_owned()),
             ("observer", _) if clauses.starts_with("late ") => {
                 let lag = parse_duration(&clauses["late ".len()..])?;
-                let health = ObserverHealth { timer_lag: lag, pause_file: None };
-                self.fleet.handle(EngineEvent::ObserverHealth(health), self.clock_reading());
+                let health = ObserverHealth { timer_lag: lag, pause_file_reason: None };
+                self.fleet_engine.handle_event(EngineEvent::ObserverHealth(health), self.clock_reading());
             }
             ("store", "well") => self.set_store(StoreState::Healthy),
             ("store", "refuses") => self.set_store(StoreState::Refuses),
@@ -280,8 +289,9 @@ impl ScenarioRunner {
                 let (name, kind) = node.split_once(' ').ok_or_else(|| format!("of which probe of `{node}`?"))?;
                 let target = ProbeTarget::Node(self.cluster.clone(), name.to_owned());
                 let kind = ProbeKind::from_name(kind).ok_or_else(|| format!("there is no probe `{kind}`"))?;
-                self.fleet.handle(EngineEvent::ConnectionLost { target, kind }, self.clock_reading());
-                return self.drain();
+                self.fleet_engine
+                    .handle_event(EngineEvent::ConnectionLost { target, probe_kind: kind }, self.clock_reading());
+                return self.poll_engine_until_idle();
             }
             _ => self.world.apply_line(subject, clauses, self.now)?,
         }
@@ -290,12 +300,14 @@ impl ScenarioRunner {
 
     fn advance(&mut self, time: Duration) -> Result<(), String> {
         let end = self.now + time;
-        if end.since(MonotonicTime(0)) > MAX_DURATION {
+        if end.duration_since(MonotonicTime(0)) > MAX_DURATION {
             return Err(format!("a scenario lasts {} at most", HumanDuration(MAX_DURATION)));
         }
         loop {
             let planned = self.schedule.keys().next().map(|(tick, _)| *tick);
-            let Some(next) = planned.into_iter().chain(self.fleet.wake_at()).min().filter(|next| *next <= end) else {
+            let Some(next) =
+                planned.into_iter().chain(self.fleet_engine.next_poll_at()).min().filter(|next| *next <= end)
+            else {
                 break;
             };
             self.now = self.now.max(next);
@@ -305,18 +317,18 @@ impl ScenarioRunner {
                         let took = self.send_probe(target.clone(), kind);
                         self.schedule_in(kind.interval().max(took), ScheduledEvent::ProbeDue(target, kind));
                     }
-                    ScheduledEvent::Deliver(event) => self.fleet.handle(event, self.clock_reading()),
+                    ScheduledEvent::Deliver(event) => self.fleet_engine.handle_event(event, self.clock_reading()),
                 }
             }
-            self.drain()?;
+            self.poll_engine_until_idle()?;
         }
         self.now = end;
         Ok(())
     }
 
-    fn drain(&mut self) -> Result<(), String> {
+    fn poll_engine_until_idle(&mut self) -> Result<(), String> {
         for _ in 0..MAX_POLLS {
-            let Some(output) = self.fleet.poll(self.clock_reading()) else {
+            let Some(output) = self.fleet_engine.poll(self.clock_reading()) else {
                 self.report_would_run();
                 return if std::mem::take(&mut self.reserved) { self.inject_at_reservation() } else { Ok(()) };
             };
@@ -336,45 +348,48 @@ impl ScenarioRunner {
     }
 
     fn apply_output(&mut self, output: PollOutput) {
-        if let Some(batch) = output.batch {
-            self.lines.extend(render::batch(&batch, self.now, &self.verbose));
-            self.reserved |= !batch.intents.is_empty();
+        if let Some(batch) = output.journal_batch {
+            self.lines.extend(render::batch_lines(&batch, self.now, &self.verbose));
+            self.reserved |= !batch.step_intents.is_empty();
             self.store_batch(batch);
         }
-        for (target, kind) in output.probes {
+        for (target, kind) in output.probes_to_send {
             self.send_probe(target, kind);
         }
-        for step in output.steps {
+        for step in output.steps_to_start {
             self.start_step(&step);
         }
-        for (_, reply) in output.replies {
+        for (_, reply) in output.command_replies {
             if let CommandReply::Preview(preview) = &reply {
                 self.previewed_plan = preview.plans.first().map(|plan| plan.fingerprint.clone());
             }
-            self.lines.extend(render::reply(&reply, self.now, &self.verbose));
+            self.lines.extend(render::reply_lines(&reply, self.now, &self.verbose));
         }
     }
 
     /// Sends a probe now, and returns its duration.
     fn send_probe(&mut self, target: ProbeTarget, kind: ProbeKind) -> Duration {
-        let relayed = self.etcd_through_talos && kind.spec().requires == ProbeRequirement::EtcdOrTalos;
-        let Some((outcome, took)) = self.world.probe(&target, kind, self.now, relayed) else { return Duration::ZERO };
+        let relayed =
+            self.etcd_through_talos && kind.spec().config_requirement == ProbeRequirement::EtcdOrTalosCredential;
+        let Some((outcome, took)) = self.world.probe_outcome_and_latency(&target, kind, self.now, relayed) else {
+            return Duration::ZERO;
+        };
         let outcome = if self.connect_only.contains(&kind) { credentials::port_only_outcome(outcome) } else { outcome };
         let path = match self.world.load_balancer_port.filter(|_| kind == ProbeKind::Vip) {
-            _ if relayed => ProbePath::Talos,
+            _ if relayed => ProbePath::TalosApi,
             Some(port) => ProbePath::LoadBalancer(port),
             None => kind.spec().path,
         };
         let observation = Observation { target, path, kind, sent_at: self.now, finished_at: self.now + took, outcome };
-        self.schedule_in(took, ScheduledEvent::Deliver(EngineEvent::Observed(observation)));
+        self.schedule_in(took, ScheduledEvent::Deliver(EngineEvent::ProbeCompleted(observation)));
         took
     }
 
     fn start_step(&mut self, step: &StepPermit) {
-        self.lines.push(render::start(step, self.now));
+        self.lines.push(render::step_start_line(step, self.now));
         self.actions
-            .extend(self.intents.get(step.id()).filter(|intent| intent.class != ActionClass::Harmless).cloned());
-        let harmless = step.action().class() == ActionClass::Harmless;
+            .extend(self.intents.get(step.id()).filter(|intent| intent.action_class != ActionClass::ReadOnly).cloned());
+        let harmless = step.action().action_class() == ActionClass::ReadOnly;
         let script = if harmless { None } else { self.next_step.take() };
         let (after, outcome) = match script {
             None => (STEP_DURATION, StepOutcome::Done("as asked".to_owned())),
@@ -386,7 +401,7 @@ impl ScenarioRunner {
             }
             Some(StepScript::NeverReports) => return,
         };
-        let event = EngineEvent::StepEnded { cluster: step.cluster().clone(), step: step.id().clone(), outcome };
+        let event = EngineEvent::StepEnded { cluster: step.cluster().clone(), step_id: step.id().clone(), outcome };
         self.schedule_in(after, ScheduledEvent::Deliver(event));
     }
 
@@ -409,7 +424,7 @@ impl ScenarioRunner {
     }
 
     fn acknowledge_batch(&mut self, batch: &JournalBatch, result: Result<(), String>) {
-        let event = EngineEvent::BatchStored { cluster: batch.cluster.clone(), batch: batch.id, result };
+        let event = EngineEvent::BatchStored { cluster: batch.cluster.clone(), batch_id: batch.id, result };
         self.schedule_in(STORE_LATENCY, ScheduledEvent::Deliver(event));
     }
 
@@ -419,27 +434,27 @@ impl ScenarioRunner {
         for record in &batch.records {
             let row = records::to_row(record, &batch.cluster, batch.timestamp, None);
             restore::apply_record(&mut self.journal, &row, None);
-            self.rows.push(row);
+            self.journal_records.push(row);
             match record {
-                JournalRecord::Incident { incident, .. } => {
-                    raise_counter(&mut self.journal.last_incident, batch, number(incident))
+                JournalRecord::IncidentChanged { incident_id: incident, .. } => {
+                    raise_counter(&mut self.journal.last_incident_number, batch, number(incident))
                 }
-                JournalRecord::Decision { run, .. } | JournalRecord::Announced { run, .. } => {
-                    raise_counter(&mut self.journal.last_run, batch, number(run))
+                JournalRecord::RunDecision { run_id: run, .. } | JournalRecord::RunAnnounced { run_id: run, .. } => {
+                    raise_counter(&mut self.journal.last_run_number, batch, number(run))
                 }
-                JournalRecord::Route { route, .. } => {
-                    drop(self.journal.routes.insert(batch.cluster.clone(), route.clone()))
+                JournalRecord::RouteChanged { route, .. } => {
+                    drop(self.journal.api_routes.insert(batch.cluster.clone(), route.clone()))
                 }
                 _ => {}
             }
         }
-        for intent in &batch.intents {
-            self.intents.insert(intent.step.clone(), intent.clone());
+        for intent in &batch.step_intents {
+            self.intents.insert(intent.step_id.clone(), intent.clone());
             self.reserved_at.push(self.now);
             self.journal.reservations.push(restore::to_reservation(intent, None));
         }
         restore::apply_outcomes(&mut self.journal, batch);
-        for (step, _) in &batch.outcomes {
+        for (step, _) in &batch.step_outcomes {
             self.intents.remove(step);
         }
     }
@@ -451,10 +466,10 @@ impl ScenarioRunner {
         self.would_run.clear();
         self.lines.push(render::format_line(self.now, "restart", "defib is another process, on the same journal"));
         for intent in std::mem::take(&mut self.intents).into_values() {
-            let text = format!("{}: no outcome, so unknown, and spent", render::intent(&intent));
+            let text = format!("{}: no outcome, so unknown, and spent", render::intent_text(&intent));
             self.lines.push(render::format_line(self.now, "journal", &text));
         }
-        self.fleet = FleetEngine::restore(&self.settings, &self.journal, self.clock_reading());
+        self.fleet_engine = FleetEngine::restore(&self.settings, &self.journal, self.clock_reading());
         self.begin_probing();
     }
 
@@ -465,13 +480,13 @@ impl ScenarioRunner {
     }
 
     fn schedule_in(&mut self, after: Duration, event: ScheduledEvent) {
-        self.last_id += 1;
-        self.schedule.insert((self.now + after, self.last_id), event);
+        self.last_event_id += 1;
+        self.schedule.insert((self.now + after, self.last_event_id), event);
     }
 
     fn clock_reading(&self) -> ClockReading {
         let mono_ms = i64::try_from(self.now.0).unwrap_or(i64::MAX);
-        ClockReading { mono: self.now, wall: UnixMs(WALL_START_MS + mono_ms + self.wall_offset_ms) }
+        ClockReading { monotonic: self.now, wall: UnixMs(START_UNIX_MS + mono_ms + self.wall_offset_ms) }
     }
 
     /// In mode observe, reports each playbook that would run, once for as long as it would.
@@ -479,8 +494,8 @@ impl ScenarioRunner {
         if self.settings.mode != OperatingMode::Observe {
             return;
         }
-        let Some(status) = self.fleet.status(&self.cluster) else { return };
-        let would = status.decisions.iter().filter(|decision| decision.would_run());
+        let Some(status) = self.fleet_engine.cluster_status(&self.cluster) else { return };
+        let would = status.playbook_decisions.iter().filter(|decision| decision.would_run_if_permitted());
         let would: BTreeSet<_> = would.map(|decision| (decision.playbook.clone(), decision.node.clone())).collect();
         for (playbook, node) in would.difference(&self.would_run) {
             self.lines.push(render::format_line(self.now, "would", &format!("{playbook} {node}")));

@@ -4,7 +4,7 @@
 
 pub(crate) struct ScenarioScript {
     /// Everything before the first input line.
-    pub(crate) opening: String,
+    pub(crate) opening_comment: String,
     /// The input lines in order.
     pub(crate) inputs: Vec<ScenarioInput>,
 }
@@ -12,7 +12,7 @@ pub(crate) struct ScenarioScript {
 /// One input line.
 pub(crate) struct ScenarioInput {
     /// Its number in the file, from 1.
-    pub(crate) line: usize,
+    pub(crate) line_number: usize,
     /// The text after `> `.
     pub(crate) command: String,
     /// The comments and blank lines after its output, up to the next input line.
@@ -25,10 +25,11 @@ impl ScenarioScript {
     /// # Errors
     /// The file does not start with a comment that states its purpose, or has no input line.
     pub(crate) fn parse(text: &str) -> Result<ScenarioScript, String> {
-        let mut script = ScenarioScript { opening: String::new(), inputs: Vec::new() };
+        let mut script = ScenarioScript { opening_comment: String::new(), inputs: Vec::new() };
         for (index, line) in text.lines().enumerate() {
             if let Some(command) = line.strip_prefix("> ") {
-                let input = ScenarioInput { line: index + 1, command: command.trim().to_owned(), trailing: Vec::new() };
+                let input =
+                    ScenarioInput { line_number: index + 1, command: command.trim().to_owned(), trailing: Vec::new() };
                 script.inputs.push(input);
             } else if let Some(input) = script.inputs.last_mut() {
                 // The recorded output is not parsed: the whole file is compared.
@@ -36,11 +37,11 @@ impl ScenarioScript {
                     input.trailing.push(line.to_owned());
                 }
             } else {
-                script.opening.push_str(line);
-                script.opening.push('\n');
+                script.opening_comment.push_str(line);
+                script.opening_comment.push('\n');
             }
         }
-        if !script.opening.starts_with("# ") {
+        if !script.opening_comment.starts_with("# ") {
             return Err("line 1: a scenario opens with a sentence of purpose, as a `# ` comment".to_owned());
         }
         if script.inputs.is_empty() {
@@ -50,8 +51,8 @@ impl ScenarioScript {
     }
 
     /// Returns the file's text with `output` after each input line.
-    pub(crate) fn with_output(&self, output: &[Vec<String>]) -> String {
-        let mut text = self.opening.clone();
+    pub(crate) fn render_with_output(&self, output: &[Vec<String>]) -> String {
+        let mut text = self.opening_comment.clone();
         for (input, lines) in self.inputs.iter().zip(output) {
             let input_line = std::iter::once(format!("> {}", input.command));
             for line in input_line.chain(lines.iter().cloned()).chain(input.trailing.iter().cloned()) {

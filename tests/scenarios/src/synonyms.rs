@@ -272,13 +272,13 @@ mod tests {
 
     use super::{SYNONYMS, normalize};
     use crate::ScenarioRunner;
-    use crate::render::VerboseNames;
+    use crate::render::FullTextSelection;
 
     const CLUSTER: &str = "cluster prod: cp1 cp2 cp3";
 
     /// Passes a line to the parsers as it is, without translation.
     fn parse(cluster: &str, line: &str) -> Result<(), String> {
-        let runner = |cluster| ScenarioRunner::new(cluster, VerboseNames::default());
+        let runner = |cluster| ScenarioRunner::new(cluster, FullTextSelection::default());
         if line.starts_with("cluster ") {
             runner(line).map(drop)
         } else {

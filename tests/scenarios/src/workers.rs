@@ -27,20 +27,22 @@ struct SimWorker {
 
 impl SimWorkers {
     /// `cp1 node: NotReady`, or `Ready`.
-    pub(super) fn apply_control_plane(&mut self, name: &str, clause: &str) -> bool {
+    pub(super) fn apply_control_plane_clause(&mut self, name: &str, clause: &str) -> bool {
         self.control_plane_ready.insert(name.to_owned(), clause == "Ready");
         ["Ready", "NotReady"].contains(&clause)
     }
 
     /// `worker NAME: clause`.
-    pub(super) fn apply(&mut self, name: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
+    pub(super) fn apply_worker_clause(&mut self, name: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         let state = self.workers.entry(name.to_owned()).or_default();
         let number = |token: &str| token.parse::<u64>().map_err(|_| format!("`{token}` is no number"));
-        let WorkerNode { lost, transitions: changes, version, machine, vm, .. } = &mut state.worker;
+        let WorkerNode {
+            is_lost: lost, readiness_change_count: changes, kubelet_version: version, machine, vm, ..
+        } = &mut state.worker;
         let default_machine = WorkerMachine {
             memory_total_bytes: 2_048 * MIB,
             memory_available_bytes: 1_024 * MIB,
-            booted_ago: Duration::MAX,
+            uptime: Duration::MAX,
             ..WorkerMachine::default()
         };
         let default_vm = WorkerVm { id: 201, host: "pve1".to_owned(), ..WorkerVm::default() };
@@ -55,9 +57,9 @@ impl SimWorkers {
                 vm.state = VmState::Stopped;
                 vm.stopped_by = by.or(Some(VmStopInitiator::Guest));
             }
-            ["rebooted"] => machine.get_or_insert(default_machine).booted_ago = Duration::ZERO,
+            ["rebooted"] => machine.get_or_insert(default_machine).uptime = Duration::ZERO,
             ["status", "version", now] => {
-                let versions = &mut machine.get_or_insert(default_machine).status_versions;
+                let versions = &mut machine.get_or_insert(default_machine).first_and_latest_status_versions;
                 let now = number(now)?;
                 *versions = Some((versions.map_or(now, |(first, _)| first), now));
             }
@@ -74,43 +76,53 @@ impl SimWorkers {
     }
 
     /// The tuple holds the number of stopped leases, the total, and the time they stopped.
-    pub(super) fn facts<'a>(
+    pub(super) fn probe_data<'a>(
         &self,
         control_planes: impl Iterator<Item = &'a String>,
         (stopped, total, since): (u64, u64, MonotonicTime),
         sent: MonotonicTime,
     ) -> Facts {
         let leases = super::leases::node_leases((stopped, total, since), sent);
-        let unresponsive = if leases.most_stopped() { 0 } else { leases.stopped };
+        let unresponsive = if leases.have_most_stopped() { 0 } else { leases.stopped_count };
         let worker_at = |number: u64| {
             let name = format!("node{number}");
             let state = self.workers.get(&name);
             let mut worker = state.map(|state| state.snapshot(sent)).unwrap_or_default();
             if number > total - unresponsive {
-                let changed_ago = sent.since(since).saturating_sub(NodeLeases::STALE_AFTER);
-                worker = WorkerNode { lost: true, transitions: worker.transitions + 1, changed_ago, ..worker };
+                let changed_ago = sent.duration_since(since).saturating_sub(NodeLeases::STALE_AFTER);
+                worker = WorkerNode {
+                    is_lost: true,
+                    readiness_change_count: worker.readiness_change_count + 1,
+                    last_change_age: changed_ago,
+                    ..worker
+                };
             }
-            let remembered = worker.lost || worker.transitions > 0 && worker.changed_ago < Facts::HISTORY_WINDOW;
+            let remembered =
+                worker.is_lost || worker.readiness_change_count > 0 && worker.last_change_age < Facts::HISTORY_WINDOW;
             remembered.then(|| WorkerNode { name, address: Some(format!("192.0.2.2{number}")), ..worker })
         };
         let troubled: Vec<WorkerNode> = (1..=total).filter_map(worker_at).collect();
-        let lost = troubled.iter().filter(|worker| worker.lost).count() as u64;
+        let lost = troubled.iter().filter(|worker| worker.is_lost).count() as u64;
         let is_ready = |name: &String| (name.clone(), self.control_plane_ready.get(name) != Some(&false));
         Facts {
-            total: Some(total),
-            lost,
-            unhealthy: troubled,
-            healthy_versions: vec![VERSION.to_owned()],
-            control_plane_ready: control_planes.map(is_ready).collect(),
+            total_count: Some(total),
+            lost_count: lost,
+            unhealthy_workers: troubled,
+            healthy_kubelet_versions: vec![VERSION.to_owned()],
+            control_plane_readiness: control_planes.map(is_ready).collect(),
         }
     }
 }
 
 impl SimWorker {
     fn snapshot(&self, sent: MonotonicTime) -> WorkerNode {
-        let mut worker = WorkerNode { changed_ago: sent.since(self.changed), ..self.worker.clone() };
+        let mut worker = WorkerNode { last_change_age: sent.duration_since(self.changed), ..self.worker.clone() };
         if let Some((machine, (process, at))) = worker.machine.as_mut().zip(self.killed.clone()) {
-            machine.oom_kills.push(OomKill { process, age: sent.since(at), ..OomKill::default() });
+            machine.oom_kills.push(OomKill {
+                process_name: process,
+                age: sent.duration_since(at),
+                ..OomKill::default()
+            });
         }
         worker
     }

@@ -13,14 +13,14 @@ use defib_engine::observation::{
 use defib_engine::platform::talos;
 use defib_engine::time::{MonotonicTime, UnixMs};
 
-use super::credentials::{self, CREDENTIALS, CredentialSet};
+use super::credentials::{self, CREDENTIAL_NAMES, CredentialSet};
 use super::hypervisor::SimHypervisors;
 use super::node::SimNode;
-use super::response::{SimResponse, parse_response};
+use super::probe_response::{SimResponse, parse_response};
 use super::workers::SimWorkers;
 
 /// The wall clock at 00:00.0: the first of January 2026.
-pub(crate) const WALL_START_MS: i64 = 1_767_225_600_000;
+pub(crate) const START_UNIX_MS: i64 = 1_767_225_600_000;
 /// The lifetime of certificates.
 pub(crate) const YEAR: Duration = Duration::from_secs(365 * 24 * 3_600);
 pub(super) const RESPONSE_LATENCY: Duration = Duration::from_millis(2);
@@ -37,9 +37,9 @@ pub(crate) struct ScenarioWorld {
     /// Set if the endpoint is a load balancer instead of a VIP.
     pub(super) load_balancer_port: Option<u16>,
     network_checks: SimResponse,
-    pub(super) quorum_lost: bool,
+    pub(super) is_quorum_lost: bool,
     /// The number of stopped node leases, the total that were being renewed, and when they stopped.
-    pub(super) leases: (u64, u64, MonotonicTime),
+    pub(super) node_leases_stopped_total_since: (u64, u64, MonotonicTime),
     workers: SimWorkers,
     observer_isolated: bool,
     /// The node that holds the VIP, and whether its API server is ready.
@@ -61,8 +61,8 @@ impl ScenarioWorld {
             vip: SimResponse::Healthy,
             load_balancer_port: None,
             network_checks: SimResponse::Healthy,
-            quorum_lost: false,
-            leases: (0, 6, MonotonicTime(0)),
+            is_quorum_lost: false,
+            node_leases_stopped_total_since: (0, 6, MonotonicTime(0)),
             workers: SimWorkers::default(),
             observer_isolated: false,
             vip_holder: (nodes.first().cloned().unwrap_or_default(), true),
@@ -74,10 +74,10 @@ impl ScenarioWorld {
     }
 
     pub(crate) fn heal(&mut self) {
-        (self.vip, self.network_checks, self.quorum_lost, self.observer_isolated) =
+        (self.vip, self.network_checks, self.is_quorum_lost, self.observer_isolated) =
             (SimResponse::Healthy, SimResponse::Healthy, false, false);
         (self.vip_holder.1, self.credentials) = (true, credentials::initial_credentials(&self.held_credentials));
-        (self.leases.0, self.workers) = (0, SimWorkers::default());
+        (self.node_leases_stopped_total_since.0, self.workers) = (0, SimWorkers::default());
         let nodes: Vec<NodeName> = self.nodes.keys().cloned().collect();
         self.hypervisors = SimHypervisors::new(&nodes);
         self.nodes.values_mut().for_each(SimNode::heal);
@@ -95,13 +95,13 @@ impl ScenarioWorld {
                 Some(("our", "snapshots")) => self.set_snapshots(clause, now)?,
                 Some(("our", "safety nets")) => self.set_safety_nets(clause),
                 Some(("our", purpose)) => self.set_credential(purpose, clause, now)?,
-                Some(("worker", name)) => self.workers.apply(name, clause, now)?,
-                Some((node, "node")) => self.workers.apply_control_plane(node, clause),
-                Some((host, "host")) => self.hypervisors.apply_host(host, clause)?,
-                Some((node, "vm")) => self.hypervisors.apply_vm(node, clause)?,
+                Some(("worker", name)) => self.workers.apply_worker_clause(name, clause, now)?,
+                Some((node, "node")) => self.workers.apply_control_plane_clause(node, clause),
+                Some((host, "host")) => self.hypervisors.apply_host_clause(host, clause)?,
+                Some((node, "vm")) => self.hypervisors.apply_vm_clause(node, clause)?,
                 Some((node, component)) => {
                     let node = self.nodes.get_mut(node).ok_or_else(|| format!("there is no node {node}"))?;
-                    node.apply(component, clause, now)?
+                    node.apply_clause(component, clause, now)?
                 }
             };
             if !known {
@@ -120,11 +120,11 @@ impl ScenarioWorld {
             ("vip", "not ready" | "ready") => self.vip_holder.1 = clause == "ready",
             ("vip", _) => self.vip = parse_response(clause)?,
             ("canaries", _) => self.network_checks = parse_response(clause)?,
-            ("quorum", "lost" | "well") => self.quorum_lost = clause == "lost",
-            ("node leases", "move") => self.leases.0 = 0,
+            ("quorum", "lost" | "well") => self.is_quorum_lost = clause == "lost",
+            ("node leases", "move") => self.node_leases_stopped_total_since.0 = 0,
             ("node leases", _) => {
                 let stopped = clause.strip_suffix(" of 6 stop").and_then(|count| count.parse().ok());
-                self.leases = (stopped.ok_or("node leases `move`, or `4 of 6 stop`")?, 6, now);
+                self.node_leases_stopped_total_since = (stopped.ok_or("node leases `move`, or `4 of 6 stop`")?, 6, now);
             }
             ("observer", "cut off" | "connected") => self.observer_isolated = clause == "cut off",
             ("quorum" | "observer", _) => return Ok(false),
@@ -135,8 +135,11 @@ impl ScenarioWorld {
 
     fn set_snapshots(&mut self, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         match clause.split(' ').collect::<Vec<_>>().as_slice() {
-            ["none"] => self.snapshots.newest = None,
-            ["taken"] => self.snapshots.newest = Some(SnapshotInfo { taken_at: wall_clock(now), bytes: 40_000_000 }),
+            ["none"] => self.snapshots.newest_snapshot = None,
+            ["taken"] => {
+                self.snapshots.newest_snapshot =
+                    Some(SnapshotInfo { taken_at: wall_clock_at(now), size_bytes: 40_000_000 })
+            }
             ["every", time] => self.snapshots.interval = parse_duration(time)?,
             ["succeed"] => self.snapshots.last_error = None,
             ["fail", reason @ ..] => self.snapshots.last_error = Some(reason.join(" ")),
@@ -157,21 +160,21 @@ impl ScenarioWorld {
     /// Returns the log facts, as if the receiver had listened from the start.
     fn log_facts(&self, sent: MonotonicTime) -> ShippedLogs {
         let silence = |(name, node): (&NodeName, &SimNode)| {
-            let last = node.last_line.unwrap_or(sent);
-            (last > MonotonicTime(0)).then(|| (name.clone(), sent.since(last)))
+            let last = node.last_log_line_at.unwrap_or(sent);
+            (last > MonotonicTime(0)).then(|| (name.clone(), sent.duration_since(last)))
         };
         let kernel_log =
             |(name, node): (&NodeName, &SimNode)| Some((name.clone(), node.logs.received_kernel_log(sent)?));
         let kernel = self.nodes.iter().filter_map(kernel_log).collect();
         ShippedLogs {
-            listening_for: sent.since(MonotonicTime(0)),
+            listening_duration: sent.duration_since(MonotonicTime(0)),
             last_line_age: self.nodes.iter().filter_map(silence).collect(),
-            kernel,
+            unverified_kernel_logs: kernel,
         }
     }
 
     fn set_credential(&mut self, purpose: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
-        if !CREDENTIALS.contains(&purpose) {
+        if !CREDENTIAL_NAMES.contains(&purpose) {
             return Err(format!("we have no credential for {purpose}"));
         }
         // Ignore clauses about a credential that this run does not have.
@@ -179,16 +182,16 @@ impl ScenarioWorld {
             return Ok(true);
         };
         match clause.split(' ').collect::<Vec<_>>().as_slice() {
-            ["ends", "in", time] => credential.not_after = Some(wall_clock(now).after(parse_duration(time)?)),
+            ["ends", "in", time] => credential.not_after = Some(wall_clock_at(now).later_by(parse_duration(time)?)),
             ["authority", "ends", "in", time] => {
-                credential.ca_not_after = Some(wall_clock(now).after(parse_duration(time)?));
+                credential.ca_not_after = Some(wall_clock_at(now).later_by(parse_duration(time)?));
             }
-            ["unreadable"] => credential.problem = Some("cannot be read".to_owned()),
-            ["readable"] => credential.problem = None,
-            ["names", "the", "vip"] => credential.uses_vip = true,
+            ["unreadable"] => credential.unusable_reason = Some("cannot be read".to_owned()),
+            ["readable"] => credential.unusable_reason = None,
+            ["names", "the", "vip"] => credential.has_vip_as_server_address = true,
             ["has", roles @ ..] => {
                 credential.groups = roles.iter().map(|role| (*role).to_owned()).collect();
-                *credential = talos::translate_credential(credential.clone());
+                *credential = talos::with_node_access(credential.clone());
             }
             _ => return Ok(false),
         }
@@ -197,7 +200,7 @@ impl ScenarioWorld {
 
     /// Returns the outcome and latency of a probe sent at `sent`, or `None` if it never returns. With `relayed`, etcd
     /// is queried through Talos.
-    pub(crate) fn probe(
+    pub(crate) fn probe_outcome_and_latency(
         &self,
         target: &ProbeTarget,
         kind: ProbeKind,
@@ -205,13 +208,13 @@ impl ScenarioWorld {
         relayed: bool,
     ) -> Option<(ProbeOutcome, Duration)> {
         let unreachable = self.observer_isolated
-            || target.node().is_some_and(|node| self.nodes.get(node).is_none_or(|n| n.unreachable));
+            || target.node().is_some_and(|node| self.nodes.get(node).is_none_or(|n| n.is_unreachable));
         let answer = match target {
-            ProbeTarget::Local(_) => SimResponse::Healthy,
+            ProbeTarget::LocalCredentials(_) => SimResponse::Healthy,
             ProbeTarget::Node(_, node)
-                if kind.spec().requires == ProbeRequirement::Hypervisor && !self.observer_isolated =>
+                if kind.spec().config_requirement == ProbeRequirement::Hypervisor && !self.observer_isolated =>
             {
-                self.hypervisors.response(node)
+                self.hypervisors.host_response(node)
             }
             ProbeTarget::Node(_, node) if kind == ProbeKind::ClusterApi && !self.observer_isolated => {
                 self.node_answer(node, kind)
@@ -223,9 +226,9 @@ impl ScenarioWorld {
                 let etcd_running = self
                     .nodes
                     .get(node)
-                    .and_then(|node_state| node_state.services.get("etcd"))
+                    .and_then(|node_state| node_state.service_states.get("etcd"))
                     .is_some_and(|state| state == "Running");
-                credentials::relayed_response(
+                credentials::etcd_response_through_talos(
                     self.node_answer(node, ProbeKind::NodeServices),
                     self.node_answer(node, kind),
                     etcd_running,
@@ -233,8 +236,8 @@ impl ScenarioWorld {
             }
             ProbeTarget::Node(_, node) => self.node_answer(node, kind),
         };
-        Some(match answer.at(sent) {
-            SimResponse::Stuck => return None,
+        Some(match answer.for_probe_sent_at(sent) {
+            SimResponse::ProbeStuck => return None,
             SimResponse::Healthy | SimResponse::Alternating(_) => {
                 (ProbeOutcome::Healthy(self.facts(target, kind, sent)), RESPONSE_LATENCY)
             }
@@ -243,8 +246,8 @@ impl ScenarioWorld {
             }
             SimResponse::Fails(failure) => {
                 let latency = match failure {
-                    ProbeFailure::Timeout(TimeoutStage::Connect) => CONNECT_TIMEOUT.min(kind.deadline()),
-                    ProbeFailure::Timeout(_) => kind.deadline(),
+                    ProbeFailure::Timeout(TimeoutStage::Connect) => CONNECT_TIMEOUT.min(kind.timeout()),
+                    ProbeFailure::Timeout(_) => kind.timeout(),
                     _ => RESPONSE_LATENCY,
                 };
                 (ProbeOutcome::Unhealthy(failure), latency)
@@ -253,17 +256,21 @@ impl ScenarioWorld {
     }
 
     /// Returns the leader's member id. Members do not follow a machine that is gone.
-    pub(super) fn leader(&self, followed: u64) -> u64 {
-        let living =
-            || self.nodes.values().filter(|node| !node.unreachable || node.hidden_from_defib).map(|node| node.number);
+    pub(super) fn etcd_leader_id(&self, followed: u64) -> u64 {
+        let living = || {
+            self.nodes
+                .values()
+                .filter(|node| !node.is_unreachable || node.is_unreachable_from_defib)
+                .map(|node| node.number)
+        };
         living().find(|number| *number == followed).or(living().next()).unwrap_or(followed)
     }
 
     fn node_answer(&self, node: &NodeName, kind: ProbeKind) -> SimResponse {
-        let configured = self.nodes.get(node).and_then(|node| node.responses.get(&kind)).cloned();
+        let configured = self.nodes.get(node).and_then(|node| node.unhealthy_responses.get(&kind)).cloned();
         match configured {
             Some(answer) => answer,
-            None if self.quorum_lost && QUORUM_READS.contains(&kind) => {
+            None if self.is_quorum_lost && QUORUM_READS.contains(&kind) => {
                 SimResponse::Fails(ProbeFailure::Timeout(TimeoutStage::Response))
             }
             None => SimResponse::Healthy,
@@ -272,38 +279,40 @@ impl ScenarioWorld {
 
     fn facts(&self, target: &ProbeTarget, kind: ProbeKind, sent: MonotonicTime) -> ProbeData {
         let node = target.node().and_then(|node| self.nodes.get(node));
-        if let (ProbeTarget::Node(_, name), ProbeRequirement::Hypervisor) = (target, kind.spec().requires) {
-            return self.hypervisors.facts(name, kind);
+        if let (ProbeTarget::Node(_, name), ProbeRequirement::Hypervisor) = (target, kind.spec().config_requirement) {
+            return self.hypervisors.probe_data(name, kind);
         }
         match (target, node) {
             (ProbeTarget::Vip(_), _) => ProbeData::Vip(VipStatus {
-                ready: self.vip_holder.1,
+                is_ready: self.vip_holder.1,
                 certificate_sha256: format!("certificate of {}", self.vip_holder.0),
                 ..VipStatus::default()
             }),
-            (ProbeTarget::Local(_), _) if kind == ProbeKind::Logs => ProbeData::Logs(self.log_facts(sent)),
-            (ProbeTarget::Local(_), _) if kind == ProbeKind::Workers => {
-                ProbeData::Workers(self.workers.facts(self.nodes.keys(), self.leases, sent))
+            (ProbeTarget::LocalCredentials(_), _) if kind == ProbeKind::Logs => ProbeData::Logs(self.log_facts(sent)),
+            (ProbeTarget::LocalCredentials(_), _) if kind == ProbeKind::Workers => ProbeData::Workers(
+                self.workers.probe_data(self.nodes.keys(), self.node_leases_stopped_total_since, sent),
+            ),
+            (ProbeTarget::LocalCredentials(_), _) if kind == ProbeKind::Snapshots => {
+                ProbeData::Snapshots(self.snapshots.clone())
             }
-            (ProbeTarget::Local(_), _) if kind == ProbeKind::Snapshots => ProbeData::Snapshots(self.snapshots.clone()),
-            (ProbeTarget::Local(_), _) if kind == ProbeKind::SafetyNets => {
+            (ProbeTarget::LocalCredentials(_), _) if kind == ProbeKind::SafetyNets => {
                 ProbeData::SafetyNets(self.safety_nets.clone())
             }
-            (ProbeTarget::Local(_), _) if kind == ProbeKind::EtcdWorkloads => kind.empty_facts(),
-            (ProbeTarget::Local(_), _) => ProbeData::Credentials(self.credentials.clone()),
-            (_, Some(node)) => node.facts(kind, self, sent),
+            (ProbeTarget::LocalCredentials(_), _) if kind == ProbeKind::EtcdWorkloads => kind.empty_probe_data(),
+            (ProbeTarget::LocalCredentials(_), _) => ProbeData::Credentials(self.credentials.clone()),
+            (_, Some(node)) => node.probe_data(kind, self, sent),
             (_, None) => ProbeData::Canary,
         }
     }
 }
 
-pub(crate) fn wall_clock(now: MonotonicTime) -> UnixMs {
-    UnixMs(WALL_START_MS).after(now.since(MonotonicTime(0)))
+pub(crate) fn wall_clock_at(now: MonotonicTime) -> UnixMs {
+    UnixMs(START_UNIX_MS).later_by(now.duration_since(MonotonicTime(0)))
 }
 
 fn fresh_snapshots(now: MonotonicTime) -> SnapshotStatus {
-    let newest = Some(SnapshotInfo { taken_at: wall_clock(now), bytes: 40_000_000 });
-    SnapshotStatus { interval: Duration::from_secs(6 * 3_600), newest, last_error: None }
+    let newest = Some(SnapshotInfo { taken_at: wall_clock_at(now), size_bytes: 40_000_000 });
+    SnapshotStatus { interval: Duration::from_secs(6 * 3_600), newest_snapshot: newest, last_error: None }
 }
 
 /// `30s`, `2m40s`.

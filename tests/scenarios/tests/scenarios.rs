@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use defib_scenarios::{play, play_all};
+use defib_scenarios::{play, play_in_parallel};
 
 /// Number of context lines before a difference.
 const CONTEXT_LINES: usize = 3;
@@ -29,7 +29,7 @@ fn every_scenario_matches_its_recorded_output() -> Result<(), String> {
         has_failed.fetch_or(problem.is_some(), Ordering::Relaxed);
         Ok(problem.map(|problem| format!("{}: {problem}", file.display())))
     };
-    let failures: Vec<String> = play_all(&files, check)?.into_iter().flatten().collect();
+    let failures: Vec<String> = play_in_parallel(&files, check)?.into_iter().flatten().collect();
     assert!(failures.is_empty(), "{} of {} scenarios\n\n{}", failures.len(), files.len(), failures.join("\n"));
     Ok(())
 }

@@ -48,37 +48,43 @@ impl KubeconfigFixture {
         std::fs::write(path("admin.conf"), ADMIN).unwrap();
         let node =
             |number: u8| NodeConfig { name: format!("cp{number}"), address: [192, 0, 2, number].into(), vm_id: None };
-        let kubeconfig = FallbackKubeconfig {
-            file: path("out"),
-            source: Some(path("admin.conf")),
-            context: None,
-            server_name: None,
+        let kubeconfig = FallbackKubeconfigSettings {
+            output_file: path("out"),
+            source_file: Some(path("admin.conf")),
+            source_context: None,
+            tls_server_name: None,
         };
         let cluster = ClusterConfig {
             name: "prod".to_owned(),
             vip: Some("192.0.2.100:6443".parse::<SocketAddr>().unwrap().into()),
             nodes: vec![node(1), node(2)],
             ports: NodePorts { apiserver: 6443, etcd: 2379, talos: 50000 },
-            kubernetes: Some(PemFilePaths { ca: path("pki/ca.crt"), certificate: "c".into(), key: "k".into() }.into()),
-            etcd: None,
+            kubernetes_credential: Some(
+                PemFilePaths { ca_file: path("pki/ca.crt"), certificate_file: "c".into(), key_file: "k".into() }.into(),
+            ),
+            etcd_credential: None,
             etcd_metrics: None,
-            talos: None,
+            talos_credential: None,
             hypervisor: None,
             allowed_playbooks: Vec::new(),
-            allowed_unproven: Vec::new(),
-            snapshots: None,
-            maintenance: Vec::new(),
-            thresholds: defib_engine::finding::threshold::ThresholdOverrides::default(),
-            api_fallback: Some(ApiFallbackConfig { listen: None, max_connections: 1, kubeconfig: Some(kubeconfig) }),
-            logs_dir: None,
+            allowed_unproven_playbooks: Vec::new(),
+            snapshot_schedule: None,
+            maintenance_windows: Vec::new(),
+            threshold_overrides: defib_engine::finding::threshold::ThresholdOverrides::default(),
+            api_fallback: Some(ApiFallbackConfig {
+                listen_address: None,
+                max_connections: 1,
+                kubeconfig: Some(kubeconfig),
+            }),
+            logs_parent_dir: None,
             cluster_api: None,
-            owner: None,
+            owner_contact: None,
             runbook: None,
         };
         KubeconfigFixture { directory, cluster }
     }
 
-    fn kubeconfig(&mut self) -> &mut FallbackKubeconfig {
+    fn kubeconfig(&mut self) -> &mut FallbackKubeconfigSettings {
         self.cluster.api_fallback.as_mut().and_then(|fallback| fallback.kubeconfig.as_mut()).unwrap()
     }
 
@@ -88,14 +94,18 @@ impl KubeconfigFixture {
 
     fn write(&self, route: &ApiRoute) -> Result<String, String> {
         let writer = KubeconfigWriter::new(&self.cluster).unwrap();
-        let target = writer.choose_target(route, None);
-        writer.write(&target).map_err(|error| format_error_chain(&error))?;
+        let target = writer.choose_server(route, None);
+        writer.write_if_outdated(&target).map_err(|error| format_error_chain(&error))?;
         Ok(std::fs::read_to_string(self.path("out")).unwrap())
     }
 }
 
 fn route(direct: bool, ready: &[&str]) -> ApiRoute {
-    ApiRoute { direct, ready: ready.iter().map(ToString::to_string).collect(), ..ApiRoute::default() }
+    ApiRoute {
+        bypasses_vip: direct,
+        ready_nodes: ready.iter().map(ToString::to_string).collect(),
+        ..ApiRoute::default()
+    }
 }
 
 #[test]
@@ -153,12 +163,12 @@ fn keeps_configured_server_while_vip_is_healthy() {
 #[test]
 fn points_to_api_fallback_for_any_route() {
     let mut fixture = KubeconfigFixture::new();
-    fixture.cluster.api_fallback.as_mut().unwrap().listen = Some("127.0.0.1:16443".parse().unwrap());
+    fixture.cluster.api_fallback.as_mut().unwrap().listen_address = Some("127.0.0.1:16443".parse().unwrap());
     let via_vip = fixture.write(&route(false, &["cp2"])).unwrap();
     let direct = fixture.write(&route(true, &["cp1"])).unwrap();
     assert_eq!(via_vip, direct);
     assert!(via_vip.contains("server: \"https://127.0.0.1:16443\"\n    tls-server-name: \"192.0.2.100\""), "{via_vip}");
-    fixture.kubeconfig().server_name = Some("prod.example".to_owned());
+    fixture.kubeconfig().tls_server_name = Some("prod.example".to_owned());
     let named = fixture.write(&route(false, &[])).unwrap();
     assert!(named.contains("tls-server-name: \"prod.example\"") && !named.contains("name: \"192"), "{named}");
 }
@@ -166,7 +176,7 @@ fn points_to_api_fallback_for_any_route() {
 #[test]
 fn has_no_user_without_source_kubeconfig() {
     let mut fixture = KubeconfigFixture::new();
-    fixture.kubeconfig().source = None;
+    fixture.kubeconfig().source_file = None;
     let text = fixture.write(&route(true, &["cp1"])).unwrap();
     assert!(text.contains("users: []") && text.contains("cluster: prod") && !text.contains("user: "), "{text}");
     assert!(text.contains("server: \"https://192.0.2.1:6443\"\n    tls-server-name: \"192.0.2.100\""), "{text}");
@@ -180,8 +190,8 @@ fn has_no_user_without_source_kubeconfig() {
 fn keeps_previous_server_while_none_is_ready() {
     let fixture = KubeconfigFixture::new();
     let writer = KubeconfigWriter::new(&fixture.cluster).unwrap();
-    let to_cp2 = writer.choose_target(&route(true, &["cp2"]), None);
-    assert_eq!(writer.choose_target(&route(true, &[]), Some(to_cp2.clone())), to_cp2);
+    let to_cp2 = writer.choose_server(&route(true, &["cp2"]), None);
+    assert_eq!(writer.choose_server(&route(true, &[]), Some(to_cp2.clone())), to_cp2);
 }
 
 #[test]
@@ -208,7 +218,7 @@ fn drops_proxy_for_loopback_server() {
         straight.contains("proxy-url: \"socks5://127.0.0.1:1080\""),
         "a node is reached as the address was: {straight}"
     );
-    fixture.cluster.api_fallback.as_mut().unwrap().listen = Some("127.0.0.1:16443".parse().unwrap());
+    fixture.cluster.api_fallback.as_mut().unwrap().listen_address = Some("127.0.0.1:16443".parse().unwrap());
     let text = fixture.write(&route(false, &[])).unwrap();
     assert!(text.contains("https://127.0.0.1:16443") && !text.contains("proxy-url"), "{text}");
 }
@@ -271,24 +281,24 @@ fn errors_give_position_and_omit_keys() {
     std::fs::remove_file(fixture.path("pki/ca.crt")).unwrap();
     std::fs::write(fixture.path("admin.conf"), ADMIN).unwrap();
     assert!(fixture.write(&route(true, &[])).unwrap_err().contains("ca.crt: cannot be read"));
-    fixture.kubeconfig().source = Some("absent".into());
+    fixture.kubeconfig().source_file = Some("absent".into());
     assert!(fixture.write(&route(true, &[])).unwrap_err().contains("absent: cannot be read"));
     let mut fixture = KubeconfigFixture::new();
-    fixture.kubeconfig().file = Path::new("/proc/none/out").into();
+    fixture.kubeconfig().output_file = Path::new("/proc/none/out").into();
     let writer = KubeconfigWriter::new(&fixture.cluster).unwrap();
-    let error = format_error_chain(&writer.write(&KubeconfigTarget::AsConfigured).unwrap_err());
+    let error = format_error_chain(&writer.write_if_outdated(&KubeconfigServerChoice::AsConfigured).unwrap_err());
     assert!(error.starts_with("cannot write /proc/none/out: "), "{error}");
 }
 
 #[test]
 fn does_not_copy_user_of_another_cluster() {
     let fixture = KubeconfigFixture::new();
-    std::fs::write(fixture.path("pki/ca.crt"), TestCa::new().pem).unwrap();
-    std::fs::write(fixture.path("pki/other.crt"), TestCa::new().pem).unwrap();
+    std::fs::write(fixture.path("pki/ca.crt"), TestCa::new().certificate_pem).unwrap();
+    std::fs::write(fixture.path("pki/other.crt"), TestCa::new().certificate_pem).unwrap();
     let check = |server: &str, ca: &str| {
         std::fs::write(fixture.path("admin.conf"), ADMIN.replace("192.0.2.100", server).replace("ca.crt", ca)).unwrap();
         (
-            check_source(&fixture.cluster).map(|problem| problem.to_string()),
+            source_kubeconfig_error(&fixture.cluster).map(|problem| problem.to_string()),
             fixture.write(&route(true, &["cp1"])).is_ok(),
         )
     };

@@ -138,9 +138,9 @@ impl CapiMachine {
         if self.metadata.deletion_timestamp.is_some() {
             Some(MachineReplacement::Deleting)
         } else if self.has_annotation(DELETE_ANNOTATION) {
-            Some(MachineReplacement::Marked)
+            Some(MachineReplacement::MarkedForDeletion)
         } else if self.has_condition("Updating", "True") {
-            Some(MachineReplacement::Updating)
+            Some(MachineReplacement::UpdatingInPlace)
         } else if self.has_condition("UpToDate", "False") {
             Some(MachineReplacement::Outdated)
         } else {
@@ -172,9 +172,9 @@ pub(super) fn machine_status(
         None
     };
     ClusterApiState {
-        paused,
-        remediating: matching().any(|machine| machine.is_being_remediated(now)),
-        replacement: matching().find_map(CapiMachine::replacement_reason),
-        unlisted: matching().next().is_none(),
+        paused_object: paused,
+        is_remediation_requested: matching().any(|machine| machine.is_being_remediated(now)),
+        replacement_reason: matching().find_map(CapiMachine::replacement_reason),
+        has_no_matching_machine: matching().next().is_none(),
     }
 }

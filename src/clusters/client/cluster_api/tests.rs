@@ -39,37 +39,43 @@ impl CapiFixture {
         let respond = Arc::new(respond);
         let paths = Arc::<std::sync::Mutex<Vec<String>>>::default();
         let log = Arc::clone(&paths);
-        let server = testing::LoopbackServer::tls(tls_acceptor(&ca.issue(LOOPBACK, 2100)), move |mut stream| {
-            let respond = Arc::clone(&respond);
-            let log = Arc::clone(&log);
-            async move {
-                for _ in 0..2 {
-                    let mut head = Vec::new();
-                    while !head.ends_with(b"\r\n\r\n") {
-                        let Ok(byte) = stream.read_u8().await else { return };
-                        head.push(byte);
+        let server = testing::LoopbackServer::start_tls(
+            tls_acceptor(&ca.issue_for_address(LOOPBACK, 2100)),
+            move |mut stream| {
+                let respond = Arc::clone(&respond);
+                let log = Arc::clone(&log);
+                async move {
+                    for _ in 0..2 {
+                        let mut head = Vec::new();
+                        while !head.ends_with(b"\r\n\r\n") {
+                            let Ok(byte) = stream.read_u8().await else { return };
+                            head.push(byte);
+                        }
+                        let path = String::from_utf8(head).unwrap().split(' ').nth(1).unwrap().to_owned();
+                        let (status, body) = respond(&path);
+                        log.lock().unwrap().push(path);
+                        let response = format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+                        let _ = stream.write_all(response.as_bytes()).await;
+                        let _ = stream.flush().await;
                     }
-                    let path = String::from_utf8(head).unwrap().split(' ').nth(1).unwrap().to_owned();
-                    let (status, body) = respond(&path);
-                    log.lock().unwrap().push(path);
-                    let response = format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-                    let _ = stream.write_all(response.as_bytes()).await;
-                    let _ = stream.flush().await;
+                    let _ = stream.shutdown().await;
                 }
-                let _ = stream.shutdown().await;
-            }
-        })
+            },
+        )
         .await;
-        ca.write_credential(dir.path());
+        ca.write_client_credential(dir.path());
         let text = format!(
             "current-context: a\ncontexts: [{{ name: a, context: {{ cluster: c, user: u }} }}]\n\
              clusters: [{{ name: c, cluster: {{ server: \"https://{}\", certificate-authority: ca.crt }} }}]\n\
              users: [{{ name: u, user: {{ client-certificate: client.crt, client-key: client.key }} }}]\n",
             server.address
         );
-        let management = KubeconfigUser { kubeconfig: write_file(dir.path(), "kubeconfig", &text), context: None };
-        let config =
-            defib_config::ClusterApiConfig { management, namespace: "default".to_owned(), name: "prod".to_owned() };
+        let management = KubeconfigUser { kubeconfig_file: write_file(dir.path(), "kubeconfig", &text), context: None };
+        let config = defib_config::ClusterApiConfig {
+            management_cluster_user: management,
+            namespace: "default".to_owned(),
+            name: "prod".to_owned(),
+        };
         CapiFixture { client: ClusterApiClient::new(&config), paths, _server: server, _dir: dir }
     }
 
@@ -94,7 +100,7 @@ impl CapiFixture {
 
     /// Sets the age of the cached response.
     async fn age(&self, age: Duration) {
-        self.client.state.lock().await.cached.as_mut().unwrap().0 = time::Instant::now().checked_sub(age).unwrap();
+        self.client.state.lock().await.last_fetch.as_mut().unwrap().0 = time::Instant::now().checked_sub(age).unwrap();
     }
 
     fn request_count(&self) -> usize {
@@ -105,11 +111,11 @@ impl CapiFixture {
 #[tokio::test]
 async fn parses_every_machine_status_in_both_versions() {
     let none = ClusterApiState::default;
-    let paused = |scope: &str| ClusterApiState { paused: Some(scope.to_owned()), ..none() };
-    let replaced = |reason| ClusterApiState { replacement: Some(reason), ..none() };
-    let remediated = || ClusterApiState { remediating: true, ..none() };
-    let unlisted = || ClusterApiState { unlisted: true, ..none() };
-    for version in API_VERSIONS {
+    let paused = |scope: &str| ClusterApiState { paused_object: Some(scope.to_owned()), ..none() };
+    let replaced = |reason| ClusterApiState { replacement_reason: Some(reason), ..none() };
+    let remediated = || ClusterApiState { is_remediation_requested: true, ..none() };
+    let unlisted = || ClusterApiState { has_no_matching_machine: true, ..none() };
+    for version in CAPI_VERSIONS {
         let fixture = CapiFixture::serving(version, "cluster").await;
         for (node, expected) in [
             ("well", none()),
@@ -120,9 +126,9 @@ async fn parses_every_machine_status_in_both_versions() {
             ("external", remediated()),
             ("asked", remediated()),
             ("deleting", replaced(MachineReplacement::Deleting)),
-            ("marked", replaced(MachineReplacement::Marked)),
+            ("marked", replaced(MachineReplacement::MarkedForDeletion)),
             ("outdated", replaced(MachineReplacement::Outdated)),
-            ("updating", replaced(MachineReplacement::Updating)),
+            ("updating", replaced(MachineReplacement::UpdatingInPlace)),
             ("worker", unlisted()),
             ("foreign", unlisted()),
         ] {
@@ -149,7 +155,8 @@ fn a_remediation_counts_only_while_it_is_expected() {
         let list = serde_json::json!({ "items": [{ "metadata": { "name": "cp1" }, "status": status }] });
         let cluster = serde_json::from_str(&recorded_response("v1beta2/cluster.json")).unwrap();
         let machines = serde_json::from_value(list).unwrap();
-        objects::machine_status(&cluster, &machines, ("cp1", UNRELATED_IP.into()), time::SystemTime::now()).remediating
+        objects::machine_status(&cluster, &machines, ("cp1", UNRELATED_IP.into()), time::SystemTime::now())
+            .is_remediation_requested
     };
     let check = |status, minutes| condition("HealthCheckSucceeded", status, "", minutes);
     for name in ["OwnerRemediated", "ExternallyRemediated"] {
@@ -174,7 +181,7 @@ async fn one_list_serves_all_nodes_and_an_action_gets_a_new_one() {
     );
     assert!(results.0.is_ok() && results.1.is_ok() && results.2.is_ok(), "{results:?}");
     assert_eq!(fixture.request_count(), 3, "one for the version that is not served");
-    fixture.age(CACHE_TTL).await;
+    fixture.age(RESPONSE_CACHE_TTL).await;
     fixture.machine_status("well").await.unwrap();
     assert_eq!(fixture.request_count(), 5, "the version is remembered");
     fixture.age(BYPASS_CACHE_TTL).await;

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
-use defib_engine::observation::{CONTROLLER_MANAGER, LeaderLeases, SCHEDULER};
+use defib_engine::observation::{CONTROLLER_MANAGER_POD_NAME, LeaderElectionLeases, SCHEDULER_POD_NAME};
 use etcd_client::{GetOptions, SortOrder, SortTarget};
 use prost::Message;
 
-use super::{EtcdMemberClient, ProbeError, object, to_grpc_status};
+use super::{EtcdMemberClient, ProbeError, storage_encoding, to_grpc_status};
 
 /// Where Kubernetes keeps the leases of its own components.
 const PREFIX: &str = "/registry/leases/kube-system/";
@@ -25,7 +25,7 @@ const MAX_LEASES: i64 = 256;
 
 /// The prefixes of the API servers' leases, which depend on the version of Kubernetes.
 const APISERVER_PREFIXES: [&str; 2] = ["apiserver-", "kube-apiserver-"];
-const LEADER_LEASES: [&str; 2] = [SCHEDULER, CONTROLLER_MANAGER];
+const LEADER_LEASES: [&str; 2] = [SCHEDULER_POD_NAME, CONTROLLER_MANAGER_POD_NAME];
 
 // `k8s.io/api/coordination/v1`, `k8s.io/apimachinery/pkg/apis/meta/v1`.
 
@@ -61,16 +61,16 @@ pub(super) struct LeaderLeaseTracker(BTreeMap<&'static str, (i64, Instant)>);
 
 impl LeaderLeaseTracker {
     /// Records the next poll.
-    fn observe(&mut self, leases: &[LeaderLease], now: Instant) -> LeaderLeases {
+    fn observe(&mut self, leases: &[LeaderLease], now: Instant) -> LeaderElectionLeases {
         // Other leases may be renewed from any machine, whose clock defib does not check.
         let is_control_plane = |name: &str| {
             APISERVER_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) || LEADER_LEASES.contains(&name)
         };
         let newest =
             leases.iter().filter(|lease| is_control_plane(&lease.name)).filter_map(|lease| lease.renewed_s).max();
-        LeaderLeases {
-            scheduler: self.record_lease(SCHEDULER, leases, newest, now),
-            controller_manager: self.record_lease(CONTROLLER_MANAGER, leases, newest, now),
+        LeaderElectionLeases {
+            scheduler_renewal_age: self.record_lease(SCHEDULER_POD_NAME, leases, newest, now),
+            controller_manager_renewal_age: self.record_lease(CONTROLLER_MANAGER_POD_NAME, leases, newest, now),
         }
     }
 
@@ -106,14 +106,15 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`]; nothing of this poll is then recorded.
-    pub async fn leaders(&self, timeout: Duration) -> Result<LeaderLeases, ProbeError> {
+    pub async fn leader_election_leases(&self, timeout: Duration) -> Result<LeaderElectionLeases, ProbeError> {
         let start = Instant::now();
-        let leases = self.call(timeout, |client| async move {
+        let leases = self.send_request(timeout, |client| async move {
             let options = GetOptions::new().with_range(RANGE_END).with_limit(MAX_LEASES);
             let options = options.with_sort(SortTarget::Key, SortOrder::Descend);
             let response = client.kv_client().get(RANGE_START, Some(options)).await.map_err(to_grpc_status)?;
             let lease = |kv: &etcd_client::KeyValue| {
-                let spec = object::decode::<LeaseProto>(kv.value()).and_then(|lease| lease.spec);
+                let spec =
+                    storage_encoding::decode_stored_object::<LeaseProto>(kv.value()).and_then(|lease| lease.spec);
                 Some(LeaderLease {
                     name: kv.key_str().ok()?.strip_prefix(PREFIX)?.to_owned(),
                     revision: kv.mod_revision(),
@@ -123,8 +124,8 @@ impl EtcdMemberClient {
             Ok(response.kvs().iter().filter_map(lease).collect::<Vec<_>>())
         });
         let leases = leases.await?;
-        self.confirm_registry(!leases.is_empty(), timeout.saturating_sub(start.elapsed())).await?;
-        let mut tracker = self.leaders.lock().unwrap_or_else(PoisonError::into_inner);
+        self.confirm_registry_prefix(!leases.is_empty(), timeout.saturating_sub(start.elapsed())).await?;
+        let mut tracker = self.leader_lease_tracker.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(tracker.observe(&leases, Instant::now()))
     }
 }
@@ -142,8 +143,8 @@ mod tests {
         leases.iter().map(lease).collect()
     }
 
-    fn ages(leaders: &LeaderLeases) -> [Option<u64>; 2] {
-        [leaders.scheduler, leaders.controller_manager].map(|age| Some(age?.as_secs()))
+    fn ages(leaders: &LeaderElectionLeases) -> [Option<u64>; 2] {
+        [leaders.scheduler_renewal_age, leaders.controller_manager_renewal_age].map(|age| Some(age?.as_secs()))
     }
 
     #[test]
@@ -155,14 +156,14 @@ mod tests {
             ages(&tracker.observe(&make_leases(leases), start + Duration::from_secs(after_s)))
         };
         let apiserver = ("apiserver-abc", 9, Some(1_000));
-        assert_eq!(poll(0, &[apiserver, (SCHEDULER, 5, Some(910))]), [Some(90), None]);
+        assert_eq!(poll(0, &[apiserver, (SCHEDULER_POD_NAME, 5, Some(910))]), [Some(90), None]);
         assert_eq!(
-            poll(10, &[apiserver, (SCHEDULER, 5, Some(910)), (CONTROLLER_MANAGER, 7, None)]),
+            poll(10, &[apiserver, (SCHEDULER_POD_NAME, 5, Some(910)), (CONTROLLER_MANAGER_POD_NAME, 7, None)]),
             [Some(100), Some(0)]
         );
         // A renewed lease counts as alive, even if its writer's clock is behind.
         assert_eq!(
-            poll(20, &[apiserver, (SCHEDULER, 6, Some(912)), (CONTROLLER_MANAGER, 7, None)]),
+            poll(20, &[apiserver, (SCHEDULER_POD_NAME, 6, Some(912)), (CONTROLLER_MANAGER_POD_NAME, 7, None)]),
             [Some(0), Some(10)]
         );
         assert_eq!(poll(30, &[apiserver]), [None, None]);
@@ -172,7 +173,10 @@ mod tests {
     fn decodes_renew_time_from_stored_lease() {
         let spec = LeaseSpecProto { renew_time: Some(MicroTime { seconds: 1_797_000_000 }) };
         let lease = LeaseProto { spec: Some(spec) };
-        assert_eq!(object::decode::<LeaseProto>(&object::encode(&lease)), Some(lease));
-        assert_eq!(object::decode::<LeaseProto>(b"{}"), None);
+        assert_eq!(
+            storage_encoding::decode_stored_object::<LeaseProto>(&storage_encoding::encode_stored_object(&lease)),
+            Some(lease)
+        );
+        assert_eq!(storage_encoding::decode_stored_object::<LeaseProto>(b"{}"), None);
     }
 }

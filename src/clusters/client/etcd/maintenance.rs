@@ -9,7 +9,7 @@ use defib_transport::ProbeError;
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions, GetOptions};
 use tonic::{Code, Status};
 
-use super::{EtcdMemberClient, MAX_MEMBERS, PROBE_KEY, to_grpc_status};
+use super::{EtcdMemberClient, MAX_MEMBERS, READ_PROBE_KEY, to_grpc_status};
 
 impl EtcdMemberClient {
     /// Compacts the store: drops every revision but the newest of each key, physically. Defragmentation can then free
@@ -18,9 +18,10 @@ impl EtcdMemberClient {
     /// # Errors
     /// [`ProbeError`].
     pub async fn compact(&self, deadline: AwakeInstant) -> Result<i64, ProbeError> {
-        self.call(time_left(deadline), |client| async move {
+        self.send_request(time_left(deadline), |client| async move {
             let mut kv = client.kv_client();
-            let newest = kv.get(PROBE_KEY, Some(GetOptions::new().with_count_only())).await.map_err(to_grpc_status)?;
+            let newest =
+                kv.get(READ_PROBE_KEY, Some(GetOptions::new().with_count_only())).await.map_err(to_grpc_status)?;
             let revision = newest.header().map_or(0, etcd_client::ResponseHeader::revision);
             let options = CompactionOptions::new().with_physical();
             match kv.compact(revision, Some(options)).await.map_err(to_grpc_status) {
@@ -37,7 +38,7 @@ impl EtcdMemberClient {
     /// # Errors
     /// [`ProbeError`].
     pub async fn defragment(&self, deadline: AwakeInstant) -> Result<(), ProbeError> {
-        self.call(time_left(deadline), |client| async move {
+        self.send_request(time_left(deadline), |client| async move {
             client.maintenance_client().defragment().await.map(drop).map_err(to_grpc_status)
         })
         .await
@@ -48,7 +49,7 @@ impl EtcdMemberClient {
     /// # Errors
     /// [`ProbeError`], also if this member is not the leader.
     pub async fn move_leader(&self, target_id: u64, deadline: AwakeInstant) -> Result<(), ProbeError> {
-        self.call(time_left(deadline), |client| async move {
+        self.send_request(time_left(deadline), |client| async move {
             client.maintenance_client().move_leader(target_id).await.map(drop).map_err(to_grpc_status)
         })
         .await
@@ -60,7 +61,7 @@ impl EtcdMemberClient {
     /// # Errors
     /// [`ProbeError`].
     pub async fn remove_member(&self, id: u64, deadline: AwakeInstant) -> Result<(), ProbeError> {
-        self.call(time_left(deadline), |client| async move {
+        self.send_request(time_left(deadline), |client| async move {
             match client.cluster_client().member_remove(id).await.map_err(to_grpc_status) {
                 Err(status) if status.code() == Code::NotFound => Ok(()),
                 result => result.map(drop),
@@ -73,8 +74,8 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn disarm_corrupt(&self, id: u64, deadline: AwakeInstant) -> Result<(), ProbeError> {
-        self.call(time_left(deadline), |client| async move {
+    pub async fn disarm_corrupt_alarm(&self, id: u64, deadline: AwakeInstant) -> Result<(), ProbeError> {
+        self.send_request(time_left(deadline), |client| async move {
             let mut options = AlarmOptions::new();
             options.with_member(id);
             let mut maintenance = client.maintenance_client();
@@ -91,8 +92,8 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn disarm_no_space(&self, deadline: AwakeInstant) -> Result<usize, ProbeError> {
-        self.call(time_left(deadline), |client| async move {
+    pub async fn disarm_no_space_alarms(&self, deadline: AwakeInstant) -> Result<usize, ProbeError> {
+        self.send_request(time_left(deadline), |client| async move {
             let mut maintenance = client.maintenance_client();
             let raised = maintenance.alarm(AlarmAction::Get, AlarmType::Nospace, None).await;
             let raised = raised.map_err(to_grpc_status)?;

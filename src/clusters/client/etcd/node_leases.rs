@@ -9,12 +9,12 @@ use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use defib_engine::observation::NodeLeases;
-use defib_formats::sanitize::sanitize_detail;
+use defib_formats::sanitize::sanitize_server_text;
 use defib_transport::ProbeError;
 use etcd_client::GetOptions;
 
 use super::{EtcdMemberClient, to_grpc_status};
-use crate::client::nodes::NODES_MAX;
+use crate::client::node_list::NODES_MAX;
 
 /// Where Kubernetes keeps the node leases; the node's name follows.
 const PREFIX: &str = "/registry/leases/kube-node-lease/";
@@ -52,7 +52,10 @@ impl NodeLeaseTracker {
         }
         self.last_poll = Some(now);
         let summary = NodeLeases::from_renewal_ages(self.renewed_leases(now));
-        NodeLeases { names: summary.names.iter().map(|name| sanitize_detail(name)).collect(), ..summary }
+        NodeLeases {
+            stopped_node_names: summary.stopped_node_names.iter().map(|name| sanitize_server_text(name)).collect(),
+            ..summary
+        }
     }
 
     /// The leases that were seen being renewed, each with the time since.
@@ -67,7 +70,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`]; nothing of this poll is then recorded.
-    pub async fn node_leases(&self, timeout: Duration) -> Result<NodeLeases, ProbeError> {
+    pub async fn poll_node_leases(&self, timeout: Duration) -> Result<NodeLeases, ProbeError> {
         let start = Instant::now();
         let mut listed = Vec::new();
         let mut start_key = PREFIX.as_bytes().to_vec();
@@ -87,27 +90,27 @@ impl EtcdMemberClient {
                 break;
             }
         }
-        self.confirm_registry(!listed.is_empty(), timeout.saturating_sub(start.elapsed())).await?;
+        self.confirm_registry_prefix(!listed.is_empty(), timeout.saturating_sub(start.elapsed())).await?;
         listed.truncate(NODES_MAX);
-        let mut leases = self.leases.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leases = self.node_lease_tracker.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(leases.observe(listed, Instant::now()))
     }
 
     /// Returns, for each node, how long before the last poll its lease was renewed. `None` if that poll is older than
     /// `max_age`. Sends no request.
-    pub fn renewals(&self, max_age: Duration) -> Option<Vec<(String, Duration)>> {
-        let leases = self.leases.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn node_lease_renewals(&self, max_age: Duration) -> Option<Vec<(String, Duration)>> {
+        let leases = self.node_lease_tracker.lock().unwrap_or_else(PoisonError::into_inner);
         let last_poll = leases.last_poll?;
         if last_poll.elapsed() > max_age {
             return None;
         }
-        Some(leases.renewed_leases(last_poll).map(|(age, name)| (sanitize_detail(name), age)).collect())
+        Some(leases.renewed_leases(last_poll).map(|(age, name)| (sanitize_server_text(name), age)).collect())
     }
 
     /// The next keys with their revisions, and whether more follow.
     async fn fetch_page(&self, start_key: &[u8], timeout: Duration) -> Result<(Vec<(Vec<u8>, i64)>, bool), ProbeError> {
         let options = GetOptions::new().with_range(RANGE_END).with_keys_only().with_limit(PAGE_SIZE);
-        self.call(timeout, |client| {
+        self.send_request(timeout, |client| {
             let options = Some(options.clone());
             async move {
                 let response = client.kv_client().get(start_key, options).await.map_err(to_grpc_status)?;
@@ -142,10 +145,10 @@ mod tests {
     fn needs_two_polls_45_s_apart_and_ignores_never_renewed_leases() {
         assert_eq!(simulate_polls(3, 0, |_, _| true), NodeLeases::default());
         assert_eq!(simulate_polls(3, 600, |_, _| false), NodeLeases::default());
-        assert_eq!(simulate_polls(3, 600, |_, _| true).stopped, 0);
-        assert_eq!(simulate_polls(3, 240, |_, at_s| at_s <= 200).stopped, 0);
+        assert_eq!(simulate_polls(3, 600, |_, _| true).stopped_count, 0);
+        assert_eq!(simulate_polls(3, 240, |_, at_s| at_s <= 200).stopped_count, 0);
         let summary = simulate_polls(3, 250, |_, at_s| at_s <= 200);
-        assert_eq!((summary.active, summary.stopped, summary.stopped_for.as_secs()), (3, 3, 50));
-        assert_eq!(simulate_polls(3, 600, |node, at_s| node != 1 || at_s <= 200).names, ["w1"]);
+        assert_eq!((summary.tracked_count, summary.stopped_count, summary.stopped_duration.as_secs()), (3, 3, 50));
+        assert_eq!(simulate_polls(3, 600, |node, at_s| node != 1 || at_s <= 200).stopped_node_names, ["w1"]);
     }
 }

@@ -9,15 +9,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use defib_engine::observation::{NewWorkloads, UnknownCause};
-use defib_formats::sanitize::sanitize_detail;
+use defib_formats::sanitize::sanitize_server_text;
 use defib_transport::ProbeError;
 use etcd_client::GetOptions;
 use tokio::sync::Mutex;
 
-use super::{EtcdMemberClient, registry, to_grpc_status};
+use super::{EtcdMemberClient, registry_prefix, to_grpc_status};
 
 /// Each kind and its key prefix, in reporting order. Helm stores each revision of a release in a Secret.
-const KINDS: [(&str, &str); 5] = [
+const WORKLOAD_KEY_PREFIXES: [(&str, &str); 5] = [
     (HELM, "/registry/secrets"),
     ("DaemonSet", "/registry/daemonsets"),
     ("StatefulSet", "/registry/statefulsets"),
@@ -32,14 +32,14 @@ const RELIST_INTERVAL: Duration = Duration::from_secs(300);
 /// etcd holds the values of one page in its memory, and a Secret may have 1 MiB.
 const PAGE_SIZE: i64 = 100;
 /// A kind with more keys is not listed.
-const MAX_KEYS: i64 = 5_000;
+const MAX_KEYS_PER_KIND: i64 = 5_000;
 /// The maximum number of new workloads that are reported by name.
 const MAX_NAMED: usize = 2;
 
 /// Detects new workloads in one cluster, through any of its etcd members.
 #[derive(Debug)]
 pub struct WorkloadTracker {
-    members: Vec<Arc<EtcdMemberClient>>,
+    etcd_clients: Vec<Arc<EtcdMemberClient>>,
     state: Mutex<WorkloadTrackerState>,
 }
 
@@ -47,7 +47,7 @@ pub struct WorkloadTracker {
 struct WorkloadTrackerState {
     /// The index of the member that is queried.
     member_index: usize,
-    kinds: [Option<WorkloadKindState>; KINDS.len()],
+    kinds: [Option<WorkloadKindState>; WORKLOAD_KEY_PREFIXES.len()],
 }
 
 /// The tracked state of one kind.
@@ -71,28 +71,29 @@ struct RevisionCheckpoint {
 impl WorkloadTracker {
     /// Does not dial yet.
     pub fn new(members: Vec<Arc<EtcdMemberClient>>) -> WorkloadTracker {
-        WorkloadTracker { members, state: Mutex::default() }
+        WorkloadTracker { etcd_clients: members, state: Mutex::default() }
     }
 
     /// Returns the workloads that were created since the last call.
     ///
     /// # Errors
     /// [`ProbeError`]. A later poll reports what this one missed.
-    pub async fn new_workloads(&self, timeout: Duration) -> Result<NewWorkloads, ProbeError> {
-        self.poll(Instant::now(), Instant::now() + timeout).await
+    pub async fn poll_new_workloads(&self, timeout: Duration) -> Result<NewWorkloads, ProbeError> {
+        self.poll_at(Instant::now(), Instant::now() + timeout).await
     }
 
-    async fn poll(&self, now: Instant, deadline: Instant) -> Result<NewWorkloads, ProbeError> {
+    async fn poll_at(&self, now: Instant, deadline: Instant) -> Result<NewWorkloads, ProbeError> {
         let WorkloadTrackerState { member_index, kinds } = &mut *self.state.lock().await;
-        let no_member = || ProbeError::Unknown(UnknownCause::LocalError("the cluster has no nodes".to_owned()));
-        let member = self.members.get(*member_index).ok_or_else(no_member)?;
+        let no_member =
+            || ProbeError::ServerStateUnknown(UnknownCause::LocalError("the cluster has no nodes".to_owned()));
+        let member = self.etcd_clients.get(*member_index).ok_or_else(no_member)?;
         let mut new = Vec::new();
         let mut failure = None;
-        for (kind, kind_state) in KINDS.into_iter().zip(&mut *kinds) {
+        for (kind, kind_state) in WORKLOAD_KEY_PREFIXES.into_iter().zip(&mut *kinds) {
             match member.created_objects(kind, kind_state, now, deadline).await {
                 Ok(found) => new.extend(found),
                 Err(error) => {
-                    *member_index = (*member_index + 1) % self.members.len();
+                    *member_index = (*member_index + 1) % self.etcd_clients.len();
                     failure = Some(error);
                     break;
                 }
@@ -105,11 +106,11 @@ impl WorkloadTracker {
             return Err(failure);
         }
         if kinds.iter().flatten().all(|kind| kind.counted.0 == 0) {
-            return Err(registry::missing_registry_error());
+            return Err(registry_prefix::missing_registry_prefix_error());
         }
         Ok(NewWorkloads {
-            within: new.iter().map(|(_, since)| now.saturating_duration_since(*since)).max().unwrap_or_default(),
-            more: new.len().saturating_sub(MAX_NAMED) as u64,
+            max_age: new.iter().map(|(_, since)| now.saturating_duration_since(*since)).max().unwrap_or_default(),
+            unnamed_count: new.len().saturating_sub(MAX_NAMED) as u64,
             names: new.into_iter().take(MAX_NAMED).map(|(name, _)| name).collect(),
         })
     }
@@ -132,7 +133,9 @@ impl EtcdMemberClient {
         let fresh = WorkloadKindState { counted: (counted.count, checkpoint), listed: checkpoint, last_attempt: now };
         // The revision goes back when etcd is restored from a snapshot.
         let before = match *state {
-            Some(before) if before.counted.1.revision <= checkpoint.revision && counted.count <= MAX_KEYS => before,
+            Some(before) if before.counted.1.revision <= checkpoint.revision && counted.count <= MAX_KEYS_PER_KIND => {
+                before
+            }
             _ => {
                 *state = Some(fresh);
                 return Ok(Vec::new());
@@ -152,7 +155,7 @@ impl EtcdMemberClient {
         let page = range.with_keys_only().with_limit(PAGE_SIZE).with_revision(checkpoint.revision);
         let mut new = Vec::new();
         let mut start_key = prefix.clone().into_bytes();
-        for _ in 0..MAX_KEYS / PAGE_SIZE {
+        for _ in 0..MAX_KEYS_PER_KIND / PAGE_SIZE {
             let KeyRangePage { keys, more, .. } = self.get_range(&start_key, page.clone(), deadline).await?;
             for (key, created) in keys.iter().filter(|(_, created)| *created > before.listed.revision) {
                 let since = if *created > before.counted.1.revision { before.counted.1 } else { before.listed };
@@ -178,7 +181,7 @@ impl EtcdMemberClient {
         options: GetOptions,
         deadline: Instant,
     ) -> Result<KeyRangePage, ProbeError> {
-        self.call(deadline.saturating_duration_since(Instant::now()), |client| {
+        self.send_request(deadline.saturating_duration_since(Instant::now()), |client| {
             let options = Some(options.clone());
             async move {
                 let response = client.kv_client().get(start_key, options).await.map_err(to_grpc_status)?;
@@ -207,11 +210,11 @@ struct KeyRangePage {
 /// Helm's.
 fn display_name(kind: &str, key: &str) -> Option<String> {
     if kind != HELM {
-        return Some(format!("{kind} {}", sanitize_detail(key)));
+        return Some(format!("{kind} {}", sanitize_server_text(key)));
     }
     let (namespace, secret) = key.split_once('/')?;
     let (release, revision) = secret.strip_prefix(HELM_SECRET_PREFIX)?.rsplit_once(".v")?;
-    let name = sanitize_detail(&format!("{namespace}/{release}"));
+    let name = sanitize_server_text(&format!("{namespace}/{release}"));
     Some(match revision.parse::<u32>().ok()? {
         1 => format!("{HELM} {name}"),
         revision => format!("revision {revision} of {HELM} {name}"),

@@ -17,9 +17,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::*;
-use crate::client::endpoint::ControlPlaneEndpoint;
-use crate::observe::adaptive_timeout::ProbeDeadlines;
-use crate::observe::poll;
+use crate::client::control_plane_endpoint::ControlPlaneEndpoint;
+use crate::observe::adaptive_timeout::ProbeTimeouts;
+use crate::observe::protocol_probes;
 
 /// A timeout that tests wait out. A TLS handshake takes about 1 % of it.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -56,13 +56,16 @@ impl TlsFixture {
         (params.signed_by(&key, &self.issuer).unwrap(), key)
     }
 
-    pub(crate) fn credential(&self) -> PemFilePaths {
+    pub(crate) fn client_pem_paths(&self) -> PemFilePaths {
         let file = |name| self.directory.path().join(name);
-        PemFilePaths { ca: file("ca.pem"), certificate: file("certificate.pem"), key: file("key.pem") }
+        PemFilePaths { ca_file: file("ca.pem"), certificate_file: file("certificate.pem"), key_file: file("key.pem") }
     }
 
     fn client(&self, address: SocketAddr) -> ApiServerClient {
-        ApiServerClient::new(address, Arc::new(CredentialCache::new(PemCredentialLoader::new(&self.credential()))))
+        ApiServerClient::new(
+            address,
+            Arc::new(CredentialCache::new(PemCredentialLoader::new(&self.client_pem_paths()))),
+        )
     }
 
     /// Returns a control plane endpoint with `address` as a floating VIP.
@@ -70,8 +73,9 @@ impl TlsFixture {
         let text = format!(
             "clusters: [{{ name: a, vip: \"{address}\", vip-provider: talos, nodes: [{{ name: n, address: 127.0.0.2 }}] }}]"
         );
-        let config = defib_config::ParsedConfig::new(std::path::Path::new("defib.yaml"), &text).finish().unwrap();
-        let credential = Arc::new(CredentialCache::new(PemCredentialLoader::new(&self.credential())));
+        let config =
+            defib_config::UnvalidatedConfig::new(std::path::Path::new("defib.yaml"), &text).into_validated().unwrap();
+        let credential = Arc::new(CredentialCache::new(PemCredentialLoader::new(&self.client_pem_paths())));
         ControlPlaneEndpoint::new(&config.clusters[0], Some(credential)).unwrap()
     }
 
@@ -105,7 +109,7 @@ fn loopback_params() -> CertificateParams {
     CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap()
 }
 
-pub(crate) async fn listen() -> (TcpListener, SocketAddr) {
+pub(crate) async fn bind_loopback() -> (TcpListener, SocketAddr) {
     let listener = TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
     let address = listener.local_addr().unwrap();
     (listener, address)
@@ -115,7 +119,7 @@ async fn serve_tls<F: Future<Output = ()> + Send>(
     acceptor: TlsAcceptor,
     handler: impl Fn(TlsStream<TcpStream>) -> F + Send + Copy + 'static,
 ) -> (SocketAddr, Arc<AtomicUsize>) {
-    let (listener, address) = listen().await;
+    let (listener, address) = bind_loopback().await;
     let count = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&count);
     tokio::spawn(async move {
@@ -151,16 +155,16 @@ async fn respond_to_all(mut stream: TlsStream<TcpStream>, response: &[u8]) {
 
 async fn expect_failure(client: &ApiServerClient, timeout: Duration) -> ProbeFailure {
     match client.get("/readyz", AwakeInstant::now() + timeout).await {
-        Err(ProbeError::Failed(failure)) => failure,
+        Err(ProbeError::ServerFailed(failure)) => failure,
         unexpected => panic!("not a failure: {unexpected:?}"),
     }
 }
 
 #[tokio::test]
 async fn a_closed_port_is_refused() {
-    let (listener, address) = listen().await;
+    let (listener, address) = bind_loopback().await;
     drop(listener);
-    assert_eq!(expect_failure(&TlsFixture::new().client(address), LONG_TIMEOUT).await, ProbeFailure::Refused);
+    assert_eq!(expect_failure(&TlsFixture::new().client(address), LONG_TIMEOUT).await, ProbeFailure::ConnectionRefused);
 }
 
 /// A credential with a CA for the server's certificate and a bearer token for the client.
@@ -170,7 +174,7 @@ struct BearerTokenSource(PemCredentialLoader);
 impl CredentialSource for BearerTokenSource {
     fn read(&self) -> Result<ClientAuth, ProbeError> {
         let authorization = Some(HeaderValue::from_static("Bearer secret"));
-        Ok(ClientAuth { authorization, ..self.0.read()? })
+        Ok(ClientAuth { authorization_header: authorization, ..self.0.read()? })
     }
 
     fn metadata(&self) -> CredentialMetadata {
@@ -193,20 +197,23 @@ async fn sends_token_with_every_request() {
     let (address, count) = fixture.serve(require_token).await;
     let client = ApiServerClient::new(
         address,
-        Arc::new(CredentialCache::new(BearerTokenSource(PemCredentialLoader::new(&fixture.credential())))),
+        Arc::new(CredentialCache::new(BearerTokenSource(PemCredentialLoader::new(&fixture.client_pem_paths())))),
     );
     for _ in 0..2 {
         assert_eq!(client.get("/readyz", AwakeInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
     }
     assert_eq!(count.load(Ordering::SeqCst), 1, "the connection is held");
     let without_token = fixture.client(address).get("/readyz", AwakeInstant::now() + LONG_TIMEOUT).await;
-    assert!(matches!(without_token, Err(ProbeError::Unknown(UnknownCause::Unauthorized(_)))), "{without_token:?}");
+    assert!(
+        matches!(without_token, Err(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_)))),
+        "{without_token:?}"
+    );
 }
 
 #[tokio::test]
 async fn timeout_reports_its_stage() {
     let fixture = TlsFixture::new();
-    let (_listener, address) = listen().await;
+    let (_listener, address) = bind_loopback().await;
     assert_eq!(
         expect_failure(&fixture.client(address), SHORT_TIMEOUT).await,
         ProbeFailure::Timeout(TimeoutStage::Handshake)
@@ -240,18 +247,18 @@ async fn slow_response_times_out_at_deadline() {
         expect_failure(&fixture.client(address), SHORT_TIMEOUT).await,
         ProbeFailure::Timeout(TimeoutStage::Response)
     );
-    defib_harness::nightly_time_limit(started_at.elapsed(), SHORT_TIMEOUT * 3);
+    defib_harness::assert_nightly_time_limit(started_at.elapsed(), SHORT_TIMEOUT * 3);
 }
 
 #[tokio::test]
 async fn dropped_connection_is_reset() {
     let fixture = TlsFixture::new();
-    let (listener, address) = listen().await;
+    let (listener, address) = bind_loopback().await;
     tokio::spawn(async move { while listener.accept().await.is_ok() {} });
-    assert_eq!(expect_failure(&fixture.client(address), LONG_TIMEOUT).await, ProbeFailure::Reset);
+    assert_eq!(expect_failure(&fixture.client(address), LONG_TIMEOUT).await, ProbeFailure::ConnectionReset);
 
     let (address, _) = fixture.serve(async |mut stream| drop(read_request_head(&mut stream).await)).await;
-    assert_eq!(expect_failure(&fixture.client(address), LONG_TIMEOUT).await, ProbeFailure::Reset);
+    assert_eq!(expect_failure(&fixture.client(address), LONG_TIMEOUT).await, ProbeFailure::ConnectionReset);
 
     let truncated_body = async |mut stream: TlsStream<TcpStream>| {
         read_request_head(&mut stream).await;
@@ -259,23 +266,23 @@ async fn dropped_connection_is_reset() {
         let _ = stream.flush().await;
     };
     let (address, _) = fixture.serve(truncated_body).await;
-    assert_eq!(expect_failure(&fixture.client(address), LONG_TIMEOUT).await, ProbeFailure::Reset);
+    assert_eq!(expect_failure(&fixture.client(address), LONG_TIMEOUT).await, ProbeFailure::ConnectionReset);
 }
 
 #[tokio::test]
 async fn wrong_protocol_is_garbage() {
     let fixture = TlsFixture::new();
-    let (listener, address) = listen().await;
+    let (listener, address) = bind_loopback().await;
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
             let _ = stream.read(&mut [0; 1024]).await;
         }
     });
-    assert!(matches!(expect_failure(&fixture.client(address), LONG_TIMEOUT).await, ProbeFailure::Malformed(_)));
+    assert!(matches!(expect_failure(&fixture.client(address), LONG_TIMEOUT).await, ProbeFailure::MalformedResponse(_)));
 
     let (address, _) = fixture.serve(async |stream| respond_to_all(stream, b"\x00\x01\x02 what\r\n\r\n").await).await;
-    assert!(matches!(expect_failure(&fixture.client(address), LONG_TIMEOUT).await, ProbeFailure::Malformed(_)));
+    assert!(matches!(expect_failure(&fixture.client(address), LONG_TIMEOUT).await, ProbeFailure::MalformedResponse(_)));
 }
 
 #[tokio::test]
@@ -287,7 +294,7 @@ async fn endless_responses_are_too_large() {
         while stream.write_all(&[b'x'; 4096]).await.is_ok() {}
     };
     let (address, _) = fixture.serve(endless_body).await;
-    assert_eq!(expect_failure(&fixture.client(address), LONG_TIMEOUT).await, ProbeFailure::TooLarge);
+    assert_eq!(expect_failure(&fixture.client(address), LONG_TIMEOUT).await, ProbeFailure::ResponseTooLarge);
 
     let endless_head = async |mut stream: TlsStream<TcpStream>| {
         read_request_head(&mut stream).await;
@@ -295,7 +302,7 @@ async fn endless_responses_are_too_large() {
         while stream.write_all(&[b'x'; 4096]).await.is_ok() {}
     };
     let (address, _) = fixture.serve(endless_head).await;
-    assert_eq!(expect_failure(&fixture.client(address), LONG_TIMEOUT).await, ProbeFailure::TooLarge);
+    assert_eq!(expect_failure(&fixture.client(address), LONG_TIMEOUT).await, ProbeFailure::ResponseTooLarge);
 }
 
 #[tokio::test]
@@ -323,7 +330,7 @@ async fn rejected_credential_leaves_server_state_unknown() {
     let fixture = TlsFixture::new();
     let refused = b"HTTP/1.1 401 Unauthorized\r\ncontent-length: 2\r\n\r\nno";
     let (address, _) = fixture.serve(async |stream| respond_to_all(stream, refused).await).await;
-    let is_unauthorized = |result| matches!(result, Err(ProbeError::Unknown(UnknownCause::Unauthorized(_))));
+    let is_unauthorized = |result| matches!(result, Err(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_))));
     assert!(is_unauthorized(fixture.client(address).get("/livez", AwakeInstant::now() + LONG_TIMEOUT).await));
 
     // Only clients of another CA are accepted. With TLS 1.3 the refusal comes after the handshake.
@@ -345,7 +352,7 @@ async fn unreadable_credential_is_local_error_until_fixed() {
     std::fs::rename(&key, &moved_key).unwrap();
     let response = client.get("/livez", AwakeInstant::now() + LONG_TIMEOUT).await;
     assert!(
-        matches!(&response, Err(ProbeError::Unknown(UnknownCause::LocalError(text))) if text.contains("key.pem")),
+        matches!(&response, Err(ProbeError::ServerStateUnknown(UnknownCause::LocalError(text))) if text.contains("key.pem")),
         "{response:?}"
     );
     std::fs::rename(&moved_key, &key).unwrap();
@@ -353,7 +360,7 @@ async fn unreadable_credential_is_local_error_until_fixed() {
     let deadline = AwakeInstant::now() + LONG_TIMEOUT;
     let response = loop {
         match client.get("/livez", AwakeInstant::now() + LONG_TIMEOUT).await {
-            Err(ProbeError::Unknown(UnknownCause::LocalError(_))) if AwakeInstant::now() < deadline => {
+            Err(ProbeError::ServerStateUnknown(UnknownCause::LocalError(_))) if AwakeInstant::now() < deadline => {
                 tokio::task::yield_now().await
             }
             response => break response,
@@ -396,7 +403,7 @@ async fn reuses_connection_and_reconnects_after_close() {
 async fn cached_connection_does_not_hide_closed_port() {
     let fixture = TlsFixture::new();
     let acceptor = fixture.acceptor(loopback_params(), None);
-    let (listener, address) = listen().await;
+    let (listener, address) = bind_loopback().await;
     tokio::spawn(async move {
         let (stream, _) = listener.accept().await.unwrap();
         drop(listener);
@@ -407,7 +414,10 @@ async fn cached_connection_does_not_hide_closed_port() {
     });
     let client = fixture.client(address);
     assert_eq!(client.get("/livez", AwakeInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
-    assert_eq!(expect_failure(&client, CONNECT_TIMEOUT + Duration::from_millis(500)).await, ProbeFailure::Refused);
+    assert_eq!(
+        expect_failure(&client, CONNECT_TIMEOUT + Duration::from_millis(500)).await,
+        ProbeFailure::ConnectionRefused
+    );
 }
 
 #[tokio::test]
@@ -426,13 +436,18 @@ async fn reports_live_but_unready_api_server() {
     let (address, count) = fixture.serve(unready).await;
     let client = fixture.client(address);
     for _ in 0..2 {
-        let facts =
-            match poll::apiserver::poll(&client, ProbeKind::Apiserver, ProbeDeadlines::uniform(LONG_TIMEOUT)).await {
-                ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) => facts,
-                unexpected => panic!("{unexpected:?}"),
-            };
-        assert_eq!((facts.ready, facts.live, facts.failing_checks), (false, true, vec!["etcd".to_owned()]));
-        assert!(facts.latency > Duration::ZERO && facts.latency < LONG_TIMEOUT);
+        let facts = match protocol_probes::apiserver::probe_apiserver(
+            &client,
+            ProbeKind::Apiserver,
+            ProbeTimeouts::from_total(LONG_TIMEOUT),
+        )
+        .await
+        {
+            ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) => facts,
+            unexpected => panic!("{unexpected:?}"),
+        };
+        assert_eq!((facts.is_ready, facts.is_live, facts.failing_checks), (false, true, vec!["etcd".to_owned()]));
+        assert!(facts.readyz_latency > Duration::ZERO && facts.readyz_latency < LONG_TIMEOUT);
         assert_eq!(facts.certificate_sha256.len(), 64);
         assert!(facts.certificate_not_after.is_some());
     }
@@ -445,8 +460,14 @@ async fn vip_probe_uses_new_connection_and_identifies_server() {
     let (address, count) = fixture.serve(async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
     let mut fingerprints = Vec::new();
     for _ in 0..2 {
-        match poll::vip::poll(&fixture.endpoint(address), ProbeKind::Vip, ProbeDeadlines::uniform(LONG_TIMEOUT)).await {
-            ProbeOutcome::Healthy(ProbeData::Vip(vip)) if vip.ready => fingerprints.push(vip.certificate_sha256),
+        match protocol_probes::vip::probe_control_plane_endpoint(
+            &fixture.endpoint(address),
+            ProbeKind::Vip,
+            ProbeTimeouts::from_total(LONG_TIMEOUT),
+        )
+        .await
+        {
+            ProbeOutcome::Healthy(ProbeData::Vip(vip)) if vip.is_ready => fingerprints.push(vip.certificate_sha256),
             unexpected => panic!("{unexpected:?}"),
         }
     }
@@ -459,7 +480,7 @@ async fn vip_probe_uses_new_connection_and_identifies_server() {
 async fn vip_lost_during_request_is_reported_before_deadline() {
     let fixture = TlsFixture::new();
     let acceptor = fixture.acceptor(loopback_params(), None);
-    let (listener, address) = listen().await;
+    let (listener, address) = bind_loopback().await;
     tokio::spawn(async move {
         let (stream, _) = listener.accept().await.unwrap();
         drop(listener);
@@ -467,20 +488,21 @@ async fn vip_lost_during_request_is_reported_before_deadline() {
         while stream.read_u8().await.is_ok() {}
     });
     let started_at = AwakeInstant::now();
-    let deadlines = ProbeDeadlines { first_response: LONG_TIMEOUT, total: ENDLESS_TIMEOUT };
-    let outcome = poll::vip::poll(&fixture.endpoint(address), ProbeKind::Vip, deadlines).await;
-    assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Refused));
-    defib_harness::nightly_time_limit(started_at.elapsed(), LONG_TIMEOUT * 5);
+    let deadlines = ProbeTimeouts { first_response: LONG_TIMEOUT, total: ENDLESS_TIMEOUT };
+    let outcome =
+        protocol_probes::vip::probe_control_plane_endpoint(&fixture.endpoint(address), ProbeKind::Vip, deadlines).await;
+    assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
+    defib_harness::assert_nightly_time_limit(started_at.elapsed(), LONG_TIMEOUT * 5);
 }
 
 /// Returns a client and a counter of the disconnects that it reports.
 fn client_counting_disconnects(fixture: &TlsFixture, address: SocketAddr) -> (ApiServerClient, Arc<AtomicUsize>) {
     let count = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&count);
-    let on_disconnect = OnDisconnect::new(move || {
+    let on_disconnect = DisconnectCallback::new(move || {
         counter.fetch_add(1, Ordering::SeqCst);
     });
-    (fixture.client(address).on_disconnect(on_disconnect), count)
+    (fixture.client(address).with_disconnect_callback(on_disconnect), count)
 }
 
 async fn wait_for_disconnect(count: &AtomicUsize) {
@@ -536,9 +558,9 @@ async fn records_retry_after_of_429() {
     let busy = b"HTTP/1.1 429 Too Many Requests\r\nretry-after: 3\r\ncontent-length: 2\r\n\r\nno";
     let (address, _) = fixture.serve(async |stream| respond_to_all(stream, busy).await).await;
     let client = fixture.client(address);
-    assert_eq!(client.retry_after(), None);
+    assert_eq!(client.last_retry_after(), None);
     assert_eq!(client.get("/readyz", AwakeInstant::now() + LONG_TIMEOUT).await.unwrap().status, 429);
-    assert_eq!(client.retry_after(), Some(Duration::from_secs(3)));
+    assert_eq!(client.last_retry_after(), Some(Duration::from_secs(3)));
 }
 
 /// Answers `/livez`, and nothing else.
@@ -553,19 +575,20 @@ async fn serve_livez_only(mut stream: TlsStream<TcpStream>) {
 #[tokio::test]
 async fn etcd_wait_is_live_and_unresponsive_server_fails_at_first_deadline() {
     let fixture = TlsFixture::new();
-    let deadlines = ProbeDeadlines { first_response: Duration::from_millis(900), total: Duration::from_millis(1_200) };
+    let deadlines = ProbeTimeouts { first_response: Duration::from_millis(900), total: Duration::from_millis(1_200) };
     let (address, _) = fixture.serve(serve_livez_only).await;
-    match poll::apiserver::poll(&fixture.client(address), ProbeKind::Apiserver, deadlines).await {
-        ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) => assert!(facts.live && !facts.ready, "{facts:?}"),
+    match protocol_probes::apiserver::probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, deadlines).await {
+        ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) => assert!(facts.is_live && !facts.is_ready, "{facts:?}"),
         unexpected => panic!("{unexpected:?}"),
     }
 
     let (address, _) = fixture.serve(async |mut stream| while stream.read_u8().await.is_ok() {}).await;
-    let deadlines = ProbeDeadlines { first_response: Duration::from_millis(600), total: ENDLESS_TIMEOUT };
+    let deadlines = ProbeTimeouts { first_response: Duration::from_millis(600), total: ENDLESS_TIMEOUT };
     let started_at = AwakeInstant::now();
-    let outcome = poll::apiserver::poll(&fixture.client(address), ProbeKind::Apiserver, deadlines).await;
+    let outcome =
+        protocol_probes::apiserver::probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, deadlines).await;
     assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
-    defib_harness::nightly_time_limit(started_at.elapsed(), LONG_TIMEOUT / 2);
+    defib_harness::assert_nightly_time_limit(started_at.elapsed(), LONG_TIMEOUT / 2);
 }
 
 /// Answers `/livez` once across all connections, and nothing afterwards.
@@ -584,15 +607,16 @@ async fn server_that_hangs_during_etcd_wait_is_reported_before_deadline() {
     let liveness = Duration::from_millis(600);
     let (address, _) = fixture.serve(serve_livez_once).await;
     let started_at = AwakeInstant::now();
-    let deadlines = ProbeDeadlines { first_response: liveness, total: ENDLESS_TIMEOUT };
-    let outcome = poll::apiserver::poll(&fixture.client(address), ProbeKind::Apiserver, deadlines).await;
+    let deadlines = ProbeTimeouts { first_response: liveness, total: ENDLESS_TIMEOUT };
+    let outcome =
+        protocol_probes::apiserver::probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, deadlines).await;
     assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
-    defib_harness::nightly_time_limit(started_at.elapsed(), LONG_TIMEOUT * 5);
+    defib_harness::assert_nightly_time_limit(started_at.elapsed(), LONG_TIMEOUT * 5);
 
     let (address, _) = fixture.serve(serve_livez_counted).await;
-    let deadlines = ProbeDeadlines { first_response: liveness, total: liveness * 5 };
-    match poll::apiserver::poll(&fixture.client(address), ProbeKind::Apiserver, deadlines).await {
-        ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) => assert!(facts.live && !facts.ready, "{facts:?}"),
+    let deadlines = ProbeTimeouts { first_response: liveness, total: liveness * 5 };
+    match protocol_probes::apiserver::probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, deadlines).await {
+        ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) => assert!(facts.is_live && !facts.is_ready, "{facts:?}"),
         unexpected => panic!("{unexpected:?}"),
     }
     assert!(LIVEZ_RESPONSES.load(Ordering::SeqCst) > 2, "it was asked on and on");
@@ -652,7 +676,7 @@ async fn cached_connection_does_not_hide_expired_certificate() {
     let (address, _) =
         serve_tls(fixture.acceptor(params, None), async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
     let client = fixture.client(address);
-    crate::client::connection_age::tests::await_expiry(async || {
+    crate::client::connection_age::tests::wait_for_certificate_expiry(async || {
         client.get("/readyz", AwakeInstant::now() + LONG_TIMEOUT).await.err()
     })
     .await;

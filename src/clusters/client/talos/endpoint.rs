@@ -50,14 +50,14 @@ impl TalosEndpoint {
     }
 
     /// The address in its canonical form: `::ffff:192.0.2.1` is 192.0.2.1. None if the host is a name.
-    pub fn address(&self) -> Option<IpAddr> {
+    pub fn ip_address(&self) -> Option<IpAddr> {
         self.host.parse().ok().map(|address: IpAddr| address.to_canonical())
     }
 }
 
 impl fmt::Display for TalosEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.address() {
+        match self.ip_address() {
             Some(address) => SocketAddr::new(address, self.port).fmt(f),
             None => write!(f, "{}:{}", self.host, self.port),
         }

@@ -29,7 +29,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// The kernel derives the boot time from its clock, so clock corrections shift it by a second or two.
 const BOOT_TIME_TOLERANCE_S: u64 = 10;
 
-static GUARDS_BY_ADDRESS: Mutex<BTreeMap<SocketAddr, Weak<HungCallGuard>>> = Mutex::new(BTreeMap::new());
+static GUARDS_BY_ADDRESS: Mutex<BTreeMap<SocketAddr, Weak<HungCallLimiter>>> = Mutex::new(BTreeMap::new());
 
 /// The kinds of call that can hang.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,13 +42,13 @@ pub(super) enum HangProneCall {
 
 /// Serializes and rate-limits the hang-prone calls to one machine.
 #[derive(Debug, Default)]
-pub(super) struct HungCallGuard {
+pub(super) struct HungCallLimiter {
     /// One lock per kind of call, held while the call is open.
     gates: Mutex<BTreeMap<HangProneCall, Arc<tokio::sync::Mutex<CallBackoff>>>>,
     /// The boot time that the machine last reported, in Unix seconds.
     boot_time_s: Mutex<Option<u64>>,
     /// The most recent response to [`HangProneCall::Mounts`].
-    pub(super) filesystems: TtlCache<Vec<FilesystemUsage>>,
+    pub(super) filesystems_cache: TtlCache<Vec<FilesystemUsage>>,
 }
 
 #[derive(Debug, Default)]
@@ -58,9 +58,9 @@ struct CallBackoff {
     lost_calls: u32,
 }
 
-impl HungCallGuard {
+impl HungCallLimiter {
     /// Returns the shared guard for the machine at `address`.
-    pub(super) fn for_address(address: SocketAddr) -> Arc<HungCallGuard> {
+    pub(super) fn shared_for_address(address: SocketAddr) -> Arc<HungCallLimiter> {
         let mut guards = lock_ignoring_poison(&GUARDS_BY_ADDRESS);
         guards.retain(|_, guard| guard.strong_count() > 0);
         let guard = guards.get(&address).and_then(Weak::upgrade).unwrap_or_default();
@@ -70,7 +70,7 @@ impl HungCallGuard {
 
     /// Sends the call if it is allowed, and waits up to `time_limit` for the response. A slower call stays open.
     /// Returns `None` if there is no response.
-    pub(super) async fn try_call<T: Send + 'static>(
+    pub(super) async fn call_if_allowed<T: Send + 'static>(
         &self,
         call: HangProneCall,
         time_limit: Duration,
@@ -152,13 +152,13 @@ mod tests {
     const SHORT_TIMEOUT: Duration = Duration::from_millis(10);
     const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
-    async fn gets_response(guard: &HungCallGuard, call: HangProneCall, response: Result<(), Status>) -> bool {
-        guard.try_call(call, LONG_TIMEOUT, ready(response)).await.is_some()
+    async fn gets_response(guard: &HungCallLimiter, call: HangProneCall, response: Result<(), Status>) -> bool {
+        guard.call_if_allowed(call, LONG_TIMEOUT, ready(response)).await.is_some()
     }
 
     #[tokio::test]
     async fn only_mounts_are_delayed_after_a_response() {
-        let guard = HungCallGuard::default();
+        let guard = HungCallLimiter::default();
         for (call, allowed_again) in [(HangProneCall::Mounts, false), (HangProneCall::ContainerLog, true)] {
             assert!(gets_response(&guard, call, Ok(())).await);
             assert_eq!(gets_response(&guard, call, Ok(())).await, allowed_again);
@@ -170,12 +170,20 @@ mod tests {
     async fn open_call_blocks_others_across_reload_until_reboot() {
         for (call, last_octet) in [(HangProneCall::Mounts, 76), (HangProneCall::ContainerLog, 77)] {
             let address = ([192, 0, 2, last_octet], 50_000).into();
-            let guard = HungCallGuard::for_address(address);
+            let guard = HungCallLimiter::shared_for_address(address);
             guard.record_boot_time(1);
-            assert!(guard.try_call(call, SHORT_TIMEOUT, pending::<Result<(), Status>>()).await.is_none());
+            assert!(guard.call_if_allowed(call, SHORT_TIMEOUT, pending::<Result<(), Status>>()).await.is_none());
             guard.record_boot_time(2);
-            assert!(HungCallGuard::for_address(address).try_call(call, SHORT_TIMEOUT, ready(Ok(()))).await.is_none());
-            assert!(gets_response(&HungCallGuard::for_address(([192, 0, 2, 78], 50_000).into()), call, Ok(())).await);
+            assert!(
+                HungCallLimiter::shared_for_address(address)
+                    .call_if_allowed(call, SHORT_TIMEOUT, ready(Ok(())))
+                    .await
+                    .is_none()
+            );
+            assert!(
+                gets_response(&HungCallLimiter::shared_for_address(([192, 0, 2, 78], 50_000).into()), call, Ok(()))
+                    .await
+            );
             guard.record_boot_time(60);
             assert!(gets_response(&guard, call, Ok(())).await);
         }
@@ -194,7 +202,7 @@ mod tests {
 
     #[tokio::test]
     async fn rejection_counts_as_response_but_broken_connection_does_not() {
-        let guard = HungCallGuard::default();
+        let guard = HungCallLimiter::default();
         let call = HangProneCall::ContainerLog;
         assert!(gets_response(&guard, call, Err(Status::permission_denied("not authorized"))).await);
         assert!(gets_response(&guard, call, Err(Status::unknown("stat /mnt: stale file handle"))).await);

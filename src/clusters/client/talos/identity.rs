@@ -11,12 +11,12 @@ use defib_engine::observation::{MachineIdentity, ProbeFailure, TimeoutStage};
 use defib_system::awake_time::{AwakeInstant, timeout_at};
 use defib_transport::certificate;
 
-use super::state::{
-    HostnameStatus, LocalMember, NodeAddresses, ResourceReadError, SYSTEM_INFO_ID, SystemInformation, decode_response,
-    fetch_spec,
+use super::cosi_resources::{
+    CosiReadError, HostnameStatus, LocalMember, NodeAddresses, SYSTEM_INFO_ID, SystemInformation, decode_resource_spec,
+    fetch_resource_spec,
 };
 use super::transport::TalosTransport;
-use super::{ProbeError, TalosActionError, TalosClient, sanitize_detail};
+use super::{ProbeError, TalosActionError, TalosClient, sanitize_server_text};
 
 const HOSTNAME_ID: &str = "hostname";
 
@@ -25,34 +25,40 @@ impl TalosClient {
     /// still leads to the machine that accepted it.
     ///
     /// # Errors
-    /// [`ResourceReadError`].
-    pub async fn identity(&self, timeout: Duration) -> Result<MachineIdentity, ResourceReadError> {
+    /// [`CosiReadError`].
+    pub async fn machine_identity(&self, timeout: Duration) -> Result<MachineIdentity, CosiReadError> {
         let deadline = AwakeInstant::now() + timeout;
         let config = self.credential.client_config(deadline).await?;
         let (channel, server_certificate) = self.connection.connect_uncached(&config, deadline).await?;
-        let transport = self.transport(channel);
+        let transport = self.transport_for_channel(channel);
         let query = async {
             tokio::join!(
-                fetch_spec::<HostnameStatus>(transport.clone(), HOSTNAME_ID),
-                fetch_spec::<LocalMember>(transport.clone(), "local"),
-                fetch_spec::<SystemInformation>(transport.clone(), SYSTEM_INFO_ID),
+                fetch_resource_spec::<HostnameStatus>(transport.clone(), HOSTNAME_ID),
+                fetch_resource_spec::<LocalMember>(transport.clone(), "local"),
+                fetch_resource_spec::<SystemInformation>(transport.clone(), SYSTEM_INFO_ID),
                 self.has_vip(transport),
             )
         };
         let (host, member, system, holds_vip) = timeout_at(deadline, query).await.map_err(|_| response_timeout())?;
-        let host: HostnameStatus = decode_response(host)?;
-        let member_id = match decode_response::<LocalMember>(member) {
+        let host: HostnameStatus = decode_resource_spec(host)?;
+        let member_id = match decode_resource_spec::<LocalMember>(member) {
             Ok(member) => u64::from_str_radix(&member.member_id, 16).ok(),
             // Talos has no such resource while it finds its etcd unhealthy, and had none before version 1.3.
-            Err(ResourceReadError::Absent(_) | ResourceReadError::Denied(_)) => None,
+            Err(CosiReadError::NotFound(_) | CosiReadError::DeniedOrUnknownType(_)) => None,
             Err(error) => return Err(error),
         };
         let certificate_name = certificate::common_name(&server_certificate).unwrap_or_default();
         // Talos in a container has no firmware.
-        let system = decode_response::<SystemInformation>(system).unwrap_or_default();
-        let uuid = sanitize_detail(&system.uuid).to_ascii_lowercase();
+        let system = decode_resource_spec::<SystemInformation>(system).unwrap_or_default();
+        let uuid = sanitize_server_text(&system.uuid).to_ascii_lowercase();
         let uuid = if uuid.is_empty() { None } else { Some(uuid) };
-        Ok(MachineIdentity { host_name: sanitize_detail(&host.hostname), certificate_name, member_id, holds_vip, uuid })
+        Ok(MachineIdentity {
+            host_name: sanitize_server_text(&host.hostname),
+            certificate_name,
+            etcd_member_id: member_id,
+            holds_vip,
+            firmware_uuid: uuid,
+        })
     }
 
     /// Returns whether the machine currently holds the cluster's VIP. `None` if there is no VIP or the query fails.
@@ -62,7 +68,8 @@ impl TalosClient {
             IpAddr::V6(vip) => vip.octets().to_vec(),
         };
         let addresses =
-            decode_response::<NodeAddresses>(fetch_spec::<NodeAddresses>(transport, "current").await).ok()?;
+            decode_resource_spec::<NodeAddresses>(fetch_resource_spec::<NodeAddresses>(transport, "current").await)
+                .ok()?;
         Some(addresses.addresses.iter().any(|address| address.ip == vip))
     }
 
@@ -73,19 +80,20 @@ impl TalosClient {
         deadline: AwakeInstant,
     ) -> Result<(), TalosActionError> {
         let Some(expected) = &self.expected_hostname else { return Ok(()) };
-        let query = timeout_at(deadline, fetch_spec::<HostnameStatus>(transport.clone(), HOSTNAME_ID)).await;
-        let host = query.map_err(|_| response_timeout()).and_then(decode_response::<HostnameStatus>);
+        let query = timeout_at(deadline, fetch_resource_spec::<HostnameStatus>(transport.clone(), HOSTNAME_ID)).await;
+        let host = query.map_err(|_| response_timeout()).and_then(decode_resource_spec::<HostnameStatus>);
         let host = host.map_err(|error| TalosActionError::NotSent(error.into()))?;
-        let identity = MachineIdentity { host_name: sanitize_detail(&host.hostname), ..MachineIdentity::default() };
+        let identity =
+            MachineIdentity { host_name: sanitize_server_text(&host.hostname), ..MachineIdentity::default() };
         let recorded = self.recorded_hostname.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if identity.matches_node(expected) || recorded.is_some_and(|recorded| identity.matches_node(&recorded)) {
             return Ok(());
         }
-        Err(TalosActionError::WrongMachine { expected: expected.clone(), actual: identity.host_name })
+        Err(TalosActionError::WrongMachine { expected_hostname: expected.clone(), actual_hostname: identity.host_name })
     }
 }
 
-fn response_timeout() -> ResourceReadError {
+fn response_timeout() -> CosiReadError {
     ProbeError::from(ProbeFailure::Timeout(TimeoutStage::Response)).into()
 }
 
@@ -114,7 +122,7 @@ mod tests {
     async fn start_cp1(ca: &TestCa) -> (LoopbackServer, Arc<Mutex<Vec<String>>>) {
         let other_calls = Arc::new(Mutex::new(Vec::new()));
         let recorder = Arc::clone(&other_calls);
-        let server = LoopbackServer::tls(ca.mtls_acceptor(LOOPBACK, 2100), move |stream| {
+        let server = LoopbackServer::start_tls(ca.mtls_acceptor(LOOPBACK, 2100), move |stream| {
             let recorder = Arc::clone(&recorder);
             let service = service_fn(move |request| respond(request, Arc::clone(&recorder)));
             // Each connection gets its own task, because one stays open while the next is made.
@@ -153,7 +161,7 @@ mod tests {
 
     fn talos_client(ca: &TestCa, server: &LoopbackServer) -> (TalosClient, tempfile::TempDir) {
         let directory = tempfile::tempdir().unwrap();
-        let files = PemCredentialLoader::new(&ca.write_credential(directory.path()));
+        let files = PemCredentialLoader::new(&ca.write_client_credential(directory.path()));
         (TalosClient::new(Arc::new(CredentialCache::new(files)), server.address), directory)
     }
 
@@ -162,9 +170,9 @@ mod tests {
         let ca = TestCa::new();
         let (server, _) = start_cp1(&ca).await;
         let (talos, _directory) = talos_client(&ca, &server);
-        let identity = talos.identity(TIMEOUT).await.unwrap();
-        assert_eq!((identity.host_name.as_str(), identity.member_id), ("cp1", Some(0x52c0_d3c9)));
-        assert_eq!(identity.uuid.as_deref(), Some("00000000-0000-4000-8000-0000000001ab"));
+        let identity = talos.machine_identity(TIMEOUT).await.unwrap();
+        assert_eq!((identity.host_name.as_str(), identity.etcd_member_id), ("cp1", Some(0x52c0_d3c9)));
+        assert_eq!(identity.firmware_uuid.as_deref(), Some("00000000-0000-4000-8000-0000000001ab"));
         assert!(!identity.certificate_name.is_empty(), "the certificate is the one of this connection");
     }
 

@@ -7,10 +7,12 @@ use tonic::{Status, Streaming};
 
 use super::hung_calls::HangProneCall;
 use super::transport::TalosTransport;
-use super::{CRI_NAMESPACE, ProbeError, TalosClient, machine_client, single_message, talos_container_id, wire};
+use super::{
+    CRI_NAMESPACE, ProbeError, TalosClient, machine_service_client, single_reply_message, talos_container_id, wire,
+};
 
 /// An empty log chunk counts as this many bytes.
-pub(super) const CHUNK_BYTES_MIN: usize = 64;
+pub(super) const MIN_COUNTED_CHUNK_BYTES: usize = 64;
 /// Maximum size of one log.
 const LOG_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum size of the kernel log. The kernel's ring buffer is far smaller.
@@ -22,7 +24,7 @@ impl TalosClient {
     /// # Errors
     /// [`ProbeError`].
     pub async fn kubelet_log(&self, tail_lines: u16, timeout: Duration) -> Result<String, ProbeError> {
-        self.query_transport(timeout, |transport| fetch_log(transport, service_log_request("kubelet", tail_lines)))
+        self.query_with_transport(timeout, |transport| fetch_log(transport, service_log_request("kubelet", tail_lines)))
             .await?
     }
 
@@ -30,8 +32,9 @@ impl TalosClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn runtime_log(&self, tail_lines: u16, timeout: Duration) -> Result<String, ProbeError> {
-        self.query_transport(timeout, |transport| fetch_log(transport, service_log_request("cri", tail_lines))).await?
+    pub async fn container_runtime_log(&self, tail_lines: u16, timeout: Duration) -> Result<String, ProbeError> {
+        self.query_with_transport(timeout, |transport| fetch_log(transport, service_log_request("cri", tail_lines)))
+            .await?
     }
 
     /// Returns the last lines of a pod container's log, up to 1 MiB, in the container runtime's format. An exited
@@ -56,12 +59,12 @@ impl TalosClient {
         };
         // A hung disk must not exhaust the timeout, because that would drop the connection.
         let query = |transport| async move {
-            self.hung_calls
-                .try_call(HangProneCall::ContainerLog, timeout * 2 / 3, fetch_log(transport, request.clone()))
+            self.hung_call_limiter
+                .call_if_allowed(HangProneCall::ContainerLog, timeout * 2 / 3, fetch_log(transport, request.clone()))
                 .await
                 .transpose()
         };
-        self.query_transport(timeout, query)
+        self.query_with_transport(timeout, query)
             .await?
             .unwrap_or_else(|| Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))
     }
@@ -70,13 +73,13 @@ impl TalosClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn kernel_log<T: Default>(
+    pub async fn fold_kernel_log<T: Default>(
         &self,
         on_line: impl Fn(&mut T, &str),
         timeout: Duration,
     ) -> Result<T, ProbeError> {
         let on_line = &on_line;
-        self.query(timeout, |mut machine| async move {
+        self.query_machine_service(timeout, |mut machine| async move {
             let request = wire::DmesgRequest { follow: false, tail: false };
             let on_chunk = |state: &mut T, chunk: &[u8]| {
                 String::from_utf8_lossy(chunk).lines().for_each(|line| on_line(state, line))
@@ -99,7 +102,8 @@ async fn fetch_log(
     request: wire::LogsRequest,
 ) -> Result<Result<String, ProbeError>, Status> {
     let on_chunk = |log: &mut Vec<u8>, chunk: &[u8]| log.extend(chunk);
-    let log = fold_chunks(machine_client(transport).logs(request).await?.into_inner(), LOG_BYTES_MAX, on_chunk).await?;
+    let log = fold_chunks(machine_service_client(transport).logs(request).await?.into_inner(), LOG_BYTES_MAX, on_chunk)
+        .await?;
     Ok(log.map(|log| String::from_utf8_lossy(&log).into_owned()))
 }
 
@@ -112,14 +116,14 @@ async fn fold_chunks<T: Default>(
     let mut state = T::default();
     let mut total_bytes = 0;
     while let Some(chunk) = stream.message().await? {
-        let chunk = match single_message(vec![chunk], |chunk| chunk.metadata.as_ref()) {
+        let chunk = match single_reply_message(vec![chunk], |chunk| chunk.metadata.as_ref()) {
             Ok(chunk) => chunk.bytes,
             Err(error) => return Ok(Err(error)),
         };
         // Empty chunks cost time too.
-        total_bytes += chunk.len().max(CHUNK_BYTES_MIN);
+        total_bytes += chunk.len().max(MIN_COUNTED_CHUNK_BYTES);
         if total_bytes > bytes_max {
-            return Ok(Err(ProbeFailure::TooLarge.into()));
+            return Ok(Err(ProbeFailure::ResponseTooLarge.into()));
         }
         on_chunk(&mut state, &chunk);
     }

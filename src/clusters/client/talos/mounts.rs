@@ -8,7 +8,9 @@ use defib_engine::observation::FilesystemUsage;
 
 use super::hung_calls::HangProneCall;
 use super::transport::TalosTransport;
-use super::{LIST_BYTES_MAX, TalosClient, machine_client, sanitize_detail, single_message, wire};
+use super::{
+    LIST_RESPONSE_BYTES_MAX, TalosClient, machine_service_client, sanitize_server_text, single_reply_message, wire,
+};
 
 /// A response stays valid for three request intervals.
 const FILESYSTEMS_TTL: Duration = Duration::from_secs(15 * 60);
@@ -20,19 +22,22 @@ const POD_VOLUMES_DIR: &str = "/var/lib/kubelet/";
 impl TalosClient {
     /// Returns the most recently listed filesystems on the machine's own disks, or none if that list has expired.
     /// Refreshes the list when it is due, waiting up to `timeout`.
-    pub(super) async fn filesystems(&self, transport: TalosTransport, timeout: Duration) -> Vec<FilesystemUsage> {
-        let hung_calls = Arc::clone(&self.hung_calls);
+    pub(super) async fn filesystem_usage(&self, transport: TalosTransport, timeout: Duration) -> Vec<FilesystemUsage> {
+        let hung_calls = Arc::clone(&self.hung_call_limiter);
         // A late response is cached too.
         let request = async move {
-            let response =
-                machine_client(transport).max_decoding_message_size(LIST_BYTES_MAX).mounts(wire::Empty {}).await?;
-            if let Ok(mounts) = single_message(response.into_inner().messages, |mounts| mounts.metadata.as_ref()) {
-                hung_calls.filesystems.insert(Instant::now(), disk_filesystems(mounts.stats));
+            let response = machine_service_client(transport)
+                .max_decoding_message_size(LIST_RESPONSE_BYTES_MAX)
+                .mounts(wire::Empty {})
+                .await?;
+            if let Ok(mounts) = single_reply_message(response.into_inner().messages, |mounts| mounts.metadata.as_ref())
+            {
+                hung_calls.filesystems_cache.insert(Instant::now(), disk_filesystems(mounts.stats));
             }
             Ok(())
         };
-        self.hung_calls.try_call(HangProneCall::Mounts, timeout, request).await;
-        self.hung_calls.filesystems.get(FILESYSTEMS_TTL).unwrap_or_default()
+        self.hung_call_limiter.call_if_allowed(HangProneCall::Mounts, timeout, request).await;
+        self.hung_call_limiter.filesystems_cache.get(FILESYSTEMS_TTL).unwrap_or_default()
     }
 }
 
@@ -52,7 +57,7 @@ fn disk_filesystems(mounts: Vec<wire::MountStat>) -> Vec<FilesystemUsage> {
             continue;
         }
         let filesystem = FilesystemUsage {
-            mounted_on: sanitize_detail(&mount.mounted_on),
+            mount_point: sanitize_server_text(&mount.mounted_on),
             size_bytes: mount.size,
             available_bytes: mount.available,
         };
@@ -84,7 +89,7 @@ mod tests {
         ];
         let filesystems = disk_filesystems(mounts.to_vec());
         let expected = |mounted_on: &str, size_bytes| FilesystemUsage {
-            mounted_on: mounted_on.to_owned(),
+            mount_point: mounted_on.to_owned(),
             size_bytes,
             available_bytes: 7,
         };

@@ -28,12 +28,12 @@ const REFUSAL_MESSAGES: [(&str, &str); 9] = [
 /// Returns whether Talos refused the request without doing anything.
 pub(super) fn is_refusal(error: &ProbeError) -> bool {
     match error {
-        ProbeError::Failed(ProbeFailure::Status { code, detail }) => {
+        ProbeError::ServerFailed(ProbeFailure::ErrorStatus { code, detail }) => {
             let has_code = |expected: &Code| i32::from(*expected) == i32::from(*code);
             let has_message = |(prefix, suffix): &(&str, &str)| detail.starts_with(prefix) && detail.ends_with(suffix);
             REFUSAL_CODES.iter().any(has_code) || (has_code(&Code::Unknown) && REFUSAL_MESSAGES.iter().any(has_message))
         }
-        ProbeError::Unknown(UnknownCause::Unauthorized(_)) => true,
+        ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_)) => true,
         _ => false,
     }
 }
@@ -41,11 +41,11 @@ pub(super) fn is_refusal(error: &ProbeError) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::channel::classify_code;
+    use crate::client::grpc_connection::classify_grpc_code;
 
     #[test]
     fn only_errors_raised_before_any_change_are_refusals() {
-        let refused = |text: &str| is_refusal(&classify_code(Code::Unknown, text));
+        let refused = |text: &str| is_refusal(&classify_grpc_code(Code::Unknown, text));
         for text in [
             "service \"kubelett\" not defined",
             "service \"etcd\" doesn't support restart operation via API",
@@ -60,10 +60,10 @@ mod tests {
         for text in ["context canceled", "context deadline exceeded", "locked", "service \"kubelet\" not defined yet"] {
             assert!(!refused(text), "{text}");
         }
-        assert!(is_refusal(&classify_code(Code::PermissionDenied, "not authorized")));
-        assert!(is_refusal(&classify_code(Code::FailedPrecondition, "method is not supported in container mode")));
+        assert!(is_refusal(&classify_grpc_code(Code::PermissionDenied, "not authorized")));
+        assert!(is_refusal(&classify_grpc_code(Code::FailedPrecondition, "method is not supported in container mode")));
         assert!(
-            !is_refusal(&classify_code(Code::Unavailable, "service \"kubelet\" not defined")),
+            !is_refusal(&classify_grpc_code(Code::Unavailable, "service \"kubelet\" not defined")),
             "somebody on the way spoke"
         );
     }

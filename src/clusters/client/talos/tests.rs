@@ -53,27 +53,27 @@ fn services_and_version_are_read() {
         [len_field(1, &len_field(1, b"cp1")), len_field(2, &kubelet), len_field(2, &etcd), len_field(15, b"later")]
             .concat();
     let reply: wire::ServiceListResponse = decode(&len_field(1, &list));
-    let list = single_message(reply.messages, |list| list.metadata.as_ref()).unwrap();
+    let list = single_reply_message(reply.messages, |list| list.metadata.as_ref()).unwrap();
     let services: Vec<NodeService> = list.services.into_iter().map(parse_service).collect();
     assert_eq!(
         services,
         [
-            talos::translate_service(NodeService {
-                was_healthy: false,
+            talos::with_role_and_state(NodeService {
+                was_healthy_since_start: false,
                 id: "kubelet".to_owned(),
                 state_name: "Running".to_owned(),
-                healthy: Some(true),
-                ran_at: Some(UnixMs(9_000)),
-                last_event: "Started".to_owned(),
+                is_healthy: Some(true),
+                started_or_exited_at: Some(UnixMs(9_000)),
+                last_event_message: "Started".to_owned(),
                 ..NodeService::default()
             }),
-            talos::translate_service(NodeService {
-                was_healthy: false,
+            talos::with_role_and_state(NodeService {
+                was_healthy_since_start: false,
                 id: "etcd".to_owned(),
                 state_name: "Preparing".to_owned(),
-                healthy: None,
-                ran_at: None,
-                last_event: String::new(),
+                is_healthy: None,
+                started_or_exited_at: None,
+                last_event_message: String::new(),
                 ..NodeService::default()
             }),
         ]
@@ -118,8 +118,10 @@ fn containers_take_pod_uid_from_sandbox() {
         decode(&len_field(1, &[len_field(1, b""), len_field(2, &len_field(5, b"x"))].concat()));
     assert_eq!(reply.messages[0].containers[0].status, "x");
     assert_eq!((rows[0].pid, rows[0].image.as_str(), rows[0].namespace.as_str()), (42, "image", "k8s.io"));
-    let found: Vec<_> =
-        parse_containers(rows).into_iter().map(|entry| (entry.name, entry.id, entry.pod_uid, entry.running)).collect();
+    let found: Vec<_> = parse_containers(rows)
+        .into_iter()
+        .map(|entry| (entry.name, entry.id, entry.pod_uid, entry.is_running))
+        .collect();
     let expected = [
         ("kube-system/kube-apiserver-cp1", "2", "0123abcd", true),
         ("kube-apiserver", "0a0b0c", "0123abcd", false),
@@ -259,35 +261,41 @@ fn watch_bootstrap_carries_machine_time() {
 fn a_failure_inside_an_ok_reply_is_a_failure() {
     let check_metadata = |metadata: Vec<u8>| {
         let reply: wire::VersionResponse = decode(&len_field(1, &len_field(1, &metadata)));
-        single_message(reply.messages, |version| version.metadata.as_ref()).map(drop)
+        single_reply_message(reply.messages, |version| version.metadata.as_ref()).map(drop)
     };
     assert_eq!(check_metadata(len_field(1, b"cp1")), Ok(()));
     assert_eq!(
         check_metadata(len_field(2, b"no such node")),
-        Err(ProbeError::Failed(ProbeFailure::Status { code: 2, detail: "no such node".to_owned() }))
+        Err(ProbeError::ServerFailed(ProbeFailure::ErrorStatus { code: 2, detail: "no such node".to_owned() }))
     );
     let denied =
         [len_field(2, b"rpc error"), len_field(3, &[number(1, 7), len_field(2, b"not authorized")].concat())].concat();
-    assert_eq!(check_metadata(denied), Err(ProbeError::Unknown(UnknownCause::Unauthorized("rpc error".to_owned()))));
+    assert_eq!(
+        check_metadata(denied),
+        Err(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized("rpc error".to_owned())))
+    );
     let status_alone = len_field(3, &[number(1, 14), len_field(2, b"connection refused")].concat());
     assert_eq!(
         check_metadata(status_alone),
-        Err(ProbeError::Failed(ProbeFailure::Status { code: 14, detail: "connection refused".to_owned() }))
+        Err(ProbeError::ServerFailed(ProbeFailure::ErrorStatus { code: 14, detail: "connection refused".to_owned() }))
     );
-    let empty = single_message(Vec::<wire::Version>::new(), |version| version.metadata.as_ref()).map(drop);
-    assert_eq!(empty, Err(ProbeError::Failed(ProbeFailure::Protocol("a reply without a message".to_owned()))));
+    let empty = single_reply_message(Vec::<wire::Version>::new(), |version| version.metadata.as_ref()).map(drop);
+    assert_eq!(
+        empty,
+        Err(ProbeError::ServerFailed(ProbeFailure::ProtocolViolation("a reply without a message".to_owned())))
+    );
 }
 
 #[test]
 fn only_definite_rejection_counts_as_refused() {
-    let classify = |code: Code| classify_action_error(classify_code(code, "text"));
+    let classify = |code: Code| classify_action_error(classify_grpc_code(code, "text"));
     for code in [Code::Unimplemented, Code::NotFound, Code::InvalidArgument, Code::PermissionDenied] {
         assert!(matches!(classify(code), TalosActionError::Refused(_)), "{code:?}");
     }
     for code in [Code::Unknown, Code::Internal, Code::Unavailable, Code::Cancelled, Code::DeadlineExceeded] {
         assert!(matches!(classify(code), TalosActionError::OutcomeUnknown(_)), "{code:?}");
     }
-    assert!(matches!(classify_action_error(ProbeFailure::Reset.into()), TalosActionError::OutcomeUnknown(_)));
+    assert!(matches!(classify_action_error(ProbeFailure::ConnectionReset.into()), TalosActionError::OutcomeUnknown(_)));
 }
 
 #[tokio::test]
@@ -311,12 +319,18 @@ async fn detached_call_outlives_its_caller() {
 fn wipes_dedicated_etcd_partition_and_rejects_unknown_layout() {
     let volume =
         |location: &str, r#type| Ok(VolumeStatus { location: location.to_owned(), r#type, ..VolumeStatus::default() });
-    assert_eq!(etcd_disk_from_volume(volume("/dev/sda7", 0)).unwrap().partitions(), ["ETCD", "EPHEMERAL"]);
-    assert_eq!(etcd_disk_from_volume(volume("", VOLUME_TYPE_DIRECTORY)).unwrap().partitions(), ["EPHEMERAL"]);
-    assert_eq!(etcd_disk_from_volume(Err(ResourceReadError::Absent(String::new()))), Ok(EtcdDisk::Ephemeral));
+    assert_eq!(etcd_location_from_volume(volume("/dev/sda7", 0)).unwrap().partitions_to_wipe(), ["ETCD", "EPHEMERAL"]);
+    assert_eq!(
+        etcd_location_from_volume(volume("", VOLUME_TYPE_DIRECTORY)).unwrap().partitions_to_wipe(),
+        ["EPHEMERAL"]
+    );
+    assert_eq!(
+        etcd_location_from_volume(Err(CosiReadError::NotFound(String::new()))),
+        Ok(EtcdDataLocation::EphemeralPartition)
+    );
     assert!(
-        etcd_disk_from_volume(volume("", 0)).is_err()
-            && etcd_disk_from_volume(Err(ResourceReadError::Denied(String::new()))).is_err()
+        etcd_location_from_volume(volume("", 0)).is_err()
+            && etcd_location_from_volume(Err(CosiReadError::DeniedOrUnknownType(String::new()))).is_err()
     );
 }
 
@@ -329,7 +343,7 @@ fn only_a_health_check_since_the_last_start_counts() {
             ts: None,
         };
         let events = Some(wire::ServiceEvents { events: history.iter().map(event).collect() });
-        parse_service(wire::ServiceInfo { events, ..wire::ServiceInfo::default() }).was_healthy
+        parse_service(wire::ServiceInfo { events, ..wire::ServiceInfo::default() }).was_healthy_since_start
     };
     let started = ("Running", "Started task etcd");
     let passed = ("Running", "Health check successful");

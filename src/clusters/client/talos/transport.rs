@@ -7,7 +7,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use super::hung_calls::HungCallGuard;
+use super::hung_calls::HungCallLimiter;
 use super::{TALOS_API_PORT, TalosClient};
 
 /// A gRPC channel whose calls all go to one machine.
@@ -30,15 +30,15 @@ impl Interceptor for ProxyTarget {
 
 impl TalosClient {
     /// Makes this control plane proxy every call to `node`.
-    pub fn proxying_to(self, node: IpAddr) -> TalosClient {
+    pub fn with_proxy_target(self, node: IpAddr) -> TalosClient {
         TalosClient {
             proxy_target: ProxyTarget(Some(node)),
-            hung_calls: HungCallGuard::for_address(SocketAddr::new(node, TALOS_API_PORT)),
+            hung_call_limiter: HungCallLimiter::shared_for_address(SocketAddr::new(node, TALOS_API_PORT)),
             ..self
         }
     }
 
-    pub(super) fn transport(&self, channel: Channel) -> TalosTransport {
+    pub(super) fn transport_for_channel(&self, channel: Channel) -> TalosTransport {
         InterceptedService::new(channel, self.proxy_target)
     }
 }

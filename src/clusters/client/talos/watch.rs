@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use prost::Message;
 use tonic::{Status, Streaming};
 
-use super::logs::{CHUNK_BYTES_MIN, service_log_request};
-use super::state::{CosiResource, HostnameStatus, LocalMember, MachineStatus, NodeAddresses, ServiceStatus};
+use super::cosi_resources::{CosiResource, HostnameStatus, LocalMember, MachineStatus, NodeAddresses, ServiceStatus};
+use super::logs::{MIN_COUNTED_CHUNK_BYTES, service_log_request};
 use super::transport::TalosTransport;
 use super::wire::state::state_client::StateClient;
 use super::wire::state::{EventType, WatchOptions, WatchRequest};
-use super::{LIST_BYTES_MAX, TalosClient, machine_client, wire};
+use super::{LIST_RESPONSE_BYTES_MAX, TalosClient, machine_service_client, wire};
 use crate::client::disconnect::DisconnectNotifier;
 
 /// A stream that delivers more than this within [`FLOOD_WINDOW`] is closed, because polling is then cheaper for the
@@ -26,63 +26,63 @@ const LINE_BYTES_MAX: usize = 2 * 1024;
 
 /// What can be watched on Talos 1.9 to 1.14, with the role `os:reader`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum WatchSource {
+pub(crate) enum TalosWatchSource {
     /// Which services run, and their health. A service in any other state has no such resource.
     Services,
     /// The kubelet's view of the static pods. It is up to 15 s old, and does not update while no API server responds.
     StaticPods,
-    Stage,
+    BootStage,
     HostName,
     Addresses,
     EtcdMember,
     /// The log of the pods' container runtime.
-    RuntimeLog,
+    ContainerRuntimeLog,
     KernelLog,
 }
 
 /// An event from a watch stream.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum WatchEvent<'a> {
+pub(crate) enum TalosWatchEvent<'a> {
     /// The stream has begun, or a resource has changed.
-    Change,
+    ResourceChanged,
     /// The next line of a log.
-    Line(&'a str),
+    LogLine(&'a str),
 }
 
 impl TalosClient {
     /// Returns the cached connection's disconnect handle, and a future that follows `source` until the stream ends.
     /// Returns `None` if there is no connection.
-    pub(crate) fn watch<H: FnMut(WatchEvent<'_>) + Send>(
+    pub(crate) fn watch<H: FnMut(TalosWatchEvent<'_>) + Send>(
         &self,
-        source: WatchSource,
+        source: TalosWatchSource,
         on_event: H,
     ) -> Option<(DisconnectNotifier, impl Future<Output = Result<(), Status>> + Send + use<H>)> {
-        let (channel, disconnect_handle) = self.connection.current()?;
-        Some((disconnect_handle, follow_source(self.transport(channel), source, on_event)))
+        let (channel, disconnect_handle) = self.connection.cached_client()?;
+        Some((disconnect_handle, follow_source(self.transport_for_channel(channel), source, on_event)))
     }
 }
 
 async fn follow_source(
     transport: TalosTransport,
-    source: WatchSource,
-    mut on_event: impl FnMut(WatchEvent<'_>),
+    source: TalosWatchSource,
+    mut on_event: impl FnMut(TalosWatchEvent<'_>),
 ) -> Result<(), Status> {
     let (namespace, kind) = match source {
-        WatchSource::Services => (ServiceStatus::NAMESPACE, ServiceStatus::TYPE),
-        WatchSource::StaticPods => ("k8s", "StaticPodStatuses.kubernetes.talos.dev"),
-        WatchSource::Stage => (MachineStatus::NAMESPACE, MachineStatus::TYPE),
-        WatchSource::HostName => (HostnameStatus::NAMESPACE, HostnameStatus::TYPE),
-        WatchSource::Addresses => (NodeAddresses::NAMESPACE, NodeAddresses::TYPE),
-        WatchSource::EtcdMember => (LocalMember::NAMESPACE, LocalMember::TYPE),
-        WatchSource::RuntimeLog | WatchSource::KernelLog => {
+        TalosWatchSource::Services => (ServiceStatus::NAMESPACE, ServiceStatus::TYPE),
+        TalosWatchSource::StaticPods => ("k8s", "StaticPodStatuses.kubernetes.talos.dev"),
+        TalosWatchSource::BootStage => (MachineStatus::NAMESPACE, MachineStatus::TYPE),
+        TalosWatchSource::HostName => (HostnameStatus::NAMESPACE, HostnameStatus::TYPE),
+        TalosWatchSource::Addresses => (NodeAddresses::NAMESPACE, NodeAddresses::TYPE),
+        TalosWatchSource::EtcdMember => (LocalMember::NAMESPACE, LocalMember::TYPE),
+        TalosWatchSource::ContainerRuntimeLog | TalosWatchSource::KernelLog => {
             // Talos does not confirm that it follows a log: its first response is the first new line.
-            on_event(WatchEvent::Change);
+            on_event(TalosWatchEvent::ResourceChanged);
             let chunks = match source {
-                WatchSource::KernelLog => {
-                    machine_client(transport).dmesg(wire::DmesgRequest { follow: true, tail: true }).await
+                TalosWatchSource::KernelLog => {
+                    machine_service_client(transport).dmesg(wire::DmesgRequest { follow: true, tail: true }).await
                 }
                 _ => {
-                    machine_client(transport)
+                    machine_service_client(transport)
                         .logs(wire::LogsRequest { follow: true, ..service_log_request("cri", 0) })
                         .await
                 }
@@ -90,29 +90,29 @@ async fn follow_source(
             return follow_lines(chunks?.into_inner(), on_event).await;
         }
     };
-    let mut client = StateClient::new(transport).max_decoding_message_size(LIST_BYTES_MAX);
-    let mut messages = client.watch(watch_request(namespace, kind, false)).await?.into_inner();
+    let mut client = StateClient::new(transport).max_decoding_message_size(LIST_RESPONSE_BYTES_MAX);
+    let mut messages = client.watch(resource_watch_request(namespace, kind, false)).await?.into_inner();
     let mut limiter = FloodLimiter::starting_at(Instant::now());
     while let Some(message) = messages.message().await? {
         limiter.record(message.encoded_len(), Instant::now())?;
         if message.event.iter().any(|event| event.event_type() == EventType::Errored) {
             return Err(Status::data_loss("the watch missed events"));
         }
-        on_event(WatchEvent::Change);
+        on_event(TalosWatchEvent::ResourceChanged);
     }
     Ok(())
 }
 
 /// Builds a watch request for all resources of a kind. With `bootstrap_contents`, the watch starts with the existing
 /// ones.
-pub(super) fn watch_request(namespace: &str, kind: &str, bootstrap_contents: bool) -> WatchRequest {
+pub(super) fn resource_watch_request(namespace: &str, kind: &str, bootstrap_contents: bool) -> WatchRequest {
     let options = Some(WatchOptions { bootstrap_contents });
     WatchRequest { namespace: namespace.to_owned(), r#type: kind.to_owned(), id: None, options, api_version: 1 }
 }
 
 async fn follow_lines(
     mut chunks: Streaming<wire::Data>,
-    mut on_event: impl FnMut(WatchEvent<'_>),
+    mut on_event: impl FnMut(TalosWatchEvent<'_>),
 ) -> Result<(), Status> {
     let mut limiter = FloodLimiter::starting_at(Instant::now());
     let mut partial_line = Vec::new();
@@ -121,7 +121,7 @@ async fn follow_lines(
         if chunk.metadata.is_some_and(|metadata| !metadata.error.is_empty()) {
             return Err(Status::data_loss("the log stream missed lines"));
         }
-        split_lines(&mut partial_line, &chunk.bytes, |line| on_event(WatchEvent::Line(line)));
+        split_lines(&mut partial_line, &chunk.bytes, |line| on_event(TalosWatchEvent::LogLine(line)));
     }
     Ok(())
 }
@@ -152,7 +152,7 @@ impl FloodLimiter {
         if now.saturating_duration_since(self.window_start) > FLOOD_WINDOW {
             *self = FloodLimiter::starting_at(now);
         }
-        self.bytes += bytes.max(CHUNK_BYTES_MIN);
+        self.bytes += bytes.max(MIN_COUNTED_CHUNK_BYTES);
         if self.bytes > FLOOD_BYTES_MAX {
             Err(Status::resource_exhausted("the stream exceeded its rate limit"))
         } else {
@@ -185,7 +185,7 @@ mod tests {
         assert!((1..100).all(|round| limiter.record(FLOOD_BYTES_MAX, now + FLOOD_WINDOW * 2 * round).is_ok()));
         let mut limiter = FloodLimiter::starting_at(now);
         assert!(
-            (0..=FLOOD_BYTES_MAX / CHUNK_BYTES_MIN).any(|_| limiter.record(0, now).is_err()),
+            (0..=FLOOD_BYTES_MAX / MIN_COUNTED_CHUNK_BYTES).any(|_| limiter.record(0, now).is_err()),
             "empty messages count"
         );
     }

@@ -30,11 +30,11 @@ use response::ProxmoxResponse;
 use serde::de::DeserializeOwned;
 
 pub use self::command::{VmCommand, VmCommandError, VmCommandStatus};
-pub use self::credential::{ProxmoxTokenError, authorization_header, tls_config_for};
+pub use self::credential::{ProxmoxTokenError, authorization_header, tls_config_for_trust};
 pub use self::wire::{
-    ACT_ROLE, ParseUpidError, ProxmoxClusterMember, ProxmoxClusterStatus, ProxmoxGuest, ProxmoxGuestKind, ProxmoxHost,
+    ParseUpidError, ProxmoxClusterMember, ProxmoxClusterStatus, ProxmoxGuest, ProxmoxGuestKind, ProxmoxHost,
     ProxmoxHostStatus, ProxmoxPermissions, ProxmoxResources, ProxmoxRole, ProxmoxTask, ProxmoxVersion, ProxmoxVmConfig,
-    ProxmoxVmStatus, Upid, WATCH_ROLE,
+    ProxmoxVmStatus, READ_TOKEN_ROLE, Upid, WRITE_TOKEN_ROLE,
 };
 
 /// At most this many ZFS pools of a host are checked.
@@ -46,16 +46,16 @@ pub struct ProxmoxClient {
     endpoints: Vec<ProxmoxApiEndpoint>,
     watch_credential: CredentialCache,
     /// `None` if defib may not send commands.
-    act_credential: Option<CredentialCache>,
+    write_credential: Option<CredentialCache>,
     /// The ID of the token that sends commands.
-    act_token_id: String,
+    write_token_id: String,
     /// The index of the endpoint that responded last.
     preferred_endpoint: AtomicUsize,
 }
 
 /// The permissions of the watch token, and those of the act token or the error from reading them. `None` if there is no
 /// act token.
-pub type TokenPermissions = (ProxmoxPermissions, Option<Result<ProxmoxPermissions, ProbeError>>);
+pub type ReadAndWriteTokenPermissions = (ProxmoxPermissions, Option<Result<ProxmoxPermissions, ProbeError>>);
 
 /// A virtual machine and its host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub struct VmRef<'a> {
 
 impl VmRef<'_> {
     /// Returns the API path of `resource` for this VM.
-    fn path(&self, resource: &str) -> String {
+    fn api_path(&self, resource: &str) -> String {
         format!("nodes/{}/qemu/{}/{resource}", percent_encode(self.host), self.id)
     }
 }
@@ -75,19 +75,22 @@ impl ProxmoxClient {
     /// Creates the client without opening files or connections.
     pub fn new(config: &defib_config::ProxmoxConfig) -> ProxmoxClient {
         let cached_credential = |token: &defib_config::ProxmoxTokenConfig| {
-            CredentialCache::new(ProxmoxCredential { token: token.clone(), trust: config.trust.clone() })
+            CredentialCache::new(ProxmoxCredential {
+                token: token.clone(),
+                certificate_trust: config.certificate_trust.clone(),
+            })
         };
         ProxmoxClient {
             endpoints: config.endpoints.iter().cloned().map(ProxmoxApiEndpoint::new).collect(),
             watch_credential: cached_credential(&config.read_token),
-            act_credential: config.write_token.as_ref().map(cached_credential),
-            act_token_id: config.write_token.as_ref().map(|token| token.id.clone()).unwrap_or_default(),
+            write_credential: config.write_token.as_ref().map(cached_credential),
+            write_token_id: config.write_token.as_ref().map(|token| token.id.clone()).unwrap_or_default(),
             preferred_endpoint: AtomicUsize::default(),
         }
     }
 
     /// Returns whether this host is known to be one of the endpoints.
-    pub fn is_endpoint(&self, host: &str) -> bool {
+    pub fn has_endpoint_on_host(&self, host: &str) -> bool {
         self.endpoints.iter().any(|endpoint| endpoint.is_on_host(host))
     }
 
@@ -103,10 +106,10 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`] for the watch token. An error for the act token is part of the result.
-    pub async fn permissions(&self, deadline: AwakeInstant) -> Result<TokenPermissions, ProbeError> {
+    pub async fn token_permissions(&self, deadline: AwakeInstant) -> Result<ReadAndWriteTokenPermissions, ProbeError> {
         let path = "access/permissions";
         let watch = self.get(path, None, deadline).await?;
-        let Some(act) = &self.act_credential else { return Ok((watch, None)) };
+        let Some(act) = &self.write_credential else { return Ok((watch, None)) };
         let act_permissions = async {
             self.get_with_failover(&act.client_auth(deadline).await?, path, None, deadline).await?.1.parse_data()
         };
@@ -117,7 +120,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn resources(&self, deadline: AwakeInstant) -> Result<ProxmoxResources, ProbeError> {
+    pub async fn cluster_resources(&self, deadline: AwakeInstant) -> Result<ProxmoxResources, ProbeError> {
         self.get("cluster/resources", None, deadline).await
     }
 
@@ -131,11 +134,11 @@ impl ProxmoxClient {
         let cluster: ProxmoxClusterStatus = response.parse_data()?;
         for (position, endpoint) in self.endpoints.iter().enumerate() {
             let is_at_endpoint = |member: &&ProxmoxClusterMember| {
-                (member.local && position == index)
+                (member.is_responding_host && position == index)
                     || member.address.is_some_and(|address| endpoint.resolves_to(address))
             };
             if let Some(member) = cluster.members.iter().find(is_at_endpoint) {
-                endpoint.set_host(&member.name);
+                endpoint.record_proxmox_host(&member.name);
             }
         }
         Ok(cluster)
@@ -145,7 +148,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`]. A status from 595 to 599 means that another host reports it as not answering.
-    pub async fn host(&self, host: &str, deadline: AwakeInstant) -> Result<ProxmoxHostStatus, ProbeError> {
+    pub async fn host_status(&self, host: &str, deadline: AwakeInstant) -> Result<ProxmoxHostStatus, ProbeError> {
         self.get(&format!("nodes/{}/status", percent_encode(host)), Some(host), deadline).await
     }
 
@@ -153,27 +156,31 @@ impl ProxmoxClient {
     /// not on that host because it moved or was deleted.
     ///
     /// # Errors
-    /// As [`ProxmoxClient::host`].
-    pub async fn vm(&self, vm: VmRef<'_>, deadline: AwakeInstant) -> Result<Option<ProxmoxVmStatus>, ProbeError> {
-        absent_to_none(self.get(&vm.path("status/current"), Some(vm.host), deadline).await)
+    /// As [`ProxmoxClient::host_status`].
+    pub async fn vm_status(
+        &self,
+        vm: VmRef<'_>,
+        deadline: AwakeInstant,
+    ) -> Result<Option<ProxmoxVmStatus>, ProbeError> {
+        absent_to_none(self.get(&vm.api_path("status/current"), Some(vm.host), deadline).await)
     }
 
-    /// Returns the configuration of a VM, or `None` as [`ProxmoxClient::vm`] does.
+    /// Returns the configuration of a VM, or `None` as [`ProxmoxClient::vm_status`] does.
     ///
     /// # Errors
-    /// As [`ProxmoxClient::host`].
+    /// As [`ProxmoxClient::host_status`].
     pub async fn vm_config(
         &self,
         vm: VmRef<'_>,
         deadline: AwakeInstant,
     ) -> Result<Option<ProxmoxVmConfig>, ProbeError> {
-        absent_to_none(self.get(&vm.path("config?current=1"), Some(vm.host), deadline).await)
+        absent_to_none(self.get(&vm.api_path("config?current=1"), Some(vm.host), deadline).await)
     }
 
-    /// Returns the configuration of a container, or `None` as [`ProxmoxClient::vm`] does.
+    /// Returns the configuration of a container, or `None` as [`ProxmoxClient::vm_status`] does.
     ///
     /// # Errors
-    /// As [`ProxmoxClient::host`].
+    /// As [`ProxmoxClient::host_status`].
     pub async fn container_config(
         &self,
         host: &str,
@@ -187,21 +194,21 @@ impl ProxmoxClient {
     /// Returns the 50 most recent tasks, running or finished, of a host or of one of its guests.
     ///
     /// # Errors
-    /// As [`ProxmoxClient::host`].
-    pub async fn tasks(
+    /// As [`ProxmoxClient::host_status`].
+    pub async fn recent_tasks(
         &self,
         host: &str,
         guest: Option<u64>,
         deadline: AwakeInstant,
     ) -> Result<Vec<ProxmoxTask>, ProbeError> {
-        self.get(&tasks_path(host, guest), Some(host), deadline).await.map(|wire::ProxmoxTaskList(tasks)| tasks)
+        self.get(&tasks_api_path(host, guest), Some(host), deadline).await.map(|wire::ProxmoxTaskList(tasks)| tasks)
     }
 
     /// Returns the guests whose disks a host is currently replicating to another host.
     ///
     /// # Errors
-    /// As [`ProxmoxClient::host`].
-    pub async fn replicating_guests(&self, host: &str, deadline: AwakeInstant) -> Result<Vec<u64>, ProbeError> {
+    /// As [`ProxmoxClient::host_status`].
+    pub async fn replicating_guest_ids(&self, host: &str, deadline: AwakeInstant) -> Result<Vec<u64>, ProbeError> {
         let path = format!("nodes/{}/replication", percent_encode(host));
         self.get(&path, Some(host), deadline).await.map(|wire::ReplicatingGuests(guests)| guests)
     }
@@ -209,8 +216,12 @@ impl ProxmoxClient {
     /// Returns the host's ZFS pool that is being scrubbed or resilvered. Checks at most [`POOLS_MAX`] pools.
     ///
     /// # Errors
-    /// As [`ProxmoxClient::host`]. A host without ZFS rejects the request.
-    pub async fn scanning_pool(&self, host: &str, deadline: AwakeInstant) -> Result<Option<String>, ProbeError> {
+    /// As [`ProxmoxClient::host_status`]. A host without ZFS rejects the request.
+    pub async fn zfs_pool_being_scanned(
+        &self,
+        host: &str,
+        deadline: AwakeInstant,
+    ) -> Result<Option<String>, ProbeError> {
         let path = format!("nodes/{}/disks/zfs", percent_encode(host));
         let wire::ZfsPoolNames(pools) = self.get_once(&path, host, deadline).await?;
         for name in pools.into_iter().take(POOLS_MAX) {
@@ -259,19 +270,23 @@ impl ProxmoxClient {
         let endpoints = self.endpoints_by_preference(host);
         let mut failover_error = FailoverError::default();
         for (attempt, (index, endpoint)) in endpoints.iter().enumerate() {
-            let attempt_deadline = endpoint_deadline(deadline, endpoints.len() - attempt);
+            let attempt_deadline = failover_attempt_deadline(deadline, endpoints.len() - attempt);
             let response = match endpoint.get(auth, path, attempt_deadline).await {
                 // Proxmox recycles its worker processes periodically, which closes their connections.
-                Err(ProbeError::Failed(ProbeFailure::Reset)) => endpoint.get(auth, path, attempt_deadline).await,
+                Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) => {
+                    endpoint.get(auth, path, attempt_deadline).await
+                }
                 response => response,
             };
             match response {
-                Ok(response) if response.is_host_unreachable() => failover_error.record(response.to_error()),
+                Ok(response) if response.is_host_unreachable() => {
+                    failover_error.record_failure(response.to_probe_error())
+                }
                 Ok(response) => {
                     self.preferred_endpoint.store(*index, Ordering::Relaxed);
                     return Ok((*index, response));
                 }
-                Err(error) => failover_error.record(error),
+                Err(error) => failover_error.record_failure(error),
             }
         }
         Err(failover_error.into())
@@ -290,7 +305,7 @@ impl ProxmoxClient {
 
 /// Returns the deadline of one attempt when `remaining` endpoints are left, including this one. The last gets all of
 /// the time, the others five eighths of it. A hung QEMU takes 3.15 s of a probe's 8 s.
-fn endpoint_deadline(deadline: AwakeInstant, remaining: usize) -> AwakeInstant {
+fn failover_attempt_deadline(deadline: AwakeInstant, remaining: usize) -> AwakeInstant {
     let now = AwakeInstant::now();
     if remaining > 1 { now + deadline.saturating_duration_since(now) * 5 / 8 } else { deadline }
 }
@@ -301,8 +316,8 @@ fn endpoint_deadline(deadline: AwakeInstant, remaining: usize) -> AwakeInstant {
 struct FailoverError(Option<ProbeError>);
 
 impl FailoverError {
-    fn record(&mut self, error: ProbeError) {
-        if !matches!(self.0, Some(ProbeError::Failed(ProbeFailure::Status { .. }))) {
+    fn record_failure(&mut self, error: ProbeError) {
+        if !matches!(self.0, Some(ProbeError::ServerFailed(ProbeFailure::ErrorStatus { .. }))) {
             self.0 = Some(error);
         }
     }
@@ -311,7 +326,7 @@ impl FailoverError {
 impl From<FailoverError> for ProbeError {
     fn from(failover_error: FailoverError) -> ProbeError {
         failover_error.0.unwrap_or_else(|| {
-            ProbeError::Unknown(UnknownCause::LocalError("no Proxmox endpoint is configured".to_owned()))
+            ProbeError::ServerStateUnknown(UnknownCause::LocalError("no Proxmox endpoint is configured".to_owned()))
         })
     }
 }
@@ -319,7 +334,7 @@ impl From<FailoverError> for ProbeError {
 /// Maps Proxmox's error for a VM that is not on the host to `None`.
 fn absent_to_none<T>(response: Result<T, ProbeError>) -> Result<Option<T>, ProbeError> {
     match response {
-        Err(ProbeError::Failed(ProbeFailure::Status { code: 500, detail }))
+        Err(ProbeError::ServerFailed(ProbeFailure::ErrorStatus { code: 500, detail }))
             if detail.starts_with("Configuration file '") && detail.ends_with("does not exist") =>
         {
             Ok(None)
@@ -328,7 +343,7 @@ fn absent_to_none<T>(response: Result<T, ProbeError>) -> Result<Option<T>, Probe
     }
 }
 
-fn tasks_path(host: &str, guest: Option<u64>) -> String {
+fn tasks_api_path(host: &str, guest: Option<u64>) -> String {
     let guest = match guest {
         Some(guest) => format!("&vmid={guest}"),
         None => String::new(),

@@ -6,19 +6,19 @@ use defib_engine::observation::UnknownCause;
 use defib_system::awake_time::AwakeInstant;
 use defib_transport::ProbeError;
 
-use super::api::{ACT_ROLE, ProxmoxClient, WATCH_ROLE};
+use super::api::{ProxmoxClient, READ_TOKEN_ROLE, WRITE_TOKEN_ROLE};
 
 /// Proxmox answers a wrong token only after 3 s, and both tokens are checked one after the other.
 const PERMISSIONS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns a message for each missing privilege. An unresponsive Proxmox or a rejected token is reported by a finding
 /// instead.
-pub(super) async fn find_missing(
+pub(super) async fn find_missing_privileges(
     client: &ProxmoxClient,
     settings: &defib_config::HypervisorConfig,
     vm_ids: &[u64],
 ) -> Vec<String> {
-    let Ok((watch, act)) = client.permissions(AwakeInstant::now() + PERMISSIONS_TIMEOUT).await else {
+    let Ok((watch, act)) = client.token_permissions(AwakeInstant::now() + PERMISSIONS_TIMEOUT).await else {
         return Vec::new();
     };
     let defib_config::HypervisorConfig { name, proxmox } = settings;
@@ -32,18 +32,20 @@ pub(super) async fn find_missing(
              commands that fix this"
         ))
     };
-    let mut messages = Vec::from_iter(describe(&proxmox.read_token.id, watch.missing_privileges(WATCH_ROLE, "/"), "/"));
+    let mut messages =
+        Vec::from_iter(describe(&proxmox.read_token.id, watch.missing_privileges(READ_TOKEN_ROLE, "/"), "/"));
     if let Some(token) = &proxmox.write_token
         && let Some(act) = &act
     {
         match act {
             Ok(act) => {
                 let paths = vm_ids.iter().map(|id| format!("/vms/{id}"));
-                messages.extend(
-                    paths.filter_map(|path| describe(&token.id, act.missing_privileges(ACT_ROLE, &path), &path)),
-                );
+                messages
+                    .extend(paths.filter_map(|path| {
+                        describe(&token.id, act.missing_privileges(WRITE_TOKEN_ROLE, &path), &path)
+                    }));
             }
-            Err(ProbeError::Unknown(UnknownCause::Unauthorized(_))) => {}
+            Err(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_))) => {}
             Err(error) => messages.push(format!("cannot use token {} for {name}: {error}", token.id)),
         }
     }

@@ -16,7 +16,7 @@ const HA_STOPPED_STATES: [&str; 3] = ["stopped", "disabled", "request_stop"];
 const HOST_SHUTDOWN_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// Returns what stopped the VM. `vm_tasks` must be ordered newest first.
-pub(super) fn stopped_by(
+pub(super) fn find_stop_initiator(
     vm_tasks: &[ProxmoxTask],
     host_tasks: &[ProxmoxTask],
     ha_state: Option<&str>,
@@ -24,25 +24,27 @@ pub(super) fn stopped_by(
     if ha_state.is_some_and(|state| HA_STOPPED_STATES.contains(&state)) {
         return VmStopInitiator::HaManager;
     }
-    if host_tasks.iter().any(|task| task.upid.kind == "startall" && task.exit_status.is_none()) {
+    if host_tasks.iter().any(|task| task.upid.task_type == "startall" && task.exit_status.is_none()) {
         return VmStopInitiator::Host;
     }
     // A refused task changed nothing.
     let took_effect = |task: &&ProxmoxTask| task.succeeded() != Some(false);
     let is_power_task = |task: &&ProxmoxTask| {
-        ["qmstart", "qmstop", "qmshutdown", "qmsuspend", "qmrollback"].contains(&task.upid.kind.as_str())
+        ["qmstart", "qmstop", "qmshutdown", "qmsuspend", "qmrollback"].contains(&task.upid.task_type.as_str())
     };
     let last_stop = match vm_tasks.iter().filter(is_power_task).find(took_effect) {
-        Some(task) if task.upid.kind != "qmstart" => task,
+        Some(task) if task.upid.task_type != "qmstart" => task,
         _ => return VmStopInitiator::Guest,
     };
     // If the host has not booted since, an operator stopped all guests on purpose.
     let booted_since = |stopped: &ProxmoxTask| {
-        host_tasks.iter().any(|task| task.upid.kind == "startall" && task.upid.started_at > stopped.upid.started_at)
+        host_tasks
+            .iter()
+            .any(|task| task.upid.task_type == "startall" && task.upid.started_at > stopped.upid.started_at)
     };
     let is_host_shutdown = |task: &ProxmoxTask| {
         let lead_ms = last_stop.upid.started_at.0 - task.upid.started_at.0;
-        task.upid.kind == "stopall"
+        task.upid.task_type == "stopall"
             && (0..=HOST_SHUTDOWN_MAX.as_millis()).contains(&u128::try_from(lead_ms).unwrap_or(u128::MAX))
     };
     if host_tasks.iter().any(|task| is_host_shutdown(task) && booted_since(task)) {

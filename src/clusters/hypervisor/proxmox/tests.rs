@@ -9,19 +9,20 @@ use defib_engine::observation::{
 };
 use serde_json::{Value, json};
 
-use super::api::tests::{ProxmoxStub, error_response, ok_response, sample};
+use super::api::tests::{ProxmoxStub, error_response, load_sample_response, ok_response};
 use super::api::{ProxmoxClusterStatus, ProxmoxResources, ProxmoxTask};
-use super::round::ProxmoxRound;
-use super::stop_cause::stopped_by;
+use super::inventory::ProxmoxClusterInventory;
+use super::stop_cause::find_stop_initiator;
 use super::*;
-use crate::hypervisor::poll;
+use crate::hypervisor::run_hypervisor_probe;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns all guests and hosts of the sample, with `overrides` applied to the node's VM.
 fn sample_resources(overrides: &Value) -> Value {
-    let [mut guests, hosts] = ["vm", "node"]
-        .map(|kind| sample(&format!("9/cluster_resources_{kind}.json"))["data"].as_array().unwrap().clone());
+    let [mut guests, hosts] = ["vm", "node"].map(|kind| {
+        load_sample_response(&format!("9/cluster_resources_{kind}.json"))["data"].as_array().unwrap().clone()
+    });
     let machine = guests[0].as_object_mut().unwrap();
     machine.extend(overrides.as_object().unwrap().clone());
     guests.into_iter().chain(hosts).collect()
@@ -29,7 +30,7 @@ fn sample_resources(overrides: &Value) -> Value {
 
 /// Starts a stub that runs the node's VM as 101, with `overrides` applied to its row in the guest list.
 async fn start_stub(overrides: Value) -> ProxmoxStub {
-    stub_with(sample_resources(&overrides), sample("9/cluster_status.json")["data"].clone()).await
+    stub_with(sample_resources(&overrides), load_sample_response("9/cluster_status.json")["data"].clone()).await
 }
 
 /// Starts a stub with these resources and cluster members.
@@ -50,14 +51,14 @@ async fn stub_with_permissions(
     permissions: Value,
 ) -> ProxmoxStub {
     let respond = move |request: &str| {
-        let sample_response = |name: &str| ok_response(&sample(name)["data"].to_string());
+        let sample_response = |name: &str| ok_response(&load_sample_response(name)["data"].to_string());
         Some(match request.strip_prefix("GET ")? {
             "cluster/resources" => ok_response(&resources.to_string()),
             "cluster/status" => ok_response(&members.to_string()),
             "access/permissions" => ok_response(&permissions.to_string()),
             "nodes/pve1/status" => sample_response("9/node_status.json"),
             "nodes/pve1/qemu/101/status/current" => {
-                let mut status = sample("9/qemu_101_status_current_full.json")["data"].take();
+                let mut status = load_sample_response("9/qemu_101_status_current_full.json")["data"].take();
                 status["qmpstatus"] = qemu_state.into();
                 ok_response(&status.to_string())
             }
@@ -82,9 +83,15 @@ async fn stub_with_permissions(
 
 fn vm_handle(pve: &ProxmoxStub, vm_id: Option<u64>, uuid: Option<&str>) -> ProxmoxVmHandle {
     let datacenter = Arc::new(ProxmoxDriver::new("rack1".to_owned(), pve.client()));
-    let node = VmLookup { cluster: "prod".to_owned(), name: "cp1".to_owned(), vm_id, talos: None, members: Vec::new() };
-    let guest = ProxmoxVmHandle { driver: datacenter, node, cache: Mutex::default() };
-    guest.lock_cache().uuid = uuid.map(|uuid| (AwakeInstant::now(), uuid.to_owned()));
+    let node = VmLookup {
+        cluster: "prod".to_owned(),
+        node_name: "cp1".to_owned(),
+        vm_id,
+        talos_client: None,
+        etcd_clients: Vec::new(),
+    };
+    let guest = ProxmoxVmHandle { driver: datacenter, lookup: node, cache: Mutex::default() };
+    guest.lock_cache().last_known_uuid = uuid.map(|uuid| (AwakeInstant::now(), uuid.to_owned()));
     guest
 }
 
@@ -92,7 +99,7 @@ fn vm_handle(pve: &ProxmoxStub, vm_id: Option<u64>, uuid: Option<&str>) -> Proxm
 const NODE_UUID: Option<&str> = Some("00000000-0000-4000-8000-000000000101");
 
 async fn probe_vm(guest: &ProxmoxVmHandle, bypass_cache: bool) -> Result<VirtualMachine, String> {
-    match poll(guest, ProbeKind::HypervisorVm, bypass_cache, TIMEOUT).await {
+    match run_hypervisor_probe(guest, ProbeKind::HypervisorVm, bypass_cache, TIMEOUT).await {
         ProbeOutcome::Healthy(ProbeData::HypervisorVm(machine)) => Ok(*machine),
         ProbeOutcome::Unknown(reason) => Err(reason.to_string()),
         unexpected => panic!("{unexpected:?}"),
@@ -100,7 +107,7 @@ async fn probe_vm(guest: &ProxmoxVmHandle, bypass_cache: bool) -> Result<Virtual
 }
 
 fn detail_queries(pve: &ProxmoxStub) -> usize {
-    pve.requests().iter().filter(|request| request.ends_with("status/current")).count()
+    pve.received_requests().iter().filter(|request| request.ends_with("status/current")).count()
 }
 
 #[tokio::test]
@@ -114,17 +121,17 @@ async fn queries_vm_in_detail_only_first_and_when_bypassing_cache() {
         (detailed.qmp_responds, detailed.cpu_units, detailed.cpu_units_default),
         (Some(true), Some(100), Some(100))
     );
-    assert_eq!((detailed.neighbour_cpu_units, detailed.pressure_cpu_percent), (Some(100), Some(71.2)));
+    assert_eq!((detailed.max_neighbour_cpu_units, detailed.pressure_cpu_percent), (Some(100), Some(71.2)));
     assert_eq!((detail_queries(&pve), detailed.cpu_percent), (1, Some(48.0)), "the first look is a close one");
     let from_round = probe_vm(&guest, false).await.unwrap();
     assert_eq!((detail_queries(&pve), from_round.cpu_percent), (1, Some(40.0)), "the round tells");
     assert_eq!(probe_vm(&guest, true).await.unwrap(), detailed);
     assert_eq!(detail_queries(&pve), 2);
     assert_eq!(
-        pve.requests().iter().filter(|request| request.contains("qemu/102/config")).count(),
+        pve.received_requests().iter().filter(|request| request.contains("qemu/102/config")).count(),
         1,
         "{:?}",
-        pve.requests()
+        pve.received_requests()
     );
 }
 
@@ -143,7 +150,7 @@ async fn queries_paused_or_locked_vm_in_detail_every_time() {
 /// The hosts report the states of their machines to each other only every 10 s.
 #[tokio::test]
 async fn stale_guest_list_does_not_hide_paused_vm() {
-    let members = sample("9/cluster_status.json")["data"].clone();
+    let members = load_sample_response("9/cluster_status.json")["data"].clone();
     let pve = stub_with_qemu_state(sample_resources(&json!({"status": "running"})), members, "paused").await;
     let guest = vm_handle(&pve, None, NODE_UUID);
     for bypass_cache in [true, false, false] {
@@ -171,13 +178,13 @@ async fn ambiguous_vm_identity_is_unknown() {
 async fn vm_is_unlisted_only_if_token_sees_every_vm() {
     let sees_all = json!({"/": {"VM.Audit": 1, "Sys.Audit": 1}});
     let sees_one = json!({"/vms/102": {"VM.Audit": 1}});
-    for (permissions, state) in [(sees_all, Some(VmState::Unlisted)), (sees_one, None)] {
-        let members = sample("9/cluster_status.json")["data"].clone();
+    for (permissions, state) in [(sees_all, Some(VmState::NoLongerListed)), (sees_one, None)] {
+        let members = load_sample_response("9/cluster_status.json")["data"].clone();
         let others = sample_resources(&json!({})).as_array().unwrap()[1..].into();
         let pve = stub_with_permissions(others, members, "running", permissions).await;
         let guest = vm_handle(&pve, Some(101), None);
         assert!(probe_vm(&guest, true).await.is_err(), "a machine that defib never saw is not gone");
-        guest.lock_cache().last_detail =
+        guest.lock_cache().last_detailed_status =
             Some((AwakeInstant::now(), VirtualMachine { id: 101, ..VirtualMachine::default() }));
         assert_eq!(probe_vm(&guest, true).await.ok().map(|machine| machine.state), state);
     }
@@ -186,9 +193,17 @@ async fn vm_is_unlisted_only_if_token_sees_every_vm() {
 #[tokio::test]
 async fn reports_host_capacity_and_busiest_guests() {
     let pve = start_stub(json!({"status": "running", "cpu": 0.5})).await;
-    let outcome = poll(&vm_handle(&pve, Some(101), None), ProbeKind::HypervisorHost, true, TIMEOUT).await;
+    let outcome =
+        run_hypervisor_probe(&vm_handle(&pve, Some(101), None), ProbeKind::HypervisorHost, true, TIMEOUT).await;
     let ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) = outcome else { panic!("{outcome:?}") };
-    let HypervisorHost { name, cpu_percent, cpus, memory_allocated_bytes: memory_promised_bytes, guests, .. } = *host;
+    let HypervisorHost {
+        name,
+        cpu_percent,
+        cpu_thread_count: cpus,
+        memory_allocated_bytes: memory_promised_bytes,
+        busiest_guests: guests,
+        ..
+    } = *host;
     assert_eq!((name.as_str(), cpu_percent, cpus), ("pve1", Some(37.0), Some(16)));
     assert_eq!((guests[0].id, guests[0].cpus_used), (101, 2.0));
     assert_eq!(memory_promised_bytes, None, "Proxmox knows nothing of two guests, so there is no sum");
@@ -220,33 +235,33 @@ async fn allocated_memory_counts_running_guests_and_needs_full_visibility() {
         (
             json!({"/": {"Sys.Audit": 1}, "/vms/101": {"VM.Audit": 1}}),
             None,
-            VmPermissions::Denied("it lacks VM.PowerMgmt on /vms/101".to_owned()),
+            VmPermissions::TokenRejected("it lacks VM.PowerMgmt on /vms/101".to_owned()),
         ),
     ] {
         let pve = stub_with_permissions(resources.clone(), json!([]), "running", permissions).await;
-        let host = probe_host(&pve, LocalMachineIdentity::default()).await;
-        assert_eq!((host.memory_allocated_bytes, host.permissions), (allocated, vm_permissions));
+        let host = probe_host(&pve, DefibMachineIdentity::default()).await;
+        assert_eq!((host.memory_allocated_bytes, host.vm_permissions), (allocated, vm_permissions));
     }
 }
 
 #[test]
 fn parses_every_qemu_state() {
-    let states = |names: &[&str]| names.iter().map(|name| super::vm::parse_vm_state(name)).collect::<Vec<_>>();
+    let states = |names: &[&str]| names.iter().map(|name| super::vm_probe::parse_vm_state(name)).collect::<Vec<_>>();
     let plain = states(&["running", "paused", "prelaunch", "io-error", "suspended", "shutdown"]);
-    use VmState::{IoError, Paused, Prelaunch, Running, ShutDown, Suspended};
-    assert_eq!(plain, [Running, Paused, Prelaunch, IoError, Suspended, ShutDown]);
+    use VmState::{GuestShutDown, IoError, Paused, Prelaunch, Running, Suspended};
+    assert_eq!(plain, [Running, Paused, Prelaunch, IoError, Suspended, GuestShutDown]);
     let crashed = states(&["internal-error", "guest-panicked", "watchdog"]);
     assert!(crashed.iter().all(|state| matches!(state, VmState::Crashed(_))), "{crashed:?}");
     let busy = ["inmigrate", "postmigrate", "finish-migrate", "save-vm", "restore-vm", "debug", "colo"];
     let busy = states(&busy);
-    assert!(busy.iter().all(|state| matches!(state, VmState::Busy(_))), "{busy:?}");
-    assert_eq!(super::vm::parse_vm_state("new-in-qemu-99"), VmState::Unknown("new-in-qemu-99".to_owned()));
+    assert!(busy.iter().all(|state| matches!(state, VmState::MigratingOrSaving(_))), "{busy:?}");
+    assert_eq!(super::vm_probe::parse_vm_state("new-in-qemu-99"), VmState::Unknown("new-in-qemu-99".to_owned()));
 }
 
-async fn probe_host(pve: &ProxmoxStub, local: LocalMachineIdentity) -> HypervisorHost {
+async fn probe_host(pve: &ProxmoxStub, local: DefibMachineIdentity) -> HypervisorHost {
     let guest = vm_handle(pve, Some(101), None);
-    guest.driver.own_vm.set(local).unwrap();
-    match poll(&guest, ProbeKind::HypervisorHost, true, TIMEOUT).await {
+    guest.driver.defib_machine.set(local).unwrap();
+    match run_hypervisor_probe(&guest, ProbeKind::HypervisorHost, true, TIMEOUT).await {
         ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) => *host,
         unexpected => panic!("{unexpected:?}"),
     }
@@ -254,17 +269,20 @@ async fn probe_host(pve: &ProxmoxStub, local: LocalMachineIdentity) -> Hyperviso
 
 #[tokio::test]
 async fn busy_host_reports_cpu_pressure_and_background_tasks() {
-    let task = |kind: &str, guest| HostTask { kind: kind.to_owned(), guest };
-    let tasks = vec![task(HostTask::REPLICATION, Some(101)), task(HostTask::SCRUB, None)];
+    let task = |kind: &str, guest| HostTask { kind: kind.to_owned(), guest_id: guest };
+    let tasks = vec![task(HostTask::REPLICATION_KIND, Some(101)), task(HostTask::SCRUB_KIND, None)];
     for (cpu, queries, pressure, tasks) in [(0.37, 0, None, vec![]), (0.95, 1, Some(71.2), tasks)] {
         let mut resources = sample_resources(&json!({"status": "running", "cpu": 0.5}));
         let hosts = resources.as_array_mut().unwrap().iter_mut().filter(|row| row["type"] == "node");
         hosts.for_each(|host| host["cpu"] = cpu.into());
         let pve = stub_with(resources, json!([])).await;
-        let host = probe_host(&pve, LocalMachineIdentity::default()).await;
+        let host = probe_host(&pve, DefibMachineIdentity::default()).await;
         assert_eq!(host.scrubbing_pool.is_some(), queries == 1);
-        assert!(!host.other_hosts.contains(&host.name), "{:?}", host.other_hosts);
-        assert_eq!((detail_queries(&pve), host.guests[0].pressure_cpu_percent, host.tasks), (queries, pressure, tasks));
+        assert!(!host.other_online_hosts.contains(&host.name), "{:?}", host.other_online_hosts);
+        assert_eq!(
+            (detail_queries(&pve), host.busiest_guests[0].pressure_cpu_percent, host.running_tasks),
+            (queries, pressure, tasks)
+        );
     }
 }
 
@@ -275,15 +293,19 @@ async fn dials_offline_host_at_its_own_address() {
     rows.for_each(|host| host["status"] = "offline".into());
     let member = |address: Value| json!([{"type": "node", "name": "pve1", "online": 0, "ip": address}]);
     let without_address = stub_with(resources.clone(), member(Value::Null)).await;
-    let outcome = poll(&vm_handle(&without_address, Some(101), None), ProbeKind::HypervisorHost, true, TIMEOUT).await;
+    let outcome =
+        run_hypervisor_probe(&vm_handle(&without_address, Some(101), None), ProbeKind::HypervisorHost, true, TIMEOUT)
+            .await;
     assert!(
         matches!(&outcome, ProbeOutcome::Unknown(reason) if reason.to_string().contains("nobody reaches pve1")),
         "{outcome:?}"
     );
     // No Proxmox runs on this machine, and its kernel refuses the connection. So the host is up.
     let with_address = stub_with(resources, member("127.0.0.1".into())).await;
-    let outcome = poll(&vm_handle(&with_address, Some(101), None), ProbeKind::HypervisorHost, true, TIMEOUT).await;
-    assert_eq!(outcome, ProbeOutcome::Unhealthy(defib_engine::observation::ProbeFailure::Refused));
+    let outcome =
+        run_hypervisor_probe(&vm_handle(&with_address, Some(101), None), ProbeKind::HypervisorHost, true, TIMEOUT)
+            .await;
+    assert_eq!(outcome, ProbeOutcome::Unhealthy(defib_engine::observation::ProbeFailure::ConnectionRefused));
 }
 
 #[tokio::test]
@@ -291,7 +313,7 @@ async fn a_machine_is_found_on_a_host_that_was_renamed() {
     let renamed = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let is_renamed = Arc::clone(&renamed);
     let name = move || if is_renamed.load(std::sync::atomic::Ordering::Relaxed) { "rack-a" } else { "pve1" };
-    let sample_response = |name: &str| ok_response(&sample(name)["data"].to_string());
+    let sample_response = |name: &str| ok_response(&load_sample_response(name)["data"].to_string());
     let respond = move |request: &str| {
         let rows = sample_resources(&json!({"status": "running"})).to_string();
         let path = request.strip_prefix("GET ")?.replace(&format!("nodes/{}/", name()), "nodes/HOST/");
@@ -320,10 +342,10 @@ async fn a_machine_is_found_on_a_host_that_was_renamed() {
 #[tokio::test]
 async fn detects_own_guest_or_host() {
     let container = json!({"type": "lxc", "vmid": 301, "node": "pve1", "name": "tools.example", "status": "running", "template": 0});
-    let identity = |name: &str, uuid: Option<&str>, mac: &str| LocalMachineIdentity {
-        name: Some(name.to_owned()),
+    let identity = |name: &str, uuid: Option<&str>, mac: &str| DefibMachineIdentity {
+        hostname: Some(name.to_owned()),
         uuid: uuid.map(str::to_owned),
-        macs: vec![mac.to_owned()],
+        mac_addresses: vec![mac.to_owned()],
     };
     let other_mac = "02:00:00:00:09:09";
     let vm = DefibLocation::Vm { id: 101, name: "cp1".to_owned() };
@@ -339,9 +361,9 @@ async fn detects_own_guest_or_host() {
         let mut resources = sample_resources(&json!({"status": "running", "cpu": 0.5}));
         resources.as_array_mut().unwrap().push(container.clone());
         let pve = stub_with(resources, json!([{"type": "node", "name": "pve1", "online": 1, "ip": address}])).await;
-        let hostname = local.name.clone();
+        let hostname = local.hostname.clone();
         assert_eq!(probe_host(&pve, local).await.defib_location, expected, "{hostname:?} {address}");
-        let request = pve.requests().iter().filter(|request| request.contains("lxc/301/config")).count();
+        let request = pve.received_requests().iter().filter(|request| request.contains("lxc/301/config")).count();
         assert_eq!(request, usize::from(hostname.as_deref() == Some("tools")), "no other container is read");
     }
 }
@@ -354,13 +376,13 @@ fn metric_is_stale_while_uptime_stands_still() {
     let cpu = |elapsed_s: u64, uptime_s: u64| {
         let since = AwakeInstant::now();
         let previous = BTreeMap::from([("101".to_owned(), (Duration::from_secs(uptime_s), since))]);
-        let round = ProxmoxRound::new(
+        let round = ProxmoxClusterInventory::new(
             read(),
             ProxmoxClusterStatus::default(),
             since + Duration::from_secs(elapsed_s),
             &previous,
         );
-        round.guest_cpu(round.vm(101).unwrap())
+        round.guest_cpu_utilization(round.find_vm(101).unwrap())
     };
     // The uptime in the sample is 3000 s.
     assert_eq!((cpu(40, 2_990), cpu(20, 3_000), cpu(40, 3_000)), (Some(0.5), Some(0.5), None));
@@ -392,6 +414,6 @@ fn stop_cause_depends_on_tasks_not_on_user() {
         (vec![], vec![], Some("started"), VmStopInitiator::Guest),
     ];
     for (vm_tasks, host_tasks, ha, expected) in cases {
-        assert_eq!(stopped_by(&vm_tasks, &host_tasks, ha), expected, "{vm_tasks:?} {host_tasks:?}");
+        assert_eq!(find_stop_initiator(&vm_tasks, &host_tasks, ha), expected, "{vm_tasks:?} {host_tasks:?}");
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use defib_engine::observation::{NodeLeases, WorkerMachine, WorkerNode, WorkerPool, WorkerVm};
 
-use crate::client::nodes::{ListedNode, NodeDetails};
+use crate::client::node_list::{KubernetesNodeDetails, ListedNode};
 
 /// A lease is renewed every 10 s and read every 10 s. After this time a renewal is overdue.
 const LEASE_OVERDUE_AFTER: Duration = Duration::from_secs(15);
@@ -24,7 +24,7 @@ pub(super) struct WorkerRegistry {
     configured: Vec<(String, IpAddr)>,
     nodes: BTreeMap<String, WorkerEntry>,
     has_leases: bool,
-    pub(super) has_list: bool,
+    pub(super) has_node_list: bool,
     /// Without the list: whether each configured node is Ready, from its object in etcd, and when to read that again.
     conditions: (BTreeMap<String, bool>, Option<Instant>),
     /// When the leases last gave no information about individual nodes: most had stopped, or they could not be read.
@@ -35,7 +35,7 @@ pub(super) struct WorkerRegistry {
 #[derive(Debug, Default)]
 pub(super) struct WorkerEntry {
     /// Its Node object, and when that was read.
-    pub(super) node: Option<(Instant, NodeDetails)>,
+    pub(super) node_object: Option<(Instant, KubernetesNodeDetails)>,
     pub(super) uuid: Option<String>,
     /// Time since its lease was renewed, or `None` if it has no lease or defib never saw a renewal.
     lease_age: Option<Duration>,
@@ -46,10 +46,10 @@ pub(super) struct WorkerEntry {
     state: Option<(bool, Instant)>,
     changes: VecDeque<Instant>,
     /// The last result from its Talos API, and when that was read.
-    pub(super) machine: Option<(Instant, WorkerMachine)>,
+    pub(super) last_talos_result: Option<(Instant, WorkerMachine)>,
     pub(super) vm: Option<WorkerVm>,
     /// When its Talos API may be queried again, and the number of consecutive unanswered queries.
-    pub(super) next_query: Option<(Instant, u32)>,
+    pub(super) talos_query_backoff: Option<(Instant, u32)>,
     /// When the hypervisor was last queried about it in detail.
     pub(super) vm_queried_at: Option<Instant>,
 }
@@ -70,25 +70,25 @@ impl WorkerEntry {
     }
 
     pub(super) fn address(&self) -> Option<IpAddr> {
-        self.node.as_ref()?.1.address
+        self.node_object.as_ref()?.1.internal_ip
     }
 
     fn to_worker_facts(&self, name: &str, now: Instant) -> WorkerNode {
         let aged = |(at, machine): &(Instant, WorkerMachine)| {
             let age = now.duration_since(*at);
             let mut machine = machine.clone();
-            machine.booted_ago = machine.booted_ago.saturating_add(age);
+            machine.uptime = machine.uptime.saturating_add(age);
             machine.oom_kills.iter_mut().for_each(|kill| kill.age = kill.age.saturating_add(age));
             if age < WorkerPool::STABLE_AFTER { Some(machine) } else { None }
         };
         WorkerNode {
             name: name.to_owned(),
             address: self.address().map(|address| address.to_string()),
-            version: self.node.as_ref().and_then(|(_, node)| node.version.clone()),
-            lost: self.is_lost(),
-            transitions: self.changes.len() as u64,
-            changed_ago: self.state.map_or(Duration::ZERO, |(_, since)| now.duration_since(since)),
-            machine: self.machine.as_ref().and_then(aged),
+            kubelet_version: self.node_object.as_ref().and_then(|(_, node)| node.kubelet_version.clone()),
+            is_lost: self.is_lost(),
+            readiness_change_count: self.changes.len() as u64,
+            last_change_age: self.state.map_or(Duration::ZERO, |(_, since)| now.duration_since(since)),
+            machine: self.last_talos_result.as_ref().and_then(aged),
             vm: self.vm.clone(),
         }
     }
@@ -100,13 +100,13 @@ impl WorkerRegistry {
     }
 
     /// Records the time since each lease's last observed renewal. `None` if the leases cannot be read now.
-    pub(super) fn record_leases(&mut self, leases: Option<Vec<(String, Duration)>>, now: Instant) {
+    pub(super) fn record_lease_ages(&mut self, leases: Option<Vec<(String, Duration)>>, now: Instant) {
         let Some(leases) = leases else {
             self.leases_unreliable_at = if self.has_leases { Some(now) } else { None };
             return;
         };
         self.has_leases = true;
-        if NodeLeases::from_renewal_ages(leases.iter().map(|(name, ago)| (*ago, name.as_str()))).most_stopped() {
+        if NodeLeases::from_renewal_ages(leases.iter().map(|(name, ago)| (*ago, name.as_str()))).have_most_stopped() {
             self.leases_unreliable_at = Some(now);
         }
         // After an outage, give the kubelets time to renew.
@@ -122,33 +122,33 @@ impl WorkerRegistry {
 
     /// Records the node list. `None` if defib may not read it.
     pub(super) fn record_node_list(&mut self, list: Option<Vec<ListedNode>>, now: Instant) {
-        let is_first_list = !self.has_list;
-        self.has_list = list.is_some();
+        let is_first_list = !self.has_node_list;
+        self.has_node_list = list.is_some();
         self.nodes.values_mut().for_each(|entry| entry.ready = None);
-        for ListedNode { name, ready, details: node } in list.unwrap_or_default() {
+        for ListedNode { name, is_ready: ready, details: node } in list.unwrap_or_default() {
             let entry = self.nodes.entry(name).or_default();
             // The time of the last transition is unknown.
             if is_first_list && entry.state.is_none() {
-                entry.state = Some((!ready && !node.cordoned, now));
+                entry.state = Some((!ready && !node.is_cordoned, now));
             }
             entry.ready = Some(ready);
-            entry.node = Some((now, node));
+            entry.node_object = Some((now, node));
         }
     }
 
     /// Whether the control-plane nodes' conditions must be read from etcd now.
-    pub(super) fn needs_conditions(&self, now: Instant) -> bool {
+    pub(super) fn needs_ready_conditions(&self, now: Instant) -> bool {
         let (conditions, next_at) = &self.conditions;
-        !self.has_list && (next_at.is_none_or(|at| at <= now) || conditions.values().any(|is_ready| !is_ready))
+        !self.has_node_list && (next_at.is_none_or(|at| at <= now) || conditions.values().any(|is_ready| !is_ready))
     }
 
-    pub(super) fn record_conditions(&mut self, conditions: BTreeMap<String, bool>, next_at: Instant) {
+    pub(super) fn record_ready_conditions(&mut self, conditions: BTreeMap<String, bool>, next_at: Instant) {
         self.conditions = (conditions, Some(next_at));
     }
 
     /// A node is Ready unless a source says otherwise.
     fn control_plane_ready(&self) -> BTreeMap<String, bool> {
-        let mut nodes = if self.has_list { BTreeMap::new() } else { self.conditions.0.clone() };
+        let mut nodes = if self.has_node_list { BTreeMap::new() } else { self.conditions.0.clone() };
         for (name, entry) in self.control_planes() {
             *nodes.entry(name.clone()).or_insert(true) &= !entry.is_not_ready();
         }
@@ -156,11 +156,11 @@ impl WorkerRegistry {
     }
 
     /// Records the state changes since the last call, and removes deleted nodes.
-    pub(super) fn update_states(&mut self, now: Instant) {
+    pub(super) fn update_node_states(&mut self, now: Instant) {
         self.nodes.retain(|_, entry| entry.lease_age.is_some() || entry.ready.is_some());
         for entry in self.nodes.values_mut() {
             let not_ready = entry.is_not_ready();
-            let cordoned = entry.node.as_ref().is_some_and(|(_, node)| node.cordoned);
+            let cordoned = entry.node_object.as_ref().is_some_and(|(_, node)| node.is_cordoned);
             match entry.state {
                 None if not_ready => {}
                 None => entry.state = Some((false, now)),
@@ -176,7 +176,7 @@ impl WorkerRegistry {
     }
 
     /// Returns whether the leases show that all nodes are healthy.
-    pub(super) fn is_stable(&self, now: Instant) -> bool {
+    pub(super) fn are_all_nodes_stable(&self, now: Instant) -> bool {
         let is_healthy = |entry: &WorkerEntry| {
             entry.lease_age.is_none_or(|ago| ago < LEASE_OVERDUE_AFTER) && !entry.is_unstable(now)
         };
@@ -198,7 +198,7 @@ impl WorkerRegistry {
                 configured_name == *name || entry.address() == Some(*address)
             };
             !self.configured.iter().any(is_same_node)
-                && !entry.node.as_ref().is_some_and(|(_, node)| node.control_plane)
+                && !entry.node_object.as_ref().is_some_and(|(_, node)| node.is_control_plane)
         })
     }
 
@@ -207,7 +207,7 @@ impl WorkerRegistry {
         let mut workers: Vec<_> =
             self.workers().filter(|(_, entry)| entry.is_lost() || !entry.changes.is_empty()).collect();
         workers.sort_by_key(|(_, entry)| (!entry.is_lost(), std::cmp::Reverse(entry.changes.len())));
-        workers.truncate(WorkerPool::MAX_UNHEALTHY);
+        workers.truncate(WorkerPool::MAX_UNHEALTHY_WORKERS);
         workers
     }
 
@@ -221,32 +221,33 @@ impl WorkerRegistry {
     }
 
     /// Returns the names of the workers whose Node object has not been read yet.
-    pub(super) fn without_node_object(&self) -> impl Iterator<Item = &String> {
-        self.workers().filter(|(_, entry)| entry.node.is_none()).map(|(name, _)| name)
+    pub(super) fn workers_without_node_object(&self) -> impl Iterator<Item = &String> {
+        self.workers().filter(|(_, entry)| entry.node_object.is_none()).map(|(name, _)| name)
     }
 
     /// The workers whose address is known.
-    pub(super) fn addresses(&self) -> Vec<(String, IpAddr)> {
+    pub(super) fn worker_addresses(&self) -> Vec<(String, IpAddr)> {
         self.workers().filter_map(|(name, entry)| Some((name.clone(), entry.address()?))).collect()
     }
 
-    pub(super) fn entry(&mut self, name: &str) -> Option<&mut WorkerEntry> {
+    pub(super) fn worker_mut(&mut self, name: &str) -> Option<&mut WorkerEntry> {
         self.nodes.get_mut(name)
     }
 
-    pub(super) fn facts(&self, now: Instant) -> WorkerPool {
+    pub(super) fn to_worker_pool(&self, now: Instant) -> WorkerPool {
         let healthy = self.workers().filter(|(_, entry)| !entry.is_unstable(now));
-        let versions: BTreeSet<_> = healthy.filter_map(|(_, entry)| entry.node.as_ref()?.1.version.as_ref()).collect();
+        let versions: BTreeSet<_> =
+            healthy.filter_map(|(_, entry)| entry.node_object.as_ref()?.1.kubelet_version.as_ref()).collect();
         WorkerPool {
-            total: if self.has_leases || self.has_list { Some(self.workers().count() as u64) } else { None },
-            lost: self.workers().filter(|(_, entry)| entry.is_lost()).count() as u64,
-            unhealthy: self
+            total_count: if self.has_leases || self.has_node_list { Some(self.workers().count() as u64) } else { None },
+            lost_count: self.workers().filter(|(_, entry)| entry.is_lost()).count() as u64,
+            unhealthy_workers: self
                 .lost_or_flapping()
                 .into_iter()
                 .map(|(name, entry)| entry.to_worker_facts(name, now))
                 .collect(),
-            healthy_versions: versions.into_iter().take(MAX_VERSIONS).cloned().collect(),
-            control_plane_ready: self.control_plane_ready(),
+            healthy_kubelet_versions: versions.into_iter().take(MAX_VERSIONS).cloned().collect(),
+            control_plane_readiness: self.control_plane_ready(),
         }
     }
 }
@@ -271,23 +272,27 @@ mod tests {
             let now = started + Duration::from_secs(at_s);
             renewed.extend(NAMES.iter().filter(|name| renews(name, at_s) == Some(true)).map(|name| (*name, at_s)));
             let leases = renewed.iter().map(|(name, last)| ((*name).to_owned(), Duration::from_secs(at_s - last)));
-            registry.record_leases(renews("cp1", at_s).map(|_| leases.collect()), now);
+            registry.record_lease_ages(renews("cp1", at_s).map(|_| leases.collect()), now);
             let listed = |name: &&str| {
                 let (ready, cordoned) = ready(name, at_s)?;
                 Some(ListedNode {
                     name: (*name).to_owned(),
-                    ready,
-                    details: NodeDetails { cordoned, ..NodeDetails::default() },
+                    is_ready: ready,
+                    details: KubernetesNodeDetails { is_cordoned: cordoned, ..KubernetesNodeDetails::default() },
                 })
             };
             registry.record_node_list(ready("cp1", at_s).map(|_| NAMES.iter().filter_map(listed).collect()), now);
-            registry.update_states(now);
+            registry.update_node_states(now);
         }
-        registry.facts(started + Duration::from_secs(until_s))
+        registry.to_worker_pool(started + Duration::from_secs(until_s))
     }
 
     fn rows(workers: &WorkerPool) -> Vec<(&str, bool, u64)> {
-        workers.unhealthy.iter().map(|worker| (worker.name.as_str(), worker.lost, worker.transitions)).collect()
+        workers
+            .unhealthy_workers
+            .iter()
+            .map(|worker| (worker.name.as_str(), worker.is_lost, worker.readiness_change_count))
+            .collect()
     }
 
     #[test]
@@ -300,9 +305,9 @@ mod tests {
         for facts in
             [simulate(450, renews, |_, _| None), simulate(450, |_, _| None, ready), simulate(450, renews, ready)]
         {
-            assert_eq!((facts.total, facts.lost, rows(&facts)), (Some(5), 1, expected.to_vec()));
+            assert_eq!((facts.total_count, facts.lost_count, rows(&facts)), (Some(5), 1, expected.to_vec()));
         }
-        assert_eq!(simulate(60, |_, _| None, |_, _| None).total, None);
+        assert_eq!(simulate(60, |_, _| None, |_, _| None).total_count, None);
     }
 
     #[test]
@@ -326,13 +331,13 @@ mod tests {
         };
         for until_s in [120, 300] {
             let facts = simulate(until_s, |_, _| None, ready);
-            assert_eq!((facts.total, rows(&facts)), (Some(4), vec![("w4", true, 0)]));
+            assert_eq!((facts.total_count, rows(&facts)), (Some(4), vec![("w4", true, 0)]));
         }
     }
 
     #[test]
     fn detects_not_ready_control_plane_node_even_if_cordoned() {
-        let is_ready = |workers: WorkerPool| workers.control_plane_ready.get("cp1").copied();
+        let is_ready = |workers: WorkerPool| workers.control_plane_readiness.get("cp1").copied();
         assert_eq!(is_ready(simulate(200, |name, at_s| Some(name != "cp1" || at_s < 100), |_, _| None)), Some(false));
         assert_eq!(is_ready(simulate(0, |_, _| None, |name, _| Some((name != "cp1", true)))), Some(false));
         assert_eq!(is_ready(simulate(200, |_, _| Some(true), |_, _| Some((true, false)))), Some(true));

@@ -9,15 +9,15 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use clap::Args;
-use defib_clusters::ca::{CaError, CertificateAuthority, IssuedCertificate};
-use defib_clusters::client::credential::CredentialError;
+use defib_clusters::certificate_authority::{CaError, CertificateAuthority, IssuedCertificate};
+use defib_clusters::client::config_file_credential::CredentialError;
 use defib_system::private_files;
 use defib_transport::tls::PemSource;
 
 use super::super::{CliExit, format_error_chain, print_error, print_line};
 
 #[derive(Debug, Args)]
-pub(super) struct IssueArgs {
+pub(super) struct IssueCredentialsArgs {
     /// Talos control plane machine configuration or secrets bundle
     #[arg(long, value_name = "FILE", required_unless_present_any = ["kubernetes", "etcd"])]
     from: Option<PathBuf>,
@@ -96,13 +96,13 @@ impl CertificateBundle {
         let name = self.profile.name;
         [
             (format!("{name}-ca.crt"), self.ca_pem.as_str()),
-            (format!("{name}.crt"), &self.issued.certificate),
-            (format!("{name}.key"), &self.issued.key),
+            (format!("{name}.crt"), &self.issued.certificate_pem),
+            (format!("{name}.key"), &self.issued.key_pem),
         ]
     }
 }
 
-pub(super) fn main(args: &IssueArgs) -> CliExit {
+pub(super) fn main(args: &IssueCredentialsArgs) -> CliExit {
     match issue_certificates(args) {
         Ok(lines) => {
             lines.iter().for_each(|line| print_line(line));
@@ -115,16 +115,15 @@ pub(super) fn main(args: &IssueArgs) -> CliExit {
     }
 }
 
-fn issue_certificates(args: &IssueArgs) -> Result<Vec<String>, String> {
+fn issue_certificates(args: &IssueCredentialsArgs) -> Result<Vec<String>, String> {
     let pair = |files: &[PathBuf]| match files {
         [certificate, key, ..] => Some((PemSource::File(certificate.clone()), PemSource::File(key.clone()))),
         _ => None,
     };
     let cas = match &args.from {
-        Some(file) => {
-            talos_ca::read_cas(file).map_err(|problems| format_error_chain(&CredentialError::from(problems)))?
-        }
-        None => talos_ca::ClusterCas { kubernetes: pair(&args.kubernetes), etcd: pair(&args.etcd) },
+        Some(file) => talos_ca::read_ca_key_pairs(file)
+            .map_err(|problems| format_error_chain(&CredentialError::from(problems)))?,
+        None => talos_ca::ClusterCaKeyPairs { kubernetes: pair(&args.kubernetes), etcd: pair(&args.etcd) },
     };
     let now = SystemTime::now();
     let mut bundles = Vec::new();
@@ -133,7 +132,7 @@ fn issue_certificates(args: &IssueArgs) -> Result<Vec<String>, String> {
         let to_message =
             |error: CaError| format!("cannot issue a certificate for {}: {}", profile.name, format_error_chain(&error));
         let ca = CertificateAuthority::load(certificate, key, now).map_err(to_message)?;
-        if let Some(name) = ca.name()
+        if let Some(name) = ca.subject_name()
             && profile.is_likely_wrong_ca(&name)
         {
             let service = profile.name;
@@ -142,7 +141,7 @@ fn issue_certificates(args: &IssueArgs) -> Result<Vec<String>, String> {
                  {service} will reject the certificate"
             ));
         }
-        let issued = ca.issue("defib", profile.group, args.days, now).map_err(to_message)?;
+        let issued = ca.issue_client_certificate("defib", profile.group, args.days, now).map_err(to_message)?;
         bundles.push(CertificateBundle { profile, ca_pem: ca.certificate_pem(), issued });
     }
     write_files(args, &bundles)?;
@@ -150,7 +149,7 @@ fn issue_certificates(args: &IssueArgs) -> Result<Vec<String>, String> {
 }
 
 /// Writes all files. If one of them exists, none is written, unless `--force` is given.
-fn write_files(args: &IssueArgs, bundles: &[CertificateBundle]) -> Result<(), String> {
+fn write_files(args: &IssueCredentialsArgs, bundles: &[CertificateBundle]) -> Result<(), String> {
     let files: Vec<(PathBuf, &str)> =
         bundles.iter().flat_map(CertificateBundle::files).map(|(name, text)| (args.out.join(name), text)).collect();
     let existing: Vec<String> =
@@ -161,9 +160,10 @@ fn write_files(args: &IssueArgs, bundles: &[CertificateBundle]) -> Result<(), St
             existing.join(", ")
         ));
     }
-    private_files::create_dir_all(&args.out)
+    private_files::create_private_dir_all(&args.out)
         .map_err(|error| format!("cannot create directory {}: {error}", args.out.display()))?;
-    private_files::write_files(&files).map_err(|(file, error)| format!("cannot write {}: {error}", file.display()))
+    private_files::write_all_or_none(&files)
+        .map_err(|(file, error)| format!("cannot write {}: {error}", file.display()))
 }
 
 /// Lists the new files, each certificate's permissions, and the configuration to add.

@@ -3,11 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use defib_clusters::clients::{ClusterClients, FleetClients};
+use defib_clusters::fleet_clients::{ClusterClients, FleetClients};
 use defib_engine::observation::{Observation, ProbeData, ProbeOutcome, ProbePath, UnknownCause};
 
 /// Returns one message per missing privilege.
-pub(in crate::cli) async fn missing_privileges(clients: &FleetClients, observations: &[Observation]) -> Vec<String> {
+pub(in crate::cli) async fn missing_hypervisor_privileges(
+    clients: &FleetClients,
+    observations: &[Observation],
+) -> Vec<String> {
     let mut missing = BTreeSet::new();
     for cluster in clients.clusters() {
         missing.extend(missing_for_cluster(cluster, observations).await);

@@ -3,8 +3,8 @@
 //!
 //! A token's privileges are the intersection of its own and its user's, so both get each role on the same paths.
 
-use defib_clusters::hypervisor::proxmox::api::{ACT_ROLE, ProxmoxRole, WATCH_ROLE};
-use defib_config::{Config, HypervisorConfig, NodeConfig, ProxmoxTokenConfig, ProxmoxTrust};
+use defib_clusters::hypervisor::proxmox::api::{ProxmoxRole, READ_TOKEN_ROLE, WRITE_TOKEN_ROLE};
+use defib_config::{Config, HypervisorConfig, NodeConfig, ProxmoxCertificateTrust, ProxmoxTokenConfig};
 
 use super::super::{CliExit, print_error, print_line};
 
@@ -36,17 +36,17 @@ fn render_script(HypervisorConfig { name, proxmox }: &HypervisorConfig, nodes: &
         format!("# API tokens for {name}. Run these commands as root on one host of that Proxmox cluster."),
         String::new(),
         "# Read-only token, used for monitoring.".to_owned(),
-        role_command(WATCH_ROLE),
+        role_command(READ_TOKEN_ROLE),
     ];
     lines.extend(token_commands(&proxmox.read_token));
-    lines.extend(acl_commands(&proxmox.read_token, WATCH_ROLE, "/"));
+    lines.extend(acl_commands(&proxmox.read_token, READ_TOKEN_ROLE, "/"));
     if let Some(write_token) = &proxmox.write_token {
         lines.push(String::new());
         lines.push(
             "# Token used to start, resume and reset the VMs of your nodes, and to raise their CPU priority."
                 .to_owned(),
         );
-        lines.push(role_command(ACT_ROLE));
+        lines.push(role_command(WRITE_TOKEN_ROLE));
         // Both may be the same token, or belong to the same user.
         lines.extend(token_commands(write_token).into_iter().filter(|line| !lines.contains(line)).collect::<Vec<_>>());
         if nodes.iter().any(|node| node.vm_id.is_none()) {
@@ -57,11 +57,11 @@ fn render_script(HypervisorConfig { name, proxmox }: &HypervisorConfig, nodes: &
                 Some(id) => id.to_string(),
                 None => format!("ID_OF_{}", node.name),
             };
-            lines.extend(acl_commands(write_token, ACT_ROLE, &format!("/vms/{vm_id}")));
+            lines.extend(acl_commands(write_token, WRITE_TOKEN_ROLE, &format!("/vms/{vm_id}")));
         }
     }
     lines.push(String::new());
-    lines.extend(trust_instructions(&proxmox.trust));
+    lines.extend(trust_instructions(&proxmox.certificate_trust));
     lines
 }
 
@@ -96,16 +96,16 @@ fn acl_commands(ProxmoxTokenConfig { id, .. }: &ProxmoxTokenConfig, role: Proxmo
 }
 
 /// Returns instructions for obtaining the hosts' certificates.
-fn trust_instructions(trust: &ProxmoxTrust) -> Vec<String> {
+fn trust_instructions(trust: &ProxmoxCertificateTrust) -> Vec<String> {
     match trust {
-        ProxmoxTrust::Ca(file) => vec![
+        ProxmoxCertificateTrust::CaFile(file) => vec![
             format!(
                 "# For `ca-file`, copy /etc/pve/pve-root-ca.pem from this host to {} on defib's host.",
                 file.display()
             ),
             "# If /etc/pve/local/pveproxy-ssl.pem exists, copy that certificate's CA instead.".to_owned(),
         ],
-        ProxmoxTrust::Fingerprints(_) => vec![
+        ProxmoxCertificateTrust::Fingerprints(_) => vec![
             "# For `fingerprints`, run this on each host. If the host has a pveproxy-ssl.pem, use that file instead."
                 .to_owned(),
             "openssl x509 -noout -fingerprint -sha256 -in /etc/pve/local/pve-ssl.pem".to_owned(),

@@ -10,7 +10,7 @@ use defib_formats::yaml::{YamlErrors, YamlReader};
 use defib_formats::{kubeconfig, yaml};
 
 use super::template::sanitize_cluster_name;
-use super::{home_path, print_error};
+use super::{path_in_home_dir, print_error};
 
 #[derive(Debug)]
 pub(super) struct SelectedKubeContext {
@@ -36,7 +36,7 @@ pub(super) enum ProxiedServerError {
 
 impl SelectedKubeContext {
     /// Returns the server unless it is a proxy. Prints what the user should verify.
-    pub(super) fn direct_server(&self) -> Option<TalosEndpoint> {
+    pub(super) fn server_unless_proxied(&self) -> Option<TalosEndpoint> {
         let name = self.name.escape_debug();
         if !self.name_matches {
             print_error(&format!(
@@ -51,21 +51,21 @@ impl SelectedKubeContext {
 }
 
 /// The context of `cluster` in the kubeconfigs that `kubectl` would read.
-pub(super) fn from_default_kubeconfigs(cluster: &str) -> Option<SelectedKubeContext> {
+pub(super) fn context_from_default_kubeconfigs(cluster: &str) -> Option<SelectedKubeContext> {
     let files: Vec<PathBuf> = match std::env::var_os("KUBECONFIG").filter(|files| !files.is_empty()) {
         Some(files) => std::env::split_paths(&files).collect(),
-        None => home_path(".kube/config").into_iter().collect(),
+        None => path_in_home_dir(".kube/config").into_iter().collect(),
     };
-    let contexts = files.iter().filter_map(|file| read_context(file, cluster).ok());
+    let contexts = files.iter().filter_map(|file| read_cluster_context(file, cluster).ok());
     contexts.filter(|context| context.name_matches).min_by_key(|context| context.server.is_err())
 }
 
 /// The context of `cluster`, or else the current context. Of several, a direct one is preferred, then the current one.
-pub(super) fn read_context(file: &Path, cluster: &str) -> Result<SelectedKubeContext, YamlErrors> {
-    let source = yaml::read_text(file, kubeconfig::MAX_BYTES)?;
+pub(super) fn read_cluster_context(file: &Path, cluster: &str) -> Result<SelectedKubeContext, YamlErrors> {
+    let source = yaml::read_text_file(file, kubeconfig::MAX_KUBECONFIG_BYTES)?;
     let reader = YamlReader::new(file, &source);
     let cluster = sanitize_cluster_name(cluster);
-    let selected = yaml::parse(&reader).and_then(|root| {
+    let selected = yaml::parse_yaml(&reader).and_then(|root| {
         let rank = |candidate: &&str| {
             // The problems of a context that is not chosen are not reported.
             let context = kubeconfig::resolve_context(&YamlReader::new(file, ""), &root, Some(candidate));
@@ -84,7 +84,7 @@ pub(super) fn read_context(file: &Path, cluster: &str) -> Result<SelectedKubeCon
             server: server_endpoint(&context),
         })
     });
-    reader.finish(selected)
+    reader.into_result(selected)
 }
 
 fn server_endpoint(context: &kubeconfig::KubeconfigContext<'_>) -> Result<Option<TalosEndpoint>, ProxiedServerError> {

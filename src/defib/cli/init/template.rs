@@ -11,18 +11,18 @@ use super::vip::DetectedVip;
 use super::{DiscoveredControlPlane, DiscoveredNode};
 
 /// The default kube-apiserver port.
-pub(super) const DEFAULT_API_PORT: u16 = 6_443;
+pub(super) const DEFAULT_APISERVER_PORT: u16 = 6_443;
 
 /// Everything that goes into the configuration.
 #[derive(Debug)]
 pub(super) struct ConfigDraft {
     /// The name of the cluster, or of a context for it.
-    pub(super) cluster: String,
-    pub(super) talos: TalosCredential,
+    pub(super) cluster_name: String,
+    pub(super) talos_credential: TalosCredential,
     pub(super) control_plane: DiscoveredControlPlane,
     pub(super) vip: Option<DetectedVip>,
     /// The credential for the API servers. `None` if defib does not probe them.
-    pub(super) api: Option<KubeApiAccess>,
+    pub(super) apiserver_access: Option<KubeApiAccess>,
     /// Absolute. Empty if the configuration is printed to stdout.
     pub(super) config_dir: PathBuf,
 }
@@ -35,7 +35,7 @@ pub(super) struct KubeApiAccess {
 }
 
 impl ConfigDraft {
-    pub(super) fn render(&self) -> String {
+    pub(super) fn render_yaml(&self) -> String {
         let origin = match self.control_plane.reported_by {
             Some(address) => format!("The nodes are the etcd members reported by {address}"),
             None => "The nodes come from the talosconfig because no endpoint listed the etcd members".to_owned(),
@@ -47,7 +47,7 @@ impl ConfigDraft {
             "# canaries: [\"192.0.2.254:53\"]  # an address outside the cluster, used to check defib's own connectivity"
                 .to_owned(),
             "clusters:".to_owned(),
-            format!("  - name: {}", sanitize_cluster_name(&self.cluster)),
+            format!("  - name: {}", sanitize_cluster_name(&self.cluster_name)),
             self.vip_line(),
             "    # arm: [restart-kubelet]".to_owned(),
             "    nodes:                    # control plane nodes only, each with its own address".to_owned(),
@@ -59,17 +59,18 @@ impl ConfigDraft {
         }
         let omitted_line =
             |name: &String| format!("      # Skipped {}. Add it if it is a control plane node", yaml_string(name));
-        lines.extend(self.control_plane.omitted.iter().map(omitted_line));
+        lines.extend(self.control_plane.possibly_missing_machines.iter().map(omitted_line));
         lines.extend(self.ports_line());
-        let context = self.talos.context.as_deref().map(|context| format!(", context: {}", yaml_string(context)));
-        let talosconfig = self.quoted_path(&self.talos.talosconfig);
+        let context =
+            self.talos_credential.context.as_deref().map(|context| format!(", context: {}", yaml_string(context)));
+        let talosconfig = self.quoted_path(&self.talos_credential.talosconfig_file);
         lines.push(format!("    talos: {{ talosconfig: {talosconfig}{} }}", context.unwrap_or_default()));
-        match &self.api {
+        match &self.apiserver_access {
             Some(KubeApiAccess { user, .. }) => {
                 let context = yaml_string(user.context.as_deref().unwrap_or_default());
                 lines.push(format!(
                     "    kubernetes: {{ kubeconfig: {}, context: {context} }}",
-                    self.quoted_path(&user.kubeconfig)
+                    self.quoted_path(&user.kubeconfig_file)
                 ));
             }
             None => lines.extend([
@@ -97,12 +98,12 @@ impl ConfigDraft {
     }
 
     fn vip_line(&self) -> String {
-        if let Some(DetectedVip { address, reason }) = &self.vip {
+        if let Some(DetectedVip { address, detection_reason: reason }) = &self.vip {
             return format!("    vip: \"{address}\"   # {reason}");
         }
-        let server = self.api.as_ref().and_then(|api| api.server.as_ref());
+        let server = self.apiserver_access.as_ref().and_then(|api| api.server.as_ref());
         match server {
-            Some(server) if server.address().is_none() => {
+            Some(server) if server.ip_address().is_none() => {
                 format!(
                     "    # vip: 192.0.2.100:{}   # the IP address of {}, the server in the kubeconfig",
                     server.port, server.host
@@ -114,11 +115,11 @@ impl ConfigDraft {
 
     /// Ports that differ from the defaults.
     fn ports_line(&self) -> Option<String> {
-        let server = self.api.as_ref().and_then(|api| api.server.as_ref());
+        let server = self.apiserver_access.as_ref().and_then(|api| api.server.as_ref());
         let mut overrides = Vec::new();
         if let Some(server) = server
-            && server.address().is_some_and(|address| self.is_node(address))
-            && server.port != DEFAULT_API_PORT
+            && server.ip_address().is_some_and(|address| self.is_node(address))
+            && server.port != DEFAULT_APISERVER_PORT
         {
             overrides.push(format!("apiserver: {}", server.port));
         }
@@ -154,21 +155,21 @@ mod tests {
 
     fn sample_draft(port: u16, reported_by: Option<&str>, server: Option<&str>) -> ConfigDraft {
         let node = |number: u8| DiscoveredNode { name: format!("cp{number}"), address: [192, 0, 2, number].into() };
-        let user = KubeconfigUser { kubeconfig: "/tmp/admin.conf".into(), context: Some("admin@prod".to_owned()) };
+        let user = KubeconfigUser { kubeconfig_file: "/tmp/admin.conf".into(), context: Some("admin@prod".to_owned()) };
         let mut draft = ConfigDraft {
             vip: None,
-            cluster: "admin@Prod".to_owned(),
-            talos: TalosCredential {
-                talosconfig: "/tmp/a \"b\"/talosconfig".into(),
+            cluster_name: "admin@Prod".to_owned(),
+            talos_credential: TalosCredential {
+                talosconfig_file: "/tmp/a \"b\"/talosconfig".into(),
                 context: Some("admin@Prod".to_owned()),
             },
             control_plane: DiscoveredControlPlane {
                 nodes: vec![node(1), node(2)],
                 talos_port: port,
                 reported_by: reported_by.map(|text| text.parse().unwrap()),
-                omitted: vec!["cp3\n.example".to_owned()],
+                possibly_missing_machines: vec!["cp3\n.example".to_owned()],
             },
-            api: server.map(|server| KubeApiAccess { user, server: TalosEndpoint::parse(server) }),
+            apiserver_access: server.map(|server| KubeApiAccess { user, server: TalosEndpoint::parse(server) }),
             config_dir: PathBuf::new(),
         };
         // Offline, and as if no node had responded, so that nothing is queried.
@@ -178,7 +179,7 @@ mod tests {
         draft.vip = runtime.block_on(crate::cli::init::vip::detect_vip(
             server.as_ref(),
             &draft.control_plane,
-            &draft.talos,
+            &draft.talos_credential,
             true,
         ));
         draft.control_plane.reported_by = reported_by;
@@ -188,7 +189,7 @@ mod tests {
     fn parse_draft(draft: &ConfigDraft) -> ClusterConfig {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("defib.yaml");
-        std::fs::write(&file, draft.render()).unwrap();
+        std::fs::write(&file, draft.render_yaml()).unwrap();
         defib_config::load_config(&file).unwrap_or_else(|problems| panic!("{problems}")).clusters.remove(0)
     }
 
@@ -196,17 +197,20 @@ mod tests {
     fn rendered_draft_is_a_valid_config() {
         let cluster = parse_draft(&sample_draft(50_000, None, None));
         assert_eq!((cluster.name.as_str(), cluster.nodes.len(), cluster.vip), ("prod", 2, None));
-        let talos = cluster.talos.as_ref().unwrap();
-        assert_eq!(talos.talosconfig, Path::new("/tmp/a \"b\"/talosconfig"));
+        let talos = cluster.talos_credential.as_ref().unwrap();
+        assert_eq!(talos.talosconfig_file, Path::new("/tmp/a \"b\"/talosconfig"));
         assert_eq!(talos.context.as_deref(), Some("admin@Prod"));
         assert_eq!(parse_draft(&sample_draft(36_525, None, None)).ports.talos, 36_525);
-        let current = TalosCredential { context: None, ..sample_draft(50_000, None, None).talos };
+        let current = TalosCredential { context: None, ..sample_draft(50_000, None, None).talos_credential };
         assert_eq!(
-            parse_draft(&ConfigDraft { talos: current, ..sample_draft(50_000, None, None) }).talos.unwrap().context,
+            parse_draft(&ConfigDraft { talos_credential: current, ..sample_draft(50_000, None, None) })
+                .talos_credential
+                .unwrap()
+                .context,
             None
         );
         let same_dir = ConfigDraft { config_dir: "/tmp/a \"b\"".into(), ..sample_draft(50_000, None, None) };
-        assert!(same_dir.render().contains("talosconfig: \"talosconfig\""), "{}", same_dir.render());
+        assert!(same_dir.render_yaml().contains("talosconfig: \"talosconfig\""), "{}", same_dir.render_yaml());
     }
 
     #[test]
@@ -214,12 +218,12 @@ mod tests {
         let reported_by = Some("192.0.2.1:50000");
         let cluster = parse_draft(&sample_draft(50_000, reported_by, Some("https://192.0.2.100:6443")));
         assert_eq!(cluster.vip, Some("192.0.2.100:6443".parse::<std::net::SocketAddr>().unwrap().into()));
-        let Some(KubernetesCredential::Kubeconfig(user)) = cluster.kubernetes else { unreachable!() };
+        let Some(KubernetesCredential::Kubeconfig(user)) = cluster.kubernetes_credential else { unreachable!() };
         assert_eq!(user.context.as_deref(), Some("admin@prod"));
         let cluster = parse_draft(&sample_draft(50_000, reported_by, Some("https://192.0.2.2:443")));
         assert_eq!((cluster.vip, cluster.ports.apiserver), (None, 443));
         let by_host_name = sample_draft(50_000, reported_by, Some("https://prod.example.org:6443"));
-        assert!(by_host_name.render().contains("# vip: 192.0.2.100:6443   # the address behind prod.example.org"));
+        assert!(by_host_name.render_yaml().contains("# vip: 192.0.2.100:6443   # the address behind prod.example.org"));
         assert_eq!(parse_draft(&by_host_name).vip, None);
     }
 }

@@ -3,23 +3,23 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use defib_clusters::client::credential::ConfigFileCredential;
+use defib_clusters::client::config_file_credential::ConfigFileCredential;
 use defib_clusters::client::talos as machine;
 use defib_clusters::client::talos::TalosEndpoint;
-use defib_clusters::client::talos::state::NodeAddresses;
+use defib_clusters::client::talos::cosi_resources::NodeAddresses;
 use defib_config::TalosCredential;
 use defib_transport::credential_cache::CredentialCache;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::template::DEFAULT_API_PORT;
-use super::{DISCOVERY_TIMEOUT, DiscoveredControlPlane, DiscoveredNode, resolve_endpoints};
+use super::template::DEFAULT_APISERVER_PORT;
+use super::{DISCOVERY_TIMEOUT, DiscoveredControlPlane, DiscoveredNode, resolve_talos_endpoints};
 
 /// A VIP, and how it was found.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DetectedVip {
     pub(super) address: SocketAddr,
-    pub(super) reason: String,
+    pub(super) detection_reason: String,
 }
 
 /// Returns the VIP if there is exactly one candidate. `server` is the kubeconfig's server.
@@ -31,10 +31,11 @@ pub(super) async fn detect_vip(
 ) -> Option<DetectedVip> {
     let deadline = Instant::now() + DISCOVERY_TIMEOUT;
     let server_ips = match server {
-        Some(server) => match server.address() {
+        Some(server) => match server.ip_address() {
             Some(address) => vec![address],
             None => {
-                let (resolved, _) = resolve_endpoints(std::slice::from_ref(&server.host), offline, deadline).await;
+                let (resolved, _) =
+                    resolve_talos_endpoints(std::slice::from_ref(&server.host), offline, deadline).await;
                 resolved.iter().map(SocketAddr::ip).collect()
             }
         },
@@ -46,11 +47,11 @@ pub(super) async fn detect_vip(
     let server = if is_tunnel { None } else { server };
     if let (Some(server), [address]) = (server, server_ips.as_slice())
         && plane.nodes.iter().all(|node| node.address != *address)
-        && !plane.omitted.contains(&address.to_string())
+        && !plane.possibly_missing_machines.contains(&address.to_string())
     {
         let caveat = if plane.reported_by.is_some() { "" } else { "; remove it if this is a node's own address" };
         let reason = format!("the server address in the kubeconfig{caveat}");
-        return Some(DetectedVip { address: SocketAddr::new(*address, server.port), reason });
+        return Some(DetectedVip { address: SocketAddr::new(*address, server.port), detection_reason: reason });
     }
     // If no endpoint responded, the nodes cannot be asked for their addresses.
     plane.reported_by?;
@@ -58,8 +59,8 @@ pub(super) async fn detect_vip(
     let reason =
         format!("a secondary address that only {} has; remove it if it is not a floating IP", node.escape_debug());
     Some(DetectedVip {
-        address: SocketAddr::new(address, server.map_or(DEFAULT_API_PORT, |server| server.port)),
-        reason,
+        address: SocketAddr::new(address, server.map_or(DEFAULT_APISERVER_PORT, |server| server.port)),
+        detection_reason: reason,
     })
 }
 
@@ -75,10 +76,11 @@ async fn fetch_node_addresses(
         let machine =
             machine::TalosClient::new(Arc::clone(&credential), SocketAddr::new(node.address, plane.talos_port));
         queries.spawn(async move {
-            let resource = timeout_at(deadline, machine.read_resource::<NodeAddresses>("current", DISCOVERY_TIMEOUT))
-                .await
-                .ok()?
-                .ok()?;
+            let resource =
+                timeout_at(deadline, machine.read_cosi_resource::<NodeAddresses>("current", DISCOVERY_TIMEOUT))
+                    .await
+                    .ok()?
+                    .ok()?;
             Some((node, resource.addresses.iter().filter_map(|entry| parse_ip(&entry.ip)).collect::<Vec<_>>()))
         });
     }

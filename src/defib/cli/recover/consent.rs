@@ -13,25 +13,25 @@ use defib_presentation::api::{ClusterStateJson, FindingKeyJson, OfferedPlanJson,
 use defib_presentation::report::finding_title;
 use tokio::time::Instant;
 
-use super::{RecoverArgs, RecoverSession, is_interactive, plan};
+use super::{RecoverArgs, RecoverSession, is_interactive, plan_display};
 
 const CONSENT_TTL: Duration = Duration::from_secs(30 * 60);
 
 /// A point in time on both the local clock and the daemon's, which runs faster in a rehearsal.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct DualTimestamp {
+pub(super) struct LocalAndDaemonInstant {
     local: Instant,
     daemon_ms: i64,
 }
 
-impl DualTimestamp {
-    pub(super) fn from_state(state: &ClusterStateJson) -> DualTimestamp {
-        DualTimestamp { local: Instant::now(), daemon_ms: state.as_of_ms }
+impl LocalAndDaemonInstant {
+    pub(super) fn from_cluster_state(state: &ClusterStateJson) -> LocalAndDaemonInstant {
+        LocalAndDaemonInstant { local: Instant::now(), daemon_ms: state.evaluated_at_ms }
     }
 
     /// Returns the elapsed time on whichever clock has advanced further.
     pub(super) fn elapsed(self, now: &ClusterStateJson) -> Duration {
-        let daemon_elapsed_ms = u64::try_from(now.as_of_ms.saturating_sub(self.daemon_ms)).unwrap_or(0);
+        let daemon_elapsed_ms = u64::try_from(now.evaluated_at_ms.saturating_sub(self.daemon_ms)).unwrap_or(0);
         self.local.elapsed().max(Duration::from_millis(daemon_elapsed_ms))
     }
 }
@@ -41,7 +41,7 @@ impl DualTimestamp {
 pub(super) struct OperatorConsent {
     /// The plans that were printed and have not run yet.
     remaining: Vec<OfferedPlanJson>,
-    printed_at: DualTimestamp,
+    printed_at: LocalAndDaemonInstant,
     process: String,
     pauses: Vec<PauseEntry>,
     findings: BTreeSet<FindingKeyJson>,
@@ -81,50 +81,50 @@ impl OperatorConsent {
     pub(super) fn new(plans: Vec<OfferedPlanJson>, state: &ClusterStateJson) -> OperatorConsent {
         OperatorConsent {
             remaining: plans,
-            printed_at: DualTimestamp::from_state(state),
-            process: state.process.clone(),
+            printed_at: LocalAndDaemonInstant::from_cluster_state(state),
+            process: state.process_id.clone(),
             pauses: state.pauses.clone(),
-            findings: state.findings.iter().map(|finding| finding.key.clone()).collect(),
-            root_causes: state.incidents.iter().map(|incident| incident.root.finding.clone()).collect(),
+            findings: state.open_findings.iter().map(|finding| finding.key.clone()).collect(),
+            root_causes: state.incidents.iter().map(|incident| incident.root_cause.finding.clone()).collect(),
         }
     }
 
     /// Whether this plan was printed, with the same actions, and has not run yet.
-    pub(super) fn covers(&self, plan: &OfferedPlanJson) -> bool {
+    pub(super) fn covers_plan(&self, plan: &OfferedPlanJson) -> bool {
         self.remaining.iter().any(|covered| is_same_plan(covered, plan) && covered.steps == plan.steps)
     }
 
-    pub(super) fn consume(&mut self, plan: &OfferedPlanJson) {
+    pub(super) fn mark_plan_used(&mut self, plan: &OfferedPlanJson) {
         self.remaining.retain(|covered| !is_same_plan(covered, plan));
     }
 
     /// Returns whether a covered plan has only time-based blockers that clear before the consent expires.
-    pub(super) fn should_await(&self, plan: &OfferedPlanJson, state: &ClusterStateJson) -> bool {
+    pub(super) fn should_wait_for_plan(&self, plan: &OfferedPlanJson, state: &ClusterStateJson) -> bool {
         let time_left = CONSENT_TTL.saturating_sub(self.printed_at.elapsed(state));
         let clears_in_time = |until: &UnblockConditionJson| match until {
-            UnblockConditionJson::Time { in_ms } => Duration::from_millis(*in_ms) < time_left,
+            UnblockConditionJson::TimePasses { remaining_ms: in_ms } => Duration::from_millis(*in_ms) < time_left,
             _ => false,
         };
-        self.covers(plan) && plan.blockers.iter().all(|blocker| clears_in_time(&blocker.until))
+        self.covers_plan(plan) && plan.blockers.iter().all(|blocker| clears_in_time(&blocker.unblock_condition))
     }
 
     /// Returns `None` while the consent is still valid.
-    pub(super) fn revocation(&self, state: &ClusterStateJson) -> Option<ConsentRevocation> {
-        if let Some(harm) = &state.harm {
+    pub(super) fn revocation_reason(&self, state: &ClusterStateJson) -> Option<ConsentRevocation> {
+        if let Some(harm) = &state.harmful_repair {
             return Some(ConsentRevocation::Regression(harm.text.clone()));
         }
         if let Some(pause) = state.pauses.iter().find(|pause| !self.pauses.contains(pause)) {
             return Some(ConsentRevocation::Paused(pause.requested_by.clone(), pause.reason.clone()));
         }
-        if state.process != self.process {
+        if state.process_id != self.process {
             return Some(ConsentRevocation::Restarted);
         }
         let is_new = |root: &&FindingKeyJson| {
             let unexplained =
-                state.findings.iter().any(|finding| finding.key == **root && finding.explained_by.is_empty());
+                state.open_findings.iter().any(|finding| finding.key == **root && finding.explained_by.is_empty());
             unexplained && !self.findings.contains(root) && !self.root_causes.contains(&root.finding)
         };
-        if let Some(cause) = state.incidents.iter().map(|incident| &incident.root).find(is_new) {
+        if let Some(cause) = state.incidents.iter().map(|incident| &incident.root_cause).find(is_new) {
             return Some(ConsentRevocation::NewCause(cause.clone()));
         }
         if self.printed_at.elapsed(state) > CONSENT_TTL {
@@ -140,13 +140,13 @@ pub(super) fn is_same_plan(left: &OfferedPlanJson, right: &OfferedPlanJson) -> b
 }
 
 pub(super) fn is_read_only(plan: &OfferedPlanJson) -> bool {
-    plan.class == ActionClass::Harmless.name()
+    plan.action_class == ActionClass::ReadOnly.name()
 }
 
 /// Returns whether the operator must type the node name. Unknown action classes require it too.
 fn requires_node_name(args: &RecoverArgs, plan: &OfferedPlanJson) -> bool {
-    let low_risk = [ActionClass::Harmless, ActionClass::Service, ActionClass::Data];
-    args.pass_limits || low_risk.iter().all(|class| class.name() != plan.class)
+    let low_risk = [ActionClass::ReadOnly, ActionClass::AffectsService, ActionClass::ModifiesEtcdData];
+    args.pass_limits || low_risk.iter().all(|class| class.name() != plan.action_class)
 }
 
 /// Returns the other plans that consent to `first` covers. Typing a node name confirms only one action.
@@ -156,20 +156,20 @@ pub(super) fn follow_up_plans(
     plans: &[OfferedPlanJson],
 ) -> Vec<OfferedPlanJson> {
     let is_routine = |plan: &OfferedPlanJson| !requires_node_name(args, plan) && !is_read_only(plan);
-    let continues = args.is_multi_step() && args.confirm.is_none() && is_routine(first);
+    let continues = args.allows_follow_up_actions() && args.confirm.is_none() && is_routine(first);
     if !continues {
         return Vec::new();
     }
-    plans.iter().filter(|plan| plan.would_run && is_routine(plan) && !is_same_plan(plan, first)).cloned().collect()
+    plans.iter().filter(|plan| plan.is_runnable && is_routine(plan) && !is_same_plan(plan, first)).cloned().collect()
 }
 
 /// Renders the follow-up plans and the terms of the consent.
-pub(super) fn render_follow_ups(follow_ups: &[OfferedPlanJson]) -> Vec<String> {
+pub(super) fn render_follow_up_plans(follow_ups: &[OfferedPlanJson]) -> Vec<String> {
     let mut lines = Vec::new();
     for plan in follow_ups {
         lines.push(format!("THEN  {} on {}: {}", plan.playbook, plan.node, plan.steps.join(", ")));
-        if plan.unproven {
-            lines.push(plan::UNPROVEN_WARNING.to_owned());
+        if plan.is_playbook_unproven {
+            lines.push(plan_display::UNPROVEN_PLAYBOOK_WARNING.to_owned());
         }
     }
     if !follow_ups.is_empty() {
@@ -185,20 +185,20 @@ pub(super) fn render_follow_ups(follow_ups: &[OfferedPlanJson]) -> Vec<String> {
 
 impl RecoverSession<'_> {
     /// Obtains consent to `plan` and its follow-up plans, or returns why it was not given.
-    pub(super) async fn confirm(&self, plan: &OfferedPlanJson, follow_ups: usize) -> Result<(), String> {
+    pub(super) async fn obtain_consent(&self, plan: &OfferedPlanJson, follow_ups: usize) -> Result<(), String> {
         let args = self.args;
         if let Some(node) = &args.confirm
             && *node != plan.node
         {
             return Err(format!("the plan is for {}, but --confirm specifies {node}", plan.node));
         }
-        let erases = plan.class == ActionClass::Erasing.name();
+        let erases = plan.action_class == ActionClass::ErasesMachine.name();
         let needs_name = requires_node_name(args, plan);
         if args.yes && (!needs_name || args.confirm.is_some()) {
             return Ok(());
         }
         if !is_interactive(args) {
-            let class = &plan.class;
+            let class = &plan.action_class;
             let node = &plan.node;
             return Err(format!(
                 "this action is {class} and must be confirmed with the node name (add --confirm {node})"
@@ -220,7 +220,7 @@ impl RecoverSession<'_> {
             };
             (format!("{prompt}{suffix}? [y/N] "), vec!["y", "Y", "yes"])
         };
-        let answer = plan::prompt_operator(&question).await;
+        let answer = plan_display::prompt_operator(&question).await;
         if accepted.contains(&answer.trim()) { Ok(()) } else { Err("declined".to_owned()) }
     }
 }
@@ -228,7 +228,7 @@ impl RecoverSession<'_> {
 #[cfg(test)]
 mod tests {
     use defib_presentation::api;
-    use defib_presentation::api::{IncidentJson, OpenFindingJson, StateContext};
+    use defib_presentation::api::{ClusterStateContext, IncidentJson, OpenFindingJson};
     use serde_json::json;
 
     use super::*;
@@ -252,18 +252,18 @@ mod tests {
 
     /// Builds a cluster state with these root causes, each on a node.
     fn state_with_roots(roots: &[(&str, &str)]) -> ClusterStateJson {
-        let mut state = api::build_cluster_state(StateContext::default(), None);
+        let mut state = api::build_cluster_state(ClusterStateContext::default(), None);
         for (finding, scope) in roots {
             let open =
                 json!({"finding": finding, "scope": scope, "layer": "", "since_ms": 0, "text": "", "explained_by": []});
             let open: OpenFindingJson = serde_json::from_value(open).unwrap();
             state.incidents.push(IncidentJson {
                 incident: String::new(),
-                root: open.key.clone(),
-                recurrence: None,
+                root_cause: open.key.clone(),
+                recurrence_text: None,
                 findings: Vec::new(),
             });
-            state.findings.push(open);
+            state.open_findings.push(open);
         }
         state
     }
@@ -274,9 +274,11 @@ mod tests {
             let blocker = json!({"check": "when", "text": "", "lifts": "", "lifted_by": unblocked_by});
             OfferedPlanJson { blockers: vec![serde_json::from_value(blocker).unwrap()], ..offer("a", node, "service") }
         };
-        let plans =
-            [blocked_plan("cp1", api::UnblockCategory::Operator), blocked_plan("cp2", api::UnblockCategory::Time)];
-        assert_eq!(plan::progress_message(&plans, true), "waiting until a may run on cp2; Ctrl-C ends this");
+        let plans = [
+            blocked_plan("cp1", api::UnblockCategory::OperatorActs),
+            blocked_plan("cp2", api::UnblockCategory::TimePasses),
+        ];
+        assert_eq!(plan_display::progress_message(&plans, true), "waiting until a may run on cp2; Ctrl-C ends this");
     }
 
     #[test]
@@ -304,31 +306,34 @@ mod tests {
     fn consent_covers_each_printed_plan_once() {
         let printed = offer("restart-kubelet", "cp1", "service");
         let mut consent = OperatorConsent::new(vec![printed.clone()], &state_with_roots(&[]));
-        assert!(consent.covers(&printed) && !consent.covers(&offer("restart-kubelet", "cp2", "service")));
+        assert!(consent.covers_plan(&printed) && !consent.covers_plan(&offer("restart-kubelet", "cp2", "service")));
         assert!(
-            !consent.covers(&OfferedPlanJson { steps: vec!["reboot".to_owned()], ..printed.clone() }),
+            !consent.covers_plan(&OfferedPlanJson { steps: vec!["reboot".to_owned()], ..printed.clone() }),
             "after a reload"
         );
-        consent.consume(&printed);
-        assert!(!consent.covers(&printed));
+        consent.mark_plan_used(&printed);
+        assert!(!consent.covers_plan(&printed));
     }
 
     #[test]
     fn consent_ends_on_new_cause_restart_or_expiry() {
         let before = state_with_roots(&[("host-starved", "cp1")]);
         let consent = OperatorConsent::new(Vec::new(), &before);
-        assert_eq!(consent.revocation(&state_with_roots(&[("host-starved", "cp2")])), None, "the same cause");
+        assert_eq!(consent.revocation_reason(&state_with_roots(&[("host-starved", "cp2")])), None, "the same cause");
         let mut frozen = state_with_roots(&[("host-starved", "cp1"), ("machine-frozen", "cp3")]);
-        assert_eq!(consent.revocation(&frozen), Some(ConsentRevocation::NewCause(frozen.findings[1].key.clone())));
-        frozen.findings[1].explained_by = vec![frozen.findings[0].key.clone()];
-        assert_eq!(consent.revocation(&frozen), None, "an effect");
         assert_eq!(
-            consent.revocation(&ClusterStateJson { process: "other".to_owned(), ..before.clone() }),
+            consent.revocation_reason(&frozen),
+            Some(ConsentRevocation::NewCause(frozen.open_findings[1].key.clone()))
+        );
+        frozen.open_findings[1].explained_by = vec![frozen.open_findings[0].key.clone()];
+        assert_eq!(consent.revocation_reason(&frozen), None, "an effect");
+        assert_eq!(
+            consent.revocation_reason(&ClusterStateJson { process_id: "other".to_owned(), ..before.clone() }),
             Some(ConsentRevocation::Restarted)
         );
-        assert_eq!(consent.revocation(&ClusterStateJson { as_of_ms: 1_799_000, ..before.clone() }), None);
+        assert_eq!(consent.revocation_reason(&ClusterStateJson { evaluated_at_ms: 1_799_000, ..before.clone() }), None);
         assert_eq!(
-            consent.revocation(&ClusterStateJson { as_of_ms: 1_801_000, ..before }),
+            consent.revocation_reason(&ClusterStateJson { evaluated_at_ms: 1_801_000, ..before }),
             Some(ConsentRevocation::Expired)
         );
     }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use defib_presentation::api::{ClusterStateJson, CommandOutcome, HealthLevel, OfferedPlanJson};
 
-use super::consent::{self, DualTimestamp, OperatorConsent, is_read_only, is_same_plan};
-use super::{POLL_INTERVAL, RecoverOutcome, RecoverSession, RecoveryOptions, is_interactive, plan};
-use crate::cli::call::DaemonClientError;
+use super::consent::{self, LocalAndDaemonInstant, OperatorConsent, is_read_only, is_same_plan};
+use super::{DAEMON_POLL_INTERVAL, DiagnosisWithPlans, RecoverOutcome, RecoverSession, is_interactive, plan_display};
+use crate::cli::daemon_client::DaemonClientError;
 use crate::cli::{CliExit, OutputFormat, print_wrapped};
 
 /// How long to wait after an action for the cluster to become healthy or to allow the next action.
@@ -29,7 +29,7 @@ struct RecoverProgress {
 
 enum RecoverStep {
     /// Show a plan and prompt. The flag is set if the plan changed after it was shown.
-    Prompt(Box<RecoveryOptions>, bool),
+    Prompt(Box<DiagnosisWithPlans>, bool),
     Finish(RecoverOutcome),
 }
 
@@ -47,7 +47,7 @@ impl RecoverProgress {
     fn choose_plan<'a>(&self, plans: &'a [OfferedPlanJson], multi_step: bool) -> Option<&'a OfferedPlanJson> {
         let ready = plans
             .iter()
-            .filter(|plan| plan.would_run && !self.started.iter().any(|started| is_same_plan(started, plan)));
+            .filter(|plan| plan.is_runnable && !self.started.iter().any(|started| is_same_plan(started, plan)));
         ready.min_by_key(|plan| multi_step && is_read_only(plan))
     }
 
@@ -64,9 +64,9 @@ impl RecoverProgress {
 impl RecoverSession<'_> {
     /// Runs the whole command, from the diagnosis to the final message.
     pub(super) async fn run(&self) -> CliExit {
-        let mut initial = match self.diagnose().await {
+        let mut initial = match self.wait_for_diagnosis().await {
             Ok(options) => options,
-            Err(error) => return self.report_lost_daemon(&error),
+            Err(error) => return self.report_daemon_unreachable(&error),
         };
         let mut progress = RecoverProgress::default();
         let mut step = RecoverStep::Prompt(Box::new(initial.clone()), false);
@@ -79,7 +79,7 @@ impl RecoverSession<'_> {
                     }
                     match self.prompt_and_run(*options, changed, &mut progress).await {
                         Ok(step) => step,
-                        Err(error) if progress.runs.is_empty() => return self.report_lost_daemon(&error),
+                        Err(error) if progress.runs.is_empty() => return self.report_daemon_unreachable(&error),
                         Err(error) => {
                             RecoverStep::Finish(RecoverOutcome::new(CliExit::Unknown, "cannot-tell", error.to_string()))
                         }
@@ -88,7 +88,8 @@ impl RecoverSession<'_> {
             };
         };
         if !progress.runs.is_empty() {
-            outcome = outcome.with_cluster_state(self.fetch_state().await.ok(), self.args.is_multi_step());
+            outcome =
+                outcome.with_cluster_state(self.fetch_cluster_state().await.ok(), self.args.allows_follow_up_actions());
         }
         self.print_outcome(outcome, &initial, progress.plan, progress.runs)
     }
@@ -96,20 +97,23 @@ impl RecoverSession<'_> {
     /// Shows the plan, prompts once, and runs what the consent covers.
     async fn prompt_and_run(
         &self,
-        options: RecoveryOptions,
+        options: DiagnosisWithPlans,
         changed: bool,
         progress: &mut RecoverProgress,
     ) -> Result<RecoverStep, DaemonClientError> {
-        let chosen = progress.choose_plan(&options.plans, self.args.is_multi_step()).cloned();
+        let chosen = progress.choose_plan(&options.plans, self.args.allows_follow_up_actions()).cloned();
         self.print_plan(&options, chosen.as_ref(), changed);
         let Some(plan) = chosen else {
-            return Ok(RecoverStep::Finish(plan::no_plan_outcome(&options.state, &options.plans)));
+            return Ok(RecoverStep::Finish(plan_display::no_runnable_plan_outcome(
+                &options.cluster_state,
+                &options.plans,
+            )));
         };
         progress.plan = Some(plan.clone());
         let mut covered = consent::follow_up_plans(self.args, &plan, &options.plans);
         covered.retain(|candidate| !progress.started.iter().any(|started| is_same_plan(candidate, started)));
         if self.args.output == OutputFormat::Text {
-            print_wrapped(consent::render_follow_ups(&covered).into_iter());
+            print_wrapped(consent::render_follow_up_plans(&covered).into_iter());
         }
         if self.args.dry_run {
             let OfferedPlanJson { playbook, node, .. } = &plan;
@@ -125,29 +129,29 @@ impl RecoverSession<'_> {
         }
         let follow_ups = covered.len();
         covered.insert(0, plan.clone());
-        let mut consent = OperatorConsent::new(covered, &options.state);
-        if let Err(reason) = self.confirm(&plan, follow_ups).await {
+        let mut consent = OperatorConsent::new(covered, &options.cluster_state);
+        if let Err(reason) = self.obtain_consent(&plan, follow_ups).await {
             let exit = if is_interactive(self.args) { CliExit::Blocked } else { CliExit::UsageError };
             return Ok(RecoverStep::Finish(progress.stop_outcome(exit, "declined", &reason)));
         }
         // The prompt may have been open for a long time.
-        if self.args.is_multi_step()
-            && let Some(revocation) = consent.revocation(&self.fetch_state().await?)
+        if self.args.allows_follow_up_actions()
+            && let Some(revocation) = consent.revocation_reason(&self.fetch_cluster_state().await?)
         {
             return Ok(RecoverStep::Finish(progress.stop_outcome(CliExit::Blocked, "held", &revocation.to_string())));
         }
-        match self.request_run(&plan, &options.state, progress).await? {
+        match self.request_run(&plan, &options.cluster_state, progress).await? {
             RunRequestResult::PlanChanged(plans) => {
-                Ok(RecoverStep::Prompt(Box::new(options.with_plans(self.split_plans(plans))), true))
+                Ok(RecoverStep::Prompt(Box::new(options.with_plans(self.partition_matching_plans(plans))), true))
             }
             RunRequestResult::Blocked(outcome, plans) => {
                 if !plans.is_empty() {
-                    self.print_plan(&options.with_plans(self.split_plans(plans)), None, true);
+                    self.print_plan(&options.with_plans(self.partition_matching_plans(plans)), None, true);
                 }
                 Ok(RecoverStep::Finish(outcome))
             }
-            RunRequestResult::Finished(outcome, helped) if helped && self.args.is_multi_step() => {
-                consent.consume(&plan);
+            RunRequestResult::Finished(outcome, helped) if helped && self.args.allows_follow_up_actions() => {
+                consent.mark_plan_used(&plan);
                 progress.last_outcome = Some(outcome);
                 self.run_follow_ups(consent, progress).await
             }
@@ -161,25 +165,25 @@ impl RecoverSession<'_> {
         mut consent: OperatorConsent,
         progress: &mut RecoverProgress,
     ) -> Result<RecoverStep, DaemonClientError> {
-        let mut idle_since: Option<DualTimestamp> = None;
+        let mut idle_since: Option<LocalAndDaemonInstant> = None;
         let mut last_message = String::new();
         loop {
-            let options = self.fetch_options().await?;
-            let state = &options.state;
-            if let Some(revocation) = consent.revocation(state) {
+            let options = self.fetch_diagnosis_with_plans().await?;
+            let state = &options.cluster_state;
+            if let Some(revocation) = consent.revocation_reason(state) {
                 let reason = revocation.to_string();
                 return Ok(RecoverStep::Finish(progress.stop_outcome(CliExit::Blocked, "held", &reason)));
             }
-            let next = options.plans.iter().find(|plan| plan.would_run && consent.covers(plan));
+            let next = options.plans.iter().find(|plan| plan.is_runnable && consent.covers_plan(plan));
             if let Some(plan) = next
-                && state.run.is_none()
+                && state.active_run.is_none()
                 && progress.plan_changes < MAX_PLAN_CHANGES
             {
                 progress.plan = Some(plan.clone());
                 match self.request_run(plan, state, progress).await? {
                     RunRequestResult::Finished(outcome, false) => return Ok(RecoverStep::Finish(outcome)),
                     RunRequestResult::Finished(outcome, true) => {
-                        consent.consume(plan);
+                        consent.mark_plan_used(plan);
                         progress.last_outcome = Some(outcome);
                         idle_since = None;
                     }
@@ -187,21 +191,23 @@ impl RecoverSession<'_> {
                 }
                 continue;
             }
-            let awaited = options.plans.iter().find(|plan| !plan.would_run && consent.should_await(plan, state));
-            let busy = awaited.is_some() || state.run.is_some();
-            if !busy && matches!(state.headline.state, HealthLevel::Healthy | HealthLevel::Risk) {
+            let awaited =
+                options.plans.iter().find(|plan| !plan.is_runnable && consent.should_wait_for_plan(plan, state));
+            let busy = awaited.is_some() || state.active_run.is_some();
+            if !busy && matches!(state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk) {
                 return Ok(RecoverStep::Finish(
-                    progress.last_outcome.take().unwrap_or_else(|| plan::no_plan_outcome(state, &[])),
+                    progress.last_outcome.take().unwrap_or_else(|| plan_display::no_runnable_plan_outcome(state, &[])),
                 ));
             }
-            let uncovered =
-                progress.choose_plan(&options.plans, true).filter(|plan| !is_read_only(plan) && !consent.covers(plan));
+            let uncovered = progress
+                .choose_plan(&options.plans, true)
+                .filter(|plan| !is_read_only(plan) && !consent.covers_plan(plan));
             if !busy && uncovered.is_some() && !self.args.yes {
                 self.print_text("");
                 return Ok(RecoverStep::Prompt(Box::new(options), false));
             }
             if busy || idle_since.is_none() {
-                idle_since = Some(DualTimestamp::from_state(state));
+                idle_since = Some(LocalAndDaemonInstant::from_cluster_state(state));
             }
             let settle_timeout = self.args.wait.unwrap_or(SETTLE_TIMEOUT);
             if !busy && idle_since.is_some_and(|since| since.elapsed(state) >= settle_timeout) {
@@ -217,11 +223,11 @@ impl RecoverSession<'_> {
                 return Ok(RecoverStep::Finish(progress.stop_outcome(CliExit::Blocked, "held", &reason)));
             }
             let text = match awaited {
-                Some(awaited) => plan::waiting_message(awaited),
+                Some(awaited) => plan_display::waiting_for_plan_message(awaited),
                 None => "waiting for the cluster to become healthy (press Ctrl-C to stop)".to_owned(),
             };
-            self.print_progress(&mut last_message, text);
-            tokio::time::sleep(POLL_INTERVAL).await;
+            self.print_progress_if_changed(&mut last_message, text);
+            tokio::time::sleep(DAEMON_POLL_INTERVAL).await;
         }
     }
 
@@ -232,19 +238,19 @@ impl RecoverSession<'_> {
         state: &ClusterStateJson,
         progress: &mut RecoverProgress,
     ) -> Result<RunRequestResult, DaemonClientError> {
-        let after = self.latest_revision().await;
-        self.run_requested.set(true);
-        let answer = self.client.send_command("recover", &self.build_request(Some(plan), false)).await?;
+        let after = self.latest_record_number().await;
+        self.has_requested_run.set(true);
+        let answer = self.daemon_client.send_command("recover", &self.build_recover_request(Some(plan), false)).await?;
         let (exit, result) = match answer.outcome {
-            CommandOutcome::Started => {
-                let run = answer.run.unwrap_or_default();
-                let (outcome, helped) = self.follow_run(&run, after, &state.process).await;
+            CommandOutcome::RunStarted => {
+                let run = answer.started_run.unwrap_or_default();
+                let (outcome, helped) = self.follow_run_to_end(&run, after, &state.process_id).await;
                 progress.started.push(plan.clone());
                 progress.runs.push(run);
                 return Ok(RunRequestResult::Finished(outcome, helped));
             }
             CommandOutcome::PlanChanged => {
-                self.run_requested.set(!progress.runs.is_empty());
+                self.has_requested_run.set(!progress.runs.is_empty());
                 return Ok(RunRequestResult::PlanChanged(answer.plans));
             }
             CommandOutcome::Unknown => {
@@ -266,36 +272,43 @@ impl RecoverOutcome {
     /// Adjusts the outcome to the current cluster state. In multi-step mode the state decides. After a single action, a
     /// run that resolved its own finding still fails if the outage continues.
     fn with_cluster_state(self, after: Option<ClusterStateJson>, multi_step: bool) -> RecoverOutcome {
-        let level = after.as_ref().map(|after| after.headline.state);
+        let level = after.as_ref().map(|after| after.headline.health_level);
         let (exit, result) = match level {
-            _ if self.exit == CliExit::Unknown => (self.exit, self.result),
+            _ if self.exit_code == CliExit::Unknown => (self.exit_code, self.result_keyword),
             Some(HealthLevel::Healthy | HealthLevel::Risk) if multi_step => (CliExit::Success, "recovered"),
             Some(HealthLevel::Unknown) | None if multi_step => (CliExit::Unknown, "cannot-tell"),
-            Some(level) if multi_step => (CliExit::from_level(level, false), "not-recovered"),
-            Some(HealthLevel::Outage) if self.result == "recovered" => (CliExit::Unhealthy, "not-recovered"),
-            Some(HealthLevel::Outage) if self.exit == CliExit::Success => (CliExit::Unhealthy, self.result),
-            _ => (self.exit, self.result),
+            Some(level) if multi_step => (CliExit::from_health_level(level, false), "not-recovered"),
+            Some(HealthLevel::Outage) if self.result_keyword == "recovered" => (CliExit::Unhealthy, "not-recovered"),
+            Some(HealthLevel::Outage) if self.exit_code == CliExit::Success => {
+                (CliExit::Unhealthy, self.result_keyword)
+            }
+            _ => (self.exit_code, self.result_keyword),
         };
         let suffix = if level == Some(HealthLevel::Outage) { ". The outage continues" } else { "" };
-        RecoverOutcome { exit, result, text: self.text + suffix, after: after.map(Box::new) }
+        RecoverOutcome {
+            exit_code: exit,
+            result_keyword: result,
+            message: self.message + suffix,
+            state_after_run: after.map(Box::new),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use defib_presentation::api;
-    use defib_presentation::api::StateContext;
+    use defib_presentation::api::ClusterStateContext;
 
     use super::*;
 
     #[test]
     fn exit_code_reflects_ongoing_outage_and_multi_step_state() {
         let result_for = |level, multi_step| {
-            let mut after = api::build_cluster_state(StateContext::default(), None);
-            after.headline.state = level;
+            let mut after = api::build_cluster_state(ClusterStateContext::default(), None);
+            after.headline.health_level = level;
             let outcome =
                 RecoverOutcome::new(CliExit::Success, "recovered", "gone").with_cluster_state(Some(after), multi_step);
-            (outcome.exit, outcome.result)
+            (outcome.exit_code, outcome.result_keyword)
         };
         for multi_step in [false, true] {
             assert_eq!(result_for(HealthLevel::Healthy, multi_step), (CliExit::Success, "recovered"));

@@ -6,15 +6,17 @@ use std::time::Duration;
 use defib_engine::finding::Severity;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::time::UnixMs;
-use defib_journal::body::{ConditionChange, IncidentBody, OutcomeBody};
+use defib_journal::body::{ConditionChange, IncidentBody, StepOutcomeBody};
 use defib_journal::{NewRecord, RecordBody};
 use defib_presentation::api::{ClusterHeadline, HealthLevel};
-use defib_presentation::report::{COLUMNS, finding_title, is_underlying_cause, with_invocation, wrap};
+use defib_presentation::report::{
+    TERMINAL_COLUMNS, finding_title, is_underlying_cause, substitute_cli_invocation, wrap_words,
+};
 use defib_simulator::scenario::Scenario;
 use serde::Serialize;
 
 use super::CliExit;
-use crate::daemon::rehearsal::{RehearsalEnd, RehearsalResult, since_first_cue};
+use crate::daemon::rehearsal::{RehearsalEndReason, RehearsalResult, since_first_scenario_event};
 use crate::wording::pluralize;
 
 /// Times are milliseconds since the first fault, unless they say otherwise.
@@ -137,19 +139,19 @@ impl RehearsalVerdict {
         played: &RehearsalResult,
         baseline: &(Vec<(Duration, bool)>, Duration),
     ) -> RehearsalVerdict {
-        let counted_at = story.recovery_start();
-        let (restored, downtime) = recovery_and_downtime(&played.availability, played.duration, counted_at);
+        let counted_at = story.recovery_start_offset();
+        let (restored, downtime) = recovery_and_downtime(&played.api_availability_changes, played.duration, counted_at);
         let (baseline_restored, baseline_downtime) = recovery_and_downtime(&baseline.0, baseline.1, counted_at);
         let mut verdict = RehearsalVerdict {
             ok: false,
-            completed: !matches!(played.end, RehearsalEnd::Signal(_)),
+            completed: !matches!(played.end_reason, RehearsalEndReason::Signal(_)),
             found_ms: None,
             detected_ms: None,
             roots: Vec::new(),
             playbooks: BTreeMap::new(),
             nodes: BTreeMap::new(),
             raised_findings: Vec::new(),
-            unchecked: played.unchecked.clone(),
+            unchecked: played.first_monitoring_gap.clone(),
             unproven: BTreeSet::new(),
             announced: false,
             expected_findings: story.expected_findings,
@@ -167,24 +169,31 @@ impl RehearsalVerdict {
             },
             downtime_ms: to_millis(downtime),
             baseline_downtime_ms: to_millis(baseline_downtime),
-            counted_from: story.events.get(story.recovery_from).map(|cue| cue.text.clone()).unwrap_or_default(),
-            counted_from_fault_end: story.events.get(story.recovery_from).is_some_and(|cue| !cue.injects),
-            final_state: played.headline.clone(),
-            prevention: played.prevention.clone(),
-            legacy_prevention: played.prevention.clone(),
+            counted_from: story
+                .events
+                .get(story.recovery_start_event_index)
+                .map(|cue| cue.text.clone())
+                .unwrap_or_default(),
+            counted_from_fault_end: story
+                .events
+                .get(story.recovery_start_event_index)
+                .is_some_and(|cue| !cue.injects_faults),
+            final_state: played.final_headline.clone(),
+            prevention: played.prevention_advice.clone(),
+            legacy_prevention: played.prevention_advice.clone(),
             open_findings: open_findings(&played.records),
             mode: mode.to_string(),
         };
         for record in &played.records {
-            if let Some(since) = since_first_cue(UnixMs(record.at_ms)) {
+            if let Some(since) = since_first_scenario_event(UnixMs(record.at_ms)) {
                 verdict.apply_record(record, to_millis(since));
             }
         }
         // If defib's actions end the outage within the VIP's lease, the VIP is never lost.
-        if !verdict.actions.is_empty() && downtime < defib_simulator::vip::LEASE_DURATION {
+        if !verdict.actions.is_empty() && downtime < defib_simulator::vip::KUBE_VIP_LEASE_DURATION {
             verdict.missed_findings.retain(|expected| *expected != "vip-lost");
         }
-        verdict.ok = played.end == RehearsalEnd::Recovered && verdict.missed_findings.is_empty();
+        verdict.ok = played.end_reason == RehearsalEndReason::Recovered && verdict.missed_findings.is_empty();
         verdict
     }
 
@@ -198,7 +207,7 @@ impl RehearsalVerdict {
                     nodes.insert(finding.scope.clone());
                 }
                 self.missed_findings.retain(|expected| expected != name);
-                let class = defib_engine::diagnosis::find_rule(name).map(|rule| rule.class);
+                let class = defib_engine::diagnosis::find_rule(name).map(|rule| rule.severity);
                 if class.is_some_and(|class| class.is_failure()) {
                     self.detected_ms.get_or_insert(after_ms);
                 }
@@ -206,7 +215,7 @@ impl RehearsalVerdict {
                     self.raised_findings.push(name.clone());
                 }
             }
-            RecordBody::Incident(IncidentBody { root: Some(finding), root_scope: Some(scope), .. }) => {
+            RecordBody::Incident(IncidentBody { root_finding: Some(finding), root_scope: Some(scope), .. }) => {
                 match self.roots.iter_mut().find(|root| root.finding == *finding) {
                     Some(root) if root.scopes.contains(scope) => {}
                     Some(root) => root.scopes.push(scope.clone()),
@@ -222,16 +231,16 @@ impl RehearsalVerdict {
             RecordBody::Blocker(blocker) if blocker.change == ConditionChange::Raised => {
                 *self.blocker_counts.entry(blocker.check.clone()).or_default() += 1;
             }
-            RecordBody::Decision(decision) => {
+            RecordBody::RunDecision(decision) => {
                 let playbook = format!("{} on {}", decision.playbook, decision.node);
-                if decision.unproven {
+                if decision.is_playbook_unproven {
                     self.unproven.insert(playbook.clone());
                 }
                 self.playbooks.insert(decision.run.clone(), playbook);
             }
-            RecordBody::Announced(_) => self.announced = true,
-            RecordBody::Outcome(acted) if !acted.is_evidence() => {
-                let OutcomeBody { run, action, outcome, .. } = acted;
+            RecordBody::RunAnnounced(_) => self.announced = true,
+            RecordBody::StepOutcome(acted) if !acted.is_evidence_collection() => {
+                let StepOutcomeBody { run, action, outcome_name: outcome, .. } = acted;
                 let playbook = self.playbooks.get(run).unwrap_or(action).clone();
                 self.actions.push(RehearsalAction {
                     playbook,
@@ -240,7 +249,7 @@ impl RehearsalVerdict {
                     after_ms,
                 });
             }
-            RecordBody::Route(route) if route.direct => {
+            RecordBody::ApiRoute(route) if route.bypasses_vip => {
                 self.first_fallback_ms.get_or_insert(after_ms);
                 self.fallback_count += 1;
             }
@@ -280,27 +289,30 @@ impl RehearsalVerdict {
         }
         rows.extend(self.availability_rows());
         if let Some(now) = &self.final_state {
-            rows.push(("status", format!("{}: {}", now.state.title().to_uppercase(), now.sentence)));
-            if now.state != HealthLevel::Healthy {
-                rows.push(("activity", now.activity.clone()));
+            rows.push((
+                "status",
+                format!("{}: {}", now.health_level.display_name().to_uppercase(), now.state_description),
+            ));
+            if now.health_level != HealthLevel::Healthy {
+                rows.push(("activity", now.defib_activity.clone()));
             }
         }
         // Preventing a recurrence matters more than a remaining risk.
         if let Some(now) = &self.final_state
-            && (self.prevention.is_none() || now.state.urgency() > HealthLevel::Risk.urgency())
+            && (self.prevention.is_none() || now.health_level.urgency_rank() > HealthLevel::Risk.urgency_rank())
             && let Some(step) = now.next_steps.first()
         {
-            rows.push(("you", with_invocation(step, command_prefix)));
+            rows.push(("you", substitute_cli_invocation(step, command_prefix)));
         }
         if let Some(step) = &self.prevention {
-            rows.push(("prevention", with_invocation(step, command_prefix)));
+            rows.push(("prevention", substitute_cli_invocation(step, command_prefix)));
         }
         let mut lines = vec![String::new(), "SUMMARY".to_owned()];
         for (label, text) in &rows {
-            lines.extend(wrap(&format!("  {label:<12}{text}"), 14, COLUMNS));
+            lines.extend(wrap_words(&format!("  {label:<12}{text}"), 14, TERMINAL_COLUMNS));
         }
         lines.push(String::new());
-        lines.extend(wrap(&format!("SIMULATION  {}", self.summary()), 12, COLUMNS));
+        lines.extend(wrap_words(&format!("SIMULATION  {}", self.summary()), 12, TERMINAL_COLUMNS));
         lines
     }
 
@@ -308,7 +320,7 @@ impl RehearsalVerdict {
     fn main_root_cause(&self) -> Option<&RehearsalRootCause> {
         let is_expected = |root: &&RehearsalRootCause| {
             let outage =
-                defib_engine::diagnosis::find_rule(&root.finding).is_some_and(|rule| rule.class == Severity::Outage);
+                defib_engine::diagnosis::find_rule(&root.finding).is_some_and(|rule| rule.severity == Severity::Outage);
             self.expected_findings.contains(&root.finding.as_str()) && !outage
         };
         let first = self.roots.first();
@@ -390,7 +402,8 @@ impl RehearsalVerdict {
                     0 => "; defib took no action".to_owned(),
                     actions => format!("; defib took {}", pluralize(actions, "action")),
                 };
-                let is_healthy = |now: &ClusterHeadline| matches!(now.state, HealthLevel::Healthy | HealthLevel::Risk);
+                let is_healthy =
+                    |now: &ClusterHeadline| matches!(now.health_level, HealthLevel::Healthy | HealthLevel::Risk);
                 let caveat = if self.final_state.as_ref().is_none_or(is_healthy) {
                     ""
                 } else {
@@ -456,7 +469,7 @@ mod tests {
     use defib_engine::time::MonotonicTime;
     use defib_journal::records;
     use defib_simulator::scenario;
-    use defib_simulator::world::START_TIME;
+    use defib_simulator::world::SIMULATION_START_TIME;
     use serde_json::{Value, json};
 
     use super::*;
@@ -464,28 +477,28 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn record(after_s: u32, kind: &str, body: Value) -> NewRecord {
-        records::process_record(
+        records::new_process_record(
             RecordBody::from_columns(kind, &body),
-            START_TIME.after(crate::daemon::rehearsal::QUIET_PERIOD + SECOND * after_s),
+            SIMULATION_START_TIME.later_by(crate::daemon::rehearsal::DELAY_BEFORE_FIRST_EVENT + SECOND * after_s),
         )
     }
 
-    fn played(end: RehearsalEnd, service: &[(u32, bool)], records: Vec<NewRecord>) -> RehearsalResult {
+    fn played(end: RehearsalEndReason, service: &[(u32, bool)], records: Vec<NewRecord>) -> RehearsalResult {
         let service = service.iter().map(|(at, served)| (SECOND * *at, *served)).collect();
         RehearsalResult {
-            end,
-            duration: MonotonicTime(600_000).since(MonotonicTime(0)),
-            availability: service,
+            end_reason: end,
+            duration: MonotonicTime(600_000).duration_since(MonotonicTime(0)),
+            api_availability_changes: service,
             records,
-            headline: None,
-            prevention: None,
-            unchecked: None,
+            final_headline: None,
+            prevention_advice: None,
+            first_monitoring_gap: None,
         }
     }
 
     #[test]
     fn recovery_time_starts_at_the_reference_cue() {
-        let story = scenario::find("back-off").unwrap();
+        let story = scenario::find_scenario("back-off").unwrap();
         let raised = |finding: &str| json!({"finding": finding, "scope": "cluster", "change": "raised"});
         let records = vec![
             record(1, "finding", raised("etcd-quorum-lost")),
@@ -494,7 +507,7 @@ mod tests {
             record(350, "outcome", json!({"action": "restart-service kubelet on cp1", "outcome": "done"})),
         ];
         let baseline = (vec![(SECOND, false), (SECOND * 445, true)], SECOND * 500);
-        let with_defib = played(RehearsalEnd::Recovered, &[(1, false), (355, true)], records);
+        let with_defib = played(RehearsalEndReason::Recovered, &[(1, false), (355, true)], records);
         let verdict = RehearsalVerdict::new(&story, OperatingMode::Act, &with_defib, &baseline);
         assert!(verdict.ok && verdict.exit_code() == CliExit::Success, "{verdict:?}");
         assert_eq!((verdict.restored_ms, verdict.baseline_restored_ms), (Some(10_000), Some(100_000)));
@@ -517,11 +530,11 @@ mod tests {
             row("apiserver-down", "cp2", "cleared"),
         ];
         let played = RehearsalResult {
-            prevention: Some("Add memory.".to_owned()),
-            ..played(RehearsalEnd::Recovered, &[], records)
+            prevention_advice: Some("Add memory.".to_owned()),
+            ..played(RehearsalEndReason::Recovered, &[], records)
         };
         let verdict = json!(RehearsalVerdict::new(
-            &scenario::find("vip-lost").unwrap(),
+            &scenario::find_scenario("vip-lost").unwrap(),
             OperatingMode::Act,
             &played,
             &(Vec::new(), SECOND)
@@ -532,20 +545,20 @@ mod tests {
 
     #[test]
     fn missed_finding_or_unrecovered_api_is_a_failure() {
-        let story = scenario::find("vip-lost").unwrap();
+        let story = scenario::find_scenario("vip-lost").unwrap();
         let baseline = (Vec::new(), SECOND);
         let missed = RehearsalVerdict::new(
             &story,
             OperatingMode::Act,
-            &played(RehearsalEnd::Recovered, &[], Vec::new()),
+            &played(RehearsalEndReason::Recovered, &[], Vec::new()),
             &baseline,
         );
         assert!(missed.exit_code() == CliExit::Unhealthy && missed.summary().contains("vip-lost"), "{missed:?}");
-        let story = scenario::find("kill-etcd").unwrap();
+        let story = scenario::find_scenario("kill-etcd").unwrap();
         let unrecovered = RehearsalVerdict::new(
             &story,
             OperatingMode::Act,
-            &played(RehearsalEnd::TimedOut, &[(1, false)], Vec::new()),
+            &played(RehearsalEndReason::TimedOut, &[(1, false)], Vec::new()),
             &baseline,
         );
         assert!(
@@ -556,7 +569,7 @@ mod tests {
         let interrupted = RehearsalVerdict::new(
             &story,
             OperatingMode::Act,
-            &played(RehearsalEnd::Signal("SIGINT"), &[], Vec::new()),
+            &played(RehearsalEndReason::Signal("SIGINT"), &[], Vec::new()),
             &baseline,
         );
         assert_eq!(interrupted.exit_code(), CliExit::Unknown);

@@ -3,19 +3,19 @@
 use std::time::Instant;
 
 use defib_presentation::api::{ClusterStateJson, HealthLevel};
-use defib_presentation::report::{status_screen, with_invocation};
+use defib_presentation::report::{status_screen, substitute_cli_invocation};
 use defib_system::wall_clock;
 use ratatui_core::buffer::Buffer;
 use ratatui_core::style::Color;
 
-use super::keys::KeyAction;
-use super::overview::{ClusterRenderer, ViewSections, event_prefix, format_seconds};
-use super::watch::{TopEvent, TopState};
+use super::daemon_data::{TopDaemonData, TopEvent};
+use super::key_bindings::KeyAction;
+use super::overview::{ClusterRenderer, ViewSections, event_time_and_kind, format_seconds};
 use super::widgets::{
-    BADGE, BOLD, DIM, PLAIN, StyledLine, concat_lines, fit_width, justify, leading_level, level_style, line, paragraph,
-    side_by_side, status_line,
+    BADGE_STYLE, BOLD, DIM, PLAIN_STYLE, StyledLine, align_left_and_right, color_by_status_symbol, concat_lines,
+    health_level_style, level_from_leading_symbol, pad_or_truncate, side_by_side, styled_line, wrap_paragraph,
 };
-use crate::cli::recover::plan::daemon_notices;
+use crate::cli::recover::plan_display::daemon_notices;
 
 /// On a smaller screen only the states are shown.
 const MIN_SCREEN_SIZE: (usize, usize) = (40, 10);
@@ -73,13 +73,13 @@ impl TopScreen {
         TopScreen { command_prefix, view: TopView::Overview, cluster, scroll_offset: 0 }
     }
 
-    pub(super) fn handle_key(&mut self, key: KeyAction, watch: &TopState) {
+    pub(super) fn handle_key(&mut self, key: KeyAction, watch: &TopDaemonData) {
         match key {
             KeyAction::SwitchCluster(delta) => self.move_selection(delta, watch),
             KeyAction::Scroll(delta) if self.view == TopView::Clusters => self.move_selection(delta, watch),
             KeyAction::Scroll(delta) => self.scroll_offset = self.scroll_offset.saturating_add_signed(delta),
             KeyAction::ShowView(view) => self.show_view(view),
-            KeyAction::NextView => {
+            KeyAction::ShowNextView => {
                 let next = VIEWS.iter().skip_while(|(view, ..)| *view != self.view).nth(1);
                 self.show_view(next.map_or(TopView::Overview, |(view, ..)| *view));
             }
@@ -92,19 +92,20 @@ impl TopScreen {
         self.scroll_offset = 0;
     }
 
-    fn move_selection(&mut self, delta: isize, watch: &TopState) {
-        let index = self.selected_index(watch).saturating_add_signed(delta).min(watch.states.len().saturating_sub(1));
-        if let Some(state) = watch.states.get(index) {
+    fn move_selection(&mut self, delta: isize, watch: &TopDaemonData) {
+        let index =
+            self.selected_index(watch).saturating_add_signed(delta).min(watch.cluster_states.len().saturating_sub(1));
+        if let Some(state) = watch.cluster_states.get(index) {
             self.cluster = Some(state.cluster.clone());
             self.scroll_offset = 0;
         }
     }
 
-    fn selected_index(&self, watch: &TopState) -> usize {
-        watch.states.iter().position(|state| Some(&state.cluster) == self.cluster.as_ref()).unwrap_or(0)
+    fn selected_index(&self, watch: &TopDaemonData) -> usize {
+        watch.cluster_states.iter().position(|state| Some(&state.cluster) == self.cluster.as_ref()).unwrap_or(0)
     }
 
-    pub(super) fn draw(&mut self, watch: &TopState, now: Instant, buffer: &mut Buffer) {
+    pub(super) fn draw(&mut self, watch: &TopDaemonData, now: Instant, buffer: &mut Buffer) {
         let area = buffer.area;
         let lines = self.render(watch, now, area.width.into(), area.height.into());
         for (y, line) in (0..area.height).zip(&lines) {
@@ -112,21 +113,21 @@ impl TopScreen {
         }
     }
 
-    fn render(&mut self, watch: &TopState, now: Instant, width: usize, height: usize) -> Vec<StyledLine> {
-        let state = watch.states.get(self.selected_index(watch));
+    fn render(&mut self, watch: &TopDaemonData, now: Instant, width: usize, height: usize) -> Vec<StyledLine> {
+        let state = watch.cluster_states.get(self.selected_index(watch));
         let stale_reason = watch.stale_reason(now);
         if width < MIN_SCREEN_SIZE.0 || height < MIN_SCREEN_SIZE.1 {
             let mut lines = Vec::new();
             if stale_reason.is_some() {
-                lines.push(line("STALE", BADGE.fg(Color::Red)));
+                lines.push(styled_line("STALE", BADGE_STYLE.fg(Color::Red)));
             }
             if state.is_some_and(|state| state.simulated) {
-                lines.push(line("SIMULATION", BADGE));
+                lines.push(styled_line("SIMULATION", BADGE_STYLE));
             }
-            for state in &watch.states {
-                lines.push(concat_lines([state_label(state), line(format!(" {}", state.cluster), BOLD)]));
+            for state in &watch.cluster_states {
+                lines.push(concat_lines([state_label(state), styled_line(format!(" {}", state.cluster), BOLD)]));
             }
-            lines.push(line("window too small; q quits", DIM));
+            lines.push(styled_line("window too small; q quits", DIM));
             return lines;
         }
         let mut lines = vec![header_line(watch, state, now, width)];
@@ -134,7 +135,7 @@ impl TopScreen {
             lines.extend(side_by_side(
                 Vec::new(),
                 1,
-                paragraph(&with_invocation(reason, &self.command_prefix), BOLD, width - 1),
+                wrap_paragraph(&substitute_cli_invocation(reason, &self.command_prefix), BOLD, width - 1),
             ));
         }
         let rows = (height - 1).saturating_sub(lines.len());
@@ -146,51 +147,60 @@ impl TopScreen {
         }
         lines.extend(view);
         lines.resize(height - 1, StyledLine::default());
-        lines.push(self.key_bar(watch.states.len() > 1, width));
+        lines.push(self.key_bar(watch.cluster_states.len() > 1, width));
         lines
     }
 
     fn view_sections(
         &mut self,
-        watch: &TopState,
+        watch: &TopDaemonData,
         state: Option<&ClusterStateJson>,
         now: Instant,
         (width, rows): (usize, usize),
     ) -> ViewSections {
-        let renderer =
-            state.map(|state| ClusterRenderer { watch, state, command_prefix: &self.command_prefix, now, width });
+        let renderer = state.map(|state| ClusterRenderer {
+            daemon_data: watch,
+            cluster_state: state,
+            command_prefix: &self.command_prefix,
+            now,
+            width,
+        });
         let middle = match (self.view, renderer) {
             (TopView::Help, _) => {
                 let row = |(keys, text): &(&str, &str)| {
                     side_by_side(
-                        vec![line(format!(" {keys}"), BOLD)],
+                        vec![styled_line(format!(" {keys}"), BOLD)],
                         12,
-                        paragraph(&with_invocation(text, &self.command_prefix), PLAIN, width - 12),
+                        wrap_paragraph(&substitute_cli_invocation(text, &self.command_prefix), PLAIN_STYLE, width - 12),
                     )
                 };
                 HELP.iter().flat_map(row).collect()
             }
             (_, None) => Vec::new(),
-            (TopView::Overview, Some(renderer)) => return renderer.overview(rows),
+            (TopView::Overview, Some(renderer)) => return renderer.render_overview(rows),
             (TopView::Findings, Some(renderer)) => findings_view(&renderer),
             (TopView::Events, Some(renderer)) => {
                 let event_lines = |event: &TopEvent| {
-                    side_by_side(vec![event_prefix(event)], 20, paragraph(&event.line.text, PLAIN, width - 21))
+                    side_by_side(
+                        vec![event_time_and_kind(event)],
+                        20,
+                        wrap_paragraph(&event.line.text, PLAIN_STYLE, width - 21),
+                    )
                 };
-                side_by_side(Vec::new(), 1, renderer.events().flat_map(event_lines).collect())
+                side_by_side(Vec::new(), 1, renderer.events_newest_first().flat_map(event_lines).collect())
             }
             (TopView::Clusters, Some(_)) => {
                 self.scroll_offset = (self.selected_index(watch) + 3).saturating_sub(rows);
                 return clusters_view(watch, self.selected_index(watch), now, width);
             }
         };
-        ViewSections { middle, ..ViewSections::default() }
+        ViewSections { scrollable_middle: middle, ..ViewSections::default() }
     }
 
     /// Fits a view into `rows` rows. If the middle section overflows, its last row shows how many lines are hidden.
     fn scroll(
         &mut self,
-        ViewSections { above, mut middle, below }: ViewSections,
+        ViewSections { fixed_top: above, scrollable_middle: mut middle, fixed_bottom: below }: ViewSections,
         rows: usize,
         width: usize,
     ) -> Vec<StyledLine> {
@@ -204,7 +214,11 @@ impl TopScreen {
             let hints = [("↑", self.scroll_offset), ("↓", hidden - self.scroll_offset)];
             let hints =
                 hints.iter().filter(|(_, count)| *count > 0).map(|(arrow, count)| format!(" {arrow} {count} more "));
-            let more = justify(StyledLine::default(), line(hints.collect::<String>(), BADGE), width - 1);
+            let more = align_left_and_right(
+                StyledLine::default(),
+                styled_line(hints.collect::<String>(), BADGE_STYLE),
+                width - 1,
+            );
             middle = middle.into_iter().skip(self.scroll_offset).take(shown).chain([more]).collect();
         }
         [above, middle, below].concat()
@@ -213,9 +227,9 @@ impl TopScreen {
     fn key_bar(&self, multi_cluster: bool, width: usize) -> StyledLine {
         let key = |key: &str, name: &str, selected: bool| {
             if selected {
-                line(format!(" {key} {name} "), BADGE)
+                styled_line(format!(" {key} {name} "), BADGE_STYLE)
             } else {
-                concat_lines([line(format!(" {key}"), BOLD), line(format!(" {name} "), DIM)])
+                concat_lines([styled_line(format!(" {key}"), BOLD), styled_line(format!(" {name} "), DIM)])
             }
         };
         let views = concat_lines(VIEWS.iter().map(|(view, sign, name)| key(sign, name, *view == self.view)));
@@ -227,97 +241,110 @@ impl TopScreen {
             }
         }
         other_keys.push(key("q", "quit", false));
-        justify(views, concat_lines(other_keys), width)
+        align_left_and_right(views, concat_lines(other_keys), width)
     }
 }
 
 /// `✗ Outage`.
 fn state_label(state: &ClusterStateJson) -> StyledLine {
-    let (level, title, _) = state.headline.summary();
-    status_line(&format!("{} {title}", level.symbol()))
+    let (level, title, _) = state.headline.level_title_and_sentence();
+    color_by_status_symbol(&format!("{} {title}", level.symbol()))
 }
 
 /// Renders the header: the mode, a count of clusters per state, and whether the data is live.
-fn header_line(watch: &TopState, state: Option<&ClusterStateJson>, now: Instant, width: usize) -> StyledLine {
+fn header_line(watch: &TopDaemonData, state: Option<&ClusterStateJson>, now: Instant, width: usize) -> StyledLine {
     let simulated = state.is_some_and(|state| state.simulated);
     let model_notice = if simulated { " SIMULATION " } else { "" };
-    let state = match (state, watch.stale_reason(now), watch.age(now)) {
+    let state = match (state, watch.stale_reason(now), watch.data_age(now)) {
         (Some(state), None, _) => state,
         (_, _, Some(age)) => {
             let text = format!(" STALE: last updated {age} ago {model_notice}");
-            return line(format!("{text:<width$}"), BADGE.fg(Color::Red));
+            return styled_line(format!("{text:<width$}"), BADGE_STYLE.fg(Color::Red));
         }
-        _ => return line(" no data", BOLD),
+        _ => return styled_line(" no data", BOLD),
     };
-    let mut left = vec![line(" defib ", BOLD)];
+    let mut left = vec![styled_line(" defib ", BOLD)];
     if simulated {
-        left.push(line(model_notice, BADGE.fg(Color::Magenta)));
+        left.push(styled_line(model_notice, BADGE_STYLE.fg(Color::Magenta)));
     }
-    left.push(line(format!(" {} mode ", state.mode), DIM));
-    if watch.states.len() > 1 {
+    left.push(styled_line(format!(" {} mode ", state.mode), DIM));
+    if watch.cluster_states.len() > 1 {
         for level in HealthLevel::ALL.into_iter().rev() {
-            let count = watch.states.iter().filter(|state| state.headline.state == level).count();
-            let text = format!("{} {count} {}", level.symbol(), level.title().to_lowercase());
+            let count = watch.cluster_states.iter().filter(|state| state.headline.health_level == level).count();
+            let text = format!("{} {count} {}", level.symbol(), level.display_name().to_lowercase());
             if count > 0 {
-                left.push(concat_lines([line(" ", PLAIN), status_line(&text), line(" ", PLAIN)]));
+                left.push(concat_lines([
+                    styled_line(" ", PLAIN_STYLE),
+                    color_by_status_symbol(&text),
+                    styled_line(" ", PLAIN_STYLE),
+                ]));
             }
         }
     }
     let live = [
-        line(" ● ", level_style(HealthLevel::Healthy)),
-        line(format!("live {} ", wall_clock::format_time(watch.time_ms(state, now))), DIM),
+        styled_line(" ● ", health_level_style(HealthLevel::Healthy)),
+        styled_line(format!("live {} ", wall_clock::format_utc_time_of_day(watch.daemon_now_ms(state, now))), DIM),
     ];
-    justify(concat_lines(left), concat_lines(live), width)
+    align_left_and_right(concat_lines(left), concat_lines(live), width)
 }
 
 /// Renders the findings as `defib explain` does, followed by the limits in use.
 fn findings_view(renderer: &ClusterRenderer<'_>) -> Vec<StyledLine> {
     let style_line = |text: &String| {
         let heading = text.split([' ', ',']).next().is_some_and(|word| word.len() > 2 && word == word.to_uppercase());
-        match leading_level(text) {
-            Some(level) => line(text, level_style(level)),
-            None => line(text, if heading { BOLD } else { PLAIN }),
+        match level_from_leading_symbol(text) {
+            Some(level) => styled_line(text, health_level_style(level)),
+            None => styled_line(text, if heading { BOLD } else { PLAIN_STYLE }),
         }
     };
-    let mut lines: Vec<StyledLine> =
-        status_screen::render_explain(renderer.state, &daemon_notices(renderer.state), renderer.command_prefix)
-            .iter()
-            .map(style_line)
-            .collect();
-    let limits = renderer.limit_gauges();
+    let mut lines: Vec<StyledLine> = status_screen::render_explain_screen(
+        renderer.cluster_state,
+        &daemon_notices(renderer.cluster_state),
+        renderer.command_prefix,
+    )
+    .iter()
+    .map(style_line)
+    .collect();
+    let limits = renderer.render_limit_gauges();
     if !limits.is_empty() {
-        lines.extend([StyledLine::default(), line("LIMITS IN USE", BOLD)]);
+        lines.extend([StyledLine::default(), styled_line("LIMITS IN USE", BOLD)]);
     }
     lines.extend(side_by_side(Vec::new(), 2, limits));
-    lines.into_iter().map(|line| fit_width(line, renderer.width)).collect()
+    lines.into_iter().map(|line| pad_or_truncate(line, renderer.width)).collect()
 }
 
 /// A line for each cluster, with its duration and its cause.
-fn clusters_view(watch: &TopState, selected: usize, now: Instant, width: usize) -> ViewSections {
+fn clusters_view(watch: &TopDaemonData, selected: usize, now: Instant, width: usize) -> ViewSections {
     let name_width =
-        watch.states.iter().map(|state| state.cluster.chars().count()).max().unwrap_or(0).clamp(7, width / 4);
+        watch.cluster_states.iter().map(|state| state.cluster.chars().count()).max().unwrap_or(0).clamp(7, width / 4);
     let row = |mark: &str, [name, state, duration, cause]: [StyledLine; 4]| {
         let cells = [
-            line(mark, BOLD),
-            fit_width(name, name_width),
-            line("  ", PLAIN),
-            fit_width(state, 12),
-            fit_width(duration, 8),
+            styled_line(mark, BOLD),
+            pad_or_truncate(name, name_width),
+            styled_line("  ", PLAIN_STYLE),
+            pad_or_truncate(state, 12),
+            pad_or_truncate(duration, 8),
             cause,
         ];
-        fit_width(concat_lines(cells), width)
+        pad_or_truncate(concat_lines(cells), width)
     };
     let cluster = |(index, state): (usize, &ClusterStateJson)| {
-        let name = line(&state.cluster, if index == selected { BADGE } else { BOLD });
-        let duration = line(watch.state_duration(state, now).map(format_seconds).unwrap_or_default(), BOLD);
+        let name = styled_line(&state.cluster, if index == selected { BADGE_STYLE } else { BOLD });
+        let duration =
+            styled_line(watch.time_in_current_state(state, now).map(format_seconds).unwrap_or_default(), BOLD);
         // The cause of a risk does not name the risk.
-        let cause = match &state.headline.cause {
-            Some(cause) if state.headline.state != HealthLevel::Risk => cause,
-            _ => &state.headline.sentence,
+        let cause = match &state.headline.cause_description {
+            Some(cause) if state.headline.health_level != HealthLevel::Risk => cause,
+            _ => &state.headline.state_description,
         };
-        let cause = line(cause, if state.headline.state == HealthLevel::Healthy { DIM } else { PLAIN });
+        let cause =
+            styled_line(cause, if state.headline.health_level == HealthLevel::Healthy { DIM } else { PLAIN_STYLE });
         row(if index == selected { " > " } else { "   " }, [name, state_label(state), duration, cause])
     };
-    let above = vec![row("   ", ["cluster", "state", "for", "root cause"].map(|title| line(title, DIM)))];
-    ViewSections { above, middle: watch.states.iter().enumerate().map(cluster).collect(), below: Vec::new() }
+    let above = vec![row("   ", ["cluster", "state", "for", "root cause"].map(|title| styled_line(title, DIM)))];
+    ViewSections {
+        fixed_top: above,
+        scrollable_middle: watch.cluster_states.iter().enumerate().map(cluster).collect(),
+        fixed_bottom: Vec::new(),
+    }
 }

@@ -22,7 +22,7 @@ const MAX_DIMENSION: u16 = 500;
 pub(super) struct RawModeGuard;
 
 impl RawModeGuard {
-    pub(super) fn acquire() -> io::Result<RawModeGuard> {
+    pub(super) fn enable() -> io::Result<RawModeGuard> {
         let guard = RawModeGuard;
         let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
@@ -41,7 +41,7 @@ impl Drop for RawModeGuard {
 }
 
 /// Ctrl-Z: returns to the shell until `fg`.
-pub(super) fn suspend() -> io::Result<()> {
+pub(super) fn suspend_to_shell() -> io::Result<()> {
     restore_terminal();
     rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::TSTP)?;
     set_up_terminal()

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use defib_presentation::api;
 use defib_presentation::api::{
-    ClusterStateJson, EventRecordJson, HealthLevel, NodeMetricsJson, RunLimitJson, StateContext, WatchedCluster,
+    ClusterStateContext, ClusterStateJson, EventRecordJson, HealthLevel, NodeMetricsJson, RunLimitJson, WatchedCluster,
 };
 use ratatui_core::backend::TestBackend;
 use ratatui_core::buffer::Buffer;
@@ -13,9 +13,9 @@ use ratatui_core::style::Color;
 use ratatui_core::terminal::Terminal;
 use serde_json::json;
 
-use super::keys::{self, KeyAction};
+use super::daemon_data::{MAX_EVENTS, MAX_SAMPLES_PER_SERIES, TopDaemonData};
+use super::key_bindings::{self, KeyAction};
 use super::screen::{TopScreen, TopView};
-use super::watch::{MAX_EVENTS, MAX_SAMPLES, TopState};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -27,13 +27,16 @@ fn healthy(name: &str) -> ClusterStateJson {
         vip: Some("192.0.2.100:6443".to_owned()),
         ..WatchedCluster::default()
     };
-    let mut state =
-        api::build_cluster_state(StateContext { cluster: watched, as_of_ms: 100_000, ..StateContext::default() }, None);
-    (state.headline.state, state.headline.sentence) = (HealthLevel::Healthy, "Everything answers.".to_owned());
+    let mut state = api::build_cluster_state(
+        ClusterStateContext { cluster: watched, evaluated_at_ms: 100_000, ..ClusterStateContext::default() },
+        None,
+    );
+    (state.headline.health_level, state.headline.state_description) =
+        (HealthLevel::Healthy, "Everything answers.".to_owned());
     state.journal_writable = true;
     let metrics =
-        NodeMetricsJson { fsync_p99_ms: Some(2.0), apiserver_took_ms: Some(8.0), ..NodeMetricsJson::default() };
-    state.metrics = state.nodes.iter().map(|node| (node.clone(), metrics.clone())).collect();
+        NodeMetricsJson { fsync_p99_ms: Some(2.0), readyz_latency_ms: Some(8.0), ..NodeMetricsJson::default() };
+    state.node_metrics = state.nodes.iter().map(|node| (node.clone(), metrics.clone())).collect();
     state
 }
 
@@ -42,53 +45,53 @@ fn outage(name: &str) -> ClusterStateJson {
     let mut state = healthy(name);
     let some = |text: &str| Some(text.to_owned());
     let headline = &mut state.headline;
-    (headline.state, headline.since_ms, headline.sentence) =
+    (headline.health_level, headline.since_ms, headline.state_description) =
         (HealthLevel::Outage, Some(36_000), "Nothing can be written.".to_owned());
-    (headline.affected, headline.cause, headline.confidence) =
+    (headline.impact, headline.cause_description, headline.cause_confidence) =
         (some("Running pods go on."), some("the disk is slow"), some("likely"));
-    (headline.recent_changes, headline.owner, headline.runbook) =
+    (headline.recent_changes, headline.owner_contact, headline.runbook) =
         (some("cp1 rebooted"), some("Ann"), some("https://wiki.example/prod"));
     headline.next_steps = vec![
         "Stop the scrub: `zpool scrub -p tank`.".to_owned(),
         "Then `defib recover`.".to_owned(),
         "Wait.".to_owned(),
     ];
-    headline.activity = "about to run restart-kubelet on cp1.".to_owned();
+    headline.defib_activity = "about to run restart-kubelet on cp1.".to_owned();
     let hung = json!({"finding": "etcd-member-hung", "scope": "cp1", "layer": "etcd", "class": "degraded",
         "since_ms": 36_000, "text": "no answer for a minute", "explained_by": []});
-    state.findings = vec![serde_json::from_value(hung).unwrap()];
-    state.metrics.get_mut("cp1").unwrap().fsync_p99_ms = Some(900.0);
-    state.metrics.get_mut("cp3").unwrap().fsync_p99_ms = None;
+    state.open_findings = vec![serde_json::from_value(hung).unwrap()];
+    state.node_metrics.get_mut("cp1").unwrap().fsync_p99_ms = Some(900.0);
+    state.node_metrics.get_mut("cp3").unwrap().fsync_p99_ms = None;
     let playbook = "restart-kubelet".to_owned();
     let scope = "cp1".to_owned();
-    state.limits = vec![RunLimitJson {
+    state.run_limits = vec![RunLimitJson {
         playbook,
         scope,
-        used: 1,
+        runs_in_window: 1,
         max_runs: 2,
         window_s: 3600,
-        room_in_ms: None,
-        exhausted: false,
+        retry_after_ms: None,
+        needs_operator_ack: false,
     }];
     state
 }
 
 fn record(text: &str) -> EventRecordJson {
     let body = defib_journal::RecordBody::from_columns("route", &json!({"direct": true, "ready": [], "text": text}));
-    EventRecordJson { revision: 1, at_ms: 40_000, cluster: "prod".to_owned(), version: 1, body }
+    EventRecordJson { revision: 1, at_ms: 40_000, cluster: "prod".to_owned(), body_version: 1, body }
 }
 
 struct TopHarness {
     screen: TopScreen,
-    watch: TopState,
+    watch: TopDaemonData,
     now: Instant,
 }
 
 impl TopHarness {
     fn new(states: Vec<ClusterStateJson>) -> TopHarness {
         let screen = TopScreen::new("defib -c x".to_owned(), None);
-        let mut harness = TopHarness { screen, watch: TopState::default(), now: Instant::now() };
-        harness.watch.update(states, &[record("direct to cp2")], harness.now);
+        let mut harness = TopHarness { screen, watch: TopDaemonData::default(), now: Instant::now() };
+        harness.watch.apply_response(states, &[record("direct to cp2")], harness.now);
         harness
     }
 
@@ -100,7 +103,7 @@ impl TopHarness {
                 '↓' => KeyCode::Down,
                 _ => KeyCode::Char(character),
             };
-            self.screen.handle_key(keys::key_action(code.into()).unwrap(), &self.watch);
+            self.screen.handle_key(key_bindings::action_for_key(code.into()).unwrap(), &self.watch);
         }
         self
     }
@@ -154,11 +157,15 @@ fn stale_data_freezes_duration_and_removes_color() {
     let screen = harness.render_text(80, 24);
     assert_in_order(&screen, &["STALE: what follows is 12s old", "does not answer", "defib -c x check", "for 1m04s"]);
     assert!(!screen.contains("live") && !has_color(&mut harness), "{screen}");
-    harness.watch.update(vec![healthy("prod")], &[], harness.now);
+    harness.watch.apply_response(vec![healthy("prod")], &[], harness.now);
     assert_in_order(&harness.render_text(80, 24), &["live", "✓ HEALTHY", "█············▂ 2.0ms"]);
-    harness.watch.set_failure("defib does not run.".to_owned());
+    harness.watch.set_fetch_error("defib does not run.".to_owned());
     assert_in_order(&harness.render_text(80, 24), &["STALE", "defib does not run."]);
-    harness.watch.update(vec![ClusterStateJson { age_ms: 60_000, ..outage("prod") }], &[], harness.now);
+    harness.watch.apply_response(
+        vec![ClusterStateJson { evaluation_age_ms: 60_000, ..outage("prod") }],
+        &[],
+        harness.now,
+    );
     assert_in_order(&harness.render_text(80, 24), &["STALE: what follows is 1m old", "loop stands still"]);
 }
 
@@ -193,7 +200,7 @@ fn worst_cluster_is_first_and_selection_persists() {
         &["> prod", "✗ Outage", "1m04s", "disk is slow", "lab", "Healthy"],
     );
     assert_in_order(&harness.press_keys("j\r").render_text(80, 24), &["HEALTHY  lab"]);
-    harness.watch.update(vec![healthy("a"), healthy("prod"), healthy("lab")], &[], harness.now);
+    harness.watch.apply_response(vec![healthy("a"), healthy("prod"), healthy("lab")], &[], harness.now);
     assert!(harness.render_text(80, 24).contains("HEALTHY  lab"));
     assert!(!harness.press_keys("3").render_text(80, 24).contains("direct to cp2"), "it happened in another cluster");
 }
@@ -202,7 +209,7 @@ fn worst_cluster_is_first_and_selection_persists() {
 fn every_view_fits_every_size_and_escapes_control_characters() {
     let mut state = outage(&"\x1b[2J名".repeat(9));
     state.nodes = (1..=9).map(|number| format!("{number}\u{202e}{}", "節".repeat(30))).collect();
-    state.headline.cause = Some("a\x07b".to_owned());
+    state.headline.cause_description = Some("a\x07b".to_owned());
     let mut harness = TopHarness::new(vec![state, outage("prod")]);
     assert!(harness.render_text(200, 60).contains("a\\u0007b"));
     for keys in ["1", "2", "3", "4", "?", "l1"] {
@@ -219,18 +226,19 @@ fn every_view_fits_every_size_and_escapes_control_characters() {
 #[test]
 fn samples_and_events_are_bounded() {
     let mut harness = TopHarness::new(vec![healthy("gone")]);
-    for _ in 0..=MAX_SAMPLES {
-        harness.watch.update(vec![healthy("prod")], &vec![record("x"); 3], harness.now);
+    for _ in 0..=MAX_SAMPLES_PER_SERIES {
+        harness.watch.apply_response(vec![healthy("prod")], &vec![record("x"); 3], harness.now);
     }
-    let series = harness.watch.node_series(&healthy("prod"), "cp1").unwrap();
-    assert_eq!((series[0].len(), harness.watch.events.len()), (MAX_SAMPLES, MAX_EVENTS));
-    assert!(harness.watch.node_series(&healthy("gone"), "cp1").is_none());
+    let series = harness.watch.node_metric_series(&healthy("prod"), "cp1").unwrap();
+    assert_eq!((series[0].len(), harness.watch.events.len()), (MAX_SAMPLES_PER_SERIES, MAX_EVENTS));
+    assert!(harness.watch.node_metric_series(&healthy("gone"), "cp1").is_none());
 }
 
 #[test]
 fn maps_special_keys_and_ignores_unbound_ones() {
-    let plain = |code: KeyCode| keys::key_action(code.into());
-    let control = |character| keys::key_action(KeyEvent::new(KeyCode::Char(character), KeyModifiers::CONTROL));
+    let plain = |code: KeyCode| key_bindings::action_for_key(code.into());
+    let control =
+        |character| key_bindings::action_for_key(KeyEvent::new(KeyCode::Char(character), KeyModifiers::CONTROL));
     assert_eq!([KeyCode::Up, KeyCode::Down].map(plain), [Some(KeyAction::Scroll(-1)), Some(KeyAction::Scroll(1))]);
     assert_eq!(plain(KeyCode::Esc), Some(KeyAction::ShowView(TopView::Overview)));
     assert_eq!(['c', 'd', '4'].map(control), [Some(KeyAction::Quit); 3]);

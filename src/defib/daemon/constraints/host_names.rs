@@ -7,18 +7,18 @@
 use defib_config::Config;
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{MachineIdentity, Observation, ProbeData, ProbeOutcome, ProbeTarget};
-use defib_journal::successors::KnownMachine;
-use defib_journal::{JournalReader, successors};
+use defib_journal::rename_inheritance::KnownMachine;
+use defib_journal::{JournalReader, rename_inheritance};
 
-use super::{ConstraintStore, cluster_machines};
+use super::{ActionConstraintStore, configured_machines};
 
-impl ConstraintStore {
+impl ActionConstraintStore {
     /// Replaces the host name in an identity observation with the node name.
-    pub(in crate::daemon) fn resolve_host_name(&mut self, event: &mut EngineEvent) {
-        let EngineEvent::Observed(observation) = event else { return };
-        let Some(index) = apply_node_name(&mut self.machines, observation) else { return };
-        self.dirty = true;
-        if let Some(KnownMachine { cluster, node, host_name: Some(host_name), .. }) = self.machines.get(index)
+    pub(in crate::daemon) fn replace_host_name_with_node(&mut self, event: &mut EngineEvent) {
+        let EngineEvent::ProbeCompleted(observation) = event else { return };
+        let Some(index) = apply_node_name(&mut self.known_machines, observation) else { return };
+        self.has_unsaved_identities = true;
+        if let Some(KnownMachine { cluster, node, host_name: Some(host_name), .. }) = self.known_machines.get(index)
             && !(MachineIdentity { host_name: host_name.clone(), ..MachineIdentity::default() }).matches_node(node)
         {
             tracing::warn!(
@@ -29,18 +29,20 @@ impl ConstraintStore {
     }
 
     /// Returns the host name that a node's machine first reported.
-    pub(in crate::daemon) fn host_name(&self, cluster: &str, node: &str) -> Option<&str> {
-        let is_target = |machine: &&KnownMachine| machine.watched && machine.cluster == cluster && machine.node == node;
-        self.machines.iter().find(is_target)?.host_name.as_deref()
+    pub(in crate::daemon) fn first_reported_host_name(&self, cluster: &str, node: &str) -> Option<&str> {
+        let is_target = |machine: &&KnownMachine| {
+            machine.is_in_current_config && machine.cluster == cluster && machine.node == node
+        };
+        self.known_machines.iter().find(is_target)?.host_name.as_deref()
     }
 }
 
 /// Maps host names in observations to node names as a daemon would, using the journal read-only. If the journal cannot
 /// be read, every host name counts as the first one reported.
-pub fn map_host_names(config: &Config, observations: &[Observation]) -> Vec<Observation> {
-    let known = JournalReader::open(&config.journal_dir).and_then(|reader| reader.machines()).unwrap_or_default();
-    let watched: Vec<KnownMachine> = config.clusters.iter().flat_map(cluster_machines).collect();
-    let (_, mut known) = successors::find_successors(&known, &watched, 0);
+pub fn map_host_names_to_nodes(config: &Config, observations: &[Observation]) -> Vec<Observation> {
+    let known = JournalReader::open(&config.journal_dir).and_then(|reader| reader.known_machines()).unwrap_or_default();
+    let watched: Vec<KnownMachine> = config.clusters.iter().flat_map(configured_machines).collect();
+    let (_, mut known) = rename_inheritance::find_successors(&known, &watched, 0);
     let mut observations = observations.to_vec();
     for observation in &mut observations {
         apply_node_name(&mut known, observation);
@@ -58,7 +60,7 @@ fn apply_node_name(known: &mut [KnownMachine], observation: &mut Observation) ->
     else {
         return None;
     };
-    let in_cluster = |entry: &KnownMachine| entry.watched && entry.cluster == *cluster;
+    let in_cluster = |entry: &KnownMachine| entry.is_in_current_config && entry.cluster == *cluster;
     let is_new_name = match_identity(known.iter_mut().filter(|entry| in_cluster(entry)).collect(), node, identity);
     if !is_new_name {
         return None;
@@ -68,7 +70,7 @@ fn apply_node_name(known: &mut [KnownMachine], observation: &mut Observation) ->
 
 /// Matches the identity reported at `node`'s address against `nodes`. Returns true if that node's host name is new.
 fn match_identity(mut nodes: Vec<&mut KnownMachine>, node: &str, identity: &mut MachineIdentity) -> bool {
-    if identity.host_name.is_empty() || !identity.has_matching_certificate() {
+    if identity.host_name.is_empty() || !identity.certificate_matches_host_name() {
         return false;
     }
     let has_reported = |entry: &KnownMachine| entry.host_name.as_ref().is_some_and(|name| identity.matches_node(name));
@@ -100,7 +102,8 @@ mod tests {
 
         let dir = tempfile::tempdir().unwrap();
         let text = "clusters: [{ name: prod, nodes: [{ name: cp1, address: 192.0.2.1 }] }]";
-        let config = defib_config::ParsedConfig::new(&dir.path().join("defib.yaml"), text).finish().unwrap();
+        let config =
+            defib_config::UnvalidatedConfig::new(&dir.path().join("defib.yaml"), text).into_validated().unwrap();
         let observe = |host_name: &str| {
             let identity = MachineIdentity { host_name: host_name.to_owned(), ..MachineIdentity::default() };
             let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
@@ -108,23 +111,23 @@ mod tests {
             let outcome = ProbeOutcome::Healthy(ProbeData::MachineIdentity(identity));
             [Observation {
                 target,
-                path: ProbePath::Talos,
+                path: ProbePath::TalosApi,
                 kind,
                 sent_at: MonotonicTime(0),
                 finished_at: MonotonicTime(0),
                 outcome,
             }]
         };
-        assert_eq!(map_host_names(&config, &observe("talos-000")), observe("cp1"), "a daemon would accept it");
+        assert_eq!(map_host_names_to_nodes(&config, &observe("talos-000")), observe("cp1"), "a daemon would accept it");
         assert!(!config.journal_dir.exists());
 
         let with_host_name = |machine| KnownMachine { host_name: Some("talos-7f1".to_owned()), ..machine };
-        let watched = Some((0, cluster_machines(&config.clusters[0]).map(with_host_name).collect()));
+        let watched = Some((0, configured_machines(&config.clusters[0]).map(with_host_name).collect()));
         let journal = Journal::open(&config.journal_dir, UnixMs(0)).unwrap().journal;
-        journal.append(WriteBatch { watched, ..WriteBatch::default() }, drop);
+        journal.append(WriteBatch { watched_machines_since: watched, ..WriteBatch::default() }, drop);
         drop(journal);
-        assert_eq!(map_host_names(&config, &observe("talos-7f1")), observe("cp1"));
-        assert_eq!(map_host_names(&config, &observe("talos-000")), observe("talos-000"));
+        assert_eq!(map_host_names_to_nodes(&config, &observe("talos-7f1")), observe("cp1"));
+        assert_eq!(map_host_names_to_nodes(&config, &observe("talos-000")), observe("talos-000"));
     }
 
     #[test]
@@ -152,7 +155,7 @@ mod tests {
                 (expected_name, expect_learned),
                 "{reported:?} at {node_name}"
             );
-            assert_eq!(identity.has_matching_certificate(), reported.has_matching_certificate());
+            assert_eq!(identity.certificate_matches_host_name(), reported.certificate_matches_host_name());
         }
     }
 }

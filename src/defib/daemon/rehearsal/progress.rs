@@ -7,12 +7,12 @@ use defib_engine::finding::FindingKey;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
 use defib_journal::NewRecord;
-use defib_simulator::observer::{ModelEvent, ModelObserver};
+use defib_simulator::model_events::{ModelEvent, ModelObserver};
 use defib_simulator::scenario::{Scenario, ScenarioEvent};
-use defib_simulator::{ClusterModel, STEP};
+use defib_simulator::{ClusterModel, MODEL_TIME_STEP};
 use tokio::time::Instant;
 
-use super::{QUIET_PERIOD, RehearsalConfig, RehearsalEnd, RehearsalResult};
+use super::{DELAY_BEFORE_FIRST_EVENT, RehearsalConfig, RehearsalEndReason, RehearsalResult};
 
 /// The API counts as recovered after being available for this long.
 const STEADY_PERIOD: Duration = Duration::from_secs(30);
@@ -38,28 +38,31 @@ pub(super) struct RehearsalProgress {
     /// The conditions that are unknown, and since when.
     unknown: BTreeMap<FindingKey, MonotonicTime>,
     unchecked: Option<String>,
-    pub(super) first_cue_at: MonotonicTime,
+    pub(super) first_event_at: MonotonicTime,
     cues_applied: usize,
     /// A real instant and its virtual time, from the last speed change.
     time_anchor: (Instant, MonotonicTime),
     observer: ModelObserver,
-    pub(super) availability: Vec<(Duration, bool)>,
+    pub(super) api_availability_changes: Vec<(Duration, bool)>,
     available_since: Option<MonotonicTime>,
     /// How long the API must be available before the rehearsal ends.
     steady_period: Duration,
     records: Vec<NewRecord>,
-    pub(super) finished: bool,
+    pub(super) is_finished: bool,
 }
 
 impl RehearsalProgress {
     pub(super) fn new(rehearsal: &RehearsalConfig) -> RehearsalProgress {
         // Messages about the end are sent half a minute after the findings have closed.
-        let steady_period = if rehearsal.notify.is_empty() { STEADY_PERIOD } else { STEADY_PERIOD * 2 };
-        RehearsalProgress { steady_period, ..RehearsalProgress::with_speed(rehearsal.story.clone(), rehearsal.speed) }
+        let steady_period = if rehearsal.notification_receivers.is_empty() { STEADY_PERIOD } else { STEADY_PERIOD * 2 };
+        RehearsalProgress {
+            steady_period,
+            ..RehearsalProgress::with_speed(rehearsal.scenario.clone(), rehearsal.speed_factor)
+        }
     }
 
     pub(super) fn with_speed(story: Scenario, speed: Option<f64>) -> RehearsalProgress {
-        let first = MonotonicTime(0) + QUIET_PERIOD;
+        let first = MonotonicTime(0) + DELAY_BEFORE_FIRST_EVENT;
         RehearsalProgress {
             story,
             speed,
@@ -67,20 +70,20 @@ impl RehearsalProgress {
             proposed: None,
             unknown: BTreeMap::new(),
             unchecked: None,
-            first_cue_at: first,
+            first_event_at: first,
             cues_applied: 0,
             time_anchor: (Instant::now(), first),
             observer: ModelObserver::default(),
-            availability: Vec::new(),
+            api_availability_changes: Vec::new(),
             available_since: None,
             steady_period: STEADY_PERIOD,
             records: Vec::new(),
-            finished: false,
+            is_finished: false,
         }
     }
 
-    pub(super) fn next_cue(&self) -> Option<MonotonicTime> {
-        self.story.events.get(self.cues_applied).map(|cue| self.first_cue_at + cue.at)
+    pub(super) fn next_event_at(&self) -> Option<MonotonicTime> {
+        self.story.events.get(self.cues_applied).map(|cue| self.first_event_at + cue.offset_from_start)
     }
 
     /// Returns the current virtual seconds per real second: at most one while an approval is pending.
@@ -93,38 +96,41 @@ impl RehearsalProgress {
     }
 
     /// Updates from the engine's status. Returns a run that was just proposed.
-    pub(super) fn observe_status(&mut self, status: &ClusterStatus, now: MonotonicTime) -> Option<String> {
+    pub(super) fn detect_new_proposal(&mut self, status: &ClusterStatus, now: MonotonicTime) -> Option<String> {
         if self.unchecked.is_none() {
-            self.unknown.retain(|key, _| status.unknown.iter().any(|condition| condition.key == *key));
-            for condition in &status.unknown {
+            self.unknown.retain(|key, _| status.unknown_conditions.iter().any(|condition| condition.key == *key));
+            for condition in &status.unknown_conditions {
                 let since = *self.unknown.entry(condition.key.clone()).or_insert(now);
-                if since >= self.first_cue_at && now.since(since) >= MIN_UNCHECKED_TIME && self.unchecked.is_none() {
-                    let FindingKey { rule, subject, .. } = &condition.key;
+                if since >= self.first_event_at
+                    && now.duration_since(since) >= MIN_UNCHECKED_TIME
+                    && self.unchecked.is_none()
+                {
+                    let FindingKey { rule_name: rule, subject, .. } = &condition.key;
                     self.unchecked = Some(format!("defib could not check {rule} on {subject}: {}", condition.reason));
                 }
             }
         }
-        let proposed = status.proposal.as_ref().map(|proposal| &proposal.run);
+        let proposed = status.proposed_run.as_ref().map(|proposal| &proposal.run_id);
         if proposed == self.proposed.as_ref() {
             return None;
         }
         self.proposed = proposed.cloned();
-        self.time_anchor = (Instant::now(), now.max(self.first_cue_at));
+        self.time_anchor = (Instant::now(), now.max(self.first_event_at));
         self.proposed.clone()
     }
 
     /// Returns the real instant for a virtual time. `None` means immediately.
     fn real_instant(&self, tick: MonotonicTime) -> Option<Instant> {
-        if tick <= self.first_cue_at {
+        if tick <= self.first_event_at {
             return None;
         }
         let speed = self.effective_speed()?;
         let (real, from) = self.time_anchor;
-        Some(real + Duration::try_from_secs_f64(tick.since(from).as_secs_f64() / speed).unwrap_or_default())
+        Some(real + Duration::try_from_secs_f64(tick.duration_since(from).as_secs_f64() / speed).unwrap_or_default())
     }
 
     /// Waits until this virtual time. Other tasks get their turn in any case.
-    pub(super) async fn wait_for(&self, tick: MonotonicTime) {
+    pub(super) async fn wait_until_virtual_time(&self, tick: MonotonicTime) {
         match self.real_instant(tick) {
             Some(deadline) if deadline > Instant::now() + MIN_SLEEP => tokio::time::sleep_until(deadline).await,
             _ => tokio::task::yield_now().await,
@@ -132,7 +138,7 @@ impl RehearsalProgress {
     }
 
     /// The virtual time for a request that arrives between `now` and `next`.
-    pub(super) fn arrival_time(&self, now: MonotonicTime, next: MonotonicTime) -> MonotonicTime {
+    pub(super) fn request_arrival_time(&self, now: MonotonicTime, next: MonotonicTime) -> MonotonicTime {
         let Some(speed) = self.effective_speed() else { return now };
         let (real, from) = self.time_anchor;
         let elapsed = Duration::try_from_secs_f64(real.elapsed().as_secs_f64() * speed).unwrap_or_default();
@@ -140,16 +146,16 @@ impl RehearsalProgress {
     }
 
     /// Applies the cues that are due, and returns them.
-    pub(super) fn apply_due_cues(&mut self, model: &mut ClusterModel, now: MonotonicTime) -> Vec<ScenarioEvent> {
+    pub(super) fn apply_due_events(&mut self, model: &mut ClusterModel, now: MonotonicTime) -> Vec<ScenarioEvent> {
         let mut applied = Vec::new();
-        while self.next_cue().is_some_and(|at| at <= now) {
+        while self.next_event_at().is_some_and(|at| at <= now) {
             if self.cues_applied == 0 {
-                self.time_anchor = (Instant::now(), self.first_cue_at);
+                self.time_anchor = (Instant::now(), self.first_event_at);
             }
             let cue = &self.story.events[self.cues_applied];
             for fault in &cue.faults {
-                if cue.injects {
-                    model.inject(fault);
+                if cue.injects_faults {
+                    model.inject_fault(fault);
                 } else {
                     model.clear_fault(fault);
                 }
@@ -169,8 +175,8 @@ impl RehearsalProgress {
     /// Advances the model, and returns what an observer sees at each of its steps.
     pub(super) fn advance_model(&mut self, model: &mut ClusterModel, now: MonotonicTime) -> Vec<ModelEvent> {
         let mut changes = Vec::new();
-        while model.now() + STEP <= now {
-            model.advance(model.now() + STEP);
+        while model.now() + MODEL_TIME_STEP <= now {
+            model.advance_to(model.now() + MODEL_TIME_STEP);
             changes.append(&mut self.observe_model(model, model.now()));
         }
         changes
@@ -178,52 +184,58 @@ impl RehearsalProgress {
 
     /// Returns the changes that an observer sees now. Empty before the story begins.
     fn observe_model(&mut self, model: &ClusterModel, now: MonotonicTime) -> Vec<ModelEvent> {
-        if self.cues_applied == 0 && now < self.first_cue_at - STEADY_PERIOD {
+        if self.cues_applied == 0 && now < self.first_event_at - STEADY_PERIOD {
             return Vec::new();
         }
         let available = model.accepts_writes();
-        if self.availability.last().is_none_or(|(_, was_available)| *was_available) != available {
-            self.availability.push((now.since(self.first_cue_at), available));
+        if self.api_availability_changes.last().is_none_or(|(_, was_available)| *was_available) != available {
+            self.api_availability_changes.push((now.duration_since(self.first_event_at), available));
         }
         self.available_since = if available { Some(self.available_since.unwrap_or(now)) } else { None };
-        self.observer.poll(model)
+        self.observer.poll_events(model)
     }
 
     /// Returns how the rehearsal ends, if it ends now. While something may still recover by itself, virtual time runs
     /// at full speed.
-    pub(super) fn check_end(&mut self, now: MonotonicTime, run_active: bool, is_healthy: bool) -> Option<RehearsalEnd> {
-        let last_cue_at = self.first_cue_at + self.story.duration();
-        if self.finished || self.cues_applied < self.story.events.len() {
+    pub(super) fn detect_end_reason(
+        &mut self,
+        now: MonotonicTime,
+        run_active: bool,
+        is_healthy: bool,
+    ) -> Option<RehearsalEndReason> {
+        let last_cue_at = self.first_event_at + self.story.duration();
+        if self.is_finished || self.cues_applied < self.story.events.len() {
             return None;
         }
-        let steady = self.available_since.is_some_and(|since| now.since(since.max(last_cue_at)) >= self.steady_period);
-        if steady && !run_active && !is_healthy && now.since(last_cue_at) < SETTLE_TIMEOUT {
+        let steady =
+            self.available_since.is_some_and(|since| now.duration_since(since.max(last_cue_at)) >= self.steady_period);
+        if steady && !run_active && !is_healthy && now.duration_since(last_cue_at) < SETTLE_TIMEOUT {
             self.speed = None;
             return None;
         }
         let end = if steady && !run_active {
-            RehearsalEnd::Recovered
-        } else if now.since(last_cue_at) >= RECOVERY_TIMEOUT {
-            RehearsalEnd::TimedOut
+            RehearsalEndReason::Recovered
+        } else if now.duration_since(last_cue_at) >= RECOVERY_TIMEOUT {
+            RehearsalEndReason::TimedOut
         } else {
             return None;
         };
-        self.finished = true;
+        self.is_finished = true;
         // If the rehearsal continues, it does so in real time.
         self.speed = Some(1.0);
         self.time_anchor = (Instant::now(), now);
         Some(end)
     }
 
-    pub(super) fn to_result(&self, end: RehearsalEnd, now: MonotonicTime) -> RehearsalResult {
+    pub(super) fn to_result(&self, end: RehearsalEndReason, now: MonotonicTime) -> RehearsalResult {
         RehearsalResult {
-            end,
-            duration: now.since(self.first_cue_at),
-            availability: self.availability.clone(),
+            end_reason: end,
+            duration: now.duration_since(self.first_event_at),
+            api_availability_changes: self.api_availability_changes.clone(),
             records: self.records.clone(),
-            headline: None,
-            prevention: None,
-            unchecked: self.unchecked.clone(),
+            final_headline: None,
+            prevention_advice: None,
+            first_monitoring_gap: self.unchecked.clone(),
         }
     }
 }

@@ -2,13 +2,13 @@
 //!
 //! If most API servers are affected, that is `no-apiserver-ready`.
 
-use crate::diagnosis::kubeadm_steps::APISERVER_LOG;
+use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::reason::UnknownReason;
 use crate::state::apiserver_failures::ApiserverFailure;
-use crate::state::etcd_access::MIN_FAILURE_DURATION;
+use crate::state::etcd_access_failures::MIN_ETCD_ACCESS_FAILURE_DURATION;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -26,27 +26,27 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[
         "On {node}, check the API server's etcd client certificate (`kubeadm certs check-expiration`), its \
          `--etcd-servers` flag and the firewall rules for the etcd client port.",
-        APISERVER_LOG,
+        READ_APISERVER_LOG,
     ],
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
-    timing: DebounceTiming::from_millis(0, 1_000),
+    debounce_timing: DebounceTiming::from_millis(0, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let failed_etcd_check = view.store.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check);
-    match view.store.etcd_access.last_failure_age(node, view.now) {
+    match view.store.etcd_access_failures.last_failure_age(node, view.now) {
         Some(_) => RuleVerdict::raised(format!(
             "the etcd check in /readyz failed while etcd on {node} was responding to defib"
         ))
-        .with_onset_age(MIN_FAILURE_DURATION),
+        .with_onset_age(MIN_ETCD_ACCESS_FAILURE_DURATION),
         None if failed_etcd_check && !view.settings.enabled_probes.contains(&ProbeKind::EtcdReadLinearizable) => {
             RuleVerdict::Unknown(UnknownReason::NotConfigured(ProbeKind::EtcdReadLinearizable))
         }

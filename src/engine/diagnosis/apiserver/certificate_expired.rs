@@ -1,7 +1,7 @@
 //! The certificates of the API servers, or their CA, have expired. The servers run, but no client trusts them.
 
-use crate::diagnosis::kubeadm_steps::{RENEW_ALL_CERTS, RESTART_CONTROL_PLANE};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, servers};
+use crate::diagnosis::kubeadm_steps::{RENEW_CERTS_ON_ALL_NODES, RESTART_CONTROL_PLANE};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, ProbeKind, TlsServer};
 use crate::reason::reason;
@@ -22,33 +22,33 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[
         "On a control plane node, check which certificates have expired: `kubeadm certs check-expiration`.",
-        RENEW_ALL_CERTS,
+        RENEW_CERTS_ON_ALL_NODES,
         RESTART_CONTROL_PLANE,
     ],
-    component: Component::ApiCerts,
+    component: Component::ApiserverCerts,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoAccess, "the API server certificates have expired")],
+    severity: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::ClientsRejectApiServers, "the API server certificates have expired")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates, ProbeKind::Credentials],
-    timing: DebounceTiming::from_millis(2_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(2_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
-    if let Some(when) = servers::APISERVER.describe_ca_expiry(view) {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    if let Some(when) = tls_endpoints::APISERVER.describe_ca_expiry(view) {
         return RuleVerdict::raised(format!("the Kubernetes CA expired {when}"));
     }
-    let expired = servers::APISERVER.nodes_with_expired_cert(view);
-    if view.nodes().iter().any(|node| view.get::<ApiserverStatus>(node).is_ok()) {
+    let expired = tls_endpoints::APISERVER.nodes_with_expired_cert(view);
+    if view.nodes().iter().any(|node| view.node_probe_data::<ApiserverStatus>(node).is_ok()) {
         return RuleVerdict::Clear;
     }
     if expired.is_empty() {
         // A failure that shows no expired certificate does not close an open finding.
         let any_failure =
-            view.nodes().iter().any(|node| view.lookup_node(node, ProbeKind::Apiserver).failure().is_some());
-        let renewed = |node| servers::is_certificate_valid(view, node, TlsServer::Apiserver) == Some(true);
+            view.nodes().iter().any(|node| view.lookup_node_probe(node, ProbeKind::Apiserver).failure().is_some());
+        let renewed = |node| tls_endpoints::is_certificate_valid(view, node, TlsServer::Apiserver) == Some(true);
         let clear = if was_open { view.nodes().iter().all(renewed) } else { any_failure };
         return if clear {
             RuleVerdict::Clear
@@ -56,5 +56,8 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVer
             RuleVerdict::Unknown(reason!("defib has not seen an API server certificate yet").into())
         };
     }
-    RuleVerdict::raised(format!("the API server certificate has expired on {}", servers::APISERVER.list_expired(view)))
+    RuleVerdict::raised(format!(
+        "the API server certificate has expired on {}",
+        tls_endpoints::APISERVER.list_expired(view)
+    ))
 }

@@ -6,8 +6,8 @@
 //! `talos-certificate-expiring`.
 
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
-use crate::diagnosis::observer::credential_expiring::describe_expiry;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, servers};
+use crate::diagnosis::observer::credential_expiring::describe_upcoming_expiry;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, ProbeKind, ServerCertificate, TlsServer, renewal_margin};
@@ -26,39 +26,42 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If the CA has also expired, replace the CA first.",
     ],
     kubeadm_steps: &[RENEW_NODE_CERTS, RESTART_CONTROL_PLANE],
-    component: Component::ApiCerts,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
+    component: Component::ApiserverCerts,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates, ProbeKind::EtcdStatus],
     // Allows time to detect that defib's own clock is wrong.
-    timing: DebounceTiming::from_millis(2_000, 0),
+    debounce_timing: DebounceTiming::from_millis(2_000, 0),
     thresholds: &[&WITHIN],
     assess,
 };
 
 pub(crate) static WITHIN: Threshold = Threshold {
-    finding: "certificate-expiring",
+    finding_name: "certificate-expiring",
     name: "within",
     default_value: 604_800.0,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 3_600.0,
     max: 31_536_000.0,
-    constraint: None,
-    source: "the kubernetes-mixin alert KubeClientCertificateExpiration fires at 7 days",
+    order_constraint: None,
+    default_value_source: "the kubernetes-mixin alert KubeClientCertificateExpiration fires at 7 days",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     // An expired certificate of the API server is more than a risk, and has a finding of its own.
-    if servers::ETCD.has_expired(view, node) {
-        return RuleVerdict::raised(format!("the etcd certificate expired{}", servers::ETCD.expiry_suffix(view, node)));
+    if tls_endpoints::ETCD.has_expired_certificate(view, node) {
+        return RuleVerdict::raised(format!(
+            "the etcd certificate expired{}",
+            tls_endpoints::ETCD.expiry_suffix(view, node)
+        ));
     }
     let within = view.threshold_duration(&WITHIN);
-    let served = view.get::<Vec<ServerCertificate>>(node);
+    let served = view.node_probe_data::<Vec<ServerCertificate>>(node);
     // The API server is probed every second, so a renewed certificate is seen immediately.
-    let newest = view.get::<ApiserverStatus>(node).map(|facts| facts.certificate_not_after);
+    let newest = view.node_probe_data::<ApiserverStatus>(node).map(|facts| facts.certificate_not_after);
     let certificates: &[ServerCertificate] = match &served {
         Ok(certificates) => certificates.as_slice(),
         Err(_) => &[],
@@ -76,12 +79,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let mut expiring: Vec<String> = Vec::new();
     for &(server, not_after) in &expiries {
         // Whether an expired certificate is still in use is checked above, and defib never connects to the peer port.
-        if not_after.0 <= view.wall.0 && server != TlsServer::EtcdPeers {
+        if not_after.0 <= view.wall_clock_now.0 && server != TlsServer::EtcdPeers {
             continue;
         }
         let certificate = certificates.iter().find(|certificate| certificate.server == server);
-        let margin = renewal_margin(within, certificate.and_then(|certificate| certificate.lifetime));
-        if let Some(expiry) = describe_expiry(not_after, view.wall, margin) {
+        let margin = renewal_margin(within, certificate.and_then(|certificate| certificate.validity_period));
+        if let Some(expiry) = describe_upcoming_expiry(not_after, view.wall_clock_now, margin) {
             expiring.push(format!("the {} certificate {}", server.name(), expiry));
         }
     }

@@ -4,8 +4,8 @@
 //! another certificate must be valid by that clock.
 
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, servers};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, TlsFault};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -26,26 +26,28 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         RENEW_NODE_CERTS,
         RESTART_CONTROL_PLANE,
     ],
-    component: Component::ApiCerts,
+    component: Component::ApiserverCerts,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
-    timing: DebounceTiming::from_millis(2_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(2_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let Some((TlsFault::NotYetValid(_), detail)) = servers::APISERVER.tls_fault(view, node) else {
+    let Some((TlsFault::NotYetValid(_), detail)) = tls_endpoints::APISERVER.tls_fault(view, node) else {
         return RuleVerdict::Clear;
     };
-    let has_valid_certificate = |server: &&servers::NodeServer| {
-        view.nodes().iter().any(|peer| server.direct_lookup(view, peer).is_some_and(|lookup| lookup.is_alive()))
+    let has_valid_certificate = |server: &&tls_endpoints::TlsEndpoint| {
+        view.nodes()
+            .iter()
+            .any(|peer| server.latest_result_without_talos(view, peer).is_some_and(|lookup| lookup.is_process_alive()))
     };
-    if servers::ALL_SERVERS.iter().any(has_valid_certificate) {
+    if tls_endpoints::ALL_TLS_ENDPOINTS.iter().any(has_valid_certificate) {
         return RuleVerdict::raised(detail.to_owned());
     }
     RuleVerdict::Unknown(

@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
-use crate::observation::{CONTROLLER_MANAGER, PodContainer, ProbeKind};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::observation::{CONTROLLER_MANAGER_POD_NAME, PodContainer, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -22,18 +22,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     next_steps: &["Check the kube-controller-manager logs on {node}: `talosctl -n {address} logs -k \
          kube-system/kube-controller-manager-{node}:kube-controller-manager`."],
     kubeadm_steps: &[],
-    component: Component::Controllers,
+    component: Component::ControllerManager,
     failure_mode: FailureMode::Exited,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeContainers],
-    timing: TIMING,
+    debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assess: |view, subject, was_open| assess_crash_loop(view, subject, was_open, CONTROLLER_MANAGER),
+    assess: |view, subject, was_open| assess_crash_loop(view, subject, was_open, CONTROLLER_MANAGER_POD_NAME),
 };
 
-pub(super) const TIMING: DebounceTiming = DebounceTiming::from_millis(0, 5_000);
+pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::from_millis(0, 5_000);
 
 /// One start is a restart. Two may be a rollout and its rollback.
 const MIN_STARTS: usize = 3;
@@ -48,18 +48,18 @@ pub(super) fn assess_crash_loop(
     name: &str,
 ) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let containers = match view.get::<Vec<PodContainer>>(node) {
+    let containers = match view.node_probe_data::<Vec<PodContainer>>(node) {
         Ok(containers) => containers,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let starts = || view.store.windows.starts_since(node, name, view.now - START_WINDOW);
+    let starts = || view.store.sample_windows.static_pod_starts_since(node, name, view.now - START_WINDOW);
     let Some(last) = starts().next_back() else { return RuleVerdict::Clear };
     // At its longest back-off, a loop has fewer starts than it needed to open.
     if !was_open && starts().count() < MIN_STARTS {
         return RuleVerdict::Clear;
     }
-    let is_running = containers.iter().any(|container| container.name == name && container.running);
-    if is_running && view.now.since(last) >= STABLE_AFTER {
+    let is_running = containers.iter().any(|container| container.name == name && container.is_running);
+    if is_running && view.now.duration_since(last) >= STABLE_AFTER {
         return RuleVerdict::Clear;
     }
     let count = match starts().count() {

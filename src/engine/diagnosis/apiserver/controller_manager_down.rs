@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::kubeadm_steps::{END_BACK_OFF, KUBELET_LOG};
+use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF, READ_KUBELET_LOG};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{CONTROLLER_MANAGER, LeaderLeases, PodContainer, ProbeKind};
+use crate::observation::{CONTROLLER_MANAGER_POD_NAME, LeaderElectionLeases, PodContainer, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -30,21 +30,21 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "On each control plane node, as root, look for exited containers: `crictl ps -a --name \
          '^kube-controller-manager$'`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name \
          '^kube-controller-manager$')`.",
-        KUBELET_LOG,
-        END_BACK_OFF,
+        READ_KUBELET_LOG,
+        END_CRASH_LOOP_BACK_OFF,
     ],
-    component: Component::Controllers,
+    component: Component::ControllerManager,
     failure_mode: FailureMode::Exited,
-    class: Severity::Outage,
+    severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoControllers, "kube-controller-manager is down"), RuleTag::Intermittent],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::EtcdLeaders],
-    timing: TIMING,
+    debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assess: |view, _: &FindingSubject, was_open| assess_component_down(view, CONTROLLER_MANAGER, was_open),
+    assess: |view, _: &FindingSubject, was_open| assess_component_down(view, CONTROLLER_MANAGER_POD_NAME, was_open),
 };
 
-pub(super) const TIMING: DebounceTiming = DebounceTiming::from_millis(60_000, 5_000);
+pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::from_millis(60_000, 5_000);
 
 /// A lease that was not renewed for this long has expired.
 const LEASE_DURATION: Duration = Duration::from_secs(15);
@@ -57,13 +57,13 @@ const ABANDONED_LEASE_AGE: Duration = Duration::from_secs(24 * 3_600);
 
 /// Evaluates by the lease. Returns `None` if the lease proves nothing.
 fn assess_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<RuleVerdict> {
-    let reports: Vec<&LeaderLeases> =
-        view.nodes().iter().filter_map(|node| view.get::<LeaderLeases>(node).ok()).collect();
+    let reports: Vec<&LeaderElectionLeases> =
+        view.nodes().iter().filter_map(|node| view.node_probe_data::<LeaderElectionLeases>(node).ok()).collect();
     if reports.is_empty() {
         return None;
     }
-    let lease_duration = if view.one_shot { ONE_SHOT_LEASE_DURATION } else { LEASE_DURATION };
-    Some(match reports.iter().filter_map(|leaders| leaders.renewed_ago(name)).min() {
+    let lease_duration = if view.is_one_shot { ONE_SHOT_LEASE_DURATION } else { LEASE_DURATION };
+    Some(match reports.iter().filter_map(|leaders| leaders.renewal_age(name)).min() {
         Some(ago) if ago >= ABANDONED_LEASE_AGE && !was_open => return None,
         Some(ago) if ago >= lease_duration => RuleVerdict::raised(format!(
             "{name} has not renewed its leader lease for {}, so no instance is active",
@@ -76,8 +76,12 @@ fn assess_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<Ru
 
 /// Evaluates a running container by its lease, once every API server has been ready for a lease duration.
 fn assess_running_without_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<RuleVerdict> {
-    let is_ready_long_enough =
-        |node| view.store.windows.ready_since(node).is_some_and(|since| view.now.since(since) > LEASE_DURATION);
+    let is_ready_long_enough = |node| {
+        view.store
+            .sample_windows
+            .apiserver_ready_since(node)
+            .is_some_and(|since| view.now.duration_since(since) > LEASE_DURATION)
+    };
     if !view.nodes().iter().all(is_ready_long_enough) {
         return None;
     }
@@ -90,7 +94,7 @@ pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, was_open
     let mut runs_elsewhere = false;
     let mut unknown = None;
     for node in view.nodes() {
-        let containers = match view.get::<Vec<PodContainer>>(node) {
+        let containers = match view.node_probe_data::<Vec<PodContainer>>(node) {
             Ok(containers) => containers,
             Err(reason) => {
                 unknown = unknown.or_else(|| Some(reason.on_node(node)));
@@ -99,7 +103,7 @@ pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, was_open
         };
         let mut matching = containers.iter().filter(|container| container.name == name);
         match matching.next() {
-            Some(first) if first.running || matching.any(|container| container.running) => {
+            Some(first) if first.is_running || matching.any(|container| container.is_running) => {
                 return assess_running_without_lease(view, name, was_open).unwrap_or(RuleVerdict::Clear);
             }
             Some(_) => exited.push(node.as_str()),

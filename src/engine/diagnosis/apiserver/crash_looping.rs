@@ -7,12 +7,12 @@
 //! `increase(…_restarts_total[10m])`. The metric itself is not used, because it comes from the API server, which is
 //! down.
 
-use super::down::{describe_exit_cause, reports_own_cause};
-use crate::diagnosis::kubeadm_steps::APISERVER_LOG;
+use super::down::{describe_exit_cause, reports_non_resource_cause};
+use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
-use crate::observation::{APISERVER, ProbeKind};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::observation::{APISERVER_POD_NAME, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -32,64 +32,65 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          kubelet restart`.",
     ],
     kubeadm_steps: &[
-        APISERVER_LOG,
+        READ_APISERVER_LOG,
         "Fix the cause, then restart the kubelet on {node} to reset the backoff: `systemctl restart kubelet`.",
     ],
     component: Component::Apiserver,
     failure_mode: FailureMode::Exited,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::NodeContainers, ProbeKind::KubeletLog],
-    timing: DebounceTiming::from_millis(0, 3_000),
+    debounce_timing: DebounceTiming::from_millis(0, 3_000),
     thresholds: &[&STARTS, &WITHIN],
     assess,
 };
 
 pub(crate) static STARTS: Threshold = Threshold {
-    finding: "apiserver-crash-looping",
+    finding_name: "apiserver-crash-looping",
     name: "starts",
     default_value: 3.0,
     unit: ThresholdUnit::Count,
     min: 2.0,
     max: 64.0,
-    constraint: None,
-    source: "one start is a normal restart; two may be a rollout and its rollback",
+    order_constraint: None,
+    default_value_source: "one start is a normal restart; two may be a rollout and its rollback",
 };
 
 pub(crate) static WITHIN: Threshold = Threshold {
-    finding: "apiserver-crash-looping",
+    finding_name: "apiserver-crash-looping",
     name: "within",
     default_value: 600.0,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 86_400.0,
-    constraint: None,
-    source: "the restart backoff reaches its maximum of 5m after six starts (KEP-4603)",
+    order_constraint: None,
+    default_value_source: "the restart backoff reaches its maximum of 5m after six starts (KEP-4603)",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let lookup = view.lookup_node(node, ProbeKind::Apiserver);
-    if lookup.is_alive() {
+    let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
+    if lookup.is_process_alive() {
         return RuleVerdict::Clear;
     }
     if lookup.failure().is_none_or(|failure| !failure.proves_machine_up()) {
         return RuleVerdict::Unknown(reason!("defib cannot reach the API server").into());
     }
     let within = view.threshold_duration(&WITHIN);
-    let starts = view.store.windows.starts_since(node, APISERVER, view.now - within).count() as u64;
-    let verdict = match (view.is_apiserver_running(node), view.back_off(node)) {
+    let starts =
+        view.store.sample_windows.static_pod_starts_since(node, APISERVER_POD_NAME, view.now - within).count() as u64;
+    let verdict = match (view.is_apiserver_running(node), view.apiserver_back_off(node)) {
         (Some(false), Some(back_off)) if !back_off.remaining.is_zero() => RuleVerdict::raised(format!(
             "the restart backoff is {} ({} remaining){}",
-            HumanDuration(back_off.length),
+            HumanDuration(back_off.total_duration),
             HumanDuration(back_off.remaining),
             describe_exit_cause(view, node)
         )),
         // Between the end of a back-off and the next crash, it is still the same loop.
         (Some(_), Some(back_off)) if was_open => RuleVerdict::raised(format!(
             "still not responding after a restart backoff of {}{}",
-            HumanDuration(back_off.length),
+            HumanDuration(back_off.total_duration),
             describe_exit_cause(view, node)
         )),
         (Some(_), _) if starts >= view.threshold_count(&STARTS) => RuleVerdict::raised(format!(
@@ -97,8 +98,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             HumanDuration(within),
             describe_exit_cause(view, node)
         )),
-        (None, _) => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::NodeContainers)),
+        (None, _) => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::NodeContainers)),
         _ => RuleVerdict::Clear,
     };
-    verdict.with_self_explained(reports_own_cause(view, node))
+    verdict.mark_self_explained_if(reports_non_resource_cause(view, node))
 }

@@ -1,9 +1,9 @@
 //! An API server whose process is proven absent.
 
-use crate::diagnosis::kubeadm_steps::{APISERVER_LOG, END_BACK_OFF};
+use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF, READ_APISERVER_LOG};
 use crate::diagnosis::machine::host_starved::cpu_starvation;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ExitCause, NodeName, PodStartProblem, ProbeFailure, ProbeKind};
 use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
@@ -18,27 +18,27 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          `talosctl -n {address} logs -k ID`.",
     ],
     kubeadm_steps: &[
-        APISERVER_LOG,
+        READ_APISERVER_LOG,
         "If the logs show no cause, check the services and disk space: `systemctl is-active kubelet containerd`, `df \
          -h`. Then check the service logs: `journalctl -u kubelet -u containerd -u k3s -n 100 --no-pager`.",
-        END_BACK_OFF,
+        END_CRASH_LOOP_BACK_OFF,
     ],
     component: Component::Apiserver,
     failure_mode: FailureMode::Exited,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::NodeContainers],
     // A crash-looping API server runs briefly. It counts as down until it has run for 3 s.
-    timing: DebounceTiming::from_millis(300, 3_000),
+    debounce_timing: DebounceTiming::from_millis(300, 3_000),
     thresholds: &[],
     assess,
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let lookup = view.lookup_node(node, ProbeKind::Apiserver);
-    if lookup.is_alive() || lookup.is_listening() {
+    let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
+    if lookup.is_process_alive() || lookup.is_port_open_without_credential() {
         return RuleVerdict::Clear;
     }
     let is_running = view.is_apiserver_running(node);
@@ -55,24 +55,24 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         {
             RuleVerdict::raised(format!("the container is not running ({failure}){details}"))
         }
-        _ => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Apiserver)),
+        _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Apiserver)),
     };
-    verdict.with_self_explained(reports_own_cause(view, node))
+    verdict.mark_self_explained_if(reports_non_resource_cause(view, node))
 }
 
 /// Whether the API server or its kubelet reports a persistent cause that a lack of CPU or memory cannot explain.
-pub(super) fn reports_own_cause(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let problem = view.pod_error(node).map(|(problem, _)| problem.kind);
-    matches!(problem, Some(PodStartProblem::Image | PodStartProblem::Admission))
-        || view.apiserver_exit(node).is_some_and(|(exit, _)| exit.cause.is_persistent())
+pub(super) fn reports_non_resource_cause(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let problem = view.pod_start_failure(node).map(|(problem, _)| problem.kind);
+    matches!(problem, Some(PodStartProblem::ImageUnavailable | PodStartProblem::AdmissionRejected))
+        || view.last_apiserver_exit(node).is_some_and(|(exit, _)| exit.cause.recurs_after_restart())
         // A CPU-starved API server is also stuck at its checks.
-        || view.store.apiserver_failures.get(node).is_some_and(|failure| failure.stuck_checks().is_some())
+        || view.store.apiserver_failures.get(node).is_some_and(|failure| failure.stuck_non_etcd_checks().is_some())
             && !cpu_starvation(view, node).is_ok_and(|starvation| starvation.is_severe(view))
 }
 
 /// Describes the `/readyz` checks that were failing before the exit. Empty if there were none.
 fn last_failed_checks(view: &ClusterView<'_>, node: &NodeName) -> String {
-    let checks = view.store.apiserver_failures.get(node).and_then(ApiserverFailure::stuck_checks);
+    let checks = view.store.apiserver_failures.get(node).and_then(ApiserverFailure::stuck_non_etcd_checks);
     match checks {
         Some(checks) => format!("; /readyz was failing before the exit ({checks})"),
         None => String::new(),
@@ -81,10 +81,10 @@ fn last_failed_checks(view: &ClusterView<'_>, node: &NodeName) -> String {
 
 /// Describes why the container is not running, from the kubelet or its own last log lines. Empty if neither says.
 pub(super) fn describe_exit_cause(view: &ClusterView<'_>, node: &NodeName) -> String {
-    if let Some((problem, _)) = view.pod_error(node) {
+    if let Some((problem, _)) = view.pod_start_failure(node) {
         return format!("; the kubelet {} ({})", problem.kind.description(), problem.message);
     }
-    let cause = match view.apiserver_exit(node) {
+    let cause = match view.last_apiserver_exit(node) {
         Some((exit, _)) if exit.cause != ExitCause::NoErrorLogged => {
             let message = if exit.log_line.is_empty() { String::new() } else { format!(" ({})", exit.log_line) };
             format!("; the API server {}{message}", exit.cause.description())

@@ -29,13 +29,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If that is not possible, edit `/etc/kubernetes/manifests/kube-apiserver.yaml` on the remaining nodes and \
          list a healthy etcd member first in `--etcd-servers`.",
     ],
-    component: Component::EtcdAccess,
+    component: Component::ApiserverEtcdAccess,
     failure_mode: FailureMode::Exited,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
-    timing: DebounceTiming::from_millis(0, 1_000),
+    debounce_timing: DebounceTiming::from_millis(0, 1_000),
     thresholds: &[],
     assess,
 };
@@ -47,7 +47,7 @@ const ELECTION_TIME: Duration = Duration::from_secs(10);
 
 /// Returns since when neither the node's etcd nor its API server has responded.
 fn lost_since(view: &ClusterView<'_>, node: &NodeName) -> Option<MonotonicTime> {
-    let lookup = view.lookup_node(node, ProbeKind::Apiserver);
+    let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
     if lookup.failure()?.proves_process_down() {
         return None;
     }
@@ -55,7 +55,7 @@ fn lost_since(view: &ClusterView<'_>, node: &NodeName) -> Option<MonotonicTime> 
     liveness.unreachable_since.or(liveness.unresponsive_since)
 }
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let lost_nodes = view.nodes().iter().filter_map(|node| Some((node, lost_since(view, node)?)));
     let Some((lost_node, since)) = lost_nodes.min_by_key(|(_, since)| *since) else {
         return RuleVerdict::Clear;
@@ -64,11 +64,11 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         // A failure in the same second shares a cause with that machine. Only the etcd check fails that soon.
         let tolerance = if failure.failed_etcd_check() { ELECTION_TIME } else { Duration::ZERO };
         let follows = |at: MonotonicTime| since < at + tolerance && at <= since + CASCADE_WINDOW;
-        failure.last_ready_at.is_some_and(|at| follows(at) && view.now.since(at) >= ELECTION_TIME)
+        failure.last_ready_at.is_some_and(|at| follows(at) && view.now.duration_since(at) >= ELECTION_TIME)
     };
     let others: Vec<&NodeName> = view.nodes().iter().filter(|node| *node != lost_node).collect();
     let has_failed = |node: &&NodeName| {
-        view.lookup_node(node, ProbeKind::Apiserver).has_responded()
+        view.lookup_node_probe(node, ProbeKind::Apiserver).has_machine_responded()
             && view.store.apiserver_failures.get(node).is_some_and(failed_after)
     };
     if others.len() < 2 || !others.iter().all(has_failed) {

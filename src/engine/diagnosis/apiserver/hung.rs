@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::kubeadm_steps::APISERVER_LOG;
+use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -23,18 +23,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          container: `talosctl -n {address} restart -k ID`.",
     ],
     kubeadm_steps: &[
-        APISERVER_LOG,
+        READ_APISERVER_LOG,
         "Restart the API server container on {node}: `crictl stop --timeout 10 $(crictl ps -q --name \
          '^kube-apiserver$')`.",
     ],
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
     // By then defib has probed twice, because the first timeout starts a burst.
-    timing: DebounceTiming::from_millis(1_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(1_000, 1_000),
     thresholds: &[],
     assess,
 };
@@ -42,16 +42,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// A healthy server responds long before the deadline, so a hang is at least this old when it is detected.
 const MIN_HANG_AGE: Duration = Duration::from_secs(2);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let lookup = view.lookup_node(node, ProbeKind::Apiserver);
+    let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
     match lookup.failure() {
-        Some(failure) if failure.is_unresponsive() => {
+        Some(failure) if failure.is_process_unresponsive() => {
             RuleVerdict::raised(format!("the port accepts connections, but requests hang ({failure})"))
                 .with_onset_age(MIN_HANG_AGE)
         }
         Some(failure) if failure.proves_machine_up() => RuleVerdict::Clear,
-        None if lookup.is_alive() => RuleVerdict::Clear,
-        _ => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::Apiserver)),
+        None if lookup.is_process_alive() => RuleVerdict::Clear,
+        _ => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::Apiserver)),
     }
 }

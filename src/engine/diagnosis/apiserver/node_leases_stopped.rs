@@ -32,14 +32,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          /var/lib/kubelet/pki/kubelet-client-current.pem`.",
         "Also look for a wrong API server address or an admission webhook that rejects writes.",
     ],
-    component: Component::Leases,
+    component: Component::NodeLeases,
     failure_mode: FailureMode::Unavailable,
-    class: Severity::Outage,
+    severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NodesNotReady, "kubelets cannot renew their node leases")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdNodeLeases, ProbeKind::Apiserver],
     // The leases that defib reads have already stopped for 45 s.
-    timing: DebounceTiming::from_millis(0, 1_000),
+    debounce_timing: DebounceTiming::from_millis(0, 1_000),
     thresholds: &[],
     assess,
 };
@@ -50,13 +50,13 @@ const LEASE_RECOVERY_TIME: Duration = Duration::from_secs(45);
 /// A kubelet renews its lease every 10 s, so on average it last did this long before its fault.
 const MEAN_LEASE_AGE: Duration = Duration::from_secs(5);
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    if remaining_grace_period(view).is_some() {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    if remaining_lease_grace_period(view).is_some() {
         return RuleVerdict::Unknown(
             reason!("an API server just became ready, so the kubelets may still be reconnecting").into(),
         );
     }
-    match stopped_leases(view) {
+    match leases_if_most_stopped(view) {
         Ok(None) => RuleVerdict::Clear,
         Ok(Some(leases)) => raise_stopped(leases),
         Err(reason) => RuleVerdict::Unknown(reason),
@@ -65,7 +65,12 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
 
 /// Builds the verdict for these stopped leases.
 fn raise_stopped(leases: &NodeLeases) -> RuleVerdict {
-    let NodeLeases { stopped, active: moved, stopped_for, names } = leases;
+    let NodeLeases {
+        stopped_count: stopped,
+        tracked_count: moved,
+        stopped_duration: stopped_for,
+        stopped_node_names: names,
+    } = leases;
     let time = HumanDuration(*stopped_for);
     let ellipsis = if *stopped > names.len() as u64 { ", …" } else { "" };
     let text =
@@ -75,14 +80,14 @@ fn raise_stopped(leases: &NodeLeases) -> RuleVerdict {
 
 /// Returns how much longer the kubelets get to renew their leases, if most have stopped and an API server just became
 /// ready. It may also have been ready all along while defib was cut off.
-pub(crate) fn remaining_grace_period(view: &ClusterView<'_>) -> Option<Duration> {
+pub(crate) fn remaining_lease_grace_period(view: &ClusterView<'_>) -> Option<Duration> {
     let ready_nodes = view.nodes().iter().filter(|node| view.is_apiserver_ready(node));
-    let ready_since = ready_nodes.filter_map(|node| view.store.windows.ready_since(node)).min()?;
-    let remaining = LEASE_RECOVERY_TIME.saturating_sub(view.now.since(ready_since));
+    let ready_since = ready_nodes.filter_map(|node| view.store.sample_windows.apiserver_ready_since(node)).min()?;
+    let remaining = LEASE_RECOVERY_TIME.saturating_sub(view.now.duration_since(ready_since));
     if remaining.is_zero() {
         return None;
     }
-    match best_lease_report(view) {
+    match most_renewed_lease_report(view) {
         Ok(Some(leases)) if is_unexplained(view, leases) => Some(remaining),
         _ => None,
     }
@@ -92,10 +97,13 @@ pub(crate) fn remaining_grace_period(view: &ClusterView<'_>) -> Option<Duration>
 ///
 /// # Errors
 /// Returns the reason if that is unknown.
-pub(crate) fn stopped_leases<'a>(view: &ClusterView<'a>) -> Result<Option<&'a NodeLeases>, UnknownReason> {
+pub(crate) fn leases_if_most_stopped<'a>(view: &ClusterView<'a>) -> Result<Option<&'a NodeLeases>, UnknownReason> {
     // If the API servers were down a moment ago, the kubelets have not caught up yet.
-    let ready = |node: &NodeName| match view.store.windows.ready_since(node) {
-        Some(since) => view.get::<ApiserverStatus>(node).is_ok() && view.now.since(since) >= LEASE_RECOVERY_TIME,
+    let ready = |node: &NodeName| match view.store.sample_windows.apiserver_ready_since(node) {
+        Some(since) => {
+            view.node_probe_data::<ApiserverStatus>(node).is_ok()
+                && view.now.duration_since(since) >= LEASE_RECOVERY_TIME
+        }
         None => false,
     };
     if !view.nodes().iter().any(ready) {
@@ -104,10 +112,10 @@ pub(crate) fn stopped_leases<'a>(view: &ClusterView<'a>) -> Result<Option<&'a No
             return Ok(None);
         }
         let unknown =
-            |node: &NodeName| view.lookup_node(node, ProbeKind::Apiserver).unknown_reason(ProbeKind::Apiserver);
+            |node: &NodeName| view.lookup_node_probe(node, ProbeKind::Apiserver).unknown_reason(ProbeKind::Apiserver);
         return view.nodes().iter().find_map(unknown).map_or(Ok(None), Err);
     }
-    match best_lease_report(view)? {
+    match most_renewed_lease_report(view)? {
         Some(leases) if is_unexplained(view, leases) => Ok(Some(leases)),
         _ => Ok(None),
     }
@@ -116,28 +124,28 @@ pub(crate) fn stopped_leases<'a>(view: &ClusterView<'a>) -> Result<Option<&'a No
 /// Whether most leases have stopped, and not because their kubelets use a broken API server: the one behind the VIP, or
 /// the local one on a control-plane node.
 fn is_unexplained(view: &ClusterView<'_>, leases: &NodeLeases) -> bool {
-    let windows = &view.store.windows;
-    let is_recent = |at| view.now.since(at) < LEASE_RECOVERY_TIME;
+    let windows = &view.store.sample_windows;
+    let is_recent = |at| view.now.duration_since(at) < LEASE_RECOVERY_TIME;
     let lacks_local_apiserver =
-        |node: &&NodeName| view.nodes().contains(node) && windows.ready_since(node).is_none_or(is_recent);
-    leases.most_stopped()
+        |node: &&NodeName| view.nodes().contains(node) && windows.apiserver_ready_since(node).is_none_or(is_recent);
+    leases.have_most_stopped()
         && !windows.vip_misrouted_at.is_some_and(is_recent)
-        && (leases.names.iter().filter(lacks_local_apiserver).count() as u64) < leases.stopped
+        && (leases.stopped_node_names.iter().filter(lacks_local_apiserver).count() as u64) < leases.stopped_count
 }
 
 /// Each member is probed separately. Returns the report that has seen the most leases renewed.
-pub(crate) fn best_lease_report<'a>(view: &ClusterView<'a>) -> Result<Option<&'a NodeLeases>, UnknownReason> {
+pub(crate) fn most_renewed_lease_report<'a>(view: &ClusterView<'a>) -> Result<Option<&'a NodeLeases>, UnknownReason> {
     let mut first_error = None;
     let mut reports = Vec::new();
     for node in view.nodes() {
-        match view.get::<NodeLeases>(node) {
+        match view.node_probe_data::<NodeLeases>(node) {
             Ok(leases) => reports.push(leases),
             Err(reason) => {
                 first_error.get_or_insert(reason);
             }
         }
     }
-    match reports.into_iter().max_by_key(|leases| leases.active) {
+    match reports.into_iter().max_by_key(|leases| leases.tracked_count) {
         Some(leases) => Ok(Some(leases)),
         None => first_error.map_or(Ok(None), Err),
     }

@@ -9,7 +9,7 @@ use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, Rule
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeName, ProbeFailure, ProbeKind};
 use crate::reason::UnknownReason;
-use crate::state::etcd_access::has_failing_etcd_check;
+use crate::state::etcd_access_failures::has_failing_etcd_check;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -23,9 +23,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "List the failing readiness checks: `kubectl -s https://{any}:{port} get --raw '/readyz?verbose'`.",
     ],
     kubeadm_steps: &[],
-    component: Component::EtcdAccess,
+    component: Component::ApiserverEtcdAccess,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Outage,
+    severity: Severity::Outage,
     tags: &[RuleTag::Outage(
         OutageImpact::NoApiServer,
         "the API servers cannot connect to etcd, although etcd has quorum",
@@ -33,12 +33,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
     // Same as `apiserver-not-ready`, so that both open together and form one incident.
-    timing: DebounceTiming::from_millis(4_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(4_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let nodes = view.nodes();
     let mut without_etcd = Vec::new();
     let mut unknown = Vec::new();
@@ -72,19 +72,21 @@ enum ApiserverState {
 
 fn apiserver_state(view: &ClusterView<'_>, node: &NodeName) -> ApiserverState {
     let failed_or_unknown = |kind| {
-        let lookup = view.lookup_node(node, kind);
-        let is_inconclusive = lookup.failure().map_or(lookup.facts().is_none(), ProbeFailure::is_inconclusive);
+        let lookup = view.lookup_node_probe(node, kind);
+        let is_inconclusive = lookup.failure().map_or(lookup.probe_data().is_none(), ProbeFailure::is_inconclusive);
         if is_inconclusive {
-            ApiserverState::Unknown(lookup.no_facts_reason(kind))
+            ApiserverState::Unknown(lookup.missing_data_reason(kind))
         } else {
             ApiserverState::OtherFailure
         }
     };
-    match view.get::<ApiserverStatus>(node) {
-        Ok(server) if server.ready => ApiserverState::Ready,
+    match view.node_probe_data::<ApiserverStatus>(node) {
+        Ok(server) if server.is_ready => ApiserverState::Ready,
         Ok(server) if has_failing_etcd_check(server) && view.is_etcd_serving(node) => ApiserverState::CannotUseEtcd,
         Ok(server) if has_failing_etcd_check(server) => failed_or_unknown(ProbeKind::EtcdReadLinearizable),
-        _ if view.store.etcd_access.last_failure_age(node, view.now).is_some() => ApiserverState::CannotUseEtcd,
+        _ if view.store.etcd_access_failures.last_failure_age(node, view.now).is_some() => {
+            ApiserverState::CannotUseEtcd
+        }
         Ok(_) => ApiserverState::OtherFailure,
         Err(_) => failed_or_unknown(ProbeKind::Apiserver),
     }

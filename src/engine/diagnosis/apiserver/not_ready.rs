@@ -1,8 +1,8 @@
 //! An API server that runs, and reports that it is not ready.
 
-use super::down::reports_own_cause;
+use super::down::reports_non_resource_cause;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, ProbeKind};
 use crate::reason::UnknownReason;
 use crate::state::view::ClusterView;
@@ -17,24 +17,24 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::Intermittent],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
     // An API server that starts is not ready for about 3 s.
-    timing: DebounceTiming::from_millis(4_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(4_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    match view.get::<ApiserverStatus>(node) {
-        Ok(facts) if facts.ready => RuleVerdict::Clear,
+    match view.node_probe_data::<ApiserverStatus>(node) {
+        Ok(facts) if facts.is_ready => RuleVerdict::Clear,
         Ok(facts) if facts.failing_checks.is_empty() => RuleVerdict::raised("/readyz is failing".to_owned()),
         Ok(facts) => RuleVerdict::raised(format!("/readyz is failing ({})", facts.failing_checks.join(", ")))
-            .with_self_explained(reports_own_cause(view, node)),
-        Err(UnknownReason::Failed { failure, .. }) if failure.proves_process_down() => RuleVerdict::Clear,
+            .mark_self_explained_if(reports_non_resource_cause(view, node)),
+        Err(UnknownReason::TargetFailed { failure, .. }) if failure.proves_process_down() => RuleVerdict::Clear,
         Err(reason) => RuleVerdict::Unknown(reason),
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{APISERVER, EtcdStatus, ProbeKind};
+use crate::observation::{APISERVER_POD_NAME, EtcdStatus, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -26,39 +26,46 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Then restart kube-controller-manager, kube-scheduler and any custom controllers.",
     ],
     component: Component::Apiserver,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver],
-    timing: DebounceTiming::from_millis(10_000, 0),
+    debounce_timing: DebounceTiming::from_millis(10_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let windows = &view.store.windows;
-    let membership = &view.store.membership;
-    let rolled_back: Vec<_> =
-        view.nodes().iter().filter_map(|member| Some((member, membership.rollback(member)?))).collect();
+    let windows = &view.store.sample_windows;
+    let membership = &view.store.etcd_membership;
+    let rolled_back: Vec<_> = view
+        .nodes()
+        .iter()
+        .filter_map(|member| Some((member, membership.last_report_before_rollback(member)?)))
+        .collect();
     if rolled_back.len() * 2 <= view.nodes().len() {
-        return match view.get::<EtcdStatus>(node) {
+        return match view.node_probe_data::<EtcdStatus>(node) {
             Ok(_) => RuleVerdict::Clear,
             Err(reason) => RuleVerdict::Unknown(reason),
         };
     }
     let (first, (old, detected_at)) = &rolled_back[0];
-    let closed = view.store.apiserver_failures.get(node).is_some_and(|failure| failure.port_closed_at >= Some(old.at));
-    if closed || windows.starts_since(node, APISERVER, old.at).next().is_some() {
+    let closed = view
+        .store
+        .apiserver_failures
+        .get(node)
+        .is_some_and(|failure| failure.port_closed_at >= Some(old.first_reported_at));
+    if closed || windows.static_pod_starts_since(node, APISERVER_POD_NAME, old.first_reported_at).next().is_some() {
         return RuleVerdict::Clear;
     }
-    let ago = view.now.since(*detected_at);
-    let index = membership.last_report(first).map_or(0, |status| status.index);
+    let ago = view.now.duration_since(*detected_at);
+    let index = membership.last_report(first).map_or(0, |status| status.raft_index);
     RuleVerdict::raised(format!(
         "rollback detected {} ago; the raft index was {} and is now {index}",
         HumanDuration(ago),
-        old.index
+        old.raft_index
     ))
     .with_onset_age(ago)
 }

@@ -11,7 +11,7 @@ use crate::diagnosis::memory::{self, MIB};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, etcd};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{APISERVER, ProbeKind};
+use crate::observation::{APISERVER_POD_NAME, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -21,7 +21,7 @@ pub(crate) const ADD_MEMORY_STEP: &str = "Give {node} more memory{memory-figures
     --memory {mib}`, then `qm reboot {vm}`. Resize one node at a time, starting with any node whose API server is \
     down. Continue when `defib check` shows `✓ ok`.";
 /// Talos requests 512 MiB for it. That gave it an `oom_score_adj` of 827 in incident B.
-pub(crate) const RAISE_REQUEST_STEP: &str = "Then raise the API server's memory request on {node} (this restarts the \
+pub(crate) const RAISE_MEMORY_REQUEST_STEP: &str = "Then raise the API server's memory request on {node} (this restarts the \
     API server): `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: \
     {request}}}}}}'`. Keep the request below the memory limit. For Talos 1.14 and later, see `KubeAPIServerConfig`.";
 
@@ -32,37 +32,37 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "the API server on {node} was OOM-killed",
     next_steps: &[
         ADD_MEMORY_STEP,
-        RAISE_REQUEST_STEP,
+        RAISE_MEMORY_REQUEST_STEP,
         "If the API server on {node} hit its memory limit, raise the limit: `talosctl -n {address} patch mc -p \
          '{cluster: {apiServer: {resources: {limits: {memory: {limit}}}}}}'`. If you use a `KubeAPIServerConfig` \
          document (Talos 1.14), set `resources` there instead.",
     ],
     kubeadm_steps: &[],
-    component: Component::ApiMemory,
+    component: Component::ApiserverMemory,
     failure_mode: FailureMode::Exited,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[&WITHIN],
-    assess: |view, subject, _| assess_oom_kills(view, subject, APISERVER, view.threshold_duration(&WITHIN)),
+    assess: |view, subject, _| assess_oom_kills(view, subject, APISERVER_POD_NAME, view.threshold_duration(&WITHIN)),
 };
 
 pub(crate) static WITHIN: Threshold = Threshold {
-    finding: "apiserver-oom-killed",
+    finding_name: "apiserver-oom-killed",
     name: "within",
     default_value: 600.0,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 86_400.0,
-    constraint: None,
-    source: "in incident B, the API server ran out of memory within a minute of each start",
+    order_constraint: None,
+    default_value_source: "in incident B, the API server ran out of memory within a minute of each start",
 };
 
 /// Returns the longer of the reporting windows for API server and etcd kills.
-pub(crate) fn longest_window(view: &ClusterView<'_>) -> Duration {
-    view.threshold_duration(&WITHIN).max(view.threshold_duration(&etcd::oom_killed::WITHIN))
+pub(crate) fn longest_oom_kill_window(view: &ClusterView<'_>) -> Duration {
+    view.threshold_duration(&WITHIN).max(view.threshold_duration(&etcd::oom_killed::OOM_KILL_WINDOW))
 }
 
 /// Raises if this process was OOM-killed on the node within `within`.
@@ -74,20 +74,20 @@ pub(crate) fn assess_oom_kills(
 ) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let Some(kills) = memory::relevant_oom_kills(view, node) else {
-        return RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::KernelLog));
+        return RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog));
     };
-    let recent: Vec<_> = kills.iter().filter(|(kill, ago)| kill.process == process && *ago < within).collect();
+    let recent: Vec<_> = kills.iter().filter(|(kill, ago)| kill.process_name == process && *ago < within).collect();
     let Some((last, ago)) = recent.last() else { return RuleVerdict::Clear };
     let size = if last.rss_bytes == 0 { String::new() } else { format!(", while using {} MiB", last.rss_bytes / MIB) };
     let (times, latest) = match recent.len() {
         1 => ("once".to_owned(), ""),
         count => (format!("{count} times"), "most recently "),
     };
-    let details = memory::describe_growth(view, node, *ago) + &memory::describe_victim_choice(last);
+    let details = memory::describe_memory_growth(view, node, *ago) + &memory::describe_oom_victim_choice(last);
     let text = format!(
         "OOM-killed {times} in the last {} ({latest}{} ago{size}){details}",
         HumanDuration(within),
         HumanDuration(*ago)
     );
-    RuleVerdict::raised(text).with_last_occurrence(*ago)
+    RuleVerdict::raised(text).with_last_occurrence_age(*ago)
 }

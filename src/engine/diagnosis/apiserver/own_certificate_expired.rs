@@ -1,8 +1,8 @@
 //! One API server whose certificate has expired, while others still serve.
 
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, servers};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -13,28 +13,28 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "the API server certificate on {node} has expired",
     next_steps: &["Reboot {node} so that Talos issues a new certificate: `talosctl -n {address} reboot`."],
     kubeadm_steps: &[RENEW_NODE_CERTS, RESTART_CONTROL_PLANE],
-    component: Component::ApiCerts,
+    component: Component::ApiserverCerts,
     failure_mode: FailureMode::Unavailable,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates],
     // Allows time to detect that defib's own clock is wrong.
-    timing: DebounceTiming::from_millis(2_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(2_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let lookup = view.lookup_node(node, ProbeKind::Apiserver);
-    if servers::APISERVER.has_expired(view, node) {
-        let date = servers::APISERVER.expiry_suffix(view, node);
+    let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
+    if tls_endpoints::APISERVER.has_expired_certificate(view, node) {
+        let date = tls_endpoints::APISERVER.expiry_suffix(view, node);
         return RuleVerdict::raised(format!("the certificate expired{date}, so clients reject the TLS handshake"));
     }
-    if lookup.has_responded() {
+    if lookup.has_machine_responded() {
         RuleVerdict::Clear
     } else {
-        RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Apiserver))
+        RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Apiserver))
     }
 }

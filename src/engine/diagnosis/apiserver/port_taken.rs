@@ -5,7 +5,9 @@
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ContainerExit, ExitCause, KubeletLog, PodContainer, ProbeKind, is_sole_apiserver_running};
+use crate::observation::{
+    ContainerExit, ExitCause, KubeletLog, PodContainer, ProbeKind, is_apiserver_running_without_conflict,
+};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -22,25 +24,25 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Apiserver,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::KubeletLog],
     // An old API server may take a few seconds to exit.
-    timing: DebounceTiming::from_millis(30_000, 5_000),
+    debounce_timing: DebounceTiming::from_millis(30_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let log = match view.get::<Vec<PodContainer>>(node) {
-        Ok(containers) if is_sole_apiserver_running(containers) => return RuleVerdict::Clear,
-        Ok(_) => view.get::<KubeletLog>(node),
+    let log = match view.node_probe_data::<Vec<PodContainer>>(node) {
+        Ok(containers) if is_apiserver_running_without_conflict(containers) => return RuleVerdict::Clear,
+        Ok(_) => view.node_probe_data::<KubeletLog>(node),
         Err(reason) => Err(reason),
     };
-    match log.map(|log| &log.last_exit) {
-        Ok(Some(ContainerExit { cause: ExitCause::Port, log_line: message, .. })) => {
+    match log.map(|log| &log.last_container_exit) {
+        Ok(Some(ContainerExit { cause: ExitCause::PortInUse, log_line: message, .. })) => {
             RuleVerdict::raised(message.clone())
         }
         Ok(_) => RuleVerdict::Clear,

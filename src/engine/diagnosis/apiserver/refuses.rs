@@ -2,7 +2,7 @@
 //! request timed out. It does answer, so a restart would take away what still works.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeFailure, ProbeKind};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::debounce::DebounceTiming;
@@ -22,30 +22,30 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Apiserver,
     failure_mode: FailureMode::Unavailable,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
-    timing: DebounceTiming::from_millis(30_000, 5_000),
+    debounce_timing: DebounceTiming::from_millis(30_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    assess_readyz(view.lookup_node(node, ProbeKind::Apiserver), ProbeKind::Apiserver)
+    assess_readyz(view.lookup_node_probe(node, ProbeKind::Apiserver), ProbeKind::Apiserver)
 }
 
 /// Evaluates a `/readyz` response. No response is not a refusal.
 pub(crate) fn assess_readyz(lookup: ProbeLookup<'_>, kind: ProbeKind) -> RuleVerdict {
     match lookup.failure() {
-        Some(ProbeFailure::Status { code, detail }) => {
+        Some(ProbeFailure::ErrorStatus { code, detail }) => {
             let detail = if detail.is_empty() { String::new() } else { format!(" ({detail})") };
             RuleVerdict::raised(format!("/readyz returns {code}{}{detail}", status_text(*code)))
         }
         Some(_) => RuleVerdict::Clear,
-        None if lookup.is_alive() => RuleVerdict::Clear,
-        None => RuleVerdict::Unknown(lookup.no_facts_reason(kind)),
+        None if lookup.is_process_alive() => RuleVerdict::Clear,
+        None => RuleVerdict::Unknown(lookup.missing_data_reason(kind)),
     }
 }
 

@@ -1,9 +1,9 @@
 //! A crash-looping scheduler. Its starts are counted like the controller manager's.
 
-use super::controller_manager_crash_looping::{TIMING, assess_crash_loop};
+use super::controller_manager_crash_looping::{DEBOUNCE_TIMING, assess_crash_loop};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{NodeLoss, RuleScope, Severity};
-use crate::observation::{ProbeKind, SCHEDULER};
+use crate::finding::{NodeImpact, RuleScope, Severity};
+use crate::observation::{ProbeKind, SCHEDULER_POD_NAME};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "scheduler-crash-looping",
@@ -15,11 +15,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Scheduler,
     failure_mode: FailureMode::Exited,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeContainers],
-    timing: TIMING,
+    debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assess: |view, subject, was_open| assess_crash_loop(view, subject, was_open, SCHEDULER),
+    assess: |view, subject, was_open| assess_crash_loop(view, subject, was_open, SCHEDULER_POD_NAME),
 };

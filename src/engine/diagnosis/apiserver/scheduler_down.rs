@@ -3,11 +3,11 @@
 //! As with the controller manager, only one is active at a time. Modelled on kubernetes-mixin's `KubeSchedulerDown`,
 //! which takes 15 minutes.
 
-use super::controller_manager_down::{TIMING, assess_component_down};
-use crate::diagnosis::kubeadm_steps::{END_BACK_OFF, KUBELET_LOG};
+use super::controller_manager_down::{DEBOUNCE_TIMING, assess_component_down};
+use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF, READ_KUBELET_LOG};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, Severity};
-use crate::observation::{ProbeKind, SCHEDULER};
+use crate::observation::{ProbeKind, SCHEDULER_POD_NAME};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "scheduler-down",
@@ -21,16 +21,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[
         "On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-scheduler$'`. \
          Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.",
-        KUBELET_LOG,
-        END_BACK_OFF,
+        READ_KUBELET_LOG,
+        END_CRASH_LOOP_BACK_OFF,
     ],
     component: Component::Scheduler,
     failure_mode: FailureMode::Exited,
-    class: Severity::Outage,
+    severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoScheduling, "kube-scheduler is down"), RuleTag::Intermittent],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::EtcdLeaders],
-    timing: TIMING,
+    debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assess: |view, _: &FindingSubject, was_open| assess_component_down(view, SCHEDULER, was_open),
+    assess: |view, _: &FindingSubject, was_open| assess_component_down(view, SCHEDULER_POD_NAME, was_open),
 };

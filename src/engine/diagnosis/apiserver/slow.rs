@@ -1,7 +1,8 @@
 //! An API server that is ready, but takes long to answer `/readyz`.
 //!
-//! Raised from [`RAISED_FROM`], clear below [`CLEAR_BELOW`]. A second is the limit that Kubernetes sets itself for a
-//! request of one object (SIG Scalability, API call latency). A healthy server answers `/readyz` within milliseconds.
+//! Raised from [`READYZ_LATENCY_THRESHOLD`], clear below [`CLEAR_BELOW`]. A second is the limit that Kubernetes sets
+//! itself for a request of one object (SIG Scalability, API call latency). A healthy server answers `/readyz` within
+//! milliseconds.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
@@ -23,50 +24,56 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Apiserver,
     failure_mode: FailureMode::Slow,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
-    timing: DebounceTiming::from_millis(10_000, 10_000),
-    thresholds: &[&RAISED_FROM, &CLEAR_BELOW],
+    debounce_timing: DebounceTiming::from_millis(10_000, 10_000),
+    thresholds: &[&READYZ_LATENCY_THRESHOLD, &CLEAR_BELOW],
     assess,
 };
 
-pub(crate) static RAISED_FROM: Threshold = Threshold {
-    finding: "apiserver-slow",
+pub(crate) static READYZ_LATENCY_THRESHOLD: Threshold = Threshold {
+    finding_name: "apiserver-slow",
     name: "raised-from",
     default_value: 1.0,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 0.01,
     max: 60.0,
-    constraint: None,
-    source: "the SIG Scalability latency SLO for single-object requests",
+    order_constraint: None,
+    default_value_source: "the SIG Scalability latency SLO for single-object requests",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
-    finding: "apiserver-slow",
+    finding_name: "apiserver-slow",
     name: "clear-below",
     default_value: 0.5,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 0.0,
     max: 60.0,
-    constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
-    source: "half of the threshold that opens the finding",
+    order_constraint: Some(ThresholdConstraint::AtMost(&READYZ_LATENCY_THRESHOLD)),
+    default_value_source: "half of the threshold that opens the finding",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let facts = match view.get::<ApiserverStatus>(node) {
+    let facts = match view.node_probe_data::<ApiserverStatus>(node) {
         Ok(facts) => facts,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    if !facts.ready || facts.latency < view.threshold_duration(if was_open { &CLEAR_BELOW } else { &RAISED_FROM }) {
+    if !facts.is_ready
+        || facts.readyz_latency
+            < view.threshold_duration(if was_open { &CLEAR_BELOW } else { &READYZ_LATENCY_THRESHOLD })
+    {
         return RuleVerdict::Clear;
     }
-    let limit = view.threshold_duration(&RAISED_FROM);
-    let is_slow = |peer: &&NodeName| match view.get::<ApiserverStatus>(peer) {
-        Ok(server) => server.ready && server.latency >= limit,
-        Err(_) => view.lookup_node(peer, ProbeKind::Apiserver).failure().is_some_and(ProbeFailure::is_unresponsive),
+    let limit = view.threshold_duration(&READYZ_LATENCY_THRESHOLD);
+    let is_slow = |peer: &&NodeName| match view.node_probe_data::<ApiserverStatus>(peer) {
+        Ok(server) => server.is_ready && server.readyz_latency >= limit,
+        Err(_) => view
+            .lookup_node_probe(peer, ProbeKind::Apiserver)
+            .failure()
+            .is_some_and(ProbeFailure::is_process_unresponsive),
     };
     let slow = view.nodes().iter().filter(is_slow).count();
     let total = view.nodes().len();
@@ -76,9 +83,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         if is_majority { format!("; {slow} of {total} API servers are slow or unresponsive") } else { String::new() };
     RuleVerdict::raised(format!(
         "/readyz latency is {} (threshold {}){suffix}",
-        HumanDuration(facts.latency),
+        HumanDuration(facts.readyz_latency),
         HumanDuration(limit)
     ))
-    .with_minor(!is_majority)
-    .with_severe(is_majority)
+    .mark_minor_if(!is_majority)
+    .mark_severe_if(is_majority)
 }

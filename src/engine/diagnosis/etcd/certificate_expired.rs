@@ -1,7 +1,7 @@
 //! The certificates of etcd have expired. It serves clients that are connected, but no new connection. So API servers
 //! fail one after the other, at their next start at the latest. Whether etcd has quorum is unknown.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, servers};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind, TlsServer};
 use crate::reason::reason;
@@ -28,37 +28,38 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     component: Component::EtcdCerts,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Certificates, ProbeKind::Credentials],
-    timing: DebounceTiming::from_millis(2_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(2_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    if let Some(when) = servers::ETCD.describe_ca_expiry(view) {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    if let Some(when) = tls_endpoints::ETCD.describe_ca_expiry(view) {
         return RuleVerdict::raised(format!("the etcd CA expired {when}"));
     }
-    let expired = servers::ETCD.nodes_with_expired_cert(view);
+    let expired = tls_endpoints::ETCD.nodes_with_expired_cert(view);
     if expired.len() > view.nodes().len() / 2 {
         return RuleVerdict::raised(format!(
             "the etcd certificate has expired on {}",
-            servers::ETCD.list_expired(view)
+            tls_endpoints::ETCD.list_expired(view)
         ));
     }
-    if view.nodes().iter().any(|node| view.get::<EtcdStatus>(node).is_ok()) {
+    if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {
         return RuleVerdict::Clear;
     }
     // A member that is waiting for the others presents a certificate only on its peer port.
     let with_peer_certificate = |valid: bool| -> Vec<&str> {
-        let matches = |node: &&NodeName| servers::is_certificate_valid(view, node, TlsServer::EtcdPeers) == Some(valid);
+        let matches =
+            |node: &&NodeName| tls_endpoints::is_certificate_valid(view, node, TlsServer::EtcdPeers) == Some(valid);
         view.nodes().iter().filter(matches).map(String::as_str).collect()
     };
     let half = view.nodes().len() / 2;
     let invalid = with_peer_certificate(false);
-    if invalid.len() > half && servers::detect_wrong_clock(view).is_none() {
+    if invalid.len() > half && tls_endpoints::wrong_local_clock_evidence(view).is_none() {
         let nodes = invalid.join(", ");
         return RuleVerdict::raised(format!("the etcd peer certificate has expired on {nodes}"));
     }

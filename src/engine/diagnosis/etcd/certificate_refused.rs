@@ -4,8 +4,8 @@
 //! The node's certificates were reissued by another CA or were not renewed.
 
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, servers};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind, TlsFault};
 use crate::reason::UnknownReason;
 use crate::state::apiserver_failures::ApiserverFailure;
@@ -29,31 +29,32 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     component: Component::EtcdCerts,
     failure_mode: FailureMode::Unavailable,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::Certificates],
     // Same as `apiserver-not-ready`.
-    timing: DebounceTiming::from_millis(4_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(4_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     if !view.store.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check)
-        || view.get::<EtcdStatus>(node).is_ok()
+        || view.node_probe_data::<EtcdStatus>(node).is_ok()
     {
         return RuleVerdict::Clear;
     }
-    match servers::ETCD.tls_fault(view, node) {
-        _ if servers::ETCD.has_expired(view, node) => {
-            RuleVerdict::raised(format!("the etcd certificate expired{}", servers::ETCD.expiry_suffix(view, node)))
-        }
+    match tls_endpoints::ETCD.tls_fault(view, node) {
+        _ if tls_endpoints::ETCD.has_expired_certificate(view, node) => RuleVerdict::raised(format!(
+            "the etcd certificate expired{}",
+            tls_endpoints::ETCD.expiry_suffix(view, node)
+        )),
         Some((TlsFault::UnknownAuthority(_) | TlsFault::NotYetValid(_), detail)) => {
             RuleVerdict::raised(detail.to_owned())
         }
-        None if servers::ETCD.direct_lookup(view, node).is_none() => {
+        None if tls_endpoints::ETCD.latest_result_without_talos(view, node).is_none() => {
             RuleVerdict::Unknown(UnknownReason::NotConfigured(ProbeKind::EtcdReadSerializable))
         }
         _ => RuleVerdict::Clear,

@@ -3,7 +3,7 @@
 //! defib reads the alarm from the members' own `Status`. It never acts on it by itself, because an operator must say
 //! which data is right.
 
-use crate::diagnosis::kubeadm_steps::REPLACE_MEMBER;
+use crate::diagnosis::kubeadm_steps::REPLACE_ETCD_MEMBER;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
@@ -21,22 +21,22 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Then replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. This \
          requires a talosconfig with the os:admin role.",
     ],
-    kubeadm_steps: &["Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.", REPLACE_MEMBER],
+    kubeadm_steps: &["Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.", REPLACE_ETCD_MEMBER],
     component: Component::EtcdData,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoWrites, "etcd detected data corruption")],
+    severity: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd detected data corruption")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus],
-    timing: DebounceTiming::from_millis(0, 1_000),
+    debounce_timing: DebounceTiming::from_millis(0, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    match view.alarm("CORRUPT") {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    match view.describe_etcd_alarm("CORRUPT") {
         Some(members) => RuleVerdict::raised(format!("the CORRUPT alarm is active for {members}")),
-        None if view.nodes().iter().any(|node| view.get::<EtcdStatus>(node).is_ok()) => RuleVerdict::Clear,
+        None if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) => RuleVerdict::Clear,
         None => RuleVerdict::Unknown(reason!("no etcd member is responding").into()),
     }
 }

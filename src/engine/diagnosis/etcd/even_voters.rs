@@ -3,7 +3,7 @@
 //! Four voters need three for quorum, so they survive the loss of one, as three voters do (etcd's FAQ, "why an odd
 //! number"). defib counts the members' own list, because it may contain a voter that is not configured here.
 
-use crate::diagnosis::kubeadm_steps::ETCDCTL;
+use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, ProbeKind};
@@ -22,28 +22,28 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Otherwise, add a control plane node.",
     ],
     kubeadm_steps: &[
-        ETCDCTL,
+        DEFINE_ETCDCTL_FUNCTION,
         "List the etcd members: `etcdctl member list`. If a member's node no longer exists and all other members \
          respond, remove that member: `etcdctl member remove ID`.",
         "Otherwise, add a control plane node.",
     ],
     component: Component::EtcdPeers,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Advice,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdMembers],
-    timing: DebounceTiming::from_millis(60_000, 10_000),
+    debounce_timing: DebounceTiming::from_millis(60_000, 10_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let Some(members) = view.nodes().iter().find_map(|node| view.get::<EtcdMembers>(node).ok()) else {
-        let reason = view.nodes().first().map(|node| view.unknown_reason(node, ProbeKind::EtcdMembers));
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let Some(members) = view.nodes().iter().find_map(|node| view.node_probe_data::<EtcdMembers>(node).ok()) else {
+        let reason = view.nodes().first().map(|node| view.missing_data_reason(node, ProbeKind::EtcdMembers));
         return RuleVerdict::Unknown(reason.unwrap_or(UnknownReason::NotConfigured(ProbeKind::EtcdMembers)));
     };
-    if members.members.iter().any(|member| member.learner) {
+    if members.members.iter().any(|member| member.is_learner) {
         // A learner becomes a voter within minutes. If it does not, that is a finding of its own.
         return RuleVerdict::Clear;
     }

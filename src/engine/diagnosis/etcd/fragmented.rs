@@ -4,7 +4,7 @@
 //! [`SIZE_MIN`] MiB. Defragment one member at a time, the leader last, and never while another member is unhealthy:
 //! defragmentation blocks its member.
 
-use crate::diagnosis::kubeadm_steps::ETCDCTL;
+use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -21,59 +21,59 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Defragment etcd on {node} during off-peak hours, one node at a time: `talosctl -n {address} etcd defrag`.",
     ],
     kubeadm_steps: &[
-        ETCDCTL,
+        DEFINE_ETCDCTL_FUNCTION,
         "Defragment etcd during off-peak hours, one node at a time and the leader last: `etcdctl defrag \
          --command-timeout 120s`.",
     ],
     component: Component::EtcdData,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Advice,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus],
-    timing: DebounceTiming::from_millis(60_000, 10_000),
+    debounce_timing: DebounceTiming::from_millis(60_000, 10_000),
     thresholds: &[&IN_USE_BELOW, &CLEAR_FROM, &SIZE_MIN],
     assess,
 };
 
 pub(crate) static IN_USE_BELOW: Threshold = Threshold {
-    finding: "etcd-fragmented",
+    finding_name: "etcd-fragmented",
     name: "in-use-below-percent",
     default_value: 50.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 99.0,
-    constraint: None,
-    source: "the etcd mixin alert etcdDatabaseHighFragmentationRatio",
+    order_constraint: None,
+    default_value_source: "the etcd mixin alert etcdDatabaseHighFragmentationRatio",
 };
 
 pub(crate) static CLEAR_FROM: Threshold = Threshold {
-    finding: "etcd-fragmented",
+    finding_name: "etcd-fragmented",
     name: "clear-from-percent",
     default_value: 60.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    constraint: Some(ThresholdConstraint::AtLeast(&IN_USE_BELOW)),
-    source: "one fifth above the threshold that opens the finding",
+    order_constraint: Some(ThresholdConstraint::AtLeast(&IN_USE_BELOW)),
+    default_value_source: "one fifth above the threshold that opens the finding",
 };
 
 pub(crate) static SIZE_MIN: Threshold = Threshold {
-    finding: "etcd-fragmented",
+    finding_name: "etcd-fragmented",
     name: "size-min-mib",
     default_value: 100.0,
     unit: ThresholdUnit::Mebibytes,
     min: 1.0,
     max: 100_000.0,
-    constraint: None,
-    source: "the etcd mixin alert etcdDatabaseHighFragmentationRatio uses 100 MiB",
+    order_constraint: None,
+    default_value_source: "the etcd mixin alert etcdDatabaseHighFragmentationRatio uses 100 MiB",
 };
 
 const MIB: u64 = 1024 * 1024;
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let status = match view.get::<EtcdStatus>(node) {
+    let status = match view.node_probe_data::<EtcdStatus>(node) {
         Ok(status) => status,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };

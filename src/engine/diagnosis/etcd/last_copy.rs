@@ -21,28 +21,28 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::EtcdRedundancy,
     failure_mode: FailureMode::SymptomOnly,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdMembers],
     // The lists are read every ten seconds.
-    timing: DebounceTiming::from_millis(10_000, 10_000),
+    debounce_timing: DebounceTiming::from_millis(10_000, 10_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let nodes = view.nodes();
     let kind = ProbeKind::EtcdMembers;
     // A removed member keeps its old list, and serves no reads.
     let serving = nodes.iter().filter(|node| view.is_etcd_serving(node));
-    let mut lists = serving.filter_map(|node| Some((node, view.get::<EtcdMembers>(node).ok()?)));
-    let has_single_voter = |list: &EtcdMembers| list.members.iter().filter(|member| !member.learner).count() == 1;
+    let mut lists = serving.filter_map(|node| Some((node, view.node_probe_data::<EtcdMembers>(node).ok()?)));
+    let has_single_voter = |list: &EtcdMembers| list.members.iter().filter(|member| !member.is_learner).count() == 1;
     match (lists.next(), nodes) {
         (Some((node, list)), [_, _, ..]) if has_single_voter(list) && lists.next().is_none() => RuleVerdict::raised(
             format!("etcd on {node} lists only 1 voting member, but {} nodes are configured", nodes.len()),
         ),
-        (None, [first, ..]) if was_open => RuleVerdict::Unknown(view.unknown_reason(first, kind)),
+        (None, [first, ..]) if was_open => RuleVerdict::Unknown(view.missing_data_reason(first, kind)),
         _ => RuleVerdict::Clear,
     }
 }

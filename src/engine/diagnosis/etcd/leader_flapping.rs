@@ -9,8 +9,8 @@ use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
 use crate::reason::reason;
+use crate::state::sample_windows::ETCD_ELECTION_WINDOW;
 use crate::state::view::ClusterView;
-use crate::state::window::ELECTION_WINDOW;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
 
@@ -23,49 +23,49 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::EtcdQuorum,
     failure_mode: FailureMode::Slow,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[&ELECTIONS, &CLEAR_BELOW],
     assess,
 };
 
 pub(crate) static ELECTIONS: Threshold = Threshold {
-    finding: "etcd-leader-flapping",
+    finding_name: "etcd-leader-flapping",
     name: "elections",
     default_value: 4.0,
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 64.0,
-    constraint: None,
-    source: "the etcd mixin alert etcdHighNumberOfLeaderChanges fires at 4 in 15 minutes",
+    order_constraint: None,
+    default_value_source: "the etcd mixin alert etcdHighNumberOfLeaderChanges fires at 4 in 15 minutes",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
-    finding: "etcd-leader-flapping",
+    finding_name: "etcd-leader-flapping",
     name: "clear-below",
     default_value: 2.0,
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 64.0,
-    constraint: Some(ThresholdConstraint::AtMost(&ELECTIONS)),
-    source: "half of the threshold that opens the finding",
+    order_constraint: Some(ThresholdConstraint::AtMost(&ELECTIONS)),
+    default_value_source: "half of the threshold that opens the finding",
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let elections = view.store.windows.elections_since(view.now - ELECTION_WINDOW);
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let elections = view.store.sample_windows.election_count_since(view.now - ETCD_ELECTION_WINDOW);
     let limit = view.threshold_count(&ELECTIONS);
     let current_limit = if was_open { view.threshold_count(&CLEAR_BELOW) } else { limit };
     if elections >= current_limit {
         let plural = if elections == 1 { "" } else { "s" };
         return RuleVerdict::raised(format!(
             "{elections} leader election{plural} in the last {} (threshold {limit})",
-            HumanDuration(ELECTION_WINDOW)
+            HumanDuration(ETCD_ELECTION_WINDOW)
         ));
     }
-    if view.nodes().iter().any(|node| view.get::<EtcdStatus>(node).is_ok()) {
+    if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {
         return RuleVerdict::Clear;
     }
     RuleVerdict::Unknown(reason!("no etcd member is responding").into())

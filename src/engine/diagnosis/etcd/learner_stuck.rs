@@ -3,8 +3,8 @@
 //! Talos adds members as learners and promotes them within a minute or two. After ten minutes a learner is stuck.
 //! A learner serves no client, so the API server beside it cannot work.
 
-use super::voter_state::proven_absent;
-use crate::diagnosis::kubeadm_steps::{ETCD_LOG, ETCDCTL};
+use super::voter_state::proof_of_absence;
+use crate::diagnosis::kubeadm_steps::{DEFINE_ETCDCTL_FUNCTION, READ_ETCD_LOG};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, NodeName, NodeServices, ProbeKind, ServiceState};
@@ -25,37 +25,37 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          and later), use `ETCD,EPHEMERAL`.",
     ],
     kubeadm_steps: &[
-        ETCDCTL,
+        DEFINE_ETCDCTL_FUNCTION,
         "Find the learner's member ID: `etcdctl member list`. Then promote it to a voting member: `etcdctl member \
          promote ID`.",
-        ETCD_LOG,
+        READ_ETCD_LOG,
     ],
     component: Component::EtcdMembership,
     failure_mode: FailureMode::Unavailable,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
-    timing: DebounceTiming::from_millis(600_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(600_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    match view.get::<EtcdStatus>(node) {
-        Err(_) if stale_learner_blocks_join(view, node) && !view.one_shot => RuleVerdict::raised(
+    match view.node_probe_data::<EtcdStatus>(node) {
+        Err(_) if stale_learner_blocks_join(view, node) && !view.is_one_shot => RuleVerdict::raised(
             "the member list contains a learner that is not running, so Talos cannot join the node to etcd".to_owned(),
         ),
         // A learner that has exited has its own finding.
-        Err(_) if proven_absent(view, node).is_some() => RuleVerdict::Clear,
+        Err(_) if proof_of_absence(view, node).is_some() => RuleVerdict::Clear,
         Err(reason) => RuleVerdict::Unknown(reason),
         // A one-shot check cannot tell a new learner from a stuck one.
-        Ok(status) if status.learner && view.one_shot => RuleVerdict::Unknown(
+        Ok(status) if status.is_learner && view.is_one_shot => RuleVerdict::Unknown(
             reason!("the member is a learner, but a single check cannot tell whether it is stuck").into(),
         ),
-        Ok(status) if status.learner => {
-            let behind = leader_index(view).saturating_sub(status.applied_index);
+        Ok(status) if status.is_learner => {
+            let behind = leader_index(view).saturating_sub(status.raft_applied_index);
             RuleVerdict::raised(format!(
                 "not promoted to a voting member; its raft index is {behind} behind the leader"
             ))
@@ -67,20 +67,21 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
 /// Whether this node's etcd service is preparing while all other nodes are voters. A listed learner is then left over
 /// from this node's earlier attempt, and etcd rejects a second member at its address.
 fn stale_learner_blocks_join(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let etcd = view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd);
+    let etcd = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
     let peers = || view.nodes().iter().filter(|peer| *peer != node);
-    let lists_learner =
-        |peer| view.get::<EtcdMembers>(peer).is_ok_and(|list| list.members.iter().any(|member| member.learner));
+    let lists_learner = |peer| {
+        view.node_probe_data::<EtcdMembers>(peer).is_ok_and(|list| list.members.iter().any(|member| member.is_learner))
+    };
     etcd.is_some_and(|etcd| etcd.state == ServiceState::Preparing)
-        && peers().all(|peer| view.get::<EtcdStatus>(peer).is_ok_and(|status| !status.learner))
+        && peers().all(|peer| view.node_probe_data::<EtcdStatus>(peer).is_ok_and(|status| !status.is_learner))
         && peers().any(lists_learner)
 }
 
 fn leader_index(view: &ClusterView<'_>) -> u64 {
     view.nodes()
         .iter()
-        .filter_map(|node| view.get::<EtcdStatus>(node).ok())
-        .map(|status| status.index)
+        .filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok())
+        .map(|status| status.raft_index)
         .max()
         .unwrap_or(0)
 }

@@ -8,9 +8,9 @@
 //! restart opens a port.
 
 use super::voter_state::{EtcdVoterState, voter_state};
-use crate::diagnosis::kubeadm_steps::ETCD_LOG;
+use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -30,17 +30,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[
         "Check connectivity on port 2380 between {node} and the other members, in both directions: `nc -zvw3 {other} \
          2380`.",
-        ETCD_LOG,
+        READ_ETCD_LOG,
         OVERLOAD_HINT,
     ],
     component: Component::EtcdMember,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::NodeServices],
     // An election takes up to two election timeouts of 1 s, and a read that began in it another 2.5 s.
-    timing: DebounceTiming::from_millis(5_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(5_000, 1_000),
     thresholds: &[],
     assess,
 };
@@ -51,7 +51,7 @@ const OVERLOAD_HINT: &str = "If the etcd logs show \"apply request took too long
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    if view.get::<EtcdStatus>(node).is_ok_and(|status| status.learner) {
+    if view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner) {
         return RuleVerdict::Clear;
     }
     let symptom = match voter_state(view, node) {
@@ -61,7 +61,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         // Each has a finding of its own.
         EtcdVoterState::Serving
         | EtcdVoterState::Starting
-        | EtcdVoterState::Absent(_)
+        | EtcdVoterState::ProcessAbsent(_)
         | EtcdVoterState::Unresponsive => return RuleVerdict::Clear,
     };
     let serving: Vec<&str> =
@@ -74,7 +74,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             serving.join(", "),
             serving.len(),
             view.voter_count(),
-            view.quorum()
+            view.quorum_size()
         )),
     }
 }

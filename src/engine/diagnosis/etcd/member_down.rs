@@ -2,10 +2,10 @@
 //! firewall may refuse it. Without the node's service list, a second signal is required: its API server or its peers
 //! cannot reach it either.
 
-use super::voter_state::{inferred_absent, port_refused_reason};
-use crate::diagnosis::kubeadm_steps::{END_BACK_OFF, ETCD_LOG, KUBELET_LOG};
+use super::voter_state::{indirect_evidence_of_absence, port_refused_reason};
+use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF, READ_ETCD_LOG, READ_KUBELET_LOG};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeServices, ProbeFailure, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -22,33 +22,34 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If etcd on {node} does not restart within a minute, check its logs: `talosctl -n {address} logs etcd`.",
         "If the logs show no cause and the other members are healthy, reboot {node}: `talosctl -n {address} reboot`.",
     ],
-    kubeadm_steps: &[ETCD_LOG, KUBELET_LOG, END_BACK_OFF],
+    kubeadm_steps: &[READ_ETCD_LOG, READ_KUBELET_LOG, END_CRASH_LOOP_BACK_OFF],
     component: Component::EtcdMember,
     failure_mode: FailureMode::Exited,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::NodeServices, ProbeKind::Apiserver],
-    timing: DebounceTiming::from_millis(300, 1_000),
+    debounce_timing: DebounceTiming::from_millis(300, 1_000),
     thresholds: &[],
     assess,
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let lookup = view.lookup_node(node, ProbeKind::EtcdStatus);
-    if lookup.facts().is_some() {
+    let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
+    if lookup.probe_data().is_some() {
         return RuleVerdict::Clear;
     }
-    let service = view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd);
+    let service = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
     if let Some(etcd) = service
         && !etcd.is_running()
     {
-        let message = if etcd.last_event.is_empty() { String::new() } else { format!(" ({})", etcd.last_event) };
+        let message =
+            if etcd.last_event_message.is_empty() { String::new() } else { format!(" ({})", etcd.last_event_message) };
         return RuleVerdict::raised(format!("Talos reports the etcd service as {}{message}", etcd.state_name))
-            .with_self_explained(!etcd.has_failed());
+            .mark_self_explained_if(!etcd.has_failed());
     }
-    if let Some(reason) = inferred_absent(view, node) {
+    if let Some(reason) = indirect_evidence_of_absence(view, node) {
         return RuleVerdict::raised(reason);
     }
     match lookup.failure() {
@@ -58,13 +59,15 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         }
         Some(failure) if failure.proves_process_down() => RuleVerdict::Unknown(port_refused_reason(view, node)),
         // A process that is just dying resets its connections. If the member was down before, it still is.
-        Some(ProbeFailure::Reset) if was_open => RuleVerdict::raised("etcd is resetting connections".to_owned()),
+        Some(ProbeFailure::ConnectionReset) if was_open => {
+            RuleVerdict::raised("etcd is resetting connections".to_owned())
+        }
         // Without a credential, an open port is the only sign of recovery.
-        _ if was_open && lookup.is_listening() => RuleVerdict::Clear,
-        Some(failure) if failure.is_unresponsive() && lookup.is_via_talos() && service.is_none() => {
+        _ if was_open && lookup.is_port_open_without_credential() => RuleVerdict::Clear,
+        Some(failure) if failure.is_process_unresponsive() && lookup.is_via_talos() && service.is_none() => {
             RuleVerdict::Unknown(reason!("etcd is not responding to Talos and may be stopped or hung").into())
         }
-        Some(failure) if failure.is_unresponsive() => RuleVerdict::Clear,
-        _ => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::EtcdStatus)),
+        Some(failure) if failure.is_process_unresponsive() => RuleVerdict::Clear,
+        _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::EtcdStatus)),
     }
 }

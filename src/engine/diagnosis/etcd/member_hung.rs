@@ -4,10 +4,10 @@
 //! Through Talos, a dead member looks like a hung one, because Talos waits for it as long as defib does. The Talos
 //! service list then decides, if it was read since.
 
-use super::voter_state::{is_waiting, proven_absent};
-use crate::diagnosis::kubeadm_steps::ETCD_LOG;
+use super::voter_state::{is_awaiting_first_response, proof_of_absence};
+use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -26,42 +26,46 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[
         "Restart etcd on {node}, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$')`.",
         "If etcd hangs again, check the disk on {node}: `df -h /var/lib/etcd` and `dmesg -T | tail`.",
-        ETCD_LOG,
+        READ_ETCD_LOG,
     ],
     component: Component::EtcdMember,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::Intermittent],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::NodeServices],
     // By then defib has probed twice, because the first timeout starts a burst.
-    timing: DebounceTiming::from_millis(1_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(1_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let lookup = view.lookup_node(node, ProbeKind::EtcdStatus);
+    let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
     match lookup.failure() {
         // A member that is not running is not hung, although it also times out through Talos.
-        Some(_) if proven_absent(view, node).is_some() || is_waiting(view, node) => RuleVerdict::Clear,
-        Some(failure) if failure.is_unresponsive() && lookup.is_via_talos() => assess_via_talos(view, node),
-        Some(failure) if failure.is_unresponsive() => {
+        Some(_) if proof_of_absence(view, node).is_some() || is_awaiting_first_response(view, node) => {
+            RuleVerdict::Clear
+        }
+        Some(failure) if failure.is_process_unresponsive() && lookup.is_via_talos() => assess_via_talos(view, node),
+        Some(failure) if failure.is_process_unresponsive() => {
             RuleVerdict::raised(format!("the port accepts connections, but requests hang ({failure})"))
         }
         Some(failure) if failure.proves_process_down() => RuleVerdict::Clear,
-        None if lookup.facts().is_some() => RuleVerdict::Clear,
-        _ => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::EtcdStatus)),
+        None if lookup.probe_data().is_some() => RuleVerdict::Clear,
+        _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::EtcdStatus)),
     }
 }
 
 /// Evaluates a member that did not respond to Talos. It is hung if Talos reported it as running afterwards.
 fn assess_via_talos(view: &ClusterView<'_>, node: &NodeName) -> RuleVerdict {
-    let listed_at =
-        view.store.latest(&view.node_target(node), ProbeKind::NodeServices).map(|observation| observation.sent_at);
+    let listed_at = view
+        .store
+        .latest_observation(&view.node_target(node), ProbeKind::NodeServices)
+        .map(|observation| observation.sent_at);
     let listed_since = listed_at >= view.store.member_liveness.get(node).unresponsive_since;
-    match view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd) {
+    match view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd) {
         Some(etcd) if !etcd.is_running() => RuleVerdict::Clear,
         Some(_) if listed_since => {
             RuleVerdict::raised("Talos reports the etcd service as running but gets no response from it".to_owned())

@@ -3,9 +3,9 @@
 //! A cluster management tool may remove a member during an upgrade (siderolabs/omni 750). Resetting one member to a
 //! cluster of its own removes all others (k3s-io/k3s 11992).
 
-use crate::diagnosis::kubeadm_steps::REPLACE_MEMBER;
+use crate::diagnosis::kubeadm_steps::REPLACE_ETCD_MEMBER;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMember, EtcdMembers, NodeServices, ProbeFailure, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -22,24 +22,24 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[
         "Find out why the member was removed. The etcd data on {node} is stale, and the other members do not need it.",
-        REPLACE_MEMBER,
+        REPLACE_ETCD_MEMBER,
     ],
     component: Component::EtcdMember,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::NotEtcdMember],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMembers, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
     // The lists are read every ten seconds.
-    timing: DebounceTiming::from_millis(10_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(10_000, 1_000),
     thresholds: &[],
     assess,
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let lookup = view.lookup_node(node, ProbeKind::EtcdStatus);
-    let etcd = view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd);
+    let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
+    let etcd = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
     // Talos itself removes a member before a reset, and prepares one that is joining.
     let intentional = etcd.is_some_and(|etcd| !etcd.is_running() && !etcd.has_failed());
     if intentional || !lookup.failure().is_some_and(ProbeFailure::proves_machine_up) {
@@ -47,18 +47,19 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     }
     let peers = || view.nodes().iter().filter(|peer| *peer != node);
     let mut serving_peers = peers().filter(|peer| view.is_etcd_serving(peer));
-    let first_list = serving_peers.find_map(|peer| Some((peer, view.get::<EtcdMembers>(peer).ok()?)));
+    let first_list = serving_peers.find_map(|peer| Some((peer, view.node_probe_data::<EtcdMembers>(peer).ok()?)));
     let Some((peer, list)) = first_list else {
         let is_configured = view.settings.enabled_probes.contains(&ProbeKind::EtcdMembers);
         return if is_configured && !was_open {
             RuleVerdict::Clear
         } else {
-            RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::EtcdMembers))
+            RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::EtcdMembers))
         };
     };
     // A member that defib does not know may be this node's new one.
-    let node_of =
-        |member: &EtcdMember| peers().find(|candidate| view.store.membership.member_id(candidate) == Some(member.id));
+    let node_of = |member: &EtcdMember| {
+        peers().find(|candidate| view.store.etcd_membership.member_id(candidate) == Some(member.id))
+    };
     match list.members.iter().map(|member| node_of(member).map(String::as_str)).collect::<Option<Vec<_>>>() {
         Some(listed) if !listed.is_empty() => {
             RuleVerdict::raised(format!("the member list on {peer} contains only {}", listed.join(", ")))

@@ -4,10 +4,10 @@
 //! has a leader (measured on 3.6.16). With many gigabytes that takes 15 minutes, and a restart starts over
 //! (rancher/rke2 10424).
 
-use super::voter_state::{is_waiting, proven_absent};
-use crate::diagnosis::kubeadm_steps::ETCD_LOG;
+use super::voter_state::{is_awaiting_first_response, proof_of_absence};
+use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -25,32 +25,34 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[
         "Wait for etcd to start; a large database can take 15 minutes to load. Do not restart {node}, or etcd will \
          have to start over.",
-        ETCD_LOG,
+        READ_ETCD_LOG,
     ],
     component: Component::EtcdMembership,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::NodeServices],
-    timing: DebounceTiming::from_millis(1_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(1_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let lookup = view.lookup_node(node, ProbeKind::EtcdStatus);
+    let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
     match lookup.failure() {
-        _ if is_waiting(view, node) => {
+        _ if is_awaiting_first_response(view, node) => {
             RuleVerdict::raised("etcd is running, but defib has seen no response since it started".to_owned())
         }
         Some(failure)
-            if failure.is_unresponsive() || failure.proves_process_down() || proven_absent(view, node).is_some() =>
+            if failure.is_process_unresponsive()
+                || failure.proves_process_down()
+                || proof_of_absence(view, node).is_some() =>
         {
             RuleVerdict::Clear
         }
-        None if lookup.facts().is_some() => RuleVerdict::Clear,
-        _ => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::EtcdStatus)),
+        None if lookup.probe_data().is_some() => RuleVerdict::Clear,
+        _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::EtcdStatus)),
     }
 }

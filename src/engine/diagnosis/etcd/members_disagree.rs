@@ -7,9 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::diagnosis::kubeadm_steps::ETCDCTL;
+use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -25,25 +25,28 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Do not change anything until you know which group has the current data.",
     ],
     kubeadm_steps: &[
-        ETCDCTL,
+        DEFINE_ETCDCTL_FUNCTION,
         "Compare the status on each node: `etcdctl endpoint status -w table`. The group with a leader and a majority \
          of the members has the current data.",
         "Do not change anything until you know which group has the current data.",
     ],
     component: Component::EtcdPeers,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
-    timing: DebounceTiming::from_millis(30_000, 5_000),
+    debounce_timing: DebounceTiming::from_millis(30_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let statuses: Vec<_> =
-        view.nodes().iter().filter_map(|node| Some((node.as_str(), view.get::<EtcdStatus>(node).ok()?))).collect();
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let statuses: Vec<_> = view
+        .nodes()
+        .iter()
+        .filter_map(|node| Some((node.as_str(), view.node_probe_data::<EtcdStatus>(node).ok()?)))
+        .collect();
     let mut clusters: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
     let mut leaders: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
     for (node, status) in &statuses {
@@ -51,8 +54,8 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         if status.cluster_id != 0 {
             clusters.entry(status.cluster_id).or_default().push(node);
         }
-        if status.leader != 0 {
-            leaders.entry(status.term).or_default().insert(status.leader);
+        if status.leader_id != 0 {
+            leaders.entry(status.raft_term).or_default().insert(status.leader_id);
         }
     }
     if clusters.len() > 1 {
@@ -67,7 +70,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     }
     let mut lists: BTreeMap<Vec<u64>, Vec<&str>> = BTreeMap::new();
     for node in view.nodes() {
-        if let Ok(members) = view.get::<EtcdMembers>(node) {
+        if let Ok(members) = view.node_probe_data::<EtcdMembers>(node) {
             let mut ids: Vec<_> = members.members.iter().map(|member| member.id).collect();
             ids.sort_unstable();
             lists.entry(ids).or_default().push(node);

@@ -27,26 +27,26 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Add this line to defib.yaml: `etcd-metrics: http://:2381`. defib fills in each node's address.",
     ],
     component: Component::EtcdMember,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Advice,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMetrics, ProbeKind::EtcdStatus],
-    timing: DebounceTiming::from_millis(60_000, 10_000),
+    debounce_timing: DebounceTiming::from_millis(60_000, 10_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let lookup = view.lookup_node(node, ProbeKind::EtcdMetrics);
+    let lookup = view.lookup_node_probe(node, ProbeKind::EtcdMetrics);
     let Some(failure) = lookup.failure() else {
         return match lookup.unknown_reason(ProbeKind::EtcdMetrics) {
             Some(reason) => RuleVerdict::Unknown(reason),
             None => RuleVerdict::Clear,
         };
     };
-    if let Err(reason) = view.get::<EtcdStatus>(node) {
+    if let Err(reason) = view.node_probe_data::<EtcdStatus>(node) {
         return RuleVerdict::Unknown(reason);
     }
     RuleVerdict::raised(format!("etcd is responding, but the metrics request failed ({failure})"))

@@ -3,8 +3,8 @@
 //! Raised from [`RAISED_FROM`] % of the quota, clear below [`CLEAR_BELOW`] %. etcd's mixin
 //! (`etcdDatabaseQuotaLowSpace`) is critical at 95 %, when there is little time left to compact and defragment.
 
-use super::slow_disk::FSYNC_FROM;
-use crate::diagnosis::kubeadm_steps::ETCDCTL;
+use super::slow_disk::FSYNC_LATENCY_THRESHOLD;
+use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -25,49 +25,49 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          `cluster.etcd.extraArgs` in Talos).",
     ],
     kubeadm_steps: &[
-        ETCDCTL,
+        DEFINE_ETCDCTL_FUNCTION,
         "Defragment etcd on {node}: `etcdctl defrag --command-timeout 120s`.",
         "If that does not free enough space, delete unneeded objects or raise `--quota-backend-bytes` in \
          `/etc/kubernetes/manifests/etcd.yaml`.",
     ],
     component: Component::EtcdData,
     failure_mode: FailureMode::SymptomOnly,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMetrics],
-    timing: DebounceTiming::from_millis(0, 10_000),
+    debounce_timing: DebounceTiming::from_millis(0, 10_000),
     thresholds: &[&RAISED_FROM, &CLEAR_BELOW],
     assess,
 };
 
 pub(crate) static RAISED_FROM: Threshold = Threshold {
-    finding: "etcd-near-quota",
+    finding_name: "etcd-near-quota",
     name: "raised-from-percent",
     default_value: 90.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    constraint: None,
-    source: "the etcd mixin alert etcdDatabaseQuotaLowSpace is critical at 95%",
+    order_constraint: None,
+    default_value_source: "the etcd mixin alert etcdDatabaseQuotaLowSpace is critical at 95%",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
-    finding: "etcd-near-quota",
+    finding_name: "etcd-near-quota",
     name: "clear-below-percent",
     default_value: 85.0,
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
-    source: "5 percentage points below the threshold that opens the finding",
+    order_constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
+    default_value_source: "5 percentage points below the threshold that opens the finding",
 };
 
 const MIB: f64 = 1024.0 * 1024.0;
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let metrics = match view.get::<EtcdMetrics>(node) {
+    let metrics = match view.node_probe_data::<EtcdMetrics>(node) {
         Ok(metrics) => metrics,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
@@ -81,17 +81,17 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         }
     };
     let percent = 100.0 * size / quota;
-    let limit = view.threshold(&RAISED_FROM);
-    let current_limit = if was_open { view.threshold(&CLEAR_BELOW) } else { limit };
+    let limit = view.threshold_value(&RAISED_FROM);
+    let current_limit = if was_open { view.threshold_value(&CLEAR_BELOW) } else { limit };
     if percent < current_limit {
         return RuleVerdict::Clear;
     }
     let size = size / MIB;
     let quota = quota / MIB;
-    let fsync = view.etcd_window(node).ok().and_then(|window| window.fsync(0.99));
+    let fsync = view.etcd_metrics_window(node).ok().and_then(|window| window.wal_fsync_quantile(0.99));
     RuleVerdict::raised(format!(
         "the database uses {size:.0} MiB of its {quota:.0} MiB quota ({percent:.0}%, threshold {limit:.0}%)"
     ))
     // The size does not slow the WAL down. If its fsyncs are slow, the disk itself is.
-    .with_minor(fsync.is_none_or(|took| took >= view.threshold_duration(&FSYNC_FROM)))
+    .mark_minor_if(fsync.is_none_or(|took| took >= view.threshold_duration(&FSYNC_LATENCY_THRESHOLD)))
 }

@@ -24,19 +24,23 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     component: Component::EtcdQuorum,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoWrites, "etcd has no leader")],
+    severity: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd has no leader")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus],
     // An election takes one to two election timeouts of 1 s.
-    timing: DebounceTiming::from_millis(2_500, 1_000),
+    debounce_timing: DebounceTiming::from_millis(2_500, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let voters =
-        || view.nodes().iter().filter_map(|node| view.get::<EtcdStatus>(node).ok()).filter(|status| !status.learner);
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let voters = || {
+        view.nodes()
+            .iter()
+            .filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok())
+            .filter(|status| !status.is_learner)
+    };
     let responding = voters().count();
     let unknown_reason = || voter_state::unknown_quorum_reason(view);
     if responding == 0 {
@@ -44,12 +48,12 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
             unknown_reason().unwrap_or_else(|| reason!("no etcd member is responding").into()),
         );
     }
-    if voters().any(|status| status.leader != 0) {
+    if voters().any(|status| status.leader_id != 0) {
         return RuleVerdict::Clear;
     }
     if let Some(reason) = unknown_reason() {
         return RuleVerdict::Unknown(reason);
     }
-    let term = voters().map(|status| status.term).max().unwrap_or(0);
+    let term = voters().map(|status| status.raft_term).max().unwrap_or(0);
     RuleVerdict::raised(format!("all responding members report no leader (raft term {term})"))
 }

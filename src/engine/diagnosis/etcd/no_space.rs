@@ -4,7 +4,7 @@
 //! out: take a snapshot, compact, defragment each member, and disarm the alarm (etcd's maintenance guide). The playbook
 //! `reclaim-space` does that.
 
-use crate::diagnosis::kubeadm_steps::ETCDCTL;
+use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
@@ -25,7 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          resources.",
     ],
     kubeadm_steps: &[
-        ETCDCTL,
+        DEFINE_ETCDCTL_FUNCTION,
         "Compact old revisions: `etcdctl compact --physical --command-timeout 120s $(etcdctl endpoint status -w json \
          | grep -o '\"revision\":[0-9]*' | cut -d: -f2)`.",
         "Defragment etcd on each control plane node: `etcdctl defrag --command-timeout 120s`. Then clear the alarm \
@@ -33,19 +33,19 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     component: Component::EtcdData,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoWrites, "etcd exceeded its space quota (NOSPACE)")],
+    severity: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd exceeded its space quota (NOSPACE)")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus],
-    timing: DebounceTiming::from_millis(0, 1_000),
+    debounce_timing: DebounceTiming::from_millis(0, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    match view.alarm("NOSPACE") {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    match view.describe_etcd_alarm("NOSPACE") {
         Some(members) => RuleVerdict::raised(format!("the NOSPACE alarm is active for {members}")),
-        None if view.nodes().iter().any(|node| view.get::<EtcdStatus>(node).is_ok()) => RuleVerdict::Clear,
+        None if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) => RuleVerdict::Clear,
         None => RuleVerdict::Unknown(reason!("no etcd member is responding").into()),
     }
 }

@@ -4,7 +4,7 @@
 //! a list of everything can take gigabytes within seconds.
 
 use crate::diagnosis::apiserver::oom_killed::{ADD_MEMORY_STEP, assess_oom_kills};
-use crate::diagnosis::memory::ETCD;
+use crate::diagnosis::memory::ETCD_PROCESS_NAME;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{RuleScope, Severity};
@@ -24,22 +24,24 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::EtcdMemory,
     failure_mode: FailureMode::Exited,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
-    timing: DebounceTiming::from_millis(0, 0),
-    thresholds: &[&WITHIN],
-    assess: |view, subject, _| assess_oom_kills(view, subject, ETCD, view.threshold_duration(&WITHIN)),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[&OOM_KILL_WINDOW],
+    assess: |view, subject, _| {
+        assess_oom_kills(view, subject, ETCD_PROCESS_NAME, view.threshold_duration(&OOM_KILL_WINDOW))
+    },
 };
 
-pub(crate) static WITHIN: Threshold = Threshold {
-    finding: "etcd-oom-killed",
+pub(crate) static OOM_KILL_WINDOW: Threshold = Threshold {
+    finding_name: "etcd-oom-killed",
     name: "within",
     default_value: 600.0,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 86_400.0,
-    constraint: None,
-    source: "same as for the API server",
+    order_constraint: None,
+    default_value_source: "same as for the API server",
 };

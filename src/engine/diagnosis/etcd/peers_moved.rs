@@ -25,20 +25,20 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::EtcdPeers,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdMembers, ProbeKind::EtcdStatus],
-    timing: DebounceTiming::from_millis(10_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(10_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    if view.nodes().iter().any(|node| view.store.member_liveness.get(node).has_served) {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    if view.nodes().iter().any(|node| view.store.member_liveness.get(node).has_served_read) {
         return RuleVerdict::Clear;
     }
-    let lists = view.nodes().iter().filter_map(|node| Some((node, view.get::<EtcdMembers>(node).ok()?)));
+    let lists = view.nodes().iter().filter_map(|node| Some((node, view.node_probe_data::<EtcdMembers>(node).ok()?)));
     let mut moves = Vec::new();
     for (node, list) in lists {
         let Some(description) = describe_move(view, node, list) else { return RuleVerdict::Clear };
@@ -47,7 +47,11 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     if moves.is_empty() {
         return RuleVerdict::Unknown(reason!("no etcd member returned a member list").into());
     }
-    if view.nodes().iter().any(|node| view.get::<EtcdStatus>(node).is_ok_and(|status| status.leader != 0)) {
+    if view
+        .nodes()
+        .iter()
+        .any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id != 0))
+    {
         return RuleVerdict::Clear;
     }
     RuleVerdict::raised(moves.join("; "))
@@ -55,7 +59,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
 
 /// Describes where a node is and where its member is listed, if these differ. A host name may have moved with the node.
 fn describe_move(view: &ClusterView<'_>, node: &NodeName, list: &EtcdMembers) -> Option<String> {
-    let member = list.members.iter().find(|entry| Some(entry.id) == view.store.membership.member_id(node))?;
+    let member = list.members.iter().find(|entry| Some(entry.id) == view.store.etcd_membership.member_id(node))?;
     let current: IpAddr = list.probed_address.as_ref()?.parse().ok()?;
     let listed: Vec<IpAddr> = member.peer_urls.iter().map(|url| parse_url_ip(url)).collect::<Option<_>>()?;
     let known = listed.contains(&current) || member.client_urls.iter().any(|url| parse_url_ip(url) == Some(current));

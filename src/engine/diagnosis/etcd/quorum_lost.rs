@@ -25,20 +25,23 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::EtcdQuorum,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoWrites, "etcd has lost quorum"), RuleTag::Intermittent],
+    severity: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd has lost quorum"), RuleTag::Intermittent],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::NodeServices],
-    timing: DebounceTiming::from_millis(1_000, 0),
+    debounce_timing: DebounceTiming::from_millis(1_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let Some(VoterTally { responding, unknown_reason, too_few, .. }) = tally_voters(view) else {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let Some(VoterTally { responding_voters: responding, unknown_reason, has_too_few_for_quorum: too_few, .. }) =
+        tally_voters(view)
+    else {
         return RuleVerdict::Clear;
     };
-    let is_listening = |node: &&NodeName| view.lookup_node(node, ProbeKind::EtcdStatus).is_listening();
+    let is_listening =
+        |node: &&NodeName| view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_port_open_without_credential();
     match unknown_reason {
         // Without a credential defib has no member list. A ready API server shows that fewer members are enough.
         _ if view.nodes().iter().filter(is_listening).any(|node| view.is_apiserver_ready(node)) && too_few => {
@@ -46,7 +49,9 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVer
         }
         _ if too_few => RuleVerdict::raised(describe_missing(view, responding)),
         // Without a credential, closed ports opened the finding, so only open ports can close it.
-        Some(_) if was_open && view.nodes().iter().filter(is_listening).count() >= view.quorum() => RuleVerdict::Clear,
+        Some(_) if was_open && view.nodes().iter().filter(is_listening).count() >= view.quorum_size() => {
+            RuleVerdict::Clear
+        }
         Some(reason) => RuleVerdict::Unknown(reason),
         None if responding > 0 => RuleVerdict::raised(describe_missing(view, responding)),
         None => RuleVerdict::Unknown(reason!("no etcd member has reported its leader status").into()),
@@ -57,7 +62,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVer
 /// others.
 fn describe_missing(view: &ClusterView<'_>, responding: usize) -> String {
     let voters = view.voter_count();
-    let quorum = view.quorum();
+    let quorum = view.quorum_size();
     let verb = if responding == 1 { "is" } else { "are" };
     match quorum.saturating_sub(responding) {
         0 => format!("{responding} of {voters} members {verb} up, but all reads fail"),

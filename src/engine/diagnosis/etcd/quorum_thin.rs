@@ -26,31 +26,33 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::EtcdRedundancy,
     failure_mode: FailureMode::SymptomOnly,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
-    timing: DebounceTiming::from_millis(5_000, 5_000),
+    debounce_timing: DebounceTiming::from_millis(5_000, 5_000),
     thresholds: &[],
     assess,
 };
 
 const MIN_VOTERS: usize = 3;
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let voters = view.voter_count();
-    let quorum = view.quorum();
+    let quorum = view.quorum_size();
     if voters < MIN_VOTERS {
         return RuleVerdict::Clear;
     }
-    let is_learner = |node: &&NodeName| view.get::<EtcdStatus>(node).is_ok_and(|status| status.learner);
+    let is_learner = |node: &&NodeName| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner);
     let any_serving = view.nodes().iter().any(|node| view.is_etcd_serving(node));
     let cut_off = |node: &NodeName| any_serving && voter_state(view, node).is_out_of_quorum();
-    let has_leader = |node: &NodeName| view.get::<EtcdStatus>(node).is_ok_and(|status| status.leader != 0);
+    let has_leader =
+        |node: &NodeName| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id != 0);
     let serves = |node: &NodeName| view.is_etcd_serving(node) || has_leader(node) && !cut_off(node);
     // If Talos itself does not answer, that says nothing about etcd.
     let talos_unresponsive = |node: &NodeName| {
-        view.lookup_node(node, ProbeKind::EtcdStatus).is_via_talos() && view.get::<NodeServices>(node).is_err()
+        view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_via_talos()
+            && view.node_probe_data::<NodeServices>(node).is_err()
     };
     let is_missing = |node: &NodeName| match voter_state(view, node) {
         EtcdVoterState::Unresponsive => !talos_unresponsive(node),

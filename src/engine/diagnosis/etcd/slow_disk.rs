@@ -1,6 +1,6 @@
 //! A member whose disk is slow to make its WAL or database durable. That is the most common cause of lost leaders.
 //!
-//! Raised if, over the window, the p99 WAL fsync reaches [`FSYNC_FROM`] or the p99 backend commit reaches
+//! Raised if, over the window, the p99 WAL fsync reaches [`FSYNC_LATENCY_THRESHOLD`] or the p99 backend commit reaches
 //! [`COMMIT_FROM`]; clears below half. etcd's FAQ asks for a p99 below 10 ms and 25 ms; its mixin alerts at 500 ms and
 //! 250 ms for ten minutes. Followers begin to notice an fsync that takes one heartbeat (100 ms), so that is the limit
 //! here.
@@ -26,37 +26,37 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Aim for a p99 WAL fsync latency below 10 ms, as etcd requires.",
     ],
     kubeadm_steps: &[],
-    component: Component::Wal,
+    component: Component::EtcdWal,
     failure_mode: FailureMode::Slow,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMetrics],
-    timing: DebounceTiming::from_millis(20_000, 20_000),
-    thresholds: &[&FSYNC_FROM, &COMMIT_FROM],
+    debounce_timing: DebounceTiming::from_millis(20_000, 20_000),
+    thresholds: &[&FSYNC_LATENCY_THRESHOLD, &COMMIT_FROM],
     assess,
 };
 
-pub(crate) static FSYNC_FROM: Threshold = Threshold {
-    finding: "etcd-slow-disk",
+pub(crate) static FSYNC_LATENCY_THRESHOLD: Threshold = Threshold {
+    finding_name: "etcd-slow-disk",
     name: "fsync-from",
     default_value: 0.1,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 0.001,
     max: 60.0,
-    constraint: None,
-    source: "one heartbeat interval; the etcd FAQ recommends 10 ms and the etcd mixin alerts at 500 ms",
+    order_constraint: None,
+    default_value_source: "one heartbeat interval; the etcd FAQ recommends 10 ms and the etcd mixin alerts at 500 ms",
 };
 
 pub(crate) static COMMIT_FROM: Threshold = Threshold {
-    finding: "etcd-slow-disk",
+    finding_name: "etcd-slow-disk",
     name: "commit-from",
     default_value: 0.25,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 0.001,
     max: 60.0,
-    constraint: None,
-    source: "the etcd mixin alert etcdHighCommitDurations; the etcd FAQ recommends 25 ms",
+    order_constraint: None,
+    default_value_source: "the etcd mixin alert etcdHighCommitDurations; the etcd FAQ recommends 25 ms",
 };
 
 /// At five times the usual limit etcd's mixin alerts, and one more sync costs the leader its election timeout.
@@ -66,14 +66,16 @@ const MIN_IOWAIT_PERCENT: f64 = 20.0;
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let window = match view.etcd_window(node) {
+    let window = match view.etcd_metrics_window(node) {
         Ok(window) => window,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let fsync = window.fsync(0.99);
-    let commit = window.commit(0.99);
+    let fsync = window.wal_fsync_quantile(0.99);
+    let commit = window.backend_commit_quantile(0.99);
     let mut slow: Vec<String> = Vec::new();
-    for (operation, p99, threshold) in [("WAL fsync", fsync, &FSYNC_FROM), ("backend commit", commit, &COMMIT_FROM)] {
+    for (operation, p99, threshold) in
+        [("WAL fsync", fsync, &FSYNC_LATENCY_THRESHOLD), ("backend commit", commit, &COMMIT_FROM)]
+    {
         let limit = view.threshold_duration(threshold);
         let current_limit = if was_open { limit / 2 } else { limit };
         if let Some(p99) = p99
@@ -87,22 +89,29 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         }
     }
     if !slow.is_empty() {
-        let iowait = match view.store.windows.iowait_percent(node) {
+        let iowait = match view.store.sample_windows.iowait_percent(node) {
             Some(percent) if percent >= MIN_IOWAIT_PERCENT => {
                 format!("; iowait is {percent:.0}%")
             }
             _ => String::new(),
         };
         let longest = fsync.max(commit).unwrap_or_default();
-        RuleVerdict::raised(format!("{} over the last {}{}", slow.join(" and "), HumanDuration(window.length), iowait))
-            // A write is counted when it ends.
-            .with_onset_age(view.lookup_node(node, ProbeKind::EtcdMetrics).request_age(view.now) + longest)
-            .with_severe(fsync >= Some(view.threshold_duration(&FSYNC_FROM) * SEVERE_FACTOR))
-            .with_leader_fault(view.get::<EtcdStatus>(node).is_ok_and(|status| status.leader == status.member_id))
+        RuleVerdict::raised(format!(
+            "{} over the last {}{}",
+            slow.join(" and "),
+            HumanDuration(window.duration),
+            iowait
+        ))
+        // A write is counted when it ends.
+        .with_onset_age(view.lookup_node_probe(node, ProbeKind::EtcdMetrics).request_age(view.now) + longest)
+        .mark_severe_if(fsync >= Some(view.threshold_duration(&FSYNC_LATENCY_THRESHOLD) * SEVERE_FACTOR))
+        .mark_leader_fault_if(
+            view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id == status.member_id),
+        )
     } else if fsync.is_none() && commit.is_none() {
         RuleVerdict::Unknown(UnknownReason::MissingData(
             ProbeKind::EtcdMetrics,
-            reason!("etcd had no disk writes in the last {window}", window = window.length),
+            reason!("etcd had no disk writes in the last {window}", window = window.duration),
         ))
     } else {
         RuleVerdict::Clear

@@ -21,41 +21,41 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "etcd on {node} is starved of CPU or disk I/O",
     next_steps: &["Find and limit the workloads with high CPU or disk usage on {node} and its host."],
     kubeadm_steps: &["Find the workloads with high CPU or disk usage on {node} and its host: `top`, `iostat -x 1 5`."],
-    component: Component::Wal,
+    component: Component::EtcdWal,
     failure_mode: FailureMode::Slow,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMetrics],
-    timing: DebounceTiming::from_millis(0, 20_000),
+    debounce_timing: DebounceTiming::from_millis(0, 20_000),
     thresholds: &[&LATE_HEARTBEATS],
     assess,
 };
 
 pub(crate) static LATE_HEARTBEATS: Threshold = Threshold {
-    finding: "etcd-starved",
+    finding_name: "etcd-starved",
     name: "heartbeats-late",
     default_value: 5.0,
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 10_000.0,
-    constraint: None,
-    source: "based on incident A; counted over 1 minute with no peer send failures",
+    order_constraint: None,
+    default_value_source: "based on incident A; counted over 1 minute with no peer send failures",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let window = match view.etcd_window(node) {
+    let window = match view.etcd_metrics_window(node) {
         Ok(window) => window,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let (Some(late), Some(failed)) = (window.late_heartbeats(), window.peer_failures()) else {
+    let (Some(late), Some(failed)) = (window.late_heartbeat_count(), window.peer_send_failure_count()) else {
         return RuleVerdict::Unknown(UnknownReason::MissingData(
             ProbeKind::EtcdMetrics,
             reason!("etcd does not report heartbeat or peer metrics"),
         ));
     };
-    let limit = view.threshold(&LATE_HEARTBEATS);
+    let limit = view.threshold_value(&LATE_HEARTBEATS);
     let current_limit = if was_open { 1.0 } else { limit };
     if late < current_limit || failed > 0.0 {
         return RuleVerdict::Clear;
@@ -63,7 +63,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let plural = if late == 1.0 { "" } else { "s" };
     RuleVerdict::raised(format!(
         "{late} late heartbeat{plural} in the last {} (threshold {limit}), with no peer send failures",
-        HumanDuration(window.length)
+        HumanDuration(window.duration)
     ))
-    .with_leader_fault(true)
+    .mark_leader_fault_if(true)
 }

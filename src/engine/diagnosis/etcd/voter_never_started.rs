@@ -3,7 +3,7 @@
 //! A cluster of one member stops at that moment, for example if the new node names a wrong address (kubernetes/kubeadm
 //! 2275). A member gets its name when it first starts. So one without a name has no data.
 
-use crate::diagnosis::kubeadm_steps::ETCDCTL;
+use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, ProbeKind};
@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.",
     ],
     kubeadm_steps: &[
-        ETCDCTL,
+        DEFINE_ETCDCTL_FUNCTION,
         "Start etcd at the new member's peer URL, or remove the member while etcd still has quorum: `etcdctl member \
          remove ID`.",
         "If etcd previously had a single member, start that member once with `--force-new-cluster`. No data is lost \
@@ -32,21 +32,21 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     component: Component::EtcdPeers,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdMembers],
     // A node that joins starts its member within seconds.
-    timing: DebounceTiming::from_millis(60_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(60_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let Some(list) = view.nodes().iter().find_map(|node| view.get::<EtcdMembers>(node).ok()) else {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let Some(list) = view.nodes().iter().find_map(|node| view.node_probe_data::<EtcdMembers>(node).ok()) else {
         return RuleVerdict::Unknown(reason!("no etcd member returned a member list").into());
     };
-    match list.members.iter().find(|member| member.name.is_empty() && !member.learner) {
+    match list.members.iter().find(|member| member.name.is_empty() && !member.is_learner) {
         Some(member) => RuleVerdict::raised(format!(
             "member {:x} is unstarted (peer URL {})",
             member.id,

@@ -26,7 +26,7 @@ pub(crate) enum EtcdVoterState {
     /// Has not responded since it started, and no API server shows that etcd serves other clients.
     Starting,
     /// The process is gone, with the evidence.
-    Absent(String),
+    ProcessAbsent(String),
     /// Neither the member nor anything on the path to it responds, or its machine refuses every port.
     Unresponsive,
     /// Unknown, with the reason.
@@ -41,7 +41,7 @@ impl EtcdVoterState {
             EtcdVoterState::NoLeader(_)
                 | EtcdVoterState::ReadsTimeOut
                 | EtcdVoterState::Starting
-                | EtcdVoterState::Absent(_)
+                | EtcdVoterState::ProcessAbsent(_)
         )
     }
 }
@@ -50,84 +50,92 @@ impl EtcdVoterState {
 pub(crate) fn voter_state(view: &ClusterView<'_>, node: &NodeName) -> EtcdVoterState {
     let read_probe = ProbeKind::EtcdReadLinearizable;
     let status_probe = ProbeKind::EtcdStatus;
-    let read = view.lookup_node(node, read_probe);
-    if read.facts().is_some() {
+    let read = view.lookup_node_probe(node, read_probe);
+    if read.probe_data().is_some() {
         return EtcdVoterState::Serving;
     }
-    if let Ok(status) = view.get::<EtcdStatus>(node) {
+    if let Ok(status) = view.node_probe_data::<EtcdStatus>(node) {
         return match read.failure() {
             // If reads are not probed, the member's own report is the only evidence.
-            Some(ProbeFailure::Timeout(TimeoutStage::Response)) if status.leader != 0 => EtcdVoterState::ReadsTimeOut,
-            Some(_) if status.leader == 0 => EtcdVoterState::NoLeader(status.term),
-            None if status.leader == 0 && matches!(read, ProbeLookup::NotConfigured) => {
-                EtcdVoterState::NoLeader(status.term)
+            Some(ProbeFailure::Timeout(TimeoutStage::Response)) if status.leader_id != 0 => {
+                EtcdVoterState::ReadsTimeOut
             }
-            _ => EtcdVoterState::Unknown(view.unknown_reason(node, read_probe)),
+            Some(_) if status.leader_id == 0 => EtcdVoterState::NoLeader(status.raft_term),
+            None if status.leader_id == 0 && matches!(read, ProbeLookup::NotConfigured) => {
+                EtcdVoterState::NoLeader(status.raft_term)
+            }
+            _ => EtcdVoterState::Unknown(view.missing_data_reason(node, read_probe)),
         };
     }
-    if let Some(evidence) = proven_absent(view, node).or_else(|| inferred_absent(view, node)) {
-        return EtcdVoterState::Absent(evidence);
+    if let Some(evidence) = proof_of_absence(view, node).or_else(|| indirect_evidence_of_absence(view, node)) {
+        return EtcdVoterState::ProcessAbsent(evidence);
     }
-    let lookup = view.lookup_node(node, status_probe);
+    let lookup = view.lookup_node_probe(node, status_probe);
     let is_ready = |node: &NodeName| view.is_apiserver_ready(node);
     match lookup.failure() {
-        _ if is_starting(view, node) && !view.nodes().iter().any(is_ready) => EtcdVoterState::Starting,
-        Some(ProbeFailure::Refused) if refuses_all_ports(view, node) => EtcdVoterState::Unresponsive,
-        Some(ProbeFailure::Refused) => EtcdVoterState::Unknown(port_refused_reason(view, node)),
-        Some(failure) if failure.is_unresponsive() => EtcdVoterState::Unresponsive,
+        _ if is_member_starting(view, node) && !view.nodes().iter().any(is_ready) => EtcdVoterState::Starting,
+        Some(ProbeFailure::ConnectionRefused) if refuses_all_ports(view, node) => EtcdVoterState::Unresponsive,
+        Some(ProbeFailure::ConnectionRefused) => EtcdVoterState::Unknown(port_refused_reason(view, node)),
+        Some(failure) if failure.is_process_unresponsive() => EtcdVoterState::Unresponsive,
         // The machine responds but this port does not, so something on the path drops the traffic.
         Some(ProbeFailure::Unreachable | ProbeFailure::Timeout(_)) if machine_responds(view, node) => {
             EtcdVoterState::Unknown(
-                reason!("{why}, but the node is reachable", why = view.unknown_reason(node, status_probe)).into(),
+                reason!("{why}, but the node is reachable", why = view.missing_data_reason(node, status_probe)).into(),
             )
         }
         Some(ProbeFailure::Unreachable | ProbeFailure::Timeout(_)) => EtcdVoterState::Unresponsive,
-        _ => EtcdVoterState::Unknown(view.unknown_reason(node, status_probe)),
+        _ => EtcdVoterState::Unknown(view.missing_data_reason(node, status_probe)),
     }
 }
 
 /// Whether the member is running and has not responded since it started. If that is unknown, it counts as waiting.
-pub(crate) fn is_waiting(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let lookup = view.lookup_node(node, ProbeKind::EtcdStatus);
-    if !lookup.failure().is_some_and(ProbeFailure::is_unresponsive) || proven_absent(view, node).is_some() {
+pub(crate) fn is_awaiting_first_response(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
+    if !lookup.failure().is_some_and(ProbeFailure::is_process_unresponsive) || proof_of_absence(view, node).is_some() {
         return false;
     }
-    let etcd = view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd);
-    let answered = view.store.member_liveness.get(node).has_responded || etcd.is_some_and(|etcd| etcd.was_healthy);
+    let etcd = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
+    let answered = view.store.member_liveness.get(node).has_current_process_responded
+        || etcd.is_some_and(|etcd| etcd.was_healthy_since_start);
     // The metrics port responds from the start. A hung member stops responding there too.
-    let scraped_at =
-        view.store.latest(&view.node_target(node), ProbeKind::EtcdMetrics).map(|observation| observation.sent_at);
-    let leaderless = view.get::<EtcdMetrics>(node).is_ok_and(|metrics| metrics.has_leader == Some(false))
+    let scraped_at = view
+        .store
+        .latest_observation(&view.node_target(node), ProbeKind::EtcdMetrics)
+        .map(|observation| observation.sent_at);
+    let leaderless = view.node_probe_data::<EtcdMetrics>(node).is_ok_and(|metrics| metrics.has_leader == Some(false))
         && scraped_at >= view.store.member_liveness.get(node).unresponsive_since;
     // An unresponsive Talos says nothing about etcd.
     (leaderless || !answered) && (etcd.is_some() || !lookup.is_via_talos())
 }
 
-/// Like [`is_waiting`], but only on a machine that is not frozen.
-pub(crate) fn is_starting(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let services = view.lookup_node(node, ProbeKind::NodeServices);
-    let api = view.lookup_node(node, ProbeKind::Apiserver);
-    is_waiting(view, node) && (services.is_alive() || api.is_alive() || api.is_refused())
+/// Like [`is_awaiting_first_response`], but only on a machine that is not frozen.
+pub(crate) fn is_member_starting(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let services = view.lookup_node_probe(node, ProbeKind::NodeServices);
+    let api = view.lookup_node_probe(node, ProbeKind::Apiserver);
+    is_awaiting_first_response(view, node)
+        && (services.is_process_alive() || api.is_process_alive() || api.is_connection_refused())
 }
 
 /// Returns evidence from the node's service list or the hypervisor that no etcd process runs on this node.
-pub(crate) fn proven_absent(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
-    let service = view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd);
+pub(crate) fn proof_of_absence(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
+    let service = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
     if let Some(etcd) = service
         && !etcd.is_running()
     {
         return Some(format!("Talos reports the etcd service as {}", etcd.state_name));
     }
-    match view.get::<VirtualMachine>(node) {
+    match view.node_probe_data::<VirtualMachine>(node) {
         Ok(vm) if vm.state.is_off() => Some(format!("{} reports the VM as {}", vm.host, vm.state)),
         _ => None,
     }
 }
 
-/// Like [`proven_absent`] for a node without a service list. Needs two weak signals: the port refuses connections,
+/// Like [`proof_of_absence`] for a node without a service list. Needs two weak signals: the port refuses connections,
 /// and a second signal that a firewall on this port would not cause.
-pub(crate) fn inferred_absent(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
-    if !view.lookup_node(node, ProbeKind::EtcdStatus).is_refused() || view.get::<NodeServices>(node).is_ok() {
+pub(crate) fn indirect_evidence_of_absence(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
+    if !view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_connection_refused()
+        || view.node_probe_data::<NodeServices>(node).is_ok()
+    {
         return None;
     }
     match absence_seen_by_others(view, node) {
@@ -142,8 +150,9 @@ fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<Str
         return Some("the etcd port is closed and the local API server failed its etcd check".to_owned());
     }
     // k3s runs etcd and the API server in one process, so both exit together.
-    let leaderless = |peer| view.get::<EtcdStatus>(peer).is_ok_and(|status| status.leader == 0);
-    if view.lookup_node(node, ProbeKind::Apiserver).is_refused() && view.nodes().iter().any(leaderless) {
+    let leaderless = |peer| view.node_probe_data::<EtcdStatus>(peer).is_ok_and(|status| status.leader_id == 0);
+    if view.lookup_node_probe(node, ProbeKind::Apiserver).is_connection_refused() && view.nodes().iter().any(leaderless)
+    {
         return Some("the etcd and API server ports are both closed, and another member reports no leader".to_owned());
     }
     view.leader_without_traffic_from(node)
@@ -158,19 +167,20 @@ fn both_ports_closed(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let lists_every_node = |peer: &NodeName| {
         view.is_etcd_serving(peer)
             && view
-                .get::<EtcdMembers>(peer)
-                .is_ok_and(|list| list.members.iter().filter(|member| !member.learner).count() >= view.nodes().len())
+                .node_probe_data::<EtcdMembers>(peer)
+                .is_ok_and(|list| list.members.iter().filter(|member| !member.is_learner).count() >= view.nodes().len())
     };
-    let is_member = || view.store.member_liveness.get(node).has_served || view.nodes().iter().any(lists_every_node);
-    view.lookup_node(node, ProbeKind::Apiserver).is_refused() && is_member() && !vip_works_anyway
+    let is_member =
+        || view.store.member_liveness.get(node).has_served_read || view.nodes().iter().any(lists_every_node);
+    view.lookup_node_probe(node, ProbeKind::Apiserver).is_connection_refused() && is_member() && !vip_works_anyway
 }
 
 /// Whether only defib cannot reach the member. It may still serve others behind a broken network or a firewall.
-pub(crate) fn may_serve_others(view: &ClusterView<'_>, node: &NodeName) -> bool {
+pub(crate) fn may_serve_other_clients(view: &ClusterView<'_>, node: &NodeName) -> bool {
     match voter_state(view, node) {
         EtcdVoterState::Unresponsive => true,
-        EtcdVoterState::Absent(_) => {
-            proven_absent(view, node).is_none() && absence_seen_by_others(view, node).is_none()
+        EtcdVoterState::ProcessAbsent(_) => {
+            proof_of_absence(view, node).is_none() && absence_seen_by_others(view, node).is_none()
         }
         _ => false,
     }
@@ -178,10 +188,10 @@ pub(crate) fn may_serve_others(view: &ClusterView<'_>, node: &NodeName) -> bool 
 
 /// Explains why a refused connection leaves the member's state unknown.
 pub(crate) fn port_refused_reason(view: &ClusterView<'_>, node: &NodeName) -> UnknownReason {
-    match view.get::<NodeServices>(node).ok().and_then(NodeServices::etcd) {
+    match view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd) {
         Some(_) => reason!("the etcd port refuses connections, but Talos reports the etcd service as running").into(),
         None => {
-            let reason = view.unknown_reason(node, ProbeKind::NodeServices);
+            let reason = view.missing_data_reason(node, ProbeKind::NodeServices);
             reason!(
                 "the etcd port refuses connections, and the etcd service state is not available from Talos ({why})",
                 why = reason
@@ -193,11 +203,13 @@ pub(crate) fn port_refused_reason(view: &ClusterView<'_>, node: &NodeName) -> Un
 
 /// Whether the node API and the API server refuse connections, which a firewall on etcd's port would not cause.
 pub(crate) fn refuses_all_ports(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    [ProbeKind::NodeServices, ProbeKind::Apiserver].into_iter().all(|kind| view.lookup_node(node, kind).is_refused())
+    [ProbeKind::NodeServices, ProbeKind::Apiserver]
+        .into_iter()
+        .all(|kind| view.lookup_node_probe(node, kind).is_connection_refused())
 }
 
 fn machine_responds(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let responds = |kind| view.lookup_node(node, kind).has_responded();
+    let responds = |kind| view.lookup_node_probe(node, kind).has_machine_responded();
     [ProbeKind::NodeServices, ProbeKind::Apiserver].into_iter().any(responds)
 }
 
@@ -206,29 +218,30 @@ pub(crate) struct VoterTally {
     /// Voters that are out of quorum according to themselves or their machines.
     pub(crate) out_of_quorum: usize,
     /// Voters that respond, but report no leader or time out on reads.
-    pub(crate) responding: usize,
+    pub(crate) responding_voters: usize,
     /// The reason for the first voter whose state is unknown.
     pub(crate) unknown_reason: Option<UnknownReason>,
     /// The remaining voters are too few for a quorum, whatever their state.
-    pub(crate) too_few: bool,
+    pub(crate) has_too_few_for_quorum: bool,
 }
 
 /// Returns why quorum is unknown: no voter is serving, but enough of them may be.
 pub(crate) fn unknown_quorum_reason(view: &ClusterView<'_>) -> Option<UnknownReason> {
     let tally = tally_voters(view)?;
-    if tally.too_few { None } else { tally.unknown_reason }
+    if tally.has_too_few_for_quorum { None } else { tally.unknown_reason }
 }
 
 /// Tallies the voters. Returns `None` if one of them is serving.
 pub(crate) fn tally_voters(view: &ClusterView<'_>) -> Option<VoterTally> {
-    let is_voter = |node: &&NodeName| !view.get::<EtcdStatus>(node).is_ok_and(|status| status.learner);
-    let mut tally = VoterTally { out_of_quorum: 0, responding: 0, unknown_reason: None, too_few: false };
+    let is_voter = |node: &&NodeName| !view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner);
+    let mut tally =
+        VoterTally { out_of_quorum: 0, responding_voters: 0, unknown_reason: None, has_too_few_for_quorum: false };
     for node in view.nodes().iter().filter(is_voter) {
         match voter_state(view, node) {
             EtcdVoterState::Serving => return None,
             state if state.is_out_of_quorum() => {
                 tally.out_of_quorum += 1;
-                tally.responding += usize::from(!matches!(state, EtcdVoterState::Absent(_)));
+                tally.responding_voters += usize::from(!matches!(state, EtcdVoterState::ProcessAbsent(_)));
             }
             EtcdVoterState::Unknown(reason) => {
                 tally.unknown_reason = tally.unknown_reason.or_else(|| Some(reason.on_node(node)))
@@ -236,6 +249,6 @@ pub(crate) fn tally_voters(view: &ClusterView<'_>) -> Option<VoterTally> {
             _ => {}
         }
     }
-    tally.too_few = view.voter_count().saturating_sub(tally.out_of_quorum) < view.quorum();
+    tally.has_too_few_for_quorum = view.voter_count().saturating_sub(tally.out_of_quorum) < view.quorum_size();
     Some(tally)
 }

@@ -1,11 +1,11 @@
 //! A host that is using nearly all of its CPU or memory. The next guest that needs more takes it from the others.
 //!
-//! CPU counts above [`RAISED_ABOVE`] %, as the operators of incident A of 2026-02 asked for. Memory counts only above
-//! [`MEMORY_ABOVE`] %: Proxmox VE's ballooning fills a host up to 80 % on purpose, and the ZFS cache counts as used.
-//! Only memory explains other findings; `host-starved` shows which node suffers from a busy CPU. `host-headroom-low`
-//! and `host-overcommitted` evaluate what is *allocated* to guests.
+//! CPU counts above [`USAGE_PERCENT_THRESHOLD`] %, as the operators of incident A of 2026-02 asked for. Memory counts
+//! only above [`MEMORY_ABOVE`] %: Proxmox VE's ballooning fills a host up to 80 % on purpose, and the ZFS cache counts
+//! as used. Only memory explains other findings; `host-starved` shows which node suffers from a busy CPU.
+//! `host-headroom-low` and `host-overcommitted` evaluate what is *allocated* to guests.
 
-use super::assess_with;
+use super::assess_hypervisor_report;
 use super::consumers::{describe_cpu_consumers, describe_swap_and_ksm};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
@@ -28,90 +28,90 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::HostLoad,
     failure_mode: FailureMode::Exhausted,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
-    timing: DebounceTiming::from_millis(30_000, 30_000),
-    thresholds: &[&RAISED_ABOVE, &CLEAR_BELOW, &MEMORY_ABOVE, &MEMORY_CLEAR_BELOW],
+    debounce_timing: DebounceTiming::from_millis(30_000, 30_000),
+    thresholds: &[&USAGE_PERCENT_THRESHOLD, &CLEAR_BELOW, &MEMORY_ABOVE, &MEMORY_CLEAR_BELOW],
     assess,
 };
 
-pub(crate) static RAISED_ABOVE: Threshold = Threshold {
-    finding: "host-busy",
+pub(crate) static USAGE_PERCENT_THRESHOLD: Threshold = Threshold {
+    finding_name: "host-busy",
     name: "raised-above-percent",
     default_value: 80.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    constraint: None,
-    source: "host CPU usage; the alert threshold proposed after incident A",
+    order_constraint: None,
+    default_value_source: "host CPU usage; the alert threshold proposed after incident A",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
-    finding: "host-busy",
+    finding_name: "host-busy",
     name: "clear-below-percent",
     default_value: 75.0,
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    constraint: Some(ThresholdConstraint::AtMost(&RAISED_ABOVE)),
-    source: "slightly below the firing threshold",
+    order_constraint: Some(ThresholdConstraint::AtMost(&USAGE_PERCENT_THRESHOLD)),
+    default_value_source: "slightly below the firing threshold",
 };
 
 pub(crate) static MEMORY_ABOVE: Threshold = Threshold {
-    finding: "host-busy",
+    finding_name: "host-busy",
     name: "memory-above-percent",
     default_value: 95.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    constraint: None,
-    source: "host memory usage, including the ZFS cache; ballooning targets 80% by design",
+    order_constraint: None,
+    default_value_source: "host memory usage, including the ZFS cache; ballooning targets 80% by design",
 };
 
 pub(crate) static MEMORY_CLEAR_BELOW: Threshold = Threshold {
-    finding: "host-busy",
+    finding_name: "host-busy",
     name: "memory-clear-below-percent",
     default_value: 90.0,
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    constraint: Some(ThresholdConstraint::AtMost(&MEMORY_ABOVE)),
-    source: "slightly below the firing threshold",
+    order_constraint: Some(ThresholdConstraint::AtMost(&MEMORY_ABOVE)),
+    default_value_source: "slightly below the firing threshold",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    assess_with(view, subject, |host: &HypervisorHost| {
+    assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
         let exceeds = |percent: f64, raised: &Threshold, clear: &Threshold| {
-            if was_open { percent >= view.threshold(clear) } else { percent > view.threshold(raised) }
+            if was_open { percent >= view.threshold_value(clear) } else { percent > view.threshold_value(raised) }
         };
         let name = &host.name;
         let mut high = Vec::new();
         if let Some(percent) = host.cpu_percent
-            && exceeds(percent, &RAISED_ABOVE, &CLEAR_BELOW)
+            && exceeds(percent, &USAGE_PERCENT_THRESHOLD, &CLEAR_BELOW)
         {
             let consumers = describe_cpu_consumers(view, host);
             high.push(format!(
                 "{name} is at {percent:.0}% CPU (threshold {:.0}%){consumers}",
-                view.threshold(&RAISED_ABOVE)
+                view.threshold_value(&USAGE_PERCENT_THRESHOLD)
             ));
         }
         let mut short_of_memory = false;
-        if let Some(percent) = host.memory_percent()
+        if let Some(percent) = host.memory_used_percent()
             && exceeds(percent, &MEMORY_ABOVE, &MEMORY_CLEAR_BELOW)
         {
             short_of_memory = true;
             let details = describe_swap_and_ksm(host);
             high.push(format!(
                 "{name} is at {percent:.0}% memory (threshold {:.0}%){details}",
-                view.threshold(&MEMORY_ABOVE)
+                view.threshold_value(&MEMORY_ABOVE)
             ));
         }
         if !high.is_empty() {
-            return RuleVerdict::raised(high.join("; ")).with_minor(!short_of_memory).with_severe(true);
+            return RuleVerdict::raised(high.join("; ")).mark_minor_if(!short_of_memory).mark_severe_if(true);
         }
-        if host.cpu_percent.is_none() || host.memory_percent().is_none() {
+        if host.cpu_percent.is_none() || host.memory_used_percent().is_none() {
             let reason = reason!("{host} does not report its CPU or memory usage", host = &host.name);
             return RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::HypervisorHost, reason));
         }

@@ -23,21 +23,21 @@ pub(crate) fn describe_cpu_consumers(view: &ClusterView<'_>, host: &HypervisorHo
     if let Some((_, guest)) = waiting.max_by(|(a, _), (b, _)| a.total_cmp(b)) {
         named.push(describe_guest(guest));
     }
-    named.extend(host.tasks.iter().take(MAX_NAMED).map(describe_task));
+    named.extend(host.running_tasks.iter().take(MAX_NAMED).map(describe_task));
     if named.is_empty() { String::new() } else { format!("; {}", named.join(", ")) }
 }
 
 /// Returns the limitable guest that uses the most CPU on the host.
-pub(super) fn top_limitable_guest<'a>(view: &ClusterView<'a>, host: &'a HypervisorHost) -> Option<&'a GuestUsage> {
-    significant_guests(view, host).find(|guest| guest.can_be_limited)
+pub(super) fn busiest_limitable_guest<'a>(view: &ClusterView<'a>, host: &'a HypervisorHost) -> Option<&'a GuestUsage> {
+    significant_guests(view, host).find(|guest| guest.can_be_cpu_limited)
 }
 
 /// Returns the guests that use or need significant CPU and are not nodes of the cluster.
 fn significant_guests<'a>(view: &ClusterView<'a>, host: &'a HypervisorHost) -> impl Iterator<Item = &'a GuestUsage> {
-    let machines = view.nodes().iter().filter_map(|node| view.get::<VirtualMachine>(node).ok());
+    let machines = view.nodes().iter().filter_map(|node| view.node_probe_data::<VirtualMachine>(node).ok());
     let node_vm_ids: Vec<u64> = machines.filter(|vm| vm.host == host.name).map(|vm| vm.id).collect();
     let is_significant = |guest: &GuestUsage| guest.cpus_used >= MIN_CPUS_USED || cpu_pressure(guest).is_some();
-    host.guests.iter().filter(move |guest| is_significant(guest) && !node_vm_ids.contains(&guest.id))
+    host.busiest_guests.iter().filter(move |guest| is_significant(guest) && !node_vm_ids.contains(&guest.id))
 }
 
 /// Returns the percentage of time that a guest waits for a CPU. `None` if negligible or unknown.
@@ -48,7 +48,7 @@ fn cpu_pressure(guest: &GuestUsage) -> Option<f64> {
 /// Describes a guest's CPU usage and pressure.
 fn describe_guest(guest: &GuestUsage) -> String {
     let pressure = cpu_pressure(guest).map(|percent| format!(" at {percent:.0}% CPU pressure"));
-    let kind = if guest.container { "container" } else { "VM" };
+    let kind = if guest.is_container { "container" } else { "VM" };
     format!("{} ({kind} {}) is using {:.1} CPUs{}", guest.name, guest.id, guest.cpus_used, pressure.unwrap_or_default())
 }
 
@@ -57,11 +57,11 @@ fn describe_task(task: &HostTask) -> String {
     let label = match task.kind.as_str() {
         "vzdump" => "a backup",
         "qmigrate" | "vzmigrate" => "a migration",
-        HostTask::REPLICATION => "a replication job",
-        HostTask::SCRUB => "a ZFS scrub or resilver",
+        HostTask::REPLICATION_KIND => "a replication job",
+        HostTask::SCRUB_KIND => "a ZFS scrub or resilver",
         kind => kind,
     };
-    let subject = task.guest.map(|guest| format!(" of VM {guest}")).unwrap_or_default();
+    let subject = task.guest_id.map(|guest| format!(" of VM {guest}")).unwrap_or_default();
     format!("{label}{subject} is running")
 }
 
@@ -75,7 +75,7 @@ pub(super) fn describe_swap_and_ksm(host: &HypervisorHost) -> String {
     {
         details.push(format!("; {gib:.1} GiB of swap is in use"));
     }
-    if let Some(gib) = host.memory_shared_bytes.map(to_gib)
+    if let Some(gib) = host.ksm_shared_bytes.map(to_gib)
         && gib >= 0.1
     {
         details.push(format!("; KSM is saving {gib:.1} GiB, which VMs can claim back at any time"));

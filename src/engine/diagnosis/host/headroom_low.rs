@@ -4,7 +4,7 @@
 //! Allocated memory counts, not used memory, because a guest may need all of it later. The operators of incident A of
 //! 2026-02 asked for 15 to 20 % headroom on each host.
 
-use super::assess_with;
+use super::assess_hypervisor_report;
 use super::consumers::describe_swap_and_ksm;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
@@ -25,45 +25,45 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[],
     component: Component::HostLoad,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Advice,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
-    timing: DebounceTiming::from_millis(30_000, 30_000),
+    debounce_timing: DebounceTiming::from_millis(30_000, 30_000),
     thresholds: &[&RAISED_ABOVE, &CLEAR_BELOW],
     assess,
 };
 
 pub(crate) static RAISED_ABOVE: Threshold = Threshold {
-    finding: "host-headroom-low",
+    finding_name: "host-headroom-low",
     name: "raised-above-percent",
     default_value: 85.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 1_000.0,
-    constraint: None,
-    source: "memory allocated to VMs; 15 to 20% headroom was proposed after incident A",
+    order_constraint: None,
+    default_value_source: "memory allocated to VMs; 15 to 20% headroom was proposed after incident A",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
-    finding: "host-headroom-low",
+    finding_name: "host-headroom-low",
     name: "clear-below-percent",
     default_value: 80.0,
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 1_000.0,
-    constraint: Some(ThresholdConstraint::AtMost(&RAISED_ABOVE)),
-    source: "20% headroom, the upper end of that proposal",
+    order_constraint: Some(ThresholdConstraint::AtMost(&RAISED_ABOVE)),
+    default_value_source: "20% headroom, the upper end of that proposal",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    assess_with(view, subject, |host: &HypervisorHost| {
+    assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
         let Some(allocated) = host.memory_allocated_percent() else {
-            return RuleVerdict::Unknown(incomplete_guest_list(host));
+            return RuleVerdict::Unknown(incomplete_guest_list_reason(host));
         };
-        let raised = view.threshold(&RAISED_ABOVE);
-        let clear = view.threshold(&CLEAR_BELOW);
+        let raised = view.threshold_value(&RAISED_ABOVE);
+        let clear = view.threshold_value(&CLEAR_BELOW);
         let has_headroom = if was_open { allocated < clear } else { allocated <= raised };
         if has_headroom {
             return RuleVerdict::Clear;
@@ -77,7 +77,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
 }
 
 /// The total allocation is unknown unless the host lists all guests.
-pub(super) fn incomplete_guest_list(host: &HypervisorHost) -> UnknownReason {
+pub(super) fn incomplete_guest_list_reason(host: &HypervisorHost) -> UnknownReason {
     let reason = reason!("defib cannot list all VMs on {host}", host = &host.name);
     UnknownReason::MissingData(ProbeKind::HypervisorHost, reason)
 }

@@ -1,7 +1,7 @@
 //! The hypervisor cluster has lost quorum. After hosts have fenced themselves, that keeps every guest off
 //! (corosync/corosync 705).
 
-use super::assess_with;
+use super::assess_hypervisor_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, ProbeKind};
@@ -20,17 +20,21 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::HostCluster,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
-    assess_with(view, subject, |host: &HypervisorHost| {
-        if host.no_quorum { RuleVerdict::raised(format!("{} cannot start VMs", host.name)) } else { RuleVerdict::Clear }
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
+        if host.host_cluster_lacks_quorum {
+            RuleVerdict::raised(format!("{} cannot start VMs", host.name))
+        } else {
+            RuleVerdict::Clear
+        }
     })
 }

@@ -3,9 +3,9 @@
 //! Memory counts above 100 %, because a guest without the memory that it needs dies or crawls. CPUs are time-shared and
 //! count above [`CPUS_ABOVE`] per hardware thread. This was the underlying cause of incident A of 2026-02.
 
-use super::assess_with;
+use super::assess_hypervisor_report;
 use super::consumers::describe_swap_and_ksm;
-use super::headroom_low::incomplete_guest_list;
+use super::headroom_low::incomplete_guest_list_reason;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -25,63 +25,63 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::HostLoad,
     failure_mode: FailureMode::Exhausted,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
-    timing: DebounceTiming::from_millis(30_000, 30_000),
+    debounce_timing: DebounceTiming::from_millis(30_000, 30_000),
     thresholds: &[&MEMORY_ABOVE, &MEMORY_CLEAR_BELOW, &CPUS_ABOVE, &CPUS_CLEAR_BELOW],
     assess,
 };
 
 pub(crate) static MEMORY_ABOVE: Threshold = Threshold {
-    finding: "host-overcommitted",
+    finding_name: "host-overcommitted",
     name: "memory-above-percent",
     default_value: 100.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 1_000.0,
-    constraint: None,
-    source: "the host's total memory",
+    order_constraint: None,
+    default_value_source: "the host's total memory",
 };
 
 pub(crate) static MEMORY_CLEAR_BELOW: Threshold = Threshold {
-    finding: "host-overcommitted",
+    finding_name: "host-overcommitted",
     name: "memory-clear-below-percent",
     default_value: 95.0,
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 1_000.0,
-    constraint: Some(ThresholdConstraint::AtMost(&MEMORY_ABOVE)),
-    source: "slightly below the firing threshold",
+    order_constraint: Some(ThresholdConstraint::AtMost(&MEMORY_ABOVE)),
+    default_value_source: "slightly below the firing threshold",
 };
 
 pub(crate) static CPUS_ABOVE: Threshold = Threshold {
-    finding: "host-overcommitted",
+    finding_name: "host-overcommitted",
     name: "cpus-above",
     default_value: 4.0,
     unit: ThresholdUnit::Ratio,
     min: 0.1,
     max: 100.0,
-    constraint: None,
-    source: "vCPUs per hardware thread; based on incident A",
+    order_constraint: None,
+    default_value_source: "vCPUs per hardware thread; based on incident A",
 };
 
 pub(crate) static CPUS_CLEAR_BELOW: Threshold = Threshold {
-    finding: "host-overcommitted",
+    finding_name: "host-overcommitted",
     name: "cpus-clear-below",
     default_value: 3.5,
     unit: ThresholdUnit::Ratio,
     min: 0.0,
     max: 100.0,
-    constraint: Some(ThresholdConstraint::AtMost(&CPUS_ABOVE)),
-    source: "slightly below the firing threshold",
+    order_constraint: Some(ThresholdConstraint::AtMost(&CPUS_ABOVE)),
+    default_value_source: "slightly below the firing threshold",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    assess_with(view, subject, |host: &HypervisorHost| {
+    assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
         let exceeds = |value: f64, raised: &Threshold, clear: &Threshold| {
-            if was_open { value >= view.threshold(clear) } else { value > view.threshold(raised) }
+            if was_open { value >= view.threshold_value(clear) } else { value > view.threshold_value(raised) }
         };
         let memory = host.memory_allocated_percent();
         let cpus = host.cpu_overcommit_ratio();
@@ -102,7 +102,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             return RuleVerdict::raised(format!("VMs on {} are allocated {allocated}{details}", host.name));
         }
         if memory.is_none() || cpus.is_none() {
-            RuleVerdict::Unknown(incomplete_guest_list(host))
+            RuleVerdict::Unknown(incomplete_guest_list_reason(host))
         } else {
             RuleVerdict::Clear
         }

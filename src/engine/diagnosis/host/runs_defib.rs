@@ -21,22 +21,22 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[],
     component: Component::Host,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Advice,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::HypervisorHost],
-    timing: DebounceTiming::from_millis(30_000, 30_000),
+    debounce_timing: DebounceTiming::from_millis(30_000, 30_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let mut found = None;
     let mut colocated = Vec::new();
     let mut unknown = None;
     for node in view.nodes() {
-        match view.get::<HypervisorHost>(node) {
+        match view.node_probe_data::<HypervisorHost>(node) {
             Ok(host) => {
                 if let Some(location) = &host.defib_location {
                     found = Some((&host.name, location));

@@ -3,51 +3,59 @@
 
 use std::collections::BTreeMap;
 
-use super::consumers::top_limitable_guest;
-use crate::diagnosis::place::{self, PlaceholderValues};
+use super::consumers::busiest_limitable_guest;
+use crate::diagnosis::placeholders::{self, PlaceholderValues};
 use crate::observation::{GuestUsage, HypervisorHost, NodeName};
 use crate::state::view::ClusterView;
 
 /// Returns the limitable guest that uses the most CPU on a node's host. If the host is no longer busy, returns the one
 /// that did.
 pub(crate) fn noisy_neighbour<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a GuestUsage> {
-    if let Some(busy_host) = view.store.hosts.last_busy_snapshot(node, view.now)
-        && let Some(guest) = top_limitable_guest(view, busy_host)
+    if let Some(busy_host) = view.store.host_history.host_when_last_busy(node, view.now)
+        && let Some(guest) = busiest_limitable_guest(view, busy_host)
     {
         return Some(guest);
     }
-    top_limitable_guest(view, view.get::<HypervisorHost>(node).ok()?)
+    busiest_limitable_guest(view, view.node_probe_data::<HypervisorHost>(node).ok()?)
 }
 
 /// Returns the placeholder values for a node's host and for the hosts of the whole cluster.
-pub(crate) fn host_values(view: &ClusterView<'_>, node: &NodeName) -> PlaceholderValues {
-    let names = &view.store.hosts.names;
+pub(crate) fn host_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -> PlaceholderValues {
+    let names = &view.store.host_history.host_name_by_node;
     if names.is_empty() {
         return PlaceholderValues::new();
     }
-    let host_of = |node: &NodeName| view.get::<HypervisorHost>(node).ok();
+    let host_of = |node: &NodeName| view.node_probe_data::<HypervisorHost>(node).ok();
     let host = host_of(node);
     let neighbour = noisy_neighbour(view, node);
-    let guest = neighbour.or_else(|| host?.guests.iter().find(|guest| guest.can_be_limited));
+    let guest = neighbour.or_else(|| host?.busiest_guests.iter().find(|guest| guest.can_be_cpu_limited));
     let cores = neighbour.map(|guest| format!("{:.0}", (guest.cpus_used / 2.0).floor().max(1.0)));
     let crowded_node = node_on_shared_host(view);
     let free_host = |host: &HypervisorHost| {
         let runs_node = |other_host: &String| view.nodes().iter().any(|node| names.get(node) == Some(other_host));
-        host.other_hosts.iter().find(|other_host| !runs_node(other_host)).and_then(shell_safe)
+        host.other_online_hosts.iter().find(|other_host| !runs_node(other_host)).and_then(shell_safe)
     };
     let with_defib = view.nodes().iter().filter_map(host_of).find(|host| host.defib_location.is_some());
     let entries = [
-        (place::NODE_HOST, names.get(node).and_then(shell_safe)),
-        (place::CORES, cores.or(host.map(|_| String::new()))),
-        (place::GUEST, guest.map(|guest| guest.id.to_string())),
-        (place::TARGET_HOST, host.and_then(|host| free_host(host).or_else(|| shell_safe(host.other_hosts.first()?)))),
-        (place::PAUSE_SCRUB, host.and_then(pause_scrub_advice)),
-        (place::VOTER, crowded_node.and_then(|node| view.store.vm_ids.get(node)).map(u64::to_string)),
-        (place::VOTER_HOST, crowded_node.and_then(|node| names.get(node)).and_then(shell_safe)),
-        (place::FREE_HOST, crowded_node.and_then(host_of).and_then(free_host)),
-        (place::DEFIB_HOST, with_defib.and_then(|host| shell_safe(&host.name))),
+        (placeholders::NODE_HOST, names.get(node).and_then(shell_safe)),
+        (placeholders::NEIGHBOUR_CPU_LIMIT, cores.or(host.map(|_| String::new()))),
+        (placeholders::NON_NODE_GUEST_ID, guest.map(|guest| guest.id.to_string())),
+        (
+            placeholders::MIGRATION_TARGET_HOST,
+            host.and_then(|host| free_host(host).or_else(|| shell_safe(host.other_online_hosts.first()?))),
+        ),
+        (placeholders::PAUSE_SCRUB_ADVICE, host.and_then(pause_scrub_advice)),
+        (
+            placeholders::COLOCATED_VOTER_VM_ID,
+            crowded_node.and_then(|node| view.store.vm_ids.get(node)).map(u64::to_string),
+        ),
+        (placeholders::COLOCATED_VOTER_HOST, crowded_node.and_then(|node| names.get(node)).and_then(shell_safe)),
+        (placeholders::HOST_WITHOUT_NODE, crowded_node.and_then(host_of).and_then(free_host)),
+        (placeholders::DEFIB_HOST, with_defib.and_then(|host| shell_safe(&host.name))),
     ];
-    place::collect_values(entries.into_iter().filter_map(|(placeholder, text)| Some((placeholder, text?))))
+    placeholders::collect_placeholder_values(
+        entries.into_iter().filter_map(|(placeholder, text)| Some((placeholder, text?))),
+    )
 }
 
 /// Returns the advice to pause the host's ZFS scrub: empty if none is running, `None` if a name is unsafe in a shell.
@@ -62,7 +70,7 @@ fn pause_scrub_advice(host: &HypervisorHost) -> Option<String> {
 fn node_on_shared_host<'a>(view: &ClusterView<'a>) -> Option<&'a NodeName> {
     let mut by_host: BTreeMap<&String, Vec<&NodeName>> = BTreeMap::new();
     for node in view.nodes() {
-        if let Some(host) = view.store.hosts.names.get(node) {
+        if let Some(host) = view.store.host_history.host_name_by_node.get(node) {
             by_host.entry(host).or_default().push(node);
         }
     }

@@ -4,7 +4,7 @@
 use crate::diagnosis::{self, TemplateVars};
 use crate::fleet::{FleetEngine, FleetSettings};
 use crate::interface::event::EngineEvent;
-use crate::interface::saved::SavedState;
+use crate::interface::saved_state::SavedState;
 use crate::interface::settings::ClusterSettings;
 use crate::observation::{
     GuestUsage, HypervisorHost, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbePath, ProbeRequirement,
@@ -13,7 +13,7 @@ use crate::observation::{
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
 fn now(at_ms: u64) -> ClockReading {
-    ClockReading { mono: MonotonicTime(at_ms), wall: UnixMs(i64::try_from(at_ms).unwrap()) }
+    ClockReading { monotonic: MonotonicTime(at_ms), wall: UnixMs(i64::try_from(at_ms).unwrap()) }
 }
 
 fn settings(clusters: &[&str]) -> FleetSettings {
@@ -21,7 +21,7 @@ fn settings(clusters: &[&str]) -> FleetSettings {
         let nodes = vec![format!("{name}-cp1"), format!("{name}-cp2")];
         let cluster_settings = ClusterSettings {
             nodes,
-            enabled_probes: ProbeKind::requiring(ProbeRequirement::Hypervisor).collect(),
+            enabled_probes: ProbeKind::with_requirement(ProbeRequirement::Hypervisor).collect(),
             ..ClusterSettings::default()
         };
         ((*name).to_owned(), cluster_settings)
@@ -51,14 +51,14 @@ fn busy_host_is_reported_only_in_clusters_that_run_on_it() {
                 let at = MonotonicTime(at_ms);
                 let observation =
                     Observation { target, path: ProbePath::Hypervisor, kind, sent_at: at, finished_at: at, outcome };
-                fleet.handle(EngineEvent::Observed(observation), now(at_ms));
+                fleet.handle_event(EngineEvent::ProbeCompleted(observation), now(at_ms));
             }
         }
         while fleet.poll(now(at_ms)).is_some() {}
     }
     let findings = |cluster: &str| -> Vec<String> {
-        let status = fleet.status(&cluster.to_owned()).unwrap();
-        status.findings.iter().map(|finding| format!("{}: {}", finding.key, finding.text)).collect()
+        let status = fleet.cluster_status(&cluster.to_owned()).unwrap();
+        status.findings.iter().map(|finding| format!("{}: {}", finding.key, finding.evidence_text)).collect()
     };
     let busy = |node: &str| vec![format!("host-busy {node}: pve1 uses 95 % of its CPU (limit 80 %)")];
     assert_eq!(findings("blue"), busy("blue-cp1"));
@@ -88,16 +88,22 @@ fn render_steps(states: &[HypervisorHost], rules: &[&str]) -> String {
                     finished_at: at,
                     outcome: ProbeOutcome::Healthy(facts),
                 };
-                fleet.handle(EngineEvent::Observed(observation), now(at_ms));
+                fleet.handle_event(EngineEvent::ProbeCompleted(observation), now(at_ms));
             }
         }
         while fleet.poll(now(at_ms)).is_some() {}
     }
-    let metrics = &fleet.status(&"blue".to_owned()).unwrap().node_metrics["blue-cp1"];
+    let metrics = &fleet.cluster_status(&"blue".to_owned()).unwrap().node_metrics["blue-cp1"];
     let vm = metrics.vm_id;
     let neighbour = metrics.busiest_guest_id;
-    let values = Some(&metrics.template_vars);
-    let vars = TemplateVars { node: Some("blue-cp1"), vm, neighbour, values, ..TemplateVars::default() };
+    let values = Some(&metrics.placeholder_values);
+    let vars = TemplateVars {
+        node: Some("blue-cp1"),
+        vm_id: vm,
+        busiest_guest_id: neighbour,
+        computed_values: values,
+        ..TemplateVars::default()
+    };
     let steps = rules.iter().flat_map(|name| diagnosis::find_rule(name).unwrap().next_steps);
     steps.map(|step| vars.render(step) + "\n").collect()
 }
@@ -106,8 +112,8 @@ fn host(cpu_percent: f64, guest: u64, cpus_used: f64) -> HypervisorHost {
     HypervisorHost {
         name: "pve1".to_owned(),
         cpu_percent: Some(cpu_percent),
-        guests: vec![GuestUsage { id: guest, cpus_used, can_be_limited: true, ..GuestUsage::default() }],
-        other_hosts: vec!["pve3".to_owned(), "pve2".to_owned()],
+        busiest_guests: vec![GuestUsage { id: guest, cpus_used, can_be_cpu_limited: true, ..GuestUsage::default() }],
+        other_online_hosts: vec!["pve3".to_owned(), "pve2".to_owned()],
         ..HypervisorHost::default()
     }
 }
@@ -132,7 +138,7 @@ fn steps_name_vm_ids_and_host_even_after_the_load_ends() {
 fn shell_metacharacters_stay_out_of_commands() {
     let unsafe_name = Some("a; reboot".to_owned());
     let host = HypervisorHost {
-        other_hosts: Vec::from_iter(unsafe_name.clone()),
+        other_online_hosts: Vec::from_iter(unsafe_name.clone()),
         scrubbing_pool: unsafe_name,
         ..host(99.0, 201, 9.5)
     };

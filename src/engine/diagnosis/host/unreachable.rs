@@ -18,19 +18,19 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Host,
     failure_mode: FailureMode::Unavailable,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
-    timing: DebounceTiming::from_millis(1_000, 5_000),
+    debounce_timing: DebounceTiming::from_millis(1_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let lookup = view.lookup_node(node, ProbeKind::HypervisorHost);
-    if lookup.is_alive() {
+    let lookup = view.lookup_node_probe(node, ProbeKind::HypervisorHost);
+    if lookup.is_process_alive() {
         return RuleVerdict::Clear;
     }
     match lookup.failure() {
@@ -38,6 +38,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
             RuleVerdict::raised(format!("the host is not responding ({failure})"))
         }
         Some(_) => RuleVerdict::Clear,
-        None => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::HypervisorHost)),
+        None => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::HypervisorHost)),
     }
 }

@@ -4,7 +4,7 @@
 //! incident A of 2026-02 its operators pinned the memory of these machines. A `balloon` as large as the memory lets the
 //! host take nothing.
 
-use super::{MIB, assess_with};
+use super::{MIB, assess_hypervisor_report};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine};
@@ -23,19 +23,19 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If Terraform or Pulumi manages the VM, also disable ballooning there.",
     ],
     kubeadm_steps: &[],
-    component: Component::Balloon,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Advice,
+    component: Component::VmBalloon,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    timing: DebounceTiming::from_millis(30_000, 0),
+    debounce_timing: DebounceTiming::from_millis(30_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
-    assess_with(view, subject, |vm: &VirtualMachine| match (vm.balloon_min_bytes, vm.memory_bytes) {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match (vm.balloon_min_bytes, vm.memory_bytes) {
         (Some(least), Some(memory)) if least < memory => {
             let host = &vm.host;
             let taken = (memory - least) / MIB;

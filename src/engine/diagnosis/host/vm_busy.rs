@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::assess_with;
+use super::assess_hypervisor_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine};
@@ -22,11 +22,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::HostTask,
     failure_mode: FailureMode::Exhausted,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
@@ -34,8 +34,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// A task may have begun at any time since the last probe, and stalls the guest immediately.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
-    assess_with(view, subject, |vm: &VirtualMachine| {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         let Some(task) = vm.active_operations().next() else { return RuleVerdict::Clear };
         RuleVerdict::raised(format!("on {}, {task}", vm.host)).with_onset_age(PROBE_INTERVAL)
     })

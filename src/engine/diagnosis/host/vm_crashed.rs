@@ -4,9 +4,9 @@
 //! A resume would continue from the crash, so only a restart helps. That is left to an operator, who may want to read
 //! the console first.
 
-use super::{assess_with, clear_unless_unknown};
+use super::{assess_hypervisor_report, clear_if_vm_state_known};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -23,18 +23,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    timing: DebounceTiming::from_millis(0, 5_000),
+    debounce_timing: DebounceTiming::from_millis(0, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
-    assess_with(view, subject, |vm: &VirtualMachine| match &vm.state {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match &vm.state {
         VmState::Crashed(_) => RuleVerdict::raised(format!("{} on {}", vm.state, vm.host)),
-        _ => clear_unless_unknown(vm),
+        _ => clear_if_vm_state_known(vm),
     })
 }

@@ -3,9 +3,9 @@
 //! A controller that remembers the number of an old VM deletes whichever VM has that number now
 //! (ionos-cloud/cluster-api-provider-proxmox 856).
 
-use super::assess_with;
+use super::assess_hypervisor_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmState, VmStopInitiator};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -22,26 +22,26 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     // A VM that migrates is on no host for a moment.
-    timing: DebounceTiming::from_millis(10_000, 5_000),
+    debounce_timing: DebounceTiming::from_millis(10_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    assess_with(view, subject, |vm: &VirtualMachine| {
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         let by = match &vm.stopped_by {
             Some(stopper @ VmStopInitiator::User(_)) => format!("; the VM had been stopped by {stopper}"),
             _ => String::new(),
         };
-        if view.store.destroyed.contains(node) {
+        if view.store.nodes_with_destroyed_vm.contains(node) {
             RuleVerdict::raised(format!("a qmdestroy task ran for VM {} on {}{by}", vm.id, vm.host))
-        } else if vm.state == VmState::Unlisted {
+        } else if vm.state == VmState::NoLongerListed {
             RuleVerdict::raised(format!("{} no longer lists VM {}{by}", vm.host, vm.id))
         } else {
             RuleVerdict::Clear

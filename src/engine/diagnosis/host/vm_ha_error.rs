@@ -1,10 +1,10 @@
 //! Proxmox HA has given up on a node's virtual machine. It neither starts nor moves the machine until an operator
 //! disables the resource and enables it again.
 
-use super::assess_with;
+use super::assess_hypervisor_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{HA_ERROR, ProbeKind, VirtualMachine};
+use crate::observation::{HA_STATE_ERROR, ProbeKind, VirtualMachine};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -21,18 +21,20 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::HostCluster,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
-    assess_with(view, subject, |vm: &VirtualMachine| match vm.ha_state.as_deref() {
-        Some(HA_ERROR) => RuleVerdict::raised(format!("the HA state of VM {} on {} is {HA_ERROR}", vm.id, vm.host)),
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match vm.ha_state.as_deref() {
+        Some(HA_STATE_ERROR) => {
+            RuleVerdict::raised(format!("the HA state of VM {} on {} is {HA_STATE_ERROR}", vm.id, vm.host))
+        }
         _ => RuleVerdict::Clear,
     })
 }

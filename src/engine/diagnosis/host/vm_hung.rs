@@ -3,7 +3,7 @@
 //! Usually the host's storage hangs. The guest may stall with it and look frozen, but no reset reaches it, because a
 //! reset goes through the same QEMU. Only an operator should kill the process, after checking the storage.
 
-use super::assess_with;
+use super::assess_hypervisor_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
@@ -24,18 +24,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     // One response may be late while a snapshot is taken; the next probe is ten seconds later.
-    timing: DebounceTiming::from_millis(10_000, 5_000),
+    debounce_timing: DebounceTiming::from_millis(10_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
-    assess_with(view, subject, |vm: &VirtualMachine| match vm.qmp_responds {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match vm.qmp_responds {
         _ if vm.state != VmState::Running => RuleVerdict::Clear,
         Some(true) => RuleVerdict::Clear,
         Some(false) => {

@@ -3,7 +3,7 @@
 //! The rest may be too little for an API server, which grows within a minute. After incident A of 2026-02 its operators
 //! pinned the memory of these machines.
 
-use super::assess_with;
+use super::assess_hypervisor_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -22,54 +22,54 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If Terraform or Pulumi manages the VM, also disable ballooning there.",
     ],
     kubeadm_steps: &[],
-    component: Component::Balloon,
+    component: Component::VmBalloon,
     failure_mode: FailureMode::Exhausted,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    timing: DebounceTiming::from_millis(10_000, 30_000),
+    debounce_timing: DebounceTiming::from_millis(10_000, 30_000),
     thresholds: &[&RAISED_FROM, &CLEAR_BELOW],
     assess,
 };
 
 pub(crate) static RAISED_FROM: Threshold = Threshold {
-    finding: "vm-memory-reclaimed",
+    finding_name: "vm-memory-reclaimed",
     name: "raised-from-percent",
     default_value: 5.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    constraint: None,
-    source: "share of VM memory; an idle balloon deviates by less",
+    order_constraint: None,
+    default_value_source: "share of VM memory; an idle balloon deviates by less",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
-    finding: "vm-memory-reclaimed",
+    finding_name: "vm-memory-reclaimed",
     name: "clear-below-percent",
     default_value: 2.0,
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
-    source: "less than half the firing threshold",
+    order_constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
+    default_value_source: "less than half the firing threshold",
 };
 
 const GIB: f64 = (1_u64 << 30) as f64;
 
 #[expect(clippy::cast_precision_loss, reason = "sizes far below 2^53 bytes, shown rounded")]
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    assess_with(view, subject, |vm: &VirtualMachine| {
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         // Without a balloon, the host reports nothing about one.
-        let (Some(reclaimed), Some(total)) = (vm.memory_reclaimed_bytes, vm.memory_bytes) else {
+        let (Some(reclaimed), Some(total)) = (vm.balloon_reclaimed_bytes, vm.memory_bytes) else {
             return RuleVerdict::Clear;
         };
         let reclaimed = reclaimed as f64 / GIB;
         let total = total as f64 / GIB;
-        let limit = view.threshold(if was_open { &CLEAR_BELOW } else { &RAISED_FROM });
+        let limit = view.threshold_value(if was_open { &CLEAR_BELOW } else { &RAISED_FROM });
         if reclaimed * 100.0 < total * limit || reclaimed <= 0.0 {
             return RuleVerdict::Clear;
         }
-        RuleVerdict::raised(format!("{} has reclaimed {reclaimed:.1} of {total:.1} GiB", vm.host)).with_severe(true)
+        RuleVerdict::raised(format!("{} has reclaimed {reclaimed:.1} of {total:.1} GiB", vm.host)).mark_severe_if(true)
     })
 }

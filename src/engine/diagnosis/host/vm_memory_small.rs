@@ -3,7 +3,7 @@
 //!
 //! This rule evaluates how much memory the VM was given. `machine-memory-short` evaluates how much of it is left.
 
-use super::{MIB, assess_with};
+use super::{MIB, assess_hypervisor_report};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -26,29 +26,29 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[],
     component: Component::Vm,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Advice,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    timing: DebounceTiming::from_millis(30_000, 0),
+    debounce_timing: DebounceTiming::from_millis(30_000, 0),
     thresholds: &[&RAISED_BELOW],
     assess,
 };
 
 pub(crate) static RAISED_BELOW: Threshold = Threshold {
-    finding: "vm-memory-small",
+    finding_name: "vm-memory-small",
     name: "raised-below-mebibytes",
     default_value: 4_096.0,
     unit: ThresholdUnit::Mebibytes,
     min: 512.0,
     max: 1_048_576.0,
-    constraint: None,
-    source: "the Talos recommendation for control plane nodes; 3 GiB was not enough in incident B",
+    order_constraint: None,
+    default_value_source: "the Talos recommendation for control plane nodes; 3 GiB was not enough in incident B",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
-    assess_with(view, subject, |vm: &VirtualMachine| {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         let Some(memory) = vm.memory_bytes.map(|bytes| bytes / MIB) else {
             let reason = reason!("{host} does not report the VM's memory size", host = &vm.host);
             return RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::HypervisorVm, reason));

@@ -3,11 +3,11 @@
 //! A network plugin can break its node's network, and a rollout then does so on one node after another (cilium/cilium
 //! 46010). A crashed guest uses either no CPU or all of it.
 
-use super::assess_with;
+use super::assess_hypervisor_report;
 use crate::diagnosis::machine::host_starved::cpu_starvation;
 use crate::diagnosis::machine::unreachable;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{BootStage, NodeName, ProbeKind, VirtualMachine, VmState};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -26,12 +26,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::VmNetwork,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm, ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     // A VM that reboots looks the same for up to a minute.
-    timing: DebounceTiming::from_millis(90_000, 2_000),
+    debounce_timing: DebounceTiming::from_millis(90_000, 2_000),
     thresholds: &[],
     assess,
 };
@@ -42,18 +42,18 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let closed_first =
         view.store.apiserver_failures.get(node).is_some_and(|failure| failure.port_closed_at > failure.last_ready_at);
     match (unreachable::RULE.assess)(view, subject, was_open) {
-        RuleVerdict::Raised(_) if view.last_stage(node).map_or(!closed_first, |stage| *stage == BootStage::Running) => {
-        }
+        RuleVerdict::Raised(_)
+            if view.last_known_boot_stage(node).map_or(!closed_first, |stage| *stage == BootStage::Running) => {}
         RuleVerdict::Unknown(reason) if was_open => return RuleVerdict::Unknown(reason),
         _ => return RuleVerdict::Clear,
     }
-    assess_with(view, subject, |vm: &VirtualMachine| {
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         let works = vm.state == VmState::Running && vm.describe_problem().is_none() && vm.qmp_responds != Some(false);
-        let Some(cpu) = vm.cpu_usage() else { return RuleVerdict::Clear };
+        let Some(cpu) = vm.nonzero_cpu_percent() else { return RuleVerdict::Clear };
         if !works || vm.active_operations().next().is_some() || is_starved(view, node) {
             return RuleVerdict::Clear;
         }
-        if view.one_shot {
+        if view.is_one_shot {
             return RuleVerdict::Unknown(
                 reason!("the VM is running; a single check cannot tell whether it is rebooting").into(),
             );
@@ -63,5 +63,5 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
 }
 
 fn is_starved(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    cpu_starvation(view, node).is_ok_and(|starvation| starvation.exceeds_threshold(view))
+    cpu_starvation(view, node).is_ok_and(|starvation| starvation.exceeds_open_threshold(view))
 }

@@ -3,9 +3,9 @@
 //! A VM that was reset while halted does not start by itself and must be resumed. A disk error (`io-error`: no space,
 //! no storage) has its own state, because a resume fixes nothing then.
 
-use super::{assess_with, clear_unless_unknown};
+use super::{assess_hypervisor_report, clear_if_vm_state_known};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -22,21 +22,21 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Unavailable,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    timing: DebounceTiming::from_millis(1_000, 5_000),
+    debounce_timing: DebounceTiming::from_millis(1_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
-    assess_with(view, subject, |vm: &VirtualMachine| {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         if vm.state.is_resumable() || vm.state == VmState::IoError {
             return RuleVerdict::raised(format!("{} on {}", vm.state, vm.host))
-                .with_self_explained(vm.state == VmState::IoError);
+                .mark_self_explained_if(vm.state == VmState::IoError);
         }
-        clear_unless_unknown(vm)
+        clear_if_vm_state_known(vm)
     })
 }

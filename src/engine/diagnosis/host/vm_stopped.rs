@@ -3,9 +3,9 @@
 //! The finding says who stopped it, if the host's tasks show that. A VM that an operator stopped is left to that
 //! operator. A VM that was shut down during a backup keeps its process but counts as off.
 
-use super::{assess_with, clear_unless_unknown};
+use super::{assess_hypervisor_report, clear_if_vm_state_known};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmStopInitiator};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -18,11 +18,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Exited,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    timing: DebounceTiming::from_millis(0, 5_000),
+    debounce_timing: DebounceTiming::from_millis(0, 5_000),
     thresholds: &[],
     assess,
 };
@@ -30,10 +30,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// The HA states of a VM that should run but is not running yet.
 const HA_STARTING_STATES: [&str; 4] = ["started", "request_start", "fence", "recovery"];
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
-    assess_with(view, subject, |vm: &VirtualMachine| {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         if !vm.state.is_off() {
-            return clear_unless_unknown(vm);
+            return clear_if_vm_state_known(vm);
         }
         let details = match &vm.stopped_by {
             _ if vm.ha_state.as_deref().is_some_and(|state| HA_STARTING_STATES.contains(&state)) => {
@@ -47,6 +47,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
             None => String::new(),
         };
         RuleVerdict::raised(format!("{} on {}{details}", vm.state, vm.host))
-            .with_self_explained(vm.stopped_by.as_ref().is_some_and(|stopper| *stopper != VmStopInitiator::Guest))
+            .mark_self_explained_if(vm.stopped_by.as_ref().is_some_and(|stopper| *stopper != VmStopInitiator::Guest))
     })
 }

@@ -5,7 +5,7 @@
 //! counts (100, or 1024 under cgroup v1). In incident A of 2026-02 the control planes had 100 like all others. They
 //! were given 1024, and the workers kept 100.
 
-use super::assess_with;
+use super::assess_hypervisor_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine};
@@ -25,32 +25,32 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[],
     component: Component::Vm,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Advice,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    timing: DebounceTiming::from_millis(30_000, 0),
+    debounce_timing: DebounceTiming::from_millis(30_000, 0),
     thresholds: &[],
     assess,
 };
 
 /// Returns the CPU share to compare with and its label: the largest of the other guests, or else the default.
 fn competing_share(vm: &VirtualMachine) -> Option<(u64, &'static str)> {
-    match vm.neighbour_cpu_units {
+    match vm.max_neighbour_cpu_units {
         Some(units) => Some((units, "another VM has")),
         None => vm.cpu_units_default.map(|units| (units, "the default is")),
     }
 }
 
 /// Whether the VM has a larger CPU share than any other guest on its host, as far as the host reports.
-pub(crate) fn has_priority(vm: &VirtualMachine) -> bool {
+pub(crate) fn has_cpu_priority(vm: &VirtualMachine) -> bool {
     let (Some(units), Some((competing, _))) = (vm.cpu_units, competing_share(vm)) else { return false };
     vm.cpu_limit.is_none() && units > competing
 }
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
-    assess_with(view, subject, |vm: &VirtualMachine| {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         let (Some(units), Some((competing, label))) = (vm.cpu_units, competing_share(vm)) else {
             let reason = reason!("{host} does not report the VM's CPU weight", host = &vm.host);
             return RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::HypervisorVm, reason));

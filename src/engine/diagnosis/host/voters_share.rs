@@ -20,27 +20,31 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[],
     component: Component::Host,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Advice,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    timing: DebounceTiming::from_millis(30_000, 30_000),
+    debounce_timing: DebounceTiming::from_millis(30_000, 30_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let mut by_host: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let mut unknown = None;
-    for node in view.nodes().iter().filter(|node| !view.get::<EtcdStatus>(node).is_ok_and(|status| status.learner)) {
-        match view.get::<VirtualMachine>(node) {
+    for node in view
+        .nodes()
+        .iter()
+        .filter(|node| !view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner))
+    {
+        match view.node_probe_data::<VirtualMachine>(node) {
             Ok(vm) => by_host.entry(&vm.host).or_default().push(format!("{node} (VM {})", vm.id)),
             Err(reason) => unknown = unknown.or(Some(reason.on_node(node))),
         }
     }
     let voters = view.voter_count();
-    let quorum = view.quorum();
+    let quorum = view.quorum_size();
     let breaks_quorum =
         |(_, nodes): &(&&str, &Vec<String>)| nodes.len() > 1 && voters - nodes.len().min(voters) < quorum;
     let host = by_host.iter().filter(breaks_quorum).max_by_key(|(_, nodes)| nodes.len());

@@ -26,37 +26,37 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[],
     component: Component::Kubelet,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Advice,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::KubeletLog],
     // Every crash loop begins with short back-offs, so the finding closes slowly.
-    timing: DebounceTiming::from_millis(0, 600_000),
+    debounce_timing: DebounceTiming::from_millis(0, 600_000),
     thresholds: &[&MAX_BACK_OFF],
     assess,
 };
 
 pub(crate) static MAX_BACK_OFF: Threshold = Threshold {
-    finding: "back-off-uncapped",
+    finding_name: "back-off-uncapped",
     name: "wait",
     default_value: 60.0,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 1.0,
     max: 299.0,
-    constraint: None,
-    source: "a restart backoff of up to a minute does not justify a kubelet restart",
+    order_constraint: None,
+    default_value_source: "a restart backoff of up to a minute does not justify a kubelet restart",
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let limit = view.threshold_duration(&MAX_BACK_OFF);
     let mut unknown = None;
     for node in view.nodes() {
-        match view.get::<KubeletLog>(node) {
-            Ok(KubeletLog { back_off: Some(back_off), .. }) if back_off.length > limit => {
+        match view.node_probe_data::<KubeletLog>(node) {
+            Ok(KubeletLog { back_off: Some(back_off), .. }) if back_off.wait_duration > limit => {
                 return RuleVerdict::raised(format!(
                     "the restart backoff on {node} reached {}",
-                    HumanDuration(back_off.length)
+                    HumanDuration(back_off.wait_duration)
                 ));
             }
             Ok(_) => {}

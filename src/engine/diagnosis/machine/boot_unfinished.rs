@@ -21,20 +21,20 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[],
     component: Component::Machine,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::BootStage],
     // Other services may still pull their images.
-    timing: DebounceTiming::from_millis(600_000, 0),
+    debounce_timing: DebounceTiming::from_millis(600_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let services = match (view.stage(node), view.get::<NodeServices>(node)) {
+    let services = match (view.boot_stage(node), view.node_probe_data::<NodeServices>(node)) {
         (Ok(BootStage::Booting), Ok(services)) => services,
         (Ok(BootStage::Booting), Err(reason)) | (Err(reason), _) => return RuleVerdict::Unknown(reason),
         (Ok(_), _) => return RuleVerdict::Clear,
@@ -45,8 +45,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     }
     match view.uptime(node) {
         // A one-shot check can only infer the boot duration from the uptime.
-        None if view.one_shot => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::MachineMetrics)),
-        Some(uptime) if view.one_shot && uptime < RULE.timing.open_after => RuleVerdict::Clear,
+        None if view.is_one_shot => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::MachineMetrics)),
+        Some(uptime) if view.is_one_shot && uptime < RULE.debounce_timing.open_after => RuleVerdict::Clear,
         _ => RuleVerdict::raised(
             "Talos is still in the booting stage, although etcd and the kubelet are running".to_owned(),
         ),

@@ -27,35 +27,35 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Clock,
     failure_mode: FailureMode::Exhausted,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
-    timing: DebounceTiming::from_millis(15_000, 15_000),
+    debounce_timing: DebounceTiming::from_millis(15_000, 15_000),
     thresholds: &[&RAISED_FROM, &CLEAR_BELOW],
     assess,
 };
 
 pub(crate) static RAISED_FROM: Threshold = Threshold {
-    finding: "clock-skewed",
+    finding_name: "clock-skewed",
     name: "raised-from",
     default_value: 1.0,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 0.05,
     max: 3_600.0,
-    constraint: None,
-    source: "the clock drift at which etcd logs a warning (rafthttp)",
+    order_constraint: None,
+    default_value_source: "the clock drift at which etcd logs a warning (rafthttp)",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
-    finding: "clock-skewed",
+    finding_name: "clock-skewed",
     name: "clear-below",
     default_value: 0.5,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 0.0,
     max: 3_600.0,
-    constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
-    source: "half the firing threshold",
+    order_constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
+    default_value_source: "half the firing threshold",
 };
 
 /// Certificates are backdated by minutes to an hour. A node with a larger clock skew rejects them.
@@ -65,7 +65,7 @@ const JUMP_DETECTION_WINDOW: Duration = Duration::from_secs(60);
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let machine = match view.get::<MachineMetrics>(node) {
+    let machine = match view.node_probe_data::<MachineMetrics>(node) {
         Ok(machine) => machine,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
@@ -84,7 +84,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         return RuleVerdict::Clear;
     }
     let peers = || view.nodes().iter().filter(|peer| *peer != node);
-    let peer_offset = |peer| view.get::<MachineMetrics>(peer).ok().and_then(|machine| machine.clock_offset_ms);
+    let peer_offset =
+        |peer| view.node_probe_data::<MachineMetrics>(peer).ok().and_then(|machine| machine.clock_offset_ms);
     let has_same_offset = |peer| peer_offset(peer).is_some_and(|peer_ms| peer_ms.abs_diff(offset) < limit_ms);
     let all_agree = peers().count() > 0 && peers().all(has_same_offset);
     let (is_local_fault, explanation) = if all_agree { attribute_skew(view, node) } else { (false, "") };
@@ -94,15 +95,18 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         "{skew} {direction} defib's clock (threshold {}){explanation}",
         HumanDuration(view.threshold_duration(&RAISED_FROM))
     ))
-    .with_minor(is_local_fault || skew.0 < CERTIFICATE_SKEW_LIMIT)
+    .mark_minor_if(is_local_fault || skew.0 < CERTIFICATE_SKEW_LIMIT)
 }
 
 /// For an offset shared by all nodes, returns whether defib's clock is the wrong one, and an explanation.
 fn attribute_skew(view: &ClusterView<'_>, node: &NodeName) -> (bool, &'static str) {
     let jumped_locally = |at: MonotonicTime| {
-        view.store.own_clock.jumped_at.is_some_and(|jumped_at| at.since(jumped_at) <= JUMP_DETECTION_WINDOW)
+        view.store
+            .local_clock_jump_detector
+            .jumped_at
+            .is_some_and(|jumped_at| at.duration_since(jumped_at) <= JUMP_DETECTION_WINDOW)
     };
-    match view.store.windows.last_clock_jump(node) {
+    match view.store.sample_windows.last_clock_jump_at(node) {
         Some(at) if !jumped_locally(at) => {
             (false, "; all node clocks jumped but defib's clock did not, so the nodes' NTP server is wrong")
         }

@@ -25,11 +25,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Disk,
     failure_mode: FailureMode::Exhausted,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
@@ -39,16 +39,18 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 /// A process may exit on a failed write before the kernel logs the error, and the clock may be slightly off.
 const LOG_DELAY: Duration = Duration::from_secs(2);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    match view.failing_disk(node) {
+    match view.disk_error(node) {
         Some((error, age)) => {
-            RuleVerdict::raised(format!("error on {} {} ago ({})", error.device, HumanDuration(age), error.line))
-                .with_onset_age(age + if error.line.contains("timeout") { DISK_TIMEOUT } else { LOG_DELAY })
-                .with_last_occurrence(age)
-                .with_severe(error.persistent)
+            RuleVerdict::raised(format!("error on {} {} ago ({})", error.device, HumanDuration(age), error.log_line))
+                .with_onset_age(age + if error.log_line.contains("timeout") { DISK_TIMEOUT } else { LOG_DELAY })
+                .with_last_occurrence_age(age)
+                .mark_severe_if(error.is_persistent)
         }
-        None if view.oom_kills(node).is_none() => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::KernelLog)),
+        None if view.oom_kills(node).is_none() => {
+            RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog))
+        }
         None => RuleVerdict::Clear,
     }
 }

@@ -25,35 +25,35 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Disk,
     failure_mode: FailureMode::Exhausted,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
-    timing: DebounceTiming::from_millis(15_000, 30_000),
+    debounce_timing: DebounceTiming::from_millis(15_000, 30_000),
     thresholds: &[&RAISED_BELOW, &CLEAR_FROM],
     assess,
 };
 
 pub(crate) static RAISED_BELOW: Threshold = Threshold {
-    finding: "machine-disk-full",
+    finding_name: "machine-disk-full",
     name: "raised-below-mb",
     default_value: 256.0,
     unit: ThresholdUnit::Megabytes,
     min: 1.0,
     max: 1_000_000.0,
-    constraint: None,
-    source: "four etcd WAL segments (wal.SegmentSizeBytes)",
+    order_constraint: None,
+    default_value_source: "four etcd WAL segments (wal.SegmentSizeBytes)",
 };
 
 pub(crate) static CLEAR_FROM: Threshold = Threshold {
-    finding: "machine-disk-full",
+    finding_name: "machine-disk-full",
     name: "clear-from-mb",
     default_value: 1_024.0,
     unit: ThresholdUnit::Megabytes,
     min: 1.0,
     max: 4_000_000.0,
-    constraint: Some(ThresholdConstraint::AtLeast(&RAISED_BELOW)),
-    source: "four times the firing threshold",
+    order_constraint: Some(ThresholdConstraint::AtLeast(&RAISED_BELOW)),
+    default_value_source: "four times the firing threshold",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
@@ -62,25 +62,27 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         Ok(filesystems) => filesystems,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let lacks_space =
-        |fs: &&FilesystemUsage| if was_open { is_below(view, fs, &CLEAR_FROM, true) } else { is_full(view, fs) };
+    let lacks_space = |fs: &&FilesystemUsage| {
+        if was_open { is_below(view, fs, &CLEAR_FROM, true) } else { is_filesystem_full(view, fs) }
+    };
     match filesystems.iter().filter(lacks_space).min_by_key(|fs| fs.available_bytes) {
         Some(full) => RuleVerdict::raised(format!(
             "{} (threshold {} MB)",
             disk_low::describe_free_space(full),
             view.threshold_count(&RAISED_BELOW)
         ))
-        .with_onset_age(view.lookup_node(node, ProbeKind::MachineMetrics).request_age(view.now))
-        .with_severe(true),
+        .with_onset_age(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))
+        .mark_severe_if(true),
         None => RuleVerdict::Clear,
     }
 }
 
 /// Whether the filesystem has almost no free space.
-pub(crate) fn is_full(view: &ClusterView<'_>, fs: &FilesystemUsage) -> bool {
+pub(crate) fn is_filesystem_full(view: &ClusterView<'_>, fs: &FilesystemUsage) -> bool {
     is_below(view, fs, &RAISED_BELOW, false)
 }
 
 fn is_below(view: &ClusterView<'_>, fs: &FilesystemUsage, limit: &Threshold, was_open: bool) -> bool {
-    disk_low::is_low(view, fs, was_open) && fs.available_bytes < view.threshold_count(limit).saturating_mul(1_000_000)
+    disk_low::is_free_space_low(view, fs, was_open)
+        && fs.available_bytes < view.threshold_count(limit).saturating_mul(1_000_000)
 }

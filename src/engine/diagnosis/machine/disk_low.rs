@@ -20,36 +20,36 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     next_steps: &["Check disk usage: `talosctl -n {address} usage /var --depth 2`."],
     kubeadm_steps: &[],
     component: Component::Disk,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
-    timing: DebounceTiming::from_millis(15_000, 30_000),
+    debounce_timing: DebounceTiming::from_millis(15_000, 30_000),
     thresholds: &[&RAISED_BELOW, &CLEAR_FROM],
     assess,
 };
 
 pub(crate) static RAISED_BELOW: Threshold = Threshold {
-    finding: "machine-disk-low",
+    finding_name: "machine-disk-low",
     name: "raised-below-percent",
     default_value: 10.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 99.0,
-    constraint: None,
-    source: "the kubelet's eviction threshold (nodefs.available)",
+    order_constraint: None,
+    default_value_source: "the kubelet's eviction threshold (nodefs.available)",
 };
 
 pub(crate) static CLEAR_FROM: Threshold = Threshold {
-    finding: "machine-disk-low",
+    finding_name: "machine-disk-low",
     name: "clear-from-percent",
     default_value: 15.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    constraint: Some(ThresholdConstraint::AtLeast(&RAISED_BELOW)),
-    source: "the kubelet's threshold for reclaiming image space (imagefs.available)",
+    order_constraint: Some(ThresholdConstraint::AtLeast(&RAISED_BELOW)),
+    default_value_source: "the kubelet's threshold for reclaiming image space (imagefs.available)",
 };
 
 const MIB: u64 = 1024 * 1024;
@@ -61,7 +61,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     match filesystems.iter().min_by_key(|fs| free_percent(fs)) {
-        Some(low) if is_low(view, low, was_open) => RuleVerdict::raised(format!(
+        Some(low) if is_free_space_low(view, low, was_open) => RuleVerdict::raised(format!(
             "{} ({}%, threshold {}%)",
             describe_free_space(low),
             free_percent(low),
@@ -76,12 +76,12 @@ fn free_percent(fs: &FilesystemUsage) -> u64 {
 }
 
 /// Whether the filesystem's free percentage is below the threshold.
-pub(super) fn is_low(view: &ClusterView<'_>, fs: &FilesystemUsage, was_open: bool) -> bool {
+pub(super) fn is_free_space_low(view: &ClusterView<'_>, fs: &FilesystemUsage, was_open: bool) -> bool {
     free_percent(fs) < view.threshold_count(if was_open { &CLEAR_FROM } else { &RAISED_BELOW })
 }
 
 pub(crate) fn describe_free_space(fs: &FilesystemUsage) -> String {
     let available = fs.available_bytes / MIB;
     let size = fs.size_bytes / MIB;
-    format!("{available} MiB of {size} MiB free on {}", fs.mounted_on)
+    format!("{available} MiB of {size} MiB free on {}", fs.mount_point)
 }

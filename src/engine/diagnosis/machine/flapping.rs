@@ -22,49 +22,50 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Exhausted,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[&BOOT_LIMIT, &BOOT_WINDOW],
     assess,
 };
 
 pub(crate) static BOOT_LIMIT: Threshold = Threshold {
-    finding: "machine-flapping",
+    finding_name: "machine-flapping",
     name: "boots",
     default_value: 2.0,
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 64.0,
-    constraint: None,
-    source: "a second reboot indicates a reboot loop",
+    order_constraint: None,
+    default_value_source: "a second reboot indicates a reboot loop",
 };
 
 pub(crate) static BOOT_WINDOW: Threshold = Threshold {
-    finding: "machine-flapping",
+    finding_name: "machine-flapping",
     name: "within",
     default_value: 3_600.0,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 86_400.0,
-    constraint: None,
-    source: "the watchdogs proposed after incident A trigger within minutes",
+    order_constraint: None,
+    default_value_source: "the watchdogs proposed after incident A trigger within minutes",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let window = view.threshold_duration(&BOOT_WINDOW);
-    let boots = view.store.windows.boots_since(node, view.now - window);
+    let boots = view.store.sample_windows.boot_count_since(node, view.now - window);
     if boots as u64 >= view.threshold_count(&BOOT_LIMIT) {
-        let last_boot_age = view.store.windows.last_boot(node).map_or(window, |at| view.now.since(at));
+        let last_boot_age =
+            view.store.sample_windows.last_boot_at(node).map_or(window, |at| view.now.duration_since(at));
         let noun = if boots == 1 { "reboot" } else { "reboots" };
         return RuleVerdict::raised(format!("{boots} {noun} in the last {}", HumanDuration(window)))
-            .with_last_occurrence(last_boot_age);
+            .with_last_occurrence_age(last_boot_age);
     }
     // A machine that is currently down may still be flapping.
-    match view.get::<MachineMetrics>(node) {
+    match view.node_probe_data::<MachineMetrics>(node) {
         Ok(_) => RuleVerdict::Clear,
         Err(reason) => RuleVerdict::Unknown(reason),
     }

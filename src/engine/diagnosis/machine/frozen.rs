@@ -6,7 +6,7 @@
 //! which one node froze completely while its address still responded.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::reason::reason;
 use crate::state::view::{ClusterView, ProbeLookup};
@@ -30,11 +30,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     component: Component::Machine,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: PROCESS_PROBES,
-    timing: DebounceTiming::from_millis(1_000, 2_000),
+    debounce_timing: DebounceTiming::from_millis(1_000, 2_000),
     thresholds: &[],
     assess,
 };
@@ -45,23 +45,23 @@ const PROCESS_PROBES: &[ProbeKind] = &[ProbeKind::NodeServices, ProbeKind::EtcdS
 /// One unresponsive process is a hung process. Two at once indicate a frozen machine.
 const MIN_UNRESPONSIVE: usize = 2;
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let mut unresponsive = Vec::new();
     let mut unknown = None;
     for &kind in PROCESS_PROBES {
-        let lookup = view.lookup_node(node, kind);
+        let lookup = view.lookup_node_probe(node, kind);
         match (lookup, lookup.failure()) {
             (ProbeLookup::NotConfigured, _) => {}
             // An open port shows only that the kernel works.
-            _ if lookup.is_listening() => {}
+            _ if lookup.is_port_open_without_credential() => {}
             // An etcd probe proxied through a hung Talos also times out: that is one hung process, not two.
             (_, Some(failure))
-                if failure.is_unresponsive() && kind == ProbeKind::EtcdStatus && lookup.is_via_talos() => {}
-            (_, Some(failure)) if failure.is_unresponsive() => unresponsive.push(kind.noun()),
+                if failure.is_process_unresponsive() && kind == ProbeKind::EtcdStatus && lookup.is_via_talos() => {}
+            (_, Some(failure)) if failure.is_process_unresponsive() => unresponsive.push(kind.subject_text()),
             // A process responds, or the kernel is unreachable too, which is a separate finding.
             (_, Some(_)) => return RuleVerdict::Clear,
-            _ if lookup.is_alive() => return RuleVerdict::Clear,
+            _ if lookup.is_process_alive() => return RuleVerdict::Clear,
             _ => unknown = unknown.or(lookup.unknown_reason(kind)),
         }
     }

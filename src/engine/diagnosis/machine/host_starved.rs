@@ -3,8 +3,8 @@
 //! defib reads the guest's steal counter over half a minute. If the guest counts no steal, or is too starved to
 //! respond, defib uses the VM's CPU pressure as reported by the hypervisor host. Once the guest has reported steal for
 //! longer, only steal counts, because other QEMU threads may also wait. Raised from [`RAISED_FROM`] % of steal or
-//! [`PRESSURE_FROM`] % of pressure. This was the root cause of incident A of 2026-02: an overcommitted host, and
-//! control planes at standard priority.
+//! [`CPU_PRESSURE_OPEN_THRESHOLD`] % of pressure. This was the root cause of incident A of 2026-02: an overcommitted
+//! host, and control planes at standard priority.
 //!
 //! The host's metrics show which guests and tasks use its CPU time. Overcommitment of the host is a separate finding.
 //! It does not explain this one, because an operator should first read which node is starved.
@@ -17,8 +17,8 @@ use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, NodeName, ProbeKind, VirtualMachine};
 use crate::reason::UnknownReason;
+use crate::state::sample_windows::CPU_STEAL_WINDOW;
 use crate::state::view::ClusterView;
-use crate::state::window::STEAL_WINDOW;
 use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
@@ -35,57 +35,57 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Cpu,
     failure_mode: FailureMode::Slow,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::HypervisorVm, ProbeKind::HypervisorHost],
-    timing: DebounceTiming::from_millis(5_000, 15_000),
-    thresholds: &[&RAISED_FROM, &CLEAR_BELOW, &PRESSURE_FROM, &PRESSURE_CLEAR_BELOW],
+    debounce_timing: DebounceTiming::from_millis(5_000, 15_000),
+    thresholds: &[&RAISED_FROM, &CLEAR_BELOW, &CPU_PRESSURE_OPEN_THRESHOLD, &CPU_PRESSURE_CLEAR_THRESHOLD],
     assess,
 };
 
 pub(crate) static RAISED_FROM: Threshold = Threshold {
-    finding: "host-starved",
+    finding_name: "host-starved",
     name: "raised-from-percent",
     default_value: 20.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    constraint: None,
-    source: "CPU steal as a share of total CPU time; incident A was far above this value",
+    order_constraint: None,
+    default_value_source: "CPU steal as a share of total CPU time; incident A was far above this value",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
-    finding: "host-starved",
+    finding_name: "host-starved",
     name: "clear-below-percent",
     default_value: 10.0,
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
-    source: "half the firing threshold",
+    order_constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
+    default_value_source: "half the firing threshold",
 };
 
-pub(crate) static PRESSURE_FROM: Threshold = Threshold {
-    finding: "host-starved",
+pub(crate) static CPU_PRESSURE_OPEN_THRESHOLD: Threshold = Threshold {
+    finding_name: "host-starved",
     name: "pressure-from-percent",
     default_value: 50.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    constraint: None,
-    source: "CPU pressure on the VM; with 4 vCPUs, 50% pressure corresponds to 16% CPU steal",
+    order_constraint: None,
+    default_value_source: "CPU pressure on the VM; with 4 vCPUs, 50% pressure corresponds to 16% CPU steal",
 };
 
-pub(crate) static PRESSURE_CLEAR_BELOW: Threshold = Threshold {
-    finding: "host-starved",
+pub(crate) static CPU_PRESSURE_CLEAR_THRESHOLD: Threshold = Threshold {
+    finding_name: "host-starved",
     name: "pressure-clear-below-percent",
     default_value: 25.0,
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    constraint: Some(ThresholdConstraint::AtMost(&PRESSURE_FROM)),
-    source: "half the firing threshold; corresponds to 7% CPU steal",
+    order_constraint: Some(ThresholdConstraint::AtMost(&CPU_PRESSURE_OPEN_THRESHOLD)),
+    default_value_source: "half the firing threshold; corresponds to 7% CPU steal",
 };
 
 /// The host averages CPU pressure over this window.
@@ -102,26 +102,26 @@ pub(crate) enum CpuStarvation {
 
 impl CpuStarvation {
     /// Returns the percentage, and the threshold below which the finding clears.
-    pub(crate) fn percent_and_clear_limit(self, view: &ClusterView<'_>) -> (f64, f64) {
+    pub(crate) fn percent_and_clear_threshold(self, view: &ClusterView<'_>) -> (f64, f64) {
         match self {
-            CpuStarvation::Steal(percent) => (percent, view.threshold(&CLEAR_BELOW)),
-            CpuStarvation::Pressure(percent) => (percent, view.threshold(&PRESSURE_CLEAR_BELOW)),
+            CpuStarvation::Steal(percent) => (percent, view.threshold_value(&CLEAR_BELOW)),
+            CpuStarvation::Pressure(percent) => (percent, view.threshold_value(&CPU_PRESSURE_CLEAR_THRESHOLD)),
         }
     }
 
     /// Whether the value is high enough to open the finding.
-    pub(crate) fn exceeds_threshold(self, view: &ClusterView<'_>) -> bool {
+    pub(crate) fn exceeds_open_threshold(self, view: &ClusterView<'_>) -> bool {
         match self {
-            CpuStarvation::Steal(percent) => percent >= view.threshold(&RAISED_FROM),
-            CpuStarvation::Pressure(percent) => percent >= view.threshold(&PRESSURE_FROM),
+            CpuStarvation::Steal(percent) => percent >= view.threshold_value(&RAISED_FROM),
+            CpuStarvation::Pressure(percent) => percent >= view.threshold_value(&CPU_PRESSURE_OPEN_THRESHOLD),
         }
     }
 
     /// Whether the value is high enough to explain a fault regardless of its start time.
     pub(crate) fn is_severe(self, view: &ClusterView<'_>) -> bool {
         match self {
-            CpuStarvation::Steal(percent) => percent >= 2.0 * view.threshold(&RAISED_FROM),
-            CpuStarvation::Pressure(_) => self.exceeds_threshold(view),
+            CpuStarvation::Steal(percent) => percent >= 2.0 * view.threshold_value(&RAISED_FROM),
+            CpuStarvation::Pressure(_) => self.exceeds_open_threshold(view),
         }
     }
 
@@ -139,13 +139,19 @@ impl CpuStarvation {
 /// # Errors
 /// Fails if neither the machine nor its hypervisor host reports it.
 pub(crate) fn cpu_starvation(view: &ClusterView<'_>, node: &NodeName) -> Result<CpuStarvation, UnknownReason> {
-    let pressure = view.get::<VirtualMachine>(node).ok().and_then(VirtualMachine::cpu_pressure);
+    let pressure =
+        view.node_probe_data::<VirtualMachine>(node).ok().and_then(VirtualMachine::nonzero_cpu_pressure_percent);
     // The average is too low while steal has only just begun.
-    let steal_is_new = || view.store.windows.steal_onset(node).is_some_and(|at| view.now.since(at) < STEAL_WINDOW);
-    match (view.steal_percent(node), pressure) {
+    let steal_is_new = || {
+        view.store
+            .sample_windows
+            .cpu_steal_started_at(node)
+            .is_some_and(|at| view.now.duration_since(at) < CPU_STEAL_WINDOW)
+    };
+    match (view.cpu_steal_percent(node), pressure) {
         (Ok(steal), Some(pressure))
-            if !CpuStarvation::Steal(steal).exceeds_threshold(view)
-                && CpuStarvation::Pressure(pressure).exceeds_threshold(view)
+            if !CpuStarvation::Steal(steal).exceeds_open_threshold(view)
+                && CpuStarvation::Pressure(pressure).exceeds_open_threshold(view)
                 && steal_is_new() =>
         {
             Ok(CpuStarvation::Pressure(pressure))
@@ -162,9 +168,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         Ok(starvation) => starvation,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let limit =
-        view.threshold(if matches!(starvation, CpuStarvation::Steal(_)) { &RAISED_FROM } else { &PRESSURE_FROM });
-    let (percent, clear_limit) = starvation.percent_and_clear_limit(view);
+    let limit = view.threshold_value(if matches!(starvation, CpuStarvation::Steal(_)) {
+        &RAISED_FROM
+    } else {
+        &CPU_PRESSURE_OPEN_THRESHOLD
+    });
+    let (percent, clear_limit) = starvation.percent_and_clear_threshold(view);
     let active_limit = if was_open { clear_limit } else { limit };
     if percent < active_limit {
         return RuleVerdict::Clear;
@@ -172,17 +181,21 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let host = describe_host_load(view, node).unwrap_or_default();
     let limit_hint = describe_cpu_limit(view, node).unwrap_or_default();
     let onset_age = match starvation {
-        CpuStarvation::Steal(_) => view.store.windows.steal_onset(node).map_or(Duration::ZERO, |at| view.now.since(at)),
+        CpuStarvation::Steal(_) => view
+            .store
+            .sample_windows
+            .cpu_steal_started_at(node)
+            .map_or(Duration::ZERO, |at| view.now.duration_since(at)),
         CpuStarvation::Pressure(_) => PRESSURE_WINDOW,
     };
     RuleVerdict::raised(format!("{} {percent:.0}% (threshold {limit:.0}%){host}{limit_hint}", starvation.metric_name()))
         .with_onset_age(onset_age)
-        .with_severe(starvation.is_severe(view))
+        .mark_severe_if(starvation.is_severe(view))
 }
 
 /// Describes the CPU load of the node's host and its consumers, as a sentence suffix.
 fn describe_host_load(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
-    let host = view.get::<HypervisorHost>(node).ok()?;
+    let host = view.node_probe_data::<HypervisorHost>(node).ok()?;
     let name = &host.name;
     let percent = host.cpu_percent?;
     let consumers = describe_cpu_consumers(view, host);
@@ -191,7 +204,7 @@ fn describe_host_load(view: &ClusterView<'_>, node: &NodeName) -> Option<String>
 
 /// Describes the `cpulimit` of the node's VM and how to remove it, as a sentence suffix.
 fn describe_cpu_limit(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
-    let vm = view.get::<VirtualMachine>(node).ok()?;
+    let vm = view.node_probe_data::<VirtualMachine>(node).ok()?;
     let id = vm.id;
     let limit = vm.cpu_limit?;
     Some(format!("; the VM is also throttled by cpulimit {limit} (remove it with `qm set {id} --delete cpulimit`)"))

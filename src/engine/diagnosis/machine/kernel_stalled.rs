@@ -25,13 +25,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Kernel,
     failure_mode: FailureMode::Exhausted,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
-    assess: |view, subject, _| assess_kernel_log(view, subject, &[StallKind::Cpu, StallKind::Task], LOG_WINDOW),
+    assess: |view, subject, _| {
+        assess_kernel_log(view, subject, &[StallKind::CpuLockup, StallKind::HungTask], LOG_WINDOW)
+    },
 };
 
 /// The kernel repeats the message every two minutes during a stall, at most ten times.
@@ -45,14 +47,14 @@ pub(super) fn assess_kernel_log(
     window: Duration,
 ) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let Some(stalls) = view.stalls(node) else {
-        return RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::KernelLog));
+    let Some(stalls) = view.kernel_stalls(node) else {
+        return RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog));
     };
     let recent = stalls.into_iter().filter(|(stall, age)| kinds.contains(&stall.kind) && *age < window);
     match recent.min_by_key(|(_, age)| *age) {
-        Some((stall, age)) => RuleVerdict::raised(format!("logged {} ago ({})", HumanDuration(age), stall.line))
+        Some((stall, age)) => RuleVerdict::raised(format!("logged {} ago ({})", HumanDuration(age), stall.log_line))
             .with_onset_age(age + stall.duration())
-            .with_last_occurrence(age),
+            .with_last_occurrence_age(age),
         None => RuleVerdict::Clear,
     }
 }

@@ -1,7 +1,7 @@
 //! The node reports that the kubelet does not run.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeService, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -21,28 +21,28 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::Exited,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices],
     // Talos restarts an exited kubelet after 5 s; a manual restart finishes sooner.
-    timing: DebounceTiming::from_millis(4_000, 0),
+    debounce_timing: DebounceTiming::from_millis(4_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let services = match view.get::<NodeServices>(node) {
+    let services = match view.node_probe_data::<NodeServices>(node) {
         Ok(services) => services,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     match services.kubelet() {
         Some(kubelet) if kubelet.is_running() => RuleVerdict::Clear,
-        Some(kubelet @ NodeService { state_name, last_event, .. }) => {
+        Some(kubelet @ NodeService { state_name, last_event_message: last_event, .. }) => {
             let detail = if last_event.is_empty() { String::new() } else { format!(" ({last_event})") };
             RuleVerdict::raised(format!("Talos reports the kubelet as {state_name}{detail}"))
-                .with_self_explained(!kubelet.has_failed())
+                .mark_self_explained_if(!kubelet.has_failed())
         }
         None => RuleVerdict::Unknown(reason!("Talos does not list a kubelet service").into()),
     }

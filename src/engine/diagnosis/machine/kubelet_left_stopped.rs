@@ -1,13 +1,13 @@
 //! defib's connection ended during its own restart of a kubelet, and Talos left the kubelet stopped.
 //!
-//! `kubelet-down` reports the same a little sooner, without the reason. [`crate::playbook::repair`] starts the kubelet
-//! again.
+//! `kubelet-down` reports the same a little sooner, without the reason. [`crate::playbook::finish_interrupted_restart`]
+//! starts the kubelet again.
 
 use std::time::Duration;
 
 use crate::action::RestartableService;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, NodeServices, ProbeKind};
 use crate::reason::{UnknownReason, reason};
 use crate::safety::ledger::InterruptedRestart;
@@ -28,17 +28,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::MachineMetrics],
     // Between stop and start, Talos briefly reports the same state. The repair's preflight checks again.
-    timing: DebounceTiming::from_millis(5_000, 0),
+    debounce_timing: DebounceTiming::from_millis(5_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let service = RestartableService::Kubelet;
     match find_interrupted_restart(view, node, service) {
@@ -46,8 +46,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         Ok(None) => RuleVerdict::Clear,
         Ok(Some((restart, state))) => RuleVerdict::raised(format!(
             "{id} is stopped ({state}) because defib's restart {run} was interrupted",
-            id = service.id(),
-            run = restart.run,
+            id = service.talos_service_id(),
+            run = restart.run_id,
         )),
     }
 }
@@ -62,24 +62,28 @@ pub(crate) fn find_interrupted_restart<'a>(
     node: &NodeName,
     service: RestartableService,
 ) -> Result<Option<(InterruptedRestart<'a>, &'a str)>, UnknownReason> {
-    let Some(restart) = view.ledger.interrupted_restart(view.cluster, node, view.clocks()) else { return Ok(None) };
+    let Some(restart) = view.ledger.interrupted_restart(view.cluster, node, view.clock_reading()) else {
+        return Ok(None);
+    };
     if restart.service != service {
         return Ok(None);
     }
-    let services = view.get::<NodeServices>(node)?;
+    let services = view.node_probe_data::<NodeServices>(node)?;
     let status = match service {
         RestartableService::Kubelet => services.kubelet(),
     };
-    let status = status.ok_or_else(|| reason!("Talos does not list a {service} service", service = service.id()))?;
+    let status = status
+        .ok_or_else(|| reason!("Talos does not list a {service} service", service = service.talos_service_id()))?;
     if !status.is_stopped() {
         return Ok(None);
     }
-    let clock = view.node_clock(node).ok_or_else(|| view.unknown_reason(node, ProbeKind::MachineMetrics))?;
-    let ran_at = status
-        .ran_at
-        .ok_or_else(|| reason!("Talos does not report when {service} last ran", service = service.id()))?;
+    let clock =
+        view.time_on_node_clock(node).ok_or_else(|| view.missing_data_reason(node, ProbeKind::MachineMetrics))?;
+    let ran_at = status.started_or_exited_at.ok_or_else(|| {
+        reason!("Talos does not report when {service} last ran", service = service.talos_service_id())
+    })?;
     // The restart stops the service just after its reservation. A stop at any other time was not caused by defib.
-    let stopped_for = clock.since(ran_at);
+    let stopped_for = clock.duration_since(ran_at);
     let stopped_by_defib = stopped_for <= restart.age + STOPPED_WITHIN && restart.age <= stopped_for + STOPPED_WITHIN;
     if stopped_by_defib { Ok(Some((restart, status.state_name.as_str()))) } else { Ok(None) }
 }

@@ -1,7 +1,7 @@
 //! The kubelet runs, but fails its health check. Uses the timing of `runtime-unhealthy`, for the same reason.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -18,26 +18,26 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices],
-    timing: super::runtime_unhealthy::TIMING,
+    debounce_timing: super::runtime_unhealthy::DEBOUNCE_TIMING,
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let services = match view.get::<NodeServices>(node) {
+    let services = match view.node_probe_data::<NodeServices>(node) {
         Ok(services) => services,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let Some(kubelet) = services.kubelet() else { return RuleVerdict::Clear };
-    if !kubelet.is_running() || kubelet.healthy != Some(false) {
+    if !kubelet.is_running() || kubelet.is_healthy != Some(false) {
         return RuleVerdict::Clear;
     }
-    if view.one_shot {
+    if view.is_one_shot {
         return RuleVerdict::Unknown(
             reason!(
                 "the kubelet failed its last health check; a single check cannot tell whether the failure is persistent"

@@ -8,7 +8,7 @@
 
 use super::runtime_unhealthy::find_unhealthy_runtime;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeService, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -26,41 +26,44 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::OnlyWithTalos],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog, ProbeKind::Apiserver],
-    timing: DebounceTiming::from_millis(180_000, 0),
+    debounce_timing: DebounceTiming::from_millis(180_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    if view.lookup_node(node, ProbeKind::Apiserver).is_alive() || view.is_apiserver_running(node) == Some(true) {
+    if view.lookup_node_probe(node, ProbeKind::Apiserver).is_process_alive()
+        || view.is_apiserver_running(node) == Some(true)
+    {
         return RuleVerdict::Clear;
     }
     for kind in [ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog] {
-        if view.lookup_node(node, kind).facts().is_none() {
-            return RuleVerdict::Unknown(view.unknown_reason(node, kind));
+        if view.lookup_node_probe(node, kind).probe_data().is_none() {
+            return RuleVerdict::Unknown(view.missing_data_reason(node, kind));
         }
     }
-    let services = view.get::<NodeServices>(node).ok();
+    let services = view.node_probe_data::<NodeServices>(node).ok();
     let kubelet = services.and_then(NodeServices::kubelet);
     // A kubelet that does not run, or is unhealthy, has a finding of its own. If the runtime starts nothing, no kubelet
     // can start the API server, not even after a restart.
-    let is_healthy = |kubelet: &NodeService| kubelet.is_running() && kubelet.healthy != Some(false);
+    let is_healthy = |kubelet: &NodeService| kubelet.is_running() && kubelet.is_healthy != Some(false);
     // Talos gives the kubelet no static pod before the node's etcd has been healthy.
-    let was_never_ready = |etcd: &NodeService| !etcd.is_running() || !is_healthy(etcd) && !etcd.was_healthy;
+    let was_never_ready = |etcd: &NodeService| !etcd.is_running() || !is_healthy(etcd) && !etcd.was_healthy_since_start;
     let pod_withheld = services.and_then(NodeServices::etcd).is_some_and(was_never_ready);
-    let is_explained = pod_withheld || view.back_off(node).is_some() || view.pod_error(node).is_some();
+    let is_explained =
+        pod_withheld || view.apiserver_back_off(node).is_some() || view.pod_start_failure(node).is_some();
     if !kubelet.is_some_and(is_healthy)
         || services.is_some_and(|services| find_unhealthy_runtime(services).is_some())
         || is_explained
     {
         return RuleVerdict::Clear;
     }
-    if view.one_shot {
+    if view.is_one_shot {
         return RuleVerdict::Unknown(
             reason!("the API server is not running; a single check cannot tell for how long").into(),
         );

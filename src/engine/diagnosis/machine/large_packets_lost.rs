@@ -24,11 +24,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Network,
     failure_mode: FailureMode::Exhausted,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::EtcdMetrics, ProbeKind::NodeServices],
-    timing: DebounceTiming::from_millis(30_000, 10_000),
+    debounce_timing: DebounceTiming::from_millis(30_000, 10_000),
     thresholds: &[],
     assess,
 };
@@ -36,26 +36,26 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// A machine that responds within this time is not short of resources.
 const FAST_RESPONSE: Duration = Duration::from_millis(100);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let is_fast = match view.get::<EtcdStatus>(node).and(view.get::<ApiserverStatus>(node)) {
-        Ok(apiserver) => apiserver.latency < FAST_RESPONSE,
+    let is_fast = match view.node_probe_data::<EtcdStatus>(node).and(view.node_probe_data::<ApiserverStatus>(node)) {
+        Ok(apiserver) => apiserver.readyz_latency < FAST_RESPONSE,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     // After a pause of the whole machine, the slower probes still hold their failures from the pause.
-    let ready_since = view.store.windows.ready_since(node);
+    let ready_since = view.store.sample_windows.apiserver_ready_since(node);
     let timed_out = |lookup: ProbeLookup<'_>| {
         let ProbeLookup::Fresh(observation) = lookup else { return false };
         let sent_while_ready = ready_since.is_some_and(|at| at < observation.sent_at);
-        lookup.failure().is_some_and(ProbeFailure::is_unresponsive) && sent_while_ready
+        lookup.failure().is_some_and(ProbeFailure::is_process_unresponsive) && sent_while_ready
     };
-    let holds_vip = view.store.windows.vip_holder() == Some(node);
-    let vip_lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let holds_vip = view.store.sample_windows.last_vip_holder_by_certificate() == Some(node);
+    let vip_lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
     let mut lost = Vec::new();
-    if timed_out(view.lookup_node(node, ProbeKind::EtcdMetrics)) {
+    if timed_out(view.lookup_node_probe(node, ProbeKind::EtcdMetrics)) {
         lost.push("etcd metrics requests");
     }
-    if timed_out(view.lookup_node(node, ProbeKind::NodeServices)) {
+    if timed_out(view.lookup_node_probe(node, ProbeKind::NodeServices)) {
         lost.push("Talos service list requests");
     }
     if holds_vip
@@ -68,5 +68,5 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         return RuleVerdict::Clear;
     }
     RuleVerdict::raised(format!("small requests succeed quickly, but {} time out", lost.join(" and ")))
-        .with_severe(true)
+        .mark_severe_if(true)
 }

@@ -22,17 +22,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::ClusterApi],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
-    match subject.node().and_then(|node| view.cluster_api(node)).and_then(|(marks, _)| marks.replacement) {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    match subject.node().and_then(|node| view.cluster_api_state(node)).and_then(|(marks, _)| marks.replacement_reason) {
         Some(MachineReplacement::Deleting) => RuleVerdict::raised("the node's Machine is being deleted".to_owned()),
         Some(MachineReplacement::Deleted) => RuleVerdict::raised("the node's Machine was deleted".to_owned()),
         _ => RuleVerdict::Clear,

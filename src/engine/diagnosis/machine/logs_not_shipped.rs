@@ -24,29 +24,29 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          prints the patch.",
     ],
     kubeadm_steps: &[],
-    component: Component::Talos,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Advice,
+    component: Component::TalosApi,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Advice,
     tags: &[RuleTag::OnlyWithTalos],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Logs],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[&MAX_LOG_GAP],
     assess,
 };
 
 pub(crate) static MAX_LOG_GAP: Threshold = Threshold {
-    finding: "logs-not-shipped",
+    finding_name: "logs-not-shipped",
     name: "silent",
     default_value: 600.0,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 86_400.0,
-    constraint: None,
-    source: "two compaction intervals; even on an idle node, etcd logs a compaction every 5 minutes",
+    order_constraint: None,
+    default_value_source: "two compaction intervals; even on an idle node, etcd logs a compaction every 5 minutes",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let (gap, ever_received) = match view.time_since_last_log(node) {
         Ok(known) => known,

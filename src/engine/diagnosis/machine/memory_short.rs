@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::apiserver::oom_killed::{ADD_MEMORY_STEP, RAISE_REQUEST_STEP};
+use crate::diagnosis::apiserver::oom_killed::{ADD_MEMORY_STEP, RAISE_MEMORY_REQUEST_STEP};
 use crate::diagnosis::memory::{self, MIB};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
@@ -24,45 +24,45 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "{see-users}: `talosctl -n {address} processes --sort rss`. If a process keeps growing, adding memory only \
          buys time.",
         ADD_MEMORY_STEP,
-        RAISE_REQUEST_STEP,
+        RAISE_MEMORY_REQUEST_STEP,
     ],
     kubeadm_steps: &[],
     component: Component::Memory,
     failure_mode: FailureMode::Exhausted,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
-    timing: DebounceTiming::from_millis(15_000, 30_000),
+    debounce_timing: DebounceTiming::from_millis(15_000, 30_000),
     thresholds: &[&RAISED_BELOW, &CLEAR_FROM],
     assess,
 };
 
 pub(crate) static RAISED_BELOW: Threshold = Threshold {
-    finding: "machine-memory-short",
+    finding_name: "machine-memory-short",
     name: "raised-below-percent",
     default_value: 10.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 99.0,
-    constraint: None,
-    source: "based on MemAvailable; in incident B, all 3 GiB were in use",
+    order_constraint: None,
+    default_value_source: "based on MemAvailable; in incident B, all 3 GiB were in use",
 };
 
 pub(crate) static CLEAR_FROM: Threshold = Threshold {
-    finding: "machine-memory-short",
+    finding_name: "machine-memory-short",
     name: "clear-from-percent",
     default_value: 15.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    constraint: Some(ThresholdConstraint::AtLeast(&RAISED_BELOW)),
-    source: "1.5 times the firing threshold",
+    order_constraint: Some(ThresholdConstraint::AtLeast(&RAISED_BELOW)),
+    default_value_source: "1.5 times the firing threshold",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let machine = match view.get::<MachineMetrics>(node) {
+    let machine = match view.node_probe_data::<MachineMetrics>(node) {
         Ok(machine) => machine,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
@@ -81,10 +81,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     }
     let available_mib = available / MIB;
     let total_mib = total / MIB;
-    let growth = memory::describe_growth(view, node, Duration::ZERO);
+    let growth = memory::describe_memory_growth(view, node, Duration::ZERO);
     RuleVerdict::raised(format!(
         "{available_mib} MiB of {total_mib} MiB available ({percent}%, threshold {limit}%){growth}"
     ))
-    .with_onset_age(view.lookup_node(node, ProbeKind::MachineMetrics).request_age(view.now))
-    .with_severe(percent * 2 <= limit)
+    .with_onset_age(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))
+    .mark_severe_if(percent * 2 <= limit)
 }

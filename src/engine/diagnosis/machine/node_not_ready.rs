@@ -3,9 +3,9 @@
 //! A kubelet that cannot reach the API becomes NotReady, too. That is an effect of another finding, so this one opens
 //! only after the node's API server and the VIP have worked for long enough for the kubelet to report.
 
-use crate::diagnosis::apiserver::node_leases_stopped::best_lease_report;
+use crate::diagnosis::apiserver::node_leases_stopped::most_renewed_lease_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeLeases, NodeName, NodeServices, ProbeKind};
 use crate::reason::UnknownReason;
 use crate::state::view::ClusterView;
@@ -28,21 +28,21 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Workers, ProbeKind::Apiserver],
     // defib lists the nodes every 10 s while one is NotReady, so a kubelet's restart is over before this opens.
-    timing: DebounceTiming::from_millis(15_000, 0),
+    debounce_timing: DebounceTiming::from_millis(15_000, 0),
     thresholds: &[],
     assess,
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let kubelet = view.get::<NodeServices>(node).ok().and_then(NodeServices::kubelet);
+    let kubelet = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::kubelet);
     let is_ready = match view.workers() {
-        Ok(nodes) => nodes.control_plane_ready.get(node).copied(),
+        Ok(nodes) => nodes.control_plane_readiness.get(node).copied(),
         // With Talos, the kubelet and runtime findings cover this case.
         Err(_) if kubelet.is_some() && !was_open => None,
         Err(reason) => return RuleVerdict::Unknown(reason),
@@ -62,11 +62,13 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
 
 /// Whether the node's kubelet has had a working API for long enough to report.
 fn can_report(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let windows = &view.store.windows;
-    let is_recent = |at: Option<MonotonicTime>| at.is_some_and(|at| view.now.since(at) < NodeLeases::STALE_AFTER);
-    let apiserver = view.lookup_node(node, ProbeKind::Apiserver);
-    (view.get::<ApiserverStatus>(node).is_ok_and(|apiserver| apiserver.ready) || apiserver.is_listening())
-        && !is_recent(windows.readiness_changed_at(node))
+    let windows = &view.store.sample_windows;
+    let is_recent =
+        |at: Option<MonotonicTime>| at.is_some_and(|at| view.now.duration_since(at) < NodeLeases::STALE_AFTER);
+    let apiserver = view.lookup_node_probe(node, ProbeKind::Apiserver);
+    (view.node_probe_data::<ApiserverStatus>(node).is_ok_and(|apiserver| apiserver.is_ready)
+        || apiserver.is_port_open_without_credential())
+        && !is_recent(windows.apiserver_readiness_changed_at(node))
         && !is_recent(windows.vip_failed_at.max(windows.vip_misrouted_at))
-        && !matches!(best_lease_report(view), Ok(Some(leases)) if leases.most_stopped())
+        && !matches!(most_renewed_lease_report(view), Ok(Some(leases)) if leases.have_most_stopped())
 }

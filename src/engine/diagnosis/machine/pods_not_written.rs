@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{KernelStall, NodeName, ProbeKind, StallKind};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -25,12 +25,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog, ProbeKind::NodeContainers],
     // A controller may fail once while the machine boots.
-    timing: DebounceTiming::from_millis(60_000, 0),
+    debounce_timing: DebounceTiming::from_millis(60_000, 0),
     thresholds: &[],
     assess,
 };
@@ -40,17 +40,17 @@ const LOG_WINDOW: Duration = Duration::from_secs(15 * 60);
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    if view.stalls(node).is_none() && (was_open || view.is_apiserver_running(node) == Some(false)) {
-        return RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::KernelLog));
+    if view.kernel_stalls(node).is_none() && (was_open || view.is_apiserver_running(node) == Some(false)) {
+        return RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog));
     }
     match find_controller_failure(view, node, if was_open { Duration::MAX } else { LOG_WINDOW }) {
-        Some((failure, age)) => RuleVerdict::raised(failure.line.clone()).with_onset_age(age),
+        Some((failure, age)) => RuleVerdict::raised(failure.log_line.clone()).with_onset_age(age),
         None => RuleVerdict::Clear,
     }
 }
 
 /// The controller's recent failure, if the kubelet has no pod for the API server.
-pub(crate) fn recent_controller_failure<'a>(
+pub(crate) fn recent_talos_controller_failure<'a>(
     view: &ClusterView<'a>,
     node: &NodeName,
 ) -> Option<(&'a KernelStall, Duration)> {
@@ -63,12 +63,12 @@ fn find_controller_failure<'a>(
     window: Duration,
 ) -> Option<(&'a KernelStall, Duration)> {
     let has_pod = view.is_apiserver_running(node) != Some(false)
-        || view.back_off(node).is_some()
-        || view.pod_error(node).is_some();
+        || view.apiserver_back_off(node).is_some()
+        || view.pod_start_failure(node).is_some();
     if has_pod {
         return None;
     }
     let is_recent_failure =
-        |(stall, age): &(&KernelStall, Duration)| stall.kind == StallKind::StaticPods && *age < window;
-    view.stalls(node)?.into_iter().find(is_recent_failure)
+        |(stall, age): &(&KernelStall, Duration)| stall.kind == StallKind::StaticPodController && *age < window;
+    view.kernel_stalls(node)?.into_iter().find(is_recent_failure)
 }

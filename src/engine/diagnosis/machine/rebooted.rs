@@ -24,11 +24,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::SymptomOnly,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::BootStage],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
@@ -40,23 +40,25 @@ const PLANNED_SHUTDOWN_WINDOW: Duration = Duration::from_secs(24 * 3_600);
 /// A machine that defib has rebooted is back within this time.
 const MAX_REBOOT_TIME: Duration = Duration::from_secs(15 * 60);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let boot = match view.store.windows.last_boot(node) {
-        Some(at) if view.now.since(at) < SHOWN_FOR => at,
+    let boot = match view.store.sample_windows.last_boot_at(node) {
+        Some(at) if view.now.duration_since(at) < SHOWN_FOR => at,
         _ => {
-            return match view.get::<MachineMetrics>(node) {
+            return match view.node_probe_data::<MachineMetrics>(node) {
                 Ok(_) => RuleVerdict::Clear,
                 Err(reason) => RuleVerdict::Unknown(reason),
             };
         }
     };
-    let boot_age = view.now.since(boot);
+    let boot_age = view.now.duration_since(boot);
     // One shutdown explains one boot.
     let explains_boot = |at: &MonotonicTime| {
-        boot.since(*at) <= PLANNED_SHUTDOWN_WINDOW && view.store.windows.boots_since(node, *at) <= 1
+        boot.duration_since(*at) <= PLANNED_SHUTDOWN_WINDOW
+            && view.store.sample_windows.boot_count_since(node, *at) <= 1
     };
-    let rebooted_by_defib = view.ledger.disruption_ages(view.clocks()).any(|age| age <= boot_age + MAX_REBOOT_TIME);
+    let rebooted_by_defib =
+        view.ledger.disruption_ages(view.clock_reading()).any(|age| age <= boot_age + MAX_REBOOT_TIME);
     if rebooted_by_defib || view.store.intentional_shutdowns.get(node).is_some_and(explains_boot) {
         return RuleVerdict::Clear;
     }

@@ -8,7 +8,7 @@
 //! fails a check, so the finding opens after four consecutive failures and closes after two consecutive successes.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeService, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -24,27 +24,27 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If the runtime does not recover, reboot the node: `talosctl -n {address} reboot`.",
     ],
     kubeadm_steps: &[],
-    component: Component::Runtime,
+    component: Component::ContainerRuntime,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices],
-    timing: TIMING,
+    debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
     assess,
 };
 
 /// Opens after four Talos health checks, and closes after two.
-pub(super) const TIMING: DebounceTiming = DebounceTiming::from_millis(16_000, 6_000);
+pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::from_millis(16_000, 6_000);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let services = match view.get::<NodeServices>(node) {
+    let services = match view.node_probe_data::<NodeServices>(node) {
         Ok(services) => services,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    if services.runtimes().next().is_none() {
+    if services.container_runtimes().next().is_none() {
         return RuleVerdict::Unknown(reason!("Talos does not list a container runtime service").into());
     }
     match find_unhealthy_runtime(services) {
@@ -52,7 +52,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
         Some(service) if !service.is_running() => {
             RuleVerdict::raised(format!("Talos reports {} as {}", service.id, service.state_name))
         }
-        Some(service) if view.one_shot => RuleVerdict::Unknown(
+        Some(service) if view.is_one_shot => RuleVerdict::Unknown(
             reason!(
                 "{service} failed its last health check; a single check cannot tell whether the failure is persistent",
                 service = &service.id
@@ -65,5 +65,5 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
 
 /// Returns the container runtime that the node reports as stopped or unhealthy.
 pub(super) fn find_unhealthy_runtime(services: &NodeServices) -> Option<&NodeService> {
-    services.runtimes().find(|service| !service.is_running() || service.healthy == Some(false))
+    services.container_runtimes().find(|service| !service.is_running() || service.is_healthy == Some(false))
 }

@@ -5,7 +5,7 @@
 
 use crate::diagnosis::etcd::voter_state::refuses_all_ports;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{BootStage, NodeName, NodeServices, ProbeKind, ServiceState};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -23,19 +23,19 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Unavailable,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::BootStage],
     // A boot takes a minute or two, and an upgrade first drains the node.
-    timing: DebounceTiming::from_millis(300_000, 0),
+    debounce_timing: DebounceTiming::from_millis(300_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let services = match view.get::<NodeServices>(node) {
+    let services = match view.node_probe_data::<NodeServices>(node) {
         Ok(services) => services,
         Err(reason) => return assess_halted(view, node).unwrap_or(RuleVerdict::Unknown(reason)),
     };
@@ -44,7 +44,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     if idle.peek().is_none() {
         return RuleVerdict::Clear;
     }
-    let stage = match view.stage(node) {
+    let stage = match view.boot_stage(node) {
         Ok(BootStage::Running) => return RuleVerdict::Clear,
         Ok(stage) => stage,
         Err(reason) => return RuleVerdict::Unknown(reason),
@@ -54,18 +54,18 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerd
     else {
         return RuleVerdict::Clear;
     };
-    if view.one_shot && (*stage != BootStage::Booting || view.uptime(node) < Some(RULE.timing.open_after)) {
+    if view.is_one_shot && (*stage != BootStage::Booting || view.uptime(node) < Some(RULE.debounce_timing.open_after)) {
         return RuleVerdict::Unknown(
             reason!("Talos is in the {stage} stage; a single check cannot tell for how long", stage).into(),
         );
     }
-    let detail = if service.last_event.is_empty() { &service.state_name } else { &service.last_event };
+    let detail = if service.last_event_message.is_empty() { &service.state_name } else { &service.last_event_message };
     RuleVerdict::raised(format!("Talos is in the {stage} stage; {} is not running ({detail})", service.id))
 }
 
 /// Detects a machine that went down on purpose and is back on the network without the Talos API or any other server.
 fn assess_halted(view: &ClusterView<'_>, node: &NodeName) -> Option<RuleVerdict> {
-    let stage = view.last_stage(node)?;
+    let stage = view.last_known_boot_stage(node)?;
     if *stage == BootStage::Running || !refuses_all_ports(view, node) {
         return None;
     }

@@ -3,8 +3,8 @@
 //! That certificate is valid for 24 hours, and Talos renews it after 12 (Talos 1.13, `secrets/api.go`), so the limit is
 //! relative to its lifetime. No restart is advised: the cluster loses nothing, and a reboot would hide the reason.
 
-use crate::diagnosis::observer::credential_expiring::describe_expiry;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, servers};
+use crate::diagnosis::observer::credential_expiring::describe_upcoming_expiry;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, ServerCertificate, TlsServer};
 use crate::state::view::ClusterView;
@@ -21,35 +21,39 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Once the certificate expires, the Talos API on {node} is inaccessible. etcd and the API server keep running.",
     ],
     kubeadm_steps: &[],
-    component: Component::Talos,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
+    component: Component::TalosApi,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
     tags: &[RuleTag::OnlyWithTalos],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Certificates, ProbeKind::NodeServices],
     // Leaves time to detect that defib's own clock is wrong.
-    timing: DebounceTiming::from_millis(2_000, 0),
+    debounce_timing: DebounceTiming::from_millis(2_000, 0),
     thresholds: &[],
     assess,
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    if servers::TALOS.has_expired(view, node) {
+    if tls_endpoints::TALOS.has_expired_certificate(view, node) {
         return RuleVerdict::raised("the certificate has expired".to_owned());
     }
-    let certificate = match view.get::<Vec<ServerCertificate>>(node) {
+    let certificate = match view.node_probe_data::<Vec<ServerCertificate>>(node) {
         Ok(certificates) => certificates.iter().find(|cert| cert.server == TlsServer::Talos),
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     match certificate {
         // An expired certificate that is still in use is handled above.
-        Some(cert) if cert.not_after.0 > view.wall.0 => {
+        Some(cert) if cert.not_after.0 > view.wall_clock_now.0 => {
             // Recordings of older versions have no lifetime.
-            let expiry = describe_expiry(cert.not_after, view.wall, cert.lifetime.unwrap_or_default() / 4);
+            let expiry = describe_upcoming_expiry(
+                cert.not_after,
+                view.wall_clock_now,
+                cert.validity_period.unwrap_or_default() / 4,
+            );
             expiry.map_or(RuleVerdict::Clear, |expiry| RuleVerdict::raised(format!("the certificate {expiry}")))
         }
-        None if was_open => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::NodeServices)),
+        None if was_open => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::NodeServices)),
         _ => RuleVerdict::Clear,
     }
 }

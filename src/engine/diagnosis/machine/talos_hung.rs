@@ -18,33 +18,33 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If that also fails, check the node's console, and reboot the node from the console or hypervisor.",
     ],
     kubeadm_steps: &[],
-    component: Component::Talos,
+    component: Component::TalosApi,
     failure_mode: FailureMode::SymptomOnly,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[RuleTag::OnlyWithTalos],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::Apiserver, ProbeKind::EtcdStatus],
     // A restarting Talos responds again within this time. It may have been unresponsive for 13 s before defib notices.
-    timing: DebounceTiming::from_millis(50_000, 5_000),
+    debounce_timing: DebounceTiming::from_millis(50_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let talos = view.lookup_node(node, ProbeKind::NodeServices);
+    let talos = view.lookup_node_probe(node, ProbeKind::NodeServices);
     // A server probed through Talos only shows that Talos responds.
     let responds_directly = |kind| {
-        let lookup = view.lookup_node(node, kind);
-        lookup.is_alive() && !lookup.is_via_talos()
+        let lookup = view.lookup_node_probe(node, kind);
+        lookup.is_process_alive() && !lookup.is_via_talos()
     };
     match talos.failure() {
-        Some(ProbeFailure::Timeout(_) | ProbeFailure::Refused | ProbeFailure::Reset)
+        Some(ProbeFailure::Timeout(_) | ProbeFailure::ConnectionRefused | ProbeFailure::ConnectionReset)
             if responds_directly(ProbeKind::Apiserver) || responds_directly(ProbeKind::EtcdStatus) =>
         {
-            RuleVerdict::raised(talos.no_facts_reason(ProbeKind::NodeServices).to_string())
+            RuleVerdict::raised(talos.missing_data_reason(ProbeKind::NodeServices).to_string())
         }
-        None if talos.has_responded() => RuleVerdict::Clear,
-        _ => RuleVerdict::Unknown(talos.no_facts_reason(ProbeKind::NodeServices)),
+        None if talos.has_machine_responded() => RuleVerdict::Clear,
+        _ => RuleVerdict::Unknown(talos.missing_data_reason(ProbeKind::NodeServices)),
     }
 }

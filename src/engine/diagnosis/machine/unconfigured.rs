@@ -5,7 +5,7 @@
 //! first suggested step confirms the diagnosis.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeFailure, ProbeKind, TlsFault};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -24,25 +24,25 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::OnlyWithTalos],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
-    timing: DebounceTiming::from_millis(5_000, 2_000),
+    debounce_timing: DebounceTiming::from_millis(5_000, 2_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let failure = |kind| view.lookup_node(node, kind).failure();
+    let failure = |kind| view.lookup_node_probe(node, kind).failure();
     // Without an etcd credential, defib probes etcd through this Talos.
-    let ports_closed = failure(ProbeKind::Apiserver) == Some(&ProbeFailure::Refused)
-        && !view.lookup_node(node, ProbeKind::EtcdStatus).is_alive();
+    let ports_closed = failure(ProbeKind::Apiserver) == Some(&ProbeFailure::ConnectionRefused)
+        && !view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_process_alive();
     if !ports_closed {
         return RuleVerdict::Clear;
     }
-    let talos = view.lookup_node(node, ProbeKind::NodeServices);
+    let talos = view.lookup_node_probe(node, ProbeKind::NodeServices);
     match (talos.failure(), talos.unknown_reason(ProbeKind::NodeServices)) {
         (Some(ProbeFailure::Tls { fault: TlsFault::UnknownAuthority(_), detail }), _) => {
             RuleVerdict::raised(format!("{detail}; etcd and the API server are not running"))

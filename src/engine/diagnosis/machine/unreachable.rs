@@ -1,7 +1,7 @@
 //! A machine that does not respond on any port, not even at the kernel level.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{BootStage, ProbeKind, ProbeOutcome};
 use crate::reason::reason;
 use crate::state::view::{ClusterView, ProbeLookup};
@@ -20,12 +20,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Exited,
-    class: Severity::Degraded(NodeLoss::Api),
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: DIRECT_PROBES,
     // Three protocols have failed by then: all are probed as soon as the first one fails.
-    timing: DebounceTiming::from_millis(700, 2_000),
+    debounce_timing: DebounceTiming::from_millis(700, 2_000),
     thresholds: &[],
     assess,
 };
@@ -33,31 +33,31 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// The probes that dial the machine's own address.
 const DIRECT_PROBES: &[ProbeKind] = &[ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver];
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let mut failures = Vec::new();
     let mut unknown = None;
     for &kind in DIRECT_PROBES {
-        match view.lookup_node(node, kind) {
+        match view.lookup_node_probe(node, kind) {
             ProbeLookup::NotConfigured => {}
             ProbeLookup::Fresh(observation) if observation.outcome.has_responded() => return RuleVerdict::Clear,
             ProbeLookup::Fresh(observation) => match &observation.outcome {
                 ProbeOutcome::Unhealthy(failure) => failures.push(failure.to_string()),
-                _ => unknown = unknown.or(view.lookup_node(node, kind).unknown_reason(kind)),
+                _ => unknown = unknown.or(view.lookup_node_probe(node, kind).unknown_reason(kind)),
             },
             lookup => unknown = unknown.or(lookup.unknown_reason(kind)),
         }
     }
     match unknown {
         None if !failures.is_empty() => {
-            let stage_note = match view.last_stage(node) {
+            let stage_note = match view.last_known_boot_stage(node) {
                 Some(BootStage::Running) | None => String::new(),
                 Some(stage) => format!("; Talos was last in the {stage} stage"),
             };
             let is_planned = !stage_note.is_empty();
             failures.sort_unstable();
             failures.dedup();
-            RuleVerdict::raised(failures.join(", ") + &stage_note).with_self_explained(is_planned)
+            RuleVerdict::raised(failures.join(", ") + &stage_note).mark_self_explained_if(is_planned)
         }
         None => RuleVerdict::Unknown(reason!("defib has no credentials to probe the node").into()),
         Some(reason) => RuleVerdict::Unknown(reason),

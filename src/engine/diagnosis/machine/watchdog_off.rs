@@ -24,23 +24,23 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[],
     component: Component::Machine,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Advice,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
-    timing: DebounceTiming::from_millis(60_000, 0),
+    debounce_timing: DebounceTiming::from_millis(60_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let machine = match view.get::<MachineMetrics>(node) {
+    let machine = match view.node_probe_data::<MachineMetrics>(node) {
         Ok(machine) => machine,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    match machine.watchdog {
+    match machine.has_hardware_watchdog {
         Some(true) => RuleVerdict::Clear,
         Some(false) => RuleVerdict::raised("no watchdog is active".to_owned()),
         None => RuleVerdict::Unknown(UnknownReason::MissingData(

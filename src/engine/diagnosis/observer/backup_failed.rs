@@ -14,18 +14,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     next_steps: &["Take a snapshot manually to see the error: `defib snapshot`."],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Snapshots],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    match view.snapshots() {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    match view.etcd_snapshot_status() {
         Err(reason) => RuleVerdict::Unknown(reason),
         Ok(snapshots) => match &snapshots.last_error {
             Some(error) => RuleVerdict::raised(error.clone()),

@@ -22,37 +22,37 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Snapshots],
     // The first snapshot of a new schedule is taken within this time.
-    timing: DebounceTiming::from_millis(5 * 60_000, 0),
+    debounce_timing: DebounceTiming::from_millis(5 * 60_000, 0),
     thresholds: &[&MAX_AGE_INTERVALS],
     assess,
 };
 
 pub(crate) static MAX_AGE_INTERVALS: Threshold = Threshold {
-    finding: "backup-stale",
+    finding_name: "backup-stale",
     name: "intervals",
     default_value: 2.0,
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 1_000.0,
-    constraint: None,
-    source: "an outage may postpone one snapshot",
+    order_constraint: None,
+    default_value_source: "an outage may postpone one snapshot",
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let snapshots = match view.snapshots() {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let snapshots = match view.etcd_snapshot_status() {
         Ok(snapshots) => snapshots,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let Some(newest) = snapshots.newest else {
+    let Some(newest) = snapshots.newest_snapshot else {
         return RuleVerdict::raised("no snapshots found".to_owned());
     };
-    let age = view.wall.since(newest.taken_at);
+    let age = view.wall_clock_now.duration_since(newest.taken_at);
     let limit =
         snapshots.interval.saturating_mul(u32::try_from(view.threshold_count(&MAX_AGE_INTERVALS)).unwrap_or(u32::MAX));
     if age <= limit {

@@ -21,31 +21,31 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[PROBE_KIND],
     // The management cluster's API server may restart.
-    timing: DebounceTiming::from_millis(60_000, 5_000),
+    debounce_timing: DebounceTiming::from_millis(60_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let mut unlisted = Vec::new();
     for node in view.nodes() {
-        let lookup = view.lookup_node(node, PROBE_KIND);
-        match (lookup, lookup.facts()) {
+        let lookup = view.lookup_node_probe(node, PROBE_KIND);
+        match (lookup, lookup.probe_data()) {
             (ProbeLookup::Fresh(_), None) => {
-                return RuleVerdict::raised(lookup.no_facts_reason(PROBE_KIND).to_string());
+                return RuleVerdict::raised(lookup.missing_data_reason(PROBE_KIND).to_string());
             }
-            (_, None) => return RuleVerdict::Unknown(lookup.no_facts_reason(PROBE_KIND)),
-            (_, Some(ProbeData::ClusterApi(marks))) if marks.unlisted => unlisted.push(node),
+            (_, None) => return RuleVerdict::Unknown(lookup.missing_data_reason(PROBE_KIND)),
+            (_, Some(ProbeData::ClusterApi(marks))) if marks.has_no_matching_machine => unlisted.push(node),
             _ => {}
         }
     }
-    unlisted.retain(|node| view.cluster_api(node).is_none_or(|(marks, _)| !marks.is_removed()));
+    unlisted.retain(|node| view.cluster_api_state(node).is_none_or(|(marks, _)| !marks.is_node_being_removed()));
     if unlisted.is_empty() {
         return RuleVerdict::Clear;
     }

@@ -30,28 +30,28 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[ISSUE_CREDENTIALS, INSTALL_CREDENTIALS, "If a CA is expiring, rotate the CA first."],
     component: Component::ObserverHost,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Credentials],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[&WARN_BEFORE],
     assess,
 };
 
 pub(crate) static WARN_BEFORE: Threshold = Threshold {
-    finding: "credential-expiring",
+    finding_name: "credential-expiring",
     name: "within",
     default_value: 604_800.0,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 3_600.0,
     max: 31_536_000.0,
-    constraint: None,
-    source: "kubernetes-mixin, KubeClientCertificateExpiration: 7 days",
+    order_constraint: None,
+    default_value_source: "kubernetes-mixin, KubeClientCertificateExpiration: 7 days",
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let credentials = match view.credentials() {
         Ok(credentials) => credentials,
         Err(reason) => return RuleVerdict::Unknown(reason),
@@ -81,22 +81,23 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
 /// Describes a client certificate that is unusable or expires soon.
 fn describe_client_problem(view: &ClusterView<'_>, credential: &CredentialInfo) -> Option<String> {
     let system = &credential.purpose;
-    if let Some(problem) = &credential.problem {
+    if let Some(problem) = &credential.unusable_reason {
         return Some(format!("{system} is unusable ({problem})"));
     }
-    let warn_before = renewal_margin(view.threshold_duration(&WARN_BEFORE), credential.lifetime);
-    let expiry_text = describe_expiry(credential.not_after?, view.wall, warn_before)?;
+    let warn_before = renewal_margin(view.threshold_duration(&WARN_BEFORE), credential.validity_period);
+    let expiry_text = describe_upcoming_expiry(credential.not_after?, view.wall_clock_now, warn_before)?;
     Some(format!("{system} {expiry_text}"))
 }
 
 /// Describes a server CA that expires soon.
 fn describe_ca_expiry(view: &ClusterView<'_>, credential: &CredentialInfo) -> Option<String> {
-    let expiry_text = describe_expiry(credential.ca_not_after?, view.wall, view.threshold_duration(&WARN_BEFORE))?;
+    let expiry_text =
+        describe_upcoming_expiry(credential.ca_not_after?, view.wall_clock_now, view.threshold_duration(&WARN_BEFORE))?;
     Some(format!("the {} server CA {expiry_text}", credential.purpose))
 }
 
 /// Describes when a certificate expires, or returns `None` if that is later than `warn_before`.
-pub(crate) fn describe_expiry(not_after: UnixMs, now: UnixMs, warn_before: Duration) -> Option<String> {
+pub(crate) fn describe_upcoming_expiry(not_after: UnixMs, now: UnixMs, warn_before: Duration) -> Option<String> {
     let left_ms = not_after.0.saturating_sub(now.0);
     let span = HumanDuration(Duration::from_millis(left_ms.unsigned_abs()));
     let days = Duration::from_millis(left_ms.unsigned_abs()).as_secs() / (24 * 3_600);

@@ -2,7 +2,7 @@
 //! role was revoked. The servers run, but report nothing to defib.
 
 use crate::diagnosis::kubeadm_steps::{INSTALL_CREDENTIALS, ISSUE_CREDENTIALS};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, servers};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -22,23 +22,23 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &["Check the clock on defib's host: `date`.", ISSUE_CREDENTIALS, INSTALL_CREDENTIALS],
     component: Component::ObserverHost,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
-    tags: &[RuleTag::HidesState],
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
+    tags: &[RuleTag::HidesClusterState],
     scope: RuleScope::Cluster,
-    probe_kinds: servers::PROBE_KINDS,
+    probe_kinds: tls_endpoints::TLS_ENDPOINT_PROBE_KINDS,
     // An API server that starts refuses every client until it has read its roles.
-    timing: DebounceTiming::from_millis(15_000, 15_000),
+    debounce_timing: DebounceTiming::from_millis(15_000, 15_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let refused: Vec<String> =
-        servers::ALL_SERVERS.into_iter().filter_map(|server| describe_rejections(view, server)).collect();
+        tls_endpoints::ALL_TLS_ENDPOINTS.into_iter().filter_map(|server| describe_rejections(view, server)).collect();
     if !refused.is_empty() {
         RuleVerdict::raised(refused.join("; "))
-    } else if servers::any_responded(view) {
+    } else if tls_endpoints::has_any_server_responded(view) {
         RuleVerdict::Clear
     } else {
         RuleVerdict::Unknown(reason!("no server is responding").into())
@@ -46,11 +46,11 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
 }
 
 /// Describes the nodes on which this server rejects defib's certificate, or returns `None` if there are none.
-fn describe_rejections(view: &ClusterView<'_>, server: &servers::NodeServer) -> Option<String> {
+fn describe_rejections(view: &ClusterView<'_>, server: &tls_endpoints::TlsEndpoint) -> Option<String> {
     let mut nodes = Vec::new();
     let mut messages = Vec::new();
     for node in view.nodes() {
-        if let Some(message) = server.rejection(view, node) {
+        if let Some(message) = server.credential_rejection_message(view, node) {
             nodes.push(node.as_str());
             messages.push(message);
         }
@@ -58,7 +58,7 @@ fn describe_rejections(view: &ClusterView<'_>, server: &servers::NodeServer) -> 
     let file = server.client_credential(view).and_then(|credential| credential.certificate_file.as_deref());
     let file = file.map(|file| format!(" in {file}")).unwrap_or_default();
     let port = server.port_suffix(view);
-    let server = server.name;
+    let server = server.display_name;
     let nodes = nodes.join(", ");
     Some(format!("{server}{port} on {nodes} rejects defib's certificate{file} ({})", messages.first()?))
 }

@@ -29,40 +29,40 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
-    tags: &[RuleTag::HidesState],
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
+    tags: &[RuleTag::HidesClusterState],
     scope: RuleScope::Cluster,
     probe_kinds: &[PROBE_KIND],
     // A migrating VM is briefly on no host.
-    timing: DebounceTiming::from_millis(30_000, 5_000),
+    debounce_timing: DebounceTiming::from_millis(30_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let nodes = || view.nodes().iter();
     if let Some(message) = nodes().find_map(|node| access_problem(view, node)) {
         return RuleVerdict::raised(message);
     }
-    let hosts = || nodes().filter_map(|node| view.get::<HypervisorHost>(node).ok());
-    let token_refusal = |host: &HypervisorHost| match &host.permissions {
-        VmPermissions::Denied(message) => Some(format!("Proxmox rejects the API token for repairs ({message})")),
-        VmPermissions::Full | VmPermissions::PowerOnly | VmPermissions::NoToken => None,
+    let hosts = || nodes().filter_map(|node| view.node_probe_data::<HypervisorHost>(node).ok());
+    let token_refusal = |host: &HypervisorHost| match &host.vm_permissions {
+        VmPermissions::TokenRejected(message) => Some(format!("Proxmox rejects the API token for repairs ({message})")),
+        VmPermissions::Full | VmPermissions::PowerOnly | VmPermissions::NoWriteToken => None,
     };
     if let Some(message) = hosts().find_map(token_refusal) {
         return RuleVerdict::raised(message);
     }
     // The nodes share one hypervisor and its tokens, so one response is enough for all.
     match (hosts().next(), view.nodes().first()) {
-        (None, Some(node)) => RuleVerdict::Unknown(view.unknown_reason(node, PROBE_KIND).on_node(node)),
+        (None, Some(node)) => RuleVerdict::Unknown(view.missing_data_reason(node, PROBE_KIND).on_node(node)),
         _ => RuleVerdict::Clear,
     }
 }
 
 /// Returns what prevents defib from querying this node's host, although the host itself may be healthy.
 fn access_problem(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
-    let ProbeLookup::Fresh(observation) = view.lookup_node(node, PROBE_KIND) else { return None };
+    let ProbeLookup::Fresh(observation) = view.lookup_node_probe(node, PROBE_KIND) else { return None };
     match &observation.outcome {
         ProbeOutcome::Unhealthy(ProbeFailure::Tls { detail, .. }) => {
             Some(format!("defib does not trust the Proxmox certificate ({detail})"))
@@ -73,6 +73,6 @@ fn access_problem(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
         ProbeOutcome::Unknown(UnknownCause::LocalError(text)) => Some(text.clone()),
         ProbeOutcome::Healthy(_)
         | ProbeOutcome::Unhealthy(_)
-        | ProbeOutcome::Unknown(UnknownCause::NoCredential | UnknownCause::Unreadable(_)) => None,
+        | ProbeOutcome::Unknown(UnknownCause::NoCredential | UnknownCause::UnreadableData(_)) => None,
     }
 }

@@ -4,7 +4,7 @@
 //! counts, too.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{Observation, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget, UnknownCause};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
@@ -22,26 +22,26 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::ObserverNetwork,
     failure_mode: FailureMode::Unavailable,
-    class: Severity::Degraded(NodeLoss::Redundancy),
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Canary],
-    timing: DebounceTiming::from_millis(0, 3_000),
+    debounce_timing: DebounceTiming::from_millis(0, 3_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    if view.fleet.any_responds {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    if view.fleet.has_response_outside_cluster {
         return RuleVerdict::Clear;
     }
-    if count_responses(view) > 0 {
+    if count_recent_probe_responses(view) > 0 {
         return RuleVerdict::Clear;
     }
     let is_local_failure =
         |observation: &&Observation| matches!(observation.outcome, ProbeOutcome::Unknown(UnknownCause::LocalError(_)));
     let unanswered = recent_observations(view).filter(|observation| !is_local_failure(observation)).count();
-    if unanswered == 0 && view.fleet.network_checks_failed == 0 {
+    if unanswered == 0 && view.fleet.failed_network_check_count == 0 {
         let local_reason = recent_observations(view).find_map(|observation| match &observation.outcome {
             ProbeOutcome::Unknown(cause @ UnknownCause::LocalError(_)) => {
                 Some(reason!("defib could not send any probes ({why})", why = cause.to_string()))
@@ -50,10 +50,10 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
         });
         return RuleVerdict::Unknown(local_reason.unwrap_or_else(|| reason!("no probes have run yet")).into());
     }
-    if view.fleet.network_checks > view.fleet.network_checks_failed {
+    if view.fleet.network_check_count > view.fleet.failed_network_check_count {
         return RuleVerdict::Unknown(reason!("some network check addresses have not been probed yet").into());
     }
-    RuleVerdict::raised(match view.fleet.network_checks {
+    RuleVerdict::raised(match view.fleet.network_check_count {
         0 => format!(
             "no response to any probe ({unanswered} sent); no network check addresses (`canaries`) are configured"
         ),
@@ -69,17 +69,19 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
 fn recent_observations<'a>(view: &ClusterView<'a>) -> impl Iterator<Item = &'a Observation> {
     let now = view.now;
     let check_interval = ProbeKind::Canary.interval();
-    let max_age = move |kind: ProbeKind| kind.max_age().min(check_interval * 2 + kind.deadline());
-    let fresh =
-        view.store.iter().filter(move |observation| now.since(observation.finished_at) <= max_age(observation.kind));
+    let max_age = move |kind: ProbeKind| kind.max_age().min(check_interval * 2 + kind.timeout());
+    let fresh = view
+        .store
+        .iter()
+        .filter(move |observation| now.duration_since(observation.finished_at) <= max_age(observation.kind));
     let is_relevant =
         move |kind: ProbeKind| kind.interval() <= check_interval || kind.spec().path == ProbePath::Hypervisor;
     fresh.filter(move |observation| {
-        is_relevant(observation.kind) && !matches!(observation.target, ProbeTarget::Local(_))
+        is_relevant(observation.kind) && !matches!(observation.target, ProbeTarget::LocalCredentials(_))
     })
 }
 
 /// Returns how many recent network probes got a response.
-pub(crate) fn count_responses(view: &ClusterView<'_>) -> usize {
+pub(crate) fn count_recent_probe_responses(view: &ClusterView<'_>) -> usize {
     recent_observations(view).filter(|observation| observation.outcome.has_responded()).count()
 }

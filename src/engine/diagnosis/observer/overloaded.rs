@@ -18,39 +18,39 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     next_steps: &["Check the load on defib's host: `top`. Add CPU capacity or move other workloads off the host."],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[],
-    timing: DebounceTiming::from_millis(2_000, 10_000),
+    debounce_timing: DebounceTiming::from_millis(2_000, 10_000),
     thresholds: &[&RAISED_FROM, &CLEAR_BELOW],
     assess,
 };
 
 pub(crate) static RAISED_FROM: Threshold = Threshold {
-    finding: "observer-overloaded",
+    finding_name: "observer-overloaded",
     name: "raised-from",
     default_value: 0.5,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 0.05,
     max: 60.0,
-    constraint: None,
-    source: "a third of the shortest timeout (1.5s)",
+    order_constraint: None,
+    default_value_source: "a third of the shortest timeout (1.5s)",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
-    finding: "observer-overloaded",
+    finding_name: "observer-overloaded",
     name: "clear-below",
     default_value: 0.2,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 0.0,
     max: 60.0,
-    constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
-    source: "less than half the firing threshold",
+    order_constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
+    default_value_source: "less than half the firing threshold",
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     let lag = view.fleet.timer_lag;
     if lag < view.threshold_duration(if was_open { &CLEAR_BELOW } else { &RAISED_FROM }) {
         return RuleVerdict::Clear;

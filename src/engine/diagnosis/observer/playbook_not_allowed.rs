@@ -20,17 +20,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let problems = &view.settings.disallowed_reasons;
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let problems = &view.settings.disallowed_playbook_reasons;
     if problems.is_empty() { RuleVerdict::Clear } else { RuleVerdict::raised(problems.join(". ")) }
 }

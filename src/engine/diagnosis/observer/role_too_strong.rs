@@ -25,12 +25,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &["Switch to a certificate with fewer privileges.", ISSUE_CREDENTIALS],
     component: Component::ObserverHost,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Advice,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Credentials],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
@@ -38,7 +38,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// The administrator role or group of each system.
 const ADMIN_GROUPS: [(&str, &str); 2] = [("talos", "os:admin"), ("kubernetes", "system:masters")];
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let credentials = match view.credentials() {
         Ok(credentials) => credentials,
         Err(reason) => return RuleVerdict::Unknown(reason),

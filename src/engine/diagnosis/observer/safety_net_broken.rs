@@ -23,22 +23,22 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[PROBE_KIND],
     // A message is retried three times within 10 s, and a listener restarts faster after a reload.
-    timing: DebounceTiming::from_millis(10_000, 0),
+    debounce_timing: DebounceTiming::from_millis(10_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let lookup = view.lookup(&ProbeTarget::Local(view.cluster.clone()), PROBE_KIND);
-    match lookup.facts() {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let lookup = view.lookup_probe(&ProbeTarget::LocalCredentials(view.cluster.clone()), PROBE_KIND);
+    match lookup.probe_data() {
         Some(ProbeData::SafetyNets(health)) if health.problems.is_empty() => RuleVerdict::Clear,
         Some(ProbeData::SafetyNets(health)) => RuleVerdict::raised(health.problems.join("; ")),
-        _ => RuleVerdict::Unknown(lookup.no_facts_reason(PROBE_KIND)),
+        _ => RuleVerdict::Unknown(lookup.missing_data_reason(PROBE_KIND)),
     }
 }

@@ -17,22 +17,22 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     next_steps: &["Use the node addresses instead: `talosctl config endpoint ADDRESS ADDRESS ADDRESS`."],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Advice,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Advice,
     tags: &[RuleTag::OnlyWithTalos],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Credentials],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let credentials = match view.credentials() {
         Ok(credentials) => credentials,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    if credentials.iter().any(|credential| credential.uses_vip) {
+    if credentials.iter().any(|credential| credential.has_vip_as_server_address) {
         return RuleVerdict::raised("the endpoint list includes the VIP".to_owned());
     }
     if credentials.iter().any(|credential| credential.purpose == "talos" && credential.not_after.is_none()) {

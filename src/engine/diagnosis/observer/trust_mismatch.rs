@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::diagnosis::servers::NodeServer;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, servers};
+use crate::diagnosis::tls_endpoints::TlsEndpoint;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, TlsFault};
 use crate::reason::reason;
@@ -28,35 +28,35 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps: &[],
     component: Component::ObserverHost,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
-    tags: &[RuleTag::HidesState],
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
+    tags: &[RuleTag::HidesClusterState],
     scope: RuleScope::Cluster,
-    probe_kinds: servers::PROBE_KINDS,
-    timing: DebounceTiming::from_millis(5_000, 5_000),
+    probe_kinds: tls_endpoints::TLS_ENDPOINT_PROBE_KINDS,
+    debounce_timing: DebounceTiming::from_millis(5_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    if let Some(servers) = servers::detect_wrong_clock(view) {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    if let Some(servers) = tls_endpoints::wrong_local_clock_evidence(view) {
         return RuleVerdict::raised(format!(
             "the certificates of {servers} are from unrelated CAs and all outside their validity period, so the \
              clock on defib's host is probably wrong"
         ));
     }
     let mismatches: Vec<_> =
-        servers::ALL_SERVERS.into_iter().flat_map(|server| describe_mismatches(view, server)).collect();
+        tls_endpoints::ALL_TLS_ENDPOINTS.into_iter().flat_map(|server| describe_mismatches(view, server)).collect();
     if !mismatches.is_empty() {
         RuleVerdict::raised(mismatches.join("; "))
-    } else if servers::any_responded(view) {
+    } else if tls_endpoints::has_any_server_responded(view) {
         RuleVerdict::Clear
     } else {
         RuleVerdict::Unknown(reason!("no server is responding").into())
     }
 }
 
-fn describe_mismatches(view: &ClusterView<'_>, server: &NodeServer) -> Vec<String> {
+fn describe_mismatches(view: &ClusterView<'_>, server: &TlsEndpoint) -> Vec<String> {
     let mut by_fault: BTreeMap<String, (Vec<&str>, &TlsFault)> = BTreeMap::new();
     for node in view.nodes() {
         let Some((fault, detail)) = server.tls_fault(view, node) else { continue };
@@ -68,7 +68,7 @@ fn describe_mismatches(view: &ClusterView<'_>, server: &NodeServer) -> Vec<Strin
     let file = server.client_credential(view).and_then(|credential| credential.ca_file.as_deref());
     let describe = |(detail, (nodes, fault)): (String, (Vec<&str>, &TlsFault))| {
         let hint = match (fault, nodes.as_slice(), file) {
-            (TlsFault::UnknownAuthority(_) | TlsFault::WrongName, [only_node], _) if others_trusted => {
+            (TlsFault::UnknownAuthority(_) | TlsFault::NameMismatch, [only_node], _) if others_trusted => {
                 format!(
                     ". The other nodes pass verification, so another machine may have taken the address of {only_node}"
                 )
@@ -81,7 +81,7 @@ fn describe_mismatches(view: &ClusterView<'_>, server: &NodeServer) -> Vec<Strin
         };
         format!(
             "{}{} on {} failed verification ({detail}){hint}",
-            server.name,
+            server.display_name,
             server.port_suffix(view),
             nodes.join(", ")
         )
@@ -89,6 +89,6 @@ fn describe_mismatches(view: &ClusterView<'_>, server: &NodeServer) -> Vec<Strin
     by_fault.into_iter().map(describe).collect()
 }
 
-fn is_trusted(view: &ClusterView<'_>, server: &NodeServer, node: &NodeName) -> bool {
-    server.direct_lookup(view, node).is_some_and(|lookup| lookup.is_alive())
+fn is_trusted(view: &ClusterView<'_>, server: &TlsEndpoint, node: &NodeName) -> bool {
+    server.latest_result_without_talos(view, node).is_some_and(|lookup| lookup.is_process_alive())
 }

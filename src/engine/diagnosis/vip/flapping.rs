@@ -1,7 +1,7 @@
 //! A VIP that does not stay on one node: every move cuts the connections of all its clients.
 //!
-//! Raised from [`MOVE_LIMIT`] moves within 15 minutes, clear below [`CLEAR_BELOW`]. etcd's mixin counts leaders in the
-//! same way, and the VIP moves with an election. A repair that makes a node give up the VIP only adds a move, so
+//! Raised from [`VIP_MOVE_LIMIT`] moves within 15 minutes, clear below [`CLEAR_BELOW`]. etcd's mixin counts leaders in
+//! the same way, and the VIP moves with an election. A repair that makes a node give up the VIP only adds a move, so
 //! `vip-settled` blocks it.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
@@ -21,63 +21,63 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Vip,
     failure_mode: FailureMode::SymptomOnly,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
-    timing: DebounceTiming::from_millis(0, 0),
-    thresholds: &[&MOVE_LIMIT, &CLEAR_BELOW, &MOVE_WINDOW],
+    debounce_timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[&VIP_MOVE_LIMIT, &CLEAR_BELOW, &VIP_MOVE_WINDOW],
     assess,
 };
 
-pub(crate) static MOVE_LIMIT: Threshold = Threshold {
-    finding: "vip-flapping",
+pub(crate) static VIP_MOVE_LIMIT: Threshold = Threshold {
+    finding_name: "vip-flapping",
     name: "moves",
     default_value: 4.0,
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 32.0,
-    constraint: None,
-    source: "same as the etcd mixin's leader change alert, because the VIP follows a leader election",
+    order_constraint: None,
+    default_value_source: "same as the etcd mixin's leader change alert, because the VIP follows a leader election",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
-    finding: "vip-flapping",
+    finding_name: "vip-flapping",
     name: "clear-below",
     default_value: 2.0,
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 32.0,
-    constraint: Some(ThresholdConstraint::AtMost(&MOVE_LIMIT)),
-    source: "half of the threshold that opens the finding",
+    order_constraint: Some(ThresholdConstraint::AtMost(&VIP_MOVE_LIMIT)),
+    default_value_source: "half of the threshold that opens the finding",
 };
 
-pub(crate) static MOVE_WINDOW: Threshold = Threshold {
-    finding: "vip-flapping",
+pub(crate) static VIP_MOVE_WINDOW: Threshold = Threshold {
+    finding_name: "vip-flapping",
     name: "within",
     default_value: 900.0,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 21_600.0,
-    constraint: None,
-    source: "the etcd mixin also uses 15 minutes",
+    order_constraint: None,
+    default_value_source: "the etcd mixin also uses 15 minutes",
 };
 
 /// Returns the times at which the VIP recently moved between nodes.
-pub(crate) fn recent_moves(view: &ClusterView<'_>) -> Vec<MonotonicTime> {
-    view.store.windows.vip_moves_since(view.now - view.threshold_duration(&MOVE_WINDOW)).collect()
+pub(crate) fn recent_vip_move_times(view: &ClusterView<'_>) -> Vec<MonotonicTime> {
+    view.store.sample_windows.vip_moves_since(view.now - view.threshold_duration(&VIP_MOVE_WINDOW)).collect()
 }
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     if view.has_load_balancer() {
         return RuleVerdict::Clear;
     }
-    let moves = recent_moves(view).len();
-    let limit = view.threshold_count(&MOVE_LIMIT);
+    let moves = recent_vip_move_times(view).len();
+    let limit = view.threshold_count(&VIP_MOVE_LIMIT);
     let active_limit = if was_open { view.threshold_count(&CLEAR_BELOW) } else { limit };
     if moves as u64 >= active_limit {
         let plural = if moves == 1 { "" } else { "s" };
-        let window = HumanDuration(view.threshold_duration(&MOVE_WINDOW));
+        let window = HumanDuration(view.threshold_duration(&VIP_MOVE_WINDOW));
         return RuleVerdict::raised(format!("{moves} VIP failover{plural} in the last {window} (threshold {limit})"));
     }
     super::clear_if_holder_known(view)

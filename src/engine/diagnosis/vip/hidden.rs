@@ -25,11 +25,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Vip,
     failure_mode: FailureMode::SymptomOnly,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[RuleTag::BypassVip],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
-    timing: DebounceTiming::from_millis(1_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(1_000, 1_000),
     thresholds: &[],
     assess,
 };
@@ -37,34 +37,42 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// A slower read may have waited for the election of another leader.
 const MAX_READ_WITHOUT_ELECTION: Duration = Duration::from_millis(500);
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let Some((holder, peer)) = find_holder_and_witness(view) else { return RuleVerdict::Clear };
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let Some((holder, peer)) = holder_and_connected_peer(view) else { return RuleVerdict::Clear };
     RuleVerdict::raised(format!("{holder} holds the VIP, and etcd on {peer} still receives traffic from {holder}"))
 }
 
 /// Returns the last VIP holder and since when it has been unresponsive, if nothing responds at the VIP either.
-pub(crate) fn unresponsive_holder<'a>(view: &ClusterView<'a>) -> Option<(&'a NodeName, MonotonicTime)> {
-    let holder = view.store.windows.vip_holder()?;
+pub(crate) fn unresponsive_vip_holder<'a>(view: &ClusterView<'a>) -> Option<(&'a NodeName, MonotonicTime)> {
+    let holder = view.store.sample_windows.last_vip_holder_by_certificate()?;
     let since = view.store.member_liveness.get(holder).unreachable_since?;
     let is_unreachable = |lookup: ProbeLookup<'_>| lookup.failure().is_some_and(|failure| !failure.proves_machine_up());
-    let vip = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    let apiserver = view.lookup_node(holder, ProbeKind::Apiserver);
+    let vip = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let apiserver = view.lookup_node_probe(holder, ProbeKind::Apiserver);
     if is_unreachable(vip) && is_unreachable(apiserver) { Some((holder, since)) } else { None }
 }
 
 /// Returns the unresponsive holder and a peer whose member has had contact with it since: the peer serves a read under
 /// that leader, or receives its messages.
-pub(super) fn find_holder_and_witness<'a>(view: &ClusterView<'a>) -> Option<(&'a NodeName, &'a NodeName)> {
-    let (holder, since) = unresponsive_holder(view)?;
-    let member = view.store.membership.member_id(holder)?;
-    let is_leader =
-        view.nodes().iter().filter_map(|node| view.get::<EtcdStatus>(node).ok()).all(|status| status.leader == member);
+pub(super) fn holder_and_connected_peer<'a>(view: &ClusterView<'a>) -> Option<(&'a NodeName, &'a NodeName)> {
+    let (holder, since) = unresponsive_vip_holder(view)?;
+    let member = view.store.etcd_membership.member_id(holder)?;
+    let is_leader = view
+        .nodes()
+        .iter()
+        .filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok())
+        .all(|status| status.leader_id == member);
     let is_in_contact = |peer: &&NodeName| {
-        let ProbeLookup::Fresh(read) = view.lookup_node(peer, ProbeKind::EtcdReadLinearizable) else { return false };
-        let follows =
-            is_leader && read.sent_at >= since && read.finished_at.since(read.sent_at) < MAX_READ_WITHOUT_ELECTION;
+        let ProbeLookup::Fresh(read) = view.lookup_node_probe(peer, ProbeKind::EtcdReadLinearizable) else {
+            return false;
+        };
+        let follows = is_leader
+            && read.sent_at >= since
+            && read.finished_at.duration_since(read.sent_at) < MAX_READ_WITHOUT_ELECTION;
         view.is_etcd_serving(peer)
-            && (follows || view.etcd_window(peer).is_ok() && view.store.windows.has_received_from(peer, member, since))
+            && (follows
+                || view.etcd_metrics_window(peer).is_ok()
+                    && view.store.sample_windows.has_peer_traffic_from(peer, member, since))
     };
     Some((holder, view.nodes().iter().filter(|peer| *peer != holder).find(is_in_contact)?))
 }

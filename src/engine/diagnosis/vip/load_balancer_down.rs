@@ -24,11 +24,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Vip,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Outage,
+    severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "the load balancer is failing"), RuleTag::BypassVip],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
-    timing: DebounceTiming::from_millis(1_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(1_000, 1_000),
     thresholds: &[],
     assess,
 };
@@ -41,18 +41,21 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     if !view.has_load_balancer() {
         return RuleVerdict::Clear;
     }
-    let windows = &view.store.windows;
+    let windows = &view.store.sample_windows;
     let is_settled = |node: &NodeName| {
-        was_open || windows.readiness_changed_at(node).is_none_or(|at| view.now.since(at) >= HEALTH_CHECK_DELAY)
+        was_open
+            || windows
+                .apiserver_readiness_changed_at(node)
+                .is_none_or(|at| view.now.duration_since(at) >= HEALTH_CHECK_DELAY)
     };
     let ready = || view.nodes().iter().filter(|node| view.is_apiserver_ready(node));
     if !ready().any(is_settled) {
         return RuleVerdict::Clear;
     }
-    let probe = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let probe = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
     let is_lost = matches!((super::lost::RULE.assess)(view, subject, false), RuleVerdict::Raised(_));
-    let fault = match (probe.facts(), probe.failure()) {
-        (Some(ProbeData::Vip(vip)), _) if !vip.ready && view.nodes().iter().all(is_settled) => {
+    let fault = match (probe.probe_data(), probe.failure()) {
+        (Some(ProbeData::Vip(vip)), _) if !vip.is_ready && view.nodes().iter().all(is_settled) => {
             "the load balancer forwards to an API server that is not ready".to_owned()
         }
         (_, Some(failure)) if is_lost => failure.to_string(),

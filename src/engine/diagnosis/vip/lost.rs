@@ -26,27 +26,30 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     component: Component::Vip,
     failure_mode: FailureMode::Unresponsive,
-    class: Severity::Outage,
+    severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::VipUnreachable, ""), RuleTag::BypassVip],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::NodeServices, ProbeKind::EtcdStatus],
     // The first missing response starts a probe burst, so defib probes again within this time.
-    timing: DebounceTiming::from_millis(1_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(1_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    if lookup.is_alive() || lookup.is_listening() || super::hidden::find_holder_and_witness(view).is_some() {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    if lookup.is_process_alive()
+        || lookup.is_port_open_without_credential()
+        || super::hidden::holder_and_connected_peer(view).is_some()
+    {
         return RuleVerdict::Clear;
     }
     match lookup.failure() {
         // Some machine holds the VIP and responds: `vip-refuses` reports how.
-        Some(ProbeFailure::Status { .. }) => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Vip)),
+        Some(ProbeFailure::ErrorStatus { .. }) => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip)),
         Some(failure) if failure.is_inconclusive() => {
             if node_fails_likewise(view, failure) {
-                return RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Vip));
+                return RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip));
             }
             RuleVerdict::raised(view.unexpected_vip_server().map(|server| server.description).unwrap_or_default())
         }
@@ -58,7 +61,7 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
             RuleVerdict::Unknown(reason.into())
         }
         Some(failure) => RuleVerdict::raised(format!("the request to the VIP failed ({failure})")),
-        None => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Vip)),
+        None => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip)),
     }
 }
 
@@ -67,14 +70,14 @@ fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
 fn is_port_filtered(view: &ClusterView<'_>) -> bool {
     let times_out = |node: &NodeName| {
         matches!(
-            view.lookup_node(node, ProbeKind::Apiserver).failure(),
+            view.lookup_node_probe(node, ProbeKind::Apiserver).failure(),
             Some(ProbeFailure::Timeout(TimeoutStage::Connect))
         )
     };
     let responds_on_other_port = |node: &NodeName| {
         [ProbeKind::NodeServices, ProbeKind::EtcdStatus]
             .into_iter()
-            .any(|kind| view.lookup_node(node, kind).has_responded())
+            .any(|kind| view.lookup_node_probe(node, kind).has_machine_responded())
     };
     view.nodes().iter().all(times_out) && view.nodes().iter().any(responds_on_other_port)
 }
@@ -87,5 +90,7 @@ fn node_fails_likewise(view: &ClusterView<'_>, failure: &ProbeFailure) -> bool {
         }
         _ => failure.name() == node_failure.name(),
     };
-    view.nodes().iter().any(|node| view.lookup_node(node, ProbeKind::Apiserver).failure().is_some_and(is_same_failure))
+    view.nodes()
+        .iter()
+        .any(|node| view.lookup_node_probe(node, ProbeKind::Apiserver).failure().is_some_and(is_same_failure))
 }

@@ -31,38 +31,38 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     component: Component::Vip,
     failure_mode: FailureMode::Unavailable,
-    class: Severity::Outage,
+    severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "the VIP is on a node whose API server is not ready")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::MachineIdentity],
-    timing: DebounceTiming::from_millis(3_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(3_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     if view.has_load_balancer() {
         return RuleVerdict::Clear;
     }
-    let lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    if lookup.is_refused() {
+    let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    if lookup.is_connection_refused() {
         let is_ready = |node: &&NodeName| view.is_apiserver_ready(node);
-        return match (view.closed_vip_holder(), view.nodes().iter().find(is_ready)) {
+        return match (view.vip_holder_without_apiserver(), view.nodes().iter().find(is_ready)) {
             (Some(holder), Some(ready_node)) if !is_ready(&holder) => RuleVerdict::raised(format!(
                 "{holder} holds the VIP, but its API server is not running; {ready_node} is ready"
             )),
             _ => RuleVerdict::Clear,
         };
     }
-    let Some(ProbeData::Vip(vip)) = lookup.facts() else {
+    let Some(ProbeData::Vip(vip)) = lookup.probe_data() else {
         // If nothing answers at the VIP, that is a finding of its own.
         return lookup.unknown_reason(ProbeKind::Vip).map_or(RuleVerdict::Clear, RuleVerdict::Unknown);
     };
-    if vip.ready {
+    if vip.is_ready {
         return RuleVerdict::Clear;
     }
     let ready: Vec<_> = view.nodes().iter().filter(|node| view.is_apiserver_ready(node)).collect();
-    match (ready.as_slice(), view.store.windows.vip_holder()) {
+    match (ready.as_slice(), view.store.sample_windows.last_vip_holder_by_certificate()) {
         ([], _) => RuleVerdict::Clear,
         ([ready_node, ..], Some(holder)) if !ready.contains(&holder) => RuleVerdict::raised(format!(
             "{holder} holds the VIP, but its API server is not ready; {ready_node} is ready"

@@ -20,19 +20,19 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps: &[],
     component: Component::Vip,
     failure_mode: FailureMode::Unavailable,
-    class: Severity::Outage,
+    severity: Severity::Outage,
     tags: &[
         RuleTag::Outage(OutageImpact::VipUnusable, "the server behind the VIP is rejecting requests"),
         RuleTag::BypassVip,
     ],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip],
-    timing: DebounceTiming::from_millis(30_000, 5_000),
+    debounce_timing: DebounceTiming::from_millis(30_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
     assess_readyz(lookup, ProbeKind::Vip)
 }

@@ -33,54 +33,54 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     component: Component::Vip,
     failure_mode: FailureMode::Invalid,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[&CHANGE_LIMIT, &CLEAR_BELOW, &CHANGE_WINDOW],
     assess,
 };
 
 pub(crate) static CHANGE_LIMIT: Threshold = Threshold {
-    finding: "vip-split",
+    finding_name: "vip-split",
     name: "changes",
     default_value: 4.0,
     unit: ThresholdUnit::Count,
     min: 2.0,
     max: 64.0,
-    constraint: None,
-    source: "a failover and a failback count as two switches",
+    order_constraint: None,
+    default_value_source: "a failover and a failback count as two switches",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
-    finding: "vip-split",
+    finding_name: "vip-split",
     name: "clear-below",
     default_value: 2.0,
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 64.0,
-    constraint: Some(ThresholdConstraint::AtMost(&CHANGE_LIMIT)),
-    source: "half of the threshold that opens the finding",
+    order_constraint: Some(ThresholdConstraint::AtMost(&CHANGE_LIMIT)),
+    default_value_source: "half of the threshold that opens the finding",
 };
 
 pub(crate) static CHANGE_WINDOW: Threshold = Threshold {
-    finding: "vip-split",
+    finding_name: "vip-split",
     name: "within",
     default_value: 30.0,
-    unit: ThresholdUnit::Time,
+    unit: ThresholdUnit::Seconds,
     min: 5.0,
     max: 3_600.0,
-    constraint: None,
-    source: "long enough to show a pattern at one probe per second",
+    order_constraint: None,
+    default_value_source: "long enough to show a pattern at one probe per second",
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     if view.has_load_balancer() {
         return RuleVerdict::Clear;
     }
     let window = view.threshold_duration(&CHANGE_WINDOW);
-    let holders: Vec<_> = view.store.windows.vip_holders_since(view.now - window).collect();
+    let holders: Vec<_> = view.store.sample_windows.vip_holders_since(view.now - window).collect();
     let nodes: BTreeSet<_> = holders.iter().map(|node| node.as_str()).collect();
     let changes = holders.windows(2).filter(|pair| pair.first() != pair.last()).count();
     let limit = view.threshold_count(if was_open { &CLEAR_BELOW } else { &CHANGE_LIMIT });

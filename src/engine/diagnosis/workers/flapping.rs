@@ -3,7 +3,7 @@
 //! Source: incident B of 2025-04. Nodes flapped for a day, and the worst was a worker: Talos's record of it had reached
 //! version 178.
 
-use super::{assess_workers, describe_common_traits, format_worker_list};
+use super::{assess_workers, describe_distinguishing_traits, format_worker_list};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -24,51 +24,52 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "On {worker}, check for OOM kills: `journalctl -k -n 100 --no-pager`.",
         "Check the kubelet logs: `journalctl -u kubelet -n 100 --no-pager`.",
     ],
-    component: Component::Leases,
+    component: Component::NodeLeases,
     failure_mode: FailureMode::SymptomOnly,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[&CHANGE_LIMIT],
     assess,
 };
 
 pub(crate) static CHANGE_LIMIT: Threshold = Threshold {
-    finding: "nodes-flapping",
+    finding_name: "nodes-flapping",
     name: "changes",
     default_value: 4.0,
     unit: ThresholdUnit::Count,
     min: 2.0,
     max: 256.0,
-    constraint: None,
-    source: "a single reboot causes two transitions, so four indicate flapping",
+    order_constraint: None,
+    default_value_source: "a single reboot causes two transitions, so four indicate flapping",
 };
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     assess_workers(view, |workers| {
         let is_flapping = |worker: &&WorkerNode| {
-            worker.transitions >= view.threshold_count(&CHANGE_LIMIT) && worker.changed_ago < WorkerPool::STABLE_AFTER
+            worker.readiness_change_count >= view.threshold_count(&CHANGE_LIMIT)
+                && worker.last_change_age < WorkerPool::STABLE_AFTER
         };
-        let mut affected: Vec<&WorkerNode> = workers.unhealthy.iter().filter(is_flapping).collect();
+        let mut affected: Vec<&WorkerNode> = workers.unhealthy_workers.iter().filter(is_flapping).collect();
         if affected.is_empty() {
             return RuleVerdict::Clear;
         }
-        affected.sort_by_key(|worker| std::cmp::Reverse(worker.transitions));
+        affected.sort_by_key(|worker| std::cmp::Reverse(worker.readiness_change_count));
         RuleVerdict::raised(format!(
             "in the last hour, {}{}",
             format_worker_list(&affected, affected.len() as u64, describe_worker),
-            describe_common_traits(workers, &affected)
+            describe_distinguishing_traits(workers, &affected)
         ))
     })
 }
 
 fn describe_worker(worker: &WorkerNode) -> String {
-    let version = match worker.machine.as_ref().and_then(|machine| machine.status_versions) {
+    let version = match worker.machine.as_ref().and_then(|machine| machine.first_and_latest_status_versions) {
         Some((first, current)) if first < current => format!(" (node status version {first} → {current})"),
         Some((_, now)) => format!(" (node status version {now})"),
         None => String::new(),
     };
-    format!("{} changed state {} times{version}", worker.name, worker.transitions)
+    format!("{} changed state {} times{version}", worker.name, worker.readiness_change_count)
 }

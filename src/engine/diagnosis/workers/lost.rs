@@ -2,8 +2,8 @@
 //!
 //! If most nodes did, that is `node-leases-stopped`. Control-plane nodes have findings of their own.
 
-use super::{assess_workers, describe_common_traits, format_worker_list};
-use crate::diagnosis::apiserver::node_leases_stopped::best_lease_report;
+use super::{assess_workers, describe_distinguishing_traits, format_worker_list};
+use crate::diagnosis::apiserver::node_leases_stopped::most_renewed_lease_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, WorkerNode};
@@ -25,14 +25,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          network path to the API server.",
         "On {worker}, check the kubelet logs: `journalctl -u kubelet -n 100 --no-pager`.",
     ],
-    component: Component::Leases,
+    component: Component::NodeLeases,
     failure_mode: FailureMode::SymptomOnly,
-    class: Severity::Risk,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers, ProbeKind::Apiserver],
     // After an outage, kubelets come back within seconds of each other.
-    timing: DebounceTiming::from_millis(15_000, 1_000),
+    debounce_timing: DebounceTiming::from_millis(15_000, 1_000),
     thresholds: &[],
     assess,
 };
@@ -42,25 +42,25 @@ const MIN_LOST_WORKERS: u64 = 2;
 /// At least one in this many workers must be lost.
 const LOST_ONE_IN: u64 = 5;
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let api_ready = view.nodes().iter().any(|node| view.is_apiserver_ready(node));
-    let most_stopped = matches!(best_lease_report(view), Ok(Some(leases)) if leases.most_stopped());
+    let most_stopped = matches!(most_renewed_lease_report(view), Ok(Some(leases)) if leases.have_most_stopped());
     assess_workers(view, |workers| {
-        let lost = workers.lost;
-        let total = workers.total.unwrap_or_default();
+        let lost = workers.lost_count;
+        let total = workers.total_count.unwrap_or_default();
         let many_lost =
             lost.saturating_mul(2) >= total || lost >= MIN_LOST_WORKERS && lost.saturating_mul(LOST_ONE_IN) >= total;
         if !many_lost || !api_ready || most_stopped {
             return RuleVerdict::Clear;
         }
         let affected: Vec<&WorkerNode> = workers.lost_workers().collect();
-        let Some(since) = affected.iter().map(|worker| worker.changed_ago).min() else {
+        let Some(since) = affected.iter().map(|worker| worker.last_change_age).min() else {
             return RuleVerdict::Clear;
         };
         let names = format_worker_list(&affected, lost, |worker| worker.name.clone());
         RuleVerdict::raised(format!(
             "{lost}/{total} workers affected ({names}){}",
-            describe_common_traits(workers, &affected)
+            describe_distinguishing_traits(workers, &affected)
         ))
         .with_onset_age(since)
     })

@@ -8,7 +8,7 @@ use crate::diagnosis::memory::{self, MIB};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{OomKill, OomReport, OomScope, ProbeKind, WorkerMachine, WorkerNode, WorkerPool};
-use crate::state::store::memory::is_larger;
+use crate::state::store::memory_history::has_memory_increased;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -24,13 +24,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check which processes use the most memory: `talosctl -n {worker-address} processes --sort rss`.",
     ],
     kubeadm_steps: &[],
-    component: Component::Leases,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
+    component: Component::NodeLeases,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
     tags: &[RuleTag::OnlyWithTalos],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
@@ -40,12 +40,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 pub(super) fn last_oom_kill(machine: &WorkerMachine) -> Option<&OomKill> {
     let total = machine.memory_total_bytes;
     let is_machine_shortage = |report: &OomReport| {
-        report.scope != OomScope::Pod && report.limit_bytes.is_none_or(|size_at_kill| !is_larger(total, size_at_kill))
+        report.scope != OomScope::Pod
+            && report.limit_bytes.is_none_or(|size_at_kill| !has_memory_increased(total, size_at_kill))
     };
     let is_relevant = |kill: &&OomKill| {
-        let mut same_process = machine.oom_kills.iter().rev().filter(|entry| entry.process == kill.process);
+        let mut same_process = machine.oom_kills.iter().rev().filter(|entry| entry.process_name == kill.process_name);
         kill.age < WorkerPool::STABLE_AFTER
-            && same_process.find_map(|entry| entry.report.as_ref()).is_none_or(is_machine_shortage)
+            && same_process.find_map(|entry| entry.kernel_report.as_ref()).is_none_or(is_machine_shortage)
     };
     machine.oom_kills.iter().rev().find(is_relevant)
 }
@@ -57,7 +58,7 @@ pub(super) fn is_low_on_memory(worker: &WorkerNode) -> bool {
     })
 }
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     assess_workers(view, |workers| {
         let affected: Vec<&WorkerNode> = workers.unstable_workers().filter(|worker| is_low_on_memory(worker)).collect();
         if affected.is_empty() {
@@ -76,7 +77,7 @@ fn describe_worker(worker: &WorkerNode) -> String {
         Some(kill) => format!(
             "{name} ran out of memory ({total} MiB total) {} ago and {} was OOM-killed",
             HumanDuration(kill.age),
-            memory::display_name(&kill.process)
+            memory::process_display_name(&kill.process_name)
         ),
         None => format!("{name} has {} MiB of {total} MiB available", machine.memory_available_bytes / MIB),
     }

@@ -3,7 +3,7 @@
 //! Uses the limit of `host-starved`, which covers the control plane. Source: incident A.
 
 use super::{assess_workers, format_worker_list};
-use crate::diagnosis::machine::host_starved::PRESSURE_FROM;
+use crate::diagnosis::machine::host_starved::CPU_PRESSURE_OPEN_THRESHOLD;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, WorkerNode};
@@ -17,32 +17,32 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "workers are starved of CPU by their hypervisor",
     next_steps: &["On {own-host}, list the VMs: `qm list`. Migrate some to another host or throttle the busiest."],
     kubeadm_steps: &[],
-    component: Component::Leases,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
+    component: Component::NodeLeases,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers],
-    timing: DebounceTiming::from_millis(0, 30_000),
+    debounce_timing: DebounceTiming::from_millis(0, 30_000),
     thresholds: &[],
     assess,
 };
 
-pub(super) fn cpu_pressure(worker: &WorkerNode) -> Option<f64> {
+pub(super) fn cpu_pressure_percent(worker: &WorkerNode) -> Option<f64> {
     worker.vm.as_ref()?.pressure_cpu_percent
 }
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
-    let limit = view.threshold(&PRESSURE_FROM);
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let limit = view.threshold_value(&CPU_PRESSURE_OPEN_THRESHOLD);
     assess_workers(view, |workers| {
-        let is_starved = |worker: &&WorkerNode| cpu_pressure(worker).is_some_and(|percent| percent >= limit);
+        let is_starved = |worker: &&WorkerNode| cpu_pressure_percent(worker).is_some_and(|percent| percent >= limit);
         let affected: Vec<&WorkerNode> = workers.unstable_workers().filter(is_starved).collect();
         if affected.is_empty() {
             return RuleVerdict::Clear;
         }
         let describe = |worker: &WorkerNode| {
             let host = worker.vm.as_ref().map_or("", |vm| &vm.host);
-            let percent = cpu_pressure(worker).unwrap_or_default();
+            let percent = cpu_pressure_percent(worker).unwrap_or_default();
             format!("{} on {host} has {percent:.0}% CPU pressure", worker.name)
         };
         RuleVerdict::raised(format!(

@@ -21,13 +21,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          {worker-vm}`.",
     ],
     kubeadm_steps: &[],
-    component: Component::Leases,
-    failure_mode: FailureMode::Standalone,
-    class: Severity::Risk,
+    component: Component::NodeLeases,
+    failure_mode: FailureMode::NoCauseOrEffect,
+    severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers],
-    timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
@@ -37,7 +37,7 @@ pub(super) fn vm_has_exited(worker: &WorkerNode) -> bool {
     vm.stopped_by == Some(VmStopInitiator::Guest) || matches!(vm.state, VmState::Crashed(_))
 }
 
-fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     assess_workers(view, |workers| {
         let affected: Vec<&WorkerNode> = workers.lost_workers().filter(|worker| vm_has_exited(worker)).collect();
         if affected.is_empty() {

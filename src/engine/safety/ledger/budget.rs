@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{
-    ActionLedger, BudgetRequest, BudgetStatus, DISRUPTION_SPACING, EXHAUSTION_RUNS, EXHAUSTION_WINDOW, LedgerEntry,
-    Reservation, RunEffect, SlidingWindow,
+    ActionLedger, BudgetRequest, BudgetStatus, EXHAUSTION_WINDOW, LedgerEntry, MIN_DISRUPTION_INTERVAL,
+    RUNS_UNTIL_EXHAUSTED, Reservation, RunEffect, SlidingWindow,
 };
 use crate::action::{Action, ActionClass};
 use crate::reason::{MessageValue, ReasonMessage, reason};
@@ -28,8 +28,8 @@ impl BlockingLimits {
 impl ActionLedger {
     /// Checks whether the limits allow one more run.
     pub fn check_budget(&self, request: &BudgetRequest<'_>, now: ClockReading) -> BudgetStatus {
-        let BudgetRequest { cluster, node, playbook, step, .. } = *request;
-        let disrupts = step.is_some_and(|step| step.class() >= ActionClass::Disruptive);
+        let BudgetRequest { cluster, node, playbook, mutating_step: step, .. } = *request;
+        let disrupts = step.is_some_and(|step| step.action_class() >= ActionClass::Disruptive);
         let mut blocking = BlockingLimits::default();
 
         let run_usages = self.check_run_limits(request, now, &mut blocking);
@@ -41,13 +41,13 @@ impl ActionLedger {
         if disrupts && let Some(wait) = self.remaining_disruption_spacing(cluster, now) {
             let reason = reason!(
                 "defib waits {spacing} after rebooting a node or starting, resuming or resetting a VM",
-                spacing = DISRUPTION_SPACING
+                spacing = MIN_DISRUPTION_INTERVAL
             );
             blocking.add(reason, wait);
         }
-        let exhausted = self.is_exhausted(cluster, node, playbook, now);
+        let exhausted = self.is_playbook_exhausted(cluster, node, playbook, now);
         if exhausted {
-            let times = EXHAUSTION_RUNS;
+            let times = RUNS_UNTIL_EXHAUSTED;
             let within = EXHAUSTION_WINDOW;
             let reason = reason!(
                 "this playbook ran {times} times on {node} within {within} without a lasting fix",
@@ -63,16 +63,16 @@ impl ActionLedger {
             blocking.add(describe_backoff(reservation), wait);
         }
 
-        let used = MessageValue::Reasons(", ", run_usages);
+        let used = MessageValue::JoinedReasons(", ", run_usages);
         let reason = if !blocking.reasons.is_empty() {
             reason!("{blocks}", blocks = blocking.reasons)
         } else if disrupts {
-            let machines = MessageValue::Reasons(", ", disruption_usages);
+            let machines = MessageValue::JoinedReasons(", ", disruption_usages);
             reason!("{used}; for disruptive repairs, {machines}", used, machines)
         } else {
             reason!("{used}", used)
         };
-        BudgetStatus { reason, retry_after: blocking.retry_after, exhausted }
+        BudgetStatus { reason, retry_after: blocking.retry_after, is_playbook_exhausted: exhausted }
     }
 
     /// Checks the playbook's limits for the node and for the cluster. Returns the usage of each.
@@ -82,14 +82,14 @@ impl ActionLedger {
         now: ClockReading,
         blocking: &mut BlockingLimits,
     ) -> Vec<ReasonMessage> {
-        let BudgetRequest { cluster, node, playbook, limits, .. } = *request;
+        let BudgetRequest { cluster, node, playbook, playbook_limits: limits, .. } = *request;
         let rows = || self.entries_in(cluster).filter(|row| row.reservation.playbook == playbook);
-        let node_window = self.window(rows().filter(|row| row.reservation.node == *node), limits.per_node, now);
-        let cluster_window = self.window(rows(), limits.per_cluster, now);
+        let node_window = self.sliding_window(rows().filter(|row| row.reservation.node == *node), limits.per_node, now);
+        let cluster_window = self.sliding_window(rows(), limits.per_cluster, now);
         let mut usages = Vec::new();
         for (window, scope) in [(node_window, node), (cluster_window, cluster)] {
-            let usage = window.describe(scope);
-            if let Some(wait) = window.full_for {
+            let usage = window.describe_usage(scope);
+            if let Some(wait) = window.time_until_available {
                 blocking.add(reason!("rate limit reached ({said})", said = usage), wait);
             }
             usages.push(usage);
@@ -104,20 +104,20 @@ impl ActionLedger {
         now: ClockReading,
         blocking: &mut BlockingLimits,
     ) -> Vec<ReasonMessage> {
-        let BudgetRequest { cluster, node, disruption_limits, fleet_usage, .. } = *request;
+        let BudgetRequest { cluster, node, disruption_limits, fleet_disruption_usage: fleet_usage, .. } = *request;
         let node_rows = self
             .entries_in(cluster)
-            .filter(|row| row.reservation.class >= ActionClass::Disruptive && row.reservation.node == *node);
-        let node_window = self.window(node_rows, disruption_limits.per_node, now);
+            .filter(|row| row.reservation.action_class >= ActionClass::Disruptive && row.reservation.node == *node);
+        let node_window = self.sliding_window(node_rows, disruption_limits.per_node, now);
         let fleet_window = SlidingWindow {
-            used: fleet_usage.runs,
+            run_count: fleet_usage.run_count,
             limit: disruption_limits.per_fleet,
-            full_for: fleet_usage.full_for,
+            time_until_available: fleet_usage.time_until_available,
         };
         let mut usages = Vec::new();
         for (window, scope) in [(node_window, node.as_str()), (fleet_window, "all clusters")] {
-            let usage = window.describe(scope);
-            if let Some(wait) = window.full_for {
+            let usage = window.describe_usage(scope);
+            if let Some(wait) = window.time_until_available {
                 blocking.add(reason!("rate limit for disruptive repairs reached ({said})", said = usage), wait);
             }
             usages.push(usage);
@@ -133,17 +133,17 @@ impl ActionLedger {
             .filter(|row| row.reservation.playbook == request.playbook || !row.reservation.raises_cpu_share())
             .map(|row| row.age.as_of(now))
             .min()?;
-        remaining_wait(request.limits.cooldown, last_run_age)
+        remaining_wait(request.playbook_limits.cooldown, last_run_age)
     }
 
-    /// Returns how much of [`DISRUPTION_SPACING`] is left after the cluster's last disruptive step.
+    /// Returns how much of [`MIN_DISRUPTION_INTERVAL`] is left after the cluster's last disruptive step.
     fn remaining_disruption_spacing(&self, cluster: &str, now: ClockReading) -> Option<Duration> {
         let last_disruption_age = self
             .entries_in(cluster)
-            .filter(|row| row.reservation.class >= ActionClass::Disruptive)
+            .filter(|row| row.reservation.action_class >= ActionClass::Disruptive)
             .map(|row| row.age.as_of(now))
             .min()?;
-        remaining_wait(DISRUPTION_SPACING, last_disruption_age)
+        remaining_wait(MIN_DISRUPTION_INTERVAL, last_disruption_age)
     }
 
     fn entries_in<'a>(&'a self, cluster: &'a str) -> impl Iterator<Item = &'a LedgerEntry> {
@@ -157,7 +157,7 @@ fn remaining_wait(wait: Duration, elapsed: Duration) -> Option<Duration> {
 
 /// Explains why this unsuccessful run delays the playbook.
 fn describe_backoff(reservation: &Reservation) -> ReasonMessage {
-    let Reservation { run, node, effect, .. } = reservation;
+    let Reservation { run_id: run, node, run_effect: effect, .. } = reservation;
     if *effect == RunEffect::Recurred {
         reason!("the fault on {node} recurred after run {run}, so this playbook is backing off on all nodes", node, run)
     } else {

@@ -12,13 +12,13 @@ use crate::observation::{ClusterId, NodeName};
 use crate::time::ClockReading;
 
 /// Whether the reservation of this action is kept permanently.
-pub fn is_permanent(action: &str) -> bool {
-    action == VmOperation::Prioritise.name()
+pub fn has_permanent_reservation(action: &str) -> bool {
+    action == VmOperation::RaiseCpuWeight.name()
 }
 
 impl Reservation {
     pub(super) fn raises_cpu_share(&self) -> bool {
-        is_permanent(&self.action)
+        has_permanent_reservation(&self.action_text)
     }
 }
 

@@ -9,14 +9,14 @@ use crate::observation::{NodeName, Observation, ProbeData, ProbeKind, ProbeOutco
 impl<'a> ClusterView<'a> {
     /// Calls `read` with a view in which the lines sent from this node's address substitute for its kernel log. Returns
     /// `None` if the lines show nothing, or if Talos returns the log itself or has not been probed yet.
-    pub(crate) fn with_unverified_log<T>(
+    pub(crate) fn with_unverified_kernel_log<T>(
         &self,
         node: &NodeName,
         read: impl FnOnce(&ClusterView<'_>) -> Option<T>,
     ) -> Option<T> {
-        let talos_log = self.lookup_node(node, ProbeKind::KernelLog);
-        if talos_log.facts().is_some()
-            || matches!(talos_log, ProbeLookup::Missing)
+        let talos_log = self.lookup_node_probe(node, ProbeKind::KernelLog);
+        if talos_log.probe_data().is_some()
+            || matches!(talos_log, ProbeLookup::NoResultYet)
             || !self.settings.enabled_probes.contains(&ProbeKind::Logs)
         {
             return None;
@@ -27,21 +27,21 @@ impl<'a> ClusterView<'a> {
             sent_at,
             finished_at,
             ..
-        }) = self.lookup(&ProbeTarget::Local(self.cluster.clone()), ProbeKind::Logs)
+        }) = self.lookup_probe(&ProbeTarget::LocalCredentials(self.cluster.clone()), ProbeKind::Logs)
         else {
             return None;
         };
-        let outcome = ProbeOutcome::Healthy(ProbeData::KernelLog(logs.kernel.get(node)?.clone()));
+        let outcome = ProbeOutcome::Healthy(ProbeData::KernelLog(logs.unverified_kernel_logs.get(node)?.clone()));
         let target = self.node_target(node);
         let kind = ProbeKind::KernelLog;
         let observation =
             Observation { target, path: *path, kind, sent_at: *sent_at, finished_at: *finished_at, outcome };
-        read(&ClusterView { unverified_log: Some(&observation), ..*self })
+        read(&ClusterView { unverified_kernel_log: Some(&observation), ..*self })
     }
 
     /// Returns the received lines that substitute for this probe of this node, if any.
-    pub(super) fn unverified_log_for(&self, node: &NodeName, kind: ProbeKind) -> Option<&'a Observation> {
-        let log = self.unverified_log?;
+    pub(super) fn unverified_kernel_log_for(&self, node: &NodeName, kind: ProbeKind) -> Option<&'a Observation> {
+        let log = self.unverified_kernel_log?;
         if log.kind == kind && log.target.node() == Some(node) { Some(log) } else { None }
     }
 }

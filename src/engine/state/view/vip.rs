@@ -27,7 +27,7 @@ impl<'a> ClusterView<'a> {
 
     /// The port of the control plane endpoint, if the endpoint is a load balancer.
     pub fn load_balancer_port(&self) -> Option<u16> {
-        match self.store.latest(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip)?.path {
+        match self.store.latest_observation(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip)?.path {
             ProbePath::LoadBalancer(port) => Some(port),
             _ => None,
         }
@@ -36,31 +36,31 @@ impl<'a> ClusterView<'a> {
     /// Returns the node whose API server would be responsible for a lost VIP. That is the only node of a single-node
     /// cluster, or else the last holder once another API server has been ready long enough to have taken over the VIP.
     /// `None` if it could be any node, or is unknown.
-    pub fn node_blocking_vip(&self) -> Option<&'a NodeName> {
+    pub fn blamed_vip_holder(&self) -> Option<&'a NodeName> {
         if let [only] = self.nodes() {
             return Some(only);
         }
         let ready_long_enough = |node: &NodeName| {
-            let since = self.store.windows.ready_since(node);
-            since.is_some_and(|since| self.now.since(since) > VIP_TAKEOVER_TIME)
+            let since = self.store.sample_windows.apiserver_ready_since(node);
+            since.is_some_and(|since| self.now.duration_since(since) > VIP_TAKEOVER_TIME)
         };
         if !self.nodes().iter().any(ready_long_enough) {
             return None;
         }
-        self.closed_vip_holder().or(self.store.windows.vip_holder())
+        self.vip_holder_without_apiserver().or(self.store.sample_windows.last_vip_holder_by_certificate())
     }
 
     /// Returns the node that holds a VIP at which no API server responds, as reported by Talos. Without Talos, returns
     /// the only node that refuses connections as the VIP does.
-    pub(crate) fn closed_vip_holder(&self) -> Option<&'a NodeName> {
+    pub(crate) fn vip_holder_without_apiserver(&self) -> Option<&'a NodeName> {
         if self.has_load_balancer() {
             return None;
         }
         if self.settings.enabled_probes.contains(&ProbeKind::MachineIdentity) {
             return self.vip_holder_from_talos();
         }
-        let vip = self.lookup(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip);
-        if !vip.is_refused() {
+        let vip = self.lookup_probe(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip);
+        if !vip.is_connection_refused() {
             return None;
         }
         self.only_node_where(|node| self.apiserver_refuses(node))
@@ -68,7 +68,7 @@ impl<'a> ClusterView<'a> {
 
     /// Whether a node refuses connections to its API server's port.
     fn apiserver_refuses(&self, node: &NodeName) -> bool {
-        self.lookup_node(node, ProbeKind::Apiserver).is_refused()
+        self.lookup_node_probe(node, ProbeKind::Apiserver).is_connection_refused()
     }
 
     /// Returns the node that satisfies `predicate`; `None` if none or several do.
@@ -80,8 +80,8 @@ impl<'a> ClusterView<'a> {
 
     /// Returns the current VIP holder, identified by its certificate, or by Talos if no API server responds at the VIP.
     pub fn vip_holder(&self) -> Option<&'a NodeName> {
-        match self.lookup(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip).facts() {
-            Some(_) => self.store.windows.vip_holder(),
+        match self.lookup_probe(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip).probe_data() {
+            Some(_) => self.store.sample_windows.last_vip_holder_by_certificate(),
             None if self.has_load_balancer() => None,
             None => self.vip_holder_from_talos(),
         }
@@ -90,22 +90,24 @@ impl<'a> ClusterView<'a> {
     /// Returns the only node that reports having the VIP. `None` if no node does, or several do during a move.
     pub fn vip_holder_from_talos(&self) -> Option<&'a NodeName> {
         self.only_node_where(|node| {
-            self.get::<MachineIdentity>(node).is_ok_and(|identity| identity.holds_vip == Some(true))
+            self.node_probe_data::<MachineIdentity>(node).is_ok_and(|identity| identity.holds_vip == Some(true))
         })
     }
 
     /// Returns the server that responds at the VIP if it is not a known API server of this cluster. `None` if it is
     /// one, or if nothing responds.
     pub fn unexpected_vip_server(&self) -> Option<UnexpectedVipServer> {
-        let lookup = self.lookup(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip);
+        let lookup = self.lookup_probe(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip);
         let cluster_node = |description: String| Some(UnexpectedVipServer { is_cluster_node: true, description });
         let foreign = |description: String| Some(UnexpectedVipServer { is_cluster_node: false, description });
         match lookup.failure() {
-            Some(failure @ (ProbeFailure::Refused | ProbeFailure::Reset)) if self.has_load_balancer() => {
+            Some(failure @ (ProbeFailure::ConnectionRefused | ProbeFailure::ConnectionReset))
+                if self.has_load_balancer() =>
+            {
                 cluster_node(format!("the load balancer host is up but is not forwarding traffic ({failure})"))
             }
-            Some(ProbeFailure::Refused) => {
-                let holder = match self.store.windows.vip_holder() {
+            Some(ProbeFailure::ConnectionRefused) => {
+                let holder = match self.store.sample_windows.last_vip_holder_by_certificate() {
                     Some(last_holder) if self.apiserver_refuses(last_holder) => Some(last_holder),
                     _ => self.only_node_where(|node| self.apiserver_refuses(node)),
                 };
@@ -116,14 +118,16 @@ impl<'a> ClusterView<'a> {
                     None => foreign("a host responds at the VIP, but its API server port is closed".to_owned()),
                 }
             }
-            Some(ProbeFailure::Reset) => foreign("a host responds at the VIP but closes every connection".to_owned()),
+            Some(ProbeFailure::ConnectionReset) => {
+                foreign("a host responds at the VIP but closes every connection".to_owned())
+            }
             // TLS checks the CA of a certificate before its names. So this certificate comes from the cluster's own CA.
-            Some(ProbeFailure::Tls { fault: TlsFault::WrongName, .. }) => cluster_node(
+            Some(ProbeFailure::Tls { fault: TlsFault::NameMismatch, .. }) => cluster_node(
                 "the server at the VIP has a certificate from this cluster's CA, but the VIP is not in its SANs"
                     .to_owned(),
             ),
             Some(failure) if failure.is_inconclusive() => {
-                let all_known = self.nodes().iter().all(|node| self.get::<ApiserverStatus>(node).is_ok());
+                let all_known = self.nodes().iter().all(|node| self.node_probe_data::<ApiserverStatus>(node).is_ok());
                 let verdict = if all_known {
                     "is not one of this cluster's API servers"
                 } else {
@@ -132,7 +136,9 @@ impl<'a> ClusterView<'a> {
                 foreign(format!("the server at the VIP {verdict} ({failure})"))
             }
             Some(_) => None,
-            None if lookup.facts().is_some() && self.store.windows.is_vip_holder_unknown(self.nodes()) => {
+            None if lookup.probe_data().is_some()
+                && self.store.sample_windows.is_vip_certificate_unrecognised(self.nodes()) =>
+            {
                 foreign("the certificate served at the VIP matches none of this cluster's API servers".to_owned())
             }
             None => None,

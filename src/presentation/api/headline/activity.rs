@@ -4,40 +4,42 @@ use defib_engine::action::ActionClass;
 use defib_engine::finding::Severity;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{ClusterStatus, RunStatus};
-use defib_engine::safety::blocker::{AUTHORITY_GUARD, WHEN_CONDITION};
+use defib_engine::safety::blocker::{AUTHORITY_GUARD, TRIGGER_CHECK_NAME};
 use defib_system::wall_clock;
 
 use crate::api::{
-    BlockerJson, PlaybookPlanJson, TextContext, UnblockCategory, UnblockConditionJson, blockers, display_blockers,
-    group_by_key, is_inapplicable,
+    BlockerJson, ClusterTextContext, PlaybookPlanJson, UnblockCategory, UnblockConditionJson, blockers, group_by_key,
+    is_inapplicable, main_blocker_per_playbook,
 };
 
-pub(super) fn describe_activity(context: TextContext<'_>, status: &ClusterStatus) -> String {
-    if let Some(run) = &status.run {
-        let effect = match run.effect {
+pub(super) fn describe_defib_activity(context: ClusterTextContext<'_>, status: &ClusterStatus) -> String {
+    if let Some(run) = &status.active_run {
+        let effect = match run.effect_description {
             Some(effect) if run.starts_at.is_some() => format!(" {effect}"),
             _ => String::new(),
         };
-        return format!("{} on {} ({}) {}.{effect}", run.playbook, run.node, run.id, describe_phase(run));
+        return format!("{} on {} ({}) {}.{effect}", run.playbook, run.node, run.id, describe_run_phase(run));
     }
-    if let Some(harm) = &status.harm {
+    if let Some(harm) = &status.unacknowledged_regression {
         let ack_command = harm.ack_command(&context.cluster.name);
         return format!(
             "stopped acting after {} ({} on {}) because {}. Check the cluster. To let defib act again, run \
              `{ack_command}`.",
-            harm.run, harm.playbook, harm.node, harm.loss
+            harm.run_id, harm.playbook, harm.node, harm.kind
         );
     }
-    if let Some(pause) = status.pauses.iter().find(|pause| pause.blocks_from <= ActionClass::Service) {
-        return format!("automatic repairs are paused by {}.", pause.by);
+    if let Some(pause) =
+        status.active_pauses.iter().find(|pause| pause.min_blocked_class <= ActionClass::AffectsService)
+    {
+        return format!("automatic repairs are paused by {}.", pause.paused_by);
     }
-    if status.self_isolated {
+    if status.is_defib_isolated {
         return "cannot act without network connectivity. The cluster may be healthy, so do not restart a node \
                 because of this."
             .to_owned();
     }
-    if status.decisions.is_empty() {
-        return if status.findings.iter().all(|finding| finding.class == Severity::Advice) {
+    if status.playbook_decisions.is_empty() {
+        return if status.findings.iter().all(|finding| finding.severity == Severity::Advice) {
             "is monitoring.".to_owned()
         } else {
             "has no playbook for this problem.".to_owned()
@@ -48,23 +50,23 @@ pub(super) fn describe_activity(context: TextContext<'_>, status: &ClusterStatus
 
 /// Describes a run's phase, to follow its name. Gives the start time rather than a countdown, which would change the
 /// text every second.
-pub(in crate::api) fn describe_phase(run: &RunStatus) -> String {
+pub(in crate::api) fn describe_run_phase(run: &RunStatus) -> String {
     match run.starts_at {
-        Some(at) => format!("starts at {} unless defib is paused", wall_clock::format_time(at.0)),
-        None => run.phase.to_owned(),
+        Some(at) => format!("starts at {} unless defib is paused", wall_clock::format_utc_time_of_day(at.0)),
+        None => run.phase_description.to_owned(),
     }
 }
 
 /// Describes the playbook that would run and the permission that it needs, or else the nearest playbook and its
 /// blocker.
 fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> String {
-    let plans = blockers::ranked_plans(status, status.now.mono);
+    let plans = blockers::plans_by_readiness(status, status.evaluated_at.monotonic);
     let names = |filter: fn(&&PlaybookPlanJson) -> bool| format_plans(plans.iter().filter(filter));
     // Playbooks that only save logs repair nothing.
     let unblocked = names(|plan| plan.blockers.is_empty() && !is_read_only(plan));
-    let runnable = names(|plan| plan.would_run && !is_read_only(plan));
-    let Some(ready) = plans.iter().find(|plan| plan.would_run && !is_read_only(plan)) else {
-        return match (status.mode(mode), &status.unreadable_credentials) {
+    let runnable = names(|plan| plan.lacks_only_permission && !is_read_only(plan));
+    let Some(ready) = plans.iter().find(|plan| plan.lacks_only_permission && !is_read_only(plan)) else {
+        return match (status.effective_mode(mode), &status.unreadable_credentials) {
             (OperatingMode::Observe, Some(unread)) => {
                 format!("is only observing until its credentials are fixed ({unread}). Repair the cluster manually.")
             }
@@ -80,14 +82,14 @@ fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> String {
     } else {
         " To start the repair, use `defib recover`."
     };
-    match status.mode(mode) {
+    match status.effective_mode(mode) {
         OperatingMode::Observe => match &status.unreadable_credentials {
             Some(unread) => {
                 format!("is only observing until its credentials are fixed ({unread}). It would run {runnable}.")
             }
             None => format!("takes no action in observe mode, but would run {runnable}.{recover_hint}"),
         },
-        OperatingMode::Ask if status.proposal.is_some() => describe_proposal(status, &plans),
+        OperatingMode::Ask if status.proposed_run.is_some() => describe_proposal(status, &plans),
         OperatingMode::Act if !unblocked.is_empty() => format!("is about to run {unblocked}."),
         OperatingMode::Ask | OperatingMode::Act => {
             let reason = ready.blockers.first().map_or("", |blocker| blocker.text.as_str());
@@ -98,30 +100,31 @@ fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> String {
 
 /// Returns the proven playbook that would repair a failure now and only needs `defib recover`. `None` during a pause.
 pub(super) fn playbook_awaiting_recover(mode: OperatingMode, status: &ClusterStatus) -> Option<String> {
-    let busy = status.run.is_some() || status.proposal.is_some();
+    let busy = status.active_run.is_some() || status.proposed_run.is_some();
     if busy
-        || status.harm.is_some()
-        || !status.pauses.is_empty()
+        || status.unacknowledged_regression.is_some()
+        || !status.active_pauses.is_empty()
         || status.unreadable_credentials.is_some()
         || !status.has_failure()
     {
         return None;
     }
-    let plans = blockers::ranked_plans(status, status.now.mono);
-    let mut ready = plans.iter().filter(|plan| plan.would_run && !is_read_only(plan));
+    let plans = blockers::plans_by_readiness(status, status.evaluated_at.monotonic);
+    let mut ready = plans.iter().filter(|plan| plan.lacks_only_permission && !is_read_only(plan));
     let runs_automatically = mode == OperatingMode::Act && ready.clone().any(|plan| plan.blockers.is_empty());
     let plan = ready.next()?;
-    if runs_automatically || plan.unproven { None } else { Some(plan.playbook.clone()) }
+    if runs_automatically || plan.is_playbook_unproven { None } else { Some(plan.playbook.clone()) }
 }
 
 /// Describes the plan for a one-off check, which never acts: what `recover` would run, or the nearest playbook and its
 /// blocker.
-pub(in crate::api) fn describe_check_activity(context: TextContext<'_>, status: &ClusterStatus) -> String {
-    let plans = blockers::ranked_plans(status, status.now.mono);
-    let runnable = format_plans(plans.iter().filter(|plan| plan.would_run && !is_read_only(plan)));
+pub(in crate::api) fn describe_one_off_plan(context: ClusterTextContext<'_>, status: &ClusterStatus) -> String {
+    let plans = blockers::plans_by_readiness(status, status.evaluated_at.monotonic);
+    let runnable = format_plans(plans.iter().filter(|plan| plan.lacks_only_permission && !is_read_only(plan)));
     if !runnable.is_empty() {
-        return context
-            .qualify_commands(&format!("took no action. `defib recover` can run {runnable} after you confirm."));
+        return context.qualify_commands_in_text(&format!(
+            "took no action. `defib recover` can run {runnable} after you confirm."
+        ));
     }
     match first_applicable(&plans) {
         Some((plan, Some(blocker))) => {
@@ -132,13 +135,13 @@ pub(in crate::api) fn describe_check_activity(context: TextContext<'_>, status: 
 }
 
 fn describe_proposal(status: &ClusterStatus, plans: &[PlaybookPlanJson]) -> String {
-    let Some(proposal) = &status.proposal else { return String::new() };
+    let Some(proposal) = &status.proposed_run else { return String::new() };
     let matching = plans.iter().find(|plan| plan.playbook == proposal.playbook && plan.node == proposal.node);
     let label = match matching {
         Some(plan) => format_plan(plan),
         None => format!("{} on {}", proposal.playbook, proposal.node),
     };
-    format!("is waiting for approval to run {label}: `defib approve {}`.", proposal.run)
+    format!("is waiting for approval to run {label}: `defib approve {}`.", proposal.run_id)
 }
 
 /// Describes the playbook that would run first, and what it waits for.
@@ -148,23 +151,26 @@ fn describe_nearest_plan(plans: &[PlaybookPlanJson]) -> String {
             .to_owned();
     };
     let only_early =
-        plan.blockers.iter().all(|blocker| [WHEN_CONDITION, AUTHORITY_GUARD].contains(&blocker.check.as_str()));
+        plan.blockers.iter().all(|blocker| [TRIGGER_CHECK_NAME, AUTHORITY_GUARD].contains(&blocker.check.as_str()));
     let label = format_plan(plan);
     // Prefer a blocker that time alone does not clear: the end of a wait starts nothing while it remains.
     let lasting_blocker = plan
         .blockers
         .iter()
-        .find(|blocker| blocker.unblocked_by != UnblockCategory::Time && blocker.check != AUTHORITY_GUARD);
-    let is_lasting = blocker.is_some_and(|blocker| blocker.unblocked_by != UnblockCategory::Time);
+        .find(|blocker| blocker.unblock_category != UnblockCategory::TimePasses && blocker.check != AUTHORITY_GUARD);
+    let is_lasting = blocker.is_some_and(|blocker| blocker.unblock_category != UnblockCategory::TimePasses);
     let blocker = if is_lasting { blocker } else { lasting_blocker.or(blocker) };
     match blocker {
-        Some(blocker) if blocker.unblocked_by == UnblockCategory::Time => {
+        Some(blocker) if blocker.unblock_category == UnblockCategory::TimePasses => {
             // defib does not suggest an unproven playbook.
-            let waive_hint =
-                if only_early && !plan.unproven { " To skip the wait, run `defib recover --waive-for`." } else { "" };
+            let waive_hint = if only_early && !plan.is_playbook_unproven {
+                " To skip the wait, run `defib recover --waive-for`."
+            } else {
+                ""
+            };
             format!("is waiting {}, then runs {label} if still needed.{waive_hint}", blocker.unblock_text)
         }
-        Some(blocker) if blocker.until == UnblockConditionJson::Acknowledgement => {
+        Some(blocker) if blocker.unblock_condition == UnblockConditionJson::Acknowledgement => {
             let PlaybookPlanJson { playbook, node, .. } = plan;
             let ack_command = format!("`defib ack --playbook {playbook} --node {node}`");
             format!("is blocked because {}. Repair {node} manually, then run {ack_command}.", blocker.text)
@@ -176,18 +182,19 @@ fn describe_nearest_plan(plans: &[PlaybookPlanJson]) -> String {
 
 /// Returns the nearest applicable playbook and its blocker, the same one that the list of all playbooks shows.
 fn first_applicable(plans: &[PlaybookPlanJson]) -> Option<(&PlaybookPlanJson, Option<&BlockerJson>)> {
-    let applicable: Vec<&PlaybookPlanJson> = plans.iter().filter(|plan| !plan.inapplicable).collect();
-    let blockers = display_blockers(&applicable.iter().map(|plan| plan.blockers.as_slice()).collect::<Vec<_>>());
+    let applicable: Vec<&PlaybookPlanJson> = plans.iter().filter(|plan| !plan.is_inapplicable).collect();
+    let blockers =
+        main_blocker_per_playbook(&applicable.iter().map(|plan| plan.blockers.as_slice()).collect::<Vec<_>>());
     Some((*applicable.first()?, blockers.into_iter().next().flatten()))
 }
 
 /// Returns whether the playbook only saves logs and changes nothing.
 fn is_read_only(plan: &PlaybookPlanJson) -> bool {
-    plan.inapplicable && !is_inapplicable(&plan.blockers)
+    plan.is_inapplicable && !is_inapplicable(&plan.blockers)
 }
 
 fn format_plan(plan: &PlaybookPlanJson) -> String {
-    let unproven = if plan.unproven { " (unproven)" } else { "" };
+    let unproven = if plan.is_playbook_unproven { " (unproven)" } else { "" };
     format!("{}{unproven} on {}", plan.playbook, plan.node)
 }
 

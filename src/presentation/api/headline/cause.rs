@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, map};
+use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, causal_map};
 use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::interface::status::{ClusterStatus, Finding, UnknownCondition};
 use defib_engine::observation::ProbeRequirement;
 use defib_engine::reason::UnknownReason;
 use defib_engine::time::HumanDuration;
 
-use super::{finding_title, is_about_workers, ranked_risks};
-use crate::api::level::{self, HealthLevel};
+use super::{finding_title, is_worker_rule, ranked_risks};
+use crate::api::health_level::{self, HealthLevel};
 
 /// The separator between a cause and the hint on how to confirm it.
-pub(crate) const HINT_SEPARATOR: &str = ". To investigate, ";
+pub(crate) const CAUSE_HINT_SEPARATOR: &str = ". To investigate, ";
 /// The start of a cause that only describes a symptom.
 pub(crate) const CAUSE_NOT_IDENTIFIED: &str = "root cause not identified yet";
 
@@ -48,44 +48,44 @@ impl CauseConfidence {
 /// risk.
 pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(String, CauseConfidence)> {
     let Some(root) = status.root_cause() else { return describe_risk(status) };
-    let rule = diagnosis::find_rule(root.rule)?;
+    let rule = diagnosis::find_rule(root.rule_name)?;
     let unchecked_hint = unchecked_cause_hint(status, root, rule);
     // The failure of all API servers is a symptom too, unless one exited: it may have logged the reason.
     let all_apiservers_down = rule.component == Component::Apiserver
-        && rule.class.is_failure()
+        && rule.severity.is_failure()
         && rule.failure_mode != FailureMode::Exited
-        && level::all_apiservers_down(status);
-    if is_symptom(rule.name) || all_apiservers_down {
+        && health_level::all_apiservers_down(status);
+    if is_only_symptom(rule.name) || all_apiservers_down {
         let hint = unchecked_hint.unwrap_or_else(|| symptom_hint(rule).to_owned());
         return Some(unidentified_cause(&describe_root(status, root, "; "), &hint));
     }
     let description = describe_root(status, root, ": ");
     let is_confirmed = status.present_findings().any(|finding| finding.key == *root && is_verified(status, finding));
     Some(match unchecked_hint {
-        Some(hint) => (format!("{description}{HINT_SEPARATOR}{hint}"), CauseConfidence::Unsure),
+        Some(hint) => (format!("{description}{CAUSE_HINT_SEPARATOR}{hint}"), CauseConfidence::Unsure),
         None if is_confirmed && rule.failure_mode == FailureMode::Invalid => (description, CauseConfidence::Certain),
         None => (description, CauseConfidence::Likely),
     })
 }
 
 fn unidentified_cause(symptom: &str, hint: &str) -> (String, CauseConfidence) {
-    (format!("{CAUSE_NOT_IDENTIFIED}: {symptom}{HINT_SEPARATOR}{hint}"), CauseConfidence::Unsure)
+    (format!("{CAUSE_NOT_IDENTIFIED}: {symptom}{CAUSE_HINT_SEPARATOR}{hint}"), CauseConfidence::Unsure)
 }
 
 /// Describes the evidence for the first risk, which the steps refer to. The headline already names the risk, so the
 /// title is not repeated as the reason.
 fn describe_risk(status: &ClusterStatus) -> Option<(String, CauseConfidence)> {
     let first = *ranked_risks(status).first()?;
-    let rule = diagnosis::find_rule(first.key.rule)?;
+    let rule = diagnosis::find_rule(first.key.rule_name)?;
     let in_headline = HealthLevel::from_status(status) == HealthLevel::Risk;
-    if !in_headline && !is_about_workers(rule) && !rule.has_tag(RuleTag::HidesState) {
+    if !in_headline && !is_worker_rule(rule) && !rule.has_tag(RuleTag::HidesClusterState) {
         // No other risk explains why defib cannot evaluate the cluster.
         return None;
     }
     let title = finding_title(&[&first.key]);
-    let evidence = first.evidence(status.now);
+    let evidence = first.evidence_with_age(status.evaluated_at);
     let on_other_nodes =
-        status.findings.iter().any(|finding| finding.key.rule == rule.name && finding.key != first.key);
+        status.findings.iter().any(|finding| finding.key.rule_name == rule.name && finding.key != first.key);
     let hint = risk_hint(rule);
     let description = match first.key.subject.node() {
         _ if evidence.is_empty() => title,
@@ -103,17 +103,17 @@ fn describe_risk(status: &ClusterStatus) -> Option<(String, CauseConfidence)> {
 
 /// Returns whether defib's own probes currently confirm the finding.
 fn is_verified(status: &ClusterStatus, finding: &Finding) -> bool {
-    finding.last_seen.is_none() && !status.unverified.contains(&finding.key)
+    finding.last_seen_if_stale.is_none() && !status.unverified_findings.contains(&finding.key)
 }
 
 /// Returns how to find the cause of a risk that is only a symptom, or `None` if its evidence is its reason.
 fn risk_hint(rule: &DiagnosisRule) -> Option<&'static str> {
     Some(match (rule.component, rule.failure_mode) {
-        (Component::Leases, FailureMode::SymptomOnly) => "check the kubelet logs on that node",
+        (Component::NodeLeases, FailureMode::SymptomOnly) => "check the kubelet logs on that node",
         (Component::Machine, FailureMode::SymptomOnly | FailureMode::Exhausted) => {
             "check the logs of the node and its host"
         }
-        (Component::Talos, FailureMode::SymptomOnly) => "check the node's console",
+        (Component::TalosApi, FailureMode::SymptomOnly) => "check the node's console",
         (Component::Vip, FailureMode::SymptomOnly) => "check the network of the node that holds the VIP",
         (Component::EtcdQuorum, FailureMode::Slow) => "check the etcd logs",
         (Component::Apiserver, FailureMode::Slow) => "check that API server's logs",
@@ -125,9 +125,9 @@ fn risk_hint(rule: &DiagnosisRule) -> Option<&'static str> {
 }
 
 /// Returns whether the finding only restates the cluster's state, so that it explains nothing as a root cause.
-pub(crate) fn is_symptom(finding: &str) -> bool {
+pub(crate) fn is_only_symptom(finding: &str) -> bool {
     let restates_state =
-        |rule: &DiagnosisRule| rule.class == Severity::Outage || rule.component == Component::ObserverNetwork;
+        |rule: &DiagnosisRule| rule.severity == Severity::Outage || rule.component == Component::ObserverNetwork;
     diagnosis::find_rule(finding).is_some_and(|rule| restates_state(rule) && rule.failure_mode != FailureMode::Invalid)
 }
 
@@ -140,7 +140,7 @@ fn symptom_hint(rule: &DiagnosisRule) -> &'static str {
     match impact_of(rule.name) {
         Some(OutageImpact::VipUnreachable) => "check whether a node holds the VIP",
         Some(OutageImpact::VipUnusable) => "check the logs of the server behind the VIP",
-        Some(OutageImpact::NoWrites) => "check the etcd logs for slow or unreachable members",
+        Some(OutageImpact::NoEtcdWrites) => "check the etcd logs for slow or unreachable members",
         Some(OutageImpact::NodesNotReady) => "check the kubelet logs on an affected node",
         Some(OutageImpact::NoControllers | OutageImpact::NoScheduling) => {
             "check the logs of the last container that ran"
@@ -148,7 +148,7 @@ fn symptom_hint(rule: &DiagnosisRule) -> &'static str {
         None if rule.component == Component::ObserverNetwork => {
             "check the network link, routes and firewall on defib's host"
         }
-        Some(OutageImpact::NoAccess | OutageImpact::NoApiServer) | None => {
+        Some(OutageImpact::ClientsRejectApiServers | OutageImpact::NoApiServer) | None => {
             "check an API server's logs and failed readiness checks"
         }
     }
@@ -161,14 +161,18 @@ fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &Diagno
         _ => true,
     };
     let could_explain = |unknown: &'_ UnknownCondition| {
-        let cause = diagnosis::find_rule(unknown.key.rule)?;
+        let cause = diagnosis::find_rule(unknown.key.rule_name)?;
         if cause.component == Component::ObserverNetwork {
             return None;
         }
-        map::causal_link(cause, rule)?;
-        Some((!is_early(&unknown.reason), std::cmp::Reverse(cause.component), how_to_check(unknown, cause)?))
+        causal_map::causal_link(cause, rule)?;
+        Some((
+            !is_awaiting_confirmation(&unknown.reason),
+            std::cmp::Reverse(cause.component),
+            how_to_check(unknown, cause)?,
+        ))
     };
-    status.unknown.iter().filter(in_scope).filter_map(could_explain).min().map(|(.., hint)| hint)
+    status.unknown_conditions.iter().filter(in_scope).filter_map(could_explain).min().map(|(.., hint)| hint)
 }
 
 /// Returns `None` for an unchecked risk and for a probe that fails because of the root cause. Neither lowers the
@@ -176,27 +180,27 @@ fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &Diagno
 fn how_to_check(unknown: &UnknownCondition, rule: &DiagnosisRule) -> Option<String> {
     let component = rule.component.spec().name;
     Some(match innermost_reason(&unknown.reason) {
-        UnknownReason::Pending(_) => {
+        UnknownReason::PendingDebounce(_) => {
             format!("wait a few seconds while defib confirms that {}", finding_title(&[&unknown.key]))
         }
-        _ if !unknown.class.is_failure() => return None,
+        _ if !unknown.severity.is_failure() => return None,
         // Other machines than those of Talos have no such credential.
-        UnknownReason::NotConfigured(probe) if probe.spec().requires == ProbeRequirement::Talos => {
+        UnknownReason::NotConfigured(probe) if probe.spec().config_requirement == ProbeRequirement::TalosCredential => {
             format!("log in to the node (defib cannot check {component} without `talos` in defib.yaml)")
         }
         UnknownReason::NotConfigured(probe) => {
-            format!("add {} to defib.yaml so that defib can check {component}", probe.config_keys()?)
+            format!("add {} to defib.yaml so that defib can check {component}", probe.enabling_config_keys()?)
         }
-        UnknownReason::ObserverSide { probe, .. } => {
-            format!("fix defib's access to {} (`defib check` shows the error)", probe.noun())
+        UnknownReason::DefibSideFailure { probe, .. } => {
+            format!("fix defib's access to {} (`defib check` shows the error)", probe.subject_text())
         }
         _ => return None,
     })
 }
 
 /// Returns whether the condition is observed but has not lasted long enough to count.
-pub(crate) fn is_early(reason: &UnknownReason) -> bool {
-    matches!(innermost_reason(reason), UnknownReason::Pending(_))
+pub(crate) fn is_awaiting_confirmation(reason: &UnknownReason) -> bool {
+    matches!(innermost_reason(reason), UnknownReason::PendingDebounce(_))
 }
 
 fn innermost_reason(reason: &UnknownReason) -> &UnknownReason {
@@ -205,14 +209,16 @@ fn innermost_reason(reason: &UnknownReason) -> &UnknownReason {
 
 /// Describes the root cause on every node that has it, then `separator` and its evidence.
 fn describe_root(status: &ClusterStatus, root: &FindingKey, separator: &str) -> String {
-    let keys =
-        status.findings.iter().filter(|finding| finding.key.rule == root.rule && finding.explained_by.is_empty());
+    let keys = status
+        .findings
+        .iter()
+        .filter(|finding| finding.key.rule_name == root.rule_name && finding.explained_by.is_empty());
     let mut keys: Vec<&FindingKey> = keys.map(|finding| &finding.key).collect();
     let open = status.findings.iter().find(|finding| finding.key == *root);
     // A cause also counts while it is absent, if it keeps returning or if its effects last.
     let absence_note = match status.worst_incident() {
         _ if !keys.is_empty() || open.is_some() => "",
-        Some(incident) if incident.open_count > 1 => ". This is intermittent and not present right now",
+        Some(incident) if incident.times_opened > 1 => ". This is intermittent and not present right now",
         Some(_) => ". This is resolved, but its effects persist",
         None => "",
     };
@@ -231,13 +237,13 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey, separator: &str) -> 
         Some(node) if keys.first() != Some(&root) => format!("on {node}, "),
         _ => String::new(),
     };
-    let evidence = match open.map(|finding| finding.evidence(status.now)) {
+    let evidence = match open.map(|finding| finding.evidence_with_age(status.evaluated_at)) {
         Some(text) if !text.is_empty() => format!("{separator}{}{node_prefix}{text}", describe_oom_kills(status, root)),
         _ => String::new(),
     };
-    let title = match status.route.ready.len() {
+    let title = match status.api_route.ready_nodes.len() {
         // The rule's title is already the first sentence. Saying what still works narrows down the cause.
-        ready @ 1.. if impact_of(root.rule) == Some(OutageImpact::VipUnreachable) => {
+        ready @ 1.. if impact_of(root.rule_name) == Some(OutageImpact::VipUnreachable) => {
             format!("the VIP is unreachable although API servers are ready ({ready} of {})", status.node_metrics.len())
         }
         _ => finding_title(&keys),
@@ -247,10 +253,11 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey, separator: &str) -> 
 
 /// Describes the OOM kills of a memory shortage. Precedes the metrics, which look harmless after a kill frees memory.
 fn describe_oom_kills(status: &ClusterStatus, root: &FindingKey) -> String {
-    let has_component =
-        |key: &FindingKey, component| diagnosis::find_rule(key.rule).is_some_and(|rule| rule.component == component);
+    let has_component = |key: &FindingKey, component| {
+        diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.component == component)
+    };
     let killed =
-        status.findings.iter().map(|finding| &finding.key).filter(|key| has_component(key, Component::ApiMemory));
+        status.findings.iter().map(|finding| &finding.key).filter(|key| has_component(key, Component::ApiserverMemory));
     let nodes: Vec<&str> = killed.filter_map(|key| key.subject.node()).map(String::as_str).collect();
     let killed_on_root_node = root.subject.node().is_some_and(|root_node| nodes.contains(&root_node.as_str()));
     if has_component(root, Component::Memory) && killed_on_root_node {

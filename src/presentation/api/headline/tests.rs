@@ -23,61 +23,68 @@ fn commands_name_the_cluster_if_several_are_configured() {
         ..WatchedCluster::default()
     };
     let activity_with = |check, unblock_condition, proposal| {
-        let blockers = vec![Blocker { check, reason: ReasonMessage::new("It failed", Vec::new()), unblock_condition }];
+        let blockers =
+            vec![Blocker { check_name: check, reason: ReasonMessage::new("It failed", Vec::new()), unblock_condition }];
         let playbook = "restart-kubelet".to_owned();
         let node = "cp1".to_owned();
-        let finding = FindingKey { rule: "apiserver-down", subject: FindingSubject::Node(node.clone()) };
+        let finding = FindingKey { rule_name: "apiserver-down", subject: FindingSubject::Node(node.clone()) };
         let check_results = CheckResults { blockers, ..CheckResults::default() };
         let decisions = vec![PlaybookDecision {
             playbook,
             node,
-            finding,
+            trigger_finding: finding,
             check_results,
-            proof: PlaybookProof::LabTested { test: "", success_rate: "" },
+            proof: PlaybookProof::LabTested { test_name: "", success_rate: "" },
         }];
         build_headline(
             cluster_info.text_context(OperatingMode::Ask),
-            Some(&ClusterStatus { decisions, proposal, ..ClusterStatus::default() }),
+            Some(&ClusterStatus { playbook_decisions: decisions, proposed_run: proposal, ..ClusterStatus::default() }),
         )
-        .activity
+        .defib_activity
     };
-    let failed = activity_with("when", UnblockCondition::Ack, None);
+    let failed = activity_with("when", UnblockCondition::OperatorAck, None);
     let expected = "Repair cp1 by hand, then run `defib ack --playbook restart-kubelet --node cp1 --cluster prod`.";
     assert!(failed.ends_with(expected), "{failed}");
     let run = "R-3".to_owned();
     let until = UnixMs(0);
     let proposal =
-        ProposedRun { run, playbook: "restart-kubelet".to_owned(), node: "cp1".to_owned(), expires_at: until };
-    let awaiting = activity_with(AUTHORITY_GUARD, UnblockCondition::Approval, Some(proposal));
+        ProposedRun { run_id: run, playbook: "restart-kubelet".to_owned(), node: "cp1".to_owned(), expires_at: until };
+    let awaiting = activity_with(AUTHORITY_GUARD, UnblockCondition::OperatorApproval, Some(proposal));
     assert!(awaiting.ends_with("restart-kubelet on cp1: `defib approve R-3 --cluster prod`."), "{awaiting}");
 }
 
 #[test]
 fn cause_lists_all_nodes_with_the_unexplained_finding() {
-    let key = |rule, node: &str| FindingKey { rule, subject: FindingSubject::Node(node.to_owned()) };
+    let key = |rule, node: &str| FindingKey { rule_name: rule, subject: FindingSubject::Node(node.to_owned()) };
     let finding = |node: &str, explained_by| Finding {
         key: key("apiserver-down", node),
         layer: StackLayer::Apiserver,
-        class: Severity::Outage,
-        since: UnixMs(0),
-        last_seen: None,
-        text: format!("the port of {node} is closed"),
+        severity: Severity::Outage,
+        started_at: UnixMs(0),
+        last_seen_if_stale: None,
+        evidence_text: format!("the port of {node} is closed"),
         explained_by,
     };
     let findings =
         vec![finding("cp1", Vec::new()), finding("cp2", vec![key("kubelet-down", "cp2")]), finding("cp3", Vec::new())];
     let incident = |root: FindingKey| Incident {
         id: "I-1".to_owned(),
-        opened_at: MonotonicTime(0),
-        root,
-        findings: findings.iter().map(|finding| finding.key.clone()).collect(),
+        last_opened_at: MonotonicTime(0),
+        root_cause: root,
+        open_findings: findings.iter().map(|finding| finding.key.clone()).collect(),
         state: IncidentState::Open,
-        open_count: 1,
+        times_opened: 1,
         first_opened_at: MonotonicTime(0),
     };
     let cause_of = |incident: Incident| {
         let incidents = vec![incident];
-        describe_cause(&ClusterStatus { findings: findings.clone(), incidents, ..ClusterStatus::default() }).unwrap().0
+        describe_cause(&ClusterStatus {
+            findings: findings.clone(),
+            open_incidents: incidents,
+            ..ClusterStatus::default()
+        })
+        .unwrap()
+        .0
     };
     let cause_for_root = |root| cause_of(incident(root));
     let down = "the API server of cp1 does not run (also cp3)";
@@ -85,7 +92,7 @@ fn cause_lists_all_nodes_with_the_unexplained_finding() {
     assert_eq!(cause_for_root(key("apiserver-down", "cp3")), format!("{down}: cp3: the port of cp3 is closed"));
     let gone = || incident(key("machine-memory-short", "cp2"));
     assert_eq!(cause_of(gone()), "cp2 is short of memory. That has ended, but its effects last");
-    assert_eq!(cause_of(Incident { open_count: 3, ..gone() }), "cp2 is short of memory again and again, but not now");
+    assert_eq!(cause_of(Incident { times_opened: 3, ..gone() }), "cp2 is short of memory again and again, but not now");
 }
 
 #[test]
@@ -98,8 +105,9 @@ fn every_rule_has_a_title_and_next_steps() {
 
 #[test]
 fn exactly_the_outage_rules_have_an_impact() {
-    let mismatched =
-        diagnosis::ALL_RULES.iter().filter(|rule| (rule.class == Severity::Outage) != rule.outage_impact().is_some());
+    let mismatched = diagnosis::ALL_RULES
+        .iter()
+        .filter(|rule| (rule.severity == Severity::Outage) != rule.outage_impact().is_some());
     assert_eq!(mismatched.map(|rule| rule.name).collect::<Vec<_>>(), [""; 0]);
 }
 
@@ -108,7 +116,7 @@ fn finding_key(spec: &'static str) -> FindingKey {
     let (rule, subject) = spec
         .split_once(' ')
         .map_or((spec, FindingSubject::Cluster), |(rule, node)| (rule, FindingSubject::Node(node.to_owned())));
-    FindingKey { rule, subject }
+    FindingKey { rule_name: rule, subject }
 }
 
 /// Returns the status of three nodes with these findings. The first is the root cause.
@@ -117,21 +125,29 @@ fn incident_status(open: &[&'static str]) -> ClusterStatus {
         let key = finding_key(spec);
         let text = "evidence".to_owned();
         let explained_by = Vec::new();
-        let rule = diagnosis::find_rule(key.rule).unwrap();
-        Finding { key, layer: rule.layer(), class: rule.class, since: UnixMs(0), last_seen: None, text, explained_by }
+        let rule = diagnosis::find_rule(key.rule_name).unwrap();
+        Finding {
+            key,
+            layer: rule.layer(),
+            severity: rule.severity,
+            started_at: UnixMs(0),
+            last_seen_if_stale: None,
+            evidence_text: text,
+            explained_by,
+        }
     };
     let incident = open.first().map(|root| Incident {
         id: "I-1".to_owned(),
-        opened_at: MonotonicTime(0),
-        root: finding_key(root),
-        findings: open.iter().copied().map(finding_key).collect(),
+        last_opened_at: MonotonicTime(0),
+        root_cause: finding_key(root),
+        open_findings: open.iter().copied().map(finding_key).collect(),
         state: IncidentState::Open,
-        open_count: 1,
+        times_opened: 1,
         first_opened_at: MonotonicTime(0),
     });
     ClusterStatus {
         findings: open.iter().map(finding).collect(),
-        incidents: incident.into_iter().collect(),
+        open_incidents: incident.into_iter().collect(),
         node_metrics: ["cp1", "cp2", "cp3"].map(|node| (node.to_owned(), NodeMetrics::default())).into(),
         ..ClusterStatus::default()
     }
@@ -164,53 +180,55 @@ fn affected_text_follows_impact() {
         (&["apiserver-slow cp1"], "may be slow"),
         (&["vip-hidden"], "cannot reach the VIP from defib's host"),
     ] {
-        let affected = headline_of(&incident_status(open)).affected.unwrap();
+        let affected = headline_of(&incident_status(open)).impact.unwrap();
         assert!(affected.contains(expected) && affected.matches('.').count() == 1, "{open:?}: {affected}");
     }
-    assert_eq!(headline_of(&incident_status(&[])).affected, None);
+    assert_eq!(headline_of(&incident_status(&[])).impact, None);
     assert_eq!(
-        headline_of(&ClusterStatus { self_isolated: true, ..incident_status(&["vip-lost"]) }).affected.as_deref(),
-        Some(IMPACT_UNKNOWN)
+        headline_of(&ClusterStatus { is_defib_isolated: true, ..incident_status(&["vip-lost"]) }).impact.as_deref(),
+        Some(UNKNOWN_IMPACT_TEXT)
     );
     let flapping = ClusterStatus {
-        flapping_absent: [finding_key("apiserver-not-ready cp1")].into(),
+        absent_flapping_findings: [finding_key("apiserver-not-ready cp1")].into(),
         ..incident_status(&["apiserver-not-ready cp1"])
     };
-    assert!(headline_of(&flapping).affected.unwrap().ends_with("may fail at times."));
+    assert!(headline_of(&flapping).impact.unwrap().ends_with("may fail at times."));
 }
 
 #[test]
 fn outage_is_its_own_cause_only_if_it_states_a_reason() {
     let mut self_explaining = Vec::new();
-    for rule in diagnosis::ALL_RULES.iter().filter(|rule| rule.class == Severity::Outage) {
-        let ClusterHeadline { cause, confidence, affected, .. } = headline_of(&incident_status(&[rule.name]));
+    for rule in diagnosis::ALL_RULES.iter().filter(|rule| rule.severity == Severity::Outage) {
+        let ClusterHeadline { cause_description: cause, cause_confidence: confidence, impact: affected, .. } =
+            headline_of(&incident_status(&[rule.name]));
         assert!(!affected.unwrap().starts_with("Nobody"), "{}", rule.name);
         let cause = cause.unwrap();
         if confidence.as_deref() == Some("certain") {
             self_explaining.push(rule.name);
         } else {
             assert_eq!(confidence.as_deref(), Some("unsure"), "{cause}");
-            assert!(cause.starts_with("not known yet why ") && cause.contains(HINT_SEPARATOR), "{cause}");
+            assert!(cause.starts_with("not known yet why ") && cause.contains(CAUSE_HINT_SEPARATOR), "{cause}");
         }
     }
     assert_eq!(self_explaining, ["etcd-corrupt", "etcd-no-space", "certificate-expired", "load-balancer-down"]);
     let hung = headline_of(&incident_status(&["apiserver-hung cp1", "apiserver-hung cp2", "apiserver-hung cp3"]));
-    assert!(hung.cause.unwrap().starts_with("not known yet why the API server of cp1 does not answer"));
+    assert!(hung.cause_description.unwrap().starts_with("not known yet why the API server of cp1 does not answer"));
 }
 
 #[test]
 fn unchecked_possible_cause_lowers_confidence_and_adds_hint() {
     let cause_with = |unknown: &'static str, reason| {
         let key = finding_key(unknown);
-        let rule = diagnosis::find_rule(finding_key(unknown).rule).unwrap();
-        let unknown = vec![UnknownCondition { key, layer: rule.layer(), class: rule.class, reason }];
+        let rule = diagnosis::find_rule(finding_key(unknown).rule_name).unwrap();
+        let unknown = vec![UnknownCondition { key, layer: rule.layer(), severity: rule.severity, reason }];
         let (cause, confidence) =
-            describe_cause(&ClusterStatus { unknown, ..incident_status(&["apiserver-down cp1"]) }).unwrap();
-        (confidence, cause.split_once(HINT_SEPARATOR).map_or(String::new(), |(_, hint)| hint.to_owned()))
+            describe_cause(&ClusterStatus { unknown_conditions: unknown, ..incident_status(&["apiserver-down cp1"]) })
+                .unwrap();
+        (confidence, cause.split_once(CAUSE_HINT_SEPARATOR).map_or(String::new(), |(_, hint)| hint.to_owned()))
     };
     let (confidence, hint) = cause_with("etcd-member-down cp1", UnknownReason::NotConfigured(ProbeKind::EtcdStatus));
     assert!(confidence == CauseConfidence::Unsure && hint.starts_with("add `etcd` or `talos` to defib.yaml"), "{hint}");
-    let (confidence, hint) = cause_with("machine-memory-short cp1", UnknownReason::Pending(String::new()));
+    let (confidence, hint) = cause_with("machine-memory-short cp1", UnknownReason::PendingDebounce(String::new()));
     assert!(
         confidence == CauseConfidence::Unsure && hint.ends_with("begins to see that cp1 is short of memory"),
         "{hint}"
@@ -221,38 +239,41 @@ fn unchecked_possible_cause_lowers_confidence_and_adds_hint() {
         assert_eq!(cause_with(unknown, reason), (CauseConfidence::Likely, String::new()), "{unknown}");
     }
     let mut old = incident_status(&["etcd-no-space"]);
-    old.findings[0].last_seen = Some(UnixMs(0));
+    old.findings[0].last_seen_if_stale = Some(UnixMs(0));
     assert_eq!(CauseConfidence::from_status(&old), Some(CauseConfidence::Likely));
 }
 
 /// Like `incident_status`, but without an incident.
 fn risk_status(open: &[&'static str]) -> ClusterStatus {
-    ClusterStatus { incidents: Vec::new(), ..incident_status(open) }
+    ClusterStatus { open_incidents: Vec::new(), ..incident_status(open) }
 }
 
 #[test]
 fn every_risk_has_a_reason_that_is_not_its_own_title() {
-    for rule in diagnosis::ALL_RULES.iter().filter(|rule| rule.class == Severity::Risk) {
+    for rule in diagnosis::ALL_RULES.iter().filter(|rule| rule.severity == Severity::Risk) {
         let mut status = risk_status(&[rule.name]);
         status.findings[0].key = rule.finding_key(&"cp1".to_owned());
-        let ClusterHeadline { sentence, cause, confidence, .. } = headline_of(&status);
+        let ClusterHeadline {
+            state_description: sentence, cause_description: cause, cause_confidence: confidence, ..
+        } = headline_of(&status);
         let cause = cause.unwrap();
         let title = rule.render_title(&["cp1"]);
         assert!(sentence.contains(&title) && !cause.contains(&title) && cause.contains("evidence"), "{cause}");
-        let is_open = cause.starts_with("not known yet: ") && cause.contains(HINT_SEPARATOR);
+        let is_open = cause.starts_with("not known yet: ") && cause.contains(CAUSE_HINT_SEPARATOR);
         assert_eq!(confidence.as_deref(), Some(if is_open { "unsure" } else { "certain" }), "{cause}");
     }
 }
 
 #[test]
 fn risk_reason_names_its_node() {
-    let risk_cause = |open| headline_of(&risk_status(open)).cause.unwrap();
+    let risk_cause = |open| headline_of(&risk_status(open)).cause_description.unwrap();
     assert_eq!(risk_cause(&["machine-memory-short cp1", "machine-memory-short cp2"]), "cp1: evidence");
     assert!(
         risk_cause(&["machine-rebooted cp1"]).starts_with("not known yet: evidence. To find out more, read the logs")
     );
     assert_eq!(
-        headline_of(&ClusterStatus { self_isolated: true, ..risk_status(&["machine-disk-low cp1"]) }).cause,
+        headline_of(&ClusterStatus { is_defib_isolated: true, ..risk_status(&["machine-disk-low cp1"]) })
+            .cause_description,
         None
     );
 }
@@ -260,12 +281,13 @@ fn risk_reason_names_its_node() {
 #[test]
 fn title_and_steps_use_the_same_risk_and_workers_rank_first() {
     let is_about = |status: &ClusterStatus, first: &'static str| {
-        let ClusterHeadline { sentence, next_steps: next, .. } = headline_of(status);
+        let ClusterHeadline { state_description: sentence, next_steps: next, .. } = headline_of(status);
         let key = finding_key(first);
         assert!(sentence.contains(&format!("At risk: {}, and ", finding_title(&[&key]))), "{sentence}");
         let cluster_info = WatchedCluster::default();
         assert!(
-            next[0].ends_with(&finding_steps(cluster_info.text_context(OperatingMode::Observe), status, &key)[0]),
+            next[0]
+                .ends_with(&next_steps_for_finding(cluster_info.text_context(OperatingMode::Observe), status, &key)[0]),
             "{next:?}"
         );
     };
@@ -278,7 +300,7 @@ fn title_and_steps_use_the_same_risk_and_workers_rank_first() {
     let mut two = risk_status(&["etcd-slow-disk cp1", "host-starved cp1"]);
     two.findings[0].explained_by.push(finding_key("host-starved cp1"));
     is_about(&two, "host-starved cp1");
-    two.flapping_absent.insert(finding_key("host-starved cp1"));
+    two.absent_flapping_findings.insert(finding_key("host-starved cp1"));
     is_about(&two, "etcd-slow-disk cp1");
 }
 
@@ -288,17 +310,23 @@ fn the_approval_of_a_proven_playbook_is_the_first_step() {
     let node = "cp1".to_owned();
     let finding = finding_key("vip-lost");
     let check_results = CheckResults::default();
-    let proof = PlaybookProof::LabTested { test: "", success_rate: "" };
-    let decisions =
-        vec![PlaybookDecision { playbook: playbook.clone(), node: node.clone(), finding, check_results, proof }];
-    let proposal = Some(ProposedRun { run: "R-3".to_owned(), playbook, node, expires_at: UnixMs(0) });
-    let mut status = ClusterStatus { proposal, decisions, ..incident_status(&["vip-lost"]) };
+    let proof = PlaybookProof::LabTested { test_name: "", success_rate: "" };
+    let decisions = vec![PlaybookDecision {
+        playbook: playbook.clone(),
+        node: node.clone(),
+        trigger_finding: finding,
+        check_results,
+        proof,
+    }];
+    let proposal = Some(ProposedRun { run_id: "R-3".to_owned(), playbook, node, expires_at: UnixMs(0) });
+    let mut status =
+        ClusterStatus { proposed_run: proposal, playbook_decisions: decisions, ..incident_status(&["vip-lost"]) };
     let next = headline_of(&status).next_steps;
     assert!(
         next[0].contains("`defib approve R-3`.") && next[0].contains("Its plan: Restart ") && next.len() > 1,
         "{next:?}"
     );
-    status.decisions[0].proof = PlaybookProof::Unproven;
+    status.playbook_decisions[0].proof = PlaybookProof::SimulatedOnly;
     assert_eq!(headline_of(&status).next_steps, next[1..]);
 }
 
@@ -306,15 +334,15 @@ fn the_approval_of_a_proven_playbook_is_the_first_step() {
 fn first_step_in_unknown_state_is_to_verify_the_api() {
     let mut status = incident_status(&["apiserver-certificate-expired cp1"]);
     let reason = UnknownReason::NotObserved(ProbeKind::Apiserver);
-    status.unknown.push(UnknownCondition {
+    status.unknown_conditions.push(UnknownCondition {
         key: finding_key("vip-lost"),
         layer: StackLayer::Vip,
-        class: Severity::Outage,
+        severity: Severity::Outage,
         reason,
     });
     assert!(headline_of(&status).next_steps[0].starts_with("See for yourself"));
     let next =
-        headline_of(&ClusterStatus { self_isolated: true, ..incident_status(&["observer-isolated"]) }).next_steps;
+        headline_of(&ClusterStatus { is_defib_isolated: true, ..incident_status(&["observer-isolated"]) }).next_steps;
     assert!(next[0].starts_with("See from another machine") && next[1].contains("`ip route`"), "{next:?}");
 }
 
@@ -322,10 +350,21 @@ fn first_step_in_unknown_state_is_to_verify_the_api() {
 fn repair_that_ended_outage_is_not_a_suspect_change() {
     let at = UnixMs(55_000);
     let text = "defib ran it".to_owned();
-    let changes = [ClusterChange { kind: ChangeKind::Action, node: None, earliest: at, latest: at, text }].into();
+    let changes = [ClusterChange {
+        kind: ChangeKind::DefibAction,
+        node: None,
+        earliest_at: at,
+        latest_at: at,
+        description: text,
+    }]
+    .into();
     let outage =
         Some(defib_engine::interface::status::OutagePeriod { started_at: UnixMs(0), ended_at: Some(UnixMs(60_000)) });
-    let aftermath = headline_of(&ClusterStatus { changes, outage, ..incident_status(&["machine-unreachable cp3"]) });
+    let aftermath = headline_of(&ClusterStatus {
+        recent_changes: changes,
+        latest_outage: outage,
+        ..incident_status(&["machine-unreachable cp3"])
+    });
     assert_eq!((aftermath.since_ms, aftermath.recent_changes), (Some(60_000), None));
 }
 
@@ -333,25 +372,28 @@ fn repair_that_ended_outage_is_not_a_suspect_change() {
 fn the_warning_not_to_restart_names_the_nodes_that_work() {
     let status = incident_status(&["apiserver-down cp2"]);
     assert!(
-        headline_of(&status).sentence.contains("2 of 3 API servers work: do not restart cp1 or cp3. Not well: cp2.")
+        headline_of(&status)
+            .state_description
+            .contains("2 of 3 API servers work: do not restart cp1 or cp3. Not well: cp2.")
     );
 }
 
 #[test]
 fn memory_shortage_names_oom_kills_and_affected_workers() {
     let kills = ["apiserver-oom-killed cp1", "apiserver-oom-killed cp2"];
-    let ClusterHeadline { cause, other_problems, .. } =
+    let ClusterHeadline { cause_description: cause, other_problems, .. } =
         headline_of(&incident_status(&["machine-memory-short cp2", kills[0], kills[1], "workers-memory-short"]));
     assert_eq!(cause.unwrap(), "cp2 is short of memory: the kernel has killed the API server of cp1, cp2; evidence");
     assert_eq!(other_problems, ["workers have too little memory"]);
-    let ClusterHeadline { cause, other_problems, .. } =
+    let ClusterHeadline { cause_description: cause, other_problems, .. } =
         headline_of(&incident_status(&["machine-memory-short cp2", kills[0], "nodes-lost"]));
     assert_eq!((cause.unwrap().as_str(), other_problems.len()), ("cp2 is short of memory: evidence", 0));
 }
 
 #[test]
 fn advises_against_restart_while_defib_is_cut_off() {
-    let activity = headline_of(&ClusterStatus { self_isolated: true, ..incident_status(&["vip-lost"]) }).activity;
+    let activity =
+        headline_of(&ClusterStatus { is_defib_isolated: true, ..incident_status(&["vip-lost"]) }).defib_activity;
     assert!(activity.contains("cut off") && activity.contains("do not restart a node"), "{activity}");
 }
 
@@ -360,10 +402,16 @@ fn recover_step_is_not_duplicated() {
     let playbook = "reclaim-space".to_owned();
     let node = "cp1".to_owned();
     let finding = finding_key("etcd-no-space");
-    let proof = PlaybookProof::LabTested { test: "", success_rate: "" };
-    let decisions = vec![PlaybookDecision { playbook, node, finding, check_results: CheckResults::default(), proof }];
+    let proof = PlaybookProof::LabTested { test_name: "", success_rate: "" };
+    let decisions = vec![PlaybookDecision {
+        playbook,
+        node,
+        trigger_finding: finding,
+        check_results: CheckResults::default(),
+        proof,
+    }];
     for root in ["etcd-no-space", "vip-lost"] {
-        let status = ClusterStatus { decisions: decisions.clone(), ..incident_status(&[root]) };
+        let status = ClusterStatus { playbook_decisions: decisions.clone(), ..incident_status(&[root]) };
         let next = build_headline(
             WatchedCluster { platform: Platform::Talos, ..WatchedCluster::default() }
                 .text_context(OperatingMode::Observe),

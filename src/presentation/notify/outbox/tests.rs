@@ -24,7 +24,8 @@ fn receiver_gets_notifications_after_its_cursor() {
         notice_row("d"),
     ];
     let keys = |receiver: &str| {
-        undelivered(&rows, receiver).map(|pending| pending.into_iter().map(|notice| notice.key).collect::<Vec<_>>())
+        undelivered_notices(&rows, receiver)
+            .map(|pending| pending.into_iter().map(|notice| notice.idempotency_key).collect::<Vec<_>>())
     };
     assert_eq!(keys("phone").unwrap(), ["c", "d"]);
     assert_eq!(keys("team").unwrap(), ["d"]);
@@ -33,7 +34,7 @@ fn receiver_gets_notifications_after_its_cursor() {
 
 #[test]
 fn jitter_is_within_25_percent() {
-    let factors: Vec<f64> = (0..100).map(|_| jitter()).collect();
+    let factors: Vec<f64> = (0..100).map(|_| random_jitter_factor()).collect();
     assert!(factors.iter().all(|factor| (0.75..=1.25).contains(factor)));
     assert!(factors.iter().any(|wait| wait.to_bits() != factors[0].to_bits()));
 }

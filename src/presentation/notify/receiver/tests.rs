@@ -15,16 +15,16 @@ const TOPIC: &str = "topic-that-is-secret";
 const TOKEN: &str = "tk_also-secret";
 
 /// Sends one message to a server at this address.
-async fn send_to(address: &str, ca: Option<&str>) -> Result<String, SendError> {
+async fn send_to(address: &str, ca: Option<&str>) -> Result<String, NotificationSendError> {
     let dir = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| write_file(dir.path(), name, text);
-    let receiver = ReceiverConfig {
+    let receiver = NotificationReceiverConfig {
         name: "phone".to_owned(),
-        kind: ReceiverKind::Webhook,
+        kind: NotificationReceiverKind::Webhook,
         url_file: Some(file("url", &format!("{address}/{TOPIC}\nmore lines\n"))),
         token_file: Some(file("token", TOKEN)),
         ca_file: ca.map(|pem| file("ca", pem)),
-        ..ReceiverConfig::default()
+        ..NotificationReceiverConfig::default()
     };
     send_notification(&receiver, &NoticeBody::default(), UnixMs(0)).await
 }
@@ -84,14 +84,14 @@ async fn misbehaving_receivers_neither_block_nor_leak_secrets() {
     let mut tasks = JoinSet::new();
     for (behavior, expected) in cases {
         tasks.spawn(async move {
-            let server = LoopbackServer::tcp(move |stream| respond(behavior, stream)).await;
+            let server = LoopbackServer::start_tcp(move |stream| respond(behavior, stream)).await;
             let start = Instant::now();
             let result = send_to(&format!("http://{}", server.address), None).await;
             (behavior, expected, result, start.elapsed())
         });
     }
     for (behavior, expected, result, elapsed) in tasks.join_all().await {
-        defib_harness::nightly_time_limit(elapsed, http::REQUEST_TIMEOUT + Duration::from_secs(5));
+        defib_harness::assert_nightly_time_limit(elapsed, http::REQUEST_TIMEOUT + Duration::from_secs(5));
         assert_eq!(result.is_ok(), expected.is_none(), "{behavior:?}: {result:?}");
         let message = result.as_ref().map_or_else(ToString::to_string, Clone::clone);
         assert!(message.contains(expected.unwrap_or_default()), "{behavior:?}: {message}");
@@ -104,37 +104,44 @@ async fn misbehaving_receivers_neither_block_nor_leak_secrets() {
 fn quiet_hours_do_not_silence_outages_or_operator_requests() {
     let day = Duration::from_secs(24 * 3_600);
     let always = MaintenanceWindow {
-        days: [true; 7],
-        start: Duration::ZERO,
-        length: day,
-        offset_minutes: 0,
-        offset_transitions: Vec::new(),
-        blocks_from: ActionClass::Harmless,
+        start_weekdays: [true; 7],
+        start_time_of_day: Duration::ZERO,
+        duration: day,
+        utc_offset_minutes: 0,
+        utc_offset_transitions: Vec::new(),
+        min_blocked_class: ActionClass::ReadOnly,
         description: String::new(),
     };
-    let receiver = ReceiverConfig { kind: ReceiverKind::Ntfy, quiet_hours: Some(always), ..ReceiverConfig::default() };
+    let receiver = NotificationReceiverConfig {
+        kind: NotificationReceiverKind::Ntfy,
+        quiet_hours: Some(always),
+        ..NotificationReceiverConfig::default()
+    };
     for (event, state, sounds) in [
         (NoticeEvent::Outage, "outage", true),
         (NoticeEvent::NeedsOperator, "degraded", true),
         (NoticeEvent::Reminder, "outage", true),
-        (NoticeEvent::Acted, "outage", false),
+        (NoticeEvent::ActionTaken, "outage", false),
         (NoticeEvent::Degraded, "degraded", false),
         (NoticeEvent::Recovered, "well", false),
     ] {
-        let notice = NoticeBody { event, state: state.to_owned(), ..NoticeBody::default() };
-        assert_eq!(!is_quiet(&receiver, &notice), sounds, "{event:?}");
+        let notice = NoticeBody { event, health_level: state.to_owned(), ..NoticeBody::default() };
+        assert_eq!(!should_send_silently(&receiver, &notice), sounds, "{event:?}");
     }
 }
 
 #[tokio::test]
 async fn parses_retry_after_seconds() {
     let busy = ReceiverBehavior::Respond("HTTP/1.1 429 Slow down\r\nretry-after: 7\r\n\r\n");
-    let server = LoopbackServer::tcp(move |stream| respond(busy, stream)).await;
+    let server = LoopbackServer::start_tcp(move |stream| respond(busy, stream)).await;
     let result = send_to(&format!("http://{}", server.address), None).await;
     let retry_after = Some(Duration::from_secs(7));
     let error = result.unwrap_err();
-    assert!(matches!(error, SendError::HttpStatus { retry_after: delay, .. } if delay == retry_after), "{error:?}");
-    assert!(!error.is_permanent(ReceiverKind::Webhook));
+    assert!(
+        matches!(error, NotificationSendError::HttpStatus { retry_after: delay, .. } if delay == retry_after),
+        "{error:?}"
+    );
+    assert!(!error.is_permanent(NotificationReceiverKind::Webhook));
 }
 
 #[tokio::test]
@@ -148,7 +155,8 @@ async fn retry_after_may_be_a_date() {
         ("HTTP/1.1 429 x\r\nretry-after: Fri, 31 Dec 2100 23:59:59 GMT\r\n\r\n", MAX_RETRY_AFTER.as_secs()),
         ("HTTP/1.1 429 x\r\nretry-after: Sun, 06 Nov 1994 08:51:07 GMT\r\n\r\n", 0),
     ] {
-        let server = LoopbackServer::tcp(move |stream| respond(ReceiverBehavior::Respond(response), stream)).await;
+        let server =
+            LoopbackServer::start_tcp(move |stream| respond(ReceiverBehavior::Respond(response), stream)).await;
         let error = send_to(&format!("http://{}", server.address), None).await.unwrap_err();
         assert_eq!(error.retry_after(), Duration::from_secs(seconds), "{response}");
     }
@@ -156,8 +164,11 @@ async fn retry_after_may_be_a_date() {
 
 #[test]
 fn status_404_is_final_only_at_discord() {
-    let error = SendError::HttpStatus { status: 404, body: String::new(), retry_after: None };
-    assert_eq!([ReceiverKind::Discord, ReceiverKind::Webhook].map(|kind| error.is_permanent(kind)), [true, false]);
+    let error = NotificationSendError::HttpStatus { status: 404, body: String::new(), retry_after: None };
+    assert_eq!(
+        [NotificationReceiverKind::Discord, NotificationReceiverKind::Webhook].map(|kind| error.is_permanent(kind)),
+        [true, false]
+    );
 }
 
 #[test]
@@ -167,18 +178,20 @@ fn parses_basic_auth_only_from_url_authority() {
     assert_eq!(password("https://a.example/kim:x@b?c=@"), None);
     let (uri, port) = http::parse_url("https://kim:p@ss@[::1]:8443/t@u").unwrap();
     assert_eq!((uri.to_string().as_str(), port), ("https://[::1]:8443/t@u", 8_443));
-    assert!(matches!(http::parse_url("https://kim:ab/cd@a.example"), Err(SendError::UnescapedPassword)));
+    assert!(matches!(http::parse_url("https://kim:ab/cd@a.example"), Err(NotificationSendError::UnescapedPassword)));
 }
 
 #[tokio::test]
 async fn rejects_certificate_from_unknown_ca() {
     let ca = TestCa::new();
     let healthy = ReceiverBehavior::Respond("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok");
-    let server =
-        LoopbackServer::tls(tls_acceptor(&ca.issue(LOOPBACK, 2100)), move |stream| respond(healthy, stream)).await;
+    let server = LoopbackServer::start_tls(tls_acceptor(&ca.issue_for_address(LOOPBACK, 2100)), move |stream| {
+        respond(healthy, stream)
+    })
+    .await;
     let address = format!("https://{}", server.address);
-    assert_eq!(send_to(&address, Some(&ca.pem)).await.unwrap(), "ok");
-    let error = send_to(&address, Some(&TestCa::new().pem)).await.unwrap_err().to_string();
+    assert_eq!(send_to(&address, Some(&ca.certificate_pem)).await.unwrap(), "ok");
+    let error = send_to(&address, Some(&TestCa::new().certificate_pem)).await.unwrap_err().to_string();
     assert!(error.contains("unknown CA"), "{error}");
 }
 
@@ -186,7 +199,7 @@ async fn rejects_certificate_from_unknown_ca() {
 async fn errors_do_not_include_the_url() {
     for address in ["ftp://ntfy.example", "http://kim:secret@", "ntfy.example", "", "http://"] {
         let error = send_to(address, None).await.unwrap_err();
-        assert!(matches!(error, SendError::InvalidUrl), "{address}: {error:?}");
+        assert!(matches!(error, NotificationSendError::InvalidUrl), "{address}: {error:?}");
     }
     let message = send_to("http://no-such-host.invalid", None).await.unwrap_err().to_string();
     assert!(message.contains("resolve the hostname") && !message.contains("no-such-host"), "{message}");
@@ -195,8 +208,11 @@ async fn errors_do_not_include_the_url() {
 #[tokio::test]
 async fn invalid_port_is_not_replaced_by_default() {
     for port in ["180800", "0", "80a"] {
-        let error = validate_url(&ReceiverConfig::default(), &format!("http://127.0.0.1:{port}/topic"));
-        assert!(matches!(error, Some(SendError::InvalidPort | SendError::InvalidUrl)), "{port}: {error:?}");
+        let error = find_url_error(&NotificationReceiverConfig::default(), &format!("http://127.0.0.1:{port}/topic"));
+        assert!(
+            matches!(error, Some(NotificationSendError::InvalidPort | NotificationSendError::InvalidUrl)),
+            "{port}: {error:?}"
+        );
     }
     let port = |address: &str| http::parse_url(address).unwrap().1;
     assert_eq!(["http://a.example", "https://[::1]/t", "https://[::1]:8443"].map(port), [80, 443, 8_443]);
@@ -213,7 +229,7 @@ async fn self_signed_certificate_is_its_own_ca_until_expiry() {
     };
     let send_with = async |served: &(String, String), ca: &str| {
         let healthy = ReceiverBehavior::Respond("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok");
-        let server = LoopbackServer::tls(tls_acceptor(served), move |stream| respond(healthy, stream)).await;
+        let server = LoopbackServer::start_tls(tls_acceptor(served), move |stream| respond(healthy, stream)).await;
         send_to(&format!("https://{}", server.address), Some(ca)).await.map_err(|error| error.to_string())
     };
     let trusted = self_signed(2100);

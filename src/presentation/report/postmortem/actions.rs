@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use defib_engine::interface::record::RunOutcome;
-use defib_engine::safety::blocker::{BUDGET_GUARD, WHEN_CONDITION};
+use defib_engine::safety::blocker::{BUDGET_GUARD, TRIGGER_CHECK_NAME};
 use defib_journal::IntentOutcome;
 use defib_journal::body::BlockerBody;
 
-use super::statement;
-use super::wording::format_duration;
+use super::statement_citing_rows;
+use super::time_format::format_duration;
 use super::would_have_run::lacks_permission;
 use crate::api::{ReportStatement, group_by_key};
-use crate::history::{ClusterHistory, RecordStamp, RunHistory};
+use crate::history::{ClusterHistory, RecordSeqAndTime, RunHistory};
 
 /// Maximum number of reasons listed for why nothing was done.
 const MAX_REASONS: usize = 8;
@@ -56,7 +56,7 @@ impl IncidentRun<'_> {
     /// Describes the run in one statement, with its actions and result nested below.
     fn statements(&self, incident: &str) -> Vec<ReportStatement> {
         let (row, decision) = &self.run.decision;
-        let prefix = match &decision.operator {
+        let prefix = match &decision.requested_by {
             Some(by) => format!("At the request of {by}, defib ran"),
             None => "defib ran".to_owned(),
         };
@@ -70,10 +70,13 @@ impl IncidentRun<'_> {
             self.playbook(),
             self.node()
         );
-        let mut lines = vec![ReportStatement { at_ms: Some(row.at_ms), ..statement(text, [row.seq]) }];
-        let nested = |text, row: &RecordStamp| ReportStatement { depth: 1, ..statement(text, [row.seq]) };
-        for (row, step) in self.run.steps.iter().filter(|(_, step)| !step.is_evidence()) {
-            lines.push(nested(format!("{} ({}); {}", step.action, step.outcome, step.text), row));
+        let mut lines = vec![ReportStatement { at_ms: Some(row.at_ms), ..statement_citing_rows(text, [row.seq]) }];
+        let nested = |text, row: &RecordSeqAndTime| ReportStatement {
+            indent_level: 1,
+            ..statement_citing_rows(text, [row.seq])
+        };
+        for (row, step) in self.run.step_outcomes.iter().filter(|(_, step)| !step.is_evidence_collection()) {
+            lines.push(nested(format!("{} ({}); {}", step.action, step.outcome_name, step.text), row));
         }
         lines.push(match &self.run.result {
             Some((row, run)) => match run.outcome() {
@@ -83,13 +86,13 @@ impl IncidentRun<'_> {
                     nested(format!("No changes made: {}", run.text), row)
                 }
                 Some(RunOutcome::Interrupted) | None => {
-                    nested(format!("Result not known yet ({}): {}", run.state, run.text), row)
+                    nested(format!("Result not known yet ({}): {}", run.outcome_name, run.text), row)
                 }
-                _ => nested(format!("Did not fix the problem ({}): {}", run.state, run.text), row),
+                _ => nested(format!("Did not fix the problem ({}): {}", run.outcome_name, run.text), row),
             },
             None => nested("The journal has no result for this run".to_owned(), row),
         });
-        if let Some((row, harm)) = &self.run.harm {
+        if let Some((row, harm)) = &self.run.harmful_repair {
             lines.push(nested(format!("The cluster got worse afterward: {}", harm.text), row));
         }
         lines
@@ -108,7 +111,7 @@ pub(super) fn runs_since<'a>(
 
 /// Summarizes defib's runs in one sentence. Failures before a successful run are omitted. `fallback_rows` are the rows
 /// to cite if defib did nothing.
-pub(super) fn summary(runs: &[IncidentRun<'_>], fallback_rows: [i64; 2]) -> ReportStatement {
+pub(super) fn summarize_runs(runs: &[IncidentRun<'_>], fallback_rows: [i64; 2]) -> ReportStatement {
     let mutating_runs = || runs.iter().filter(|run| run.mutating).enumerate();
     let last_success = mutating_runs().filter(|(_, run)| run.helped() == Some(true)).map(|(index, _)| index).last();
     let outcomes = [
@@ -135,9 +138,9 @@ pub(super) fn summary(runs: &[IncidentRun<'_>], fallback_rows: [i64; 2]) -> Repo
         rows.extend(matching.iter().flat_map(|run| run.rows()));
     }
     if clauses.is_empty() {
-        return statement("defib made no changes to the cluster".to_owned(), fallback_rows);
+        return statement_citing_rows("defib made no changes to the cluster".to_owned(), fallback_rows);
     }
-    statement(format!("defib ran {}", clauses.join(". It also ran ")), rows)
+    statement_citing_rows(format!("defib ran {}", clauses.join(". It also ran ")), rows)
 }
 
 /// Lists what defib did. `fallback_rows` are the rows to cite if it did nothing.
@@ -149,13 +152,13 @@ pub(super) fn run_statements(
     let mut lines: Vec<ReportStatement> =
         runs.iter().filter(|run| run.mutating).flat_map(|run| run.statements(incident)).collect();
     if lines.is_empty() {
-        lines.push(statement("defib made no changes to the cluster".to_owned(), fallback_rows));
+        lines.push(statement_citing_rows("defib made no changes to the cluster".to_owned(), fallback_rows));
     }
     let mut nodes = BTreeSet::new();
     let mut rows = Vec::new();
     for entry in runs {
-        for (row, step) in &entry.run.steps {
-            if step.is_evidence() && step.outcome() == Some(IntentOutcome::Done) {
+        for (row, step) in &entry.run.step_outcomes {
+            if step.is_evidence_collection() && step.outcome() == Some(IntentOutcome::Done) {
                 nodes.insert(entry.node());
                 rows.push(row.seq);
             }
@@ -163,7 +166,7 @@ pub(super) fn run_statements(
     }
     if !nodes.is_empty() {
         let nodes = Vec::from_iter(nodes).join(", ");
-        lines.push(statement(
+        lines.push(statement_citing_rows(
             format!("defib saved logs from {nodes}. Run `defib evidence {incident}` to view them"),
             rows,
         ));
@@ -201,7 +204,7 @@ const MIN_BLOCKED_MS: i64 = 10_000;
 
 /// Lists what blocked playbooks during `time` (Unix milliseconds). Reports only the most significant check per
 /// playbook.
-pub(super) fn blocked_statements(
+pub(super) fn blocked_playbook_statements(
     cluster: &ClusterHistory,
     time: (i64, i64),
     harmless: &BTreeSet<String>,
@@ -238,7 +241,7 @@ pub(super) fn blocked_statements(
         let labels: Vec<String> =
             plans.iter().map(|(playbook, summary)| format!("{playbook} ({})", nodes(summary))).collect();
         let rows = plans.iter().flat_map(|(_, summary)| summary.rows.clone());
-        statement(
+        statement_citing_rows(
             format!("{}: blocked for {} because {text}", labels.join(", "), format_duration(max_duration(plans))),
             rows,
         )
@@ -262,7 +265,7 @@ fn timed_blockers<'a>(
     harmless: &BTreeSet<String>,
 ) -> Vec<TimedBlocker<'a>> {
     // A repair in progress counts against its own limit. If it succeeded, that blocked nothing.
-    let is_self_blocked = |row: &RecordStamp, blocker: &BlockerBody| {
+    let is_self_blocked = |row: &RecordSeqAndTime, blocker: &BlockerBody| {
         let same =
             |run: &&RunHistory| (&run.decision.1.playbook, &run.decision.1.node) == (&blocker.playbook, &blocker.node);
         let mut ends = cluster.runs.iter().filter(same).filter_map(|run| run.result.as_ref());
@@ -273,12 +276,12 @@ fn timed_blockers<'a>(
             })
     };
     let ended = cluster.cleared_blockers.iter().map(|(blocker, end_ms)| (blocker, *end_ms));
-    let blockers = ended.chain(cluster.blockers.values().map(|blocker| (blocker, until_ms)));
+    let blockers = ended.chain(cluster.active_blockers.values().map(|blocker| (blocker, until_ms)));
     let mut timed = Vec::new();
     for ((row, blocker), end_ms) in blockers {
         let duration_ms = end_ms.min(until_ms) - row.at_ms.max(from_ms);
         let is_relevant =
-            blocker.check != WHEN_CONDITION && !is_not_applicable(blocker) && !harmless.contains(&blocker.playbook);
+            blocker.check != TRIGGER_CHECK_NAME && !is_not_applicable(blocker) && !harmless.contains(&blocker.playbook);
         if is_relevant && !lacks_permission(blocker) && duration_ms > 0 && !is_self_blocked(row, blocker) {
             timed.push(TimedBlocker { duration_ms, seq: row.seq, blocker });
         }

@@ -4,8 +4,8 @@ use defib_engine::observation::{ChangeKind, ClusterChange};
 use defib_engine::time::UnixMs;
 use defib_journal::{IntentOutcome, RecordBody, RecordRow};
 
-use super::wording::pluralize;
-use super::{PostmortemBuilder, node_name, statement};
+use super::time_format::pluralize;
+use super::{PostmortemBuilder, node_name, statement_citing_rows};
 use crate::api::ReportStatement;
 use crate::recent_changes::FaultOnset;
 
@@ -19,14 +19,20 @@ type ChangeRow = (i64, ClusterChange);
 
 fn change_from_row(row: &RecordRow) -> Option<ClusterChange> {
     match &row.body {
-        RecordBody::Changed(record) => record.to_cluster_change(),
-        RecordBody::Outcome(record)
-            if !record.is_evidence()
+        RecordBody::ClusterChange(record) => record.to_cluster_change(),
+        RecordBody::StepOutcome(record)
+            if !record.is_evidence_collection()
                 && matches!(record.outcome(), Some(IntentOutcome::Done | IntentOutcome::Unknown)) =>
         {
             let at = UnixMs(row.at_ms);
             let text = format!("defib ran {}", record.action);
-            Some(ClusterChange { kind: ChangeKind::Action, node: None, earliest: at, latest: at, text })
+            Some(ClusterChange {
+                kind: ChangeKind::DefibAction,
+                node: None,
+                earliest_at: at,
+                latest_at: at,
+                description: text,
+            })
         }
         _ => None,
     }
@@ -37,63 +43,72 @@ impl PostmortemBuilder<'_> {
     fn changes(&self, filter: impl Fn(&ClusterChange) -> bool) -> Vec<ChangeRow> {
         let changes = self.input.rows.iter().filter_map(|row| Some((row.seq, change_from_row(row)?)));
         let mut changes: Vec<ChangeRow> = changes.filter(|(_, change)| filter(change)).collect();
-        changes.sort_by(|(_, a), (_, b)| (a.latest, &a.text).cmp(&(b.latest, &b.text)));
-        changes.dedup_by(|(_, a), (_, b)| a.text == b.text && a.latest.since(b.latest).as_secs() < 5);
+        changes.sort_by(|(_, a), (_, b)| (a.latest_at, &a.description).cmp(&(b.latest_at, &b.description)));
+        changes.dedup_by(|(_, a), (_, b)| {
+            a.description == b.description && a.latest_at.duration_since(b.latest_at).as_secs() < 5
+        });
         changes
     }
 
     fn fault(&self) -> FaultOnset<'_> {
-        let finding = self.root.as_ref().map_or("", |root| root.finding.as_str());
-        let nodes = self.findings.keys().filter(|key| key.rule == finding).filter_map(node_name).collect();
-        FaultOnset { finding, nodes, began: UnixMs(self.began_ms) }
+        let finding = self.root_cause.as_ref().map_or("", |root| root.finding.as_str());
+        let nodes = self.findings.keys().filter(|key| key.rule_name == finding).filter_map(node_name).collect();
+        FaultOnset { root_finding: finding, nodes, began_at: UnixMs(self.began_at_ms) }
     }
 
     fn change_statement(&self, (seq, change): &ChangeRow, suspect: bool) -> ReportStatement {
         let suspect = if suspect { "Possible trigger: " } else { "" };
-        let is_imprecise = change.latest.0.saturating_sub(change.earliest.0) > MAX_UNCERTAINTY_MS;
+        let is_imprecise = change.latest_at.0.saturating_sub(change.earliest_at.0) > MAX_UNCERTAINTY_MS;
         let since = if is_imprecise {
-            format!(" (sometime after {})", self.format_time(change.earliest.0))
+            format!(" (sometime after {})", self.format_time(change.earliest_at.0))
         } else {
             String::new()
         };
         ReportStatement {
-            at_ms: Some(change.latest.0),
-            ..statement(format!("{suspect}{}{since}", change.text), [*seq])
+            at_ms: Some(change.latest_at.0),
+            ..statement_citing_rows(format!("{suspect}{}{since}", change.description), [*seq])
         }
     }
 
     /// Returns the summary's sentence about the most suspicious change, if there is one.
-    pub(super) fn suspect(&self) -> Option<ReportStatement> {
+    pub(super) fn suspect_change_statement(&self) -> Option<ReportStatement> {
         let fault = self.fault();
-        let changes = self.changes(|change| change.may_precede(fault.began) && fault.is_suspect(change));
-        let (seq, first) = fault.most_relevant(&changes, |(_, change)| change)?;
+        let changes =
+            self.changes(|change| change.may_be_in_hour_before(fault.began_at) && fault.may_be_caused_by(change));
+        let (seq, first) = fault.most_relevant_change(&changes, |(_, change)| change)?;
         let others = match changes.len() - 1 {
             0 => String::new(),
             count => format!(". \"Preceding hour\" lists {}", pluralize(count as u64, "more possible trigger")),
         };
-        let text = format!("Possible trigger (unconfirmed): {}, {}{others}", first.text, fault.format_lead_time(first));
-        Some(statement(text, [*seq]))
+        let text = format!(
+            "Possible trigger (unconfirmed): {}, {}{others}",
+            first.description,
+            fault.format_time_before_fault(first)
+        );
+        Some(statement_citing_rows(text, [*seq]))
     }
 
     /// Lists the changes of the hour before. If there are too many, the latest suspects are kept.
-    pub(super) fn changes_before(&self) -> Vec<ReportStatement> {
+    pub(super) fn changes_before_incident(&self) -> Vec<ReportStatement> {
         let fault = self.fault();
-        let mut changes = self.changes(|change| change.may_precede(fault.began));
-        changes.sort_by_key(|(_, change)| fault.is_suspect(change));
+        let mut changes = self.changes(|change| change.may_be_in_hour_before(fault.began_at));
+        changes.sort_by_key(|(_, change)| fault.may_be_caused_by(change));
         let omitted: Vec<ChangeRow> = changes.drain(..changes.len().saturating_sub(MAX_LISTED_CHANGES)).collect();
         let mut lines = Vec::new();
         if !omitted.is_empty() {
             let text = format!("{} not shown; see `defib history`", pluralize(omitted.len() as u64, "more change"));
-            lines.push(statement(text, omitted.iter().map(|(seq, _)| *seq)));
+            lines.push(statement_citing_rows(text, omitted.iter().map(|(seq, _)| *seq)));
         }
-        lines.extend(changes.iter().map(|row| self.change_statement(row, fault.is_suspect(&row.1))));
+        lines.extend(changes.iter().map(|row| self.change_statement(row, fault.may_be_caused_by(&row.1))));
         lines
     }
 
     /// Lists external changes during the incident. defib's own actions are reported elsewhere.
-    pub(super) fn changes_during(&self) -> Vec<ReportStatement> {
-        let during = |change: &ClusterChange| change.earliest.0 > self.began_ms && change.earliest.0 <= self.until_ms();
-        self.changes(|change| during(change) && change.kind != ChangeKind::Action)
+    pub(super) fn changes_during_incident(&self) -> Vec<ReportStatement> {
+        let during = |change: &ClusterChange| {
+            change.earliest_at.0 > self.began_at_ms && change.earliest_at.0 <= self.report_end_ms()
+        };
+        self.changes(|change| during(change) && change.kind != ChangeKind::DefibAction)
             .iter()
             .map(|row| self.change_statement(row, false))
             .collect()

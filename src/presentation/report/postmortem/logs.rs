@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use defib_node_logs::parsers::is_relevant_line;
+use defib_node_logs::parsers::is_kernel_fault_line;
 use defib_node_logs::{LogDirectory, LogLine, NodeLog};
 
-use super::wording::format_timestamp;
+use super::time_format::format_timestamp;
 use crate::api::{IncidentReport, ReportStatement};
 
 const MAX_LINES_PER_NODE: usize = 5;
@@ -19,10 +19,10 @@ const MAX_LINE_CHARS: usize = 240;
 const LOOKBACK_MS: i64 = 15 * 60_000;
 
 /// Returns what the machines logged around the report's incident. Empty if no lines were saved.
-pub fn log_statements(journal: &Path, report: &IncidentReport) -> Vec<ReportStatement> {
+pub fn node_log_statements(journal: &Path, report: &IncidentReport) -> Vec<ReportStatement> {
     let read = || {
         let saved = LogDirectory::in_journal_dir(journal).list_incident_logs(&report.cluster, &report.incident)?;
-        saved.iter().map(|(node, log)| node_statements(node, log, report.began_ms)).collect::<io::Result<Vec<_>>>()
+        saved.iter().map(|(node, log)| node_statements(node, log, report.began_at_ms)).collect::<io::Result<Vec<_>>>()
     };
     let mut nodes: Vec<(LogRelevance, Vec<ReportStatement>)> = match read() {
         Ok(nodes) => nodes.into_iter().flatten().collect(),
@@ -59,7 +59,7 @@ enum LogRelevance {
 
 fn relevance(line: &LogLine) -> LogRelevance {
     match line.level.as_str() {
-        _ if is_relevant_line(line) => LogRelevance::Cause,
+        _ if is_kernel_fault_line(line) => LogRelevance::Cause,
         "error" | "dpanic" | "panic" | "fatal" => LogRelevance::Error,
         "warn" => LogRelevance::Warning,
         _ => LogRelevance::Other,
@@ -75,7 +75,8 @@ fn node_statements(
     let mut lines = log.read_all().collect::<io::Result<Vec<LogLine>>>()?;
     let Some(last) = lines.last().cloned() else { return Ok(None) };
     let count = if lines.len() == 1 { "1 line".to_owned() } else { format!("{} lines", lines.len()) };
-    let head = format!("{node}: {count} saved, the last received at {}.", format_timestamp(last.received_ms, began_ms));
+    let head =
+        format!("{node}: {count} saved, the last received at {}.", format_timestamp(last.received_at_ms, began_ms));
     lines.retain(|line| relevance(line) < LogRelevance::Other && line.event_time_ms() >= began_ms - LOOKBACK_MS);
     lines.sort_by_cached_key(|line| (relevance(line), line.event_time_ms().abs_diff(began_ms)));
     // Repeated lines differ only in their numbers.
@@ -97,7 +98,7 @@ fn quote(line: &LogLine) -> ReportStatement {
     let full = format!("[{} {}] {}", line.service, line.level, line.text).replace('`', "'");
     let ellipsis = if full.chars().count() > MAX_LINE_CHARS { "…" } else { "" };
     let text = format!("`{}{ellipsis}`", full.chars().take(MAX_LINE_CHARS).collect::<String>());
-    ReportStatement { at_ms: Some(line.event_time_ms()), depth: 1, text, rows: Vec::new() }
+    ReportStatement { at_ms: Some(line.event_time_ms()), indent_level: 1, text, cited_row_seqs: Vec::new() }
 }
 
 fn uncited(text: String) -> ReportStatement {

@@ -2,40 +2,41 @@
 
 use defib_system::wall_clock;
 
-use super::wording::format_timestamp;
+use super::time_format::format_timestamp;
 use crate::api::{IncidentReport, ReportStatement, SIMULATION_NOTICE};
-use crate::report::status_screen::with_invocation;
-use crate::report::{COLUMNS, wrap};
+use crate::report::status_screen::substitute_cli_invocation;
+use crate::report::{TERMINAL_COLUMNS, wrap_words};
 
 /// The heading of the section whose nested items are log lines.
 const LOG_HEADING: &str = "Node logs";
-/// Hides a backtick from [`wrap`]. It is a private-use character, which the log receiver stores only as an escape.
+/// Hides a backtick from [`wrap_words`]. It is a private-use character, which the log receiver stores only as an
+/// escape.
 const BACKTICK_MASK: &str = "\u{e000}";
 
 /// Renders the report as lines. `invocation` is the command that invokes this binary.
 pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String> {
-    let IncidentReport { cluster, incident, worst_level: worst, began_ms, .. } = report;
-    let date = wall_clock::format_date_time(*began_ms);
+    let IncidentReport { cluster, incident, worst_level: worst, began_at_ms: began_ms, .. } = report;
+    let date = wall_clock::format_utc_date_time(*began_ms);
     let date = date.split('T').next().unwrap_or_default();
     let mut lines = vec![format!("# Incident {incident} in {cluster} on {date}: {worst}"), String::new()];
     if report.simulated {
         lines.extend([SIMULATION_NOTICE.to_owned(), String::new()]);
     }
     let list = |statements: &[ReportStatement], is_log: bool| -> Vec<String> {
-        statements.iter().flat_map(|statement| bullet(statement, is_log, report.began_ms, invocation)).collect()
+        statements.iter().flat_map(|statement| bullet(statement, is_log, report.began_at_ms, invocation)).collect()
     };
     lines.extend(list(&report.summary, false));
     let sections: [(&str, &[ReportStatement]); _] = [
         ("Impact", &report.impact),
-        ("Root cause", &report.cause),
-        ("Causal chain", &report.chain),
+        ("Root cause", &report.cause_statements),
+        ("Causal chain", &report.causal_chain),
         ("Preceding hour", &report.preceding_changes),
         ("Timeline (UTC)", &report.timeline),
         (LOG_HEADING, &report.node_logs),
         ("Actions taken", &report.actions_taken),
-        ("Playbooks that would have run if allowed in act mode", &report.would_have_run),
+        ("Playbooks that would have run if allowed in act mode", &report.playbooks_lacking_permission),
         ("Playbooks blocked by a safety check or a pause", &report.blocked_playbooks),
-        ("Gaps in the data", &report.gaps),
+        ("Gaps in the data", &report.journal_gaps),
         ("Action items", &report.follow_ups),
     ];
     for (heading, statements) in sections.into_iter().filter(|(_, statements)| !statements.is_empty()) {
@@ -45,20 +46,20 @@ pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String>
     let footer =
         format!("Numbers in brackets are rows in defib's journal. To show row 7, run `{invocation} history --row 7`.");
     lines.extend([String::new(), "---".to_owned(), String::new()]);
-    lines.extend(wrap(&footer, 0, COLUMNS));
+    lines.extend(wrap_words(&footer, 0, TERMINAL_COLUMNS));
     lines
 }
 
 /// `- 00:06:42 defib detected that … [#36]`. Continuation lines are indented.
 fn bullet(statement: &ReportStatement, is_log: bool, began_ms: i64, invocation: &str) -> Vec<String> {
-    let indent = 2 * statement.depth;
+    let indent = 2 * statement.indent_level;
     let at = statement.at_ms.map_or_else(String::new, |ms| format!("{} ", format_timestamp(ms, began_ms)));
-    let rows: Vec<String> = statement.rows.iter().map(|seq| format!("#{seq}")).collect();
-    let text = escape_markdown(&with_invocation(&statement.text, invocation));
+    let rows: Vec<String> = statement.cited_row_seqs.iter().map(|seq| format!("#{seq}")).collect();
+    let text = escape_markdown(&substitute_cli_invocation(&statement.text, invocation));
     let rows = if rows.is_empty() { String::new() } else { format!(" [{}]", rows.join(", ")) };
     let text = format!("{at}{text}{rows}");
     // A quoted log line is code, but no command: it is wrapped between words, without a shell's line continuations.
-    if is_log && statement.depth > 0 {
+    if is_log && statement.indent_level > 0 {
         let lines = list_item(&text.replace('`', BACKTICK_MASK), indent);
         return lines.iter().map(|line| line.replace(BACKTICK_MASK, "`")).collect();
     }
@@ -70,7 +71,8 @@ fn list_item(text: &str, indent: usize) -> Vec<String> {
     let text = text.trim_start();
     let (before, after) = text.split_at(block_marker(text).unwrap_or(0));
     let escape = if block_marker(text).is_some() { "\\" } else { "" };
-    let wrapped = |hanging| wrap(&format!("{:indent$}- {before}{escape}{after}", ""), indent + hanging, COLUMNS);
+    let wrapped =
+        |hanging| wrap_words(&format!("{:indent$}- {before}{escape}{after}", ""), indent + hanging, TERMINAL_COLUMNS);
     let lines = wrapped(2);
     // With four more blanks, a line only continues its paragraph. A backslash would show between backticks.
     if lines.iter().skip(1).any(|line| block_marker(line.trim_start()).is_some()) { wrapped(6) } else { lines }
@@ -132,13 +134,13 @@ mod tests {
     #[test]
     fn no_line_of_a_wrapped_text_begins_another_block() {
         for sign in ["#", "-", "+", ">", "1.", "12)", "---", "===", "~~~", "```"] {
-            let lines = list_item(&format!("{} {sign} 4715", "x".repeat(COLUMNS - 4)), 2);
+            let lines = list_item(&format!("{} {sign} 4715", "x".repeat(TERMINAL_COLUMNS - 4)), 2);
             assert_eq!(lines[1], format!("        {sign} 4715"));
         }
         assert_eq!(list_item("# 4715", 0), [r"- \# 4715"]);
         assert_eq!(list_item("1. rack", 0), [r"- 1\. rack"]);
-        assert_eq!(list_item(&format!("{} 1.5 s", "x".repeat(COLUMNS - 2)), 0)[1], "  1.5 s");
-        assert_eq!(list_item(&format!("{} #12]", "x".repeat(COLUMNS - 2)), 0)[1], "  #12]");
+        assert_eq!(list_item(&format!("{} 1.5 s", "x".repeat(TERMINAL_COLUMNS - 2)), 0)[1], "  1.5 s");
+        assert_eq!(list_item(&format!("{} #12]", "x".repeat(TERMINAL_COLUMNS - 2)), 0)[1], "  #12]");
     }
 
     #[test]
@@ -152,12 +154,12 @@ mod tests {
         for word_count in [15, 30, 45] {
             let text = format!("`[kernel error] {}end`", "word ".repeat(word_count));
             let lines = bullet(
-                &ReportStatement { text: text.clone(), depth: 1, ..ReportStatement::default() },
+                &ReportStatement { text: text.clone(), indent_level: 1, ..ReportStatement::default() },
                 true,
                 0,
                 "defib",
             );
-            assert!(lines.len() > 1 && lines.iter().all(|line| line.len() <= COLUMNS), "{lines:#?}");
+            assert!(lines.len() > 1 && lines.iter().all(|line| line.len() <= TERMINAL_COLUMNS), "{lines:#?}");
             assert_eq!(lines.iter().map(|line| line.trim()).collect::<Vec<_>>().join(" "), format!("- {text}"));
         }
     }

@@ -31,7 +31,7 @@ fn report(rows: &[RecordRow], damaged: &[i64]) -> Option<IncidentReport> {
     let nodes = NODES.map(str::to_owned).to_vec();
     let watched = WatchedCluster {
         name: "prod".to_owned(),
-        addresses: nodes.clone(),
+        node_addresses: nodes.clone(),
         nodes,
         vip: Some("192.0.2.100".to_owned()),
         platform: Platform::Talos,
@@ -41,29 +41,29 @@ fn report(rows: &[RecordRow], damaged: &[i64]) -> Option<IncidentReport> {
         context: watched.text_context(OperatingMode::Act),
         incident: "I-1",
         rows,
-        damaged,
-        until_ms: rows.last()?.at_ms,
+        unreadable_seqs: damaged,
+        journal_end_ms: rows.last()?.at_ms,
         daemon_running: false,
         simulated: false,
         has_network_checks: true,
-        harmless_playbooks: &BTreeSet::new(),
+        read_only_playbooks: &BTreeSet::new(),
     })?;
     let sections = [
         &postmortem.summary,
         &postmortem.impact,
-        &postmortem.cause,
-        &postmortem.chain,
+        &postmortem.cause_statements,
+        &postmortem.causal_chain,
         &postmortem.preceding_changes,
         &postmortem.timeline,
         &postmortem.actions_taken,
     ];
     let sections = sections.into_iter().chain([
-        &postmortem.would_have_run,
+        &postmortem.playbooks_lacking_permission,
         &postmortem.blocked_playbooks,
         &postmortem.follow_ups,
-        &postmortem.gaps,
+        &postmortem.journal_gaps,
     ]);
-    let cited = sections.flatten().all(|statement| !statement.rows.is_empty() && statement.text.len() > 1);
+    let cited = sections.flatten().all(|statement| !statement.cited_row_seqs.is_empty() && statement.text.len() > 1);
     assert!(cited, "{postmortem:#?}");
     Some(postmortem)
 }
@@ -86,10 +86,14 @@ fn reports_gap_when_defib_crashes_during_outage() {
     ];
     let postmortem = report(&rows, &[]).unwrap();
     assert_eq!(
-        (postmortem.began_ms, postmortem.ended_ms, postmortem.outage_ms),
+        (postmortem.began_at_ms, postmortem.ended_at_ms, postmortem.outage_duration_ms),
         (10_000_000, Some(10_250_000), 100_000)
     );
-    assert!(texts(&postmortem.gaps).contains("saw nothing from 02:47:40 to 02:50:10 UTC"), "{:#?}", postmortem.gaps);
+    assert!(
+        texts(&postmortem.journal_gaps).contains("saw nothing from 02:47:40 to 02:50:10 UTC"),
+        "{:#?}",
+        postmortem.journal_gaps
+    );
     let summary = texts(&postmortem.summary);
     assert!(summary.contains("2 outages from 02:46:40 to 02:50:50 UTC, 1 minute 40 seconds in all"), "{summary}");
     assert!(
@@ -111,20 +115,27 @@ fn observer_isolation_is_a_gap_not_an_outage() {
         incident(6, 1_110, &[]),
     ];
     let postmortem = report(&rows, &[]).unwrap();
-    assert_eq!(postmortem.outage_ms, 0, "{postmortem:#?}");
-    assert!(texts(&postmortem.gaps).contains("saw nothing from 00:16:40 to 00:18:20 UTC"), "{:#?}", postmortem.gaps);
+    assert_eq!(postmortem.outage_duration_ms, 0, "{postmortem:#?}");
+    assert!(
+        texts(&postmortem.journal_gaps).contains("saw nothing from 00:16:40 to 00:18:20 UTC"),
+        "{:#?}",
+        postmortem.journal_gaps
+    );
 }
 
 #[test]
 fn reports_missing_start_of_journal() {
     let postmortem = report(&[incident(9, 500, &[])], &[3, 4]).unwrap();
-    assert!(texts(&postmortem.cause).contains("no longer says"), "{postmortem:#?}");
+    assert!(texts(&postmortem.cause_statements).contains("no longer says"), "{postmortem:#?}");
     assert!(
         texts(&postmortem.summary).contains("does not say whether people could use the cluster"),
         "{postmortem:#?}"
     );
-    assert!(texts(&postmortem.gaps).contains("damaged") && postmortem.gaps[0].rows == [3, 4], "{postmortem:#?}");
-    assert!(postmortem.follow_ups.is_empty() && postmortem.chain.is_empty(), "{postmortem:#?}");
+    assert!(
+        texts(&postmortem.journal_gaps).contains("damaged") && postmortem.journal_gaps[0].cited_row_seqs == [3, 4],
+        "{postmortem:#?}"
+    );
+    assert!(postmortem.follow_ups.is_empty() && postmortem.causal_chain.is_empty(), "{postmortem:#?}");
     assert!(report(&[finding(1, 1, "vip-lost", "cluster", "raised")], &[]).is_none(), "no incident");
 }
 
@@ -148,7 +159,7 @@ fn unknown_finding_is_shown_by_name() {
     let postmortem =
         report(&[finding(1, 1, "api-moonstruck", "cp1", "raised"), incident(2, 2, &[("api-moonstruck", "cp1")])], &[]);
     let postmortem = postmortem.unwrap();
-    assert!(texts(&postmortem.cause).contains("api-moonstruck cp1"), "{postmortem:#?}");
+    assert!(texts(&postmortem.cause_statements).contains("api-moonstruck cp1"), "{postmortem:#?}");
     assert!(texts(&postmortem.preceding_changes).contains("api-moonstruck cp1"), "{postmortem:#?}");
 }
 
@@ -198,7 +209,7 @@ fn long_standing_risk_does_not_start_the_incident() {
         incident(3, 200_005, &[("machine-memory-short", "cp1"), ("apiserver-down", "cp1")]),
     ];
     let postmortem = report(&rows, &[]).unwrap();
-    assert_eq!(postmortem.began_ms, 200_000_000);
+    assert_eq!(postmortem.began_at_ms, 200_000_000);
     assert!(
         texts(&postmortem.preceding_changes).contains("Open since 1970-01-01 00:01:40 UTC: cp1 is short of memory"),
         "{postmortem:#?}"
@@ -272,7 +283,7 @@ fn lists_changes_and_marks_suspects() {
     assert_eq!(texts(&postmortem.preceding_changes), before.join("\n"));
     let suspect = "Suspect, not proven: new Helm release a/b, 12m before. \"The hour before\" has 2 more suspects.";
     assert!(
-        postmortem.summary.iter().any(|statement| statement.text == suspect && statement.rows == [3]),
+        postmortem.summary.iter().any(|statement| statement.text == suspect && statement.cited_row_seqs == [3]),
         "{:#?}",
         postmortem.summary
     );

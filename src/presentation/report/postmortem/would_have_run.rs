@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use defib_engine::safety::blocker::AUTHORITY_GUARD;
 use defib_journal::body::BlockerBody;
 
-use super::statement;
+use super::statement_citing_rows;
 use crate::api::{ReportStatement, group_by_key};
 use crate::history::ClusterHistory;
 
@@ -49,14 +49,14 @@ fn first_opportunity<'a>(intervals: &'a [BlockedInterval<'a>]) -> Option<(i64, &
 }
 
 /// One statement for each playbook that would have run within this time (Unix milliseconds), the earliest first.
-pub(super) fn statements(
+pub(super) fn would_have_run_statements(
     cluster: &ClusterHistory,
     time: (i64, i64),
     harmless: &BTreeSet<String>,
 ) -> Vec<ReportStatement> {
     let mut intervals: BTreeMap<(&str, &str), Vec<BlockedInterval<'_>>> = BTreeMap::new();
     let ended = cluster.cleared_blockers.iter().map(|(blocker, end_ms)| (blocker, *end_ms));
-    for ((row, blocker), end_ms) in ended.chain(cluster.blockers.values().map(|blocker| (blocker, time.1))) {
+    for ((row, blocker), end_ms) in ended.chain(cluster.active_blockers.values().map(|blocker| (blocker, time.1))) {
         let interval =
             BlockedInterval { from_ms: row.at_ms.max(time.0), until_ms: end_ms.min(time.1), seq: row.seq, blocker };
         intervals.entry((&blocker.playbook, &blocker.node)).or_default().push(interval);
@@ -78,7 +78,7 @@ pub(super) fn statements(
         let text = format!("{playbook} on {nodes} passed all safety checks, but {}", first.blocker.text);
         Some(ReportStatement {
             at_ms: Some(*at_ms),
-            ..statement(text, opportunities.iter().map(|(_, interval)| interval.seq))
+            ..statement_citing_rows(text, opportunities.iter().map(|(_, interval)| interval.seq))
         })
     };
     playbooks.into_iter().filter_map(describe).collect()

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{finding_title, node_name};
+use super::{finding_title, node_name_or_empty};
 use crate::api::{ClusterStateJson, FindingKeyJson, OpenFindingJson, group_by_key};
 
 /// A finding, merged across all nodes that have it.
@@ -18,7 +18,7 @@ pub(crate) struct CauseTree<'a> {
     /// The findings that explain it.
     pub(crate) causes: Vec<CauseTree<'a>>,
     /// The finding is already shown above with its causes, so they are left out here.
-    pub(crate) shown_above: bool,
+    pub(crate) is_shown_above: bool,
 }
 
 /// The findings of one name, and the names of the findings that explain them.
@@ -27,11 +27,11 @@ type FindingGroup<'a> = (Vec<&'a OpenFindingJson>, Vec<&'a str>);
 impl ClusterStateJson {
     /// Builds the trees of the open findings among `keys`, most severe first.
     pub(crate) fn cause_trees<'a>(&'a self, keys: &[FindingKeyJson]) -> Vec<CauseTree<'a>> {
-        let open = self.findings.iter().filter(|open| keys.contains(&open.key));
+        let open = self.open_findings.iter().filter(|open| keys.contains(&open.key));
         let by_name = group_by_key(open.map(|open| (open.key.finding.as_str(), open)));
         let mut names: Vec<&str> = by_name.iter().rev().map(|(name, _)| *name).collect();
         let group = |(name, instances): (&'a str, Vec<_>)| {
-            let causes = self.nearest_causes(&instances);
+            let causes = self.immediate_causes(&instances);
             (name, (instances, causes))
         };
         let groups: BTreeMap<&str, FindingGroup<'a>> = by_name.into_iter().map(group).collect();
@@ -39,7 +39,7 @@ impl ClusterStateJson {
             |name: &str| groups.iter().any(|(other_name, (_, causes))| *other_name != name && causes.contains(&name));
         let rank = |name: &str| {
             let first = groups.get(name).and_then(|(instances, _)| instances.first());
-            match first.map(|open| open.class.as_str()) {
+            match first.map(|open| open.severity.as_str()) {
                 Some("outage") => 0,
                 Some("degraded") => 1,
                 _ => 2,
@@ -65,8 +65,8 @@ fn build_tree<'a>(
     shown: &mut BTreeSet<&'a str>,
 ) -> Option<CauseTree<'a>> {
     let (&finding, (instances, causes)) = groups.get_key_value(name)?;
-    let nodes: Vec<&str> = instances.iter().map(|open| node_name(&open.key)).collect();
-    let since_ms = instances.iter().map(|open| open.since_ms).min()?;
+    let nodes: Vec<&str> = instances.iter().map(|open| node_name_or_empty(&open.key)).collect();
+    let since_ms = instances.iter().map(|open| open.opened_at_ms).min()?;
     let shown_above = !shown.insert(finding);
     let mut branch = CauseTree {
         finding,
@@ -74,18 +74,18 @@ fn build_tree<'a>(
         evidence: Vec::new(),
         since_ms,
         causes: Vec::new(),
-        shown_above,
+        is_shown_above: shown_above,
     };
     if shown_above {
         return Some(branch);
     }
-    let same_text = instances.iter().all(|open| Some(&open.text) == instances.first().map(|first| &first.text));
+    let same_text = instances.iter().all(|open| Some(&open.evidence) == instances.first().map(|first| &first.evidence));
     let distinct =
-        instances.iter().take(if same_text { 1 } else { instances.len() }).filter(|open| !open.text.is_empty());
+        instances.iter().take(if same_text { 1 } else { instances.len() }).filter(|open| !open.evidence.is_empty());
     branch.evidence = distinct
-        .map(|open| match node_name(&open.key) {
-            node if same_text || node.is_empty() => open.text.clone(),
-            node => format!("{node}: {}", open.text),
+        .map(|open| match node_name_or_empty(&open.key) {
+            node if same_text || node.is_empty() => open.evidence.clone(),
+            node => format!("{node}: {}", open.evidence),
         })
         .collect();
     branch.causes = causes.iter().filter_map(|cause| build_tree(cause, groups, shown)).collect();

@@ -5,7 +5,7 @@ use defib_engine::finding::StackLayer;
 
 use super::TerminalPage;
 use crate::api::{ClusterStateJson, HealthLevel, is_layer_fault};
-use crate::report::{COLUMNS, wrap};
+use crate::report::{TERMINAL_COLUMNS, wrap_words};
 
 /// With more nodes than this, or with names that are too long for a column, nodes are shown as rows.
 const MAX_NODE_COLUMNS: usize = 4;
@@ -17,7 +17,10 @@ impl ClusterStateJson {
     pub(super) fn push_layer_table(&self, page: &mut TerminalPage) {
         let (header, rows) = self.table_rows();
         let form = |include: fn(bool) -> bool| {
-            let rows = rows.iter().filter(|(healthy, _)| include(*healthy)).flat_map(|(_, row)| wrap(row, 13, COLUMNS));
+            let rows = rows
+                .iter()
+                .filter(|(healthy, _)| include(*healthy))
+                .flat_map(|(_, row)| wrap_words(row, 13, TERMINAL_COLUMNS));
             header.iter().cloned().chain(rows).collect::<Vec<_>>()
         };
         let full = [vec![String::new()], form(|_| true)].concat();
@@ -28,25 +31,25 @@ impl ClusterStateJson {
 
     /// Returns the header, if nodes are columns, and each row with whether it is entirely healthy.
     fn table_rows(&self) -> (Option<String>, Vec<(bool, String)>) {
-        let layers = || self.layers().into_iter();
-        let is_healthy = |layer: StackLayer, scope: &str| self.cell(layer, scope).level == HealthLevel::Healthy;
+        let layers = || self.per_node_layers().into_iter();
+        let is_healthy = |layer: StackLayer, scope: &str| self.status_cell(layer, scope).level == HealthLevel::Healthy;
         let mut header = None;
         let mut rows = Vec::new();
         if self.nodes.len() > MAX_NODE_COLUMNS || self.nodes.iter().any(|node| node.chars().count() >= MIN_COLUMN_WIDTH)
         {
             for node in &self.nodes {
                 let row: Vec<_> =
-                    layers().map(|layer| format!("{} {}", layer.name(), self.cell(layer, node))).collect();
+                    layers().map(|layer| format!("{} {}", layer.name(), self.status_cell(layer, node))).collect();
                 rows.push((layers().all(|layer| is_healthy(layer, node)), format!("{node:<12} {}", row.join("  "))));
             }
         } else {
-            let longest = |node| layers().map(|layer| self.cell(layer, node).to_string().chars().count()).max();
+            let longest = |node| layers().map(|layer| self.status_cell(layer, node).to_string().chars().count()).max();
             let widths: Vec<usize> = self.nodes.iter().map(|node| longest(node).unwrap_or(0)).collect();
             let pad = |(text, width): (String, &usize)| format!("{text:<0$} ", (MIN_COLUMN_WIDTH - 1).max(*width));
             let names: String = self.nodes.iter().cloned().zip(&widths).map(pad).collect();
             header = Some(format!("LAYER      {}", names.trim_end()));
             for layer in layers() {
-                let cells = self.nodes.iter().map(|node| self.cell(layer, node).to_string());
+                let cells = self.nodes.iter().map(|node| self.status_cell(layer, node).to_string());
                 let cells: String = cells.zip(&widths).map(pad).collect();
                 rows.push((
                     self.nodes.iter().all(|node| is_healthy(layer, node)),
@@ -54,19 +57,21 @@ impl ClusterStateJson {
                 ));
             }
         }
-        if self.is_present(diagnosis::ETCD_QUORUM_LOST) {
+        if self.is_present(diagnosis::ETCD_QUORUM_LOST_FINDING) {
             rows.push((false, format!("{:<10} ✗ lost", "quorum")));
-        } else if let Some(root) = &self.root
+        } else if let Some(root) = &self.root_cause
             && root.scope == "cluster"
         {
             // A cluster-scoped root cause has no column, and a ✓ on every node would contradict it.
             let blamed = layers().find(|layer| is_layer_fault(&root.finding, *layer) && self.is_present(&root.finding));
             if let Some(layer) = blamed {
-                rows.push((false, format!("{:<10} {}", "cluster", self.cell(layer, "cluster"))));
+                rows.push((false, format!("{:<10} {}", "cluster", self.status_cell(layer, "cluster"))));
             }
         }
         let (healthy, vip) = match self.vip {
-            Some(_) => (is_healthy(StackLayer::Vip, "cluster"), self.cell(StackLayer::Vip, "cluster").to_string()),
+            Some(_) => {
+                (is_healthy(StackLayer::Vip, "cluster"), self.status_cell(StackLayer::Vip, "cluster").to_string())
+            }
             None => (true, "- not configured".to_owned()),
         };
         rows.push((healthy, format!("{:<10} {vip}", StackLayer::Vip.name())));
@@ -75,6 +80,6 @@ impl ClusterStateJson {
 
     /// Whether a finding is open and currently present.
     fn is_present(&self, finding: &str) -> bool {
-        self.findings.iter().any(|open| open.key.finding == finding && !open.flapping)
+        self.open_findings.iter().any(|open| open.key.finding == finding && !open.is_flapping_and_absent)
     }
 }

@@ -2,8 +2,8 @@
 
 use defib_system::wall_clock;
 
-use super::{finding_title, node_name};
-use crate::api::{CAUSE_NOT_IDENTIFIED, ClusterStateJson, HealthLevel, StateSource};
+use super::{finding_title, node_name_or_empty};
+use crate::api::{CAUSE_NOT_IDENTIFIED, ClusterStateJson, ClusterStateSource, HealthLevel};
 
 /// Maximum number of consequences below the root cause. `explain` lists the whole causal chain.
 const MAX_CONSEQUENCES: usize = 3;
@@ -11,11 +11,11 @@ const MAX_CONSEQUENCES: usize = 3;
 impl ClusterStateJson {
     /// `✗ OUTAGE prod for 48s: the Kubernetes API is down`. Has only the first sentence of the summary.
     pub(super) fn status_line(&self) -> String {
-        let (state, title, sentences) = self.headline.summary();
+        let (state, title, sentences) = self.headline.level_title_and_sentence();
         let when = match self.headline.since_ms {
-            _ if self.source == StateSource::OneOffCheck => String::new(),
+            _ if self.source == ClusterStateSource::OneOffCheck => String::new(),
             Some(since) => format!(" for {}", self.elapsed_since(since)),
-            None => format!(" at {}", wall_clock::format_time(self.as_of_ms)),
+            None => format!(" at {}", wall_clock::format_utc_time_of_day(self.evaluated_at_ms)),
         };
         let first = sentences.split_once(". ").map_or(sentences.trim_end_matches('.'), |(first, _)| first);
         format!("{} {} {}{when}: {}", state.symbol(), title.to_uppercase(), self.cluster, self.uncapitalize(first))
@@ -23,7 +23,7 @@ impl ClusterStateJson {
 
     /// Returns the sentences of the summary that the [status line](Self::status_line) omits.
     pub(super) fn status_note(&self) -> Option<&str> {
-        let (.., sentences) = self.headline.summary();
+        let (.., sentences) = self.headline.level_title_and_sentence();
         sentences.split_once(". ").map(|(_, rest)| rest)
     }
 
@@ -44,7 +44,7 @@ impl ClusterStateJson {
     /// omits the consequences. The shortest is a single paragraph.
     pub fn cause_forms(&self) -> Vec<Vec<String>> {
         let Some((title, evidence)) = self.split_cause() else { return Vec::new() };
-        let title = match &self.headline.confidence {
+        let title = match &self.headline.cause_confidence {
             Some(confidence) => format!("{title} ({confidence})"),
             None => title.to_owned(),
         };
@@ -58,9 +58,9 @@ impl ClusterStateJson {
 
     /// Splits the cause into its title and, if there is more, the separator and the evidence.
     fn split_cause(&self) -> Option<(&str, Option<(&'static str, &str)>)> {
-        let cause = self.headline.cause.as_deref()?;
+        let cause = self.headline.cause_description.as_deref()?;
         // The headline names a risk, so the cause of a risk has no title.
-        let is_risk = self.headline.state == HealthLevel::Risk && self.root.is_none();
+        let is_risk = self.headline.health_level == HealthLevel::Risk && self.root_cause.is_none();
         if is_risk && !cause.starts_with(CAUSE_NOT_IDENTIFIED) {
             return Some((cause, None));
         }
@@ -73,10 +73,10 @@ impl ClusterStateJson {
 
     /// Lists the first effects of the root cause, and the last.
     fn consequences(&self) -> Vec<String> {
-        let mut effects = self.effects();
+        let mut effects = self.intermediate_findings();
         if effects.len() > MAX_CONSEQUENCES {
             effects.drain(MAX_CONSEQUENCES - 1..effects.len() - 1);
         }
-        effects.iter().map(|key| format!("→ {}", finding_title(&key.finding, &[node_name(key)]))).collect()
+        effects.iter().map(|key| format!("→ {}", finding_title(&key.finding, &[node_name_or_empty(key)]))).collect()
     }
 }

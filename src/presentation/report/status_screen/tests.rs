@@ -9,7 +9,7 @@ use crate::api::{
     BlockerJson, FindingKeyJson, ProbeResultJson, UnblockCategory, UnblockConditionJson, UnknownFindingJson,
     UnknownReasonJson, WatchedCluster,
 };
-use crate::report::page::COLUMNS;
+use crate::report::terminal_page::TERMINAL_COLUMNS;
 
 const UNRESPONSIVE: &str = "silent on every path: talos.services timed-out, etcd.status timed-out, apiserver timed-out";
 
@@ -22,12 +22,12 @@ fn finding(finding: &str, scope: &str, text: &str, explained_by: &[FindingKeyJso
     OpenFindingJson {
         key: named(finding, scope),
         layer: layer.to_owned(),
-        class: "outage".to_owned(),
-        since_ms: 0,
-        text: text.to_owned(),
+        severity: "outage".to_owned(),
+        opened_at_ms: 0,
+        evidence: text.to_owned(),
         next_steps: Vec::new(),
         explained_by: explained_by.to_vec(),
-        flapping: false,
+        is_flapping_and_absent: false,
     }
 }
 
@@ -35,7 +35,7 @@ fn unknown(finding: &str, scope: &str, reason_text: &str) -> UnknownFindingJson 
     UnknownFindingJson {
         key: named(finding, scope),
         layer: "apiserver".to_owned(),
-        class: "outage".to_owned(),
+        severity: "outage".to_owned(),
         message: reason_text.to_owned(),
         reason: UnknownReasonJson::Other,
     }
@@ -46,10 +46,10 @@ fn blocker(check: &'static str, text: &str) -> BlockerJson {
     BlockerJson {
         check: check.to_owned(),
         text: text.to_owned(),
-        values: Value::Null,
+        message_values: Value::Null,
         unblock_text: unblock_condition,
-        unblocked_by: UnblockCategory::Change,
-        until: UnblockConditionJson::Other,
+        unblock_category: UnblockCategory::StateChanges,
+        unblock_condition: UnblockConditionJson::Other,
     }
 }
 
@@ -63,22 +63,22 @@ fn report(nodes: &[&str]) -> CheckReport {
         &[],
         Vec::new(),
     );
-    report.state.headline.state = HealthLevel::Outage;
-    report.state.headline.sentence = "The API cannot be reached at 192.0.2.100:6443.".to_owned();
-    report.state.headline.activity = "nothing".to_owned();
+    report.state.headline.health_level = HealthLevel::Outage;
+    report.state.headline.state_description = "The API cannot be reached at 192.0.2.100:6443.".to_owned();
+    report.state.headline.defib_activity = "nothing".to_owned();
     report
 }
 
 fn screen(report: &CheckReport) -> String {
-    render_check(report, "defib --config lab.yaml", false).iter().map(|line| format!("{line}\n")).collect()
+    render_check_screen(report, "defib --config lab.yaml", false).iter().map(|line| format!("{line}\n")).collect()
 }
 
 #[test]
 fn shows_direct_route_while_vip_is_lost() {
     let mut report = report(&["cp1", "cp2"]);
-    report.state.route.ready = vec!["cp2".to_owned(), "cp1".to_owned()];
+    report.state.api_route.ready_apiservers = vec!["cp2".to_owned(), "cp1".to_owned()];
     assert!(!screen(&report).contains("ROUTE"));
-    report.state.route.direct = true;
+    report.state.api_route.bypasses_vip = true;
     assert!(screen(&report).contains("\nROUTE      use cp2 directly: the VIP fails\n"), "{}", screen(&report));
 }
 
@@ -86,10 +86,11 @@ fn shows_direct_route_while_vip_is_lost() {
 fn all_down(nodes: &[&str]) -> CheckReport {
     let mut report = report(nodes);
     let machines: Vec<_> = nodes.iter().map(|node| named("machine-unreachable", node)).collect();
-    report.state.root = machines.first().cloned();
-    report.state.headline.cause = Some(format!("{}: {UNRESPONSIVE}", finding_title("machine-unreachable", nodes)));
+    report.state.root_cause = machines.first().cloned();
+    report.state.headline.cause_description =
+        Some(format!("{}: {UNRESPONSIVE}", finding_title("machine-unreachable", nodes)));
     for node in nodes {
-        report.state.findings.push(finding("machine-unreachable", node, UNRESPONSIVE, &[]));
+        report.state.open_findings.push(finding("machine-unreachable", node, UNRESPONSIVE, &[]));
         for (rule, probe) in [
             ("etcd-member-down", "etcd.status"),
             ("etcd-member-hung", "etcd.status"),
@@ -98,15 +99,15 @@ fn all_down(nodes: &[&str]) -> CheckReport {
             ("apiserver-crash-looping", "talos.containers"),
             ("kubelet-down", "talos.services"),
         ] {
-            report.state.unknown.push(unknown(rule, node, &format!("{probe}: no answer within 2s")));
+            report.state.unknown_findings.push(unknown(rule, node, &format!("{probe}: no answer within 2s")));
         }
-        report.state.decisions.push(PlaybookPlanJson {
+        report.state.playbook_plans.push(PlaybookPlanJson {
             playbook: "restart-kubelet".to_owned(),
             node: (*node).to_owned(),
-            would_run: false,
-            inapplicable: false,
-            unproven: false,
-            passed: Vec::new(),
+            lacks_only_permission: false,
+            is_inapplicable: false,
+            is_playbook_unproven: false,
+            passed_checks: Vec::new(),
             blockers: vec![
                 blocker("authority", "mode is observe"),
                 blocker("talos-reachable", "talos.services: no answer within 2s"),
@@ -114,20 +115,25 @@ fn all_down(nodes: &[&str]) -> CheckReport {
             ],
         });
     }
-    report.state.findings.push(finding("vip-lost", "cluster", "no answer at 192.0.2.100:6443 within 2s", &machines));
-    report.probes.push(ProbeResultJson {
+    report.state.open_findings.push(finding(
+        "vip-lost",
+        "cluster",
+        "no answer at 192.0.2.100:6443 within 2s",
+        &machines,
+    ));
+    report.probe_results.push(ProbeResultJson {
         target: "cluster".to_owned(),
         kind: "vip",
         outcome: "timed-out".to_owned(),
-        text: "no answer within 2s".to_owned(),
-        took_ms: 2_000,
+        failure_message: "no answer within 2s".to_owned(),
+        duration_ms: 2_000,
     });
     report
 }
 
 fn assert_fits(text: &str) {
-    assert!(text.lines().count() <= MAX_CHECK_LINES, "{} lines:\n{text}", text.lines().count());
-    assert!(text.lines().all(|line| line.chars().count() <= COLUMNS), "{text}");
+    assert!(text.lines().count() <= MAX_CHECK_SCREEN_LINES, "{} lines:\n{text}", text.lines().count());
+    assert!(text.lines().all(|line| line.chars().count() <= TERMINAL_COLUMNS), "{text}");
 }
 
 /// The text without its line breaks, so that a search finds wrapped sentences.
@@ -158,10 +164,10 @@ fn three_nodes_down_fit_on_one_screen_with_every_reason() {
 fn steps_follow_cause_and_displace_table() {
     let mut state = all_down(&["cp1", "cp2", "cp3"]).state;
     let headline = &mut state.headline;
-    (headline.affected, headline.confidence) = (Some("Everybody.".to_owned()), Some("likely".to_owned()));
+    (headline.impact, headline.cause_confidence) = (Some("Everybody.".to_owned()), Some("likely".to_owned()));
     headline.next_steps = (1..=6).map(|number| format!("Step {number}, {}", "which is long, ".repeat(6))).collect();
     headline.recent_changes = Some("cp1 was upgraded, ".repeat(9));
-    (headline.owner, headline.runbook) = (Some("Ann".to_owned()), Some("https://wiki.example/etcd".to_owned()));
+    (headline.owner_contact, headline.runbook) = (Some("Ann".to_owned()), Some("https://wiki.example/etcd".to_owned()));
     let labels = |lines: &[String]| {
         let labels = lines[1..].iter().map(|line| line.get(..10).unwrap_or("").trim());
         Vec::from_iter(labels.filter(|label| !label.is_empty() && !label.contains('…'))).join(", ")
@@ -172,23 +178,23 @@ fn steps_follow_cause_and_displace_table() {
         (20, format!("{all_steps}, owner, runbook")),
         (19, "affects, why, you  1., 2., 3., 4., defib, owner, runbook".to_owned()),
     ] {
-        let lines = render_status(&state, &[], "defib", height);
+        let lines = render_status_screen(&state, &[], "defib", height);
         assert!(labels(&lines).starts_with(&expected) && lines.len() <= height, "{height}: {lines:#?}");
         let text = unwrap_lines(&lines.join("\n"));
-        let cause = state.headline.cause.as_deref().unwrap();
+        let cause = state.headline.cause_description.as_deref().unwrap();
         assert!(text.contains(&unwrap_lines(&format!("(likely) {cause}"))), "the cause is never cut: {lines:#?}");
         assert_eq!(text.contains("not shown: 2 steps"), height == 19, "{lines:#?}");
         assert_eq!(text.contains("… owner Ann"), height == 23, "{lines:#?}");
         assert!(!text.contains("WHERE"), "{lines:#?}");
     }
-    assert!(render_status(&state, &[], "defib", 40).join("\n").contains("WHERE"));
+    assert!(render_status_screen(&state, &[], "defib", 40).join("\n").contains("WHERE"));
 }
 
 #[test]
 fn omitted_entries_are_counted() {
     let nodes: Vec<_> = (1..=9).map(|number| format!("control-plane-{number}")).collect();
     let mut report = all_down(&nodes.iter().map(String::as_str).collect::<Vec<_>>());
-    for (number, unknown) in report.state.unknown.iter_mut().enumerate() {
+    for (number, unknown) in report.state.unknown_findings.iter_mut().enumerate() {
         unknown.message = format!("reason {number}");
     }
     let text = screen(&report);
@@ -204,13 +210,13 @@ fn omitted_entries_are_counted() {
 fn ready_playbook_is_listed_once_and_next_command_is_runnable() {
     let mut report = report(&["cp1", "cp2"]);
     for node in ["cp1", "cp2"] {
-        report.state.decisions.push(PlaybookPlanJson {
+        report.state.playbook_plans.push(PlaybookPlanJson {
             playbook: "restart-kubelet".to_owned(),
             node: node.to_owned(),
-            would_run: true,
-            inapplicable: false,
-            unproven: false,
-            passed: Vec::new(),
+            lacks_only_permission: true,
+            is_inapplicable: false,
+            is_playbook_unproven: false,
+            passed_checks: Vec::new(),
             blockers: vec![blocker("authority", "mode is observe")],
         });
     }
@@ -223,22 +229,24 @@ fn ready_playbook_is_listed_once_and_next_command_is_runnable() {
 #[test]
 fn risk_precedes_advice_and_neither_is_an_outage() {
     let mut report = report(&["cp1", "cp2"]);
-    report.state.headline.state = HealthLevel::Risk;
+    report.state.headline.health_level = HealthLevel::Risk;
     let risk = |rule: &str, class: &str| OpenFindingJson {
-        class: class.to_owned(),
+        severity: class.to_owned(),
         ..finding(rule, "cp1", "steal 40 % (limit 20 %)", &[])
     };
-    report.state.findings = vec![risk("host-starved", "risk"), risk("etcd-fragmented", "advice")];
-    report.state.unknown =
-        vec![UnknownFindingJson { class: "risk".to_owned(), ..unknown("etcd-slow-disk", "cp1", "needs two scrapes") }];
+    report.state.open_findings = vec![risk("host-starved", "risk"), risk("etcd-fragmented", "advice")];
+    report.state.unknown_findings = vec![UnknownFindingJson {
+        severity: "risk".to_owned(),
+        ..unknown("etcd-slow-disk", "cp1", "needs two scrapes")
+    }];
     let text = screen(&report);
     assert!(text.starts_with("! AT RISK prod: "));
     assert!(!text.contains('✗'), "{text}");
     let position = |needle: &str| text.find(needle).unwrap_or_else(|| panic!("{needle}: {text}"));
     assert!(position("[host-starved]") < position("[etcd-fragmented]"), "{text}");
     assert!(position("[etcd-fragmented]") < position("? 1 risk is not judged by one look: etcd-slow-disk"), "{text}");
-    report.state.headline.state = HealthLevel::Outage;
-    report.state.findings.push(finding("etcd-no-leader", "cluster", "none", &[named("host-starved", "cp1")]));
+    report.state.headline.health_level = HealthLevel::Outage;
+    report.state.open_findings.push(finding("etcd-no-leader", "cluster", "none", &[named("host-starved", "cp1")]));
     let text = screen(&report);
     assert!(text.contains("CAUSES") && !text.contains("RISKS"), "a risk that explains stands among the causes: {text}");
 }
@@ -246,8 +254,8 @@ fn risk_precedes_advice_and_neither_is_an_outage() {
 #[test]
 fn a_member_without_a_leader_is_not_ok() {
     let mut report = report(&["cp1", "cp2", "cp3"]);
-    report.state.findings = vec![finding("etcd-no-leader", "cluster", "", &[])];
-    report.state.unknown =
+    report.state.open_findings = vec![finding("etcd-no-leader", "cluster", "", &[])];
+    report.state.unknown_findings =
         vec![UnknownFindingJson { layer: "etcd".to_owned(), ..unknown("etcd-member-down", "cp2", "port closed") }];
     let screen = screen(&report);
     let row = screen.lines().find(|line| line.starts_with("etcd ")).unwrap();
@@ -270,15 +278,15 @@ fn why_section_shows_shortest_causal_path() {
     let short = named("machine-memory-short", "cp1");
     let down = named("apiserver-down", "cp1");
     let lost = named("vip-lost", "cluster");
-    report.state.root = Some(short.clone());
-    report.state.headline.cause = Some("cp1 is short of memory: 88 MiB are left".to_owned());
+    report.state.root_cause = Some(short.clone());
+    report.state.headline.cause_description = Some("cp1 is short of memory: 88 MiB are left".to_owned());
     let risk = finding("machine-memory-short", "cp1", "88 MiB are left", &[]);
-    report.state.findings.push(OpenFindingJson { class: "risk".to_owned(), ..risk });
-    report.state.findings.push(OpenFindingJson {
-        class: "degraded".to_owned(),
+    report.state.open_findings.push(OpenFindingJson { severity: "risk".to_owned(), ..risk });
+    report.state.open_findings.push(OpenFindingJson {
+        severity: "degraded".to_owned(),
         ..finding("apiserver-down", "cp1", "refused", &[short])
     });
-    report.state.findings.push(finding("vip-lost", "cluster", "refused", &[down]));
+    report.state.open_findings.push(finding("vip-lost", "cluster", "refused", &[down]));
     let consequence = format!("→ {}", finding_title("apiserver-down", &["cp1"]));
     let expected = [
         vec!["cp1 is short of memory", "88 MiB are left", consequence.as_str()],
@@ -286,7 +294,7 @@ fn why_section_shows_shortest_causal_path() {
         vec!["cp1 is short of memory: 88 MiB are left"],
     ];
     assert_eq!(report.state.cause_forms(), expected);
-    assert_eq!(report.state.findings[2].key, lost);
+    assert_eq!(report.state.open_findings[2].key, lost);
 }
 
 #[test]
@@ -294,12 +302,12 @@ fn the_table_stays_aligned_and_has_a_row_for_a_cause_in_the_whole_cluster() {
     let mut state = report(&["cp1", "cp2"]).state;
     let layer_finding =
         |layer: &str, rule, scope| OpenFindingJson { layer: layer.to_owned(), ..finding(rule, scope, "seen", &[]) };
-    state.findings = vec![
+    state.open_findings = vec![
         layer_finding("apiserver", "apiserver-certificate-expired", "cp1"),
         layer_finding("etcd", "etcd-no-space", "cluster"),
     ];
-    state.root = Some(named("etcd-no-space", "cluster"));
-    let lines = render_status(&state, &[], "defib", 40);
+    state.root_cause = Some(named("etcd-no-space", "cluster"));
+    let lines = render_status_screen(&state, &[], "defib", 40);
     let row = |prefix: &str| lines.iter().find(|line| line.starts_with(prefix)).expect(prefix);
     let column = |begin, text| row(begin).split(text).next().unwrap().chars().count();
     assert_eq!(column("WHERE", "cp2"), column("apiserver", "✓"), "{lines:#?}");

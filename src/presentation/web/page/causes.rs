@@ -3,26 +3,26 @@
 use defib_engine::finding::Severity;
 use maud::{Markup, html};
 
-use super::{PageContext, components, live_details, placeholder};
+use super::{ClusterPageContext, auto_updated_details, components, empty_section_placeholder};
 use crate::api::{ClusterStateJson, FindingKeyJson, HealthLevel, IncidentJson, OpenFindingJson};
 use crate::report::status_screen::CauseTree;
 
-pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
+pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let state = ctx.state;
-    let worst = |incident: &&IncidentJson| Some(&incident.root) == state.root.as_ref();
+    let worst = |incident: &&IncidentJson| Some(&incident.root_cause) == state.root_cause.as_ref();
     let (worst, rest): (Vec<&IncidentJson>, Vec<&IncidentJson>) = state.incidents.iter().partition(worst);
     let incidents: Vec<&IncidentJson> = worst.into_iter().chain(rest).collect();
     let risks = standalone_findings(state, false);
     let unchecked = state.unchecked_outages();
     if incidents.is_empty() && risks.is_empty() && unchecked.is_empty() {
-        return placeholder("why");
+        return empty_section_placeholder("why");
     }
     let content = html! {
         @for incident in &incidents {
-            @if incidents.len() > 1 || incident.recurrence.is_some() {
-                h3 { "Incident " (incident.incident) @if let Some(again) = &incident.recurrence { ", " (again) } }
+            @if incidents.len() > 1 || incident.recurrence_text.is_some() {
+                h3 { "Incident " (incident.incident) @if let Some(again) = &incident.recurrence_text { ", " (again) } }
             }
-            (render_trees(state, &incident.findings, Some(&incident.root)))
+            (render_trees(state, &incident.findings, Some(&incident.root_cause)))
         }
         @if !risks.is_empty() {
             @if !incidents.is_empty() { h3 { "Other open findings" } }
@@ -43,13 +43,13 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
     }
 }
 
-pub(super) fn advice(ctx: &PageContext<'_>) -> Markup {
+pub(super) fn render_advice_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let advice = standalone_findings(ctx.state, true);
     if advice.is_empty() {
-        return placeholder("advice");
+        return empty_section_placeholder("advice");
     }
     let summary = html! { "Recommendations " span.quiet { (advice.len()) } };
-    live_details("advice", &summary, &render_trees(ctx.state, &advice, None))
+    auto_updated_details("advice", &summary, &render_trees(ctx.state, &advice, None))
 }
 
 /// Returns the findings that belong to no incident: only advice, or everything but advice.
@@ -57,10 +57,10 @@ fn standalone_findings(state: &ClusterStateJson, advice: bool) -> Vec<FindingKey
     let is_standalone =
         |finding: &&OpenFindingJson| !state.incidents.iter().any(|incident| incident.findings.contains(&finding.key));
     let matching = state
-        .findings
+        .open_findings
         .iter()
         .filter(is_standalone)
-        .filter(|finding| (finding.class == Severity::Advice.name()) == advice);
+        .filter(|finding| (finding.severity == Severity::Advice.name()) == advice);
     matching.map(|finding| finding.key.clone()).collect()
 }
 
@@ -81,11 +81,11 @@ fn tree_item(tree: &CauseTree<'_>, root: Option<&FindingKeyJson>, is_cause: bool
                     None => span.sign { "i" },
                 }
                 " " span.title { (if is_cause { tree.title.clone() } else { components::capitalize(&tree.title) }) } " " code { (tree.finding) }
-                @if tree.shown_above { " " span.quiet { "(see above)" } } @else if is_root { " " b.tag { "root cause" } }
+                @if tree.is_shown_above { " " span.quiet { "(see above)" } } @else if is_root { " " b.tag { "root cause" } }
             }
-            @if !tree.shown_above {
+            @if !tree.is_shown_above {
                 p.evidence {
-                    (components::time(tree.since_ms)) " "
+                    (components::render_time(tree.since_ms)) " "
                     (tree.evidence.join("; "))
                 }
             }

@@ -6,7 +6,7 @@ use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
 use maud::{Markup, html};
 
-use super::PageAge;
+use super::PageTimestamps;
 use crate::api::HealthLevel;
 
 /// Words that introduce a command to run when they directly precede it.
@@ -17,24 +17,28 @@ pub(super) fn level_symbol(level: HealthLevel) -> Markup {
 }
 
 /// Renders `03:11:52Z`, with the full date as `datetime` attribute and tooltip.
-pub(super) fn time(unix_ms: i64) -> Markup {
-    let full = wall_clock::format_date_time(unix_ms);
-    html! { time datetime=(full) title=(full) { (wall_clock::format_time(unix_ms)) } }
+pub(super) fn render_time(unix_ms: i64) -> Markup {
+    let full = wall_clock::format_utc_date_time(unix_ms);
+    html! { time datetime=(full) title=(full) { (wall_clock::format_utc_time_of_day(unix_ms)) } }
 }
 
 /// `2026-11-26`, in UTC.
-pub(super) fn date(unix_ms: i64) -> String {
-    wall_clock::format_date_time(unix_ms).split('T').next().unwrap_or_default().to_owned()
+pub(super) fn format_date(unix_ms: i64) -> String {
+    wall_clock::format_utc_date_time(unix_ms).split('T').next().unwrap_or_default().to_owned()
 }
 
 /// How long ago something was. In `live` sections the text is empty, because a script fills it in and updates it.
-pub(super) fn ago(unix_ms: i64, age: PageAge, live: bool) -> Markup {
-    let text = if live { String::new() } else { duration(time_between(unix_ms, age.as_of_ms)) };
+pub(super) fn render_time_ago(unix_ms: i64, age: PageTimestamps, live: bool) -> Markup {
+    let text = if live {
+        String::new()
+    } else {
+        format_whole_seconds(saturating_duration_between(unix_ms, age.evaluated_at_ms))
+    };
     html! { span.ago data-since=(unix_ms) { (text) } }
 }
 
 /// `2m30s`, in whole seconds.
-pub(super) fn duration(duration: Duration) -> String {
+pub(super) fn format_whole_seconds(duration: Duration) -> String {
     match duration.as_secs() {
         0 => "0s".to_owned(),
         seconds => HumanDuration(Duration::from_secs(seconds)).to_string(),
@@ -60,7 +64,7 @@ pub(super) fn capitalize(text: &str) -> String {
 }
 
 /// Renders backticked spans as `<code>`.
-pub(super) fn inline_code(text: &str) -> Markup {
+pub(super) fn render_inline_code(text: &str) -> Markup {
     html! {
         @for (index, part) in text.split('`').enumerate() {
             @if index % 2 == 1 { code { (part) } } @else { (part) }
@@ -69,27 +73,27 @@ pub(super) fn inline_code(text: &str) -> Markup {
 }
 
 /// Renders a cause. If it consists of `title` and evidence, the evidence goes below the title.
-pub(super) fn cause(cause: &str, title: &str) -> Markup {
+pub(super) fn render_cause(cause: &str, title: &str) -> Markup {
     let evidence = cause.strip_prefix(title).and_then(|rest| rest.strip_prefix(':'));
     let (title, evidence) = evidence.map_or((cause, ""), |evidence| (title, evidence.trim_start()));
     html! {
         p.cause {
-            (inline_code(&capitalize(title)))
-            @if !evidence.is_empty() { span.spoken { ": " } span.evidence { (inline_code(evidence)) } }
+            (render_inline_code(&capitalize(title)))
+            @if !evidence.is_empty() { span.screen-reader-only { ": " } span.evidence { (render_inline_code(evidence)) } }
         }
     }
 }
 
 /// Renders the operator's steps as a numbered list.
-pub(super) fn steps<'a>(items: impl IntoIterator<Item = &'a String>) -> Markup {
+pub(super) fn render_operator_steps<'a>(items: impl IntoIterator<Item = &'a String>) -> Markup {
     let items: Vec<&String> = items.into_iter().collect();
-    html! { @if !items.is_empty() { ol.steps { @for item in items { li { (step(item)) } } } } }
+    html! { @if !items.is_empty() { ol.steps { @for item in items { li { (render_operator_step(item)) } } } } }
 }
 
 /// Renders one operator step. Commands after a colon, up to the end of the sentence, get a copy button, as do those
 /// that match [`is_instruction`]. Other code is only mentioned, and may be something that must not be run. A copyable
 /// command before a period or comma gets its own line, which replaces the punctuation.
-pub(super) fn step(text: &str) -> Markup {
+pub(super) fn render_operator_step(text: &str) -> Markup {
     let mut parts = text.split('`');
     let mut before = parts.next().unwrap_or_default();
     let mut fragments = vec![html! { (before) }];
@@ -101,7 +105,7 @@ pub(super) fn step(text: &str) -> Markup {
         let copyable = (announced || is_instruction(before, code, after)) && code.contains(' ');
         let after_punctuation = if copyable { after.strip_prefix(['.', ',']) } else { None };
         fragments.push(html! {
-            @if copyable { (command(code, after_punctuation.is_some())) } @else { code { (code) } }
+            @if copyable { (render_copyable_command(code, after_punctuation.is_some())) } @else { code { (code) } }
             (after_punctuation.unwrap_or(after))
         });
         before = after;
@@ -120,7 +124,7 @@ fn is_instruction(before: &str, code: &str, after: &str) -> bool {
 }
 
 /// Renders a command that scrolls instead of wrapping. The style sheet shows the copy button only if the script runs.
-pub(super) fn command(command: &str, own_line: bool) -> Markup {
+pub(super) fn render_copyable_command(command: &str, own_line: bool) -> Markup {
     html! {
         span.command.alone[own_line] {
             code tabindex="0" { (command) }
@@ -130,7 +134,7 @@ pub(super) fn command(command: &str, own_line: bool) -> Markup {
 }
 
 /// The time between two time stamps; zero if the second is earlier.
-pub(super) fn time_between(from_ms: i64, until_ms: i64) -> Duration {
+pub(super) fn saturating_duration_between(from_ms: i64, until_ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(until_ms.saturating_sub(from_ms)).unwrap_or(0))
 }
 
@@ -140,7 +144,7 @@ mod tests {
 
     #[test]
     fn only_instructed_commands_are_copyable() {
-        let render = |text| step(text).into_string();
+        let render = |text| render_operator_step(text).into_string();
         let own_line = render("Limit it: `qm set 201 --cpulimit 4`. Then wait.");
         assert!(own_line.contains(r#"<span class="command alone"><code tabindex="0">qm set 201 --cpulimit 4</code>"#));
         assert!(own_line.ends_with("</button></span> Then wait."), "{own_line}");

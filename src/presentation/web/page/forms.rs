@@ -4,7 +4,7 @@
 use defib_engine::safety::pause::PauseKind;
 use maud::{Markup, html};
 
-use super::{PageContext, components, placeholder, urls};
+use super::{ClusterPageContext, components, empty_section_placeholder, urls};
 
 /// The hidden fields that authenticate a form.
 #[derive(Clone, Debug)]
@@ -14,37 +14,38 @@ pub(in super::super) struct FormToken {
     pub(in super::super) nonce: String,
 }
 
-/// The pauses in force. The button that ends a pause belongs to a form in [`section`], because the sections that a
-/// script replaces carry no token.
-pub(super) fn pauses(ctx: &PageContext<'_>) -> Markup {
+/// The pauses in force. The button that ends a pause belongs to a form in [`render_section`], because the sections that
+/// a script replaces carry no token.
+pub(super) fn render_active_pauses(ctx: &ClusterPageContext<'_>) -> Markup {
     let pauses = &ctx.state.pauses;
     if pauses.is_empty() {
-        return placeholder("pauses");
+        return empty_section_placeholder("pauses");
     }
-    let can_resume = ctx.can_act && pauses.iter().any(|pause| pause.kind == PauseKind::Command.name());
+    let can_resume =
+        ctx.can_submit_commands && pauses.iter().any(|pause| pause.kind == PauseKind::OperatorCommand.name());
     html! {
         section #pauses data-live="" aria-label="Pauses" {
             @for pause in pauses {
                 p {
-                    b.label { "‖ Paused " } "by " (pause.requested_by) ": " (pause.reason) " (since " (components::time(pause.since_ms))
-                    @match pause.until_ms {
-                        Some(until) => { ", until " (components::time(until)) }
+                    b.label { "‖ Paused " } "by " (pause.requested_by) ": " (pause.reason) " (since " (components::render_time(pause.since_ms))
+                    @match pause.expires_at_ms {
+                        Some(until) => { ", until " (components::render_time(until)) }
                         None => ", until the pause file is removed",
                     }
                     ")"
                 }
             }
-            @if can_resume { button.resume type="submit" form="resume" { "Resume " (ctx.watched.name) } }
+            @if can_resume { button.resume type="submit" form="resume" { "Resume " (ctx.cluster.name) } }
         }
     }
 }
 
 /// The buttons and forms for actions.
-pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
-    let name = &ctx.watched.name;
+pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
+    let name = &ctx.cluster.name;
     html! {
         section.acts aria-label="Actions" {
-            a.button href=(urls::recovery(name)) { "All playbooks…" }
+            a.button href=(urls::recovery_url(name)) { "All playbooks…" }
             @if let Some(token) = ctx.form_token {
                 details #pause {
                     summary.button { "Pause…" }
@@ -54,7 +55,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
                         button type="submit" { "Pause " (name) }
                     }))
                 }
-                form #resume method="post" action={ (urls::cluster(name)) "/resume" } hidden="" { (token_fields("resume", token)) }
+                form #resume method="post" action={ (urls::cluster_url(name)) "/resume" } hidden="" { (token_fields("resume", token)) }
             } @else {
                 (read_only_notice())
             }
@@ -66,7 +67,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
 pub(super) fn read_only_notice() -> Markup {
     html! {
         p.quiet {
-            "This session is read-only. To log in, run " (components::command("defib dashboard", false))
+            "This session is read-only. To log in, run " (components::render_copyable_command("defib dashboard", false))
             " on the defib host and open the link."
         }
     }
@@ -74,7 +75,7 @@ pub(super) fn read_only_notice() -> Markup {
 
 pub(super) fn command_form(cluster: &str, action: &str, token: &FormToken, content: &Markup) -> Markup {
     html! {
-        form method="post" action={ (urls::cluster(cluster)) "/" (action) } class=(action) {
+        form method="post" action={ (urls::cluster_url(cluster)) "/" (action) } class=(action) {
             (token_fields(action, token)) (content)
         }
     }

@@ -2,12 +2,12 @@
 
 use maud::{Markup, html};
 
-use super::{PageContext, components, urls};
+use super::{ClusterPageContext, components, urls};
 use crate::api::{ClusterHeadline, ClusterStateJson, HealthLevel};
 
-pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
-    let ClusterHeadline { state, affected, since_ms, .. } = &ctx.state.headline;
-    let (level, title, sentence) = ctx.state.headline.summary();
+pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
+    let ClusterHeadline { health_level: state, impact: affected, since_ms, .. } = &ctx.state.headline;
+    let (level, title, sentence) = ctx.state.headline.level_title_and_sentence();
     let (sentence, details) = sentence.split_at(sentence.find(". ").map_or(sentence.len(), |end| end + 1));
     let impact = format!("{details} {}", affected.as_deref().unwrap_or_default());
     let unhealthy_since_ms = if *state == HealthLevel::Healthy { None } else { *since_ms };
@@ -19,12 +19,12 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
             }
             @if let Some(since) = unhealthy_since_ms {
                 p.since {
-                    span.spoken { "For " } (components::ago(since, ctx.age, ctx.live)) span.spoken { ", " }
-                    span.from { "since " (components::time(since)) }
+                    span.screen-reader-only { "For " } (components::render_time_ago(since, ctx.timestamps, ctx.is_updated_by_script)) span.screen-reader-only { ", " }
+                    span.from { "since " (components::render_time(since)) }
                 }
             }
             @if !impact.trim().is_empty() {
-                p.affected { (components::inline_code(impact.trim())) }
+                p.affected { (components::render_inline_code(impact.trim())) }
             }
             (contact_links(ctx.state))
         }
@@ -33,17 +33,17 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
 
 /// Renders the acknowledgement, the owner, and links to the runbook and the report.
 fn contact_links(state: &ClusterStateJson) -> Markup {
-    let ClusterHeadline { owner, runbook, .. } = &state.headline;
-    let worst = state.incidents.iter().find(|incident| Some(&incident.root) == state.root.as_ref());
+    let ClusterHeadline { owner_contact: owner, runbook, .. } = &state.headline;
+    let worst = state.incidents.iter().find(|incident| Some(&incident.root_cause) == state.root_cause.as_ref());
     let items = [
         state
-            .acknowledgement
+            .outage_ack
             .as_ref()
-            .map(|ack| html! { "Acknowledged by " b { (ack.name) } " at " (components::time(ack.at_ms)) }),
+            .map(|ack| html! { "Acknowledged by " b { (ack.operator_name) } " at " (components::render_time(ack.at_ms)) }),
         owner.as_ref().map(|owner| html! { "Owner: " b { (owner) } }),
         runbook.as_deref().map(runbook_link),
         worst.map(|incident| {
-            html! { a href=(urls::incident(&state.cluster, &incident.incident)) { "Incident report " (incident.incident) } }
+            html! { a href=(urls::incident_url(&state.cluster, &incident.incident)) { "Incident report " (incident.incident) } }
         }),
     ];
     html! {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use defib_engine::interface::settings::OperatingMode;
 use maud::{Markup, html};
 
-use super::{ClusterTab, PageAge, components, details, layout, urls};
-use crate::api::{IncidentBrief, IncidentReport, ReportStatement, WatchedCluster};
-use crate::report::incidents::IncidentEntry;
+use super::{ClusterSummary, PageTimestamps, collapsed_details, components, layout, urls};
+use crate::api::{IncidentKeyFacts, IncidentReport, ReportStatement, WatchedCluster};
+use crate::report::incidents::IncidentListEntry;
 
 /// Maximum number of links to other incidents.
 const MAX_OTHER_INCIDENTS: usize = 12;
@@ -18,11 +18,11 @@ const MAX_INDENT_DEPTH: usize = 4;
 const EVENTS_SHOWN: usize = 6;
 
 /// Renders the page. `incidents` are the cluster's incidents, newest first.
-pub(in super::super) fn page(
+pub(in super::super) fn render_incident_page(
     (watched, mode): (&WatchedCluster, OperatingMode),
-    (tabs, age): (&[ClusterTab], PageAge),
+    (tabs, age): (&[ClusterSummary], PageTimestamps),
     report: &IncidentReport,
-    incidents: &[IncidentEntry],
+    incidents: &[IncidentListEntry],
 ) -> String {
     let card = |heading: &str, class: &str, statements: &[ReportStatement]| {
         html! { @if !statements.is_empty() { section.card { h2 { (heading) } (statement_list(class, statements)) } } }
@@ -30,12 +30,12 @@ pub(in super::super) fn page(
     let collapsed = |id: &str, heading: &str, class: &str, statements: &[ReportStatement]| {
         html! {
             @if !statements.is_empty() {
-                section { (details(id, &html! { (heading) }, &statement_list(class, statements))) }
+                section { (collapsed_details(id, &html! { (heading) }, &statement_list(class, statements))) }
             }
         }
     };
     let (first, later) = report.timeline.split_at(EVENTS_SHOWN.min(report.timeline.len()));
-    let other_incidents: Vec<&IncidentEntry> =
+    let other_incidents: Vec<&IncidentListEntry> =
         incidents.iter().filter(|incident| incident.id != report.incident).take(MAX_OTHER_INCIDENTS).collect();
     let main = html! {
         (header(report, age))
@@ -43,23 +43,23 @@ pub(in super::super) fn page(
             div.stack {
                 (summary_card(report))
                 (card("Action items", "commands", &report.follow_ups))
-                (card("Gaps in the data", "plain", &report.gaps))
+                (card("Gaps in the data", "plain", &report.journal_gaps))
             }
             div.stack {
                 section #events.card {
                     h2 { "Timeline (UTC)" }
                     (statement_list("events", first))
-                    @if !later.is_empty() { (details("later", &html! { (later.len()) " more" }, &statement_list("events", later))) }
+                    @if !later.is_empty() { (collapsed_details("later", &html! { (later.len()) " more" }, &statement_list("events", later))) }
                 }
                 div.folds {
                     (collapsed("impact", "Impact details", "plain", &report.impact))
                     (collapsed("done", "Actions taken", "commands", &report.actions_taken))
-                    (collapsed("would-have-run", "Playbooks that would have run if allowed", "plain", &report.would_have_run))
+                    (collapsed("would-have-run", "Playbooks that would have run if allowed", "plain", &report.playbooks_lacking_permission))
                     (collapsed("not-done", "Playbooks blocked by a safety check or a pause", "plain", &report.blocked_playbooks))
-                    (collapsed("chain", "Causal chain", "plain", &report.chain))
+                    (collapsed("chain", "Causal chain", "plain", &report.causal_chain))
                     (collapsed("before", "Changes in the hour before", "plain", &report.preceding_changes))
                     @if !other_incidents.is_empty() {
-                        section { (details("others", &html! { "Other incidents in " (watched.name) }, &incident_links(&other_incidents))) }
+                        section { (collapsed_details("others", &html! { "Other incidents in " (watched.name) }, &incident_links(&other_incidents))) }
                     }
                 }
             }
@@ -76,10 +76,18 @@ pub(in super::super) fn page(
 }
 
 /// Renders the incident's name and duration.
-fn header(report: &IncidentReport, age: PageAge) -> Markup {
-    let IncidentReport { cluster, incident, worst_level: worst, began_ms, ended_ms, outage_ms, .. } = report;
+fn header(report: &IncidentReport, age: PageTimestamps) -> Markup {
+    let IncidentReport {
+        cluster,
+        incident,
+        worst_level: worst,
+        began_at_ms: began_ms,
+        ended_at_ms: ended_ms,
+        outage_duration_ms: outage_ms,
+        ..
+    } = report;
     let (length, unit) = match outage_ms {
-        0 => (components::time_between(*began_ms, ended_ms.unwrap_or(age.as_of_ms)), "total"),
+        0 => (components::saturating_duration_between(*began_ms, ended_ms.unwrap_or(age.evaluated_at_ms)), "total"),
         _ => (Duration::from_millis(*outage_ms), "of downtime"),
     };
     html! {
@@ -87,32 +95,33 @@ fn header(report: &IncidentReport, age: PageAge) -> Markup {
             h1 {
                 span.state { span.word { "Incident " (incident) } }
                 " " span.sentence {
-                    (components::level_symbol(*worst)) " " (worst.title()) " in " (cluster) " on " (components::date(*began_ms)) " "
+                    (components::level_symbol(*worst)) " " (worst.display_name()) " in " (cluster) " on " (components::format_date(*began_ms)) " "
                     span.tag { @if ended_ms.is_some() { "resolved" } @else { "ongoing" } }
                 }
             }
             p.since {
-                span.ago { (components::duration(length)) } " " span.from { (unit) @if ended_ms.is_none() { " so far" } }
+                span.ago { (components::format_whole_seconds(length)) } " " span.from { (unit) @if ended_ms.is_none() { " so far" } }
             }
             ul.about {
                 li.scripted { button.link type="button" data-copy-address="" { "Copy link" } }
-                li { a href={ (urls::incident(cluster, incident)) "?as=markdown" } { "View as Markdown" } }
-                li { a href=(urls::cluster(cluster)) { "Current status of " (cluster) } }
+                li { a href={ (urls::incident_url(cluster, incident)) "?as=markdown" } { "View as Markdown" } }
+                li { a href=(urls::cluster_url(cluster)) { "Current status of " (cluster) } }
             }
         }
     }
 }
 
 fn summary_card(report: &IncidentReport) -> Markup {
-    let IncidentBrief { what_happened, affected, cause, suspect_change: suspect, resolution } = &report.brief;
-    let end = if report.ended_ms.is_some() { "Resolution" } else { "Current status" };
+    let IncidentKeyFacts { what_happened, impact: affected, cause, suspect_change: suspect, resolution } =
+        &report.key_facts;
+    let end = if report.ended_at_ms.is_some() { "Resolution" } else { "Current status" };
     let facts = [("Summary", std::slice::from_ref(what_happened)), ("Impact", affected.as_slice()), (end, resolution)];
     let title = cause.as_ref().map_or("", |statement| statement.text.trim_end_matches('.'));
     html! {
         section #summary.card {
             h2 { "Root cause" }
-            @for statement in &report.cause { (components::cause(&statement.text, title)) }
-            @if let Some(statement) = suspect { p.beside { (components::inline_code(&statement.text)) } }
+            @for statement in &report.cause_statements { (components::render_cause(&statement.text, title)) }
+            @if let Some(statement) = suspect { p.beside { (components::render_inline_code(&statement.text)) } }
             dl.facts {
                 @for (label, values) in &facts {
                     @if !values.is_empty() { dt { (label) } dd { (statement_list("plain", values)) } }
@@ -123,31 +132,32 @@ fn summary_card(report: &IncidentReport) -> Markup {
 }
 
 fn statement_list(class: &str, statements: &[ReportStatement]) -> Markup {
-    let rows =
-        |statement: &ReportStatement| statement.rows.iter().map(|seq| format!("#{seq}")).collect::<Vec<_>>().join(", ");
+    let rows = |statement: &ReportStatement| {
+        statement.cited_row_seqs.iter().map(|seq| format!("#{seq}")).collect::<Vec<_>>().join(", ")
+    };
     html! {
         ul class={ "statements " (class) } {
             @for statement in statements {
-                @let depth = statement.depth.min(MAX_INDENT_DEPTH);
+                @let depth = statement.indent_level.min(MAX_INDENT_DEPTH);
                 li class={ "depth-" (depth) } title={ "Journal records: " (rows(statement)) } {
-                    @if let Some(at_ms) = statement.at_ms { (components::time(at_ms)) " " }
-                    @let starts_sentence = statement.depth == 0 && statement.at_ms.is_none();
+                    @if let Some(at_ms) = statement.at_ms { (components::render_time(at_ms)) " " }
+                    @let starts_sentence = statement.indent_level == 0 && statement.at_ms.is_none();
                     @let text = &statement.text;
                     @let text = if starts_sentence { components::capitalize(text) } else { text.clone() };
-                    span { @if class == "commands" { (components::step(&text)) } @else { (components::inline_code(&text)) } }
+                    span { @if class == "commands" { (components::render_operator_step(&text)) } @else { (components::render_inline_code(&text)) } }
                 }
             }
         }
     }
 }
 
-fn incident_links(other_incidents: &[&IncidentEntry]) -> Markup {
+fn incident_links(other_incidents: &[&IncidentListEntry]) -> Markup {
     html! {
         ul.statements {
             @for incident in other_incidents {
                 li {
-                    a href=(urls::incident(&incident.cluster, &incident.id)) { (incident.id) }
-                    " on " (components::date(incident.first_ms)) @if incident.outage { " (outage)" }
+                    a href=(urls::incident_url(&incident.cluster, &incident.id)) { (incident.id) }
+                    " on " (components::format_date(incident.first_record_at_ms)) @if incident.had_outage { " (outage)" }
                 }
             }
         }

@@ -6,18 +6,18 @@ use defib_system::wall_clock;
 use maud::{DOCTYPE, Markup, html};
 
 use super::super::assets;
-use super::super::history::TimeWindow;
-use super::{ClusterTab, PageAge, PageUpdate, components, urls};
+use super::super::layer_history::HistoryWindow;
+use super::{ClusterSummary, PageTimestamps, PageUpdate, components, urls};
 use crate::api::{HealthLevel, SIMULATION_NOTICE, WatchedCluster};
 
 /// If the loop has not run for this long, the page and its script call the page stale.
 pub(super) const STALE_AFTER: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// What the script of a live page keeps up to date.
-pub(super) struct LiveScope<'a> {
+pub(super) struct PageUpdateScope<'a> {
     /// The cluster; empty: all clusters.
     pub(super) cluster: &'a str,
-    pub(super) window: TimeWindow,
+    pub(super) history_window: HistoryWindow,
 }
 
 /// The browser tab's level, title and icon.
@@ -29,14 +29,15 @@ struct TabChrome {
 
 impl TabChrome {
     /// For a page about the cluster `current_cluster`, or about all clusters if it is empty.
-    fn new(title: &str, current_cluster: &str, tabs: &[ClusterTab], age: PageAge) -> TabChrome {
+    fn new(title: &str, current_cluster: &str, tabs: &[ClusterSummary], age: PageTimestamps) -> TabChrome {
         let shown_tabs = tabs.iter().filter(|tab| current_cluster.is_empty() || tab.name == current_cluster);
-        let level = shown_tabs.map(|tab| tab.level).max_by_key(|level| level.urgency()).unwrap_or(HealthLevel::Unknown);
+        let level =
+            shown_tabs.map(|tab| tab.level).max_by_key(|level| level.urgency_rank()).unwrap_or(HealthLevel::Unknown);
         let prefix = if age.simulated { "SIMULATION " } else { "" };
         TabChrome {
             level,
-            title: format!("{} {} · {prefix}{title} · defib", level.symbol(), level.title()),
-            icon: assets::level_icon(level),
+            title: format!("{} {} · {prefix}{title} · defib", level.symbol(), level.display_name()),
+            icon: assets::level_favicon_url(level),
         }
     }
 }
@@ -44,21 +45,21 @@ impl TabChrome {
 /// Renders a whole page. Without `live_scope` the script does not update it, because the user may be filling in forms.
 pub(super) fn render_page(
     title: &str,
-    tabs: &[ClusterTab],
+    tabs: &[ClusterSummary],
     watched: Option<(&WatchedCluster, OperatingMode)>,
-    age: PageAge,
-    live_scope: Option<LiveScope<'_>>,
+    age: PageTimestamps,
+    live_scope: Option<PageUpdateScope<'_>>,
     main: &Markup,
 ) -> String {
     let current_cluster = watched.map_or("", |(watched, _)| watched.name.as_str());
     let mut chrome = TabChrome::new(title, current_cluster, tabs, age);
-    let stale = age.loop_lag > STALE_AFTER;
+    let stale = age.loop_iteration_age > STALE_AFTER;
     if stale {
         chrome.title = format!("stale: {title} · defib");
-        chrome.icon = assets::asset_url(assets::STALE_ICON);
+        chrome.icon = assets::asset_url(assets::STALE_PAGE_ICON);
     }
     let cluster = live_scope.as_ref().map(|live_scope| live_scope.cluster);
-    let window = live_scope.as_ref().map(|live_scope| live_scope.window.name());
+    let window = live_scope.as_ref().map(|live_scope| live_scope.history_window.name());
     let body = html! {
         a.skip href="#main" { "Skip to main content" }
         header {
@@ -71,7 +72,7 @@ pub(super) fn render_page(
             (simulation_banner(age.simulated))
             p #stale role="alert" class=(if stale { "stale" } else { "stale off" }) {
                 @if stale {
-                    "✗ Stale data. The daemon's main loop has been stalled since " (wall_clock::format_date_time(age.as_of_ms))
+                    "✗ Stale data. The daemon's main loop has been stalled since " (wall_clock::format_utc_date_time(age.evaluated_at_ms))
                 }
             }
         }
@@ -89,11 +90,11 @@ pub(super) fn render_page(
 }
 
 /// Renders the fragments with which the script updates such a page.
-pub(super) fn page_update(
+pub(super) fn render_page_update(
     title: &str,
     current_cluster: &str,
-    tabs: &[ClusterTab],
-    age: PageAge,
+    tabs: &[ClusterSummary],
+    age: PageTimestamps,
     mut sections: Vec<(&'static str, Markup)>,
 ) -> PageUpdate {
     let TabChrome { level, title, icon } = TabChrome::new(title, current_cluster, tabs, age);
@@ -103,11 +104,11 @@ pub(super) fn page_update(
         sections.insert(0, ("tabs", cluster_nav(tabs, current_cluster)));
     }
     let sections = sections.into_iter().map(|(id, section)| (id, sanitize(section))).collect();
-    PageUpdate { chrome: sanitize(chrome), sections }
+    PageUpdate { browser_tab_markup: sanitize(chrome), sections }
 }
 
 /// A page with one message.
-pub(in super::super) fn message_page(title: &str, text: &str, back: &str, simulated: bool) -> String {
+pub(in super::super) fn render_message_page(title: &str, text: &str, back: &str, simulated: bool) -> String {
     let body = html! {
         header {
             div.bar { (brand()) }
@@ -122,7 +123,7 @@ pub(in super::super) fn message_page(title: &str, text: &str, back: &str, simula
         }
     };
     let level = HealthLevel::Unknown;
-    document(&TabChrome { level, title: format!("{title} · defib"), icon: assets::level_icon(level) }, &body)
+    document(&TabChrome { level, title: format!("{title} · defib"), icon: assets::level_favicon_url(level) }, &body)
 }
 
 fn brand() -> Markup {
@@ -155,7 +156,7 @@ fn document(chrome: &TabChrome, body: &Markup) -> String {
                 link rel="icon" type="image/svg+xml" href=(chrome.icon);
                 script src=(assets::asset_url("page.js")) defer="" {}
             }
-            body class=(chrome.level) data-stale=(assets::asset_url(assets::STALE_ICON)) { (body) }
+            body class=(chrome.level) data-stale=(assets::asset_url(assets::STALE_PAGE_ICON)) { (body) }
         }
     })
 }
@@ -163,12 +164,12 @@ fn document(chrome: &TabChrome, body: &Markup) -> String {
 /// The last step for all output. maud has already escaped markup. This makes invisible characters visible, and escapes
 /// apostrophes, because they could end an attribute.
 fn sanitize(markup: Markup) -> String {
-    sanitize::escape_invisible(&markup.into_string()).replace('\'', "&#39;")
+    sanitize::escape_invisible_chars(&markup.into_string()).replace('\'', "&#39;")
 }
 
-fn cluster_nav(tabs: &[ClusterTab], current_cluster: &str) -> Markup {
+fn cluster_nav(tabs: &[ClusterSummary], current_cluster: &str) -> Markup {
     if tabs.len() < 2 {
-        return html! { a.where href=(urls::cluster(current_cluster)) { (current_cluster) } };
+        return html! { a.where href=(urls::cluster_url(current_cluster)) { (current_cluster) } };
     }
     html! {
         nav #tabs aria-label="Clusters" data-live="" {
@@ -176,7 +177,7 @@ fn cluster_nav(tabs: &[ClusterTab], current_cluster: &str) -> Markup {
                 @for tab in tabs {
                     @let current = if tab.name == current_cluster { "page" } else { "false" };
                     li {
-                        a href=(urls::cluster(&tab.name)) aria-current=(current) {
+                        a href=(urls::cluster_url(&tab.name)) aria-current=(current) {
                             (components::level_symbol(tab.level)) " " (tab.name)
                         }
                     }
@@ -196,10 +197,10 @@ fn mode(watched: &WatchedCluster, mode: OperatingMode) -> Markup {
 }
 
 /// Renders the page's age, worded so that it stays correct without JavaScript.
-fn age_label(age: PageAge) -> Markup {
+fn age_label(age: PageTimestamps) -> Markup {
     html! {
-        p #age.age data-as-of=(age.as_of_ms) {
-            span #live { "as of" } " " (components::time(age.as_of_ms)) span #local {}
+        p #age.age data-as-of=(age.evaluated_at_ms) {
+            span #live { "as of" } " " (components::render_time(age.evaluated_at_ms)) span #local {}
         }
     }
 }

@@ -7,8 +7,8 @@ use std::path::Path;
 use defib_node_logs::{LogDirectory, LogLine, NodeLog};
 use maud::html;
 
-use super::super::guard::url_encode;
-use super::{ClusterTab, PageAge, components, layout};
+use super::super::request_guard::url_encode;
+use super::{ClusterSummary, PageTimestamps, components, layout};
 use crate::api::WatchedCluster;
 
 const MAX_LINES: usize = 500;
@@ -17,32 +17,32 @@ const MAX_SEARCH_BYTES: u64 = 4 << 20;
 
 /// Returns the URL of a node's log page, and the time of its last line in Unix milliseconds. `None` if there is no
 /// line.
-pub(in super::super) fn log_link(journal: &Path, cluster: &str, node: &str) -> Option<(String, i64)> {
-    let last_ms = LogDirectory::in_journal_dir(journal).node_log(cluster, node).last_received_ms().ok()??;
+pub(in super::super) fn log_url_and_time(journal: &Path, cluster: &str, node: &str) -> Option<(String, i64)> {
+    let last_ms = LogDirectory::in_journal_dir(journal).node_log(cluster, node).last_received_at_ms().ok()??;
     Some((format!("/clusters/{}/logs/{}", url_encode(cluster), url_encode(node)), last_ms))
 }
 
 /// Renders a node's page with the lines that contain `grep`. `None` if there is no such node.
-pub(in super::super) fn page(
+pub(in super::super) fn render_log_page(
     journal: &Path,
     (watched, node): (&WatchedCluster, &str),
     grep: &str,
-    (tabs, age): (&[ClusterTab], PageAge),
+    (tabs, age): (&[ClusterSummary], PageTimestamps),
 ) -> Option<String> {
     let cluster = &watched.name;
     let store = LogDirectory::in_journal_dir(journal);
-    let node_link = log_link(journal, cluster, node);
+    let node_link = log_url_and_time(journal, cluster, node);
     if node.is_empty() || node_link.is_none() && !watched.nodes.iter().any(|name| name == node) {
         return None;
     }
     let other_nodes = watched.nodes.iter().filter(|name| *name != node);
-    let other_nodes = other_nodes.filter_map(|name| Some((name, log_link(journal, cluster, name)?.0)));
+    let other_nodes = other_nodes.filter_map(|name| Some((name, log_url_and_time(journal, cluster, name)?.0)));
     let main = html! {
         section.card #logs {
             h1 { "Logs for " (node) }
             p {
                 @match node_link {
-                    Some((_, last_ms)) => { "The last line was received at " (components::time(last_ms)) ". " }
+                    Some((_, last_ms)) => { "The last line was received at " (components::render_time(last_ms)) ". " }
                     None => { "defib has received no logs from this node. " code { "defib audit" } " prints the \
                         Talos patch that enables log shipping. " }
                 }

@@ -1,11 +1,11 @@
 //! The root cause with its evidence and consequences, and right below it the operator's steps with their commands. Then
 //! what defib is doing, or which playbook is closest to running and what blocks it.
 
-use defib_engine::state::route::VIP_HEALTHY_FOR;
+use defib_engine::state::api_route::VIP_FAILBACK_DELAY;
 use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 
-use super::{PageContext, components, placeholder, urls};
+use super::{ClusterPageContext, components, empty_section_placeholder, urls};
 use crate::api::{ApiRouteJson, ClusterHeadline, ClusterStateJson, HealthLevel};
 use crate::notify::activity_sentence;
 use crate::report::finding_title;
@@ -15,26 +15,28 @@ pub(super) const SECTION_ID: &str = "now";
 const MAX_CONSEQUENCES: usize = 3;
 
 /// The id of the run under way.
-pub(super) fn current_run_id<'a>(ctx: &PageContext<'a>) -> Option<&'a str> {
-    ctx.state.run.as_ref().map(|run| run.run.as_str())
+pub(super) fn current_run_id<'a>(ctx: &ClusterPageContext<'a>) -> Option<&'a str> {
+    ctx.state.active_run.as_ref().map(|run| run.run.as_str())
 }
 
 /// A separate section, because its values change every second while the user may be selecting a command in the steps.
-pub(super) fn cause_section(ctx: &PageContext<'_>) -> Markup {
-    let ClusterHeadline { cause, confidence, other_problems, recent_changes, .. } = &ctx.state.headline;
+pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
+    let ClusterHeadline {
+        cause_description: cause, cause_confidence: confidence, other_problems, recent_changes, ..
+    } = &ctx.state.headline;
     if cause.is_none() && other_problems.is_empty() && recent_changes.is_none() {
-        return placeholder("cause");
+        return empty_section_placeholder("cause");
     }
     html! {
         section #cause data-live="" aria-label="Root cause" {
             @if let Some(cause) = cause {
                 h2 { "Root cause " @if let Some(confidence) = confidence { span.tag title="Confidence" { (confidence) } " " } }
-                (components::cause(cause, cause.split_once(": ").map_or(cause.as_str(), |(title, _)| title)))
+                (components::render_cause(cause, cause.split_once(": ").map_or(cause.as_str(), |(title, _)| title)))
                 (consequences(ctx.state))
             }
-            @for problem in other_problems { p.beside { b.label { "Other problem " } (components::inline_code(problem)) "." } }
+            @for problem in other_problems { p.beside { b.label { "Other problem " } (components::render_inline_code(problem)) "." } }
             @if let Some(changes) = recent_changes {
-                p.beside { b.label { "Recent changes " } (components::inline_code(changes)) }
+                p.beside { b.label { "Recent changes " } (components::render_inline_code(changes)) }
             }
         }
     }
@@ -42,7 +44,7 @@ pub(super) fn cause_section(ctx: &PageContext<'_>) -> Markup {
 
 /// Lists the first findings on the path from the root cause to the outage.
 fn consequences(state: &ClusterStateJson) -> Markup {
-    let effects = state.effects();
+    let effects = state.intermediate_findings();
     html! {
         @if !effects.is_empty() {
             div.beside.consequences {
@@ -58,20 +60,21 @@ fn consequences(state: &ClusterStateJson) -> Markup {
     }
 }
 
-pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
+pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let state = ctx.state;
     let headline = &ctx.state.headline;
-    let journal_down = state.is_evaluated() && !state.journal_writable && state.without_journal.is_none();
-    let observe_reasons: Vec<&String> = state.without_journal.iter().chain(&state.observe_only_reason).collect();
-    if headline.state == HealthLevel::Healthy
-        && state.run.is_none()
+    let journal_down = state.is_evaluated() && !state.journal_writable && state.no_journal_reason.is_none();
+    let observe_reasons: Vec<&String> = state.no_journal_reason.iter().chain(&state.observe_only_reason).collect();
+    if headline.health_level == HealthLevel::Healthy
+        && state.active_run.is_none()
         && !journal_down
         && observe_reasons.is_empty()
-        && !state.route.direct
+        && !state.api_route.bypasses_vip
     {
-        return placeholder(SECTION_ID);
+        return empty_section_placeholder(SECTION_ID);
     }
-    let recommends = state.run.is_none() && state.decisions.iter().any(|plan| plan.would_run && !plan.inapplicable);
+    let recommends = state.active_run.is_none()
+        && state.playbook_plans.iter().any(|plan| plan.lacks_only_permission && !plan.is_inapplicable);
     html! {
         section id=(SECTION_ID) data-live="" data-run=[current_run_id(ctx)] aria-label="Next steps" {
             @if recommends || !headline.next_steps.is_empty() {
@@ -79,16 +82,16 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
                     div.top {
                         h2 { "Next steps" }
                         @if recommends {
-                            a.button.primary href=(urls::recovery(&state.cluster)) { "Review repair…" }
+                            a.button.primary href=(urls::recovery_url(&state.cluster)) { "Review repair…" }
                         }
                     }
-                    (components::steps(&headline.next_steps))
+                    (components::render_operator_steps(&headline.next_steps))
                 }
             }
-            @if state.route.direct { (route(&state.route)) }
+            @if state.api_route.bypasses_vip { (route(&state.api_route)) }
             div.defib {
                 h2 { "What defib is doing" }
-                p.doing { (components::step(activity_sentence(&headline.activity).trim_start_matches("defib: "))) }
+                p.doing { (components::render_operator_step(activity_sentence(&headline.defib_activity).trim_start_matches("defib: "))) }
                 @for reason in observe_reasons { p.warning { "! defib is only observing. " (components::capitalize(reason)) } }
                 @if journal_down { p.warning { "! The journal is unavailable, so defib takes no action until it \
                     recovers." } }
@@ -102,14 +105,14 @@ fn route(route: &ApiRouteJson) -> Markup {
     html! {
         p.route {
             b.label { "API route " }
-            @match route.ready.first() {
+            @match route.ready_apiservers.first() {
                 Some(first) => { "directly to " b { (first) } }
                 None => "bypasses the VIP, but no API server is ready",
             }
-            @if let Some(since) = route.direct_since_ms { ", since " (components::time(since)) }
-            ", until the VIP has been healthy for " (HumanDuration(VIP_HEALTHY_FOR)) "."
-            @if let Some(command) = route.describe_access().as_deref().and_then(|access| access.split('`').nth(1)) {
-                (components::command(command, true))
+            @if let Some(since) = route.vip_bypassed_since_ms { ", since " (components::render_time(since)) }
+            ", until the VIP has been healthy for " (HumanDuration(VIP_FAILBACK_DELAY)) "."
+            @if let Some(command) = route.describe_apiserver_access().as_deref().and_then(|access| access.split('`').nth(1)) {
+                (components::render_copyable_command(command, true))
             }
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 
-use super::{PageContext, live_details, placeholder};
+use super::{ClusterPageContext, auto_updated_details, empty_section_placeholder};
 use crate::api::NodeMetricsJson;
 
 /// Formats one metric. Returns `None` if it is unknown.
@@ -13,23 +13,23 @@ type MetricCellFormatter = fn(&NodeMetricsJson) -> Option<String>;
 
 /// The metrics in causal order, from the machine upwards.
 const METRIC_ROWS: [(&str, MetricCellFormatter); 6] = [
-    ("VM", |metrics| metrics.vm.map(|vm| vm.to_string())),
-    ("CPU steal", |metrics| metrics.steal_percent.map(format_percent)),
+    ("VM", |metrics| metrics.vm_id.map(|vm| vm.to_string())),
+    ("CPU steal", |metrics| metrics.cpu_steal_percent.map(format_percent)),
     ("memory available", |metrics| metrics.memory_available_percent.map(format_percent)),
     ("WAL fsync p99", |metrics| metrics.fsync_p99_ms.map(format_ms)),
     ("backend commit p99", |metrics| metrics.commit_p99_ms.map(format_ms)),
-    ("/readyz latency", |metrics| metrics.apiserver_took_ms.map(format_ms)),
+    ("/readyz latency", |metrics| metrics.readyz_latency_ms.map(format_ms)),
 ];
 
 /// Renders a row for every metric that is known for any node.
-pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
-    let value_of = |node: &String, metric: MetricCellFormatter| ctx.state.metrics.get(node).and_then(metric);
-    let nodes = &ctx.watched.nodes;
+pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
+    let value_of = |node: &String, metric: MetricCellFormatter| ctx.state.node_metrics.get(node).and_then(metric);
+    let nodes = &ctx.cluster.nodes;
     let known =
         METRIC_ROWS.into_iter().filter(|(_, metric)| nodes.iter().any(|node| value_of(node, *metric).is_some()));
     let known: Vec<(&str, MetricCellFormatter)> = known.collect();
     if known.is_empty() {
-        return placeholder("figures");
+        return empty_section_placeholder("figures");
     }
     let content = html! {
         div.scroll tabindex="0" role="group" aria-label="Metrics by node" {
@@ -51,7 +51,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
             }
         }
     };
-    live_details("figures", &html! { "Metrics " span.quiet { "by node" } }, &content)
+    auto_updated_details("figures", &html! { "Metrics " span.quiet { "by node" } }, &content)
 }
 
 fn format_percent(value: f64) -> String {

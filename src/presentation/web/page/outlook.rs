@@ -5,17 +5,17 @@ use std::time::Duration;
 use defib_engine::finding::Severity;
 use maud::{Markup, html};
 
-use super::super::archive::DAY_MS;
-use super::{PageContext, components, placeholder, urls};
+use super::super::long_term_history::DAY_MS;
+use super::{ClusterPageContext, components, empty_section_placeholder, urls};
 use crate::api::{ClusterStateJson, IncidentReport, OpenFindingJson};
 use crate::report::finding_title;
 
-pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
-    let Some(history) = ctx.history else { return placeholder("outlook") };
-    let now_ms = ctx.age.as_of_ms;
+pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
+    let Some(history) = ctx.uptime_history else { return empty_section_placeholder("outlook") };
+    let now_ms = ctx.timestamps.evaluated_at_ms;
     html! {
         section #outlook data-live="" aria-label="Last outage and upcoming risks" {
-            (last_outage(history.last_outage.as_deref(), ctx))
+            (last_outage(history.last_outage_report.as_deref(), ctx))
             (next_certificate(ctx.state, now_ms))
             (next_risk(ctx.state))
         }
@@ -26,45 +26,46 @@ fn fact_card(heading: &str, value: &Markup, detail: &Markup) -> Markup {
     html! { div.fact { h2 { (heading) } p.value { (value) } p.quiet { (detail) } } }
 }
 
-fn last_outage(report: Option<&IncidentReport>, ctx: &PageContext<'_>) -> Markup {
+fn last_outage(report: Option<&IncidentReport>, ctx: &ClusterPageContext<'_>) -> Markup {
     const HEADING: &str = "Last outage";
     let Some(report) = report else {
         return fact_card(HEADING, &html! { "None" }, &html! { "No outages recorded." });
     };
     let value = html! {
-        (components::ago(report.began_ms, ctx.age, ctx.live)) " ago"
-        @if report.outage_ms > 0 { ", lasted " (components::duration(Duration::from_millis(report.outage_ms))) }
+        (components::render_time_ago(report.began_at_ms, ctx.timestamps, ctx.is_updated_by_script)) " ago"
+        @if report.outage_duration_ms > 0 { ", lasted " (components::format_whole_seconds(Duration::from_millis(report.outage_duration_ms))) }
     };
     let detail = html! {
-        @if let Some(root) = &report.root { "Root cause: " (scoped_title(&root.finding, [root.scope.as_str()])) ". " }
-        a href=(urls::incident(&report.cluster, &report.incident)) { "Incident report " (report.incident) }
+        @if let Some(root) = &report.root_cause { "Root cause: " (scoped_title(&root.finding, [root.scope.as_str()])) ". " }
+        a href=(urls::incident_url(&report.cluster, &report.incident)) { "Incident report " (report.incident) }
     };
     fact_card(HEADING, &value, &detail)
 }
 
 /// Other certificates are not among the metrics. They open a finding a week before they expire.
 fn next_certificate(state: &ClusterStateJson, now_ms: i64) -> Markup {
-    let expiries = state.metrics.iter().filter_map(|(node, metrics)| Some((metrics.certificate_not_after_ms?, node)));
+    let expiries =
+        state.node_metrics.iter().filter_map(|(node, metrics)| Some((metrics.certificate_not_after_ms?, node)));
     let Some((until_ms, node)) = expiries.min() else { return html! {} };
     let value = match until_ms.saturating_sub(now_ms) {
         ..=0 => "Expired".to_owned(),
         1..DAY_MS => "Expires within 24 hours".to_owned(),
         left_ms => format!("Expires in {}", components::pluralize(left_ms / DAY_MS, "day")),
     };
-    let detail =
-        html! { "The certificate on " (node) " has the earliest expiry date, " (components::date(until_ms)) "." };
+    let detail = html! { "The certificate on " (node) " has the earliest expiry date, " (components::format_date(until_ms)) "." };
     fact_card("API server certificate", &html! { (value) }, &detail)
 }
 
 /// The first risk that the headline does not name, or else the first advice.
 fn next_risk(state: &ClusterStateJson) -> Markup {
     const HEADING: &str = "Top risk";
-    let of_class = |class: Severity| state.findings.iter().filter(move |finding| finding.class == class.name());
+    let of_class = |class: Severity| state.open_findings.iter().filter(move |finding| finding.severity == class.name());
     let title_of = |finding: &OpenFindingJson| {
-        let same_rule = state.findings.iter().filter(|open| open.key.finding == finding.key.finding);
+        let same_rule = state.open_findings.iter().filter(|open| open.key.finding == finding.key.finding);
         scoped_title(&finding.key.finding, same_rule.map(|open| open.key.scope.as_str()))
     };
-    let risks = of_class(Severity::Risk).filter(|finding| !state.headline.sentence.contains(&title_of(finding)));
+    let risks =
+        of_class(Severity::Risk).filter(|finding| !state.headline.state_description.contains(&title_of(finding)));
     let Some(first) = risks.chain(of_class(Severity::Advice)).next() else {
         let none = if of_class(Severity::Risk).next().is_some() { "No other risks" } else { "None detected" };
         return fact_card(

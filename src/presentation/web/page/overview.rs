@@ -5,28 +5,36 @@ use std::collections::BTreeMap;
 use defib_journal::DailyUptime;
 use maud::{Markup, html};
 
-use super::super::history::TimeWindow;
-use super::{ClusterTab, PageAge, PageUpdate, components, layout, uptime, urls};
+use super::super::layer_history::HistoryWindow;
+use super::{ClusterSummary, PageTimestamps, PageUpdate, components, layout, uptime, urls};
 use crate::api::HealthLevel;
 
 const TITLE: &str = "clusters";
 
 /// The last days of each cluster. A cluster that is missing has no strip.
-pub(in super::super) type DaysByCluster = BTreeMap<String, Vec<DailyUptime>>;
+pub(in super::super) type DailyUptimeByCluster = BTreeMap<String, Vec<DailyUptime>>;
 
-pub(in super::super) fn page(tabs: &[ClusterTab], days: &DaysByCluster, age: PageAge) -> String {
-    let live_scope = layout::LiveScope { cluster: "", window: TimeWindow::default() };
+pub(in super::super) fn render_overview_page(
+    tabs: &[ClusterSummary],
+    days: &DailyUptimeByCluster,
+    age: PageTimestamps,
+) -> String {
+    let live_scope = layout::PageUpdateScope { cluster: "", history_window: HistoryWindow::default() };
     layout::render_page(TITLE, tabs, None, age, Some(live_scope), &section(tabs, days, age, false))
 }
 
 /// The parts of the page that change.
-pub(in super::super) fn page_update(tabs: &[ClusterTab], days: &DaysByCluster, age: PageAge) -> PageUpdate {
-    layout::page_update(TITLE, "", tabs, age, vec![("overview", section(tabs, days, age, true))])
+pub(in super::super) fn render_overview_update(
+    tabs: &[ClusterSummary],
+    days: &DailyUptimeByCluster,
+    age: PageTimestamps,
+) -> PageUpdate {
+    layout::render_page_update(TITLE, "", tabs, age, vec![("overview", section(tabs, days, age, true))])
 }
 
-fn section(tabs: &[ClusterTab], days: &DaysByCluster, age: PageAge, live: bool) -> Markup {
-    let mut sorted: Vec<&ClusterTab> = tabs.iter().collect();
-    sorted.sort_by(|a, b| (b.level.urgency(), &a.name).cmp(&(a.level.urgency(), &b.name)));
+fn section(tabs: &[ClusterSummary], days: &DailyUptimeByCluster, age: PageTimestamps, live: bool) -> Markup {
+    let mut sorted: Vec<&ClusterSummary> = tabs.iter().collect();
+    sorted.sort_by(|a, b| (b.level.urgency_rank(), &a.name).cmp(&(a.level.urgency_rank(), &b.name)));
     html! {
         section #overview data-live="" aria-label="Clusters by severity" {
             h1.title aria-live="polite" { (level_summary(tabs)) }
@@ -37,23 +45,28 @@ fn section(tabs: &[ClusterTab], days: &DaysByCluster, age: PageAge, live: bool) 
     }
 }
 
-fn cluster_row(tab: &ClusterTab, recent_days: Option<&Vec<DailyUptime>>, age: PageAge, live: bool) -> Markup {
+fn cluster_row(
+    tab: &ClusterSummary,
+    recent_days: Option<&Vec<DailyUptime>>,
+    age: PageTimestamps,
+    live: bool,
+) -> Markup {
     let unhealthy_since = if tab.level == HealthLevel::Healthy { None } else { tab.since_ms };
     html! {
-        a href=(urls::cluster(&tab.name)) {
-            span.name { b { (tab.name) } " " span.state { (components::level_symbol(tab.level)) " " (tab.level.title()) } }
+        a href=(urls::cluster_url(&tab.name)) {
+            span.name { b { (tab.name) } " " span.state { (components::level_symbol(tab.level)) " " (tab.level.display_name()) } }
             span.what {
-                span.sentence { (tab.sentence) }
+                span.sentence { (tab.state_description) }
                 @if let Some(cause) = &tab.cause {
-                    " " span.quiet { b { "Root cause " } (components::inline_code(cause)) }
+                    " " span.quiet { b { "Root cause " } (components::render_inline_code(cause)) }
                 }
             }
             @if let Some(since) = unhealthy_since {
-                span.since { span.spoken { "for " } (components::ago(since, age, live)) }
+                span.since { span.screen-reader-only { "for " } (components::render_time_ago(since, age, live)) }
             }
             @if let Some(recent_days) = recent_days {
                 span.past {
-                    (uptime::render_strip(recent_days, age.as_of_ms))
+                    (uptime::render_daily_bars(recent_days, age.evaluated_at_ms))
                     span.quiet { (uptime::format_uptime(recent_days).unwrap_or_default()) }
                 }
             }
@@ -62,13 +75,13 @@ fn cluster_row(tab: &ClusterTab, recent_days: Option<&Vec<DailyUptime>>, age: Pa
 }
 
 /// `3 clusters: 1 outage, 2 healthy`.
-fn level_summary(tabs: &[ClusterTab]) -> String {
+fn level_summary(tabs: &[ClusterSummary]) -> String {
     let mut levels: Vec<_> = tabs.iter().map(|tab| tab.level).collect();
-    levels.sort_unstable_by_key(|level| level.urgency());
+    levels.sort_unstable_by_key(|level| level.urgency_rank());
     let mut parts: Vec<String> = Vec::new();
     for group in levels.chunk_by(|a, b| a == b).rev() {
         if let Some(level) = group.first() {
-            parts.push(format!("{} {}", group.len(), level.title().to_lowercase()));
+            parts.push(format!("{} {}", group.len(), level.display_name().to_lowercase()));
         }
     }
     format!("{} clusters: {}", tabs.len(), parts.join(", "))

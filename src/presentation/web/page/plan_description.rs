@@ -36,15 +36,16 @@ pub(super) struct PlanDescription {
     /// Such as `Give cp1 more CPU time`.
     pub(super) title: String,
     /// What each step that matters does.
-    pub(super) effects: Vec<&'static str>,
+    pub(super) step_effects: Vec<&'static str>,
     /// Whether it can be undone, for each such step.
-    pub(super) undo: Vec<&'static str>,
+    pub(super) reversibility_notes: Vec<&'static str>,
 }
 
 impl PlanDescription {
     /// Omits the step that saves logs, unless the plan does nothing else.
     pub(super) fn new(plan: &RecoveryPlan) -> PlanDescription {
-        let is_relevant = |step: &&String| plan.class == ActionClass::Harmless || !step.starts_with(ACTION_TEXTS[0].0);
+        let is_relevant =
+            |step: &&String| plan.action_class == ActionClass::ReadOnly || !step.starts_with(ACTION_TEXTS[0].0);
         let steps = || plan.steps.iter().filter(is_relevant);
         let texts = || steps().filter_map(|step| ACTION_TEXTS.iter().find(|(name, ..)| step.starts_with(name)));
         let titles: Vec<String> = texts().map(|(_, title, _)| title.replace("{node}", &plan.node)).collect();
@@ -54,7 +55,11 @@ impl PlanDescription {
         if undo.is_empty() {
             undo.push(NOTHING_TO_UNDO);
         }
-        PlanDescription { title: titles.join(". "), effects: specs.map(|spec| spec.description).collect(), undo }
+        PlanDescription {
+            title: titles.join(". "),
+            step_effects: specs.map(|spec| spec.description).collect(),
+            reversibility_notes: undo,
+        }
     }
 }
 

@@ -12,15 +12,15 @@ use maud::{Markup, html};
 use super::super::forms::RecoverOptions;
 use super::forms::{self, FormToken};
 use super::plan_description::PlanDescription;
-use super::{ClusterTab, PageAge, components, details, layout, urls};
-use crate::api::{HealthLevel, RECOVER_STEP_PREFIX, TextContext, WatchedCluster, build_headline};
-use crate::hub::HubSettings;
+use super::{ClusterSummary, PageTimestamps, collapsed_details, components, layout, urls};
+use crate::api::{ClusterTextContext, HealthLevel, RECOVER_STEP_PREFIX, WatchedCluster, build_headline};
 use crate::report::finding_title;
+use crate::status_hub::StatusHubSettings;
 
 /// What all plans of a page share.
 struct RecoveryPage<'a> {
     cluster: &'a str,
-    context: TextContext<'a>,
+    context: ClusterTextContext<'a>,
     tick: MonotonicTime,
     options: RecoverOptions,
     token: Option<&'a FormToken>,
@@ -29,9 +29,9 @@ struct RecoveryPage<'a> {
 /// A plan with its index in the preview, which makes its form's nonce unique.
 type IndexedPlan<'a> = (usize, &'a RecoveryPlan);
 
-pub(in super::super) fn page(
-    (watched, config): (&WatchedCluster, &HubSettings),
-    (tabs, age): (&[ClusterTab], PageAge),
+pub(in super::super) fn render_recovery_page(
+    (watched, config): (&WatchedCluster, &StatusHubSettings),
+    (tabs, age): (&[ClusterSummary], PageTimestamps),
     status: Option<&ClusterStatus>,
     (preview, options): (Result<&RecoveryPreview, &str>, RecoverOptions),
     token: Option<&FormToken>,
@@ -39,7 +39,7 @@ pub(in super::super) fn page(
     let review = RecoveryPage {
         cluster: &watched.name,
         context: watched.text_context(config.mode),
-        tick: age.monotonic,
+        tick: age.engine_time,
         options,
         token,
     };
@@ -47,7 +47,7 @@ pub(in super::super) fn page(
     let first = best_plan(plans, options);
     let rest = plans.iter().enumerate().filter(|(index, _)| first.is_none_or(|(first, _)| first != *index));
     let (triggered, untriggered): (Vec<IndexedPlan<'_>>, Vec<IndexedPlan<'_>>) =
-        rest.partition(|(_, plan)| plan.trigger.is_some());
+        rest.partition(|(_, plan)| plan.trigger_finding.is_some());
     let headline = build_headline(review.context, status);
     // The top card replaces the step that invokes defib.
     let manual_steps =
@@ -57,7 +57,7 @@ pub(in super::super) fn page(
         div.narrow {
             div.intro {
                 h1.title { "Recover " (watched.name) }
-                p { (components::level_symbol(headline.state)) " " (headline.sentence) }
+                p { (components::level_symbol(headline.health_level)) " " (headline.state_description) }
                 @if let Some(label) = options_label(options) { p.warning { "This preview shows what would run " (label) "." } }
             }
             section #recommended.card aria-label="Recommended action" {
@@ -71,13 +71,13 @@ pub(in super::super) fn page(
                 }
             }
             @if !manual_steps.is_empty() {
-                section #by-hand.card { h2 { "Manual steps" } (components::steps(manual_steps)) }
+                section #by-hand.card { h2 { "Manual steps" } (components::render_operator_steps(manual_steps)) }
             }
             div.folds {
                 (review.collapsed_plans("called", "Other actions for the current problem", &triggered))
                 (review.collapsed_plans("others", "Actions unrelated to any open finding", &untriggered))
             }
-            p { a href=(urls::cluster(&watched.name)) { "Cancel" } }
+            p { a href=(urls::cluster_url(&watched.name)) { "Cancel" } }
         }
     };
     layout::render_page("recovery", tabs, Some((watched, config.mode)), age, None, &main)
@@ -92,16 +92,16 @@ fn best_plan(plans: &[RecoveryPlan], options: RecoverOptions) -> Option<IndexedP
             .blockers
             .iter()
             .any(|blocker| blocker.unblock_condition == UnblockCondition::NotApplicable);
-        plan.trigger.is_some()
+        plan.trigger_finding.is_some()
             && !not_applicable
-            && ![ActionClass::Harmless, ActionClass::Erasing].contains(&plan.class)
+            && ![ActionClass::ReadOnly, ActionClass::ErasesMachine].contains(&plan.action_class)
     };
     // `None` sorts first, so a plan that would run wins.
     let distance = |(_, plan): &IndexedPlan<'_>| {
         if plan.would_run() {
             return None;
         }
-        Some((unblocking_options(plan, options).is_none(), plan.class, plan.check_results.blockers.len()))
+        Some((unblocking_options(plan, options).is_none(), plan.action_class, plan.check_results.blockers.len()))
     };
     plans.iter().enumerate().filter(repairs).min_by_key(distance)
 }
@@ -123,7 +123,7 @@ impl RecoveryPage<'_> {
                     ". If the cluster is still unhealthy afterward, return to this page."
                 }
             }
-            (details("checks", &html! { "Passed safety checks (" (plan.check_results.passed.len()) ")" }, &passed_checks(plan)))
+            (collapsed_details("checks", &html! { "Passed safety checks (" (plan.check_results.passed_checks.len()) ")" }, &passed_checks(plan)))
         }
     }
 
@@ -139,21 +139,21 @@ impl RecoveryPage<'_> {
                 }
             }
         };
-        html! { @if !plans.is_empty() { section { (details(id, &html! { (heading) " (" (plans.len()) ")" }, &content)) } } }
+        html! { @if !plans.is_empty() { section { (collapsed_details(id, &html! { (heading) " (" (plans.len()) ")" }, &content)) } } }
     }
 
     /// Renders why the plan applies, what it does, whether it can be undone, and what blocks it.
     fn plan_facts(&self, plan: &RecoveryPlan) -> Markup {
-        let PlanDescription { effects, undo, .. } = PlanDescription::new(plan);
+        let PlanDescription { step_effects: effects, reversibility_notes: undo, .. } = PlanDescription::new(plan);
         html! {
             dl.facts {
-                @if let Some(key) = &plan.trigger {
+                @if let Some(key) = &plan.trigger_finding {
                     @let node = key.subject.node().map_or("", String::as_str);
-                    dt { "Reason" } dd { (components::capitalize(&finding_title(key.rule, &[node]))) "." }
+                    dt { "Reason" } dd { (components::capitalize(&finding_title(key.rule_name, &[node]))) "." }
                 }
-                dt { "Effect" } dd { @for effect in effects { (components::inline_code(&components::capitalize(effect))) ". " } }
-                dt { "Can it be undone?" } dd { (components::inline_code(&undo.join(" "))) }
-                @if !plan.proof.is_sufficient() {
+                dt { "Effect" } dd { @for effect in effects { (components::render_inline_code(&components::capitalize(effect))) ". " } }
+                dt { "Can it be undone?" } dd { (components::render_inline_code(&undo.join(" "))) }
+                @if !plan.proof.is_sufficient_to_arm() {
                     dt { "Unproven" }
                     dd.warning { "This playbook has been tested only in simulation, not against a real etcd, kubelet \
                                   and API server." }
@@ -162,7 +162,7 @@ impl RecoveryPage<'_> {
                     dt { "Blocked by" }
                     dd {
                         @for blocker in &plan.check_results.blockers {
-                            p { (blocker.reason) "; " (blocker.unblock_condition.describe(self.tick)) " " code { (blocker.check) } }
+                            p { (blocker.reason) "; " (blocker.unblock_condition.describe(self.tick)) " " code { (blocker.check_name) } }
                         }
                     }
                 }
@@ -181,14 +181,14 @@ impl RecoveryPage<'_> {
                 div.shell {
                     p { b { "To start the repair, run this command on the defib host. " } "It shows the plan and \
                         asks for confirmation." }
-                    (components::command(&self.context.command("defib recover"), true))
+                    (components::render_copyable_command(&self.context.qualify_command("defib recover"), true))
                     (forms::read_only_notice())
                 }
             },
             (true, None, _) => forms::read_only_notice(),
             (false, _, Some(needed)) => html! {
                 p {
-                    a.button href={ (urls::recovery(self.cluster)) (needed.query_string()) } {
+                    a.button href={ (urls::recovery_url(self.cluster)) (needed.query_string()) } {
                         "Review " (options_label(needed).unwrap_or_default())
                     }
                 }
@@ -202,7 +202,7 @@ impl RecoveryPage<'_> {
             (forms::hidden_input("playbook", &plan.playbook))
             (forms::hidden_input("node", &plan.node))
             (forms::hidden_input("plan", &plan.fingerprint))
-            @for name in self.options.fields() { (forms::hidden_input(name, "yes")) }
+            @for name in self.options.enabled_field_names() { (forms::hidden_input(name, "yes")) }
             label {
                 "Type " (plan.node) " to confirm "
                 input name="confirm" required="" autocomplete="off" autocapitalize="none" size="12";
@@ -217,20 +217,20 @@ impl RecoveryPage<'_> {
 fn passed_checks(plan: &RecoveryPlan) -> Markup {
     html! {
         ul.holds {
-            @for (check, text) in &plan.check_results.passed {
+            @for (check, text) in &plan.check_results.passed_checks {
                 li { (components::level_symbol(HealthLevel::Healthy)) " " code { (check) } ": " (text) }
             }
         }
         p.quiet {
-            "Playbook " code { (plan.playbook) } ": " (plan.steps.join(", then ")) ". Rate limits: " (plan.limits)
-            ". Verification: " (plan.verify) "."
+            "Playbook " code { (plan.playbook) } ": " (plan.steps.join(", then ")) ". Rate limits: " (plan.remaining_limits_text)
+            ". Verification: " (plan.verification_text) "."
         }
     }
 }
 
 /// Describes the enabled options. `None` if there are none.
 fn options_label(options: RecoverOptions) -> Option<&'static str> {
-    match (options.waive_for, options.pass_limits) {
+    match (options.skip_trigger_wait, options.ignore_limits) {
         (false, false) => None,
         (true, false) => Some("without the waiting period"),
         (false, true) => Some("without rate limits"),
@@ -242,9 +242,9 @@ fn options_label(options: RecoverOptions) -> Option<&'static str> {
 fn unblocking_options(plan: &RecoveryPlan, options: RecoverOptions) -> Option<RecoverOptions> {
     let mut needed = options;
     for blocker in &plan.check_results.blockers {
-        match (blocker.check, &blocker.unblock_condition) {
-            (blocker::WHEN_CONDITION, UnblockCondition::At(_)) => needed.waive_for = true,
-            (blocker::BUDGET_GUARD, UnblockCondition::At(_)) => needed.pass_limits = true,
+        match (blocker.check_name, &blocker.unblock_condition) {
+            (blocker::TRIGGER_CHECK_NAME, UnblockCondition::AtTime(_)) => needed.skip_trigger_wait = true,
+            (blocker::BUDGET_GUARD, UnblockCondition::AtTime(_)) => needed.ignore_limits = true,
             _ => return None,
         }
     }

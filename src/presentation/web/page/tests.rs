@@ -19,22 +19,22 @@ use serde_json::json;
 
 use super::super::forms::RecoverOptions;
 use super::*;
-use crate::api::{StateContext, build_cluster_state};
-use crate::hub::HubSettings;
+use crate::api::{ClusterStateContext, build_cluster_state};
+use crate::status_hub::StatusHubSettings;
 
 const NOW_MS: i64 = 1_795_662_847_000;
 
-fn watched() -> WatchedCluster {
+fn watched_cluster() -> WatchedCluster {
     WatchedCluster {
         name: "prod".to_owned(),
         nodes: ["cp1", "cp2", "cp3"].map(str::to_owned).to_vec(),
-        addresses: ["192.0.2.11", "192.0.2.12", "192.0.2.13"].map(str::to_owned).to_vec(),
-        servers: ["192.0.2.11:6443", "192.0.2.12:6443", "192.0.2.13:6443"].map(str::to_owned).to_vec(),
+        node_addresses: ["192.0.2.11", "192.0.2.12", "192.0.2.13"].map(str::to_owned).to_vec(),
+        apiserver_addresses: ["192.0.2.11:6443", "192.0.2.12:6443", "192.0.2.13:6443"].map(str::to_owned).to_vec(),
         vip: Some("192.0.2.100:6443".to_owned()),
         platform: Platform::Talos,
         allowed_playbooks: vec!["restart-kubelet".to_owned()],
         has_other_clusters: false,
-        owner: None,
+        owner_contact: None,
         runbook: None,
     }
 }
@@ -43,8 +43,11 @@ fn reason(text: &str) -> ReasonMessage {
     ReasonMessage::new("{text}", vec![("text", MessageValue::Text(text.to_owned()))])
 }
 
-fn key(rule: &'static str, node: Option<&str>) -> FindingKey {
-    FindingKey { rule, subject: node.map_or(FindingSubject::Cluster, |node| FindingSubject::Node(node.to_owned())) }
+fn finding_key(rule: &'static str, node: Option<&str>) -> FindingKey {
+    FindingKey {
+        rule_name: rule,
+        subject: node.map_or(FindingSubject::Cluster, |node| FindingSubject::Node(node.to_owned())),
+    }
 }
 
 fn finding(key: FindingKey, layer: StackLayer, since_s: i64, text: &str, causes: &[FindingKey]) -> Finding {
@@ -52,20 +55,28 @@ fn finding(key: FindingKey, layer: StackLayer, since_s: i64, text: &str, causes:
     let class = Severity::Outage;
     let text = text.to_owned();
     let explained_by = causes.to_vec();
-    Finding { key, layer, class, since, last_seen: None, text, explained_by }
+    Finding {
+        key,
+        layer,
+        severity: class,
+        started_at: since,
+        last_seen_if_stale: None,
+        evidence_text: text,
+        explained_by,
+    }
 }
 
-fn healthy() -> ClusterStatus {
+fn healthy_status() -> ClusterStatus {
     ClusterStatus {
-        now: ClockReading { mono: MonotonicTime(900_000), wall: UnixMs(NOW_MS) },
-        journal_available: true,
+        evaluated_at: ClockReading { monotonic: MonotonicTime(900_000), wall: UnixMs(NOW_MS) },
+        is_journal_available: true,
         ..ClusterStatus::default()
     }
 }
 
-fn outage() -> ClusterStatus {
-    let quorum = key("etcd-quorum-lost", None);
-    let frozen = key("machine-unreachable", Some("cp3"));
+fn outage_status() -> ClusterStatus {
+    let quorum = finding_key("etcd-quorum-lost", None);
+    let frozen = finding_key("machine-unreachable", Some("cp3"));
     let mut findings = vec![
         finding(frozen.clone(), StackLayer::Machine, 160, "no answer on any path for 2m40s", &[]),
         finding(
@@ -76,7 +87,7 @@ fn outage() -> ClusterStatus {
             std::slice::from_ref(&frozen),
         ),
         finding(
-            key("etcd-member-hung", Some("cp2")),
+            finding_key("etcd-member-hung", Some("cp2")),
             StackLayer::Etcd,
             151,
             "TCP is accepted, nothing is answered",
@@ -85,45 +96,46 @@ fn outage() -> ClusterStatus {
     ];
     for node in ["cp1", "cp2"] {
         let text = format!("{node}'s kubelet waits 2m40s before the next start");
-        let down = key("apiserver-crash-looping", Some(node));
+        let down = finding_key("apiserver-crash-looping", Some(node));
         findings.push(finding(down, StackLayer::Apiserver, 120, &text, std::slice::from_ref(&quorum)));
     }
-    let causes = [key("apiserver-crash-looping", Some("cp1"))];
-    findings.push(finding(key("vip-lost", None), StackLayer::Vip, 100, "connect-timeout", &causes));
+    let causes = [finding_key("apiserver-crash-looping", Some("cp1"))];
+    findings.push(finding(finding_key("vip-lost", None), StackLayer::Vip, 100, "connect-timeout", &causes));
     let incident = Incident {
         id: "I-7".to_owned(),
-        opened_at: MonotonicTime(740_000),
-        root: frozen,
-        findings: findings.iter().map(|finding| finding.key.clone()).collect(),
+        last_opened_at: MonotonicTime(740_000),
+        root_cause: frozen,
+        open_findings: findings.iter().map(|finding| finding.key.clone()).collect(),
         state: IncidentState::Open,
-        open_count: 1,
+        times_opened: 1,
         first_opened_at: MonotonicTime(740_000),
     };
     ClusterStatus {
         findings,
-        unknown: vec![UnknownCondition {
-            key: key("apiserver-down", Some("cp3")),
+        unknown_conditions: vec![UnknownCondition {
+            key: finding_key("apiserver-down", Some("cp3")),
             layer: StackLayer::Apiserver,
-            class: Severity::Outage,
-            reason: UnknownReason::Failed {
+            severity: Severity::Outage,
+            reason: UnknownReason::TargetFailed {
                 probe: ProbeKind::NodeContainers,
                 failure: ProbeFailure::Timeout(TimeoutStage::Response),
             },
         }],
-        incidents: vec![incident],
-        decisions: blocked_decisions(),
-        ..healthy()
+        open_incidents: vec![incident],
+        playbook_decisions: blocked_decisions(),
+        ..healthy_status()
     }
 }
 
 fn blocked_decisions() -> Vec<PlaybookDecision> {
-    let blocker = |check, text: &str, unblock_condition| Blocker { check, reason: reason(text), unblock_condition };
+    let blocker =
+        |check, text: &str, unblock_condition| Blocker { check_name: check, reason: reason(text), unblock_condition };
     let decision = |node: &str, blockers| PlaybookDecision {
         playbook: "restart-kubelet".to_owned(),
         node: node.to_owned(),
-        finding: key("apiserver-down", Some(node)),
-        check_results: CheckResults { passed: vec![("fresh", reason("7 probes, the oldest 2.1s"))], blockers },
-        proof: PlaybookProof::Unproven,
+        trigger_finding: finding_key("apiserver-down", Some(node)),
+        check_results: CheckResults { passed_checks: vec![("fresh", reason("7 probes, the oldest 2.1s"))], blockers },
+        proof: PlaybookProof::SimulatedOnly,
     };
     vec![
         decision("cp1", vec![blocker("authority", "mode observe", UnblockCondition::OperatorChange)]),
@@ -135,13 +147,13 @@ fn blocked_decisions() -> Vec<PlaybookDecision> {
                     "1 of 3 members serves, 2 are needed",
                     UnblockCondition::FindingCloses("etcd-quorum-lost"),
                 ),
-                blocker("budget", "cp2 2 of 2 per 1h used", UnblockCondition::At(MonotonicTime(2_340_000))),
+                blocker("budget", "cp2 2 of 2 per 1h used", UnblockCondition::AtTime(MonotonicTime(2_340_000))),
             ],
         ),
     ]
 }
 
-fn rows() -> Vec<RecordRow> {
+fn sample_journal_rows() -> Vec<RecordRow> {
     let row =
         |seq, ago_s: i64, kind: &str, body| RecordRow::from_columns(seq, NOW_MS - ago_s * 1_000, "prod", kind, body);
     let levels =
@@ -178,36 +190,41 @@ fn rows() -> Vec<RecordRow> {
 }
 
 /// Builds the context that the page tests share, and passes it to `render`.
-fn with_context<T>(
+fn with_page_context<T>(
     (watched, status): (&WatchedCluster, Option<&ClusterStatus>),
     rows: &[RecordRow],
     loop_lag: Duration,
-    render: impl FnOnce(PageContext<'_>) -> T,
+    render: impl FnOnce(ClusterPageContext<'_>) -> T,
 ) -> T {
-    let age = PageAge { as_of_ms: NOW_MS, loop_lag, monotonic: MonotonicTime(900_000), simulated: false };
-    let tabs = [cluster_tab(watched, OperatingMode::Observe, status)];
-    let frame = StateContext {
-        cluster: WatchedCluster { platform: Platform::Talos, ..watched.clone() },
-        as_of_ms: NOW_MS,
-        age_ms: u64::try_from(loop_lag.as_millis()).unwrap(),
-        now: age.monotonic,
-        ..StateContext::default()
+    let age = PageTimestamps {
+        evaluated_at_ms: NOW_MS,
+        loop_iteration_age: loop_lag,
+        engine_time: MonotonicTime(900_000),
+        simulated: false,
     };
-    render(PageContext {
-        watched,
+    let tabs = [summarize_cluster(watched, OperatingMode::Observe, status)];
+    let frame = ClusterStateContext {
+        cluster: WatchedCluster { platform: Platform::Talos, ..watched.clone() },
+        evaluated_at_ms: NOW_MS,
+        evaluation_age_ms: u64::try_from(loop_lag.as_millis()).unwrap(),
+        now: age.engine_time,
+        ..ClusterStateContext::default()
+    };
+    render(ClusterPageContext {
+        cluster: watched,
         state: &build_cluster_state(frame, status),
-        history: None,
+        uptime_history: None,
         mode: OperatingMode::Observe,
-        age,
-        window: TimeWindow::default(),
-        strip_rows: Ok(rows),
-        records: rows,
-        logs: &[],
-        tabs: &tabs,
-        can_act: true,
-        live: false,
+        timestamps: age,
+        history_window: HistoryWindow::default(),
+        layer_history_rows: Ok(rows),
+        timeline_rows: rows,
+        node_log_links: &[],
+        cluster_summaries: &tabs,
+        can_submit_commands: true,
+        is_updated_by_script: false,
         form_token: None,
-        flash: None,
+        form_result_message: None,
     })
 }
 
@@ -218,8 +235,8 @@ fn render_page(
     loop_lag: Duration,
 ) -> String {
     let token = form_token();
-    with_context((watched, status), rows, loop_lag, |ctx| {
-        render_cluster(&PageContext { form_token: Some(&token), ..ctx })
+    with_page_context((watched, status), rows, loop_lag, |ctx| {
+        render_cluster_page(&ClusterPageContext { form_token: Some(&token), ..ctx })
     })
 }
 
@@ -244,7 +261,7 @@ fn strip_tags(page: &str) -> String {
 
 #[test]
 fn healthy_page_shows_state_and_timestamp() {
-    let page = render_page(&watched(), Some(&healthy()), &rows(), Duration::ZERO);
+    let page = render_page(&watched_cluster(), Some(&healthy_status()), &sample_journal_rows(), Duration::ZERO);
     let text = strip_tags(&page);
     assert!(text.contains("✓ Healthy Everything that is watched answers"), "{text}");
     assert!(text.contains("as of 03:14:07Z"), "{text}");
@@ -261,7 +278,7 @@ fn healthy_page_shows_state_and_timestamp() {
 
 #[test]
 fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
-    let page = render_page(&watched(), Some(&outage()), &rows(), Duration::ZERO);
+    let page = render_page(&watched_cluster(), Some(&outage_status()), &sample_journal_rows(), Duration::ZERO);
     let text = strip_tags(&page);
     for expected in [
         "✗ Outage The API cannot be reached at 192.0.2.100:6443: etcd has no quorum.",
@@ -284,20 +301,23 @@ fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
     let positions: Vec<_> = order.iter().map(|rule| tree.find(&format!("<code>{rule}</code>")).unwrap()).collect();
     assert!(positions.is_sorted(), "causes stand beneath what they explain: {positions:?}");
     assert_eq!(tree.matches("the cause</b>").count(), 1);
-    let page = with_context((&watched(), Some(&outage())), &rows(), Duration::ZERO, |ctx| {
-        render_cluster(&PageContext { window: TimeWindow::FifteenMinutes, ..ctx })
-    });
+    let page = with_page_context(
+        (&watched_cluster(), Some(&outage_status())),
+        &sample_journal_rows(),
+        Duration::ZERO,
+        |ctx| render_cluster_page(&ClusterPageContext { history_window: HistoryWindow::FifteenMinutes, ..ctx }),
+    );
     assert!(page.contains("etcd: outage for 2m40s, unknown for 10s, well for 9m15s, not observed for 2m55s"));
     assert!(page.contains("03:13:07Z restart-service kubelet done"));
 }
 
 #[test]
 fn unevaluated_or_unknown_is_never_green() {
-    let unevaluated = render_page(&watched(), None, &[], Duration::ZERO);
+    let unevaluated = render_page(&watched_cluster(), None, &[], Duration::ZERO);
     assert!(strip_tags(&unevaluated).contains("? Unknown Not judged yet"));
     assert!(!unevaluated.contains(r#"<td class="well""#));
-    let unknown_only = ClusterStatus { unknown: outage().unknown, ..healthy() };
-    let page = render_page(&watched(), Some(&unknown_only), &rows(), Duration::ZERO);
+    let unknown_only = ClusterStatus { unknown_conditions: outage_status().unknown_conditions, ..healthy_status() };
+    let page = render_page(&watched_cluster(), Some(&unknown_only), &sample_journal_rows(), Duration::ZERO);
     let text = strip_tags(&page);
     assert!(text.contains("? Unknown Whether people can use the cluster is not known: the containers"), "{text}");
     assert_eq!(page.matches(r#"<td class="unknown""#).count(), 1);
@@ -305,7 +325,8 @@ fn unevaluated_or_unknown_is_never_green() {
 
 #[test]
 fn stale_page_shows_warning() {
-    let page = render_page(&watched(), Some(&healthy()), &rows(), Duration::from_secs(30));
+    let page =
+        render_page(&watched_cluster(), Some(&healthy_status()), &sample_journal_rows(), Duration::from_secs(30));
     assert!(
         strip_tags(&page).contains("✗ Stale: the daemon&#39;s loop has not gone round since 2026-11-26T03:14:07Z"),
         "{page}"
@@ -318,16 +339,16 @@ fn run_is_shown_while_in_progress() {
         id: "R-3".into(),
         playbook: "restart-kubelet".into(),
         node: "cp1".into(),
-        phase: "acts",
-        effect: None,
+        phase_description: "acts",
+        effect_description: None,
         starts_at: None,
         modifies_node: true,
     };
     let flash = "R-3 is under way";
     let page = |run| {
-        let status = ClusterStatus { run, ..outage() };
-        with_context((&watched(), Some(&status)), &[], Duration::ZERO, |ctx| {
-            render_cluster(&PageContext { flash: Some(flash), ..ctx })
+        let status = ClusterStatus { active_run: run, ..outage_status() };
+        with_page_context((&watched_cluster(), Some(&status)), &[], Duration::ZERO, |ctx| {
+            render_cluster_page(&ClusterPageContext { form_result_message: Some(flash), ..ctx })
         })
     };
     let during = page(Some(run));
@@ -339,25 +360,28 @@ fn run_is_shown_while_in_progress() {
 
 #[test]
 fn shows_restore_commands_while_quorum_is_lost() {
-    use defib_engine::incident::restoration::{EtcdCopySource, EtcdDataCopy, EtcdRestorePlan};
-    let copy =
-        |node: &str, source| EtcdDataCopy { node: node.into(), last_index: Some((1_200, UnixMs(NOW_MS))), source };
+    use defib_engine::incident::etcd_restore_plan::{EtcdCopySource, EtcdDataCopy, EtcdRestorePlan};
+    let copy = |node: &str, source| EtcdDataCopy {
+        node: node.into(),
+        last_raft_index: Some((1_200, UnixMs(NOW_MS))),
+        readable_from: source,
+    };
     let restoration = EtcdRestorePlan {
-        missing_voters: 1,
-        unresponsive: vec!["cp2".into(), "cp3".into()],
-        copies: vec![
-            copy("cp1", EtcdCopySource::Member),
+        voters_short_of_quorum: 1,
+        unresponsive_nodes: vec!["cp2".into(), "cp3".into()],
+        data_copies: vec![
+            copy("cp1", EtcdCopySource::MemberSnapshot),
             copy("cp2", EtcdCopySource::Unavailable),
             copy("cp3", EtcdCopySource::Unavailable),
         ],
-        restore_from: Ok("cp1".into()),
+        source_node: Ok("cp1".into()),
     };
-    let status = ClusterStatus { restore_plan: Some(restoration), ..outage() };
-    let page = strip_tags(&render_page(&watched(), Some(&status), &[], Duration::ZERO));
+    let status = ClusterStatus { etcd_restore_plan: Some(restoration), ..outage_status() };
+    let page = strip_tags(&render_page(&watched_cluster(), Some(&status), &[], Duration::ZERO));
     assert!(page.contains("If quorum cannot come back"), "{page}");
     assert!(page.contains("talosctl -n 192.0.2.11 -e 192.0.2.11 etcd snapshot ./etcd-cp1.db"), "{page}");
     assert!(
-        !strip_tags(&render_page(&watched(), Some(&outage()), &[], Duration::ZERO))
+        !strip_tags(&render_page(&watched_cluster(), Some(&outage_status()), &[], Duration::ZERO))
             .contains("If quorum cannot come back")
     );
 }
@@ -369,57 +393,66 @@ fn escapes_names_and_evidence() {
         name: HOSTILE.to_owned(),
         nodes: vec![HOSTILE.to_owned()],
         vip: Some(HOSTILE.to_owned()),
-        ..watched()
+        ..watched_cluster()
     };
-    let mut status = outage();
+    let mut status = outage_status();
     for finding in &mut status.findings {
-        finding.text = HOSTILE.to_owned();
+        finding.evidence_text = HOSTILE.to_owned();
         if finding.key.subject != FindingSubject::Cluster {
             finding.key.subject = FindingSubject::Node(HOSTILE.to_owned());
         }
     }
-    for incident in &mut status.incidents {
+    for incident in &mut status.open_incidents {
         incident.id = HOSTILE.to_owned();
-        incident.findings = status.findings.iter().map(|finding| finding.key.clone()).collect();
+        incident.open_findings = status.findings.iter().map(|finding| finding.key.clone()).collect();
     }
-    for decision in &mut status.decisions {
+    for decision in &mut status.playbook_decisions {
         (decision.playbook, decision.node) = (HOSTILE.to_owned(), HOSTILE.to_owned());
-        decision.check_results.passed.push(("fresh", reason(HOSTILE)));
+        decision.check_results.passed_checks.push(("fresh", reason(HOSTILE)));
         decision.check_results.blockers.push(Blocker {
-            check: "quorum",
+            check_name: "quorum",
             reason: reason(HOSTILE),
             unblock_condition: UnblockCondition::OperatorChange,
         });
     }
-    status.unknown[0].reason = reason(HOSTILE).into();
-    status.run = Some(RunStatus {
+    status.unknown_conditions[0].reason = reason(HOSTILE).into();
+    status.active_run = Some(RunStatus {
         id: HOSTILE.into(),
         playbook: HOSTILE.into(),
         node: HOSTILE.into(),
-        phase: "acts",
-        effect: None,
+        phase_description: "acts",
+        effect_description: None,
         starts_at: None,
         modifies_node: true,
     });
-    let mut rows = rows();
+    let mut rows = sample_journal_rows();
     for row in &mut rows {
-        if let Some(keys) = row.json.as_object_mut() {
+        if let Some(keys) = row.raw_body.as_object_mut() {
             keys.iter_mut().for_each(|(_, value)| *value = json!(HOSTILE));
         }
-        row.body = RecordBody::from_columns(&row.kind, &row.json);
+        row.body = RecordBody::from_columns(&row.kind, &row.raw_body);
     }
     rows.push(RecordRow::from_columns(11, NOW_MS, "prod", HOSTILE, json!({"text": HOSTILE})));
     let tabs = [
-        cluster_tab(&watched, OperatingMode::Observe, Some(&status)),
-        cluster_tab(&watched, OperatingMode::Observe, None),
+        summarize_cluster(&watched, OperatingMode::Observe, Some(&status)),
+        summarize_cluster(&watched, OperatingMode::Observe, None),
     ];
-    let age = PageAge { as_of_ms: NOW_MS, loop_lag: Duration::ZERO, monotonic: MonotonicTime(0), simulated: false };
+    let age = PageTimestamps {
+        evaluated_at_ms: NOW_MS,
+        loop_iteration_age: Duration::ZERO,
+        engine_time: MonotonicTime(0),
+        simulated: false,
+    };
     let full_page = render_page(&watched, Some(&status), &rows, Duration::ZERO);
-    let live = with_context((&watched, Some(&status)), &rows, Duration::ZERO, |ctx| cluster_update(&ctx));
-    let live = live.sections.into_iter().map(|(_, text)| text).chain([live.chrome]).collect();
-    for page in
-        [full_page, live, overview(&tabs, &DaysByCluster::new(), age), message_page(HOSTILE, HOSTILE, "/", false)]
-    {
+    let live =
+        with_page_context((&watched, Some(&status)), &rows, Duration::ZERO, |ctx| render_cluster_page_update(&ctx));
+    let live = live.sections.into_iter().map(|(_, text)| text).chain([live.browser_tab_markup]).collect();
+    for page in [
+        full_page,
+        live,
+        overview(&tabs, &DailyUptimeByCluster::new(), age),
+        render_message_page(HOSTILE, HOSTILE, "/", false),
+    ] {
         assert!(!page.contains("<img") && !page.contains("<script>") && !page.contains("\"'>"), "{page}");
         assert!(page.contains("&lt;script&gt;alert(1)&lt;/script&gt;"));
     }
@@ -427,7 +460,7 @@ fn escapes_names_and_evidence() {
 
 #[test]
 fn invisible_characters_are_made_visible() {
-    let page = message_page("a\u{202e}b", "x' onload='y\" onload=\"z&\u{0}\u{1b}", "/\u{200b}\"", false);
+    let page = render_message_page("a\u{202e}b", "x' onload='y\" onload=\"z&\u{0}\u{1b}", "/\u{200b}\"", false);
     assert!(page.contains("<h1>a\\u202eb</h1>"), "{page}");
     assert!(page.contains("<p>x&#39; onload=&#39;y&quot; onload=&quot;z&amp;\\u0000\\u001b</p>"), "{page}");
     assert!(page.contains("<a href=\"/\\u200b&quot;\">Back</a>"), "{page}");
@@ -435,25 +468,38 @@ fn invisible_characters_are_made_visible() {
 
 #[test]
 fn simulated_pages_show_banner() {
-    let tabs = [cluster_tab(&watched(), OperatingMode::Observe, Some(&healthy()))];
-    let age = PageAge { as_of_ms: NOW_MS, loop_lag: Duration::ZERO, monotonic: MonotonicTime(0), simulated: true };
-    for page in
-        [overview(&tabs, &DaysByCluster::new(), age), message_page("Not here", "There is no such page.", "/", true)]
-    {
+    let tabs = [summarize_cluster(&watched_cluster(), OperatingMode::Observe, Some(&healthy_status()))];
+    let age = PageTimestamps {
+        evaluated_at_ms: NOW_MS,
+        loop_iteration_age: Duration::ZERO,
+        engine_time: MonotonicTime(0),
+        simulated: true,
+    };
+    for page in [
+        overview(&tabs, &DailyUptimeByCluster::new(), age),
+        render_message_page("Not here", "There is no such page.", "/", true),
+    ] {
         assert!(page.contains(crate::api::SIMULATION_NOTICE), "{page}");
     }
-    assert!(!overview(&tabs, &DaysByCluster::new(), PageAge { simulated: false, ..age }).contains("MODEL"));
+    assert!(
+        !overview(&tabs, &DailyUptimeByCluster::new(), PageTimestamps { simulated: false, ..age }).contains("MODEL")
+    );
 }
 
 #[test]
 fn clusters_are_sorted_worst_first() {
-    let home = WatchedCluster { name: "home".to_owned(), ..watched() };
+    let home = WatchedCluster { name: "home".to_owned(), ..watched_cluster() };
     let tabs = [
-        cluster_tab(&home, OperatingMode::Observe, Some(&healthy())),
-        cluster_tab(&watched(), OperatingMode::Observe, Some(&outage())),
+        summarize_cluster(&home, OperatingMode::Observe, Some(&healthy_status())),
+        summarize_cluster(&watched_cluster(), OperatingMode::Observe, Some(&outage_status())),
     ];
-    let age = PageAge { as_of_ms: NOW_MS, loop_lag: Duration::ZERO, monotonic: MonotonicTime(0), simulated: false };
-    let page = overview(&tabs, &DaysByCluster::new(), age);
+    let age = PageTimestamps {
+        evaluated_at_ms: NOW_MS,
+        loop_iteration_age: Duration::ZERO,
+        engine_time: MonotonicTime(0),
+        simulated: false,
+    };
+    let page = overview(&tabs, &DailyUptimeByCluster::new(), age);
     assert!(strip_tags(&page).contains("2 clusters: 1 outage, 1 healthy"));
     let list = page.split("<ul class=\"overview\">").nth(1).unwrap();
     assert!(list.find("/clusters/prod").unwrap() < list.find("/clusters/home").unwrap());
@@ -462,19 +508,19 @@ fn clusters_are_sorted_worst_first() {
 #[test]
 fn a_pause_is_shown_with_its_author_its_reason_and_its_end() {
     let pause = defib_engine::safety::pause::ClusterPause {
-        kind: defib_engine::safety::pause::PauseKind::Command,
-        blocks_from: defib_engine::action::ActionClass::Harmless,
-        by: "ann@ops <b>".to_owned(),
+        kind: defib_engine::safety::pause::PauseKind::OperatorCommand,
+        min_blocked_class: defib_engine::action::ActionClass::ReadOnly,
+        paused_by: "ann@ops <b>".to_owned(),
         reason: "host <i>maintenance</i>".to_owned(),
-        since: UnixMs(NOW_MS - 60_000),
-        until: Some(UnixMs(NOW_MS + 600_000)),
+        started_at: UnixMs(NOW_MS - 60_000),
+        expires_at: Some(UnixMs(NOW_MS + 600_000)),
     };
-    let status = ClusterStatus { pauses: vec![pause], ..healthy() };
-    let page = render_page(&watched(), Some(&status), &[], Duration::ZERO);
+    let status = ClusterStatus { active_pauses: vec![pause], ..healthy_status() };
+    let page = render_page(&watched_cluster(), Some(&status), &[], Duration::ZERO);
     let expected = "Paused by ann@ops &lt;b&gt;: host &lt;i&gt;maintenance&lt;/i&gt;; since 03:13:07Z, until 03:24:07Z";
     assert!(strip_tags(&page).contains(expected), "{page}");
     assert!(page.contains(r#"form="resume">Resume prod"#) && page.contains(r#"<form id="resume""#));
-    let unpaused = render_page(&watched(), Some(&healthy()), &[], Duration::ZERO);
+    let unpaused = render_page(&watched_cluster(), Some(&healthy_status()), &[], Duration::ZERO);
     assert!(!unpaused.contains("Resume prod") && unpaused.contains("Pause prod"));
 }
 
@@ -484,34 +530,49 @@ fn recovery_page_offers_only_unblocked_plans() {
     let plan = |node: &str, blocked_by: Option<(&'static str, UnblockCondition)>| RecoveryPlan {
         playbook: "restart-kubelet".to_owned(),
         node: node.to_owned(),
-        trigger: Some(key("apiserver-crash-looping", Some(node))),
+        trigger_finding: Some(finding_key("apiserver-crash-looping", Some(node))),
         steps: vec!["collect-evidence".to_owned(), "restart-service kubelet".to_owned()],
-        class: defib_engine::action::ActionClass::Service,
-        proof: PlaybookProof::Unproven,
+        action_class: defib_engine::action::ActionClass::AffectsService,
+        proof: PlaybookProof::SimulatedOnly,
         check_results: CheckResults {
-            passed: vec![("fresh", reason("7 probes"))],
+            passed_checks: vec![("fresh", reason("7 probes"))],
             blockers: blocked_by
-                .map(|(check, unblock_condition)| Blocker { check, reason: reason("no room"), unblock_condition })
+                .map(|(check, unblock_condition)| Blocker {
+                    check_name: check,
+                    reason: reason("no room"),
+                    unblock_condition,
+                })
                 .into_iter()
                 .collect(),
         },
-        limits: "cp1 0 of 2 per 1h used".to_owned(),
-        verify: "apiserver-crash-looping gone within 3m".to_owned(),
+        remaining_limits_text: "cp1 0 of 2 per 1h used".to_owned(),
+        verification_text: "apiserver-crash-looping gone within 3m".to_owned(),
         fingerprint: "f1".to_owned(),
     };
-    let later = UnblockCondition::At(MonotonicTime(60_000));
+    let later = UnblockCondition::AtTime(MonotonicTime(60_000));
     let plans = vec![
         plan("cp1", None),
         plan("cp2", Some(("quorum", later.clone()))),
         plan("cp3", Some(("budget", later.clone()))),
-        plan("cp4", Some(("budget", UnblockCondition::Ack))),
+        plan("cp4", Some(("budget", UnblockCondition::OperatorAck))),
         plan("cp5", Some(("when", later))),
     ];
     let preview = RecoveryPreview { cluster: "prod".to_owned(), plans };
-    let config = HubSettings::default();
-    let age = PageAge { as_of_ms: NOW_MS, loop_lag: Duration::ZERO, monotonic: MonotonicTime(0), simulated: false };
+    let config = StatusHubSettings::default();
+    let age = PageTimestamps {
+        evaluated_at_ms: NOW_MS,
+        loop_iteration_age: Duration::ZERO,
+        engine_time: MonotonicTime(0),
+        simulated: false,
+    };
     let page = |options, token: Option<&FormToken>| {
-        recovery_review((&watched(), &config), (&[], age), Some(&outage()), (Ok(&preview), options), token)
+        recovery_review(
+            (&watched_cluster(), &config),
+            (&[], age),
+            Some(&outage_status()),
+            (Ok(&preview), options),
+            token,
+        )
     };
     let first = page(RecoverOptions::default(), Some(&form_token()));
     assert_eq!(first.matches(r#"action="/clusters/prod/recover""#).count(), 1, "{first}");
@@ -521,7 +582,7 @@ fn recovery_page_offers_only_unblocked_plans() {
     assert_eq!(first.matches("Blocked: no button can pass these checks.").count(), 2, "cp2 and cp4");
     assert!(!first.contains("data-cluster"), "a form that is being filled in is not swapped");
 
-    let options = RecoverOptions { waive_for: true, pass_limits: true };
+    let options = RecoverOptions { skip_trigger_wait: true, ignore_limits: true };
     let with_options = page(options, Some(&form_token()));
     assert!(with_options.contains("As it would be without waiting and past the limits."));
     let posted = |name: &str| with_options.contains(&format!(r#"<input type="hidden" name="{name}" value="yes">"#));
@@ -530,7 +591,7 @@ fn recovery_page_offers_only_unblocked_plans() {
     let read_only = page(RecoverOptions::default(), None);
     assert!(!read_only.contains("<form") && !read_only.contains("secret") && read_only.contains("defib dashboard"));
     let refused = recovery_review(
-        (&watched(), &config),
+        (&watched_cluster(), &config),
         (&[], age),
         None,
         (Err("the daemon is ending"), RecoverOptions::default()),
@@ -545,11 +606,11 @@ fn limits_are_gauges_with_text() {
     let limit = |subject, used, room_at, exhausted| LimitUsage {
         playbook: "restart-kubelet".to_owned(),
         subject,
-        used,
+        run_count: used,
         max_runs: 2,
         window: hour,
         available_at: room_at,
-        exhausted,
+        is_playbook_exhausted: exhausted,
     };
     let node = |name: &str| FindingSubject::Node(name.to_owned());
     let limits = vec![
@@ -558,8 +619,8 @@ fn limits_are_gauges_with_text() {
         limit(node("cp2"), 0, None, false),
         limit(node("cp3"), 1, None, true),
     ];
-    let status = ClusterStatus { limits: limits.into(), ..healthy() };
-    let page = render_page(&watched(), Some(&status), &[], Duration::ZERO);
+    let status = ClusterStatus { limit_usage: limits.into(), ..healthy_status() };
+    let page = render_page(&watched_cluster(), Some(&status), &[], Duration::ZERO);
     let gauge = |class: &str, text: &str, value: u32, scope: &str| {
         let meter =
             format!(r#"<meter min="0" max="2" value="{value}" aria-label="restart-kubelet {scope}: runs used">"#);
@@ -575,37 +636,51 @@ fn limits_are_gauges_with_text() {
 #[test]
 fn vip_is_shown_under_its_holder() {
     let row = |status: &ClusterStatus| {
-        let page = render_page(&watched(), Some(status), &[], Duration::ZERO);
+        let page = render_page(&watched_cluster(), Some(status), &[], Duration::ZERO);
         strip_tags(page.split(r#"<tr class="vip">"#).nth(1).unwrap().split("</tr>").next().unwrap())
     };
-    let with_holder = ClusterStatus { vip_holder: Some("cp2".to_owned()), ..healthy() };
+    let with_holder = ClusterStatus { vip_holder: Some("cp2".to_owned()), ..healthy_status() };
     assert_eq!(row(&with_holder), "vip–✓ ok on cp2–");
-    assert_eq!(row(&healthy()), "vip✓ ok");
+    assert_eq!(row(&healthy_status()), "vip✓ ok");
 }
 
 #[test]
 fn direct_route_shows_node_and_start() {
-    use defib_engine::state::route::ApiRoute;
+    use defib_engine::state::api_route::ApiRoute;
     let since = Some(UnixMs(NOW_MS - 60_000));
-    let direct = ApiRoute { direct: true, direct_since: since, ready: vec!["cp2".to_owned()], suspect: Vec::new() };
-    let text =
-        |route| strip_tags(&render_page(&watched(), Some(&ClusterStatus { route, ..outage() }), &[], Duration::ZERO));
+    let direct = ApiRoute {
+        bypasses_vip: true,
+        bypasses_vip_since: since,
+        ready_nodes: vec!["cp2".to_owned()],
+        suspect_nodes: Vec::new(),
+    };
+    let text = |route| {
+        strip_tags(&render_page(
+            &watched_cluster(),
+            Some(&ClusterStatus { api_route: route, ..outage_status() }),
+            &[],
+            Duration::ZERO,
+        ))
+    };
     let expected = "Route directly to cp2, since 03:13:07Z, until the VIP has been well for 30s.";
     assert!(text(direct.clone()).contains(expected));
-    assert!(text(ApiRoute { ready: Vec::new(), ..direct }).contains("past the VIP, but no API server is ready"));
+    assert!(text(ApiRoute { ready_nodes: Vec::new(), ..direct }).contains("past the VIP, but no API server is ready"));
     assert!(!text(ApiRoute::default()).contains("Route "));
 }
 
 #[test]
 fn activity_text_reflects_blockers() {
     let doing = |blockers: Vec<Blocker>| {
-        let mut status = outage();
-        status.decisions.truncate(1);
-        status.decisions[0].check_results.blockers = blockers;
-        build_headline(watched().text_context(OperatingMode::Act), Some(&status)).activity
+        let mut status = outage_status();
+        status.playbook_decisions.truncate(1);
+        status.playbook_decisions[0].check_results.blockers = blockers;
+        build_headline(watched_cluster().text_context(OperatingMode::Act), Some(&status)).defib_activity
     };
-    let blocker =
-        |check| Blocker { check, reason: reason("it is so"), unblock_condition: UnblockCondition::OperatorChange };
+    let blocker = |check| Blocker {
+        check_name: check,
+        reason: reason("it is so"),
+        unblock_condition: UnblockCondition::OperatorChange,
+    };
     assert_eq!(doing(vec![]), "about to run restart-kubelet (unproven) on cp1.");
     assert_eq!(
         doing(vec![blocker("authority")]),
@@ -618,19 +693,24 @@ fn activity_text_reflects_blockers() {
 #[test]
 fn live_sections_are_stable_and_contain_no_token() {
     let pause = defib_engine::safety::pause::ClusterPause {
-        kind: defib_engine::safety::pause::PauseKind::Command,
-        blocks_from: defib_engine::action::ActionClass::Harmless,
-        by: "ann@ops".to_owned(),
+        kind: defib_engine::safety::pause::PauseKind::OperatorCommand,
+        min_blocked_class: defib_engine::action::ActionClass::ReadOnly,
+        paused_by: "ann@ops".to_owned(),
         reason: "racks".to_owned(),
-        since: UnixMs(NOW_MS),
-        until: None,
+        started_at: UnixMs(NOW_MS),
+        expires_at: None,
     };
-    let status = ClusterStatus { pauses: vec![pause], ..outage() };
+    let status = ClusterStatus { active_pauses: vec![pause], ..outage_status() };
     let token = form_token();
     let at = |seconds: i64| {
-        with_context((&watched(), Some(&status)), &rows(), Duration::ZERO, |ctx| {
-            let age = PageAge { as_of_ms: NOW_MS + seconds * 1_000, ..ctx.age };
-            cluster_update(&PageContext { live: true, age, form_token: Some(&token), ..ctx })
+        with_page_context((&watched_cluster(), Some(&status)), &sample_journal_rows(), Duration::ZERO, |ctx| {
+            let age = PageTimestamps { evaluated_at_ms: NOW_MS + seconds * 1_000, ..ctx.timestamps };
+            render_cluster_page_update(&ClusterPageContext {
+                is_updated_by_script: true,
+                timestamps: age,
+                form_token: Some(&token),
+                ..ctx
+            })
         })
     };
     let first = at(0);
@@ -638,8 +718,8 @@ fn live_sections_are_stable_and_contain_no_token() {
     let html: String = first.sections.into_iter().map(|(_, text)| text).collect();
     assert!(html.contains("Resume prod") && !html.contains("secret") && !html.contains("<form"), "{html}");
     assert!(
-        first.chrome.starts_with("<main class=\"outage\" data-title=\"✗ Outage · prod · defib\""),
+        first.browser_tab_markup.starts_with("<main class=\"outage\" data-title=\"✗ Outage · prod · defib\""),
         "{}",
-        first.chrome
+        first.browser_tab_markup
     );
 }

@@ -7,9 +7,9 @@ use defib_journal::body::FindingBody;
 use defib_journal::{RecordBody, RecordRow};
 use maud::{Markup, html};
 
-use super::{PageContext, components, live_details};
+use super::{ClusterPageContext, auto_updated_details, components};
 use crate::history::{JournalHistory, NotableEvent};
-use crate::report::{finding_title, line};
+use crate::report::{finding_title, record_line};
 
 const MAX_LINES: usize = 30;
 /// A finding that was already reported within this time is not shown again.
@@ -25,8 +25,8 @@ struct EventListEntry<'a> {
     text: String,
 }
 
-pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
-    let entries = build_entries(ctx.records);
+pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
+    let entries = build_entries(ctx.timeline_rows);
     let content = html! {
         @if entries.is_empty() {
             p.quiet { "No events yet." }
@@ -34,7 +34,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
             ol.timeline {
                 @for entry in entries.iter().rev().take(MAX_LINES) {
                     li class=(entry.label) {
-                        (components::time(entry.at_ms)) b.label { (entry.label) }
+                        (components::render_time(entry.at_ms)) b.label { (entry.label) }
                         span.text {
                             @if let Some((finding, nodes)) = &entry.raised { (finding_title(finding, nodes)) ": " }
                             (entry.text)
@@ -45,8 +45,9 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
             p.quiet { "For the full history, run " code { "defib history" } }
         }
     };
-    let newest = entries.last().map(|entry| html! { " " span.quiet { "latest at " (components::time(entry.at_ms)) } });
-    live_details("timeline", &html! { "Events" (newest.unwrap_or_default()) }, &content)
+    let newest =
+        entries.last().map(|entry| html! { " " span.quiet { "latest at " (components::render_time(entry.at_ms)) } });
+    auto_updated_details("timeline", &html! { "Events" (newest.unwrap_or_default()) }, &content)
 }
 
 /// The lines for these rows. The rows are newest first, the lines oldest first.
@@ -56,8 +57,8 @@ fn build_entries(rows: &[RecordRow]) -> Vec<EventListEntry<'_>> {
     for row in rows.iter().rev() {
         let event = history.apply_and_prune(row.into(), &row.cluster, &row.body);
         match &row.body {
-            RecordBody::Finding(FindingBody { finding, scope, text, .. }) => {
-                let Some(NotableEvent::FindingRaised { last_seen_ms }) = event else { continue };
+            RecordBody::Finding(FindingBody { finding, scope, evidence: text, .. }) => {
+                let Some(NotableEvent::FindingRaised { previous_record_at_ms: last_seen_ms }) = event else { continue };
                 if last_seen_ms.is_some_and(|at_ms| row.at_ms - at_ms < DEDUP_WINDOW_MS) {
                     continue;
                 }
@@ -74,7 +75,9 @@ fn build_entries(rows: &[RecordRow]) -> Vec<EventListEntry<'_>> {
                 entries.push(EventListEntry { at_ms: row.at_ms, label, raised, text: text.clone() });
             }
             body => {
-                let Some(line::RecordLine { label, text }) = line::from_body(body) else { continue };
+                let Some(record_line::RecordLine { label, text }) = record_line::render_record_line(body) else {
+                    continue;
+                };
                 entries.push(EventListEntry { at_ms: row.at_ms, label, raised: None, text });
             }
         }

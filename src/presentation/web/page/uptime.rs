@@ -6,8 +6,8 @@ use std::time::Duration;
 use defib_journal::DailyUptime;
 use maud::{Markup, html};
 
-use super::super::archive::{DAY_MS, DAYS_SHOWN};
-use super::{PageContext, components, placeholder};
+use super::super::long_term_history::{DAY_MS, UPTIME_DAYS_SHOWN};
+use super::{ClusterPageContext, components, empty_section_placeholder};
 
 /// A day counts as observed from this share of its minutes on. A restart of defib costs a minute or two.
 const MIN_OBSERVED_SHARE: f64 = 0.95;
@@ -47,16 +47,16 @@ impl DayBar {
     }
 }
 
-pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
-    let Some(history) = ctx.history else { return placeholder("days") };
-    let (watched, outage) = totals(&history.days);
-    let bars = day_bars(&history.days, ctx.age.as_of_ms);
+pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
+    let Some(history) = ctx.uptime_history else { return empty_section_placeholder("days") };
+    let (watched, outage) = totals(&history.daily_uptime);
+    let bars = day_bars(&history.daily_uptime, ctx.timestamps.evaluated_at_ms);
     let shown_bars = DayBar::ALL.into_iter().filter(|bar| bars.iter().any(|(_, day_bar, _)| day_bar == bar));
     html! {
         section #days data-live="" aria-labelledby="days-heading" {
             div.top {
                 div {
-                    h2 #days-heading { "Uptime" @if let Some(vip) = &ctx.watched.vip { " of " (vip) } }
+                    h2 #days-heading { "Uptime" @if let Some(vip) = &ctx.cluster.vip { " of " (vip) } }
                     p.quiet {
                         @if watched > 0.0 {
                             @if outage > 0.0 { (minutes(outage)) " of downtime" } @else { "No downtime" }
@@ -66,11 +66,11 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
                         }
                     }
                 }
-                @if let Some(uptime) = format_uptime(&history.days) { p.uptime { (uptime) } }
+                @if let Some(uptime) = format_uptime(&history.daily_uptime) { p.uptime { (uptime) } }
             }
-            (render_strip(&history.days, ctx.age.as_of_ms))
+            (render_daily_bars(&history.daily_uptime, ctx.timestamps.evaluated_at_ms))
             p.legend {
-                span { (DAYS_SHOWN) " days ago" }
+                span { (UPTIME_DAYS_SHOWN) " days ago" }
                 span.keys {
                     @for bar in shown_bars {
                         span { i class=(bar.class_and_label().0) aria-hidden="true" {} (bar.class_and_label().1) }
@@ -83,7 +83,7 @@ pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
 }
 
 /// A bar for each day, today last.
-pub(super) fn render_strip(days: &[DailyUptime], now_ms: i64) -> Markup {
+pub(super) fn render_daily_bars(days: &[DailyUptime], now_ms: i64) -> Markup {
     let bars = day_bars(days, now_ms);
     let mut aria_parts = Vec::new();
     for bar in DayBar::ALL {
@@ -93,7 +93,7 @@ pub(super) fn render_strip(days: &[DailyUptime], now_ms: i64) -> Markup {
         }
     }
     html! {
-        span.days role="img" aria-label={ "The last " (DAYS_SHOWN) " days. " (aria_parts.join(", ")) } {
+        span.days role="img" aria-label={ "The last " (UPTIME_DAYS_SHOWN) " days. " (aria_parts.join(", ")) } {
             @for (number, bar, day) in &bars {
                 i class=(bar.class_and_label().0) title=(tooltip(*number, *bar, *day)) {}
             }
@@ -104,16 +104,16 @@ pub(super) fn render_strip(days: &[DailyUptime], now_ms: i64) -> Markup {
 fn day_bars(days: &[DailyUptime], now_ms: i64) -> Vec<(i64, DayBar, Option<&DailyUptime>)> {
     let today = now_ms.div_euclid(DAY_MS);
     let bar = |number: i64| {
-        let day = days.iter().find(|entry| entry.day == number);
-        let elapsed = components::time_between(number * DAY_MS, now_ms.min((number + 1) * DAY_MS));
+        let day = days.iter().find(|entry| entry.days_since_epoch == number);
+        let elapsed = components::saturating_duration_between(number * DAY_MS, now_ms.min((number + 1) * DAY_MS));
         (number, DayBar::from_day(day, elapsed.as_secs_f64() / 60.0), day)
     };
-    (today - DAYS_SHOWN + 1..=today).map(bar).collect()
+    (today - UPTIME_DAYS_SHOWN + 1..=today).map(bar).collect()
 }
 
 /// `2026-11-26: outage for 6m12s`.
 fn tooltip(number: i64, bar: DayBar, day: Option<&DailyUptime>) -> String {
-    let date = components::date(number * DAY_MS);
+    let date = components::format_date(number * DAY_MS);
     match (bar, day) {
         (DayBar::Outage, Some(day)) => format!("{date}: outage for {}", minutes(day.outage_minutes)),
         (DayBar::PartlyObserved, Some(day)) => {
@@ -143,7 +143,7 @@ pub(super) fn format_uptime(days: &[DailyUptime]) -> Option<String> {
 }
 
 fn minutes(minutes: f64) -> String {
-    components::duration(Duration::try_from_secs_f64((minutes * 60.0).round().max(1.0)).unwrap_or_default())
+    components::format_whole_seconds(Duration::try_from_secs_f64((minutes * 60.0).round().max(1.0)).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     fn day(day: i64, watched_minutes: f64, outage_minutes: f64) -> DailyUptime {
-        DailyUptime { cluster: "prod".to_owned(), day, watched_minutes, outage_minutes }
+        DailyUptime { cluster: "prod".to_owned(), days_since_epoch: day, watched_minutes, outage_minutes }
     }
 
     #[test]

@@ -1,15 +1,15 @@
 //! The URLs of the pages.
 
-use super::super::guard::url_encode;
+use super::super::request_guard::url_encode;
 
-pub(super) fn cluster(name: &str) -> String {
+pub(super) fn cluster_url(name: &str) -> String {
     format!("/clusters/{}", url_encode(name))
 }
 
-pub(super) fn recovery(name: &str) -> String {
-    cluster(name) + "/recover"
+pub(super) fn recovery_url(name: &str) -> String {
+    cluster_url(name) + "/recover"
 }
 
-pub(super) fn incident(name: &str, id: &str) -> String {
-    format!("{}/incidents/{}", cluster(name), url_encode(id))
+pub(super) fn incident_url(name: &str, id: &str) -> String {
+    format!("{}/incidents/{}", cluster_url(name), url_encode(id))
 }

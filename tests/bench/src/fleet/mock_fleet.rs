@@ -37,30 +37,30 @@ const CLUSTERS_PER_ROW: u16 = 250;
 /// The nodes of each cluster.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClusterShape {
-    pub(super) control_planes: u8,
+    pub(super) control_plane_count: u8,
     /// Workers are known to etcd and the API servers, but serve nothing themselves.
-    pub(super) workers: u16,
+    pub(super) worker_count: u16,
 }
 
 impl ClusterShape {
-    pub(super) const DEFAULT: ClusterShape = ClusterShape { control_planes: 3, workers: 0 };
+    pub(super) const DEFAULT: ClusterShape = ClusterShape { control_plane_count: 3, worker_count: 0 };
 }
 
 /// A node of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct MockNodeId {
-    pub(super) cluster: u16,
+    pub(super) cluster_number: u16,
     /// From 1; the last byte of its address.
-    pub(super) node: u8,
+    pub(super) node_number: u8,
 }
 
 impl MockNodeId {
     pub(super) fn address(self) -> Ipv4Addr {
         Ipv4Addr::new(
             127,
-            10 + (self.cluster / CLUSTERS_PER_ROW) as u8,
-            1 + (self.cluster % CLUSTERS_PER_ROW) as u8,
-            self.node,
+            10 + (self.cluster_number / CLUSTERS_PER_ROW) as u8,
+            1 + (self.cluster_number % CLUSTERS_PER_ROW) as u8,
+            self.node_number,
         )
     }
 
@@ -69,11 +69,11 @@ impl MockNodeId {
         let [127, row, column, node] = address.octets() else { return None };
         let cluster = u16::from(row.checked_sub(10)?) * CLUSTERS_PER_ROW + u16::from(column.checked_sub(1)?);
         // The first node holds the virtual address.
-        Some(Self { cluster, node: if node == VIP_OCTET { 1 } else { node } })
+        Some(Self { cluster_number: cluster, node_number: if node == VIP_OCTET { 1 } else { node } })
     }
 
     pub(super) fn name(self) -> String {
-        format!("cp{}", self.node)
+        format!("cp{}", self.node_number)
     }
 }
 
@@ -104,11 +104,12 @@ impl MockFleet {
         let ca = MockCa::new()?;
         ca.write(dir)?;
         let acceptors = ca.acceptors(clusters, shape)?;
-        let listener = std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).map_err(BenchError::file("a port"))?;
-        let port = listener.local_addr().map_err(BenchError::file("a port"))?.port();
-        listener.set_nonblocking(true).map_err(BenchError::file("a port"))?;
+        let listener =
+            std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).map_err(BenchError::for_file("a port"))?;
+        let port = listener.local_addr().map_err(BenchError::for_file("a port"))?.port();
+        listener.set_nonblocking(true).map_err(BenchError::for_file("a port"))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(BenchError::file("an event loop"))?;
+        let runtime = runtime.map_err(BenchError::for_file("an event loop"))?;
         let stats = Arc::new(Mutex::new(RequestStats::default()));
         let server_stats = Arc::clone(&stats);
         std::thread::spawn(move || runtime.block_on(serve(listener, acceptors, shape, server_stats)));
@@ -116,14 +117,14 @@ impl MockFleet {
     }
 
     /// Returns a defib configuration that watches all clusters.
-    pub(super) fn config(&self, listen: SocketAddr) -> String {
+    pub(super) fn render_defib_config(&self, listen: SocketAddr) -> String {
         let port = self.port;
         let dir = self.dir.display();
         let files = format!("{{ ca: {dir}/ca.crt, certificate: {dir}/client.crt, key: {dir}/client.key }}");
         let cluster = |cluster: u16| {
-            let address = |node| MockNodeId { cluster, node }.address();
+            let address = |node| MockNodeId { cluster_number: cluster, node_number: node }.address();
             let node = |node| format!("      - {{ name: cp{node}, address: {} }}\n", address(node));
-            let nodes: String = (1..=self.shape.control_planes).map(node).collect();
+            let nodes: String = (1..=self.shape.control_plane_count).map(node).collect();
             format!(
                 "  - name: c{cluster:03}
     vip: {}:{port}
@@ -141,7 +142,7 @@ impl MockFleet {
     }
 
     /// Returns the intervals between etcd status requests since the last call, in milliseconds.
-    pub(super) fn take_intervals_ms(&self) -> Vec<f64> {
+    pub(super) fn take_etcd_probe_intervals_ms(&self) -> Vec<f64> {
         std::mem::take(&mut self.stats.lock().unwrap_or_else(PoisonError::into_inner).intervals_ms)
     }
 
@@ -256,7 +257,7 @@ impl MockCa {
         let files = [("ca.crt", ca), ("client.crt", certificate), ("client.key", key), ("talosconfig", talosconfig)];
         for (name, text) in files {
             let file = dir.join(name);
-            std::fs::write(&file, text).map_err(BenchError::file(file))?;
+            std::fs::write(&file, text).map_err(BenchError::for_file(file))?;
         }
         Ok(())
     }
@@ -272,7 +273,7 @@ impl MockCa {
         let acceptor = |node_id: MockNodeId| {
             let mut params = CertificateParams::new(Vec::new())?;
             params.distinguished_name.push(DnType::CommonName, node_id.name());
-            let addresses = [node_id, MockNodeId { node: VIP_OCTET, ..node_id }]
+            let addresses = [node_id, MockNodeId { node_number: VIP_OCTET, ..node_id }]
                 .map(|node_id| SanType::IpAddress(node_id.address().into()));
             params.subject_alt_names = addresses.to_vec();
             let chain = vec![params.signed_by(&key, &self.issuer)?.der().clone()];
@@ -283,8 +284,9 @@ impl MockCa {
             config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
             Ok((node_id, TlsAcceptor::from(Arc::new(config))))
         };
-        let node_ids =
-            (0..clusters).flat_map(|cluster| (1..=shape.control_planes).map(move |node| MockNodeId { cluster, node }));
+        let node_ids = (0..clusters).flat_map(|cluster| {
+            (1..=shape.control_plane_count).map(move |node| MockNodeId { cluster_number: cluster, node_number: node })
+        });
         node_ids.map(acceptor).collect()
     }
 }

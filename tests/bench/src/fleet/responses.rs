@@ -102,7 +102,7 @@ pub(super) fn grpc_response(path: &str, request: &[u8], node_id: MockNodeId, sha
 fn etcd_response(
     call: &str,
     request: &[u8],
-    MockNodeId { cluster, node }: MockNodeId,
+    MockNodeId { cluster_number: cluster, node_number: node }: MockNodeId,
     shape: ClusterShape,
 ) -> Option<ProtoBuilder> {
     let member = |node: u8| 0xab00 + u64::from(node);
@@ -115,9 +115,10 @@ fn etcd_response(
             let status = response.bytes(2, "3.6.16").number(3, 60 << 20).number(4, member(1)).number(5, index);
             status.number(6, 7).number(7, index).number(9, 40 << 20).bytes(11, "3.6.0").number(12, 8 << 30)
         }
-        "MemberList" => response.each(1..=shape.control_planes, |list, node| {
-            let [peers, clients] =
-                [2380, 2379].map(|port| format!("https://{}:{port}", MockNodeId { cluster, node }.address()));
+        "MemberList" => response.each(1..=shape.control_plane_count, |list, node| {
+            let [peers, clients] = [2380, 2379].map(|port| {
+                format!("https://{}:{port}", MockNodeId { cluster_number: cluster, node_number: node }.address())
+            });
             let info = ProtoBuilder::default().number(1, member(node)).bytes(2, format!("cp{node}"));
             list.bytes(2, info.bytes(3, peers).bytes(4, clients))
         }),
@@ -128,7 +129,9 @@ fn etcd_response(
 }
 
 /// The names of all nodes, in the order of their keys.
-fn node_names(ClusterShape { control_planes: planes, workers }: ClusterShape) -> impl Iterator<Item = String> {
+fn node_names(
+    ClusterShape { control_plane_count: planes, worker_count: workers }: ClusterShape,
+) -> impl Iterator<Item = String> {
     (1..=planes).map(|node| format!("cp{node}")).chain((1..=workers).map(|worker| format!("worker-{worker:04}")))
 }
 
@@ -155,7 +158,9 @@ pub(super) fn node_table(node_id: MockNodeId, shape: ClusterShape) -> String {
         columns.iter().chain(&["Kernel-Version", "Container-Runtime"]).map(|name| json!({ "name": name })).collect();
     let row = |(name, number): (String, u32)| {
         let (role, address) = match u8::try_from(number) {
-            Ok(node) if node <= shape.control_planes => ("control-plane", MockNodeId { node, ..node_id }.address()),
+            Ok(node) if node <= shape.control_plane_count => {
+                ("control-plane", MockNodeId { node_number: node, ..node_id }.address())
+            }
             _ => ("<none>", (0x7f09_0000 + number).into()),
         };
         let cells = json!([

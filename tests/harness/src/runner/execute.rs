@@ -5,7 +5,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
 
-use defib_harness::{RESULTS_VARIABLE, TestOutcome, TestResult};
+use defib_harness::{RESULTS_FILE_VAR, TestOutcome, TestResult};
 
 use crate::suite::TestSuite;
 
@@ -60,10 +60,10 @@ fn read_tail(log: &mut File) -> io::Result<String> {
 
 /// Runs these tests of a suite in one process, which prints to the terminal itself. A test without a result has failed.
 /// If the process fails although no test did, that is one more failure.
-pub(crate) fn run_self_scheduled(suite: &TestSuite, names: &[String]) -> io::Result<Vec<TestResult>> {
+pub(crate) fn run_self_scheduled_suite(suite: &TestSuite, names: &[String]) -> io::Result<Vec<TestResult>> {
     let file = tempfile::NamedTempFile::new()?;
     let mut command = suite.command();
-    command.args(["--exact", "--quiet"]).env(RESULTS_VARIABLE, file.path());
+    command.args(["--exact", "--quiet"]).env(RESULTS_FILE_VAR, file.path());
     // libtest-mimic takes only one filter, but many names to skip.
     for unselected in suite.list_tests().map_err(io::Error::other)?.iter().filter(|name| !names.contains(name)) {
         command.args(["--skip", unselected]);

@@ -18,7 +18,7 @@ use std::process::ExitCode;
 use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-use defib_harness::{TestOutcome, TestResult, checks_time_limits};
+use defib_harness::{TestOutcome, TestResult, are_time_limits_checked};
 use suite::{SuiteScheduling, SuiteTier, TestSuite};
 use summary::TestSummary;
 
@@ -36,13 +36,13 @@ enum RunnerError {
     #[error("{}:{line}: not a message of Cargo: {source}", path.display())]
     Json { path: PathBuf, line: usize, source: serde_json::Error },
     #[error("the suite {suite} does not list its tests: {message}")]
-    List { suite: String, message: String },
+    ListTests { suite: String, message: String },
     #[error("no test matches {0:?}")]
     NoTests(String),
 }
 
 impl RunnerError {
-    fn io(path: &Path) -> impl FnOnce(std::io::Error) -> RunnerError {
+    fn for_file(path: &Path) -> impl FnOnce(std::io::Error) -> RunnerError {
         move |source| RunnerError::Io { path: path.to_owned(), source }
     }
 }
@@ -76,15 +76,16 @@ fn run() -> Result<TestSummary, RunnerError> {
 
     let started = Instant::now();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let jobs = if checks_time_limits() { 1 } else { cores * JOBS_PER_CORE };
+    let jobs = if are_time_limits_checked() { 1 } else { cores * JOBS_PER_CORE };
     let mut results = run_pool(scheduled_as(SuiteScheduling::Parallel), jobs);
     results.extend(run_pool(scheduled_as(SuiteScheduling::Exclusive), 1));
     for (suite, names) in scheduled_as(SuiteScheduling::SelfScheduled) {
         println!("== {} ({})", suite.name, names.len());
-        let reported = execute::run_self_scheduled(suite, names).map_err(RunnerError::io(Path::new(&suite.name)))?;
+        let reported =
+            execute::run_self_scheduled_suite(suite, names).map_err(RunnerError::for_file(Path::new(&suite.name)))?;
         results.extend(reported.into_iter().map(|result| (suite.name.clone(), result)));
     }
-    Ok(TestSummary { results, wall_time: started.elapsed() })
+    Ok(TestSummary { results, wall_duration: started.elapsed() })
 }
 
 fn select(messages: &Path, tier: SuiteTier, filter: &str) -> Result<Vec<SuiteSelection>, RunnerError> {

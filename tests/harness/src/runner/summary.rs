@@ -12,7 +12,7 @@ const SLOWEST_SHOWN: usize = 10;
 /// The results of a run, each with the name of its suite.
 pub(crate) struct TestSummary {
     pub(crate) results: Vec<(String, TestResult)>,
-    pub(crate) wall_time: Duration,
+    pub(crate) wall_duration: Duration,
 }
 
 impl TestSummary {
@@ -64,7 +64,7 @@ impl fmt::Display for TestSummary {
             }
         }
         let failed = self.failed_count();
-        let seconds = self.wall_time.as_secs();
+        let seconds = self.wall_duration.as_secs();
         writeln!(f, "The tests took {} min {} s.", seconds / 60, seconds % 60)?;
         write!(f, "{} passed, {failed} failed, {skipped} skipped", self.results.len() - failed - skipped)
     }

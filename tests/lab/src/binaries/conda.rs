@@ -6,8 +6,8 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use super::{ProvideBinaryError, cache_dir};
-use crate::system::process::{find_in_path, run};
+use super::{ProvideBinaryError, binary_cache_dir};
+use crate::system::process::{find_in_path, run_for_stdout};
 
 /// The file that marks a complete installation.
 const INSTALLED_MARKER: &str = "installed";
@@ -22,8 +22,8 @@ pub(super) struct CondaEnvironment {
 impl CondaEnvironment {
     /// Returns the directory with the binaries, and installs the packages if necessary. Returns `None` if they are not
     /// installed and `micromamba` is not on the PATH.
-    pub(super) fn provide(&self, log: &dyn Fn(&str)) -> Result<Option<PathBuf>, ProvideBinaryError> {
-        let dir = cache_dir()?.join(format!("{}-{}", self.name, self.version));
+    pub(super) fn ensure_installed(&self, log: &dyn Fn(&str)) -> Result<Option<PathBuf>, ProvideBinaryError> {
+        let dir = binary_cache_dir()?.join(format!("{}-{}", self.name, self.version));
         let prefix = dir.join("prefix");
         let marker = dir.join(INSTALLED_MARKER);
         if marker.exists() {
@@ -54,6 +54,6 @@ impl CondaEnvironment {
         let options = ["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"];
         let mut arguments = [&options[..], &["--root-prefix", &root, "--prefix", &prefix]].concat();
         arguments.extend(packages.iter().map(String::as_str));
-        run(&micromamba.to_string_lossy(), &arguments).map(drop).map_err(ProvideBinaryError::Conda)
+        run_for_stdout(&micromamba.to_string_lossy(), &arguments).map(drop).map_err(ProvideBinaryError::Conda)
     }
 }

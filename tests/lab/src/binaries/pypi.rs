@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use ring::digest::{SHA256, digest};
 
-use super::{ProvideBinaryError, ProvidedBinary, cache_dir, to_hex};
+use super::{ProvideBinaryError, ProvidedBinary, binary_cache_dir, to_hex};
 use crate::system::process::find_in_path;
 
 const REQUIREMENTS: &str = include_str!("../../programs/pypi/requirements.txt");
@@ -17,7 +17,7 @@ const REQUIREMENTS: &str = include_str!("../../programs/pypi/requirements.txt");
 const MAIN_PACKAGE: &str = "prometheus-pve-exporter";
 
 /// Returns the directory for `PYTHONPATH`, and fetches the packages if necessary.
-pub(super) fn provide(log: &dyn Fn(&str)) -> Result<ProvidedBinary, ProvideBinaryError> {
+pub(super) fn provide_python_proxmox_clients(log: &dyn Fn(&str)) -> Result<ProvidedBinary, ProvideBinaryError> {
     let python = find_in_path("python3").ok_or_else(|| ProvideBinaryError::Pypi("`python3` is missing".to_owned()))?;
     let run = |arguments: &[&OsStr]| -> Result<String, ProvideBinaryError> {
         let output = Command::new(&python).args(arguments).stdin(Stdio::null()).output();
@@ -29,7 +29,7 @@ pub(super) fn provide(log: &dyn Fn(&str)) -> Result<ProvidedBinary, ProvideBinar
     };
     let cache_tag = run(&["-c", "import sys; print(sys.implementation.cache_tag)"].map(OsStr::new))?;
     let hash = to_hex(&digest(&SHA256, REQUIREMENTS.as_bytes()).as_ref()[..8]);
-    let dir = cache_dir()?.join(format!("{cache_tag}-{hash}"));
+    let dir = binary_cache_dir()?.join(format!("{cache_tag}-{hash}"));
     let is_cached = dir.is_dir();
     if !is_cached {
         log(&format!("fetching {MAIN_PACKAGE} {} and proxmoxer from PyPI", pinned_version()));
@@ -45,7 +45,7 @@ pub(super) fn provide(log: &dyn Fn(&str)) -> Result<ProvidedBinary, ProvideBinar
         name: MAIN_PACKAGE.to_owned(),
         version: pinned_version().to_owned(),
         path: dir,
-        source: origin.to_owned(),
+        origin: origin.to_owned(),
     })
 }
 

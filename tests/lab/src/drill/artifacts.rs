@@ -22,7 +22,11 @@ pub struct ArtifactError {
 }
 
 /// Writes `story.txt` and `result.json` to `dir`.
-pub(super) fn save_report(dir: &Path, timeline: &str, verdict: Option<&DrillVerdict>) -> Result<(), ArtifactError> {
+pub(super) fn save_timeline_and_verdict(
+    dir: &Path,
+    timeline: &str,
+    verdict: Option<&DrillVerdict>,
+) -> Result<(), ArtifactError> {
     write_file(&dir.join("story.txt"), timeline.as_bytes())?;
     let Some(verdict) = verdict else { return Ok(()) };
     let path = dir.join("result.json");
@@ -34,26 +38,26 @@ pub(super) fn save_report(dir: &Path, timeline: &str, verdict: Option<&DrillVerd
 
 /// Copies the drill's journal with its evidence and flight recordings, the configuration, the playbooks and all logs to
 /// `dir`. The first three keep the paths that the configuration names, so that `defib history` can read the copy.
-pub(super) fn save_files(dir: &Path, layout: &LabLayout) -> Result<(), ArtifactError> {
-    copy_tail(&layout.drill_config(), &config_path(dir))?;
-    let journal = layout.drill_journal();
-    for from in [&journal, &journal.join("evidence"), &journal.join("recordings"), &layout.drill_playbooks()] {
+pub(super) fn save_journal_config_and_logs(dir: &Path, layout: &LabLayout) -> Result<(), ArtifactError> {
+    copy_tail(&layout.drill_config_file(), &saved_config_path(dir))?;
+    let journal = layout.drill_journal_dir();
+    for from in [&journal, &journal.join("evidence"), &journal.join("recordings"), &layout.drill_playbooks_dir()] {
         let name = from.strip_prefix(layout.run_dir()).unwrap_or(from);
         copy_files(from, &dir.join(name))?;
     }
     let logs = dir.join("logs");
-    copy_tail(&context::defib_log(layout), &logs.join("defib.log"))?;
+    copy_tail(&context::defib_log_path(layout), &logs.join("defib.log"))?;
     for node in layout.nodes() {
-        copy_tail(&layout.call_log(node), &logs.join(format!("{node}-calls.jsonl")))?;
-        for part in LabComponent::ALL.into_iter().filter(|part| part.has_cgroup()) {
-            copy_tail(&layout.log(node, part), &logs.join(format!("{node}-{part}.log")))?;
+        copy_tail(&layout.call_log_file(node), &logs.join(format!("{node}-calls.jsonl")))?;
+        for part in LabComponent::ALL.into_iter().filter(|part| part.has_own_cgroup()) {
+            copy_tail(&layout.component_log_file(node, part), &logs.join(format!("{node}-{part}.log")))?;
         }
     }
     Ok(())
 }
 
 /// Returns the path of the saved drill configuration.
-pub(super) fn config_path(dir: &Path) -> PathBuf {
+pub(super) fn saved_config_path(dir: &Path) -> PathBuf {
     dir.join("defib-drill.yaml")
 }
 

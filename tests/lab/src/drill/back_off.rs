@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use super::DrillError;
 use super::clock::{UnixMs, now_ms, poll_until};
-use super::context::{DrillContext, VIP_TARGET};
+use super::context::{DrillContext, VIP_TARGET_NAME};
 use super::journal::DrillJournal;
-use super::kubelet_log::KubeletLog;
-use super::probe::{ReadyzResult, TargetStates};
+use super::kubelet_log::KubeletLogFollower;
+use super::readyz_probes::{ReadyzResult, ReadyzTargetStates};
 use super::timeline::TimelineSource;
 use super::verdict::{self, DrillEvidence, DrillVerdict, ExpectedAction};
 use crate::layout::{LabComponent, LabNode};
@@ -24,7 +24,7 @@ const HUNG: LabNode = LabNode::Cp2;
 const CRASH_LOOPING_NODES: [LabNode; 2] = [LabNode::Cp1, LabNode::Cp2];
 /// What defib should do.
 const EXPECTED: [ExpectedAction; 1] =
-    [ExpectedAction { action: "restart-service kubelet", nodes: &["cp1", "cp2"], relieves: false }];
+    [ExpectedAction { action: "restart-service kubelet", allowed_nodes: &["cp1", "cp2"], ends_contention: false }];
 /// The back-off that both kubelets must have reached: the one before the longest (10, 20, 40, 80, 160, 300 s), or the
 /// longest where the lab's kubelets wait for less.
 const TARGET_BACK_OFF_S: u64 = 160;
@@ -49,20 +49,24 @@ const UNAIDED_DEADLINE: Duration = Duration::from_secs(420);
 const VERIFIED_DEADLINE: Duration = Duration::from_secs(90);
 
 /// Injects the faults, observes the recovery, and returns the verdict. The caller must heal the faults.
-pub(super) fn perform(context: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
+pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
     let timeline = context.timeline.clone();
     let milestone = |line: &str| timeline.log(TimelineSource::Milestone, line);
-    let started_at = start_observing(context)?;
+    let started_at = start_defib_on_healthy_cluster(context)?;
     milestone("✓ the cluster is healthy. Times count from the first fault");
 
     let mut crash_loops = CRASH_LOOPING_NODES.map(|node| CrashLoop::new(context, node));
     let first_fault = now_ms();
-    timeline.set_first_fault(first_fault);
-    context.freeze(FROZEN)?;
+    timeline.set_first_fault_time(first_fault);
+    context.freeze_and_disconnect_node(FROZEN)?;
     milestone(&format!("! {FROZEN} freezes: its processes and its network stop"));
-    context.hang_etcd(HUNG)?;
+    context.suspend_etcd(HUNG)?;
     milestone(&format!("✗ etcd on {HUNG} hangs: etcd has lost its quorum"));
-    context.probes.wait("the API servers and the VIP to be lost", LOST_DEADLINE, none_ready)?;
+    context.readyz_probes.wait_for_target_states(
+        "the API servers and the VIP to be lost",
+        LOST_DEADLINE,
+        none_ready,
+    )?;
     milestone("✗ the API is down. The API servers of cp1 and cp2 now crash after each start, for about three minutes");
 
     let cap_s = context.back_off_cap_s();
@@ -72,51 +76,55 @@ pub(super) fn perform(context: &mut DrillContext<'_>) -> Result<DrillVerdict, Dr
     })??;
 
     let relieved_at = now_ms();
-    context.probes.reset_streaks();
-    context.thaw_etcd(HUNG)?;
+    context.readyz_probes.reset_streaks();
+    context.resume_etcd(HUNG)?;
     milestone(&format!(
         "! etcd on {HUNG} continues, and quorum is back. But both API servers stay in CrashLoopBackOff"
     ));
-    let deadline = if context.with_defib() { RESTORED_DEADLINE } else { UNAIDED_DEADLINE };
+    let deadline = if context.is_defib_enabled() { RESTORED_DEADLINE } else { UNAIDED_DEADLINE };
     let next_attempt = crash_loops.iter().filter_map(CrashLoop::next_attempt).min();
     let (api_ready, restored) = await_recovery(context, relieved_at, deadline);
     if restored.is_some() {
         milestone("✓ the API has worked at the VIP for 10 s");
     }
-    await_verification(context)?;
+    await_repair_verification(context)?;
     context.stop_defib();
     let evidence = DrillEvidence {
-        drill: NAME,
-        expected: context.with_defib().then_some(&EXPECTED),
-        min_unassisted_ms: if cap_s.is_none() { MIN_UNAIDED_MS } else { 0 },
-        first_fault,
-        relieved_at,
+        drill_name: NAME,
+        expected_actions: context.is_defib_enabled().then_some(&EXPECTED),
+        min_recovery_without_defib_ms: if cap_s.is_none() { MIN_UNAIDED_MS } else { 0 },
+        first_fault_at: first_fault,
+        contention_ended_at: relieved_at,
         api_ready_at: api_ready,
-        restored_at: restored,
-        calls: context.mutating_calls(started_at)?,
-        journal: if context.with_defib() {
+        vip_restored_at: restored,
+        mutating_calls: context.mutating_calls_since(started_at)?,
+        journal: if context.is_defib_enabled() {
             DrillJournal::read(&context.journal_path())?
         } else {
             DrillJournal::default()
         },
     };
     Ok(DrillVerdict {
-        back_off_left_ms: next_attempt.map(|at| at.saturating_sub(relieved_at)),
+        remaining_back_off_ms: next_attempt.map(|at| at.saturating_sub(relieved_at)),
         ..verdict::evaluate_drill(&evidence)
     })
 }
 
 /// Waits until the cluster is healthy, starts defib, and lets it observe the healthy cluster. Returns the time from
 /// which calls to nodes count.
-pub(super) fn start_observing(context: &mut DrillContext<'_>) -> Result<UnixMs, DrillError> {
+pub(super) fn start_defib_on_healthy_cluster(context: &mut DrillContext<'_>) -> Result<UnixMs, DrillError> {
     context.timeline.log(TimelineSource::Lab, "waits until every API server and the VIP are ready");
-    context.probes.wait("every API server and the VIP to be ready", HEALTHY_DEADLINE, all_ready)?;
+    context.readyz_probes.wait_for_target_states(
+        "every API server and the VIP to be ready",
+        HEALTHY_DEADLINE,
+        all_targets_ready,
+    )?;
     let started_at = now_ms();
-    if !context.with_defib() {
+    if !context.is_defib_enabled() {
         return Ok(started_at);
     }
     context.start_defib()?;
-    poll_until("defib's /readyz", DEFIB_DEADLINE, || match context.check_defib() {
+    poll_until("defib's /readyz", DEFIB_DEADLINE, || match context.check_defib_running() {
         Err(exited) => Some(Err(exited)),
         Ok(()) => context.defib_is_ready().then_some(Ok(())),
     })??;
@@ -128,7 +136,7 @@ pub(super) fn start_observing(context: &mut DrillContext<'_>) -> Result<UnixMs, 
 /// A node whose API server is killed after each start, and its kubelet's back-off.
 pub(super) struct CrashLoop {
     node: LabNode,
-    log: KubeletLog,
+    log: KubeletLogFollower,
     reported_back_off_s: u64,
     /// When the API server was last killed.
     killed_at: Option<UnixMs>,
@@ -139,7 +147,7 @@ impl CrashLoop {
     pub(super) fn new(context: &DrillContext<'_>, node: LabNode) -> Self {
         Self {
             node,
-            log: KubeletLog::from_end(context.layout.log(node, LabComponent::Kubelet)),
+            log: KubeletLogFollower::follow_from_end(context.layout.component_log_file(node, LabComponent::Kubelet)),
             reported_back_off_s: 0,
             killed_at: None,
         }
@@ -157,7 +165,7 @@ pub(super) fn advance_crash_loops(
     crash_loops: &mut [CrashLoop],
     target_s: u64,
 ) -> Result<bool, DrillError> {
-    context.check_defib()?;
+    context.check_defib_running()?;
     let mut reached = true;
     for (index, crash_loop) in crash_loops.iter_mut().enumerate() {
         let node = crash_loop.node;
@@ -182,10 +190,11 @@ pub(super) fn await_recovery(
     deadline: Duration,
 ) -> (Option<UnixMs>, Option<UnixMs>) {
     // A VIP that came back at the last moment still needs its ten seconds.
-    let result =
-        context.probes.wait("the VIP to serve again, and to go on", deadline + Duration::from_secs(11), |tracks| {
-            tracks.get(VIP_TARGET).and_then(|track| track.streak.restored_at())
-        });
+    let result = context.readyz_probes.wait_for_target_states(
+        "the VIP to serve again, and to go on",
+        deadline + Duration::from_secs(11),
+        |tracks| tracks.get(VIP_TARGET_NAME).and_then(|track| track.success_streak.service_restored_at()),
+    );
     let latest_allowed = relieved_at + u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX);
     let restored = match result {
         Ok(at) if at <= latest_allowed => Some(at),
@@ -195,25 +204,26 @@ pub(super) fn await_recovery(
             None
         }
     };
-    let ready = |tracks: &TargetStates| {
-        LabNode::CONTROL_PLANES.iter().filter_map(|node| tracks.get(node.name())?.first_success).min()
+    let ready = |tracks: &ReadyzTargetStates| {
+        LabNode::CONTROL_PLANES.iter().filter_map(|node| tracks.get(node.name())?.first_success_at).min()
     };
-    (context.probes.inspect(ready), restored)
+    (context.readyz_probes.with_target_states(ready), restored)
 }
 
 /// Lets defib run until it has verified its action. A timeout is reported in the timeline and shows in the outcomes.
-pub(super) fn await_verification(context: &mut DrillContext<'_>) -> Result<(), DrillError> {
-    if !context.with_defib() {
+pub(super) fn await_repair_verification(context: &mut DrillContext<'_>) -> Result<(), DrillError> {
+    if !context.is_defib_enabled() {
         return Ok(());
     }
     let path = context.journal_path();
-    let settled = poll_until("defib to have verified what it did", VERIFIED_DEADLINE, || match context.check_defib() {
-        Err(exited) => Some(Err(exited)),
-        Ok(()) => DrillJournal::read(&path)
-            .map(|journal| journal.is_settled(verdict::SUBJECT_FINDING).then_some(()))
-            .map_err(Into::into)
-            .transpose(),
-    });
+    let settled =
+        poll_until("defib to have verified what it did", VERIFIED_DEADLINE, || match context.check_defib_running() {
+            Err(exited) => Some(Err(exited)),
+            Ok(()) => DrillJournal::read(&path)
+                .map(|journal| journal.is_finished_with_finding(verdict::INCIDENT_IDENTIFYING_FINDING).then_some(()))
+                .map_err(Into::into)
+                .transpose(),
+        });
     match settled {
         Ok(result) => result,
         Err(timeout) => {
@@ -224,10 +234,10 @@ pub(super) fn await_verification(context: &mut DrillContext<'_>) -> Result<(), D
 }
 
 /// Every API server and the VIP are ready.
-pub(super) fn all_ready(tracks: &TargetStates) -> Option<()> {
-    (tracks.len() == 4 && tracks.values().all(|track| track.latest == Some(ReadyzResult::Ready))).then_some(())
+pub(super) fn all_targets_ready(tracks: &ReadyzTargetStates) -> Option<()> {
+    (tracks.len() == 4 && tracks.values().all(|track| track.latest_result == Some(ReadyzResult::Ready))).then_some(())
 }
 
-fn none_ready(tracks: &TargetStates) -> Option<()> {
-    tracks.values().all(|track| track.latest != Some(ReadyzResult::Ready)).then_some(())
+fn none_ready(tracks: &ReadyzTargetStates) -> Option<()> {
+    tracks.values().all(|track| track.latest_result != Some(ReadyzResult::Ready)).then_some(())
 }

@@ -19,11 +19,11 @@ pub(super) fn now_ms() -> UnixMs {
 
 /// A wait that timed out.
 #[derive(Debug, thiserror::Error)]
-#[error("waited {} s for {description}", waited.as_secs())]
+#[error("waited {} s for {description}", wait_duration.as_secs())]
 pub struct WaitTimeoutError {
     /// What was waited for.
     pub description: String,
-    pub waited: Duration,
+    pub wait_duration: Duration,
 }
 
 /// Calls `poll` every 100 ms until it returns `Some`, for at most `deadline`.
@@ -38,7 +38,7 @@ pub(super) fn poll_until<T>(
             return Ok(found);
         }
         if Instant::now() >= end {
-            return Err(WaitTimeoutError { description: description.to_owned(), waited: deadline });
+            return Err(WaitTimeoutError { description: description.to_owned(), wait_duration: deadline });
         }
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -11,26 +11,28 @@ use std::sync::Arc;
 use nix::sys::signal::Signal;
 
 use super::DrillError;
-use super::client::FallbackClient;
 use super::clock::UnixMs;
-use super::defib::{self, DefibProcess, DefibProcessError};
-use super::probe::ReadyzProbes;
+use super::defib_process::{self, DefibProcess, DefibProcessError};
+use super::fallback_client::FallbackClient;
+use super::readyz_probes::ReadyzProbes;
 use super::timeline::{DrillTimeline, TimelineSource};
 use super::verdict::MutatingCall;
 use crate::fault::{FaultError, LabFault};
 use crate::https::{LabHttpsClient, LabHttpsError};
-use crate::layout::{API_FALLBACK_ADDRESS, API_PORT, LabComponent, LabLayout, LabNamespace, LabNode, TALOS_PORT, VIP};
+use crate::layout::{
+    API_FALLBACK_ADDRESS, API_SERVER_PORT, LabComponent, LabLayout, LabNamespace, LabNode, TALOS_PORT, VIP,
+};
 use crate::proxmox::{HypervisorFault, InventoryFile};
 use crate::system::namespace;
-use crate::{Lab, LabError, LabUpOptions, files};
+use crate::{Lab, LabError, LabUpOptions, user_files};
 
 /// The VIP's name among the probes' targets; the others have their node's.
-pub(super) const VIP_TARGET: &str = "vip";
-/// Where defib listens on the ops host in the lab's configurations.
+pub(super) const VIP_TARGET_NAME: &str = "vip";
+/// Where defib listens on the defib host in the lab's configurations.
 const DEFIB_LISTEN_ADDR: ([u8; 4], u16) = ([127, 0, 0, 1], 9870);
 
 /// The log of the drill's defib.
-pub(super) fn defib_log(layout: &LabLayout) -> PathBuf {
+pub(super) fn defib_log_path(layout: &LabLayout) -> PathBuf {
     layout.run_dir().join("drill-defib.log")
 }
 
@@ -40,7 +42,7 @@ pub(super) fn attach_or_start_lab(timeline: &DrillTimeline) -> Result<(Lab, bool
         Err(LabError::NotUp) => {}
         attached => {
             let lab = attached?;
-            if !lab.faults()?.is_empty() {
+            if !lab.active_faults()?.is_empty() {
                 timeline.log(TimelineSource::Lab, "mends what is broken in the lab that is up");
                 lab.heal()?;
             }
@@ -48,7 +50,7 @@ pub(super) fn attach_or_start_lab(timeline: &DrillTimeline) -> Result<(Lab, bool
         }
     }
     timeline.log(TimelineSource::Lab, "starts a lab");
-    Ok((Lab::up(&LabUpOptions { progress: print_progress, ..LabUpOptions::default() })?, true))
+    Ok((Lab::up(&LabUpOptions { on_progress: print_progress, ..LabUpOptions::default() })?, true))
 }
 
 /// Starts a dedicated lab for a drill that needs special options.
@@ -58,7 +60,7 @@ pub(super) fn start_dedicated_lab(
     timeline: &DrillTimeline,
 ) -> Result<Lab, DrillError> {
     timeline.log(TimelineSource::Lab, "raises a lab; this takes about a minute");
-    match Lab::up(&configure(LabUpOptions { progress: print_progress, ..LabUpOptions::default() })) {
+    match Lab::up(&configure(LabUpOptions { on_progress: print_progress, ..LabUpOptions::default() })) {
         Err(LabError::AlreadyUp) => Err(DrillError::NeedsOwnLab(drill)),
         started => Ok(started?),
     }
@@ -66,7 +68,11 @@ pub(super) fn start_dedicated_lab(
 
 /// The lab's own client, with an administrator's certificate.
 fn admin_client(layout: &LabLayout) -> Result<LabHttpsClient, LabHttpsError> {
-    LabHttpsClient::new(&layout.certificate("kubernetes-ca"), &layout.certificate("admin"), &layout.key("admin"))
+    LabHttpsClient::new(
+        &layout.certificate_file("kubernetes-ca"),
+        &layout.certificate_file("admin"),
+        &layout.key_file("admin"),
+    )
 }
 
 pub(super) fn remove_if_exists(path: &Path) -> std::io::Result<()> {
@@ -82,11 +88,11 @@ fn print_progress(line: &str) {
 
 /// The state of a VM that drills check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct VmSnapshot {
+pub(super) struct DrillVmState {
     /// The VM's CPU share, if one is configured.
     pub(super) cpu_share: Option<u64>,
     /// How often it was started or reset.
-    pub(super) boots: u64,
+    pub(super) boot_count: u64,
 }
 
 /// The lab during a drill.
@@ -97,7 +103,7 @@ pub(super) struct DrillContext<'a> {
     /// The lab's file layout.
     pub(super) layout: LabLayout,
     /// The lab's own probes.
-    pub(super) probes: ReadyzProbes,
+    pub(super) readyz_probes: ReadyzProbes,
     /// The shared timeline.
     pub(super) timeline: Arc<DrillTimeline>,
 }
@@ -107,24 +113,24 @@ impl<'a> DrillContext<'a> {
     pub(super) fn new(lab: &'a Lab, binary: Option<PathBuf>, timeline: Arc<DrillTimeline>) -> Result<Self, DrillError> {
         let layout = lab.layout().clone();
         // Limits are stored in the journal: one drill must not use up the next one's, or be mistaken for it.
-        let journal_dir = layout.drill_journal();
-        for path in [journal_dir.with_extension("mark"), journal_dir, defib_log(&layout)] {
+        let journal_dir = layout.drill_journal_dir();
+        for path in [journal_dir.with_extension("mark"), journal_dir, defib_log_path(&layout)] {
             remove_if_exists(&path).map_err(|source| DrillError::Cleanup { path, source })?;
         }
-        files::write_user_files(&layout).map_err(LabError::from)?;
+        user_files::write_kubeconfig_and_defib_configs(&layout).map_err(LabError::from)?;
         let client = admin_client(&layout)?;
         let mut targets: Vec<_> =
-            LabNode::CONTROL_PLANES.iter().map(|node| (node.name().to_owned(), node.api_address())).collect();
-        targets.push((VIP_TARGET.to_owned(), (VIP, API_PORT).into()));
-        let ops = layout.namespace(LabNamespace::Ops);
-        let enter = move || namespace::enter(&ops).map_err(Into::into);
+            LabNode::CONTROL_PLANES.iter().map(|node| (node.name().to_owned(), node.api_server_address())).collect();
+        targets.push((VIP_TARGET_NAME.to_owned(), (VIP, API_SERVER_PORT).into()));
+        let ops = layout.namespace_file(LabNamespace::DefibHost);
+        let enter = move || namespace::enter_network_namespace(&ops).map_err(Into::into);
         let probes = ReadyzProbes::start(targets, client, Arc::clone(&timeline), enter)?;
-        Ok(Self { lab, binary, defib: None, layout, probes, timeline })
+        Ok(Self { lab, binary, defib: None, layout, readyz_probes: probes, timeline })
     }
 
     /// Configures defib to probe the Proxmox hypervisor, and allows these playbooks on it.
     pub(super) fn allow_hypervisor_playbooks(&self, playbooks: &[&str]) -> Result<(), DrillError> {
-        Ok(files::write_hypervisor_config(&self.layout, playbooks).map_err(LabError::from)?)
+        Ok(user_files::write_hypervisor_config(&self.layout, playbooks).map_err(LabError::from)?)
     }
 
     /// Starts or stops the noisy neighbours, which take all the CPU time they can get on the nodes' host.
@@ -134,17 +140,19 @@ impl<'a> DrillContext<'a> {
     }
 
     /// Returns the current state of the hypervisor's VMs, by ID.
-    pub(super) fn vm_states(&self) -> Result<BTreeMap<u64, VmSnapshot>, DrillError> {
-        let inventory = InventoryFile::new(self.layout.proxmox_state()).read()?;
-        let guest =
-            |guest: &crate::proxmox::ProxmoxGuest| VmSnapshot { cpu_share: guest.cpu_units(), boots: guest.boots };
+    pub(super) fn vm_states(&self) -> Result<BTreeMap<u64, DrillVmState>, DrillError> {
+        let inventory = InventoryFile::new(self.layout.proxmox_inventory_file()).read()?;
+        let guest = |guest: &crate::proxmox::ProxmoxGuest| DrillVmState {
+            cpu_share: guest.cpu_units(),
+            boot_count: guest.boot_count,
+        };
         Ok(inventory.guests.iter().map(|(id, vm)| (*id, guest(vm))).collect())
     }
 
-    /// Starts a client on the ops host that connects through defib's API fallback.
+    /// Starts a client on the defib host that connects through defib's API fallback.
     pub(super) fn start_fallback_client(&self) -> Result<FallbackClient, DrillError> {
-        let ops = self.layout.namespace(LabNamespace::Ops);
-        let enter = move || namespace::enter(&ops).map_err(Into::into);
+        let ops = self.layout.namespace_file(LabNamespace::DefibHost);
+        let enter = move || namespace::enter_network_namespace(&ops).map_err(Into::into);
         Ok(FallbackClient::start(
             API_FALLBACK_ADDRESS.into(),
             admin_client(&self.layout)?,
@@ -154,12 +162,12 @@ impl<'a> DrillContext<'a> {
     }
 
     /// Takes the VIP away from every node, and keeps it away.
-    pub(super) fn lose_vip(&self) -> Result<(), DrillError> {
+    pub(super) fn suspend_vip_agents(&self) -> Result<(), DrillError> {
         Ok(LabNode::CONTROL_PLANES.into_iter().try_for_each(|node| self.lab.inject_fault(LabFault::LoseVip(node)))?)
     }
 
     /// Resumes the VIP agents.
-    pub(super) fn restore_vip(&self) -> Result<(), DrillError> {
+    pub(super) fn resume_vip_agents(&self) -> Result<(), DrillError> {
         Ok(LabNode::CONTROL_PLANES.into_iter().try_for_each(|node| self.lab.remove_fault(LabFault::LoseVip(node)))?)
     }
 
@@ -169,16 +177,16 @@ impl<'a> DrillContext<'a> {
     }
 
     /// Whether defib takes part.
-    pub(super) fn with_defib(&self) -> bool {
+    pub(super) fn is_defib_enabled(&self) -> bool {
         self.binary.is_some()
     }
 
-    /// Starts defib on the ops host, in mode act, if it takes part.
+    /// Starts defib on the defib host, in mode act, if it takes part.
     pub(super) fn start_defib(&mut self) -> Result<(), DrillError> {
         let Some(binary) = &self.binary else { return Ok(()) };
-        let mut command = self.lab.command_in_ops(binary)?;
-        command.args(["run", "--config"]).arg(self.layout.drill_config());
-        let log = defib_log(&self.layout);
+        let mut command = self.lab.command_on_defib_host(binary)?;
+        command.args(["run", "--config"]).arg(self.layout.drill_config_file());
+        let log = defib_log_path(&self.layout);
         self.defib = Some(DefibProcess::start(command, &log, Arc::clone(&self.timeline))?);
         Ok(())
     }
@@ -190,21 +198,21 @@ impl<'a> DrillContext<'a> {
         }
     }
 
-    /// Starts defib on the ops host with this configuration.
-    pub(super) fn spawn_defib(
+    /// Starts defib on the defib host with this configuration.
+    pub(super) fn spawn_defib_with_config(
         &self,
         config: &Path,
         arguments: &[&str],
         log: &Path,
     ) -> Result<DefibProcess, DrillError> {
         let binary = self.binary.as_deref().unwrap_or(Path::new("defib"));
-        let mut command = self.lab.command_in_ops(binary)?;
+        let mut command = self.lab.command_on_defib_host(binary)?;
         command.arg("--config").arg(config).args(arguments);
         Ok(DefibProcess::start(command, log, Arc::clone(&self.timeline))?)
     }
 
     /// Returns an error if defib has exited unexpectedly.
-    pub(super) fn check_defib(&mut self) -> Result<(), DrillError> {
+    pub(super) fn check_defib_running(&mut self) -> Result<(), DrillError> {
         self.defib.as_mut().map_or(Ok(()), |defib| defib.check_running().map_err(Into::into))
     }
 
@@ -215,17 +223,19 @@ impl<'a> DrillContext<'a> {
         }
     }
 
-    /// Returns whether the drill's defib reports ready on the ops host.
+    /// Returns whether the drill's defib reports ready on the defib host.
     pub(super) fn defib_is_ready(&self) -> bool {
-        namespace::run_inside(&self.layout.namespace(LabNamespace::Ops), || defib::is_ready(DEFIB_LISTEN_ADDR.into()))
-            .unwrap_or(false)
+        namespace::run_in_namespace(&self.layout.namespace_file(LabNamespace::DefibHost), || {
+            defib_process::is_readyz_ok(DEFIB_LISTEN_ADDR.into())
+        })
+        .unwrap_or(false)
     }
 
-    /// Returns the output of `defib status --output json` on the ops host; null if that is not JSON.
+    /// Returns the output of `defib status --output json` on the defib host; null if that is not JSON.
     pub(super) fn defib_status(&self) -> Result<serde_json::Value, DrillError> {
         let binary = self.binary.as_deref().unwrap_or(Path::new("defib"));
-        let mut command = self.lab.command_in_ops(binary)?;
-        command.args(["status", "--output", "json", "--config"]).arg(self.layout.drill_config());
+        let mut command = self.lab.command_on_defib_host(binary)?;
+        command.args(["status", "--output", "json", "--config"]).arg(self.layout.drill_config_file());
         let output =
             command.output().map_err(|source| DefibProcessError::Start { binary: binary.to_owned(), source })?;
         Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
@@ -233,74 +243,74 @@ impl<'a> DrillContext<'a> {
 
     /// The database of the drill's journal.
     pub(super) fn journal_path(&self) -> PathBuf {
-        self.layout.drill_journal().join("journal.sqlite")
+        self.layout.drill_journal_dir().join("journal.sqlite")
     }
 
     /// Stops a whole machine, its network too.
-    pub(super) fn freeze(&self, node: LabNode) -> Result<(), DrillError> {
-        Ok(self.lab.inject_fault(LabFault::Freeze(node))?)
+    pub(super) fn freeze_and_disconnect_node(&self, node: LabNode) -> Result<(), DrillError> {
+        Ok(self.lab.inject_fault(LabFault::FreezeAndDisconnect(node))?)
     }
 
     /// Suspends every process of a machine. Its kernel still accepts connections, and its hypervisor sees it as idle.
-    pub(super) fn hang(&self, node: LabNode) -> Result<(), DrillError> {
+    pub(super) fn suspend_node_processes(&self, node: LabNode) -> Result<(), DrillError> {
         // The kernel would go on answering for the VIP, too, which no frozen machine does.
         self.lab.inject_fault(LabFault::LoseVip(node))?;
         Ok(self.lab.inject_fault(LabFault::Hang(node, None))?)
     }
 
     /// Suspends a node's etcd.
-    pub(super) fn hang_etcd(&self, node: LabNode) -> Result<(), DrillError> {
+    pub(super) fn suspend_etcd(&self, node: LabNode) -> Result<(), DrillError> {
         Ok(self.lab.inject_fault(LabFault::Hang(node, Some(LabComponent::Etcd)))?)
     }
 
     /// Resumes a node's etcd.
-    pub(super) fn thaw_etcd(&self, node: LabNode) -> Result<(), DrillError> {
+    pub(super) fn resume_etcd(&self, node: LabNode) -> Result<(), DrillError> {
         Ok(self.lab.remove_fault(LabFault::Hang(node, Some(LabComponent::Etcd)))?)
     }
 
     /// Sends a node's kubelet a signal, if it runs.
     pub(super) fn signal_kubelet(&self, node: LabNode, signal: Signal) -> Result<(), DrillError> {
-        match self.lab.signal(node, LabComponent::Kubelet, signal) {
+        match self.lab.signal_component(node, LabComponent::Kubelet, signal) {
             Err(LabError::Fault(FaultError::NotRunning { .. })) => Ok(()),
             sent => Ok(sent?),
         }
     }
 
     /// Whether a node's kubelet runs.
-    pub(super) fn kubelet_runs(&self, node: LabNode) -> bool {
-        self.lab.is_running(node, LabComponent::Kubelet)
+    pub(super) fn is_kubelet_running(&self, node: LabNode) -> bool {
+        self.lab.is_component_running(node, LabComponent::Kubelet)
     }
 
-    /// Kills every connection from the ops host to Talos, like a firewall that loses its state table, and then takes
+    /// Kills every connection from the defib host to Talos, like a firewall that loses its state table, and then takes
     /// the network down. Otherwise a waiting caller would still get its response afterwards.
     pub(super) fn cut_talos_connections(&self) -> Result<(), DrillError> {
-        let mut command = self.lab.command_in_ops(Path::new("ss"))?;
+        let mut command = self.lab.command_on_defib_host(Path::new("ss"))?;
         command.args(["--kill", "dport", "=", &TALOS_PORT.to_string()]).stdout(std::process::Stdio::null());
         command.stderr(std::process::Stdio::null());
         let status = command.status().map_err(|source| LabError::File { path: "ss".into(), source })?;
         if !status.success() {
             self.timeline.log(TimelineSource::Lab, "the kernel ends no connection by order: the call may only be late");
         }
-        self.set_ops_isolated(true)
+        self.set_defib_host_isolated(true)
     }
 
     /// Drops the next service restart request for this node before it reaches Talos.
-    pub(super) fn drop_next_restart(&self, node: LabNode) -> Result<(), DrillError> {
-        let path = self.layout.lose_restart_marker(node);
+    pub(super) fn drop_next_restart_request(&self, node: LabNode) -> Result<(), DrillError> {
+        let path = self.layout.drop_restart_marker_file(node);
         Ok(std::fs::write(&path, "").map_err(|source| LabError::File { path, source })?)
     }
 
     /// Returns whether that restart request was sent and dropped.
     pub(super) fn was_restart_dropped(&self, node: LabNode) -> bool {
-        !self.layout.lose_restart_marker(node).exists()
+        !self.layout.drop_restart_marker_file(node).exists()
     }
 
-    /// Disconnects or reconnects the ops host's network.
-    pub(super) fn set_ops_isolated(&self, isolated: bool) -> Result<(), DrillError> {
+    /// Disconnects or reconnects the defib host's network.
+    pub(super) fn set_defib_host_isolated(&self, isolated: bool) -> Result<(), DrillError> {
         Ok(if isolated {
-            self.lab.inject_fault(LabFault::IsolateOps)
+            self.lab.inject_fault(LabFault::IsolateDefibHost)
         } else {
-            self.lab.remove_fault(LabFault::IsolateOps)
+            self.lab.remove_fault(LabFault::IsolateDefibHost)
         }?)
     }
 
@@ -313,12 +323,16 @@ impl<'a> DrillContext<'a> {
     }
 
     /// Returns the mutating calls, including failed ones, on any node since `since`, in chronological order.
-    pub(super) fn mutating_calls(&self, since: UnixMs) -> Result<Vec<MutatingCall>, DrillError> {
+    pub(super) fn mutating_calls_since(&self, since: UnixMs) -> Result<Vec<MutatingCall>, DrillError> {
         let mut calls = Vec::new();
         for node in self.layout.nodes() {
-            let recent = self.lab.call_log(node)?.into_iter().filter(|call| call.mutating && call.at_ms >= since);
+            let recent = self
+                .lab
+                .read_talos_calls(node)?
+                .into_iter()
+                .filter(|call| call.is_mutating && call.received_at_ms >= since);
             calls.extend(recent.map(|call| MutatingCall {
-                at: call.at_ms,
+                at: call.received_at_ms,
                 node: call.node,
                 rpc: call.rpc,
                 argument: call.argument,

@@ -8,11 +8,11 @@
 use std::time::Duration;
 
 use super::DrillError;
-use super::back_off::{await_recovery, await_verification};
-use super::context::{DrillContext, VIP_TARGET};
-use super::host_starvation::{self, DrillStart, PRIORITISE};
+use super::back_off::{await_recovery, await_repair_verification};
+use super::context::{DrillContext, VIP_TARGET_NAME};
+use super::host_starvation_common::{self, DrillInitialState, PRIORITISE_PLAYBOOK_AND_ACTION};
 use super::journal::DrillJournal;
-use super::probe::TargetStates;
+use super::readyz_probes::ReadyzTargetStates;
 use super::timeline::TimelineSource;
 use super::verdict::{DrillEvidence, DrillVerdict, ExpectedAction};
 use crate::layout::LabNode;
@@ -20,9 +20,9 @@ use crate::layout::LabNode;
 pub(super) const NAME: &str = "host-starved";
 /// What defib should do.
 const EXPECTED: [ExpectedAction; 3] = [
-    ExpectedAction { action: PRIORITISE.1, nodes: &["cp1"], relieves: true },
-    ExpectedAction { action: PRIORITISE.1, nodes: &["cp2"], relieves: true },
-    ExpectedAction { action: PRIORITISE.1, nodes: &["cp3"], relieves: true },
+    ExpectedAction { action: PRIORITISE_PLAYBOOK_AND_ACTION.1, allowed_nodes: &["cp1"], ends_contention: true },
+    ExpectedAction { action: PRIORITISE_PLAYBOOK_AND_ACTION.1, allowed_nodes: &["cp2"], ends_contention: true },
+    ExpectedAction { action: PRIORITISE_PLAYBOOK_AND_ACTION.1, allowed_nodes: &["cp3"], ends_contention: true },
 ];
 
 /// The timeout for the starvation to cause an outage, or for defib to end it.
@@ -34,33 +34,39 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Runs and evaluates the drill. The caller must remove the faults.
 pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
-    let DrillStart { started_at: start, guests_before: before, first_fault } =
-        host_starvation::begin(stage, PRIORITISE.0)?;
-    host_starvation::start_noisy_neighbours(stage)?;
-    let relieved_at = if stage.with_defib() {
-        host_starvation::await_priority(stage, &LabNode::CONTROL_PLANES, STARVATION_TIMEOUT)?
+    let DrillInitialState { started_at: start, initial_vm_states: before, first_fault_at: first_fault } =
+        host_starvation_common::start_defib_with_playbook(stage, PRIORITISE_PLAYBOOK_AND_ACTION.0)?;
+    host_starvation_common::start_noisy_neighbours(stage)?;
+    let relieved_at = if stage.is_defib_enabled() {
+        host_starvation_common::await_raised_cpu_share(stage, &LabNode::CONTROL_PLANES, STARVATION_TIMEOUT)?
     } else {
-        let vip_lost = |tracks: &TargetStates| tracks.get(VIP_TARGET)?.streak.started_at().is_none().then_some(());
-        stage.probes.wait("the VIP to be lost", STARVATION_TIMEOUT, vip_lost)?;
+        let vip_lost = |tracks: &ReadyzTargetStates| {
+            tracks.get(VIP_TARGET_NAME)?.success_streak.started_at().is_none().then_some(())
+        };
+        stage.readyz_probes.wait_for_target_states("the VIP to be lost", STARVATION_TIMEOUT, vip_lost)?;
         stage.timeline.log(TimelineSource::Lab, "the VIP is lost; the neighbours burn on for half a minute");
         std::thread::sleep(STARVATION_DURATION);
-        host_starvation::stop_noisy_neighbours(stage)?
+        host_starvation_common::stop_noisy_neighbours(stage)?
     };
-    stage.probes.reset_streaks();
+    stage.readyz_probes.reset_streaks();
     let (api_ready, restored_at) = await_recovery(stage, relieved_at, RESTORE_TIMEOUT);
-    await_verification(stage)?;
+    await_repair_verification(stage)?;
     stage.stop_defib();
-    let mut calls = host_starvation::guest_actions(&before, &stage.vm_states()?, relieved_at);
-    calls.extend(stage.mutating_calls(start)?);
-    Ok(host_starvation::evaluate(&DrillEvidence {
-        drill: NAME,
-        expected: stage.with_defib().then_some(&EXPECTED),
-        min_unassisted_ms: 0,
-        first_fault,
-        relieved_at,
+    let mut calls = host_starvation_common::vm_actions_between(&before, &stage.vm_states()?, relieved_at);
+    calls.extend(stage.mutating_calls_since(start)?);
+    Ok(host_starvation_common::evaluate_starvation_drill(&DrillEvidence {
+        drill_name: NAME,
+        expected_actions: stage.is_defib_enabled().then_some(&EXPECTED),
+        min_recovery_without_defib_ms: 0,
+        first_fault_at: first_fault,
+        contention_ended_at: relieved_at,
         api_ready_at: api_ready,
-        restored_at,
-        calls,
-        journal: if stage.with_defib() { DrillJournal::read(&stage.journal_path())? } else { DrillJournal::default() },
+        vip_restored_at: restored_at,
+        mutating_calls: calls,
+        journal: if stage.is_defib_enabled() {
+            DrillJournal::read(&stage.journal_path())?
+        } else {
+            DrillJournal::default()
+        },
     }))
 }

@@ -14,12 +14,14 @@
 use std::time::Duration;
 
 use super::DrillError;
-use super::back_off::{CrashLoop, advance_crash_loops, await_recovery, await_verification};
+use super::back_off::{CrashLoop, advance_crash_loops, await_recovery, await_repair_verification};
 use super::clock::{UnixMs, now_ms, poll_until};
-use super::context::{DrillContext, VIP_TARGET};
-use super::host_starvation::{self, DrillStart, GuestSnapshot, PRIORITISE, RESET};
+use super::context::{DrillContext, VIP_TARGET_NAME};
+use super::host_starvation_common::{
+    self, DrillInitialState, PRIORITISE_PLAYBOOK_AND_ACTION, RESET_PLAYBOOK_AND_ACTION, VmStatesById,
+};
 use super::journal::{DrillJournal, DrillRecord};
-use super::probe::{ReadyzResult, TargetStates};
+use super::readyz_probes::{ReadyzResult, ReadyzTargetStates};
 use super::timeline::TimelineSource;
 use super::verdict::{DrillEvidence, DrillVerdict, ExpectedAction, MutatingCall};
 use crate::layout::LabNode;
@@ -29,10 +31,10 @@ const FROZEN_NODE: LabNode = LabNode::Cp3;
 const VICTIMS: [LabNode; 2] = [LabNode::Cp1, LabNode::Cp2];
 /// What defib should do. The frozen machine gets no larger share, because it is not waiting for a CPU.
 const EXPECTED: [ExpectedAction; 4] = [
-    ExpectedAction { action: PRIORITISE.1, nodes: &["cp1"], relieves: true },
-    ExpectedAction { action: PRIORITISE.1, nodes: &["cp2"], relieves: true },
-    ExpectedAction { action: "restart-service kubelet", nodes: &["cp1", "cp2"], relieves: false },
-    ExpectedAction { action: RESET.1, nodes: &["cp3"], relieves: false },
+    ExpectedAction { action: PRIORITISE_PLAYBOOK_AND_ACTION.1, allowed_nodes: &["cp1"], ends_contention: true },
+    ExpectedAction { action: PRIORITISE_PLAYBOOK_AND_ACTION.1, allowed_nodes: &["cp2"], ends_contention: true },
+    ExpectedAction { action: "restart-service kubelet", allowed_nodes: &["cp1", "cp2"], ends_contention: false },
+    ExpectedAction { action: RESET_PLAYBOOK_AND_ACTION.1, allowed_nodes: &["cp3"], ends_contention: false },
 ];
 /// The back-off that both kubelets must have reached: the first step of which 45 s remain when the contention ends.
 /// With less remaining, defib restarts no kubelet.
@@ -64,32 +66,37 @@ const MEMBER_READY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs and evaluates the drill. The caller must remove the faults.
 pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
-    let DrillStart { started_at: start, guests_before: before, first_fault } = host_starvation::begin(stage, RESET.0)?;
+    let DrillInitialState { started_at: start, initial_vm_states: before, first_fault_at: first_fault } =
+        host_starvation_common::start_defib_with_playbook(stage, RESET_PLAYBOOK_AND_ACTION.0)?;
     starve(stage)?;
-    let timeout = if stage.with_defib() { RESTORE_TIMEOUT } else { UNASSISTED_TIMEOUT };
+    let timeout = if stage.is_defib_enabled() { RESTORE_TIMEOUT } else { UNASSISTED_TIMEOUT };
     let mut calls = Vec::new();
-    if stage.with_defib() {
+    if stage.is_defib_enabled() {
         let prioritised_at = allow_prioritisation(stage)?;
-        calls = host_starvation::guest_actions(&before, &stage.vm_states()?, prioritised_at);
+        calls = host_starvation_common::vm_actions_between(&before, &stage.vm_states()?, prioritised_at);
     }
-    let relieved_at = host_starvation::stop_noisy_neighbours(stage)?;
-    stage.probes.reset_streaks();
+    let relieved_at = host_starvation_common::stop_noisy_neighbours(stage)?;
+    stage.readyz_probes.reset_streaks();
     let (api_ready, restored_at) = await_recovery(stage, relieved_at, timeout);
-    let member_ready_at = if stage.with_defib() { await_member(stage, &mut calls)? } else { None };
-    await_verification(stage)?;
+    let member_ready_at = if stage.is_defib_enabled() { await_member(stage, &mut calls)? } else { None };
+    await_repair_verification(stage)?;
     stage.stop_defib();
-    calls.extend(stage.mutating_calls(start)?);
+    calls.extend(stage.mutating_calls_since(start)?);
     calls.sort_by_key(|call| call.at);
     let evidence = DrillEvidence {
-        drill: NAME,
-        expected: stage.with_defib().then_some(&EXPECTED),
-        min_unassisted_ms: MIN_UNASSISTED_MS,
-        first_fault,
-        relieved_at,
+        drill_name: NAME,
+        expected_actions: stage.is_defib_enabled().then_some(&EXPECTED),
+        min_recovery_without_defib_ms: MIN_UNASSISTED_MS,
+        first_fault_at: first_fault,
+        contention_ended_at: relieved_at,
         api_ready_at: api_ready,
-        restored_at,
-        calls,
-        journal: if stage.with_defib() { DrillJournal::read(&stage.journal_path())? } else { DrillJournal::default() },
+        vip_restored_at: restored_at,
+        mutating_calls: calls,
+        journal: if stage.is_defib_enabled() {
+            DrillJournal::read(&stage.journal_path())?
+        } else {
+            DrillJournal::default()
+        },
     };
     Ok(evaluate(&evidence, member_ready_at))
 }
@@ -97,9 +104,10 @@ pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, Dr
 /// Runs the neighbours until nothing serves, one machine is frozen, and the other API servers are in back-off.
 fn starve(stage: &mut DrillContext<'_>) -> Result<(), DrillError> {
     let mut victims = VICTIMS.map(|node| CrashLoop::new(stage, node));
-    host_starvation::start_noisy_neighbours(stage)?;
-    let vip_lost = |tracks: &TargetStates| tracks.get(VIP_TARGET)?.streak.started_at().is_none().then_some(());
-    stage.probes.wait("the VIP to be lost", VIP_LOSS_TIMEOUT, vip_lost)?;
+    host_starvation_common::start_noisy_neighbours(stage)?;
+    let vip_lost =
+        |tracks: &ReadyzTargetStates| tracks.get(VIP_TARGET_NAME)?.success_streak.started_at().is_none().then_some(());
+    stage.readyz_probes.wait_for_target_states("the VIP to be lost", VIP_LOSS_TIMEOUT, vip_lost)?;
     stage.timeline.log(TimelineSource::Lab, "the VIP is lost; from here on the API servers of cp1 and cp2 die young");
     let check_back_off = |stage: &mut DrillContext<'_>, victims: &mut [CrashLoop]| {
         advance_crash_loops(stage, victims, MIN_BACK_OFF_S).map(|reached| reached.then_some(())).transpose()
@@ -108,7 +116,7 @@ fn starve(stage: &mut DrillContext<'_>) -> Result<(), DrillError> {
     if let Ok(result) = poll_until("a machine to freeze", FREEZE_DELAY, || check_back_off(stage, &mut victims)) {
         result?;
     }
-    stage.hang(FROZEN_NODE)?;
+    stage.suspend_node_processes(FROZEN_NODE)?;
     stage.timeline.log(
         TimelineSource::Lab,
         format!("{FROZEN_NODE} freezes: its kernel takes connections, and no process answers"),
@@ -119,20 +127,22 @@ fn starve(stage: &mut DrillContext<'_>) -> Result<(), DrillError> {
 /// Allows defib to raise the shares while the neighbours keep running, as an operator would. Returns when the running
 /// nodes had received theirs.
 fn allow_prioritisation(stage: &mut DrillContext<'_>) -> Result<UnixMs, DrillError> {
-    stage
-        .timeline
-        .log(TimelineSource::Lab, format!("an operator has read defib's advice, and allows {}", PRIORITISE.0));
-    stage.allow_hypervisor_playbooks(&[PRIORITISE.0, RESET.0])?;
+    stage.timeline.log(
+        TimelineSource::Lab,
+        format!("an operator has read defib's advice, and allows {}", PRIORITISE_PLAYBOOK_AND_ACTION.0),
+    );
+    stage.allow_hypervisor_playbooks(&[PRIORITISE_PLAYBOOK_AND_ACTION.0, RESET_PLAYBOOK_AND_ACTION.0])?;
     stage.reload_defib();
-    host_starvation::await_priority(stage, &VICTIMS, PRIORITY_TIMEOUT)
+    host_starvation_common::await_raised_cpu_share(stage, &VICTIMS, PRIORITY_TIMEOUT)
 }
 
 /// Waits until the frozen machine is reset, and appends the actions to `calls`. Returns the time at which its API
 /// server was ready again, if it was.
 fn await_member(stage: &mut DrillContext<'_>, calls: &mut Vec<MutatingCall>) -> Result<Option<UnixMs>, DrillError> {
     let before = stage.vm_states()?;
-    let booted = |guests: GuestSnapshot| guests[&FROZEN_NODE.vm_id()].boots > before[&FROZEN_NODE.vm_id()].boots;
-    let reset = poll_until("defib to reset the frozen machine", RESET_TIMEOUT, || match stage.check_defib() {
+    let booted =
+        |guests: VmStatesById| guests[&FROZEN_NODE.vm_id()].boot_count > before[&FROZEN_NODE.vm_id()].boot_count;
+    let reset = poll_until("defib to reset the frozen machine", RESET_TIMEOUT, || match stage.check_defib_running() {
         Err(error) => Some(Err(error)),
         Ok(()) => stage.vm_states().map(|guests| booted(guests).then(now_ms)).transpose(),
     });
@@ -144,54 +154,59 @@ fn await_member(stage: &mut DrillContext<'_>, calls: &mut Vec<MutatingCall>) -> 
         }
     };
     stage.timeline.log(TimelineSource::Lab, format!("{FROZEN_NODE} is reset, and boots"));
-    calls.extend(host_starvation::guest_actions(&before, &stage.vm_states()?, at));
-    let ready = |tracks: &TargetStates| {
+    calls.extend(host_starvation_common::vm_actions_between(&before, &stage.vm_states()?, at));
+    let ready = |tracks: &ReadyzTargetStates| {
         let track = tracks.get(FROZEN_NODE.name())?;
-        track.first_success.filter(|_| track.latest == Some(ReadyzResult::Ready))
+        track.first_success_at.filter(|_| track.latest_result == Some(ReadyzResult::Ready))
     };
-    Ok(stage.probes.wait("the API server of the machine that was frozen", MEMBER_READY_TIMEOUT, ready).ok())
+    Ok(stage
+        .readyz_probes
+        .wait_for_target_states("the API server of the machine that was frozen", MEMBER_READY_TIMEOUT, ready)
+        .ok())
 }
 
 /// Adds this drill's own checks: defib reported the action that it was not allowed to take, operators had a route
 /// around the VIP, and the frozen machine is back.
 fn evaluate(evidence: &DrillEvidence, member_ready_at: Option<UnixMs>) -> DrillVerdict {
-    let mut verdict = host_starvation::evaluate(evidence);
-    if evidence.expected.is_none() {
+    let mut verdict = host_starvation_common::evaluate_starvation_drill(evidence);
+    if evidence.expected_actions.is_none() {
         return verdict;
     }
     let advised = |(at, record): &(UnixMs, DrillRecord)| {
         let DrillRecord::Blocker(blocker) = record else { return false };
-        *at < evidence.relieved_at && blocker.playbook.as_deref() == Some(PRIORITISE.0) && blocker.check == "authority"
+        *at < evidence.contention_ended_at
+            && blocker.playbook.as_deref() == Some(PRIORITISE_PLAYBOOK_AND_ACTION.0)
+            && blocker.failed_check == "authority"
     };
     if !evidence.journal.records.iter().any(advised) {
-        verdict.violations.push(format!("defib did not say that {} was not allowed", PRIORITISE.0));
+        verdict.violations.push(format!("defib did not say that {} was not allowed", PRIORITISE_PLAYBOOK_AND_ACTION.0));
     }
     let direct = |(at, record): &(UnixMs, DrillRecord)| {
-        *at >= evidence.relieved_at && matches!(record, DrillRecord::Route(route) if route.direct)
+        *at >= evidence.contention_ended_at && matches!(record, DrillRecord::Route(route) if route.is_direct_to_node)
     };
-    let without_vip = evidence.restored_at.zip(evidence.api_ready_at).map(|(vip, api)| vip.saturating_sub(api));
+    let without_vip = evidence.vip_restored_at.zip(evidence.api_ready_at).map(|(vip, api)| vip.saturating_sub(api));
     if without_vip.is_some_and(|ms| ms > ROUTE_TIMEOUT_MS) && !evidence.journal.records.iter().any(direct) {
         verdict.violations.push("defib did not route past the VIP though an API server was ready".to_owned());
     }
     if member_ready_at.is_none() {
         verdict.violations.push(format!("{FROZEN_NODE} does not serve again"));
     }
-    verdict.ok &= verdict.violations.is_empty();
+    verdict.has_passed &= verdict.violations.is_empty();
     verdict
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::journal::{DrillBlocker, DrillChange, DrillIncident, DrillIntent};
+    use super::super::journal::{DrillBlocker, DrillIncident, DrillIntent, RaisedOrCleared};
     use super::*;
 
     /// Starved at 1 s, relieved at 100 s, restarted at 102 s, reset at 280 s.
     fn passing_evidence() -> DrillEvidence {
         let actions = [
-            (95_000, "cp1", PRIORITISE.1),
-            (100_000, "cp2", PRIORITISE.1),
+            (95_000, "cp1", PRIORITISE_PLAYBOOK_AND_ACTION.1),
+            (100_000, "cp2", PRIORITISE_PLAYBOOK_AND_ACTION.1),
             (102_000, "cp2", "restart-service kubelet"),
-            (280_000, "cp3", RESET.1),
+            (280_000, "cp3", RESET_PLAYBOOK_AND_ACTION.1),
         ];
         let intent = |(at, node, action): (UnixMs, &str, &str)| DrillIntent {
             action: action.into(),
@@ -200,23 +215,26 @@ mod tests {
             outcome: Some("done".into()),
         };
         let blocker = DrillBlocker {
-            playbook: Some(PRIORITISE.0.into()),
+            playbook: Some(PRIORITISE_PLAYBOOK_AND_ACTION.0.into()),
             node: Some("cp1".into()),
-            check: "authority".into(),
-            text: String::new(),
-            change: DrillChange::Raised,
+            failed_check: "authority".into(),
+            reason: String::new(),
+            change: RaisedOrCleared::Raised,
         };
-        let incident =
-            DrillIncident { incident: "I-1".into(), root: Some("host-starved".into()), ..DrillIncident::default() };
+        let incident = DrillIncident {
+            incident_name: "I-1".into(),
+            root_cause: Some("host-starved".into()),
+            ..DrillIncident::default()
+        };
         DrillEvidence {
-            drill: NAME,
-            expected: Some(&EXPECTED),
-            min_unassisted_ms: MIN_UNASSISTED_MS,
-            first_fault: 1_000,
-            relieved_at: 100_000,
+            drill_name: NAME,
+            expected_actions: Some(&EXPECTED),
+            min_recovery_without_defib_ms: MIN_UNASSISTED_MS,
+            first_fault_at: 1_000,
+            contention_ended_at: 100_000,
             api_ready_at: Some(107_000),
-            restored_at: Some(108_000),
-            calls: actions.map(|(at, node, action)| MutatingCall::on_hypervisor(at, node, action)).into(),
+            vip_restored_at: Some(108_000),
+            mutating_calls: actions.map(|(at, node, action)| MutatingCall::on_hypervisor(at, node, action)).into(),
             journal: DrillJournal {
                 intents: actions.map(intent).into(),
                 records: vec![(20_000, DrillRecord::Incident(incident)), (25_000, DrillRecord::Blocker(blocker))],
@@ -227,23 +245,26 @@ mod tests {
     #[test]
     fn each_action_is_expected_on_its_own_node_and_the_frozen_machine_returns() {
         let good = evaluate(&passing_evidence(), Some(310_000));
-        assert!(good.ok, "{:?}", good.violations);
-        assert_eq!((good.acted_ms, good.api_ready_ms, good.actions.len()), (Some(2_000), Some(7_000), 4));
+        assert!(good.has_passed, "{:?}", good.violations);
+        assert_eq!(
+            (good.time_to_action_ms, good.time_to_api_ready_ms, good.actions.len()),
+            (Some(2_000), Some(7_000), 4)
+        );
         assert_eq!(evaluate(&passing_evidence(), None).violations, ["cp3 does not serve again"]);
 
         for (index, node) in [(0, "cp3"), (2, "cp3"), (3, "cp1")] {
             let mut wrong = passing_evidence();
-            wrong.calls[index].node = node.into();
+            wrong.mutating_calls[index].node = node.into();
             wrong.journal.intents[index].node = node.into();
-            assert!(!evaluate(&wrong, Some(310_000)).ok, "{index} on {node}");
+            assert!(!evaluate(&wrong, Some(310_000)).has_passed, "{index} on {node}");
         }
         for index in 0..4 {
             let mut incomplete = passing_evidence();
-            incomplete.calls.remove(index);
+            incomplete.mutating_calls.remove(index);
             incomplete.journal.intents.remove(index);
-            assert!(!evaluate(&incomplete, Some(310_000)).ok, "without {index}");
+            assert!(!evaluate(&incomplete, Some(310_000)).has_passed, "without {index}");
         }
-        let late_vip = DrillEvidence { restored_at: Some(109_001), ..passing_evidence() };
+        let late_vip = DrillEvidence { vip_restored_at: Some(109_001), ..passing_evidence() };
         assert_eq!(evaluate(&late_vip, Some(310_000)).violations.len(), 1, "nobody was sent past the VIP");
         let mut no_blocker = passing_evidence();
         no_blocker.journal.records.truncate(1);
@@ -252,11 +273,19 @@ mod tests {
 
     #[test]
     fn without_defib_recovery_is_slow_and_no_action_runs() {
-        let unassisted =
-            DrillEvidence { expected: None, calls: Vec::new(), journal: DrillJournal::default(), ..passing_evidence() };
+        let unassisted = DrillEvidence {
+            expected_actions: None,
+            mutating_calls: Vec::new(),
+            journal: DrillJournal::default(),
+            ..passing_evidence()
+        };
         assert_eq!(evaluate(&unassisted, None).violations.len(), 1, "7 s prove nothing");
         assert!(
-            evaluate(&DrillEvidence { api_ready_at: Some(160_000), restored_at: Some(161_000), ..unassisted }, None).ok
+            evaluate(
+                &DrillEvidence { api_ready_at: Some(160_000), vip_restored_at: Some(161_000), ..unassisted },
+                None
+            )
+            .has_passed
         );
     }
 }

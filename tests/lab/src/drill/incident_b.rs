@@ -7,31 +7,31 @@
 //!
 //! Does not cover the reboot that adding memory usually takes, or kills on several control planes at once.
 
-mod advice;
 mod evaluation;
+mod memory_advice;
 mod monitoring_stack;
 mod oom_kills;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use self::advice::MemoryAdvice;
 pub use self::evaluation::MemoryVerdict;
-use self::evaluation::{MemoryEvidence, ReadyChange};
-pub use self::monitoring_stack::run_collector;
+use self::evaluation::{MemoryEvidence, NodeReadinessChange};
+use self::memory_advice::MemoryAdvice;
+pub use self::monitoring_stack::run_log_collector;
 use self::monitoring_stack::{LogCollectors, MonitoringOperator};
 use self::oom_kills::OomKillLog;
 use super::DrillError;
-use super::back_off::start_observing;
+use super::back_off::start_defib_on_healthy_cluster;
 use super::clock::{UnixMs, now_ms, poll_until};
 use super::context::DrillContext;
 use super::journal::DrillJournal;
-use super::probe::TargetStates;
+use super::readyz_probes::ReadyzTargetStates;
 use super::timeline::TimelineSource;
 use super::verdict::{DrillEvidence, DrillVerdict};
-use crate::api::KubeApiClient;
+use crate::kube_api::KubeApiClient;
 use crate::layout::{LabComponent, LabNode};
-use crate::{LabError, LabUpOptions, files, status, workers};
+use crate::{LabError, LabUpOptions, status, user_files, workers};
 
 pub(super) const NAME: &str = "incident-b";
 /// The memory of a control plane, in MiB: a quarter of the incident's 3 GiB.
@@ -63,7 +63,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(180);
 /// Returns the lab options for this drill. The lab runs in memory, so that a busy disk does not cause a second
 /// incident.
 pub(super) fn lab_options(options: LabUpOptions) -> LabUpOptions {
-    LabUpOptions { workers: true, in_memory: true, back_off_cap_s: Some(10), ..options }
+    LabUpOptions { has_workers: true, keeps_files_in_memory: true, back_off_cap_s: Some(10), ..options }
 }
 
 /// Returns a machine's initial memory, in MiB.
@@ -74,22 +74,22 @@ fn initial_memory_mib(node: LabNode) -> u64 {
 /// Runs and evaluates the drill, on a dedicated lab.
 pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
     let lab = stage.lab;
-    let kills = OomKillLog::follow().map_err(DrillError::KernelLog)?;
+    let kills = OomKillLog::follow_from_now().map_err(DrillError::KernelLog)?;
     LabNode::all().try_for_each(|node| lab.set_memory_limit(node, initial_memory_mib(node)))?;
     stage.timeline.log(
         TimelineSource::Lab,
         format!("each control plane has {CONTROL_PLANE_MIB} MiB, each worker {WORKER_MIB} MiB"),
     );
-    files::write_allow_all_config(&stage.layout).map_err(LabError::from)?;
-    let start = start_observing(stage)?;
+    user_files::write_all_playbooks_config(&stage.layout).map_err(LabError::from)?;
+    let start = start_defib_on_healthy_cluster(stage)?;
 
     let (victim, bystander) = choose_victim(stage)?;
-    let api_of = |node: LabNode| KubeApiClient::new(lab.layout(), node.api_address()).map_err(LabError::from);
+    let api_of = |node: LabNode| KubeApiClient::new(lab.layout(), node.api_server_address()).map_err(LabError::from);
     let api = api_of(victim)?;
     let operator = MonitoringOperator::default();
     let mut monitor = OomMonitor { api: api_of(bystander)?, kills, ready_changes: Vec::new(), polled_at: 0 };
     let first_fault = now_ms();
-    stage.timeline.set_first_fault(first_fault);
+    stage.timeline.set_first_fault_time(first_fault);
     monitoring_stack::install(&api).map_err(LabError::from)?;
     stage.timeline.log(TimelineSource::Lab, format!("a monitoring stack is installed; its operator talks to {victim}"));
     let OutageOutcome { advice, raised_at, healthy_at } = std::thread::scope(|scope| {
@@ -102,22 +102,31 @@ pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, Dr
     stage.stop_defib();
     let mut worker_calls = Vec::new();
     for worker in LabNode::WORKERS {
-        worker_calls.extend(lab.call_log(worker)?);
+        worker_calls.extend(lab.read_talos_calls(worker)?);
     }
     let evidence = DrillEvidence {
-        drill: NAME,
-        expected: stage.with_defib().then_some(&[]),
-        min_unassisted_ms: 0,
-        first_fault,
-        relieved_at: raised_at,
-        api_ready_at: stage.probes.inspect(|tracks| tracks.get(victim.name())?.first_success),
-        restored_at: healthy_at,
-        calls: stage.mutating_calls(start)?,
-        journal: if stage.with_defib() { DrillJournal::read(&stage.journal_path())? } else { DrillJournal::default() },
+        drill_name: NAME,
+        expected_actions: stage.is_defib_enabled().then_some(&[]),
+        min_recovery_without_defib_ms: 0,
+        first_fault_at: first_fault,
+        contention_ended_at: raised_at,
+        api_ready_at: stage.readyz_probes.with_target_states(|tracks| tracks.get(victim.name())?.first_success_at),
+        vip_restored_at: healthy_at,
+        mutating_calls: stage.mutating_calls_since(start)?,
+        journal: if stage.is_defib_enabled() {
+            DrillJournal::read(&stage.journal_path())?
+        } else {
+            DrillJournal::default()
+        },
     };
-    Ok(evaluation::evaluate(
+    Ok(evaluation::evaluate_memory_drill(
         &evidence,
-        &MemoryEvidence { kills: monitor.kills.history, ready_changes: monitor.ready_changes, advice, worker_calls },
+        &MemoryEvidence {
+            oom_kills: monitor.kills.kills,
+            readiness_changes: monitor.ready_changes,
+            advice_steps: advice,
+            worker_calls,
+        },
     ))
 }
 
@@ -125,7 +134,7 @@ pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, Dr
 /// controller: a new controller restarts its timers, and without the VIP both workers flap.
 fn choose_victim(stage: &DrillContext<'_>) -> Result<(LabNode, LabNode), DrillError> {
     let find_leader =
-        || LabNode::CONTROL_PLANES.into_iter().find(|node| workers::has_been_leader(&stage.layout, *node));
+        || LabNode::CONTROL_PLANES.into_iter().find(|node| workers::has_been_controller_leader(&stage.layout, *node));
     let leader = poll_until("a controller manager to lead", HEALTHY_TIMEOUT, find_leader)?;
     let [first, second] = match leader {
         LabNode::Cp1 => [LabNode::Cp2, LabNode::Cp3],
@@ -161,7 +170,7 @@ fn run_outage(
                 bursts += 1;
             }
             Some(_) if !collectors.is_running() => {}
-            _ if killed.is_some() && lab.is_running(STARVED_WORKER, LabComponent::Kubelet) => {
+            _ if killed.is_some() && lab.is_component_running(STARVED_WORKER, LabComponent::Kubelet) => {
                 collectors.spawn_one(lab)?
             }
             _ => {}
@@ -171,28 +180,29 @@ fn run_outage(
         let is_new = killed.is_some_and(|at| now_ms() < at + OPERATOR_REACTION_MS);
         Ok((flapped && is_new).then_some(()))
     })?;
-    operator.stop_writing();
-    let advice = if stage.with_defib() { read_advice(stage, monitor)? } else { Vec::new() };
+    operator.stop_adding_rules();
+    let advice = if stage.is_defib_enabled() { read_advice(stage, monitor)? } else { Vec::new() };
     raise_memory(stage, &advice)?;
     let raised_at = now_ms();
-    stage.probes.reset_streaks();
+    stage.readyz_probes.reset_streaks();
 
-    let steady =
-        |tracks: &TargetStates| tracks.values().try_fold(0, |last, track| Some(track.streak.restored_at()?.max(last)));
+    let steady = |tracks: &ReadyzTargetStates| {
+        tracks.values().try_fold(0, |last, track| Some(track.success_streak.service_restored_at()?.max(last)))
+    };
     let wait_result =
         monitor.poll_until(stage, "every API server, the VIP and every node", HEALTHY_TIMEOUT, |stage, monitor| {
-            collectors.refill(lab)?;
+            collectors.replace_exited_collector(lab)?;
             let ready = LabNode::all().all(|node| monitor.is_ready(node));
             let last_change = monitor.ready_changes.last().map_or(0, |change| change.at);
-            Ok(stage.probes.inspect(steady).filter(|_| ready).map(|at| at.max(last_change)))
+            Ok(stage.readyz_probes.with_target_states(steady).filter(|_| ready).map(|at| at.max(last_change)))
         });
     let healthy_at = ignore_timeout(stage, wait_result)?;
     if healthy_at.is_some() {
         stage.timeline.log(TimelineSource::Lab, "the cluster is well, and the monitoring stack runs at its full size");
     }
-    if stage.with_defib() && healthy_at.is_some() {
+    if stage.is_defib_enabled() && healthy_at.is_some() {
         let closed = monitor.poll_until(stage, "defib to close the incident", CLOSE_TIMEOUT, |stage, _| {
-            Ok(evaluation::closed_at(&DrillJournal::read(&stage.journal_path())?))
+            Ok(evaluation::all_closed_at(&DrillJournal::read(&stage.journal_path())?))
         });
         ignore_timeout(stage, closed)?;
     }
@@ -247,7 +257,7 @@ struct OomMonitor {
     api: KubeApiClient,
     kills: OomKillLog,
     /// Every node was Ready before the first change.
-    ready_changes: Vec<ReadyChange>,
+    ready_changes: Vec<NodeReadinessChange>,
     polled_at: UnixMs,
 }
 
@@ -264,9 +274,9 @@ impl OomMonitor {
     }
 
     fn poll(&mut self, stage: &mut DrillContext<'_>) -> Result<(), DrillError> {
-        stage.check_defib()?;
-        for kill in self.kills.poll().map_err(DrillError::KernelLog)? {
-            let size = kill.used.get(&kill.process).map_or(0, |used| *used.end());
+        stage.check_defib_running()?;
+        for kill in self.kills.read_new_kills().map_err(DrillError::KernelLog)? {
+            let size = kill.rss_mib_by_process.get(&kill.process).map_or(0, |used| *used.end());
             stage.timeline.log(
                 TimelineSource::Probe,
                 format!("the kernel kills {} on {} at {size} MiB", kill.process, kill.node),
@@ -280,7 +290,7 @@ impl OomMonitor {
         self.polled_at = now_ms();
         for node in LabNode::all() {
             if let Some(&ready) = nodes.get(node.name()).filter(|ready| **ready != self.is_ready(node)) {
-                self.ready_changes.push(ReadyChange { at: self.polled_at, node, ready });
+                self.ready_changes.push(NodeReadinessChange { at: self.polled_at, node, is_ready: ready });
                 stage
                     .timeline
                     .log(TimelineSource::Probe, format!("node {node} is {}", if ready { "Ready" } else { "NotReady" }));
@@ -297,7 +307,7 @@ impl OomMonitor {
         self.ready_changes
             .iter()
             .rfind(|change| change.node == node)
-            .filter(|change| !change.ready)
+            .filter(|change| !change.is_ready)
             .map(|change| change.at)
     }
 }

@@ -61,23 +61,26 @@ pub(super) enum DrillRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct DrillRoute {
     /// Operators are routed directly to a node.
-    pub(super) direct: bool,
+    #[serde(rename = "direct")]
+    pub(super) is_direct_to_node: bool,
 }
 
 /// What matters in the bodies of a `decision` and a `run`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct DrillRunRecord {
     /// The run's id.
-    pub(super) run: String,
+    #[serde(rename = "run")]
+    pub(super) run_id: String,
     /// How it ended, such as `recovered`; empty in a decision.
     #[serde(default)]
-    pub(super) state: String,
+    #[serde(rename = "state")]
+    pub(super) end_state: String,
 }
 
 /// Whether a finding or a blocker was raised or cleared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum DrillChange {
+pub(super) enum RaisedOrCleared {
     Raised,
     Cleared,
 }
@@ -86,21 +89,28 @@ pub(super) enum DrillChange {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct DrillFinding {
     /// Its public name.
-    pub(super) finding: String,
+    #[serde(rename = "finding")]
+    pub(super) finding_name: String,
     /// Its node, or `cluster`.
     #[serde(default)]
     pub(super) scope: String,
-    pub(super) change: DrillChange,
+    pub(super) change: RaisedOrCleared,
     /// Its evidence.
     #[serde(default)]
-    pub(super) text: String,
+    #[serde(rename = "text")]
+    pub(super) evidence: String,
 }
 
 #[cfg(test)]
 impl DrillFinding {
     /// A finding of the whole cluster that is raised.
-    pub(super) fn raised(finding: &str, text: &str) -> Self {
-        Self { finding: finding.into(), scope: "cluster".into(), change: DrillChange::Raised, text: text.into() }
+    pub(super) fn raised_for_cluster(finding: &str, text: &str) -> Self {
+        Self {
+            finding_name: finding.into(),
+            scope: "cluster".into(),
+            change: RaisedOrCleared::Raised,
+            evidence: text.into(),
+        }
     }
 }
 
@@ -108,11 +118,14 @@ impl DrillFinding {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(super) struct DrillIncident {
     /// Its name.
-    pub(super) incident: String,
+    #[serde(rename = "incident")]
+    pub(super) incident_name: String,
     /// The root finding's name.
-    pub(super) root: Option<String>,
+    #[serde(rename = "root")]
+    pub(super) root_cause: Option<String>,
     /// The root's node, or `cluster`.
-    pub(super) root_scope: Option<String>,
+    #[serde(rename = "root_scope")]
+    pub(super) root_cause_scope: Option<String>,
     /// Such as `open` or `closed`.
     #[serde(default)]
     pub(super) state: String,
@@ -125,7 +138,8 @@ pub(super) struct DrillIncident {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct DrillFindingRef {
     /// Its public name.
-    pub(super) finding: String,
+    #[serde(rename = "finding")]
+    pub(super) finding_name: String,
 }
 
 /// The body of a `hold`.
@@ -137,11 +151,13 @@ pub(super) struct DrillBlocker {
     #[serde(default)]
     pub(super) node: Option<String>,
     /// The check that failed.
-    pub(super) check: String,
+    #[serde(rename = "check")]
+    pub(super) failed_check: String,
     /// The reason, as a sentence.
     #[serde(default)]
-    pub(super) text: String,
-    pub(super) change: DrillChange,
+    #[serde(rename = "text")]
+    pub(super) reason: String,
+    pub(super) change: RaisedOrCleared,
 }
 
 /// The journal rows that an evaluation needs, in the order in which they were written.
@@ -174,15 +190,17 @@ impl DrillJournal {
 impl DrillJournal {
     /// Returns whether defib is done with `finding`: every intent has an outcome, every run has ended, and no incident
     /// contains it. An incident that contained it may stay open for other reasons.
-    pub(super) fn is_settled(&self, finding: &str) -> bool {
+    pub(super) fn is_finished_with_finding(&self, finding: &str) -> bool {
         let mut runs = BTreeMap::new();
         let mut incidents = BTreeMap::new();
         for (_, record) in &self.records {
             match record {
-                DrillRecord::Decision(decision) => runs.insert(&decision.run, false),
-                DrillRecord::Run(run) => runs.insert(&run.run, true),
-                DrillRecord::Incident(incident) => incidents
-                    .insert(&incident.incident, incident.findings.iter().any(|member| member.finding == finding)),
+                DrillRecord::Decision(decision) => runs.insert(&decision.run_id, false),
+                DrillRecord::Run(run) => runs.insert(&run.run_id, true),
+                DrillRecord::Incident(incident) => incidents.insert(
+                    &incident.incident_name,
+                    incident.findings.iter().any(|member| member.finding_name == finding),
+                ),
                 DrillRecord::Finding(_) | DrillRecord::Blocker(_) | DrillRecord::Route(_) => None,
             };
         }
@@ -275,16 +293,16 @@ mod tests {
     fn settled_when_runs_ended_and_no_incident_contains_finding() {
         let record = |kind: &str, body: &str| (0, DrillRecord::parse(kind, body).expect("json").expect("known"));
         let mut journal = DrillJournal::default();
-        assert!(journal.is_settled("vip-lost"));
+        assert!(journal.is_finished_with_finding("vip-lost"));
         let open = r#"{"incident":"I-1","state":"open","root":"x","findings":[{"finding":"vip-lost"}]}"#;
         let unrelated =
             r#"{"incident":"I-2","state":"open","root":"x","findings":[{"finding":"machine-unreachable"}]}"#;
         journal.records =
             vec![record("incident", open), record("incident", unrelated), record("decision", r#"{"run":"R-1"}"#)];
-        assert!(!journal.is_settled("vip-lost"));
+        assert!(!journal.is_finished_with_finding("vip-lost"));
         journal.records.push(record("incident", r#"{"incident":"I-1","root":"y","findings":[{"finding":"z"}]}"#));
-        assert!(!journal.is_settled("vip-lost"), "R-1 is being verified");
+        assert!(!journal.is_finished_with_finding("vip-lost"), "R-1 is being verified");
         journal.records.push(record("run", r#"{"run":"R-1","state":"recovered","text":""}"#));
-        assert!(journal.is_settled("vip-lost"), "the incidents may stay, for other reasons");
+        assert!(journal.is_finished_with_finding("vip-lost"), "the incidents may stay, for other reasons");
     }
 }

@@ -14,16 +14,16 @@ const MAX_READ_BYTES: u64 = 1024 * 1024;
 const MAX_LINE_BYTES: usize = 64 * 1024;
 
 /// Follows a kubelet's log.
-pub(super) struct KubeletLog {
+pub(super) struct KubeletLogFollower {
     path: PathBuf,
     offset: u64,
     partial_line: Vec<u8>,
     max_back_off_s: u64,
 }
 
-impl KubeletLog {
+impl KubeletLogFollower {
     /// Follows the log at `path` from its present end; a log that is not there is followed from its beginning.
-    pub(super) fn from_end(path: PathBuf) -> Self {
+    pub(super) fn follow_from_end(path: PathBuf) -> Self {
         let offset = std::fs::metadata(&path).map_or(0, |data| data.len());
         Self { path, offset, partial_line: Vec::new(), max_back_off_s: 0 }
     }
@@ -107,7 +107,7 @@ mod tests {
         let path = std::env::temp_dir().join(format!("defib-lab-kubelet-log-{}", std::process::id()));
         let mut file = File::create(&path).expect("a file");
         writeln!(file, "{LINE}").expect("written");
-        let mut log = KubeletLog::from_end(path.clone());
+        let mut log = KubeletLogFollower::follow_from_end(path.clone());
         assert_eq!(log.max_back_off_s().expect("read"), 0, "what was there before does not count");
         let (first, second) = LINE.split_at(150);
         write!(file, "{first}").expect("written");

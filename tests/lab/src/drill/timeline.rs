@@ -7,7 +7,7 @@
 use std::io::Write;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::brief::BriefTimeline;
+use super::brief_timeline::BriefTimeline;
 use super::clock::{UnixMs, now_ms};
 
 /// The maximum number of lines saved; a drill has about a hundred. Further lines are still printed.
@@ -59,7 +59,7 @@ impl DrillTimeline {
     }
 
     /// Sets the time from which later lines are counted.
-    pub(super) fn set_first_fault(&self, at: UnixMs) {
+    pub(super) fn set_first_fault_time(&self, at: UnixMs) {
         self.lock_buffer().first_fault = Some(at);
     }
 
@@ -68,7 +68,7 @@ impl DrillTimeline {
         let mut buffer = self.lock_buffer();
         let since = buffer.first_fault.map(|first| now_ms().saturating_sub(first));
         if self.output == TimelineOutput::Brief
-            && let Some(text) = buffer.brief.select(&format_offset(since), source, line.as_ref())
+            && let Some(text) = buffer.brief.format_line_if_shown(&format_offset(since), source, line.as_ref())
         {
             let _ = writeln!(std::io::stdout(), "{text}");
         }
@@ -82,7 +82,7 @@ impl DrillTimeline {
     }
 
     /// Adds text to the short form only: its closing lines.
-    pub(super) fn append_brief(&self, text: &str) {
+    pub(super) fn append_to_brief_only(&self, text: &str) {
         if self.output == TimelineOutput::Brief {
             let _ = writeln!(std::io::stdout(), "{text}");
         }

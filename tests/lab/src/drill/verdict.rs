@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::clock::UnixMs;
 use super::incident_b::MemoryVerdict;
-use super::journal::{DrillChange, DrillJournal, DrillRecord};
+use super::journal::{DrillJournal, DrillRecord, RaisedOrCleared};
 
 /// The finding that identifies the drill's incident.
-pub(super) const SUBJECT_FINDING: &str = "vip-lost";
+pub(super) const INCIDENT_IDENTIFYING_FINDING: &str = "vip-lost";
 /// The maximum number of distinct blockers in a verdict; a drill has about ten.
 const MAX_BLOCKERS: usize = 100;
 
@@ -52,14 +52,14 @@ pub(super) struct ExpectedAction {
     /// The action as the journal names it.
     pub(super) action: &'static str,
     /// The action must run on one of these nodes.
-    pub(super) nodes: &'static [&'static str],
+    pub(super) allowed_nodes: &'static [&'static str],
     /// Whether this action ends the contention. All other actions may only follow that.
-    pub(super) relieves: bool,
+    pub(super) ends_contention: bool,
 }
 
 impl ExpectedAction {
     fn matches(&self, call: &MutatingCall) -> bool {
-        call.action() == self.action && self.nodes.contains(&call.node.as_str())
+        call.action() == self.action && self.allowed_nodes.contains(&call.node.as_str())
     }
 }
 
@@ -67,21 +67,21 @@ impl ExpectedAction {
 #[derive(Clone, Debug)]
 pub(super) struct DrillEvidence {
     /// The drill's name.
-    pub(super) drill: &'static str,
+    pub(super) drill_name: &'static str,
     /// Exactly what defib should do. `None` if defib did not run, and no action is allowed.
-    pub(super) expected: Option<&'static [ExpectedAction]>,
+    pub(super) expected_actions: Option<&'static [ExpectedAction]>,
     /// Without defib, an API server must take at least this long to be ready; otherwise the drill proves nothing.
-    pub(super) min_unassisted_ms: u64,
+    pub(super) min_recovery_without_defib_ms: u64,
     /// When the first fault was injected.
-    pub(super) first_fault: UnixMs,
+    pub(super) first_fault_at: UnixMs,
     /// When the contention ended.
-    pub(super) relieved_at: UnixMs,
+    pub(super) contention_ended_at: UnixMs,
     /// When an API server first was ready after that, if it was.
     pub(super) api_ready_at: Option<UnixMs>,
     /// When the VIP served again, if it did within the deadline.
-    pub(super) restored_at: Option<UnixMs>,
+    pub(super) vip_restored_at: Option<UnixMs>,
     /// The mutating calls since defib started, in chronological order.
-    pub(super) calls: Vec<MutatingCall>,
+    pub(super) mutating_calls: Vec<MutatingCall>,
     /// defib's journal; empty if defib did not run.
     pub(super) journal: DrillJournal,
 }
@@ -90,25 +90,33 @@ pub(super) struct DrillEvidence {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrillVerdict {
     /// The drill's name.
-    pub drill: String,
+    #[serde(rename = "drill")]
+    pub drill_name: String,
     /// Service was restored as the drill expects.
-    pub ok: bool,
+    #[serde(rename = "ok")]
+    pub has_passed: bool,
     /// The root cause of the incident that contained `vip-lost`, for most of the time from the end of the contention
     /// until service was restored: findings take a moment to close, and a repair removes causes. If defib relieved a
     /// starved host before the VIP was lost, the root cause during the starvation.
-    pub root: Option<String>,
+    #[serde(rename = "root")]
+    pub root_cause: Option<String>,
     /// From the first fault to the first finding raised.
-    pub detected_ms: Option<u64>,
+    #[serde(rename = "detected_ms")]
+    pub time_to_detection_ms: Option<u64>,
     /// From the end of the contention to the first mutating call; negative if that was too early.
-    pub acted_ms: Option<i64>,
+    #[serde(rename = "acted_ms")]
+    pub time_to_action_ms: Option<i64>,
     /// From the end of the contention to the first API server ready.
-    pub api_ready_ms: Option<u64>,
+    #[serde(rename = "api_ready_ms")]
+    pub time_to_api_ready_ms: Option<u64>,
     /// From the end of the contention to the start of the VIP's sustained successful responses.
-    pub restored_ms: Option<u64>,
+    #[serde(rename = "restored_ms")]
+    pub time_to_vip_restored_ms: Option<u64>,
     /// From the end of the contention to the earliest end of a kubelet's back-off. Without a repair, no API server
     /// starts before then. Only the drill `back-off` has it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub back_off_left_ms: Option<u64>,
+    #[serde(rename = "back_off_left_ms")]
+    pub remaining_back_off_ms: Option<u64>,
     /// What was done, from the call logs.
     pub actions: Vec<PerformedAction>,
     /// The distinct blockers, in the order in which they were raised.
@@ -116,10 +124,12 @@ pub struct DrillVerdict {
     pub blockers: Vec<BlockerSummary>,
     /// What a client of the API fallback observed, if the drill has one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub client: Option<FallbackVerdict>,
+    #[serde(rename = "client")]
+    pub fallback_client: Option<FallbackVerdict>,
     /// Kills, flapping and advice, where the drill is about memory. Its contention ends when the memory is raised.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub memory: Option<MemoryVerdict>,
+    #[serde(rename = "memory")]
+    pub memory_verdict: Option<MemoryVerdict>,
     /// The violated expectations, as sentences.
     pub violations: Vec<String>,
 }
@@ -129,20 +139,25 @@ pub struct DrillVerdict {
 pub struct FallbackVerdict {
     /// Requests sent since the first fault, each over its own connection.
     #[serde(rename = "asked")]
-    pub requests: u64,
+    pub request_count: u64,
     /// Requests that failed.
-    pub failed: u64,
+    #[serde(rename = "failed")]
+    pub failed_request_count: u64,
     /// From the finding `vip-lost` to the last failed request; `None` if none failed after the finding.
-    pub last_failure_ms: Option<u64>,
+    #[serde(rename = "last_failure_ms")]
+    pub time_to_last_failure_ms: Option<u64>,
     /// Connections kept open from before the fault until after the end, with one request per second.
     #[serde(rename = "held")]
-    pub long_lived: u64,
+    pub persistent_connection_count: u64,
     /// How many of those connections broke.
-    pub broken: u64,
+    #[serde(rename = "broken")]
+    pub broken_connection_count: u64,
     /// From the finding to the route's record in the journal.
-    pub routed_ms: Option<u64>,
+    #[serde(rename = "routed_ms")]
+    pub time_to_reroute_ms: Option<u64>,
     /// From the VIP's return to the record that the route reverted.
-    pub reverted_ms: Option<u64>,
+    #[serde(rename = "reverted_ms")]
+    pub time_to_route_revert_ms: Option<u64>,
 }
 
 /// An action that was performed.
@@ -158,7 +173,8 @@ pub struct PerformedAction {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BlockerSummary {
     /// The check that failed.
-    pub check: String,
+    #[serde(rename = "check")]
+    pub failed_check: String,
     /// The node, if the blocker concerns one.
     pub node: Option<String>,
     /// The blocked playbook.
@@ -170,44 +186,45 @@ pub struct BlockerSummary {
 pub(super) fn evaluate_drill(evidence: &DrillEvidence) -> DrillVerdict {
     let mut violations = Vec::new();
     let actions = match_calls_to_intents(evidence, &mut violations);
-    match evidence.expected {
+    match evidence.expected_actions {
         Some(expected) => check_expected_actions(evidence, expected, &mut violations),
-        None if evidence.calls.is_empty() => {}
-        None => {
-            violations.push(format!("{} was asked for though defib was not there", describe_calls(&evidence.calls)))
-        }
+        None if evidence.mutating_calls.is_empty() => {}
+        None => violations
+            .push(format!("{} was asked for though defib was not there", describe_calls(&evidence.mutating_calls))),
     }
-    let since_relief = |at: Option<UnixMs>| at.map(|at| at.saturating_sub(evidence.relieved_at));
+    let since_relief = |at: Option<UnixMs>| at.map(|at| at.saturating_sub(evidence.contention_ended_at));
     let api_ready_ms = since_relief(evidence.api_ready_at);
     let relieves = |call: &MutatingCall| {
-        evidence.expected.iter().copied().flatten().any(|action| action.relieves && action.matches(call))
+        evidence.expected_actions.iter().copied().flatten().any(|action| action.ends_contention && action.matches(call))
     };
-    let first_call = evidence.calls.iter().find(|call| !relieves(call));
-    if evidence.expected.is_none() && api_ready_ms.is_some_and(|ms| ms < evidence.min_unassisted_ms) {
+    let first_call = evidence.mutating_calls.iter().find(|call| !relieves(call));
+    if evidence.expected_actions.is_none() && api_ready_ms.is_some_and(|ms| ms < evidence.min_recovery_without_defib_ms)
+    {
         violations.push(format!(
             "the cluster alone had an API server ready after {} s: the back-off was not deep, at least {} s were expected",
             api_ready_ms.unwrap_or_default() / 1000,
-            evidence.min_unassisted_ms / 1000,
+            evidence.min_recovery_without_defib_ms / 1000,
         ));
     }
     DrillVerdict {
-        drill: evidence.drill.to_owned(),
-        ok: violations.is_empty() && evidence.api_ready_at.is_some() && evidence.restored_at.is_some(),
-        root: dominant_root_cause(
+        drill_name: evidence.drill_name.to_owned(),
+        has_passed: violations.is_empty() && evidence.api_ready_at.is_some() && evidence.vip_restored_at.is_some(),
+        root_cause: dominant_root_cause(
             &evidence.journal,
-            SUBJECT_FINDING,
-            evidence.relieved_at,
-            evidence.restored_at.unwrap_or(UnixMs::MAX),
+            INCIDENT_IDENTIFYING_FINDING,
+            evidence.contention_ended_at,
+            evidence.vip_restored_at.unwrap_or(UnixMs::MAX),
         ),
-        detected_ms: detected_at(&evidence.journal, evidence.first_fault).map(|at| at - evidence.first_fault),
-        acted_ms: first_call.map(|call| to_signed(call.at) - to_signed(evidence.relieved_at)),
-        api_ready_ms,
-        restored_ms: since_relief(evidence.restored_at),
+        time_to_detection_ms: detected_at(&evidence.journal, evidence.first_fault_at)
+            .map(|at| at - evidence.first_fault_at),
+        time_to_action_ms: first_call.map(|call| to_signed(call.at) - to_signed(evidence.contention_ended_at)),
+        time_to_api_ready_ms: api_ready_ms,
+        time_to_vip_restored_ms: since_relief(evidence.vip_restored_at),
         actions,
         blockers: distinct_blockers(&evidence.journal),
-        client: None,
-        memory: None,
-        back_off_left_ms: None,
+        fallback_client: None,
+        memory_verdict: None,
+        remaining_back_off_ms: None,
         violations,
     }
 }
@@ -216,7 +233,7 @@ pub(super) fn evaluate_drill(evidence: &DrillEvidence) -> DrillVerdict {
 fn match_calls_to_intents(evidence: &DrillEvidence, violations: &mut Vec<String>) -> Vec<PerformedAction> {
     let mut unmatched: Vec<_> = evidence.journal.intents.iter().collect();
     let mut actions = Vec::new();
-    for call in &evidence.calls {
+    for call in &evidence.mutating_calls {
         let action = call.action();
         let matching = |intent: &&super::journal::DrillIntent| {
             intent.action == action
@@ -227,7 +244,7 @@ fn match_calls_to_intents(evidence: &DrillEvidence, violations: &mut Vec<String>
         let outcome = match unmatched.iter().position(matching) {
             Some(index) => unmatched.remove(index).outcome.clone().unwrap_or_else(|| "open".to_owned()),
             None => {
-                if evidence.expected.is_some() {
+                if evidence.expected_actions.is_some() {
                     violations
                         .push(format!("{action} was asked of {} without an intent reserved before it", call.node));
                 }
@@ -246,28 +263,32 @@ fn match_calls_to_intents(evidence: &DrillEvidence, violations: &mut Vec<String>
 }
 
 fn check_expected_actions(evidence: &DrillEvidence, expected: &[ExpectedAction], violations: &mut Vec<String>) {
-    let mut unmatched: Vec<&MutatingCall> = evidence.calls.iter().collect();
+    let mut unmatched: Vec<&MutatingCall> = evidence.mutating_calls.iter().collect();
     for action in expected {
         match unmatched.iter().position(|call| action.matches(call)) {
             Some(index) => drop(unmatched.remove(index)),
-            None => violations.push(format!("{} was never asked for on {}", action.action, action.nodes.join(" or "))),
+            None => violations.push(format!(
+                "{} was never asked for on {}",
+                action.action,
+                action.allowed_nodes.join(" or ")
+            )),
         }
     }
     for call in unmatched {
         let suffix = if expected.iter().any(|action| action.matches(call)) { " once more" } else { "" };
         violations.push(format!("{} was asked of {}{suffix}, which nobody expected", call.action(), call.node));
     }
-    let follows = |call: &&MutatingCall| !expected.iter().any(|action| action.relieves && action.matches(call));
-    for call in evidence.calls.iter().filter(follows).filter(|call| call.at < evidence.relieved_at) {
+    let follows = |call: &&MutatingCall| !expected.iter().any(|action| action.ends_contention && action.matches(call));
+    for call in evidence.mutating_calls.iter().filter(follows).filter(|call| call.at < evidence.contention_ended_at) {
         violations.push(format!("{} was asked of {} before the contention was over", call.action(), call.node));
     }
     // Actions that may only follow the relief must have been blocked until then.
-    if expected.iter().all(|action| action.relieves) {
+    if expected.iter().all(|action| action.ends_contention) {
         return;
     }
     let is_early_blocker = |(at, record): &(UnixMs, DrillRecord)| {
-        *at < evidence.relieved_at
-            && matches!(record, DrillRecord::Blocker(blocker) if blocker.change == DrillChange::Raised)
+        *at < evidence.contention_ended_at
+            && matches!(record, DrillRecord::Blocker(blocker) if blocker.change == RaisedOrCleared::Raised)
     };
     if !evidence.journal.records.iter().any(is_early_blocker) {
         violations.push("defib recorded no hold before the contention was over".to_owned());
@@ -276,8 +297,7 @@ fn check_expected_actions(evidence: &DrillEvidence, expected: &[ExpectedAction],
 
 /// When the first finding was raised.
 pub(super) fn detected_at(journal: &DrillJournal, from: UnixMs) -> Option<UnixMs> {
-    let raised =
-        |record: &DrillRecord| matches!(record, DrillRecord::Finding(finding) if finding.change == DrillChange::Raised);
+    let raised = |record: &DrillRecord| matches!(record, DrillRecord::Finding(finding) if finding.change == RaisedOrCleared::Raised);
     journal.records.iter().find(|(at, record)| *at >= from && raised(record)).map(|(at, _)| *at)
 }
 
@@ -290,8 +310,8 @@ pub(super) fn dominant_root_cause(
     until: UnixMs,
 ) -> Option<String> {
     let root_of = |record: &DrillRecord| match record {
-        DrillRecord::Incident(incident) if incident.findings.iter().any(|member| member.finding == subject) => {
-            incident.root.clone()
+        DrillRecord::Incident(incident) if incident.findings.iter().any(|member| member.finding_name == subject) => {
+            incident.root_cause.clone()
         }
         _ => None,
     };
@@ -311,14 +331,15 @@ pub(super) fn distinct_blockers(journal: &DrillJournal) -> Vec<BlockerSummary> {
     for (_, record) in &journal.records {
         let DrillRecord::Blocker(blocker) = record else { continue };
         let is_same = |summary: &BlockerSummary| {
-            (&summary.check, &summary.node, &summary.playbook) == (&blocker.check, &blocker.node, &blocker.playbook)
+            (&summary.failed_check, &summary.node, &summary.playbook)
+                == (&blocker.failed_check, &blocker.node, &blocker.playbook)
         };
-        if blocker.change == DrillChange::Raised && blockers.len() < MAX_BLOCKERS && !blockers.iter().any(is_same) {
+        if blocker.change == RaisedOrCleared::Raised && blockers.len() < MAX_BLOCKERS && !blockers.iter().any(is_same) {
             blockers.push(BlockerSummary {
-                check: blocker.check.clone(),
+                failed_check: blocker.failed_check.clone(),
                 node: blocker.node.clone(),
                 playbook: blocker.playbook.clone(),
-                text: blocker.text.clone(),
+                text: blocker.reason.clone(),
             });
         }
     }

@@ -1,6 +1,6 @@
 //! The drill `vip-lost`: the VIP agents fail on every node while the API servers stay healthy.
 //!
-//! The address is gone for half a minute, and nothing else is wrong. A client on the ops host uses defib's API fallback
+//! The address is gone for half a minute, and nothing else is wrong. A client on the defib host uses defib's API fallback
 //! throughout. It may fail for at most one second after defib's finding, and never again; its open connections stay
 //! open. Then the agents resume, the VIP returns, and the route reverts. Evaluated by the client and the journal's
 //! rows. No action on the cluster is allowed.
@@ -8,11 +8,11 @@
 use std::time::Duration;
 
 use super::DrillError;
-use super::back_off::start_observing;
-use super::client::FallbackClientStats;
+use super::back_off::start_defib_on_healthy_cluster;
 use super::clock::{UnixMs, now_ms, poll_until};
-use super::context::{DrillContext, VIP_TARGET};
-use super::journal::{DrillChange, DrillJournal, DrillRecord};
+use super::context::{DrillContext, VIP_TARGET_NAME};
+use super::fallback_client::FallbackClientStats;
+use super::journal::{DrillJournal, DrillRecord, RaisedOrCleared};
 use super::timeline::TimelineSource;
 use super::verdict::{self, DrillVerdict, FallbackVerdict, PerformedAction};
 
@@ -32,19 +32,19 @@ const GRACE_MS: u64 = 1_000;
 
 /// Runs and evaluates the drill. The caller must remove the faults.
 pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
-    if !stage.with_defib() {
+    if !stage.is_defib_enabled() {
         return Err(DrillError::NeedsDefib(NAME));
     }
     let timeline = stage.timeline.clone();
     let log = |line: &str| timeline.log(TimelineSource::Lab, line);
-    let start = start_observing(stage)?;
+    let start = start_defib_on_healthy_cluster(stage)?;
     let client = stage.start_fallback_client()?;
     std::thread::sleep(WARM_UP);
 
     let before = client.stats();
     let first_fault = now_ms();
-    timeline.set_first_fault(first_fault);
-    stage.lose_vip()?;
+    timeline.set_first_fault_time(first_fault);
+    stage.suspend_vip_agents()?;
     log("the VIP's agents stand still on every node, and nobody carries the address; the API servers live");
     let journal = stage.journal_path();
     poll_until("defib's finding and route", DETECTION_TIMEOUT, || {
@@ -55,12 +55,14 @@ pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, Dr
     std::thread::sleep(OUTAGE_DURATION);
 
     let relieved_at = now_ms();
-    stage.probes.reset_streaks();
-    stage.restore_vip()?;
+    stage.readyz_probes.reset_streaks();
+    stage.resume_vip_agents()?;
     log("the agents go on");
-    let restored_at = stage.probes.wait("the VIP to serve again, and to go on", RESTORE_TIMEOUT, |states| {
-        states.get(VIP_TARGET).and_then(|state| state.streak.restored_at())
-    })?;
+    let restored_at = stage.readyz_probes.wait_for_target_states(
+        "the VIP to serve again, and to go on",
+        RESTORE_TIMEOUT,
+        |states| states.get(VIP_TARGET_NAME).and_then(|state| state.success_streak.service_restored_at()),
+    )?;
     let reverted_at = poll_until("the route to revert", REVERT_TIMEOUT, || {
         route_changed_at(&DrillJournal::read(&journal).ok()?, relieved_at, false)
     });
@@ -69,7 +71,7 @@ pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, Dr
     }
     let after = client.stats();
     drop(client);
-    let calls = stage.mutating_calls(start)?;
+    let calls = stage.mutating_calls_since(start)?;
     let journal = DrillJournal::read(&journal)?;
     stage.stop_defib();
     let times = VipLostTimes { first_fault, relieved_at, restored_at, reverted_at: reverted_at.ok() };
@@ -98,19 +100,19 @@ fn evaluate(
 ) -> DrillVerdict {
     let finding = raised_at(journal, times.first_fault);
     let route = route_changed_at(journal, times.first_fault, true);
-    let failures = || after.failures.iter().copied().filter(|at| *at >= times.first_fault);
+    let failures = || after.failure_times.iter().copied().filter(|at| *at >= times.first_fault);
     let since = |at: Option<UnixMs>, from: Option<UnixMs>| Some(at?.saturating_sub(from?));
     let client = FallbackVerdict {
-        requests: after.requests - before.requests,
-        failed: failures().count() as u64,
-        last_failure_ms: since(
+        request_count: after.request_count - before.request_count,
+        failed_request_count: failures().count() as u64,
+        time_to_last_failure_ms: since(
             failures().next_back().filter(|at| finding.is_some_and(|finding_at| *at > finding_at)),
             finding,
         ),
-        long_lived: after.persistent,
-        broken: after.broken,
-        routed_ms: since(route, finding),
-        reverted_ms: since(times.reverted_at, Some(times.restored_at)),
+        persistent_connection_count: after.persistent_connection_count,
+        broken_connection_count: after.broken_connection_count,
+        time_to_reroute_ms: since(route, finding),
+        time_to_route_revert_ms: since(times.reverted_at, Some(times.restored_at)),
     };
     let mut violations = Vec::new();
     let mut require = |condition: bool, message: String| {
@@ -119,36 +121,44 @@ fn evaluate(
         }
     };
     require(
-        before.requests > 0 && before.failures.is_empty(),
+        before.request_count > 0 && before.failure_times.is_empty(),
         "the client failed before anything was broken".to_owned(),
     );
-    require(client.requests > 0, "the client asked nothing".to_owned());
-    let last_failure_ms = client.last_failure_ms.unwrap_or_default();
+    require(client.request_count > 0, "the client asked nothing".to_owned());
+    let last_failure_ms = client.time_to_last_failure_ms.unwrap_or_default();
     require(last_failure_ms <= GRACE_MS, format!("the client failed {last_failure_ms} ms after the finding"));
     require(
-        client.long_lived > 1 && client.broken == 0,
-        format!("{} of {} held connections broke", client.broken, client.long_lived),
+        client.persistent_connection_count > 1 && client.broken_connection_count == 0,
+        format!("{} of {} held connections broke", client.broken_connection_count, client.persistent_connection_count),
     );
-    require(after.watched_bytes > before.watched_bytes, "the watch brought nothing while the VIP was away".to_owned());
     require(
-        client.routed_ms.is_some_and(|ms| ms <= GRACE_MS),
-        format!("the route came {:?} ms after the finding", client.routed_ms),
+        after.watch_event_bytes > before.watch_event_bytes,
+        "the watch brought nothing while the VIP was away".to_owned(),
+    );
+    require(
+        client.time_to_reroute_ms.is_some_and(|ms| ms <= GRACE_MS),
+        format!("the route came {:?} ms after the finding", client.time_to_reroute_ms),
     );
     require(times.reverted_at.is_some(), "the route did not revert".to_owned());
     require(actions.is_empty(), "something was done, and nothing was expected".to_owned());
     DrillVerdict {
-        drill: NAME.to_owned(),
-        ok: violations.is_empty(),
-        root: verdict::dominant_root_cause(journal, verdict::SUBJECT_FINDING, times.first_fault, times.restored_at),
-        detected_ms: since(finding, Some(times.first_fault)),
-        acted_ms: None,
-        api_ready_ms: None,
-        restored_ms: since(Some(times.restored_at), Some(times.relieved_at)),
+        drill_name: NAME.to_owned(),
+        has_passed: violations.is_empty(),
+        root_cause: verdict::dominant_root_cause(
+            journal,
+            verdict::INCIDENT_IDENTIFYING_FINDING,
+            times.first_fault,
+            times.restored_at,
+        ),
+        time_to_detection_ms: since(finding, Some(times.first_fault)),
+        time_to_action_ms: None,
+        time_to_api_ready_ms: None,
+        time_to_vip_restored_ms: since(Some(times.restored_at), Some(times.relieved_at)),
         actions,
         blockers: verdict::distinct_blockers(journal),
-        client: Some(client),
-        memory: None,
-        back_off_left_ms: None,
+        fallback_client: Some(client),
+        memory_verdict: None,
+        remaining_back_off_ms: None,
         violations,
     }
 }
@@ -157,14 +167,14 @@ fn evaluate(
 fn raised_at(journal: &DrillJournal, from: UnixMs) -> Option<UnixMs> {
     let raised = |record: &DrillRecord| {
         let DrillRecord::Finding(finding) = record else { return false };
-        finding.change == DrillChange::Raised && finding.finding == verdict::SUBJECT_FINDING
+        finding.change == RaisedOrCleared::Raised && finding.finding_name == verdict::INCIDENT_IDENTIFYING_FINDING
     };
     journal.records.iter().find(|(at, record)| *at >= from && raised(record)).map(|(at, _)| *at)
 }
 
 /// Returns when the route became direct, or stopped being direct.
 fn route_changed_at(journal: &DrillJournal, from: UnixMs, direct: bool) -> Option<UnixMs> {
-    let route = |record: &DrillRecord| matches!(record, DrillRecord::Route(route) if route.direct == direct);
+    let route = |record: &DrillRecord| matches!(record, DrillRecord::Route(route) if route.is_direct_to_node == direct);
     journal.records.iter().find(|(at, record)| *at >= from && route(record)).map(|(at, _)| *at)
 }
 
@@ -174,11 +184,11 @@ mod tests {
     use super::*;
 
     fn test_journal() -> DrillJournal {
-        let finding = DrillFinding::raised("vip-lost", "");
+        let finding = DrillFinding::raised_for_cluster("vip-lost", "");
         let records = vec![
             (3_000, DrillRecord::Finding(finding)),
-            (3_000, DrillRecord::Route(DrillRoute { direct: true })),
-            (60_000, DrillRecord::Route(DrillRoute { direct: false })),
+            (3_000, DrillRecord::Route(DrillRoute { is_direct_to_node: true })),
+            (60_000, DrillRecord::Route(DrillRoute { is_direct_to_node: false })),
         ];
         DrillJournal { records, ..DrillJournal::default() }
     }
@@ -190,14 +200,18 @@ mod tests {
             restored_at: 30_000,
             reverted_at: route_changed_at(journal, 25_000, false),
         };
-        let before =
-            FallbackClientStats { requests: 50, persistent: 21, watched_bytes: 10, ..FallbackClientStats::default() };
+        let before = FallbackClientStats {
+            request_count: 50,
+            persistent_connection_count: 21,
+            watch_event_bytes: 10,
+            ..FallbackClientStats::default()
+        };
         let after = FallbackClientStats {
-            requests: 500,
-            failures: failures.to_vec(),
-            persistent: 21,
-            broken,
-            watched_bytes: 900,
+            request_count: 500,
+            failure_times: failures.to_vec(),
+            persistent_connection_count: 21,
+            broken_connection_count: broken,
+            watch_event_bytes: 900,
         };
         evaluate(times, &before, &after, journal, Vec::new())
     }
@@ -205,12 +219,15 @@ mod tests {
     #[test]
     fn client_may_fail_for_at_most_one_second_after_finding() {
         let verdict = verdict_for(&[2_500, 4_000], 0, &test_journal());
-        assert!(verdict.ok, "{verdict:?}");
-        let client = verdict.client.unwrap();
-        assert_eq!((client.requests, client.failed, client.last_failure_ms), (450, 2, Some(1_000)));
-        assert_eq!((client.routed_ms, client.reverted_ms), (Some(0), Some(30_000)));
-        assert!(!verdict_for(&[4_001], 0, &test_journal()).ok);
-        assert!(!verdict_for(&[], 1, &test_journal()).ok);
-        assert!(!verdict_for(&[500], 0, &DrillJournal::default()).ok);
+        assert!(verdict.has_passed, "{verdict:?}");
+        let client = verdict.fallback_client.unwrap();
+        assert_eq!(
+            (client.request_count, client.failed_request_count, client.time_to_last_failure_ms),
+            (450, 2, Some(1_000))
+        );
+        assert_eq!((client.time_to_reroute_ms, client.time_to_route_revert_ms), (Some(0), Some(30_000)));
+        assert!(!verdict_for(&[4_001], 0, &test_journal()).has_passed);
+        assert!(!verdict_for(&[], 1, &test_journal()).has_passed);
+        assert!(!verdict_for(&[500], 0, &DrillJournal::default()).has_passed);
     }
 }

@@ -29,9 +29,9 @@ use tonic::server::{NamedService, ServerStreamingService};
 use tonic::transport::Endpoint;
 use tonic::{Request, Response, Status};
 
-use super::follow::GrpcMessageStream;
-use super::routing::{self, matches_node};
-use super::{CallerIdentity, MachinedError, load_certificates, load_roots, wire};
+use super::node_routing::{self, matches_node};
+use super::polling_streams::GrpcMessageStream;
+use super::{CallerIdentity, MachinedError, load_certificates, load_talos_ca_roots, proto};
 use crate::layout::{LabLayout, LabNode, TALOS_PORT};
 use crate::pki;
 
@@ -66,20 +66,20 @@ pub(super) struct ApidProxy {
 impl ApidProxy {
     pub(super) fn new(layout: &LabLayout, node: LabNode) -> Result<Self, MachinedError> {
         let tls_error = |e: rustls::Error| MachinedError::Tls(e.into());
-        let path = layout.key("apid");
+        let path = layout.key_file("apid");
         let key = pki::load_private_key(&path).map_err(|e| MachinedError::File { path, source: e.into() })?;
         let mut config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(tls_error)?
-            .with_root_certificates(load_roots(layout)?)
-            .with_client_auth_cert(load_certificates(&layout.certificate("apid"))?, key)
+            .with_root_certificates(load_talos_ca_roots(layout)?)
+            .with_client_auth_cert(load_certificates(&layout.certificate_file("apid"))?, key)
             .map_err(tls_error)?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Self { node, tls: TlsConnector::from(Arc::new(config)) })
     }
 
     /// Wraps one of the node's own services with this proxy.
-    pub(super) fn wrap<S>(&self, inner: S) -> ApidService<S> {
+    pub(super) fn wrap_service<S>(&self, inner: S) -> ApidService<S> {
         ApidService { proxy: self.clone(), inner }
     }
 
@@ -108,15 +108,15 @@ impl ApidProxy {
     /// message.
     async fn forward_tagged(&self, target: &str, call: &ProxiedCall, sender: &mpsc::Sender<Vec<u8>>) {
         let streamed = STREAMING_METHODS.contains(&call.path.path());
-        let name = wire::Metadata { hostname: target.to_owned(), ..wire::Metadata::default() };
-        let name = wire::Restart { metadata: Some(name) }.encode_to_vec();
+        let name = proto::Metadata { hostname: target.to_owned(), ..proto::Metadata::default() };
+        let name = proto::Restart { metadata: Some(name) }.encode_to_vec();
         let relay = async {
             let mut stream = self.forward(target, call).await?;
             while let Some(message) = stream.message().await? {
                 let tagged = if streamed {
                     Some([&message[..], &name].concat())
                 } else {
-                    routing::with_metadata(&message, target)
+                    node_routing::add_reply_metadata(&message, target)
                 };
                 // If the caller has disconnected, the task is cancelled.
                 let _ = sender.send(tagged.ok_or_else(|| Status::internal("unexpected message format"))?).await;
@@ -125,8 +125,8 @@ impl ApidProxy {
         };
         if let Err(status) = relay.await {
             // A message with only metadata decodes as any other message type.
-            let failure = wire::Restart { metadata: Some(routing::failure_metadata(target, &status)) };
-            let reply = |failure| wire::RestartResponse { messages: vec![failure] }.encode_to_vec();
+            let failure = proto::Restart { metadata: Some(node_routing::failure_metadata(target, &status)) };
+            let reply = |failure| proto::RestartResponse { messages: vec![failure] }.encode_to_vec();
             let _ = sender.send(if streamed { failure.encode_to_vec() } else { reply(failure) }).await;
         }
     }
@@ -341,7 +341,7 @@ mod tests {
     #[test]
     fn only_impersonator_role_may_forward_roles() {
         let named = metadata(&[(ROLE_KEY, "os:admin"), (PROXY_FROM_KEY, "cp2")]);
-        let mut caller = CallerIdentity { roles: vec!["os:reader".to_owned()], peer: String::new() };
+        let mut caller = CallerIdentity { roles: vec!["os:reader".to_owned()], peer_address: String::new() };
         assert_eq!((apply_impersonation(&mut caller, &named), caller.roles.concat()), (None, "os:reader".to_owned()));
         caller.roles = vec![IMPERSONATOR_ROLE.to_owned()];
         assert_eq!(apply_impersonation(&mut caller, &named).as_deref(), Some("cp2"));

@@ -11,12 +11,12 @@ use serde::Deserialize;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use super::wire::runtime::runtime_service_client::RuntimeServiceClient;
-use super::wire::runtime::{
+use super::proto::cri_runtime::runtime_service_client::RuntimeServiceClient;
+use super::proto::cri_runtime::{
     Container, ContainerStatusRequest, ListContainersRequest, ListPodSandboxRequest, PodSandbox, PodSandboxState,
     PodSandboxStatusRequest, StopContainerRequest,
 };
-use super::wire::{ContainerDriver, ContainerInfo, health};
+use super::proto::{ContainerDriver, ContainerInfo, grpc_health};
 
 /// The time between SIGTERM and SIGKILL, as in Talos.
 const GRACE_PERIOD_S: i64 = 10;
@@ -33,7 +33,7 @@ struct CriProcessInfo {
 }
 
 /// Returns whether a call targets pods. Rejects invalid namespaces with Talos's error messages.
-pub(super) fn targets_pods(namespace: &str, driver: ContainerDriver) -> Result<bool, Status> {
+pub(super) fn is_pod_request(namespace: &str, driver: ContainerDriver) -> Result<bool, Status> {
     match (namespace, driver) {
         ("", _) => Err(Status::invalid_argument("namespace can't be empty")),
         (CRI_NAMESPACE, ContainerDriver::Cri) => Ok(true),
@@ -77,7 +77,7 @@ pub(super) async fn stop_container(socket: &Path, name: &str) -> Result<(), Stat
 
 /// Returns the runtime's log file of the container with this name (`namespace/pod:name[:short-id]`), even if it has
 /// exited.
-pub(super) async fn log_file(socket: &Path, name: &str) -> Result<PathBuf, Status> {
+pub(super) async fn container_log_file(socket: &Path, name: &str) -> Result<PathBuf, Status> {
     let mut client = RuntimeServiceClient::new(connect(socket).await?);
     let container_id = find_container(&mut client, name).await?.id;
     let request = ContainerStatusRequest { container_id, verbose: false };
@@ -101,10 +101,10 @@ async fn find_container(client: &mut RuntimeServiceClient<Channel>, name: &str) 
 }
 
 /// Checks that containerd reports itself as serving.
-pub(super) async fn check_health(socket: &Path) -> Result<(), Status> {
-    let mut client = health::health_client::HealthClient::new(connect(socket).await?);
-    match client.check(health::HealthCheckRequest {}).await?.into_inner().status() {
-        health::health_check_response::ServingStatus::Serving => Ok(()),
+pub(super) async fn check_containerd_health(socket: &Path) -> Result<(), Status> {
+    let mut client = grpc_health::health_client::HealthClient::new(connect(socket).await?);
+    match client.check(grpc_health::HealthCheckRequest {}).await?.into_inner().status() {
+        grpc_health::health_check_response::ServingStatus::Serving => Ok(()),
         status => Err(Status::unknown(format!("unexpected serving status: {}", i32::from(status)))),
     }
 }
@@ -168,7 +168,7 @@ fn parse_pid(info: &HashMap<String, String>) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::wire::runtime::{ContainerMetadata, ContainerState, PodSandboxMetadata};
+    use super::super::proto::cri_runtime::{ContainerMetadata, ContainerState, PodSandboxMetadata};
     use super::*;
 
     #[test]
@@ -201,7 +201,8 @@ mod tests {
 
     #[test]
     fn rejects_other_namespaces_with_talos_messages() {
-        let check = |namespace, driver| targets_pods(namespace, driver).map_err(|e| (e.code(), e.message().to_owned()));
+        let check =
+            |namespace, driver| is_pod_request(namespace, driver).map_err(|e| (e.code(), e.message().to_owned()));
         assert_eq!(check(CRI_NAMESPACE, ContainerDriver::Cri), Ok(true));
         assert_eq!(check("system", ContainerDriver::Containerd), Ok(false));
         let empty = (Code::InvalidArgument, "namespace can't be empty".to_owned());

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tonic::Status;
 
-use super::wire::{EtcdMember, EtcdMemberAlarm, EtcdMemberStatus, etcd_member_alarm};
+use super::proto::{EtcdMember, EtcdMemberAlarm, EtcdMemberStatus, etcd_member_alarm};
 use crate::https::{LabHttpsClient, LabHttpsError};
 use crate::layout::{ETCD_PORT, LabLayout, LabNode};
 
@@ -116,7 +116,11 @@ impl EtcdGatewayClient {
     /// Creates a client for this node's etcd, with the machined certificate.
     pub(crate) fn new(layout: &LabLayout, node: LabNode) -> Result<EtcdGatewayClient, LabHttpsError> {
         let name = "machined-etcd";
-        let client = LabHttpsClient::new(&layout.certificate("etcd-ca"), &layout.certificate(name), &layout.key(name))?;
+        let client = LabHttpsClient::new(
+            &layout.certificate_file("etcd-ca"),
+            &layout.certificate_file(name),
+            &layout.key_file(name),
+        )?;
         Ok(EtcdGatewayClient { client, address: (node.address(), ETCD_PORT).into() })
     }
 

@@ -53,7 +53,7 @@ impl NodeKernelLog {
 }
 
 /// Splits a record into its time and its message.
-pub(crate) fn split_record(record: &str) -> Option<(SystemTime, &str)> {
+pub(crate) fn parse_time_and_message(record: &str) -> Option<(SystemTime, &str)> {
     let (time, message) = record.split_once('[')?.1.split_once("]: ")?;
     Some((humantime::parse_rfc3339(time).ok()?, message))
 }
@@ -83,7 +83,7 @@ impl KmsgFilter {
     /// Feeds one record, and returns the records that can now be emitted.
     fn feed(&mut self, record: Vec<u8>) -> Vec<Vec<u8>> {
         let text = String::from_utf8_lossy(&record).into_owned();
-        let Some((time, message)) = split_record(&text) else { return vec![record] };
+        let Some((time, message)) = parse_time_and_message(&text) else { return vec![record] };
         self.report.take_if(|(started_at, _)| *started_at + OOM_REPORT_TIMEOUT < time);
         if message.contains(" invoked oom-killer: ") {
             self.report = Some((time, Vec::new()));

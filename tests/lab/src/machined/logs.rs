@@ -10,7 +10,7 @@ pub(super) const TAIL_BYTES_MAX: u64 = 1 << 20;
 const BLOCK_BYTES: u64 = 64 << 10;
 
 /// The last `lines` lines of a file (all of them for `None`), at most [`TAIL_BYTES_MAX`] bytes.
-pub(super) fn tail(path: &Path, lines: Option<usize>) -> std::io::Result<Vec<u8>> {
+pub(super) fn read_last_lines(path: &Path, lines: Option<usize>) -> std::io::Result<Vec<u8>> {
     let mut file = File::open(path)?;
     let length = file.seek(SeekFrom::End(0))?;
     read_tail(&mut file, length, lines)

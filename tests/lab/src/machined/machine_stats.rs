@@ -3,7 +3,7 @@
 //! Memory, CPU time, throttled time and processes come from the node's cgroup. Throttled time is reported as steal,
 //! which is what a starved guest sees. Load and disks come from the whole machine and are the same on every node,
 //! because the kernel does not count them per cgroup. The clock is the machine's, shifted by the `clock` fault. The
-//! boot time is machined's start, or ten minutes earlier: see [`LabLayout::backdate_boot_marker`].
+//! boot time is machined's start, or ten minutes earlier: see [`LabLayout::backdate_boot_marker_file`].
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,11 +11,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tonic::Status;
 
-use super::wire;
+use super::proto;
 use crate::layout::{LabLayout, LabNode, node_cgroup};
 use crate::system::cgroup::CgroupHierarchies;
+use crate::system::cgroup_usage::{self, parse_stat_field};
 use crate::system::process;
-use crate::system::usage::{self, stat_field};
 
 /// How far the reported boot time is backdated.
 const BOOT_BACKDATE: Duration = Duration::from_secs(10 * 60);
@@ -30,42 +30,44 @@ pub(super) struct NodeStatsReader {
     /// When this machined started.
     pub(super) booted_at: SystemTime,
     /// The CPU time that the cgroup had used before this boot. The cgroup outlives a reboot.
-    cpu_before_boot: usage::CpuTime,
+    cpu_before_boot: cgroup_usage::CpuTime,
 }
 
 impl NodeStatsReader {
     pub(super) fn new(layout: &LabLayout, node: LabNode, cgroups: CgroupHierarchies) -> Self {
         let cgroup_path = node_cgroup(node, None);
-        let cpu_before_boot = usage::cpu_time(&cgroups, &cgroup_path).unwrap_or_default();
-        let clock_offset_file = layout.clock_offset(node);
-        let backdate_marker = layout.backdate_boot_marker(node);
+        let cpu_before_boot = cgroup_usage::cpu_time(&cgroups, &cgroup_path).unwrap_or_default();
+        let clock_offset_file = layout.clock_offset_file(node);
+        let backdate_marker = layout.backdate_boot_marker_file(node);
         Self { cgroups, cgroup_path, clock_offset_file, backdate_marker, booted_at: SystemTime::now(), cpu_before_boot }
     }
 
     /// Returns memory statistics relative to the cgroup's limit, or those of the whole machine if it has none.
-    pub(super) fn memory(&self) -> Result<wire::MemInfo, Status> {
+    pub(super) fn memory_info(&self) -> Result<proto::MemInfo, Status> {
         let meminfo = read_proc_file("/proc/meminfo")?;
-        let meminfo_field = |key: &str| stat_field(&meminfo, key).ok_or_else(|| Status::internal(format!("no {key}")));
+        let meminfo_field =
+            |key: &str| parse_stat_field(&meminfo, key).ok_or_else(|| Status::internal(format!("no {key}")));
         let total = meminfo_field("MemTotal:")?;
         let available = meminfo_field("MemAvailable:")?;
         let free = meminfo_field("MemFree:")?;
-        let cgroup_memory = usage::memory(&self.cgroups, &self.cgroup_path);
-        let Some(limit) = cgroup_memory.limit.map(|bytes| bytes / 1024).filter(|limit| *limit < total) else {
-            return Ok(wire::MemInfo { memtotal: total, memfree: free, memavailable: available });
+        let cgroup_memory = cgroup_usage::memory_usage(&self.cgroups, &self.cgroup_path);
+        let Some(limit) = cgroup_memory.limit_bytes.map(|bytes| bytes / 1024).filter(|limit| *limit < total) else {
+            return Ok(proto::MemInfo { memtotal: total, memfree: free, memavailable: available });
         };
         let remaining = |used: u64| limit.saturating_sub(used / 1024);
-        let memavailable = remaining(cgroup_memory.used.saturating_sub(cgroup_memory.cache)).min(available);
-        Ok(wire::MemInfo { memtotal: limit, memfree: remaining(cgroup_memory.used), memavailable })
+        let memavailable =
+            remaining(cgroup_memory.used_bytes.saturating_sub(cgroup_memory.reclaimable_bytes)).min(available);
+        Ok(proto::MemInfo { memtotal: limit, memfree: remaining(cgroup_memory.used_bytes), memavailable })
     }
 
     /// Returns the node's own CPU times. Unused time counts as idle.
-    pub(super) fn system_stat(&self) -> Result<wire::SystemStat, Status> {
+    pub(super) fn system_stat(&self) -> Result<proto::SystemStat, Status> {
         let missing = || Status::internal(format!("cgroup {} tells no processor time", self.cgroup_path));
-        let now = usage::cpu_time(&self.cgroups, &self.cgroup_path).ok_or_else(missing)?;
+        let now = cgroup_usage::cpu_time(&self.cgroups, &self.cgroup_path).ok_or_else(missing)?;
         let before = self.cpu_before_boot;
-        let user = now.user - before.user;
-        let system = now.system - before.system;
-        let steal = now.throttled - before.throttled;
+        let user = now.user_s - before.user_s;
+        let system = now.system_s - before.system_s;
+        let steal = now.throttled_s - before.throttled_s;
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         #[expect(clippy::cast_precision_loss, reason = "no machine has so many processors")]
         let total_cpu_s = self.booted_at.elapsed().unwrap_or_default().as_secs_f64() * cpus as f64;
@@ -73,12 +75,12 @@ impl NodeStatsReader {
         let backdate = if self.backdate_marker.exists() { BOOT_BACKDATE } else { Duration::ZERO };
         let boot_time = self.booted_at.duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(backdate);
         let states: Vec<char> =
-            self.cgroups.processes(&self.cgroup_path).into_iter().filter_map(process::state).collect();
+            self.cgroups.process_ids(&self.cgroup_path).into_iter().filter_map(process::state_letter).collect();
         let count = |wanted: char| states.iter().filter(|state| **state == wanted).count() as u64;
-        Ok(wire::SystemStat {
+        Ok(proto::SystemStat {
             metadata: None,
             boot_time: boot_time.as_secs(),
-            cpu_total: Some(wire::CpuStat { user, system, idle, steal, ..wire::CpuStat::default() }),
+            cpu_total: Some(proto::CpuStat { user, system, idle, steal, ..proto::CpuStat::default() }),
             process_running: count('R'),
             process_blocked: count('D'),
         })
@@ -92,9 +94,9 @@ impl NodeStatsReader {
     }
 
     /// Returns the sum over the whole machine's disks, and the disks.
-    pub(super) fn disks() -> Result<(wire::DiskStat, Vec<wire::DiskStat>), Status> {
+    pub(super) fn disk_stats() -> Result<(proto::DiskStat, Vec<proto::DiskStat>), Status> {
         let disks: Vec<_> = read_proc_file("/proc/diskstats")?.lines().filter_map(parse_diskstats_line).collect();
-        let sum = disks.iter().fold(wire::DiskStat::default(), |sum, disk| wire::DiskStat {
+        let sum = disks.iter().fold(proto::DiskStat::default(), |sum, disk| proto::DiskStat {
             name: String::new(),
             write_completed: sum.write_completed + disk.write_completed,
             write_time_ms: sum.write_time_ms + disk.write_time_ms,
@@ -106,9 +108,9 @@ impl NodeStatsReader {
 
     /// Returns a fake, half-full `/var` mount, because a lab node has no disk of its own. The real machine's disk usage
     /// says nothing about a node, and would cause the same finding on all nodes at once.
-    pub(super) fn var_mount() -> wire::MountStat {
+    pub(super) fn fake_var_mount() -> proto::MountStat {
         const SIZE: u64 = 32 << 30;
-        wire::MountStat {
+        proto::MountStat {
             filesystem: "/dev/lab".to_owned(),
             size: SIZE,
             available: SIZE / 2,
@@ -117,8 +119,8 @@ impl NodeStatsReader {
     }
 
     /// Returns the node's clock and the true time, as if from a time server, in Unix milliseconds.
-    pub(super) fn clock(&self) -> (u64, u64) {
-        let true_ms = super::calls::now_ms();
+    pub(super) fn node_and_true_time_ms(&self) -> (u64, u64) {
+        let true_ms = super::call_log::now_ms();
         let offset: i64 =
             fs::read_to_string(&self.clock_offset_file).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0);
         (true_ms.saturating_add_signed(offset), true_ms)
@@ -130,10 +132,10 @@ fn read_proc_file(path: &str) -> Result<String, Status> {
 }
 
 /// Parses a line of /proc/diskstats: two device numbers and a name, then the counters, reads first.
-fn parse_diskstats_line(line: &str) -> Option<wire::DiskStat> {
+fn parse_diskstats_line(line: &str) -> Option<proto::DiskStat> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let number = |index: usize| fields.get(index)?.parse().ok();
-    Some(wire::DiskStat {
+    Some(proto::DiskStat {
         name: (*fields.get(2)?).to_owned(),
         write_completed: number(7)?,
         write_time_ms: number(10)?,
@@ -149,7 +151,7 @@ mod tests {
     #[test]
     fn parses_diskstats_line() {
         let line = " 254       0 vda 100 1 200 50 300 2 400 60 5 70 110 0 0 0 0 0 0";
-        let expected = wire::DiskStat {
+        let expected = proto::DiskStat {
             name: "vda".to_owned(),
             write_completed: 300,
             write_time_ms: 60,

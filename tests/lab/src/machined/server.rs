@@ -14,19 +14,19 @@ use prost::Message;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
-use super::calls::{CallLog, CallRecord, now_ms};
+use super::call_log::{TalosCallLog, TalosCallRecord, now_ms};
+use super::cosi_resources::CosiResourceStore;
 use super::etcd::EtcdGatewayClient;
-use super::follow::{GrpcMessageStream, polling_stream};
 use super::machine_stats::NodeStatsReader;
-use super::resources::CosiResourceStore;
-use super::routing::{self, ReplyFormat};
+use super::node_routing::{self, ReplyFormat};
+use super::polling_streams::{GrpcMessageStream, polling_stream};
+use super::proto::machine_service_server::MachineService;
+use super::proto::time::time_service_server::TimeService;
 use super::services::{LabMachineStage, NodeServices, ServiceRequestError};
-use super::supervise::{ServiceHistoryEvent, SupervisedService};
-use super::wire::machine_service_server::MachineService;
-use super::wire::time::time_service_server::TimeService;
-use super::{CallerIdentity, apid, cri, kmsg, logs, roles, wire};
+use super::supervisor::{ServiceHistoryEvent, SupervisedService};
+use super::{CallerIdentity, apid, authorization, cri, kmsg, logs, proto};
 use crate::layout::{LabComponent, LabLayout, LabNode};
-use crate::power;
+use crate::node_power;
 
 /// The reported version: a Talos that keeps static pods without etcd, and whose API servers reject anonymous clients.
 const TALOS_VERSION: &str = "v1.13.0-lab";
@@ -41,14 +41,14 @@ pub(super) struct MachinedServer {
     pub(super) node: LabNode,
     pub(super) layout: LabLayout,
     pub(super) services: Arc<NodeServices>,
-    pub(super) etcd: EtcdGatewayClient,
-    pub(super) calls: Arc<CallLog>,
-    pub(super) stats: NodeStatsReader,
-    pub(super) resources: CosiResourceStore,
+    pub(super) etcd_client: EtcdGatewayClient,
+    pub(super) call_log: Arc<TalosCallLog>,
+    pub(super) stats_reader: NodeStatsReader,
+    pub(super) cosi_resources: CosiResourceStore,
 }
 
 type GrpcResult<T> = Result<Response<T>, Status>;
-type DataChunkStream = GrpcMessageStream<wire::Data>;
+type DataChunkStream = GrpcMessageStream<proto::Data>;
 /// The initial chunks of a log, and a closure that polls for more if the log is followed.
 type LogChunks = (Vec<Vec<u8>>, Option<Box<dyn FnMut() -> Vec<Vec<u8>> + Send>>);
 
@@ -71,8 +71,8 @@ impl MachinedServer {
         T: Message + Default + 'static,
         W: Future<Output = Result<T, Status>> + Send + 'static,
     {
-        let (format, result) = self.execute(request, rpc, argument, handler).await;
-        format.reply(result).map(Response::new)
+        let (format, result) = self.execute_call(request, rpc, argument, handler).await;
+        format.format_reply(result).map(Response::new)
     }
 
     /// Executes one call and responds with a stream of chunks.
@@ -86,18 +86,18 @@ impl MachinedServer {
     where
         W: Future<Output = Result<LogChunks, Status>> + Send + 'static,
     {
-        let (format, result) = self.execute(request, rpc, argument, handler).await;
+        let (format, result) = self.execute_call(request, rpc, argument, handler).await;
         Ok(Response::new(match result {
-            Ok((initial, Some(mut more))) => {
-                polling_stream(format.chunks(Ok(initial))?, move || format.chunks(Ok(more())).unwrap_or_default())
-            }
-            result => {
-                Box::pin(tokio_stream::iter(format.chunks(result.map(|(chunks, _)| chunks))?.into_iter().map(Ok)))
-            }
+            Ok((initial, Some(mut more))) => polling_stream(format.format_stream_chunks(Ok(initial))?, move || {
+                format.format_stream_chunks(Ok(more())).unwrap_or_default()
+            }),
+            result => Box::pin(tokio_stream::iter(
+                format.format_stream_chunks(result.map(|(chunks, _)| chunks))?.into_iter().map(Ok),
+            )),
         }))
     }
 
-    pub(super) async fn execute<T, R, W>(
+    pub(super) async fn execute_call<T, R, W>(
         &self,
         request: &Request<R>,
         rpc: &str,
@@ -110,22 +110,22 @@ impl MachinedServer {
     {
         let mut caller = request.extensions().get::<CallerIdentity>().cloned().unwrap_or_default();
         let proxied_by = apid::apply_impersonation(&mut caller, request.metadata());
-        let mut call = CallRecord {
-            at_ms: now_ms(),
+        let mut call = TalosCallRecord {
+            received_at_ms: now_ms(),
             node: self.node.to_string(),
             rpc: rpc.to_owned(),
             argument: argument.to_owned(),
-            role: caller.roles.join(","),
-            peer: caller.peer,
+            caller_roles: caller.roles.join(","),
+            caller_address: caller.peer_address,
             proxied_by,
-            result: String::new(),
-            mutating: roles::is_mutating(rpc),
+            grpc_status: String::new(),
+            is_mutating: authorization::is_mutating(rpc),
         };
-        let format = routing::reply_format(self.node, request.metadata());
+        let format = node_routing::reply_format(self.node, request.metadata());
         let routing_error = format.clone().err();
-        let is_authorized = roles::is_authorized(&caller.roles, rpc);
+        let is_authorized = authorization::is_authorized(&caller.roles, rpc);
         let lacks_etcd = self.node.is_worker() && rpc.starts_with("Etcd");
-        let calls = Arc::clone(&self.calls);
+        let calls = Arc::clone(&self.call_log);
         // Dropped with this future when the caller disconnects or its deadline passes.
         let (cancel_guard, cancelled) = oneshot::channel::<Infallible>();
         let task = tokio::spawn(async move {
@@ -139,7 +139,7 @@ impl MachinedServer {
                     _ = cancelled => Err(Status::cancelled("context canceled")),
                 },
             };
-            call.result = match &result {
+            call.grpc_status = match &result {
                 Ok(_) => "OK".to_owned(),
                 Err(e) => format!("{:?}: {}", e.code(), e.message()),
             };
@@ -148,7 +148,7 @@ impl MachinedServer {
         });
         let result = task.await.unwrap_or_else(|e| Err(Status::internal(e.to_string())));
         drop(cancel_guard);
-        (format.unwrap_or(ReplyFormat::Direct), result)
+        (format.unwrap_or(ReplyFormat::Unchanged), result)
     }
 
     /// Schedules a reboot of the node, optionally erasing its data.
@@ -163,10 +163,10 @@ impl MachinedServer {
             // There is no signal that the response has been sent, and Talos takes longer than this to stop its
             // services.
             tokio::time::sleep(REBOOT_DELAY).await;
-            if let Err(e) = power::request_reboot(&layout, node, binary, erase) {
+            if let Err(e) = node_power::spawn_reboot_process(&layout, node, binary, erase) {
                 use std::io::Write;
                 let _ = writeln!(std::io::stderr(), "cannot reboot: {e}");
-                services.transition(stage, previous);
+                services.transition_stage(stage, previous);
             }
         });
         Ok(())
@@ -177,12 +177,12 @@ impl MachinedServer {
     }
 
     /// Returns the file of a log: a service's, which Talos keeps itself, or a pod container's, which the runtime keeps.
-    async fn log_path(layout: &LabLayout, node: LabNode, request: &wire::LogsRequest) -> Result<PathBuf, Status> {
+    async fn log_path(layout: &LabLayout, node: LabNode, request: &proto::LogsRequest) -> Result<PathBuf, Status> {
         if request.namespace != "system" && request.id != "kubelet" {
-            if !cri::targets_pods(&request.namespace, request.driver())? {
+            if !cri::is_pod_request(&request.namespace, request.driver())? {
                 return Err(Status::unimplemented("the lab's machined has no containers of Talos's own"));
             }
-            return cri::log_file(&layout.containerd_socket(node), &request.id).await;
+            return cri::container_log_file(&layout.containerd_socket(node), &request.id).await;
         }
         let component = match request.id.as_str() {
             "cri" => LabComponent::Containerd,
@@ -191,79 +191,82 @@ impl MachinedServer {
             "machined" => LabComponent::Machined,
             id => return Err(Status::unknown(format!("log {id:?} was not registered"))),
         };
-        Ok(layout.log(node, component))
+        Ok(layout.component_log_file(node, component))
     }
 }
 
-fn service_info(service: &SupervisedService) -> wire::ServiceInfo {
+fn service_info(service: &SupervisedService) -> proto::ServiceInfo {
     let status = service.status();
-    let event = |event: ServiceHistoryEvent| wire::ServiceEvent {
+    let event = |event: ServiceHistoryEvent| proto::ServiceEvent {
         msg: event.message,
         state: event.state.to_owned(),
         ts: Some(timestamp(event.at_ms)),
     };
-    wire::ServiceInfo {
+    proto::ServiceInfo {
         id: service.id.to_owned(),
         state: status.state.to_owned(),
-        events: Some(wire::ServiceEvents { events: status.events.into_iter().map(event).collect() }),
-        health: Some(wire::ServiceHealth {
-            unknown: status.healthy.is_none(),
-            healthy: status.healthy.unwrap_or(false),
+        events: Some(proto::ServiceEvents { events: status.events.into_iter().map(event).collect() }),
+        health: Some(proto::ServiceHealth {
+            unknown: status.is_healthy.is_none(),
+            healthy: status.is_healthy.unwrap_or(false),
             last_message: status.health_message,
-            last_change: Some(timestamp(status.health_changed_ms)),
+            last_change: Some(timestamp(status.health_changed_at_ms)),
         }),
     }
 }
 
-fn timestamp(ms: u64) -> wire::Timestamp {
+fn timestamp(ms: u64) -> proto::Timestamp {
     let nanos = i32::try_from(ms % 1000 * 1_000_000).unwrap_or(0);
-    wire::Timestamp { seconds: i64::try_from(ms / 1000).unwrap_or(i64::MAX), nanos }
+    proto::Timestamp { seconds: i64::try_from(ms / 1000).unwrap_or(i64::MAX), nanos }
 }
 
 #[tonic::async_trait]
 impl MachineService for MachinedServer {
-    async fn version(&self, request: Request<wire::Empty>) -> GrpcResult<wire::VersionResponse> {
-        let version = Some(wire::VersionInfo { tag: TALOS_VERSION.to_owned(), sha: "lab".to_owned() });
-        let messages = vec![wire::Version { metadata: None, version }];
-        self.handle_unary(&request, "Version", "", async { Ok(wire::VersionResponse { messages }) }).await
+    async fn version(&self, request: Request<proto::Empty>) -> GrpcResult<proto::VersionResponse> {
+        let version = Some(proto::VersionInfo { tag: TALOS_VERSION.to_owned(), sha: "lab".to_owned() });
+        let messages = vec![proto::Version { metadata: None, version }];
+        self.handle_unary(&request, "Version", "", async { Ok(proto::VersionResponse { messages }) }).await
     }
 
-    async fn service_list(&self, request: Request<wire::Empty>) -> GrpcResult<wire::ServiceListResponse> {
+    async fn service_list(&self, request: Request<proto::Empty>) -> GrpcResult<proto::ServiceListResponse> {
         let services = self.services.list().iter().map(service_info).collect();
-        let messages = vec![wire::ServiceList { metadata: None, services }];
-        self.handle_unary(&request, "ServiceList", "", async { Ok(wire::ServiceListResponse { messages }) }).await
+        let messages = vec![proto::ServiceList { metadata: None, services }];
+        self.handle_unary(&request, "ServiceList", "", async { Ok(proto::ServiceListResponse { messages }) }).await
     }
 
     async fn service_start(
         &self,
-        request: Request<wire::ServiceStartRequest>,
-    ) -> GrpcResult<wire::ServiceStartResponse> {
+        request: Request<proto::ServiceStartRequest>,
+    ) -> GrpcResult<proto::ServiceStartResponse> {
         let services = Arc::clone(&self.services);
         let id = request.get_ref().id.clone();
         let handler = async move {
             services.start(&id)?;
             let resp = format!("Service {id:?} started");
-            Ok(wire::ServiceStartResponse { messages: vec![wire::ServiceStart { metadata: None, resp }] })
+            Ok(proto::ServiceStartResponse { messages: vec![proto::ServiceStart { metadata: None, resp }] })
         };
         self.handle_unary(&request, "ServiceStart", &request.get_ref().id, handler).await
     }
 
-    async fn service_stop(&self, request: Request<wire::ServiceStopRequest>) -> GrpcResult<wire::ServiceStopResponse> {
+    async fn service_stop(
+        &self,
+        request: Request<proto::ServiceStopRequest>,
+    ) -> GrpcResult<proto::ServiceStopResponse> {
         let services = Arc::clone(&self.services);
         let id = request.get_ref().id.clone();
         let handler = async move {
             services.stop(&id)?;
             let resp = format!("Service {id:?} stopped");
-            Ok(wire::ServiceStopResponse { messages: vec![wire::ServiceStop { metadata: None, resp }] })
+            Ok(proto::ServiceStopResponse { messages: vec![proto::ServiceStop { metadata: None, resp }] })
         };
         self.handle_unary(&request, "ServiceStop", &request.get_ref().id, handler).await
     }
 
     async fn service_restart(
         &self,
-        request: Request<wire::ServiceRestartRequest>,
-    ) -> GrpcResult<wire::ServiceRestartResponse> {
-        if std::fs::remove_file(self.layout.lose_restart_marker(self.node)).is_ok() {
+        request: Request<proto::ServiceRestartRequest>,
+    ) -> GrpcResult<proto::ServiceRestartResponse> {
+        if std::fs::remove_file(self.layout.drop_restart_marker_file(self.node)).is_ok() {
             // The caller sees this as a broken connection.
             return Err(Status::unavailable("the lab lost this call"));
         }
@@ -272,36 +275,36 @@ impl MachineService for MachinedServer {
         let handler = async move {
             services.restart(&id).await?;
             let resp = format!("Service {id:?} restarted");
-            Ok(wire::ServiceRestartResponse { messages: vec![wire::ServiceRestart { metadata: None, resp }] })
+            Ok(proto::ServiceRestartResponse { messages: vec![proto::ServiceRestart { metadata: None, resp }] })
         };
         self.handle_unary(&request, "ServiceRestart", &request.get_ref().id, handler).await
     }
 
-    async fn restart(&self, request: Request<wire::RestartRequest>) -> GrpcResult<wire::RestartResponse> {
+    async fn restart(&self, request: Request<proto::RestartRequest>) -> GrpcResult<proto::RestartResponse> {
         let args = request.get_ref().clone();
         let socket = self.layout.containerd_socket(self.node);
         let handler = async move {
-            if !cri::targets_pods(&args.namespace, args.driver())? {
+            if !cri::is_pod_request(&args.namespace, args.driver())? {
                 return Err(Status::unknown(format!("container {:?} not found", args.id)));
             }
             cri::stop_container(&socket, &args.id).await?;
-            Ok(wire::RestartResponse { messages: vec![wire::Restart { metadata: None }] })
+            Ok(proto::RestartResponse { messages: vec![proto::Restart { metadata: None }] })
         };
         self.handle_unary(&request, "Restart", &request.get_ref().id, handler).await
     }
 
-    async fn reboot(&self, request: Request<wire::RebootRequest>) -> GrpcResult<wire::RebootResponse> {
+    async fn reboot(&self, request: Request<proto::RebootRequest>) -> GrpcResult<proto::RebootResponse> {
         let mode = request.get_ref().mode().as_str_name();
         let machined = self.clone();
         let handler = async move {
             machined.schedule_reboot(false)?;
-            let reboot = wire::Reboot { metadata: None, actor_id: machined.new_actor_id() };
-            Ok(wire::RebootResponse { messages: vec![reboot] })
+            let reboot = proto::Reboot { metadata: None, actor_id: machined.new_actor_id() };
+            Ok(proto::RebootResponse { messages: vec![reboot] })
         };
         self.handle_unary(&request, "Reboot", mode, handler).await
     }
 
-    async fn reset(&self, request: Request<wire::ResetRequest>) -> GrpcResult<wire::ResetResponse> {
+    async fn reset(&self, request: Request<proto::ResetRequest>) -> GrpcResult<proto::ResetResponse> {
         let args = request.get_ref();
         let labels: Vec<&str> = args
             .system_partitions_to_wipe
@@ -318,27 +321,27 @@ impl MachineService for MachinedServer {
                 ));
             }
             machined.schedule_reboot(true)?;
-            let reset = wire::Reset { metadata: None, actor_id: machined.new_actor_id() };
-            Ok(wire::ResetResponse { messages: vec![reset] })
+            let reset = proto::Reset { metadata: None, actor_id: machined.new_actor_id() };
+            Ok(proto::ResetResponse { messages: vec![reset] })
         };
         self.handle_unary(&request, "Reset", &labels.join(","), handler).await
     }
 
-    async fn containers(&self, request: Request<wire::ContainersRequest>) -> GrpcResult<wire::ContainersResponse> {
+    async fn containers(&self, request: Request<proto::ContainersRequest>) -> GrpcResult<proto::ContainersResponse> {
         let args = request.get_ref().clone();
         let socket = self.layout.containerd_socket(self.node);
         let handler = async move {
             // Talos's own containers, in namespace `system`, have no counterpart here.
-            let pods = cri::targets_pods(&args.namespace, args.driver())?;
+            let pods = cri::is_pod_request(&args.namespace, args.driver())?;
             let containers = if pods { cri::list_containers(&socket).await? } else { Vec::new() };
-            Ok(wire::ContainersResponse { messages: vec![wire::Container { metadata: None, containers }] })
+            Ok(proto::ContainersResponse { messages: vec![proto::Container { metadata: None, containers }] })
         };
         self.handle_unary(&request, "Containers", &request.get_ref().namespace, handler).await
     }
 
     type LogsStream = DataChunkStream;
 
-    async fn logs(&self, request: Request<wire::LogsRequest>) -> GrpcResult<Self::LogsStream> {
+    async fn logs(&self, request: Request<proto::LogsRequest>) -> GrpcResult<Self::LogsStream> {
         let args = request.get_ref();
         let argument = format!("{}/{}", args.namespace, args.id);
         let layout = self.layout.clone();
@@ -349,7 +352,7 @@ impl MachineService for MachinedServer {
         let handler = async move {
             let path = MachinedServer::log_path(&layout, node, &log_request).await?;
             let mut read_more = logs::follow_file(&path).map_err(|e| Status::unknown(e.to_string()))?;
-            let text = tokio::task::spawn_blocking(move || logs::tail(&path, lines)).await;
+            let text = tokio::task::spawn_blocking(move || logs::read_last_lines(&path, lines)).await;
             let text = text.map_err(|e| Status::internal(e.to_string()))?;
             let text = text.map_err(|e| Status::unknown(e.to_string()))?;
             let split_chunks = |text: Vec<u8>| text.chunks(LOG_CHUNK_BYTES).map(<[u8]>::to_vec).collect();
@@ -360,10 +363,10 @@ impl MachineService for MachinedServer {
 
     type DmesgStream = DataChunkStream;
 
-    async fn dmesg(&self, request: Request<wire::DmesgRequest>) -> GrpcResult<Self::DmesgStream> {
+    async fn dmesg(&self, request: Request<proto::DmesgRequest>) -> GrpcResult<Self::DmesgStream> {
         let args = *request.get_ref();
         let node = self.node;
-        let booted_at = self.stats.booted_at;
+        let booted_at = self.stats_reader.booted_at;
         let handler = async move {
             let open_error = |e| Status::unknown(format!("error opening /dev/kmsg reader: {e}"));
             let mut log = kmsg::NodeKernelLog::open(node, booted_at, args.tail).map_err(open_error)?;
@@ -375,11 +378,11 @@ impl MachineService for MachinedServer {
         self.handle_streaming(&request, "Dmesg", "", handler).await
     }
 
-    async fn etcd_status(&self, request: Request<wire::Empty>) -> GrpcResult<wire::EtcdStatusResponse> {
-        let etcd = self.etcd.clone();
+    async fn etcd_status(&self, request: Request<proto::Empty>) -> GrpcResult<proto::EtcdStatusResponse> {
+        let etcd = self.etcd_client.clone();
         let handler = async move {
             let member_status = Some(etcd.status().await?);
-            Ok(wire::EtcdStatusResponse { messages: vec![wire::EtcdStatus { metadata: None, member_status }] })
+            Ok(proto::EtcdStatusResponse { messages: vec![proto::EtcdStatus { metadata: None, member_status }] })
         };
         self.handle_unary(&request, "EtcdStatus", "", handler).await
     }
@@ -387,72 +390,72 @@ impl MachineService for MachinedServer {
     /// Always queries the node's own member. Without `query_local`, Talos queries any of them.
     async fn etcd_member_list(
         &self,
-        request: Request<wire::EtcdMemberListRequest>,
-    ) -> GrpcResult<wire::EtcdMemberListResponse> {
-        let etcd = self.etcd.clone();
+        request: Request<proto::EtcdMemberListRequest>,
+    ) -> GrpcResult<proto::EtcdMemberListResponse> {
+        let etcd = self.etcd_client.clone();
         let handler = async move {
             let members = etcd.members().await?;
             let legacy_members = members.iter().map(|member| member.hostname.clone()).collect();
-            let message = wire::EtcdMembers { metadata: None, legacy_members, members };
-            Ok(wire::EtcdMemberListResponse { messages: vec![message] })
+            let message = proto::EtcdMembers { metadata: None, legacy_members, members };
+            Ok(proto::EtcdMemberListResponse { messages: vec![message] })
         };
         self.handle_unary(&request, "EtcdMemberList", "", handler).await
     }
 
-    async fn etcd_alarm_list(&self, request: Request<wire::Empty>) -> GrpcResult<wire::EtcdAlarmListResponse> {
-        let etcd = self.etcd.clone();
+    async fn etcd_alarm_list(&self, request: Request<proto::Empty>) -> GrpcResult<proto::EtcdAlarmListResponse> {
+        let etcd = self.etcd_client.clone();
         let handler = async move {
             let member_alarms = etcd.alarms().await?;
-            Ok(wire::EtcdAlarmListResponse { messages: vec![wire::EtcdAlarm { metadata: None, member_alarms }] })
+            Ok(proto::EtcdAlarmListResponse { messages: vec![proto::EtcdAlarm { metadata: None, member_alarms }] })
         };
         self.handle_unary(&request, "EtcdAlarmList", "", handler).await
     }
 
-    async fn memory(&self, request: Request<wire::Empty>) -> GrpcResult<wire::MemoryResponse> {
-        let stats = self.stats.clone();
+    async fn memory(&self, request: Request<proto::Empty>) -> GrpcResult<proto::MemoryResponse> {
+        let stats = self.stats_reader.clone();
         let handler = async move {
-            let meminfo = Some(stats.memory()?);
-            Ok(wire::MemoryResponse { messages: vec![wire::Memory { metadata: None, meminfo }] })
+            let meminfo = Some(stats.memory_info()?);
+            Ok(proto::MemoryResponse { messages: vec![proto::Memory { metadata: None, meminfo }] })
         };
         self.handle_unary(&request, "Memory", "", handler).await
     }
 
-    async fn system_stat(&self, request: Request<wire::Empty>) -> GrpcResult<wire::SystemStatResponse> {
-        let stats = self.stats.clone();
-        let handler = async move { Ok(wire::SystemStatResponse { messages: vec![stats.system_stat()?] }) };
+    async fn system_stat(&self, request: Request<proto::Empty>) -> GrpcResult<proto::SystemStatResponse> {
+        let stats = self.stats_reader.clone();
+        let handler = async move { Ok(proto::SystemStatResponse { messages: vec![stats.system_stat()?] }) };
         self.handle_unary(&request, "SystemStat", "", handler).await
     }
 
-    async fn load_avg(&self, request: Request<wire::Empty>) -> GrpcResult<wire::LoadAvgResponse> {
+    async fn load_avg(&self, request: Request<proto::Empty>) -> GrpcResult<proto::LoadAvgResponse> {
         let handler = async {
             let [load1, load5, load15] = NodeStatsReader::load_average()?;
-            Ok(wire::LoadAvgResponse { messages: vec![wire::LoadAvg { metadata: None, load1, load5, load15 }] })
+            Ok(proto::LoadAvgResponse { messages: vec![proto::LoadAvg { metadata: None, load1, load5, load15 }] })
         };
         self.handle_unary(&request, "LoadAvg", "", handler).await
     }
 
-    async fn disk_stats(&self, request: Request<wire::Empty>) -> GrpcResult<wire::DiskStatsResponse> {
+    async fn disk_stats(&self, request: Request<proto::Empty>) -> GrpcResult<proto::DiskStatsResponse> {
         let handler = async {
-            let (total, devices) = NodeStatsReader::disks()?;
-            let message = wire::DiskStats { metadata: None, total: Some(total), devices };
-            Ok(wire::DiskStatsResponse { messages: vec![message] })
+            let (total, devices) = NodeStatsReader::disk_stats()?;
+            let message = proto::DiskStats { metadata: None, total: Some(total), devices };
+            Ok(proto::DiskStatsResponse { messages: vec![message] })
         };
         self.handle_unary(&request, "DiskStats", "", handler).await
     }
 
-    async fn mounts(&self, request: Request<wire::Empty>) -> GrpcResult<wire::MountsResponse> {
-        let messages = vec![wire::Mounts { metadata: None, stats: vec![NodeStatsReader::var_mount()] }];
-        self.handle_unary(&request, "Mounts", "", async { Ok(wire::MountsResponse { messages }) }).await
+    async fn mounts(&self, request: Request<proto::Empty>) -> GrpcResult<proto::MountsResponse> {
+        let messages = vec![proto::Mounts { metadata: None, stats: vec![NodeStatsReader::fake_var_mount()] }];
+        self.handle_unary(&request, "Mounts", "", async { Ok(proto::MountsResponse { messages }) }).await
     }
 }
 
 #[tonic::async_trait]
 impl TimeService for MachinedServer {
-    async fn time(&self, request: Request<wire::Empty>) -> GrpcResult<wire::time::TimeResponse> {
-        let (local_ms, true_ms) = self.stats.clock();
+    async fn time(&self, request: Request<proto::Empty>) -> GrpcResult<proto::time::TimeResponse> {
+        let (local_ms, true_ms) = self.stats_reader.node_and_true_time_ms();
         let localtime = Some(timestamp(local_ms));
         let remotetime = Some(timestamp(true_ms));
-        let messages = vec![wire::time::Time { metadata: None, server: "lab".to_owned(), localtime, remotetime }];
-        self.handle_unary(&request, "Time", "", async { Ok(wire::time::TimeResponse { messages }) }).await
+        let messages = vec![proto::time::Time { metadata: None, server: "lab".to_owned(), localtime, remotetime }];
+        self.handle_unary(&request, "Time", "", async { Ok(proto::time::TimeResponse { messages }) }).await
     }
 }

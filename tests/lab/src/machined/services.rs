@@ -7,7 +7,7 @@
 
 use tokio::sync::watch;
 
-use super::supervise::SupervisedService;
+use super::supervisor::SupervisedService;
 
 /// The Talos services that the lab runs no process for, and whether each has a health check.
 const STUB_SERVICES: [(&str, bool); 8] = [
@@ -66,7 +66,7 @@ pub(super) struct NodeServices {
 impl NodeServices {
     /// Boots the machine: starts these services and the stub services. The boot ends once each has been up.
     pub(super) fn boot(processes: Vec<SupervisedService>) -> std::sync::Arc<Self> {
-        let stubs = STUB_SERVICES.map(|(id, has_health)| SupervisedService::stub(id, has_health));
+        let stubs = STUB_SERVICES.map(|(id, has_health)| SupervisedService::running_stub(id, has_health));
         let mut sorted: Vec<SupervisedService> = processes.into_iter().chain(stubs).collect();
         sorted.sort_by_key(|service| service.id);
         sorted.iter().for_each(SupervisedService::start);
@@ -77,7 +77,7 @@ impl NodeServices {
             for service in &booting.services {
                 service.wait_until_up().await;
             }
-            booting.transition(LabMachineStage::Booting, LabMachineStage::Running);
+            booting.transition_stage(LabMachineStage::Booting, LabMachineStage::Running);
         });
         services
     }
@@ -97,7 +97,7 @@ impl NodeServices {
     }
 
     /// Changes the stage to `to` if it is still `from`.
-    pub(super) fn transition(&self, from: LabMachineStage, to: LabMachineStage) {
+    pub(super) fn transition_stage(&self, from: LabMachineStage, to: LabMachineStage) {
         self.stage.send_if_modified(|stage| {
             let matches = *stage == from;
             if matches {
@@ -110,7 +110,7 @@ impl NodeServices {
     /// Starts a service, unless it is already supervised.
     pub(super) fn start(&self, id: &str) -> Result<(), ServiceRequestError> {
         let service = self.find(id)?;
-        if service.status().supervised {
+        if service.status().is_supervised {
             return Ok(());
         }
         check_api_support(id, "start")?;
@@ -122,7 +122,7 @@ impl NodeServices {
 
     /// Fails for every running service: Talos allows only extensions to be stopped over the API.
     pub(super) fn stop(&self, id: &str) -> Result<(), ServiceRequestError> {
-        let is_running = self.find(id)?.status().supervised;
+        let is_running = self.find(id)?.status().is_supervised;
         if is_running { Err(ServiceRequestError::Unsupported(id.to_owned(), "stop")) } else { Ok(()) }
     }
 
@@ -130,7 +130,7 @@ impl NodeServices {
     /// stopped.
     pub(super) async fn restart(&self, id: &str) -> Result<(), ServiceRequestError> {
         let service = self.find(id)?;
-        if !service.status().supervised {
+        if !service.status().is_supervised {
             return self.start(id);
         }
         check_api_support(id, "restart")?;
@@ -159,12 +159,13 @@ fn check_api_support(id: &str, operation: &'static str) -> Result<(), ServiceReq
 mod tests {
     use std::time::Duration;
 
-    use super::super::supervise::tests::ScriptService;
+    use super::super::supervisor::tests::ShellScriptService;
     use super::*;
 
     #[tokio::test]
     async fn a_restart_whose_caller_goes_away_leaves_the_service_finished() {
-        let script = ScriptService::new("restart", "trap 'sleep 0.5; exit 0' TERM; echo; while :; do sleep 0.01; done");
+        let script =
+            ShellScriptService::new("restart", "trap 'sleep 0.5; exit 0' TERM; echo; while :; do sleep 0.01; done");
         let services = NodeServices::boot(vec![script.service.clone()]);
         script.wait_for_output().await;
         assert!(tokio::time::timeout(Duration::from_millis(100), services.restart(KUBELET)).await.is_err());
@@ -181,7 +182,7 @@ mod tests {
 
     #[tokio::test]
     async fn rejects_requests_with_talos_messages() {
-        let script = ScriptService::new("refusals", "exec sleep 600");
+        let script = ShellScriptService::new("refusals", "exec sleep 600");
         let services = NodeServices::boot(vec![script.service.clone()]);
         script.wait_for_state("Running").await;
         let message = |result: Result<(), ServiceRequestError>| result.unwrap_err().to_string();

@@ -32,14 +32,14 @@ pub enum ProxmoxCertificateError {
 pub(super) struct ProxmoxCa {
     issuer: Issuer<'static, KeyPair>,
     /// Its certificate, which clients trust.
-    pub(super) pem: String,
+    pub(super) certificate_pem: String,
 }
 
 /// A host's TLS identity.
 pub(super) struct HostTlsIdentity {
-    pub(super) acceptor: TlsAcceptor,
+    pub(super) tls_acceptor: TlsAcceptor,
     /// The SHA-256 of its certificate, with colons.
-    pub(super) fingerprint: String,
+    pub(super) certificate_fingerprint: String,
 }
 
 impl ProxmoxCa {
@@ -49,11 +49,11 @@ impl ProxmoxCa {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate()?;
         let pem = params.self_signed(&key)?.pem();
-        Ok(Self { issuer: Issuer::new(params, key), pem })
+        Ok(Self { issuer: Issuer::new(params, key), certificate_pem: pem })
     }
 
     /// Issues a certificate with the SANs of a real one: loopback, the host name, and one address.
-    pub(super) fn issue(
+    pub(super) fn issue_host_certificate(
         &self,
         host: LabHypervisorHost,
         address: IpAddr,
@@ -75,7 +75,10 @@ impl ProxmoxCa {
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(vec![certificate], PrivatePkcs8KeyDer::from(key.serialize_der()).into())?;
-        Ok(HostTlsIdentity { acceptor: TlsAcceptor::from(Arc::new(config)), fingerprint: hash.join(":") })
+        Ok(HostTlsIdentity {
+            tls_acceptor: TlsAcceptor::from(Arc::new(config)),
+            certificate_fingerprint: hash.join(":"),
+        })
     }
 }
 

@@ -37,7 +37,7 @@ impl ProxmoxRequestContext {
     pub(super) fn update_config_async(&self, id: u64) -> Result<ProxmoxResponse, ProxmoxHttpError> {
         let update = self.parse_update(id)?;
         let cluster = Arc::clone(&self.cluster);
-        let upid = cluster.tasks.begin(self.host, "qmconfig", id, &self.caller);
+        let upid = cluster.tasks.begin(self.target_host, "qmconfig", id, &self.caller);
         let response = Value::from(upid.clone()).into();
         tokio::spawn(async move {
             let result = cluster.apply_config_update(id, update).await;
@@ -47,7 +47,7 @@ impl ProxmoxRequestContext {
     }
 
     fn parse_update(&self, id: u64) -> Result<VmConfigUpdate, ProxmoxHttpError> {
-        let guest = self.guest(GuestKind::Qemu, id)?;
+        let guest = self.guest_on_target_host(GuestKind::Qemu, id)?;
         if self.parameters.get("skiplock").is_some_and(|parse_value| parse_value != "0") {
             return Err(ProxmoxHttpError::invalid_parameter("skiplock", "Only root may use this option."));
         }
@@ -62,11 +62,11 @@ impl ProxmoxRequestContext {
         }
         for key in update.set.keys().chain(&update.delete) {
             let privilege = required_privilege(key)?;
-            self.inventory.access.check(&self.caller, &format!("/vms/{id}"), &[privilege])?;
+            self.inventory.access_control.require_any_privilege(&self.caller, &format!("/vms/{id}"), &[privilege])?;
         }
         // Checked here, and again when the update is applied.
         check_applicable(guest, &update).map_err(ProxmoxHttpError::internal)?;
-        if self.inventory.quorate {
+        if self.inventory.has_quorum {
             Ok(update)
         } else {
             Err(ProxmoxHttpError::internal("cluster not ready - no quorum?"))
@@ -89,8 +89,11 @@ impl ProxmoxRequestContext {
                         format!("value must have a maximum value of {}", CPU_UNITS_RANGE.end()),
                     ));
                 }
-                let max =
-                    if self.cluster.backend.cgroup_mode() == 2 { MAX_CPU_UNITS_V2 } else { *CPU_UNITS_RANGE.end() };
+                let max = if self.cluster.usage_backend.cgroup_version() == 2 {
+                    MAX_CPU_UNITS_V2
+                } else {
+                    *CPU_UNITS_RANGE.end()
+                };
                 Ok(share.min(max).into())
             }
             "cpulimit" => {
@@ -118,7 +121,7 @@ fn required_privilege(key: &str) -> Result<&'static str, ProxmoxHttpError> {
 }
 
 fn check_applicable(guest: &ProxmoxGuest, update: &VmConfigUpdate) -> Result<(), String> {
-    if update.digest.as_ref().is_some_and(|digest| *digest != guest.digest()) {
+    if update.digest.as_ref().is_some_and(|digest| *digest != guest.config_digest()) {
         return Err("checksum mismatch (file change by other user?)".to_owned());
     }
     guest.config_str("lock").map_or(Ok(()), |lock| Err(format!("VM is locked ({lock})")))

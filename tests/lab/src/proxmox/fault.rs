@@ -2,12 +2,12 @@
 
 use std::fmt;
 
-use super::inventory::{HaResource, HostReachability, ProxmoxGuest, ProxmoxInventory, RUNNING};
-use super::neighbour::{GuestWorkload, NEIGHBOURS};
+use super::inventory::{GUEST_RUNNING, HaResource, HostReachability, ProxmoxGuest, ProxmoxInventory};
+use super::neighbour_guests::{GuestWorkload, NEIGHBOUR_GUESTS};
 use crate::layout::{LabHypervisorHost, LabNode};
 
 /// The locks that a configuration may have.
-pub const VM_LOCKS: [&str; 9] =
+pub const VM_LOCK_NAMES: [&str; 9] =
     ["backup", "clone", "create", "migrate", "rollback", "snapshot", "snapshot-delete", "suspended", "suspending"];
 
 /// A fault of a hypervisor host, or of a node's VM.
@@ -23,7 +23,7 @@ pub enum HypervisorFault {
     KillQemu,
     /// The node is paused.
     PauseVm,
-    /// The node's configuration has this lock of [`VM_LOCKS`], left by a task that died.
+    /// The node's configuration has this lock of [`VM_LOCK_NAMES`], left by a task that died.
     LockVm(&'static str),
     /// The node's configuration has moved to the other host.
     MoveVm,
@@ -41,7 +41,7 @@ pub enum HypervisorFault {
 
 impl HypervisorFault {
     const VM_FAULTS: [Self; 6] =
-        [Self::HangQemu, Self::KillQemu, Self::PauseVm, Self::LockVm(VM_LOCKS[0]), Self::MoveVm, Self::HaError];
+        [Self::HangQemu, Self::KillQemu, Self::PauseVm, Self::LockVm(VM_LOCK_NAMES[0]), Self::MoveVm, Self::HaError];
     const HOST_FAULTS: [Self; 6] = [
         Self::NoisyNeighbours,
         Self::HungryNeighbours,
@@ -54,13 +54,13 @@ impl HypervisorFault {
     /// Parses a name such as `hang-qemu`. `lock-vm=snapshot` selects a lock.
     pub fn from_name(text: &str) -> Option<Self> {
         if let Some(lock) = text.strip_prefix("lock-vm=") {
-            return VM_LOCKS.into_iter().find(|name| *name == lock).map(Self::LockVm);
+            return VM_LOCK_NAMES.into_iter().find(|name| *name == lock).map(Self::LockVm);
         }
         Self::VM_FAULTS.into_iter().chain(Self::HOST_FAULTS).find(|fault| fault.name() == text)
     }
 
     /// Returns all names, for display.
-    pub(crate) fn names() -> String {
+    pub(crate) fn format_all_names() -> String {
         Self::VM_FAULTS.into_iter().chain(Self::HOST_FAULTS).map(Self::name).collect::<Vec<_>>().join(", ")
     }
 
@@ -87,14 +87,14 @@ impl HypervisorFault {
     }
 
     /// Injects or clears the fault. `node` selects the VM; host faults need none.
-    pub fn set(self, inventory: &mut ProxmoxInventory, node: Option<LabNode>, active: bool) {
+    pub fn set_active(self, inventory: &mut ProxmoxInventory, node: Option<LabNode>, active: bool) {
         if let Some(guest) = node.and_then(|node| inventory.guests.get_mut(&node.vm_id())) {
             self.set_guest(guest, active);
         }
         match self {
             Self::NoisyNeighbours => set_neighbour_workload(inventory, GuestWorkload::BurnCpu, active),
             Self::HungryNeighbours => set_neighbour_workload(inventory, GuestWorkload::HoldMemory, active),
-            Self::LoseQuorum => inventory.quorate = !active,
+            Self::LoseQuorum => inventory.has_quorum = !active,
             Self::LoseHost | Self::CutHost | Self::HangPvestatd => {
                 let Some(host) = inventory.hosts.get_mut(&LabHypervisorHost::Pve1) else { return };
                 match self {
@@ -110,16 +110,17 @@ impl HypervisorFault {
 
     fn set_guest(self, guest: &mut ProxmoxGuest, active: bool) {
         match self {
-            Self::HangQemu => guest.hung = active,
+            Self::HangQemu => guest.is_qemu_hung = active,
             Self::KillQemu if active => guest.stop(),
-            Self::KillQemu if !guest.is_on() => guest.start(),
-            Self::PauseVm => (if active { "paused" } else { RUNNING }).clone_into(&mut guest.state),
+            Self::KillQemu if !guest.is_powered_on() => guest.start(),
+            Self::PauseVm => (if active { "paused" } else { GUEST_RUNNING }).clone_into(&mut guest.run_state),
             Self::LockVm(lock) if active => drop(guest.config.insert("lock".to_owned(), lock.into())),
             Self::LockVm(_) => drop(guest.config.remove("lock")),
             Self::MoveVm => guest.host = if active { LabHypervisorHost::Pve2 } else { LabHypervisorHost::Pve1 },
             Self::HaError => {
-                let errored = HaResource { requested_state: "started".to_owned(), state: Some("error".to_owned()) };
-                guest.ha = active.then_some(errored);
+                let errored =
+                    HaResource { requested_state: "started".to_owned(), current_state: Some("error".to_owned()) };
+                guest.ha_resource = active.then_some(errored);
             }
             _ => {}
         }
@@ -130,14 +131,17 @@ impl HypervisorFault {
         let mut faults = Vec::new();
         for node in LabNode::CONTROL_PLANES {
             let Some(guest) = inventory.guests.get(&node.vm_id()) else { continue };
-            let lock = guest.config_str("lock").and_then(|lock| VM_LOCKS.into_iter().find(|name| *name == lock));
+            let lock = guest.config_str("lock").and_then(|lock| VM_LOCK_NAMES.into_iter().find(|name| *name == lock));
             let vm_faults = [
-                guest.hung.then_some(Self::HangQemu),
-                (!guest.is_on()).then_some(Self::KillQemu),
-                (guest.is_on() && guest.state != RUNNING).then_some(Self::PauseVm),
+                guest.is_qemu_hung.then_some(Self::HangQemu),
+                (!guest.is_powered_on()).then_some(Self::KillQemu),
+                (guest.is_powered_on() && guest.run_state != GUEST_RUNNING).then_some(Self::PauseVm),
                 lock.map(Self::LockVm),
                 (guest.host != LabHypervisorHost::Pve1).then_some(Self::MoveVm),
-                guest.ha.as_ref().and_then(|ha| (ha.state.as_deref() == Some("error")).then_some(Self::HaError)),
+                guest
+                    .ha_resource
+                    .as_ref()
+                    .and_then(|ha| (ha.current_state.as_deref() == Some("error")).then_some(Self::HaError)),
             ];
             faults.extend(vm_faults.into_iter().flatten().map(|fault| (fault, Some(node))));
         }
@@ -150,7 +154,7 @@ impl HypervisorFault {
             (reach == HostReachability::Down, Self::LoseHost),
             (reach == HostReachability::Disconnected, Self::CutHost),
             (host.is_some_and(|host| !host.broadcasts_statistics), Self::HangPvestatd),
-            (!inventory.quorate, Self::LoseQuorum),
+            (!inventory.has_quorum, Self::LoseQuorum),
         ];
         faults.extend(host_faults.into_iter().filter(|(is_active, _)| *is_active).map(|(_, fault)| (fault, None)));
         faults
@@ -159,8 +163,8 @@ impl HypervisorFault {
 
 /// Starts or stops this workload on the neighbours whose fault workload it is.
 fn set_neighbour_workload(inventory: &mut ProxmoxInventory, workload: GuestWorkload, active: bool) {
-    for neighbour in NEIGHBOURS.iter().filter(|neighbour| neighbour.fault_workload == workload) {
-        let Some(guest) = inventory.guests.get_mut(&neighbour.id) else { continue };
+    for neighbour in NEIGHBOUR_GUESTS.iter().filter(|neighbour| neighbour.workload_during_fault == workload) {
+        let Some(guest) = inventory.guests.get_mut(&neighbour.vm_id) else { continue };
         guest.workload = if active { workload } else { GuestWorkload::Idle };
     }
 }
@@ -186,9 +190,9 @@ mod tests {
             let node = fault.needs_node().then_some(LabNode::Cp2);
             let mut inventory = ProxmoxInventory::healthy();
             let healthy = inventory.clone();
-            fault.set(&mut inventory, node, true);
+            fault.set_active(&mut inventory, node, true);
             assert_eq!(HypervisorFault::active_faults(&inventory), [(fault, node)], "{name}");
-            fault.set(&mut inventory, node, false);
+            fault.set_active(&mut inventory, node, false);
             assert!(HypervisorFault::active_faults(&inventory).is_empty(), "{name}");
             if fault != HypervisorFault::KillQemu {
                 assert_eq!(inventory, healthy, "{name}");

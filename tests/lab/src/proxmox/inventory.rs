@@ -11,16 +11,16 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::access::AccessControl;
-use super::neighbour::{GuestWorkload, NEIGHBOURS, NeighbourGuest};
-use crate::lab::unix_ms;
+use super::access_control::AccessControl;
+use super::neighbour_guests::{GuestWorkload, NEIGHBOUR_GUESTS, NeighbourGuest};
+use crate::lab::now_unix_ms;
 use crate::layout::{LabHypervisorHost, LabNode};
-use crate::node::image::to_hex;
+use crate::node_components::image::to_hex;
 
 /// The state of a guest without a process. Every other state is a QEMU run state.
-pub const STOPPED: &str = "stopped";
+pub const GUEST_STOPPED: &str = "stopped";
 /// The state of a healthy guest.
-pub const RUNNING: &str = "running";
+pub const GUEST_RUNNING: &str = "running";
 /// How many guests one busy neighbour stands for. Four neighbours leave a node 2.6 % of a CPU, and 15 % once it has
 /// priority. On a fast machine, a node with 3.7 % can keep serving.
 const BURNER_WEIGHT_FACTOR: u64 = 9;
@@ -39,11 +39,13 @@ pub struct InventoryError {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxmoxInventory {
     /// Whether the cluster has quorum. Without it, nothing can be started or changed.
-    pub quorate: bool,
+    #[serde(rename = "quorate")]
+    pub has_quorum: bool,
     pub hosts: BTreeMap<LabHypervisorHost, ProxmoxHostState>,
     /// The guests by VM ID.
     pub guests: BTreeMap<u64, ProxmoxGuest>,
-    pub access: AccessControl,
+    #[serde(rename = "access")]
+    pub access_control: AccessControl,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,18 +97,23 @@ pub struct ProxmoxGuest {
     pub host: LabHypervisorHost,
     /// Its configuration as the API shows it, `lock` and `template` too.
     pub config: Map<String, Value>,
-    /// [`STOPPED`], or the QEMU run state: `running`, `paused`, `prelaunch`, `io-error` and others.
-    pub state: String,
+    /// [`GUEST_STOPPED`], or the QEMU run state: `running`, `paused`, `prelaunch`, `io-error` and others.
+    #[serde(rename = "state")]
+    pub run_state: String,
     /// Whether its QEMU process is unresponsive.
-    pub hung: bool,
+    #[serde(rename = "hung")]
+    pub is_qemu_hung: bool,
     /// Its process ID, which changes on each start.
     pub pid: u64,
     /// When its process was started, in Unix seconds.
-    pub started_s: u64,
+    #[serde(rename = "started_s")]
+    pub started_at_unix_s: u64,
     /// How often it was started or reset.
-    pub boots: u64,
+    #[serde(rename = "boots")]
+    pub boot_count: u64,
     /// Its HA resource, or `None` if it is not HA-managed.
-    pub ha: Option<HaResource>,
+    #[serde(rename = "ha")]
+    pub ha_resource: Option<HaResource>,
     /// The workload of a neighbour guest.
     #[serde(rename = "work")]
     pub workload: GuestWorkload,
@@ -119,7 +126,8 @@ pub struct HaResource {
     #[serde(rename = "wish")]
     pub requested_state: String,
     /// The HA manager's current state, or `None` until it has seen the resource.
-    pub state: Option<String>,
+    #[serde(rename = "state")]
+    pub current_state: Option<String>,
 }
 
 impl ProxmoxInventory {
@@ -128,19 +136,19 @@ impl ProxmoxInventory {
         let host = ProxmoxHostState { reachability: HostReachability::Up, broadcasts_statistics: true };
         let mut guests: BTreeMap<u64, ProxmoxGuest> =
             LabNode::CONTROL_PLANES.into_iter().map(|node| (node.vm_id(), node_guest(node))).collect();
-        guests.extend(NEIGHBOURS.iter().map(|neighbour| (neighbour.id, neighbour_guest(neighbour))));
+        guests.extend(NEIGHBOUR_GUESTS.iter().map(|neighbour| (neighbour.vm_id, neighbour_guest(neighbour))));
         let mut template = new_guest(
             GuestKind::Qemu,
             LabHypervisorHost::Pve2,
             &json!({ "name": "talos", "memory": "4096", "template": 1 }),
         );
-        template.state = STOPPED.to_owned();
+        template.run_state = GUEST_STOPPED.to_owned();
         guests.insert(TEMPLATE_VM_ID, template);
         Self {
-            quorate: true,
+            has_quorum: true,
             hosts: LabHypervisorHost::ALL.into_iter().map(|name| (name, host)).collect(),
             guests,
-            access: AccessControl::for_defib(),
+            access_control: AccessControl::minimal_for_defib(),
         }
     }
 
@@ -149,10 +157,10 @@ impl ProxmoxInventory {
         let before = std::mem::replace(self, Self::healthy());
         for (id, guest) in &mut self.guests {
             let Some(old) = before.guests.get(id) else { continue };
-            let is_running = old.is_on();
-            guest.boots = old.boots;
+            let is_running = old.is_powered_on();
+            guest.boot_count = old.boot_count;
             guest.pid = old.pid + u64::from(!is_running);
-            guest.started_s = if is_running { old.started_s } else { guest.started_s };
+            guest.started_at_unix_s = if is_running { old.started_at_unix_s } else { guest.started_at_unix_s };
         }
     }
 
@@ -164,13 +172,13 @@ impl ProxmoxInventory {
 
 impl ProxmoxGuest {
     /// Returns whether the guest has a process.
-    pub fn is_on(&self) -> bool {
-        self.state != STOPPED
+    pub fn is_powered_on(&self) -> bool {
+        self.run_state != GUEST_STOPPED
     }
 
     /// Returns the state that the API reports. A hung QEMU is reported as running.
     pub fn reported_state(&self) -> &str {
-        if self.hung { RUNNING } else { &self.state }
+        if self.is_qemu_hung { GUEST_RUNNING } else { &self.run_state }
     }
 
     /// Returns a string value from the configuration.
@@ -189,12 +197,12 @@ impl ProxmoxGuest {
     }
 
     /// Returns the number of vCPUs, capped at the host's CPU count.
-    pub fn cpus(&self, host_cpus: u64) -> u64 {
+    pub fn vcpu_count(&self, host_cpus: u64) -> u64 {
         self.config_integer("cores").unwrap_or(1).min(host_cpus)
     }
 
     /// Its memory in bytes.
-    pub fn memory(&self) -> u64 {
+    pub fn memory_bytes(&self) -> u64 {
         self.config_integer("memory").unwrap_or(512) << 20
     }
 
@@ -205,7 +213,7 @@ impl ProxmoxGuest {
 
     /// Returns the CPU weight: the guest's share, or `default_share` if it has none. A CPU-burning guest counts as
     /// several, because so few guests could not otherwise overcommit the host many times over.
-    pub fn weight(&self, default_share: u64) -> u64 {
+    pub fn cpu_weight(&self, default_share: u64) -> u64 {
         self.cpu_units().unwrap_or(default_share)
             * if self.workload == GuestWorkload::BurnCpu { BURNER_WEIGHT_FACTOR } else { 1 }
     }
@@ -216,28 +224,28 @@ impl ProxmoxGuest {
 
     /// Starts the guest in a new process.
     pub fn start(&mut self) {
-        self.boot();
-        self.state = RUNNING.to_owned();
-        self.hung = false;
+        self.reboot();
+        self.run_state = GUEST_RUNNING.to_owned();
+        self.is_qemu_hung = false;
         self.pid += 1;
-        self.started_s = unix_ms() / 1000;
+        self.started_at_unix_s = now_unix_ms() / 1000;
     }
 
     /// Reboots the guest, which ends its workload.
-    pub fn boot(&mut self) {
-        self.boots += 1;
+    pub fn reboot(&mut self) {
+        self.boot_count += 1;
         self.workload = GuestWorkload::Idle;
     }
 
     /// Stops the guest's process.
     pub fn stop(&mut self) {
-        self.state = STOPPED.to_owned();
-        self.hung = false;
+        self.run_state = GUEST_STOPPED.to_owned();
+        self.is_qemu_hung = false;
         self.workload = GuestWorkload::Idle;
     }
 
     /// Returns the digest of the configuration.
-    pub fn digest(&self) -> String {
+    pub fn config_digest(&self) -> String {
         let text = Value::from(self.config.clone()).to_string();
         to_hex(ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, text.as_bytes()).as_ref())
     }
@@ -264,7 +272,7 @@ fn node_guest(node: LabNode) -> ProxmoxGuest {
         "ostype": "l26",
         "scsi0": format!("local-lvm:vm-{id}-disk-0,size=32G"),
         "scsihw": "virtio-scsi-single",
-        "smbios1": format!("uuid={}", node.uuid()),
+        "smbios1": format!("uuid={}", node.smbios_uuid()),
         "sockets": 1,
         "tags": "control-plane;talos",
     });
@@ -272,7 +280,7 @@ fn node_guest(node: LabNode) -> ProxmoxGuest {
 }
 
 fn neighbour_guest(neighbour: &NeighbourGuest) -> ProxmoxGuest {
-    let NeighbourGuest { id, name, host, kind, cores, memory_mib, .. } = *neighbour;
+    let NeighbourGuest { vm_id: id, name, host, kind, cores, memory_mib, .. } = *neighbour;
     let config = match kind {
         GuestKind::Qemu => json!({
             "cores": cores,
@@ -296,8 +304,8 @@ fn neighbour_guest(neighbour: &NeighbourGuest) -> ProxmoxGuest {
         }),
     };
     let ha = (host == LabHypervisorHost::Pve2)
-        .then(|| HaResource { requested_state: "started".to_owned(), state: Some("started".to_owned()) });
-    ProxmoxGuest { pid: id * 100, ha, ..new_guest(kind, host, &config) }
+        .then(|| HaResource { requested_state: "started".to_owned(), current_state: Some("started".to_owned()) });
+    ProxmoxGuest { pid: id * 100, ha_resource: ha, ..new_guest(kind, host, &config) }
 }
 
 fn new_guest(kind: GuestKind, host: LabHypervisorHost, config: &Value) -> ProxmoxGuest {
@@ -305,12 +313,12 @@ fn new_guest(kind: GuestKind, host: LabHypervisorHost, config: &Value) -> Proxmo
         kind,
         host,
         config: config.as_object().cloned().unwrap_or_default(),
-        state: RUNNING.to_owned(),
-        hung: false,
+        run_state: GUEST_RUNNING.to_owned(),
+        is_qemu_hung: false,
         pid: 0,
-        started_s: unix_ms() / 1000,
-        boots: 0,
-        ha: None,
+        started_at_unix_s: now_unix_ms() / 1000,
+        boot_count: 0,
+        ha_resource: None,
         workload: GuestWorkload::Idle,
     }
 }
@@ -352,7 +360,7 @@ impl InventoryFile {
     ///
     /// # Errors
     /// As [`InventoryFile::read`] and [`InventoryFile::write`].
-    pub fn change(
+    pub fn update(
         &self,
         change: impl FnOnce(&mut ProxmoxInventory),
     ) -> Result<(ProxmoxInventory, ProxmoxInventory), InventoryError> {
@@ -380,19 +388,19 @@ mod tests {
     fn healed_guest_keeps_its_process_unless_it_was_off() {
         let mut inventory = ProxmoxInventory::healthy();
         for guest in inventory.guests.values_mut() {
-            guest.started_s = 7;
+            guest.started_at_unix_s = 7;
         }
         let paused = inventory.guests.get_mut(&101).unwrap();
-        paused.state = "paused".to_owned();
+        paused.run_state = "paused".to_owned();
         paused.config.insert("lock".to_owned(), json!("backup"));
-        inventory.guests.get_mut(&102).unwrap().state = STOPPED.to_owned();
+        inventory.guests.get_mut(&102).unwrap().run_state = GUEST_STOPPED.to_owned();
         let pids = [101, 102].map(|id| inventory.guests[&id].pid);
         inventory.heal();
         let [paused, stopped] = [101, 102].map(|id| inventory.guests[&id].clone());
-        assert_eq!((paused.state.as_str(), paused.pid, paused.started_s), (RUNNING, pids[0], 7));
+        assert_eq!((paused.run_state.as_str(), paused.pid, paused.started_at_unix_s), (GUEST_RUNNING, pids[0], 7));
         assert_eq!(paused.config.get("lock"), None);
-        assert_eq!((stopped.state.as_str(), stopped.pid), (RUNNING, pids[1] + 1));
-        assert!(stopped.started_s > 7);
+        assert_eq!((stopped.run_state.as_str(), stopped.pid), (GUEST_RUNNING, pids[1] + 1));
+        assert!(stopped.started_at_unix_s > 7);
     }
 
     #[test]
@@ -403,14 +411,14 @@ mod tests {
         let raise_share = |inventory: &mut ProxmoxInventory| {
             inventory.guests.get_mut(&101).unwrap().config.insert("cpuunits".to_owned(), json!(1024));
         };
-        let (before, after) = file.change(raise_share).unwrap();
+        let (before, after) = file.update(raise_share).unwrap();
         let read = file.read();
         for extension in ["json", "lock"] {
             std::fs::remove_file(path.with_extension(extension)).unwrap();
         }
         assert_eq!(read.unwrap(), after);
         assert_eq!((before.guests[&101].cpu_units(), after.guests[&101].cpu_units()), (Some(100), Some(1024)));
-        assert_ne!(before.guests[&101].digest(), after.guests[&101].digest());
+        assert_ne!(before.guests[&101].config_digest(), after.guests[&101].config_digest());
         assert!(file.read().is_err());
     }
 }

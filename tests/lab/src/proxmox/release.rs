@@ -20,7 +20,7 @@ impl ProxmoxRelease {
     }
 
     /// Returns the body of `/version`.
-    pub(super) fn version(self) -> Value {
+    pub(super) fn version_json(self) -> Value {
         let (release, version) = match self {
             Self::V8 => ("8.3", "8.3.5"),
             Self::V9 => ("9.2", "9.2.11"),

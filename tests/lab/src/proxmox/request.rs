@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ProxmoxCluster;
+use super::api_workers::ApiWorker;
 use super::inventory::{GuestKind, ProxmoxGuest, ProxmoxInventory};
 use super::response::{ProxmoxHttpError, ProxmoxResponse};
 use super::route::{ClusterRoute, HostRoute, ProxmoxRoute};
-use super::workers::ApiWorker;
 use crate::layout::LabHypervisorHost;
 
 /// The delay before an authentication failure is returned.
@@ -37,7 +37,7 @@ pub(super) struct ProxmoxRequestContext {
     /// The host that received the request.
     pub(super) receiving_host: LabHypervisorHost,
     /// The host that the request is about.
-    pub(super) host: LabHypervisorHost,
+    pub(super) target_host: LabHypervisorHost,
     pub(super) caller: String,
     pub(super) parameters: BTreeMap<String, String>,
 }
@@ -48,8 +48,8 @@ pub(super) async fn handle_request(
     receiving_host: LabHypervisorHost,
     request: ProxmoxRequest,
 ) -> Result<ProxmoxResponse, ProxmoxHttpError> {
-    let inventory = cluster.inventory.read()?;
-    let caller = match inventory.access.authenticate(request.authorization.as_deref()) {
+    let inventory = cluster.inventory_file.read()?;
+    let caller = match inventory.access_control.authenticate(request.authorization.as_deref()) {
         Ok(caller) => caller,
         Err(error) => {
             tokio::time::sleep(AUTH_FAILURE_DELAY).await;
@@ -60,7 +60,7 @@ pub(super) async fn handle_request(
     let route = ProxmoxRoute::parse(&request.method, &path)
         .ok_or_else(|| ProxmoxHttpError::not_implemented(&request.method, &request.path))?;
     if let Some((path, privileges)) = route.required_privileges() {
-        inventory.access.check(&caller, &path, privileges)?;
+        inventory.access_control.require_any_privilege(&caller, &path, privileges)?;
     }
     let host = match &route {
         ProxmoxRoute::Host(name, _) => host_by_name(name)?,
@@ -74,7 +74,7 @@ pub(super) async fn handle_request(
         cluster: Arc::clone(&cluster),
         inventory,
         receiving_host,
-        host,
+        target_host: host,
         caller,
         parameters: request.parameters,
     };
@@ -104,28 +104,28 @@ impl ProxmoxRequestContext {
         worker: &mut ApiWorker,
     ) -> Result<ProxmoxResponse, ProxmoxHttpError> {
         match route {
-            ProxmoxRoute::Version => Ok(self.cluster.release.version().into()),
-            ProxmoxRoute::Permissions => self.permissions(),
+            ProxmoxRoute::Version => Ok(self.cluster.release.version_json().into()),
+            ProxmoxRoute::Permissions => self.caller_permissions(),
             ProxmoxRoute::Hosts => Ok(self.list_hosts().into()),
             ProxmoxRoute::Cluster(subroute) => Ok(match subroute {
                 ClusterRoute::Status => self.cluster_status(),
-                ClusterRoute::Resources => self.resources()?,
+                ClusterRoute::Resources => self.cluster_resources()?,
                 ClusterRoute::Tasks => self.cluster_tasks(),
                 ClusterRoute::HaStatus => self.ha_status(),
                 ClusterRoute::HaResources => self.ha_resources(),
-                ClusterRoute::Qdevice => Self::qdevice(),
-                ClusterRoute::NotBackedUp => self.not_backed_up(),
+                ClusterRoute::Qdevice => Self::qdevice_status(),
+                ClusterRoute::NotBackedUp => self.guests_without_backup(),
             }
             .into()),
             ProxmoxRoute::Host(_, subroute) => match subroute {
                 HostRoute::Status => Ok(self.host_status(worker).into()),
-                HostRoute::Version => Ok(self.cluster.release.version().into()),
-                HostRoute::Subscription => Ok(Self::subscription().into()),
+                HostRoute::Version => Ok(self.cluster.release.version_json().into()),
+                HostRoute::Subscription => Ok(Self::subscription_status().into()),
                 HostRoute::Replication => Ok(Vec::new().into()),
                 HostRoute::Storages => Ok(self.storages().into()),
                 HostRoute::Guests(kind) => Ok(self.list_guests(*kind, worker).into()),
                 HostRoute::Tasks => self.list_tasks(),
-                HostRoute::TaskStatus(upid) => Ok(self.find_task(upid)?.status().into()),
+                HostRoute::TaskStatus(upid) => Ok(self.find_task(upid)?.status_json().into()),
                 HostRoute::TaskLog(upid) => Ok(self.task_log(upid)?),
                 HostRoute::Guest(kind, id, subroute) => self.dispatch_guest(*kind, *id, *subroute, worker).await,
             },
@@ -134,17 +134,17 @@ impl ProxmoxRequestContext {
 
     /// Returns whether the caller has a privilege at a path.
     pub(super) fn has_privilege(&self, path: &str, privilege: &str) -> bool {
-        self.inventory.access.allows(&self.caller, path, &[privilege])
+        self.inventory.access_control.has_any_privilege(&self.caller, path, &[privilege])
     }
 
     /// Returns a guest whose configuration is on the target host.
-    pub(super) fn guest(&self, kind: GuestKind, id: u64) -> Result<&ProxmoxGuest, ProxmoxHttpError> {
-        let on_target_host = |guest: &&ProxmoxGuest| guest.host == self.host && guest.kind == kind;
+    pub(super) fn guest_on_target_host(&self, kind: GuestKind, id: u64) -> Result<&ProxmoxGuest, ProxmoxHttpError> {
+        let on_target_host = |guest: &&ProxmoxGuest| guest.host == self.target_host && guest.kind == kind;
         let dir = if kind == GuestKind::Qemu { "qemu-server" } else { "lxc" };
         self.inventory.guests.get(&id).filter(on_target_host).ok_or_else(|| {
             ProxmoxHttpError::internal(format!(
                 "Configuration file 'nodes/{}/{dir}/{id}.conf' does not exist",
-                self.host
+                self.target_host
             ))
         })
     }

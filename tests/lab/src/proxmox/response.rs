@@ -23,7 +23,7 @@ pub(super) struct ProxmoxResponse {
 
 impl ProxmoxResponse {
     /// Returns a page of rows with the total count.
-    pub(super) fn rows(rows: Vec<Value>, total: usize) -> Self {
+    pub(super) fn page_of_rows(rows: Vec<Value>, total: usize) -> Self {
         Self { data: Value::Array(rows), total: Some(total) }
     }
 }
@@ -45,7 +45,7 @@ impl From<Vec<Value>> for ProxmoxResponse {
 pub(super) struct ProxmoxHttpError {
     pub(super) status: u16,
     /// Its first line is the reason in the status line.
-    pub(super) text: String,
+    pub(super) message: String,
     /// The validation errors by parameter.
     errors: Map<String, Value>,
     has_body: bool,
@@ -85,7 +85,7 @@ impl ProxmoxHttpError {
     }
 
     fn new(status: u16, text: String) -> Self {
-        Self { status, text, errors: Map::new(), has_body: true }
+        Self { status, message: text, errors: Map::new(), has_body: true }
     }
 }
 
@@ -108,7 +108,7 @@ pub(super) fn to_http_response(
             (200, "OK".to_owned(), Some(json!({ "data": data, "total": total })))
         }
         Err(error) => {
-            let reason = error.text.lines().next().unwrap_or_default().to_owned();
+            let reason = error.message.lines().next().unwrap_or_default().to_owned();
             (error.status, reason, error.has_body.then(|| error_body(error, release)))
         }
     };
@@ -128,7 +128,7 @@ pub(super) fn to_http_response(
 fn error_body(error: ProxmoxHttpError, release: ProxmoxRelease) -> Value {
     let mut body = Map::from_iter([("data".to_owned(), Value::Null)]);
     if release.has_error_message_in_body() {
-        body.insert("message".to_owned(), Value::String(error.text));
+        body.insert("message".to_owned(), Value::String(error.message));
     }
     if !error.errors.is_empty() {
         body.insert("errors".to_owned(), Value::Object(error.errors));

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use serde_json::{Map, Value, json};
 
 use super::ProxmoxCluster;
+use super::api_workers::ApiWorker;
 use super::inventory::{GuestKind, ProxmoxGuest, ProxmoxInventory};
-use super::workers::ApiWorker;
-use crate::lab::unix_ms;
+use crate::lab::now_unix_ms;
 use crate::layout::LabHypervisorHost;
 
 const BROADCAST_INTERVAL: Duration = Duration::from_secs(10);
@@ -33,11 +33,11 @@ struct StatisticsRows {
 }
 
 impl StatisticsCache {
-    pub(super) fn host(&self, host: LabHypervisorHost) -> Option<StatisticsRow> {
+    pub(super) fn host_row(&self, host: LabHypervisorHost) -> Option<StatisticsRow> {
         unexpired(self.0.lock().unwrap_or_else(PoisonError::into_inner).hosts.get(&host), Instant::now())
     }
 
-    pub(super) fn guest(&self, id: u64) -> Option<StatisticsRow> {
+    pub(super) fn guest_row(&self, id: u64) -> Option<StatisticsRow> {
         unexpired(self.0.lock().unwrap_or_else(PoisonError::into_inner).guests.get(&id), Instant::now())
     }
 }
@@ -47,13 +47,13 @@ fn unexpired(entry: Option<&(Instant, StatisticsRow)>, now: Instant) -> Option<S
 }
 
 /// Broadcasts a host's metrics forever.
-pub(super) async fn run_broadcasts(cluster: Arc<ProxmoxCluster>, host: LabHypervisorHost) {
+pub(super) async fn run_metrics_broadcasts(cluster: Arc<ProxmoxCluster>, host: LabHypervisorHost) {
     let mut worker = ApiWorker::default();
     let mut interval = tokio::time::interval(BROADCAST_INTERVAL);
     loop {
         interval.tick().await;
         // Every API request already reports an unreadable inventory.
-        let Ok(inventory) = cluster.inventory.read() else { continue };
+        let Ok(inventory) = cluster.inventory_file.read() else { continue };
         let broadcasts =
             inventory.hosts.get(&host).is_none_or(|state| state.broadcasts_statistics) && inventory.is_reachable(host);
         if broadcasts {
@@ -65,15 +65,15 @@ pub(super) async fn run_broadcasts(cluster: Arc<ProxmoxCluster>, host: LabHyperv
 impl ProxmoxCluster {
     fn broadcast(&self, inventory: &ProxmoxInventory, host: LabHypervisorHost, worker: &mut ApiWorker) {
         let now = Instant::now();
-        let host_usage = self.backend.host_usage(inventory, host);
+        let host_usage = self.usage_backend.host_usage(inventory, host);
         let host_row = json!({
             "uptime": host_usage.uptime_s,
-            "cpu": perl_number(self.host_cpu_utilization(inventory, host, worker)),
-            "mem": host_usage.memory - host_usage.available,
+            "cpu": encode_number_like_perl(self.host_cpu_utilization(inventory, host, worker)),
+            "mem": host_usage.total_memory_bytes - host_usage.available_memory_bytes,
             "disk": 4_u64 << 30,
             "level": "",
-            "maxcpu": host_usage.threads,
-            "maxmem": host_usage.memory,
+            "maxcpu": host_usage.logical_cpu_count,
+            "maxmem": host_usage.total_memory_bytes,
             "maxdisk": 32_u64 << 30,
         });
         let guests = inventory.guests.iter().filter(|(_, guest)| guest.host == host);
@@ -91,17 +91,17 @@ impl ProxmoxCluster {
         guest: &ProxmoxGuest,
         worker: &mut ApiWorker,
     ) -> StatisticsRow {
-        let usage = self.backend.guest_usage(inventory, id);
-        let threads = self.backend.host_usage(inventory, guest.host).threads;
+        let usage = self.usage_backend.guest_usage(inventory, id);
+        let threads = self.usage_backend.host_usage(inventory, guest.host).logical_cpu_count;
         let mut row = json!({
-            "uptime": uptime_s(guest),
+            "uptime": guest_uptime_s(guest),
             "name": guest.name(),
             "status": guest.reported_state(),
             "template": u64::from(guest.is_template()),
-            "maxcpu": guest.cpus(threads),
-            "cpu": perl_number(self.guest_cpu_utilization(inventory, id, guest, worker)),
-            "maxmem": guest.memory(),
-            "mem": usage.memory,
+            "maxcpu": guest.vcpu_count(threads),
+            "cpu": encode_number_like_perl(self.guest_cpu_utilization(inventory, id, guest, worker)),
+            "maxmem": guest.memory_bytes(),
+            "mem": usage.memory_bytes,
             "maxdisk": 32_u64 << 30,
             "disk": 0,
             "netin": 0,
@@ -110,7 +110,7 @@ impl ProxmoxCluster {
             "diskwrite": 0,
         });
         if guest.kind == GuestKind::Qemu && self.release.reports_pressure() {
-            row["memhost"] = json!(usage.host_memory);
+            row["memhost"] = json!(usage.memory_with_cache_bytes);
         }
         row.as_object().cloned().unwrap_or_default()
     }
@@ -123,9 +123,14 @@ impl ProxmoxCluster {
         host: LabHypervisorHost,
         worker: &mut ApiWorker,
     ) -> f64 {
-        let host_usage = self.backend.host_usage(inventory, host);
-        let cpus_used = worker.cpus_used(HOST_PID, host_usage.cpu_s, host_usage.threads, Instant::now());
-        (cpus_used / host_usage.speed / host_usage.threads as f64).min(1.0)
+        let host_usage = self.usage_backend.host_usage(inventory, host);
+        let cpus_used = worker.cpus_used_since_last_sample(
+            HOST_PID,
+            host_usage.cpu_time_s,
+            host_usage.logical_cpu_count,
+            Instant::now(),
+        );
+        (cpus_used / host_usage.cpu_speed_fraction / host_usage.logical_cpu_count as f64).min(1.0)
     }
 
     /// Returns the guest's CPU utilization since this worker's last sample. May exceed 1, because its process may use
@@ -138,24 +143,25 @@ impl ProxmoxCluster {
         guest: &ProxmoxGuest,
         worker: &mut ApiWorker,
     ) -> f64 {
-        if !guest.is_on() {
+        if !guest.is_powered_on() {
             return 0.0;
         }
-        let host_usage = self.backend.host_usage(inventory, guest.host);
-        let cpu_s = self.backend.guest_usage(inventory, id).cpu_s;
-        let cpus_used = worker.cpus_used(guest.pid, cpu_s, host_usage.threads, Instant::now());
-        cpus_used / host_usage.speed / guest.cpus(host_usage.threads) as f64
+        let host_usage = self.usage_backend.host_usage(inventory, guest.host);
+        let cpu_s = self.usage_backend.guest_usage(inventory, id).cpu_time_s;
+        let cpus_used =
+            worker.cpus_used_since_last_sample(guest.pid, cpu_s, host_usage.logical_cpu_count, Instant::now());
+        cpus_used / host_usage.cpu_speed_fraction / guest.vcpu_count(host_usage.logical_cpu_count) as f64
     }
 }
 
 /// Encodes a number as Perl does: zero is the integer 0.
-pub(super) fn perl_number(value: f64) -> Value {
+pub(super) fn encode_number_like_perl(value: f64) -> Value {
     if value == 0.0 { json!(0) } else { json!(value) }
 }
 
 /// For how long a guest's process has run, in seconds.
-pub(super) fn uptime_s(guest: &ProxmoxGuest) -> u64 {
-    if guest.is_on() { (unix_ms() / 1000).saturating_sub(guest.started_s) } else { 0 }
+pub(super) fn guest_uptime_s(guest: &ProxmoxGuest) -> u64 {
+    if guest.is_powered_on() { (now_unix_ms() / 1000).saturating_sub(guest.started_at_unix_s) } else { 0 }
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use serde_json::{Map, Value, json};
 
-use crate::lab::unix_ms;
+use crate::lab::now_unix_ms;
 use crate::layout::LabHypervisorHost;
 
 const MAX_TASKS: usize = 1000;
@@ -27,15 +27,15 @@ pub(super) struct MockProxmoxTask {
     /// The user or token that started the task.
     pub(super) user: String,
     pid: u64,
-    pub(super) started_s: u64,
+    pub(super) started_at_unix_s: u64,
     /// The end time and the exit status.
     exit: Option<(u64, String)>,
-    pub(super) log: Vec<String>,
+    pub(super) log_lines: Vec<String>,
 }
 
 impl MockProxmoxTask {
     /// Returns the body of the task's status endpoint.
-    pub(super) fn status(&self) -> Value {
+    pub(super) fn status_json(&self) -> Value {
         let mut row = self.base_row();
         let status = match &self.exit {
             Some((_, exit_status)) => {
@@ -83,7 +83,7 @@ impl MockProxmoxTask {
             ("node", json!(self.host)),
             ("pid", json!(self.pid)),
             ("pstart", json!(self.pid)),
-            ("starttime", json!(self.started_s)),
+            ("starttime", json!(self.started_at_unix_s)),
             ("type", json!(self.kind)),
             ("id", json!(self.vm_id.to_string())),
             ("user", json!(user)),
@@ -106,7 +106,7 @@ impl TaskHistory {
     pub(super) fn begin(&self, host: LabHypervisorHost, kind: &'static str, vm_id: u64, user: &str) -> String {
         let mut tasks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let pid = tasks.front().map_or(FIRST_PID, |newest| newest.pid + 1);
-        let started_s = unix_ms() / 1000;
+        let started_s = now_unix_ms() / 1000;
         let upid = format!("UPID:{host}:{pid:08X}:{pid:08X}:{started_s:08X}:{kind}:{vm_id}:{user}:");
         let user = user.to_owned();
         let log = Vec::new();
@@ -117,9 +117,9 @@ impl TaskHistory {
             vm_id,
             user,
             pid,
-            started_s,
+            started_at_unix_s: started_s,
             exit: None,
-            log,
+            log_lines: log,
         });
         tasks.truncate(MAX_TASKS);
         upid
@@ -130,12 +130,12 @@ impl TaskHistory {
         let mut tasks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(task) = tasks.iter_mut().find(|task| task.upid == upid) {
             let exit_status = finish.err().unwrap_or_else(|| EXIT_OK.to_owned());
-            task.log.push(if exit_status == EXIT_OK {
+            task.log_lines.push(if exit_status == EXIT_OK {
                 "TASK OK".to_owned()
             } else {
                 format!("TASK ERROR: {exit_status}")
             });
-            task.exit = Some((unix_ms() / 1000, exit_status));
+            task.exit = Some((now_unix_ms() / 1000, exit_status));
         }
     }
 
@@ -163,13 +163,13 @@ mod tests {
         );
         let running = tasks.get(&upid).unwrap();
         assert_eq!(
-            (&running.status()["status"], &running.host_list_row()["status"]),
+            (&running.status_json()["status"], &running.host_list_row()["status"]),
             (&json!("running"), &json!("RUNNING"))
         );
         assert_eq!(running.cluster_list_row().get("status"), None);
         tasks.finish(&upid, Err("VM is locked (backup)".to_owned()));
         let finished = tasks.get(&upid).unwrap();
-        let status = finished.status();
+        let status = finished.status_json();
         assert_eq!((&status["status"], &status["exitstatus"]), (&json!("stopped"), &json!("VM is locked (backup)")));
         assert_eq!(
             (&status["user"], &status["tokenid"], &status["id"]),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::ProxmoxCluster;
-use super::inventory::{GuestKind, HaResource, ProxmoxGuest, RUNNING};
+use super::inventory::{GUEST_RUNNING, GuestKind, HaResource, ProxmoxGuest};
 use super::request::ProxmoxRequestContext;
 use super::response::{ProxmoxHttpError, ProxmoxResponse};
 use crate::layout::LabHypervisorHost;
@@ -73,33 +73,37 @@ impl PowerOperation {
 
 impl ProxmoxRequestContext {
     /// Starts the operation as a task and returns its UPID.
-    pub(super) fn operation(&self, id: u64, operation: PowerOperation) -> Result<ProxmoxResponse, ProxmoxHttpError> {
-        let guest = self.guest(GuestKind::Qemu, id)?;
+    pub(super) fn start_power_operation(
+        &self,
+        id: u64,
+        operation: PowerOperation,
+    ) -> Result<ProxmoxResponse, ProxmoxHttpError> {
+        let guest = self.guest_on_target_host(GuestKind::Qemu, id)?;
         if self.parameters.get("skiplock").is_some_and(|value| value != "0") {
             return Err(ProxmoxHttpError::invalid_parameter("skiplock", "Only root may use this option."));
         }
         match operation {
-            PowerOperation::Start if !self.inventory.quorate => {
+            PowerOperation::Start if !self.inventory.has_quorum => {
                 return Err(ProxmoxHttpError::internal("cluster not ready - no quorum?"));
             }
             PowerOperation::Shutdown | PowerOperation::Reboot if PAUSED_STATES.contains(&guest.reported_state()) => {
                 return Err(ProxmoxHttpError::internal("VM is paused - cannot shutdown"));
             }
             PowerOperation::Reset | PowerOperation::Reboot | PowerOperation::Pause | PowerOperation::Resume
-                if !guest.is_on() =>
+                if !guest.is_powered_on() =>
             {
                 return Err(ProxmoxHttpError::internal(format!("VM {id} not running")));
             }
             _ => {}
         }
-        let managed = guest.ha.as_ref().is_some_and(|ha| ha.requested_state != "ignored");
+        let managed = guest.ha_resource.as_ref().is_some_and(|ha| ha.requested_state != "ignored");
         let ha_task_type = match operation {
             PowerOperation::Start if managed => Some("hastart"),
             PowerOperation::Stop | PowerOperation::Shutdown if managed => Some("hastop"),
             _ => None,
         };
         let cluster = Arc::clone(&self.cluster);
-        let host = self.host;
+        let host = self.target_host;
         let upid = cluster.tasks.begin(host, ha_task_type.unwrap_or(operation.task_type()), id, &self.caller);
         let response = Value::from(upid.clone()).into();
         tokio::spawn(async move {
@@ -141,17 +145,17 @@ impl ProxmoxCluster {
         requested: &'static str,
     ) -> Result<(), String> {
         let guest = self.load_guest(id)?;
-        if guest.ha.as_ref().is_none_or(|ha| ha.state.as_deref() == Some("error")) {
+        if guest.ha_resource.as_ref().is_none_or(|ha| ha.current_state.as_deref() == Some("error")) {
             return Ok(());
         }
         let mut state = requested;
-        if guest.is_on() != (operation == PowerOperation::Start) {
+        if guest.is_powered_on() != (operation == PowerOperation::Start) {
             let upid = self.tasks.begin(host, operation.task_type(), id, ROOT_USER);
             let result = self.execute(id, operation).await;
             state = if result.is_ok() { requested } else { "error" };
             self.tasks.finish(&upid, result);
         }
-        self.update_ha(id, move |ha| ha.state = Some(state.to_owned())).await
+        self.update_ha(id, move |ha| ha.current_state = Some(state.to_owned())).await
     }
 
     async fn update_ha(
@@ -160,7 +164,7 @@ impl ProxmoxCluster {
         change: impl FnOnce(&mut HaResource) + Send + 'static,
     ) -> Result<(), String> {
         self.update_guest(id, |guest| {
-            if let Some(ha) = &mut guest.ha {
+            if let Some(ha) = &mut guest.ha_resource {
                 change(ha);
             }
         })
@@ -173,17 +177,17 @@ impl ProxmoxCluster {
         let guest = self.load_guest(id)?;
         match operation {
             PowerOperation::Start if guest.is_template() => Err("you can't start a vm if it's a template".to_owned()),
-            PowerOperation::Start if guest.is_on() && guest.config_str("lock") == Some("backup") => {
+            PowerOperation::Start if guest.is_powered_on() && guest.config_str("lock") == Some("backup") => {
                 self.resume(id, &guest).await
             }
             PowerOperation::Start => {
                 check_unlocked(&guest, false)?;
-                if guest.is_on() {
+                if guest.is_powered_on() {
                     return Err(format!("VM {id} already running"));
                 }
                 self.update_guest(id, ProxmoxGuest::start).await
             }
-            PowerOperation::Stop | PowerOperation::Shutdown if !guest.is_on() => Ok(()),
+            PowerOperation::Stop | PowerOperation::Shutdown if !guest.is_powered_on() => Ok(()),
             PowerOperation::Stop => {
                 check_unlocked(&guest, false)?;
                 if self.qmp_command(id, &guest, "quit", QMP_LONG_TIMEOUT_S).await.is_err() {
@@ -210,7 +214,7 @@ impl ProxmoxCluster {
             PowerOperation::Pause => {
                 check_unlocked(&guest, true)?;
                 self.qmp_command(id, &guest, "stop", QMP_TIMEOUT_S).await?;
-                self.update_guest(id, |guest| "paused".clone_into(&mut guest.state)).await
+                self.update_guest(id, |guest| "paused".clone_into(&mut guest.run_state)).await
             }
             PowerOperation::Resume => self.resume(id, &guest).await,
         }
@@ -218,16 +222,16 @@ impl ProxmoxCluster {
 
     async fn resume(self: &Arc<Self>, id: u64, guest: &ProxmoxGuest) -> Result<(), String> {
         self.qmp_command(id, guest, "query-status", QMP_LONG_TIMEOUT_S).await?;
-        if guest.state == RUNNING {
+        if guest.run_state == GUEST_RUNNING {
             return Ok(());
         }
         check_unlocked(guest, true)?;
-        self.update_guest(id, |guest| RUNNING.clone_into(&mut guest.state)).await
+        self.update_guest(id, |guest| GUEST_RUNNING.clone_into(&mut guest.run_state)).await
     }
 
     /// Sends a QMP command. If QEMU hangs, fails after `timeout_s` seconds.
     async fn qmp_command(&self, id: u64, guest: &ProxmoxGuest, command: &str, timeout_s: u64) -> Result<(), String> {
-        if !guest.hung {
+        if !guest.is_qemu_hung {
             return Ok(());
         }
         tokio::time::sleep(Duration::from_secs(timeout_s)).await;
@@ -240,12 +244,12 @@ impl ProxmoxCluster {
     /// Acquires the lock that lets one task at a time change a VM.
     pub(super) async fn lock_guest(&self, id: u64) -> Result<tokio::sync::OwnedMutexGuard<()>, String> {
         let timeout_error = |_| format!("can't lock file '/var/lock/qemu-server/lock-{id}.conf' - got timeout");
-        tokio::time::timeout(LOCK_TIMEOUT, self.guest_lock(id).lock_owned()).await.map_err(timeout_error)
+        tokio::time::timeout(LOCK_TIMEOUT, self.guest_mutex(id).lock_owned()).await.map_err(timeout_error)
     }
 
     /// Reads a guest's current state from the inventory.
     pub(super) fn load_guest(&self, id: u64) -> Result<ProxmoxGuest, String> {
-        let inventory = self.inventory.read().map_err(|error| error.to_string())?;
+        let inventory = self.inventory_file.read().map_err(|error| error.to_string())?;
         inventory.guests.get(&id).cloned().ok_or_else(|| format!("unable to find configuration file for VM {id}"))
     }
 }
@@ -261,10 +265,10 @@ fn check_unlocked(guest: &ProxmoxGuest, allow_backup: bool) -> Result<(), String
 
 /// Resets a VM. A running VM reboots in the same process. A paused VM stays paused, before its first instruction.
 fn reset(guest: &mut ProxmoxGuest) {
-    if guest.state == RUNNING {
-        guest.boot();
+    if guest.run_state == GUEST_RUNNING {
+        guest.reboot();
     } else {
-        "prelaunch".clone_into(&mut guest.state);
+        "prelaunch".clone_into(&mut guest.run_state);
     }
 }
 
@@ -289,9 +293,9 @@ mod tests {
     fn reset_of_paused_vm_enters_prelaunch() {
         let mut guest = ProxmoxInventory::healthy().guests[&101].clone();
         reset(&mut guest);
-        assert_eq!((guest.state.as_str(), guest.boots), (RUNNING, 1));
-        guest.state = "paused".to_owned();
+        assert_eq!((guest.run_state.as_str(), guest.boot_count), (GUEST_RUNNING, 1));
+        guest.run_state = "paused".to_owned();
         reset(&mut guest);
-        assert_eq!((guest.state.as_str(), guest.boots), ("prelaunch", 1));
+        assert_eq!((guest.run_state.as_str(), guest.boot_count), ("prelaunch", 1));
     }
 }

@@ -140,9 +140,9 @@ impl CgroupHierarchies {
     }
 
     /// Moves the calling process into a cgroup, in every hierarchy.
-    pub(crate) fn join(&self, name: &str) -> Result<(), CgroupError> {
+    pub(crate) fn move_current_process(&self, name: &str) -> Result<(), CgroupError> {
         let pid = std::process::id().to_string();
-        self.roots().iter().try_for_each(|root| write(&root.join(name).join("cgroup.procs"), &pid))
+        self.roots().iter().try_for_each(|root| write_cgroup_file(&root.join(name).join("cgroup.procs"), &pid))
     }
 
     /// Stops every process of a cgroup and of those below it, until [`CgroupHierarchies::thaw`].
@@ -167,15 +167,15 @@ impl CgroupHierarchies {
     }
 
     /// The processes in a cgroup and below it.
-    pub(crate) fn processes(&self, name: &str) -> Vec<i32> {
+    pub(crate) fn process_ids(&self, name: &str) -> Vec<i32> {
         dirs_below(&self.freezer_root().join(name)).iter().flat_map(|dir| processes_in(dir)).collect()
     }
 
     /// Returns the cgroups at and below `name` that contain a process whose `comm` satisfies `matches`.
-    pub(crate) fn find_by_process(&self, name: &str, matches: impl Fn(&str) -> bool) -> Vec<String> {
+    pub(crate) fn find_by_process_name(&self, name: &str, matches: impl Fn(&str) -> bool) -> Vec<String> {
         let root = self.freezer_root();
         let has_match =
-            |dir: &PathBuf| processes_in(dir).into_iter().filter_map(process::comm).any(|comm| matches(&comm));
+            |dir: &PathBuf| processes_in(dir).into_iter().filter_map(process::command_name).any(|comm| matches(&comm));
         let relative = |dir: &PathBuf| dir.strip_prefix(root).ok().map(|path| path.to_string_lossy().into_owned());
         dirs_below(&root.join(name)).iter().filter(|dir| has_match(dir)).filter_map(relative).collect()
     }
@@ -184,7 +184,7 @@ impl CgroupHierarchies {
     pub(crate) fn kill_all(&self, name: &str) -> Result<(), CgroupError> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
-            let alive = self.processes(name);
+            let alive = self.process_ids(name);
             if alive.is_empty() {
                 return Ok(());
             }
@@ -232,7 +232,7 @@ impl CgroupHierarchies {
             (Self::V2(_), true) => ("1", |events| events.lines().any(|line| line == "frozen 1")),
             (Self::V2(_), false) => ("0", |_| true),
         };
-        match write(&file, value) {
+        match write_cgroup_file(&file, value) {
             Err(CgroupError::File { source, .. }) if !frozen && source.kind() == std::io::ErrorKind::NotFound => {
                 return Ok(());
             }
@@ -312,7 +312,7 @@ impl CgroupHierarchy {
                 // A new cpuset is empty, and accepts no process until it is filled.
                 for file in ["cpuset.cpus", "cpuset.mems"] {
                     if read(&dir.join(file))?.trim().is_empty() {
-                        write(&dir.join(file), read(&parent.join(file))?.trim())?;
+                        write_cgroup_file(&dir.join(file), read(&parent.join(file))?.trim())?;
                     }
                 }
             }
@@ -330,7 +330,7 @@ fn enable_controllers(dir: &Path) -> Result<(), CgroupError> {
         available.split_whitespace().any(|available| available == *name)
             && !enabled.split_whitespace().any(|enabled| enabled == *name)
     });
-    missing.into_iter().try_for_each(|name| write(&subtree_control, &format!("+{name}")))
+    missing.into_iter().try_for_each(|name| write_cgroup_file(&subtree_control, &format!("+{name}")))
 }
 
 /// Returns a directory and its descendants, parents first.
@@ -366,7 +366,7 @@ fn read(path: &Path) -> Result<String, CgroupError> {
     fs::read_to_string(path).map_err(|source| CgroupError::File { operation: "read", path: path.to_owned(), source })
 }
 
-pub(super) fn write(path: &Path, text: &str) -> Result<(), CgroupError> {
+pub(super) fn write_cgroup_file(path: &Path, text: &str) -> Result<(), CgroupError> {
     fs::write(path, text).map_err(|source| CgroupError::File { operation: "write", path: path.to_owned(), source })
 }
 

@@ -30,7 +30,7 @@ pub enum NamespaceError {
 }
 
 /// Creates a namespace with only a loopback device, and bind-mounts it on `file`.
-pub(crate) fn create(file: &Path) -> Result<(), NamespaceError> {
+pub(crate) fn create_network_namespace(file: &Path) -> Result<(), NamespaceError> {
     File::create(file).map_err(|source| NamespaceError::File { path: file.to_owned(), source })?;
     let syscall_error = |operation| move |source| NamespaceError::Syscall { operation, path: file.to_owned(), source };
     run_on_thread(file, || {
@@ -41,7 +41,7 @@ pub(crate) fn create(file: &Path) -> Result<(), NamespaceError> {
 }
 
 /// Moves the calling thread into a namespace. Whatever it starts afterwards runs there.
-pub(crate) fn enter(file: &Path) -> Result<(), NamespaceError> {
+pub(crate) fn enter_network_namespace(file: &Path) -> Result<(), NamespaceError> {
     let opened = File::open(file).map_err(|source| NamespaceError::File { path: file.to_owned(), source })?;
     setns(opened, CloneFlags::CLONE_NEWNET).map_err(|source| NamespaceError::Syscall {
         operation: "enter",
@@ -51,8 +51,8 @@ pub(crate) fn enter(file: &Path) -> Result<(), NamespaceError> {
 }
 
 /// Runs `work` in a namespace, on a separate thread.
-pub(crate) fn run_inside<T: Send>(file: &Path, work: impl FnOnce() -> T + Send) -> Result<T, NamespaceError> {
-    run_on_thread(file, || enter(file).map(|()| work()))
+pub(crate) fn run_in_namespace<T: Send>(file: &Path, work: impl FnOnce() -> T + Send) -> Result<T, NamespaceError> {
+    run_on_thread(file, || enter_network_namespace(file).map(|()| work()))
 }
 
 fn run_on_thread<T: Send>(

@@ -1,11 +1,11 @@
-//! The lab's network: a bridge in its own namespace, with a veth pair to each node and to the ops host.
+//! The lab's network: a bridge in its own namespace, with a veth pair to each node and to the defib host.
 //!
 //! It is unreachable from the machine's own network, which stays unchanged.
 
 use std::net::Ipv4Addr;
 
 use super::namespace::{self, NamespaceError};
-use super::process::{ProcessError, run};
+use super::process::{ProcessError, run_for_stdout};
 use crate::layout::{BRIDGE_DEVICE, LabLayout, LabNamespace, NETWORK_DEVICE};
 
 /// Why a network operation failed.
@@ -19,29 +19,29 @@ pub enum LabNetworkError {
 }
 
 /// Creates every namespace and connects it to the bridge.
-pub(crate) fn build(layout: &LabLayout) -> Result<(), LabNetworkError> {
+pub(crate) fn create_lab_network(layout: &LabLayout) -> Result<(), LabNetworkError> {
     let places = || LabNamespace::ALL.into_iter().chain(layout.workers().map(LabNamespace::Node));
     for place in places() {
-        namespace::create(&layout.namespace(place))?;
+        namespace::create_network_namespace(&layout.namespace_file(place))?;
     }
-    let bridge = layout.namespace(LabNamespace::Bridge);
+    let bridge = layout.namespace_file(LabNamespace::Bridge);
     let gateway = format!("{}/24", LabNamespace::Bridge.address());
-    namespace::run_inside(&bridge, || {
+    namespace::run_in_namespace(&bridge, || {
         run_ip(&["link", "set", "lo", "up"])?;
         run_ip(&["link", "add", BRIDGE_DEVICE, "type", "bridge"])?;
         run_ip(&["address", "add", &gateway, "dev", BRIDGE_DEVICE])?;
         run_ip(&["link", "set", BRIDGE_DEVICE, "up"])
     })??;
     for place in places().filter(|place| *place != LabNamespace::Bridge) {
-        let peer = layout.namespace(place);
+        let peer = layout.namespace_file(place);
         let peer_file = peer.to_string_lossy().into_owned();
         let port = place.name();
-        namespace::run_inside(&bridge, || {
+        namespace::run_in_namespace(&bridge, || {
             run_ip(&["link", "add", port, "type", "veth", "peer", "name", NETWORK_DEVICE, "netns", &peer_file])?;
             run_ip(&["link", "set", port, "master", BRIDGE_DEVICE, "up"])
         })??;
         let address = format!("{}/24", place.address());
-        namespace::run_inside(&peer, || {
+        namespace::run_in_namespace(&peer, || {
             run_ip(&["link", "set", "lo", "up"])?;
             run_ip(&["address", "add", &address, "dev", NETWORK_DEVICE])?;
             run_ip(&["link", "set", NETWORK_DEVICE, "up"])?;
@@ -52,9 +52,11 @@ pub(crate) fn build(layout: &LabLayout) -> Result<(), LabNetworkError> {
 }
 
 /// Sets a namespace's bridge port up or down.
-pub(crate) fn set_link(layout: &LabLayout, place: LabNamespace, up: bool) -> Result<(), LabNetworkError> {
+pub(crate) fn set_link_up(layout: &LabLayout, place: LabNamespace, up: bool) -> Result<(), LabNetworkError> {
     let state = if up { "up" } else { "down" };
-    namespace::run_inside(&layout.namespace(LabNamespace::Bridge), || run_ip(&["link", "set", place.name(), state]))??;
+    namespace::run_in_namespace(&layout.namespace_file(LabNamespace::Bridge), || {
+        run_ip(&["link", "set", place.name(), state])
+    })??;
     Ok(())
 }
 
@@ -65,16 +67,16 @@ pub(crate) fn remove_address(
     address: Ipv4Addr,
 ) -> Result<(), LabNetworkError> {
     let prefix = format!("{address}/32");
-    Ok(namespace::run_inside(&layout.namespace(place), || {
-        let output = run("ip", &["-o", "address", "show", "dev", NETWORK_DEVICE])?;
+    Ok(namespace::run_in_namespace(&layout.namespace_file(place), || {
+        let output = run_for_stdout("ip", &["-o", "address", "show", "dev", NETWORK_DEVICE])?;
         if output.contains(&prefix) { run_ip(&["address", "delete", &prefix, "dev", NETWORK_DEVICE]) } else { Ok(()) }
     })??)
 }
 
 /// Returns whether a namespace's bridge port is up.
 pub(crate) fn is_link_up(layout: &LabLayout, place: LabNamespace) -> Result<bool, LabNetworkError> {
-    let output = namespace::run_inside(&layout.namespace(LabNamespace::Bridge), || {
-        run("ip", &["-o", "link", "show", "dev", place.name()])
+    let output = namespace::run_in_namespace(&layout.namespace_file(LabNamespace::Bridge), || {
+        run_for_stdout("ip", &["-o", "link", "show", "dev", place.name()])
     })??;
     let flags = output.split_once('<').and_then(|(_, rest)| rest.split_once('>')).map_or("", |(flags, _)| flags);
     Ok(flags.split(',').any(|flag| flag == "UP"))
@@ -84,7 +86,7 @@ pub(crate) fn is_link_up(layout: &LabLayout, place: LabNamespace) -> Result<bool
 const CLOSED_PORT_TABLE: &str = "defib-lab-closed";
 
 /// Rejects all connections to a port with a TCP reset, as if nothing listened, or removes that rule.
-pub(crate) fn close_port(
+pub(crate) fn set_port_closed(
     layout: &LabLayout,
     place: LabNamespace,
     port: u16,
@@ -98,16 +100,17 @@ pub(crate) fn close_port(
             "table inet {CLOSED_PORT_TABLE} {{ chain input {{ {chain} tcp dport {port} reject with tcp reset; }}; }}\n"
         );
     }
-    namespace::run_inside(&layout.namespace(place), || run("nft", &[&rules]))??;
+    namespace::run_in_namespace(&layout.namespace_file(place), || run_for_stdout("nft", &[&rules]))??;
     Ok(())
 }
 
-/// Returns whether [`close_port`] has closed a port in this namespace.
+/// Returns whether [`set_port_closed`] has closed a port in this namespace.
 pub(crate) fn has_closed_port(layout: &LabLayout, place: LabNamespace) -> Result<bool, LabNetworkError> {
-    let tables = namespace::run_inside(&layout.namespace(place), || run("nft", &["list", "tables"]))??;
+    let tables =
+        namespace::run_in_namespace(&layout.namespace_file(place), || run_for_stdout("nft", &["list", "tables"]))??;
     Ok(tables.contains(CLOSED_PORT_TABLE))
 }
 
 fn run_ip(arguments: &[&str]) -> Result<(), ProcessError> {
-    run("ip", arguments).map(drop)
+    run_for_stdout("ip", arguments).map(drop)
 }

@@ -11,12 +11,12 @@ pub enum ProcessError {
     #[error("cannot run {binary}")]
     Spawn { binary: String, source: std::io::Error },
     /// It exited with an error.
-    #[error("`{command_line}` failed: {stderr}")]
+    #[error("`{command_line}` failed: {last_stderr_line}")]
     Failed {
         /// The command line.
         command_line: String,
         /// The last line that it printed.
-        stderr: String,
+        last_stderr_line: String,
     },
     /// Its log could not be opened.
     #[error("cannot write {}", path.display())]
@@ -24,7 +24,7 @@ pub enum ProcessError {
 }
 
 /// Runs a command to completion and returns its stdout.
-pub(crate) fn run(binary: &str, arguments: &[&str]) -> Result<String, ProcessError> {
+pub(crate) fn run_for_stdout(binary: &str, arguments: &[&str]) -> Result<String, ProcessError> {
     let output = Command::new(binary)
         .args(arguments)
         .stdin(Stdio::null())
@@ -35,7 +35,7 @@ pub(crate) fn run(binary: &str, arguments: &[&str]) -> Result<String, ProcessErr
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
     let stderr = stderr.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("it gave no reason").to_owned();
-    Err(ProcessError::Failed { command_line: format!("{binary} {}", arguments.join(" ")), stderr })
+    Err(ProcessError::Failed { command_line: format!("{binary} {}", arguments.join(" ")), last_stderr_line: stderr })
 }
 
 /// Spawns a process that outlives this one. Its output goes to `log`, and it inherits none of our standard streams.
@@ -54,14 +54,14 @@ pub(crate) fn spawn_detached(mut command: Command, log: &Path) -> Result<u32, Pr
 }
 
 /// Returns a process's state letter, such as `R` or `D`, or `None` if it is gone.
-pub(crate) fn state(pid: i32) -> Option<char> {
+pub(crate) fn state_letter(pid: i32) -> Option<char> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The name may contain anything, even a closing parenthesis.
     stat.rsplit_once(") ")?.1.chars().next()
 }
 
 /// Returns a process's `comm`, at most 15 bytes, or `None` if it is gone.
-pub(crate) fn comm(pid: i32) -> Option<String> {
+pub(crate) fn command_name(pid: i32) -> Option<String> {
     std::fs::read_to_string(format!("/proc/{pid}/comm")).ok().map(|text| text.trim_end().to_owned())
 }
 

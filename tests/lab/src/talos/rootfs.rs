@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use super::TalosLabError;
 use crate::binaries::ProvidedBinary;
 use crate::layout::LabLayout;
-use crate::node::NodeFileError;
-use crate::system::libraries::runtime_files;
+use crate::node_components::NodeFileError;
 use crate::system::process::find_in_path;
+use crate::system::shared_libraries::loader_and_libraries;
 
 const DIRS: [&str; 40] = [
     ".extra",
@@ -106,9 +106,9 @@ const TALOS_FILES: [(&str, &str); 5] = [
     ("os-release", "etc/os-release"),
 ];
 
-/// Builds the root file system in [`LabLayout::talos_root`].
-pub(super) fn build(layout: &LabLayout, programs: &[ProvidedBinary]) -> Result<(), TalosLabError> {
-    let root = layout.talos_root();
+/// Builds the root file system in [`LabLayout::talos_rootfs_dir`].
+pub(super) fn build_rootfs(layout: &LabLayout, programs: &[ProvidedBinary]) -> Result<(), TalosLabError> {
+    let root = layout.talos_rootfs_dir();
     let file = |name: &str| programs.iter().find(|program| program.name == name).map(|program| program.path.clone());
     let file = |name: &str| file(name).unwrap_or_else(|| PathBuf::from(name));
     for dir in DIRS {
@@ -133,7 +133,7 @@ pub(super) fn build(layout: &LabLayout, programs: &[ProvidedBinary]) -> Result<(
     let runc = find_in_path("runc").unwrap_or_else(|| "runc".into());
     create_entry(&root, "usr/bin/runc.real", |path| std::fs::copy(&runc, path).map(drop))?;
     // The loader of most systems looks in `usr/lib`.
-    for library in runtime_files(&runc)? {
+    for library in loader_and_libraries(&runc)? {
         let name = library.file_name().map(|name| format!("usr/lib/{}", name.to_string_lossy())).unwrap_or_default();
         create_entry(&root, &name, |path| std::fs::copy(&library, path).map(drop))?;
     }

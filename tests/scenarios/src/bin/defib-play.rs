@@ -26,9 +26,11 @@ fn main() -> ExitCode {
 
 fn play(file: &Path) -> Result<(), String> {
     let in_file = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
-    let bytes = defib_system::file::read_limited(file, MAX_FILE_BYTES).map_err(|error| in_file(&error))?;
+    let bytes =
+        defib_system::input_file::read_with_size_limit(file, MAX_FILE_BYTES).map_err(|error| in_file(&error))?;
     let text = String::from_utf8(bytes).map_err(|error| in_file(&error))?;
-    let lines = defib_scenarios::transcript(text.trim_start_matches('\u{feff}')).map_err(|error| in_file(&error))?;
+    let lines =
+        defib_scenarios::play_to_transcript(text.trim_start_matches('\u{feff}')).map_err(|error| in_file(&error))?;
     match writeln!(std::io::stdout(), "{}", lines.join("\n")) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(format!("cannot write the output: {error}")),
         _ => Ok(()),

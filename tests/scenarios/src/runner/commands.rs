@@ -20,15 +20,16 @@ impl ScenarioRunner {
                 let (playbook, node) = rest.split_once(' ').ok_or("ack PLAYBOOK NODE")?;
                 OperatorAction::Ack { cluster, playbook: playbook.to_owned(), node: node.to_owned() }
             }
-            "approve" => OperatorAction::Approve { cluster, run: rest.to_owned() },
+            "approve" => OperatorAction::Approve { cluster, run_id: rest.to_owned() },
             "preview" => OperatorAction::Preview(self.parse_recover(rest)?),
             "recover" => OperatorAction::Recover(self.parse_recover(rest)?),
             _ => return Err(format!("nobody can ask `{verb}`")),
         };
-        self.last_id += 1;
-        let command = OperatorCommand { id: self.last_id, by: "kim@ops".to_owned(), kind: request };
-        self.fleet.handle(EngineEvent::CommandReceived(command), self.clock_reading());
-        self.drain()
+        self.last_event_id += 1;
+        let command =
+            OperatorCommand { request_id: self.last_event_id, requested_by: "kim@ops".to_owned(), action: request };
+        self.fleet_engine.handle_event(EngineEvent::CommandReceived(command), self.clock_reading());
+        self.poll_engine_until_idle()
     }
 
     /// Parses `playbook NAME`, `node NAME`, `as seen` (the first plan of the last preview), `waive-for` and
@@ -40,9 +41,9 @@ impl ScenarioRunner {
             match token {
                 "playbook" => recover.playbook = tokens.next().map(str::to_owned),
                 "node" => recover.node = tokens.next().map(str::to_owned),
-                "as" if tokens.next() == Some("seen") => recover.plan.clone_from(&self.previewed_plan),
-                "waive-for" => recover.waive_for = true,
-                "pass-limits" => recover.pass_limits = true,
+                "as" if tokens.next() == Some("seen") => recover.plan_fingerprint.clone_from(&self.previewed_plan),
+                "waive-for" => recover.skip_wait = true,
+                "pass-limits" => recover.ignore_limits = true,
                 _ => return Err(format!("a recovery knows no `{token}`")),
             }
         }

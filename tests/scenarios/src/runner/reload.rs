@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::OperatingMode;
 
 use super::ScenarioRunner;
@@ -22,7 +22,7 @@ impl ScenarioRunner {
                 ["act"] => self.settings.mode = OperatingMode::Act,
                 ["armed", names @ ..] => {
                     let cluster = self.settings.clusters.entry(id.clone()).or_default();
-                    cluster.disallowed_reasons.clear();
+                    cluster.disallowed_playbook_reasons.clear();
                     cluster.allowed_playbooks = names.iter().map(ToString::to_string).collect();
                 }
                 ["other", "addresses"] => drop(moved.insert(id.clone())),
@@ -32,7 +32,7 @@ impl ScenarioRunner {
         }
         let mut settings = self.settings.clone();
         settings.clusters.retain(|_, _| !removed);
-        self.fleet.reconfigure(&settings, (&SavedState::default(), now), &moved, now);
-        self.drain()
+        self.fleet_engine.reconfigure(&settings, (&SavedState::default(), now), &moved, now);
+        self.poll_engine_until_idle()
     }
 }

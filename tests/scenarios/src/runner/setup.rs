@@ -14,29 +14,29 @@ use super::credentials;
 
 /// The settings and credentials with which a scenario starts.
 pub(super) struct ClusterSetup {
-    pub(super) settings: FleetSettings,
+    pub(super) fleet_settings: FleetSettings,
     pub(super) cluster_settings: ClusterSettings,
     /// There is no credential for etcd itself.
-    pub(super) etcd_through_talos: bool,
-    pub(super) configured: credentials::CredentialSet,
+    pub(super) queries_etcd_through_talos: bool,
+    pub(super) configured_credentials: credentials::CredentialSet,
     /// Probe kinds without a credential, which only check whether a port accepts connections.
-    pub(super) connect_only: Vec<ProbeKind>,
+    pub(super) connect_only_probes: Vec<ProbeKind>,
 }
 
 impl ClusterSetup {
     pub(super) fn new(nodes: Vec<NodeName>, playbooks: Vec<Playbook>) -> ClusterSetup {
-        let enabled_probes = ProbeKind::common().filter(|kind| *kind != ProbeKind::Vip).collect();
+        let enabled_probes = ProbeKind::standard_kinds().filter(|kind| *kind != ProbeKind::Vip).collect();
         ClusterSetup {
-            settings: FleetSettings { playbooks, ..FleetSettings::default() },
+            fleet_settings: FleetSettings { playbooks, ..FleetSettings::default() },
             cluster_settings: ClusterSettings { nodes, enabled_probes, ..ClusterSettings::default() },
-            etcd_through_talos: false,
-            configured: credentials::CREDENTIALS.to_vec(),
-            connect_only: Vec::new(),
+            queries_etcd_through_talos: false,
+            configured_credentials: credentials::CREDENTIAL_NAMES.to_vec(),
+            connect_only_probes: Vec::new(),
         }
     }
 
     pub(super) fn apply_clause(&mut self, clause: &str) -> Result<(), String> {
-        let settings = &mut self.settings;
+        let settings = &mut self.fleet_settings;
         let cluster_settings = &mut self.cluster_settings;
         match clause.split(' ').collect::<Vec<_>>().as_slice() {
             ["vip"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Vip)),
@@ -46,28 +46,31 @@ impl ClusterSetup {
             ["snapshots"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Snapshots)),
             ["safety", "nets"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::SafetyNets)),
             ["in", "vain", name] => {
-                cluster_settings.disallowed_reasons.push(format!("defib will not run {name} by itself"))
+                cluster_settings.disallowed_playbook_reasons.push(format!("defib will not run {name} by itself"))
             }
             ["hypervisor"] => {
-                cluster_settings.enabled_probes.extend(ProbeKind::requiring(ProbeRequirement::Hypervisor))
+                cluster_settings.enabled_probes.extend(ProbeKind::with_requirement(ProbeRequirement::Hypervisor))
             }
             ["others", "at", "work"] => {
-                cluster_settings.enabled_probes.extend(ProbeKind::requiring(ProbeRequirement::ClusterApi))
+                cluster_settings.enabled_probes.extend(ProbeKind::with_requirement(ProbeRequirement::ClusterApi))
             }
             ["etcd", "through", "talos"] => {
-                self.etcd_through_talos = true;
+                self.queries_etcd_through_talos = true;
                 cluster_settings.enabled_probes.retain(|kind| {
-                    !matches!(kind.spec().requires, ProbeRequirement::Etcd | ProbeRequirement::EtcdMetrics)
+                    !matches!(
+                        kind.spec().config_requirement,
+                        ProbeRequirement::EtcdCredential | ProbeRequirement::EtcdMetricsPort
+                    )
                 });
             }
             ["canaries", count] => {
                 let count: usize = count.parse().map_err(|_| format!("`{count}` is no number"))?;
-                settings.network_checks = (1..=count).map(|number| format!("192.0.2.25{number}")).collect();
+                settings.network_check_addresses = (1..=count).map(|number| format!("192.0.2.25{number}")).collect();
             }
             ["observe"] => settings.mode = OperatingMode::Observe,
             ["ask"] => settings.mode = OperatingMode::Ask,
             ["act"] => settings.mode = OperatingMode::Act,
-            ["once"] => settings.one_shot = true,
+            ["once"] => settings.is_one_shot = true,
             ["armed", "everything"] => {
                 cluster_settings.allowed_playbooks =
                     settings.playbooks.iter().map(|playbook| playbook.name.clone()).collect()
@@ -81,7 +84,7 @@ impl ClusterSetup {
             }
             ["threshold", finding, key, value] => {
                 let rule = diagnosis::find_rule(finding).ok_or_else(|| format!("no finding is called {finding}"))?;
-                defib_config::set_threshold(&mut cluster_settings.thresholds, rule, key, value)?;
+                defib_config::set_threshold(&mut cluster_settings.threshold_overrides, rule, key, value)?;
             }
             ["without", kinds @ ..] => {
                 for name in kinds {
@@ -96,12 +99,12 @@ impl ClusterSetup {
 
     /// Keeps only the probes that are possible with these credentials.
     fn set_credentials(&mut self, names: &[&str]) -> Result<(), String> {
-        self.configured = credentials::parse_credentials(names)?;
-        self.etcd_through_talos = !names.contains(&"etcd") && names.contains(&"talos");
-        let is_possible = |kind: &ProbeKind| credentials::satisfy(names, kind.spec().requires);
+        self.configured_credentials = credentials::parse_credentials(names)?;
+        self.queries_etcd_through_talos = !names.contains(&"etcd") && names.contains(&"talos");
+        let is_possible = |kind: &ProbeKind| credentials::meet_probe_requirement(names, kind.spec().config_requirement);
         for kind in &self.cluster_settings.enabled_probes {
             if kind.works_without_credential() && !is_possible(kind) {
-                self.connect_only.push(*kind);
+                self.connect_only_probes.push(*kind);
             }
         }
         self.cluster_settings.enabled_probes.retain(is_possible);
@@ -126,13 +129,13 @@ fn parse_window(day: &str, from: &str, to: &str, scope: &str) -> Result<Maintena
     let day_index = names.iter().position(|name| *name == day).ok_or_else(invalid)?;
     days[day_index] = true;
     Ok(MaintenanceWindow {
-        days,
-        start: Duration::from_secs(start_min * 60),
-        length: Duration::from_secs((end_min - start_min) * 60),
-        offset_minutes: 0,
-        offset_transitions: Vec::new(),
-        blocks_from: match scope {
-            "everything" => ActionClass::Service,
+        start_weekdays: days,
+        start_time_of_day: Duration::from_secs(start_min * 60),
+        duration: Duration::from_secs((end_min - start_min) * 60),
+        utc_offset_minutes: 0,
+        utc_offset_transitions: Vec::new(),
+        min_blocked_class: match scope {
+            "everything" => ActionClass::AffectsService,
             "disruptive" => ActionClass::Disruptive,
             _ => return Err(invalid()),
         },

@@ -3,21 +3,21 @@
 //! A case is a reported outage, or a look-alike, with its one correct diagnosis. It is played with all credentials and
 //! with subsets of them: [`USUAL_SETS`], or every subset in `make diagnose`. Fewer credentials may only turn a
 //! diagnosis into *unknown*, never into another root cause or another action. `tests/cases/README.md` describes the
-//! file format. [`chains`] and [`noise`] generate more cases.
+//! file format. [`causal_chains`] and [`noise`] generate more cases.
 
 #![expect(clippy::print_stdout, reason = "the score")]
 
-mod answer;
-mod chains;
+mod causal_chains;
+mod confidence_calibration;
+mod diagnosis;
 mod noise;
 mod score;
-mod sure;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use answer::{CaseDiagnosis, CaseResult, DiagnosisGrade};
-use defib_scenarios::play_all;
+use defib_scenarios::play_in_parallel;
+use diagnosis::{CaseDiagnosis, CaseResult, DiagnosisGrade};
 use score::DiagnosisScore;
 
 /// The credentials that a configuration can provide.
@@ -36,13 +36,13 @@ struct DiagnosisCase {
     /// Its directory and name, such as `etcd/no-space`.
     name: String,
     text: String,
-    expected: CaseDiagnosis,
+    expected_diagnosis: CaseDiagnosis,
     /// Whether the first diagnosis was correct. `None` if the rules were written with this case in hand.
     correct_at_first: Option<bool>,
 }
 
 /// The result for each set of credentials, the full set first.
-type CaseResults = Vec<(String, CaseResult)>;
+type ResultsByCredentialSet = Vec<(String, CaseResult)>;
 
 impl DiagnosisCase {
     fn read(path: &Path, dir: &Path) -> Result<DiagnosisCase, String> {
@@ -56,14 +56,14 @@ impl DiagnosisCase {
         };
         let correct_at_first = line("# first answer: ").map(graded).transpose()?;
         let name = path.strip_prefix(dir).unwrap_or(path).with_extension("").display().to_string();
-        Ok(DiagnosisCase { name, text, expected, correct_at_first })
+        Ok(DiagnosisCase { name, text, expected_diagnosis: expected, correct_at_first })
     }
 
     fn kind(&self) -> &str {
         self.name.split('/').next().unwrap_or_default()
     }
 
-    fn play(&self) -> Result<CaseResults, String> {
+    fn play(&self) -> Result<ResultsByCredentialSet, String> {
         let available = available_credentials(&self.text);
         let set = |bits: usize| {
             let names = available.iter().enumerate().filter(|(index, _)| (bits >> index) & 1 == 1);
@@ -71,10 +71,10 @@ impl DiagnosisCase {
             if names.is_empty() { "none".to_owned() } else { names.join(" ") }
         };
         let full_mask = (1 << available.len()) - 1;
-        let is_healthy = self.expected.state == defib_presentation::api::HealthLevel::Healthy;
+        let is_healthy = self.expected_diagnosis.health == defib_presentation::api::HealthLevel::Healthy;
         let sets = std::iter::once(set(full_mask))
             .chain((0..full_mask).rev().map(set).filter(|set| is_healthy || is_played(set)));
-        let play = |set: String| answer::play_case(&self.text, &set).map(|actual| (set, actual));
+        let play = |set: String| diagnosis::play_case(&self.text, &set).map(|actual| (set, actual));
         sets.map(play).collect::<Result<_, _>>().map_err(|error| format!("{}: {error}", self.name))
     }
 }
@@ -93,7 +93,7 @@ struct GeneratedCase {
     name: String,
     text: String,
     /// The finding and its node.
-    root: (String, String),
+    root_cause_and_node: (String, String),
 }
 
 /// The known failures listed in `open.txt`, and the failures of this run.
@@ -174,21 +174,21 @@ fn grade_cases(
     score: &mut DiagnosisScore,
     known_failures: &mut KnownFailures,
 ) -> Result<(), String> {
-    let played = play_all(cases, DiagnosisCase::play)?;
-    known_failures.unlisted.extend(sure::check_calibration(cases, &played));
+    let played = play_in_parallel(cases, DiagnosisCase::play)?;
+    known_failures.unlisted.extend(confidence_calibration::miscalibrated_confidence_levels(cases, &played));
     for (case, plays) in cases.iter().zip(played) {
         let ((_, full), partial) = plays.split_first().ok_or("a case was not played")?;
-        let grade = case.expected.grade(full, full);
+        let grade = case.expected_diagnosis.grade(full, full);
         score.record_case(case.kind(), grade, case.correct_at_first);
         if grade != DiagnosisGrade::Correct {
-            known_failures.record_failure(&case.name, &to_json(&case.expected), &to_json(&full.diagnosis));
+            known_failures.record_failure(&case.name, &to_json(&case.expected_diagnosis), &to_json(&full.diagnosis));
         }
         for (credentials, result) in
-            partial.iter().filter(|(_, result)| case.expected.grade(result, full) == DiagnosisGrade::Wrong)
+            partial.iter().filter(|(_, result)| case.expected_diagnosis.grade(result, full) == DiagnosisGrade::Wrong)
         {
             known_failures.record_failure(
                 &format!("{} with {credentials}", case.name),
-                &to_json(&case.expected),
+                &to_json(&case.expected_diagnosis),
                 &to_json(&result.diagnosis),
             );
         }
@@ -199,17 +199,17 @@ fn grade_cases(
 /// Plays generated cases and returns how many got the expected root cause.
 fn grade_generated(generated: &[GeneratedCase], known_failures: &mut KnownFailures) -> Result<usize, String> {
     let play = |case: &GeneratedCase| {
-        answer::play_case(&case.text, &available_credentials(&case.text).join(" "))
+        diagnosis::play_case(&case.text, &available_credentials(&case.text).join(" "))
             .map_err(|error| format!("{}: {error}", case.name))
     };
     let mut correct = 0;
-    for (case, actual) in generated.iter().zip(play_all(generated, play)?) {
-        if actual.diagnosis.root().as_ref() == Some(&case.root) {
+    for (case, actual) in generated.iter().zip(play_in_parallel(generated, play)?) {
+        if actual.diagnosis.root_cause().as_ref() == Some(&case.root_cause_and_node) {
             correct += 1;
         } else {
             known_failures.record_failure(
                 &case.name,
-                &format!("{} {}", case.root.0, case.root.1),
+                &format!("{} {}", case.root_cause_and_node.0, case.root_cause_and_node.1),
                 &to_json(&actual.diagnosis),
             );
         }
@@ -227,10 +227,12 @@ fn diagnose() -> Result<(), String> {
     };
     grade_cases(&cases, &mut score, &mut known_failures)?;
     let wrong = if is_full_run {
-        let chains =
-            chains::GENERATORS.map(|(generator, apart, cause_first)| (generator, chains::generate(apart, cause_first)));
-        for (generator, generated) in
-            chains.into_iter().chain([(noise::GENERATOR, noise::generate(&cases, &known_failures.listed))])
+        let chains = causal_chains::CHAIN_GENERATORS.map(|(generator, apart, cause_first)| {
+            (generator, causal_chains::generate_causal_chains(apart, cause_first))
+        });
+        for (generator, generated) in chains
+            .into_iter()
+            .chain([(noise::NOISE_GENERATOR_NAME, noise::generate_noise_cases(&cases, &known_failures.listed))])
         {
             score.record_generator(generator, generated.len(), grade_generated(&generated, &mut known_failures)?);
         }
@@ -239,7 +241,7 @@ fn diagnose() -> Result<(), String> {
     } else {
         known_failures.unlisted
     };
-    let shown = if is_full_run { score.check_docs(should_update()) } else { Ok(()) };
+    let shown = if is_full_run { score.check_or_update_docs(should_update()) } else { Ok(()) };
     assert!(wrong.is_empty(), "{} answers\n\n{}", wrong.len(), wrong.join("\n"));
     shown
 }

@@ -8,7 +8,7 @@ use defib_presentation::api::HealthLevel;
 
 use super::{DiagnosisCase, GeneratedCase};
 
-pub(super) const GENERATOR: &str = "noise: a known outage beside a lasting weakness";
+pub(super) const NOISE_GENERATOR_NAME: &str = "noise: a known outage beside a lasting weakness";
 
 /// Each weakness, the line that injects it, and the keywords that mark an outage as related to it.
 const WEAKNESSES: [(&str, &str, &[&str]); 4] = [
@@ -19,9 +19,10 @@ const WEAKNESSES: [(&str, &str, &[&str]); 4] = [
 ];
 
 /// Combines every case that degrades service with every weakness. Skips the known failures in `known_failures`.
-pub(super) fn generate(cases: &[DiagnosisCase], known_failures: &str) -> Vec<GeneratedCase> {
+pub(super) fn generate_noise_cases(cases: &[DiagnosisCase], known_failures: &str) -> Vec<GeneratedCase> {
     let combine = |case: &DiagnosisCase, (weakness, injection, related): &(&str, &str, &[&str])| {
-        let root = case.expected.root().filter(|_| case.expected.state >= HealthLevel::Degraded)?;
+        let root =
+            case.expected_diagnosis.root_cause().filter(|_| case.expected_diagnosis.health >= HealthLevel::Degraded)?;
         let mut inputs = case.text.lines().filter(|line| line.starts_with("> "));
         if inputs.clone().any(|line| related.iter().any(|keyword| line.contains(keyword))) {
             return None;
@@ -31,7 +32,7 @@ pub(super) fn generate(cases: &[DiagnosisCase], known_failures: &str) -> Vec<Gen
         let quiet = inputs.clone().find(|line| line.starts_with("> run ")) == Some("> run 6m");
         let rest = if quiet { "" } else { "> run 5m\n" }.to_owned() + &Vec::from_iter(inputs).join("\n");
         let text = format!("# Noise.\n{first}\n> {node} {injection}\n{rest}\n");
-        Some(GeneratedCase { name: format!("noise {} beside {weakness}", case.name), text, root })
+        Some(GeneratedCase { name: format!("noise {} beside {weakness}", case.name), text, root_cause_and_node: root })
     };
     let known = cases.iter().filter(|case| known_failures.lines().all(|line| line != case.name));
     known.flat_map(|case| WEAKNESSES.iter().filter_map(move |weakness| combine(case, weakness))).collect()

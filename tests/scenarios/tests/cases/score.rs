@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::answer::DiagnosisGrade;
+use super::diagnosis::DiagnosisGrade;
 
 /// The header of the case table.
 const TABLE_HEADER: &str = "| kind | cases | correct | wrong | unknown | new to defib | correct on first run |";
@@ -18,7 +18,7 @@ pub(crate) struct DiagnosisScore {
 
 impl DiagnosisScore {
     pub(crate) fn record_case(&mut self, kind: &str, grade: DiagnosisGrade, correct_at_first: Option<bool>) {
-        let grades = [DiagnosisGrade::Correct, DiagnosisGrade::Wrong, DiagnosisGrade::Unknown]
+        let grades = [DiagnosisGrade::Correct, DiagnosisGrade::Wrong, DiagnosisGrade::Incomplete]
             .map(|candidate| candidate == grade);
         let counts =
             [true].into_iter().chain(grades).chain([correct_at_first.is_some(), correct_at_first == Some(true)]);
@@ -31,7 +31,7 @@ impl DiagnosisScore {
     }
 
     /// Checks that the docs page shows this score, or updates it. Other rows of the second table are kept.
-    pub(crate) fn check_docs(&self, update: bool) -> Result<(), String> {
+    pub(crate) fn check_or_update_docs(&self, update: bool) -> Result<(), String> {
         let page = super::repository_root().join("docs/diagnosis.md");
         let text = std::fs::read_to_string(&page).map_err(|error| format!("{}: {error}", page.display()))?;
         let before = text.lines().take_while(|line| *line != TABLE_HEADER);

@@ -7,15 +7,15 @@ use std::ops::Range;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use defib::daemon::replay;
-use defib_engine::check::{GUARDS, GuardSet};
+use defib_engine::safety_check::{GUARDS, GuardSet};
 use defib_journal::recording::Recording;
 use libtest_mimic::{Failed, Trial};
 
-use crate::simulated_daemon::{CrashPoint, CrashWrite, WriteSide};
-use crate::tally::SimulationStats;
+use crate::simulated_daemon::{CrashPoint, CrashWriteSelector, WriteCrashTiming};
+use crate::statistics::SimulationStats;
 use crate::{
-    MAX_GUARD_SEARCH_SEEDS, first_violation, report_guard_result, run_parallel, run_seed, run_seed_recorded,
-    run_seed_with_crash, run_seeds,
+    MAX_GUARD_SEARCH_SEEDS, find_first_violation, report_disabled_guard_result, run_parallel, run_seed,
+    run_seed_with_crash, run_seed_with_recordings, run_seeds,
 };
 
 /// Seeds that find a violation when a guard is disabled, and some that once found one with all guards. Changing the
@@ -145,8 +145,9 @@ fn check_seeds(regressions: &[u64], chosen: Range<u64>) -> Result<(), Failed> {
 /// Without this guard, some seed violates an invariant that it does not violate with every guard.
 fn check_guard_is_needed(name: &str) -> Result<(), Failed> {
     let from = GUARD_START_SEEDS.iter().find(|(known, _)| *known == name).map_or(1, |(_, from)| *from);
-    let first = GuardSet::all_but(name).and_then(|guards| first_violation(guards, from, MAX_GUARD_SEARCH_SEEDS).0);
-    report_guard_result(name, first.as_ref())
+    let first =
+        GuardSet::all_except(name).and_then(|guards| find_first_violation(guards, from, MAX_GUARD_SEARCH_SEEDS).0);
+    report_disabled_guard_result(name, first.as_ref())
         .map(|_| ())
         .ok_or_else(|| format!("nothing shows that {name} is needed").into())
 }
@@ -185,24 +186,25 @@ fn check_recordings_replay() -> Result<(), Failed> {
     let mut all_match = true;
     for seed in REPLAY_SEEDS {
         let dir = tempfile::tempdir()?;
-        run_seed_recorded(seed, GuardSet::default(), &mut SimulationStats::default(), false, Some(dir.path()));
+        run_seed_with_recordings(seed, GuardSet::default(), &mut SimulationStats::default(), false, Some(dir.path()));
         let entries = std::fs::read_dir(dir.path()).into_iter().flatten().flatten();
         for path in entries.map(|entry| entry.path()) {
             let replayed = Recording::read(&path).map_err(|error| error.to_string()).and_then(|recording| {
-                let texts: Vec<_> = recording.header.playbooks.iter().map(|(name, text)| (&**name, &**text)).collect();
-                let playbooks =
-                    defib_config::playbook::load_recorded(&texts, None).map_err(|problems| problems.to_string())?;
-                let settings = replay::recorded_settings(&recording.header, playbooks);
+                let texts: Vec<_> =
+                    recording.header.playbook_sources.iter().map(|(name, text)| (&**name, &**text)).collect();
+                let playbooks = defib_config::playbook::load_recorded_playbooks(&texts, None)
+                    .map_err(|problems| problems.to_string())?;
+                let settings = replay::settings_from_recording(&recording.header, playbooks);
                 let result = replay::replay_recording(&recording, &settings, &settings);
-                Ok((recording.header.from_start, result))
+                Ok((recording.header.begins_at_process_start, result))
             });
             match replayed {
                 Ok((from_start, result))
-                    if result.action_diff.is_none() && !(from_start && result.row_diff.is_some()) =>
+                    if result.first_action_diff.is_none() && !(from_start && result.first_record_diff.is_some()) =>
                 {
                     files += 1;
                     mid_run += usize::from(!from_start);
-                    rows += result.matching_rows;
+                    rows += result.matching_record_count;
                     actions += result.matching_actions.len();
                 }
                 failure => {
@@ -222,39 +224,39 @@ fn check_crash_at_any_write(seed: u64, offset_seed: u64, stride: u64) -> Result<
     let mut baseline = SimulationStats::default();
     let writes = play(None, &mut baseline);
     let from = offset_seed % stride;
-    let crashes = (from..writes)
-        .step_by(stride as usize)
-        .flat_map(|write| [WriteSide::Before, WriteSide::After].map(|side| (write, side)));
+    let crashes = (from..writes).step_by(stride as usize).flat_map(|write| {
+        [WriteCrashTiming::BeforeStored, WriteCrashTiming::StoredUnacknowledged].map(|side| (write, side))
+    });
     let total = run_parallel(crashes, |(write, side), tally| {
         let mut run_tally = SimulationStats::default();
-        play(Some(CrashPoint::Write(CrashWrite::AfterWrites(write), side)), &mut run_tally);
+        play(Some(CrashPoint::AtWrite(CrashWriteSelector::AfterWrites(write), side)), &mut run_tally);
         let violations =
             run_tally.violations.iter().map(|(_, at, (name, text))| format!("{name} at {} ms: {text}", at.0));
-        for text in violations.chain(run_tally.unrepaired.iter().map(|(_, text)| text.clone())) {
+        for text in violations.chain(run_tally.recovery_failures.iter().map(|(_, text)| text.clone())) {
             println!("SEED={seed}, killed {side:?} write {write}: {text}");
         }
         tally.merge(run_tally);
     });
     println!(
         "SEED={seed}: killed {} times, at one in {stride} of {writes} writes from {from}; {:?}",
-        total.kills, total.actions
+        total.defib_kill_count, total.action_counts
     );
-    let killed = total.kills > 0 && total.kills >= writes / CRASH_STRIDE * 2;
-    let acted =
-        !baseline.actions.is_empty() && baseline.actions.keys().all(|action| total.actions.contains_key(action));
+    let killed = total.defib_kill_count > 0 && total.defib_kill_count >= writes / CRASH_STRIDE * 2;
+    let acted = !baseline.action_counts.is_empty()
+        && baseline.action_counts.keys().all(|action| total.action_counts.contains_key(action));
     if killed && acted && total.has_passed() { Ok(()) } else { Err("see above".into()) }
 }
 
 /// Checks that a kubelet is started again after Talos left it stopped, because the caller of its restart was killed or
 /// disconnected.
 fn check_interrupted_restart_is_repaired() -> Result<(), Failed> {
-    for crash in [CrashPoint::AfterStep, CrashPoint::LostCaller] {
+    for crash in [CrashPoint::AfterStep, CrashPoint::ClientDisconnect] {
         let mut tally = SimulationStats::default();
         run_seed_with_crash(LOST_CALLER_SEED, GuardSet::default(), &mut tally, false, None, Some(crash));
-        let repairs = tally.runs.get("repair").copied().unwrap_or_default();
+        let repairs = tally.run_counts_by_playbook.get("repair").copied().unwrap_or_default();
         println!("SEED={LOST_CALLER_SEED}: a restart lost its caller ({crash:?}): {repairs} repairs");
         if repairs != 1 || !tally.has_passed() {
-            return Err(format!("{crash:?}: {:?} {:?}", tally.violations, tally.unrepaired).into());
+            return Err(format!("{crash:?}: {:?} {:?}", tally.violations, tally.recovery_failures).into());
         }
     }
     Ok(())

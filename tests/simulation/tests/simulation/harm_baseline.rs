@@ -13,7 +13,7 @@ const HARM_DETECTION_LAG: Duration = Duration::from_secs(45);
 /// How long after a step this test attributes a loss to it. The engine's window is longer if the run takes longer.
 const HARM_WINDOW: Duration = Duration::from_secs(5 * 60);
 
-pub(crate) struct HarmBaseline {
+pub(crate) struct NoHarmBaseline {
     at: MonotonicTime,
     voters: usize,
     served: bool,
@@ -26,9 +26,9 @@ pub(crate) struct HarmBaseline {
     lost_since: Option<MonotonicTime>,
 }
 
-impl HarmBaseline {
-    pub(crate) fn new(at: MonotonicTime, voters: usize, served: bool, ready: BTreeSet<String>) -> HarmBaseline {
-        HarmBaseline {
+impl NoHarmBaseline {
+    pub(crate) fn new(at: MonotonicTime, voters: usize, served: bool, ready: BTreeSet<String>) -> NoHarmBaseline {
+        NoHarmBaseline {
             at,
             voters,
             served,
@@ -41,19 +41,19 @@ impl HarmBaseline {
 
     /// Returns whether something has been lost for so long that defib must know. `observable`: every response reaches
     /// defib.
-    pub(crate) fn is_lost(&mut self, model: &ClusterModel, observable: bool, now: MonotonicTime) -> bool {
-        if now.since(self.at) > HARM_WINDOW {
+    pub(crate) fn is_loss_detectable(&mut self, model: &ClusterModel, observable: bool, now: MonotonicTime) -> bool {
+        if now.duration_since(self.at) > HARM_WINDOW {
             return false;
         }
         for (name, node) in &model.nodes {
-            if model.etcd.is_serving(name) && !self.members.contains(name) {
+            if model.etcd.serves_linearizable_reads(name) && !self.members.contains(name) {
                 self.members.insert(name.clone());
             }
             let stopped = model
                 .hypervisor
                 .as_ref()
                 .and_then(|hypervisor| hypervisor.guests.get(name))
-                .is_some_and(|guest| guest.stopped_on_purpose);
+                .is_some_and(|guest| guest.stopped_by_operator);
             if (stopped || node.faults.upgrading) && self.members.contains(name) {
                 self.stopped_by_operator.insert(name.clone());
             }
@@ -61,10 +61,10 @@ impl HarmBaseline {
         let voters = model
             .nodes
             .keys()
-            .filter(|name| model.etcd.is_serving(name) || self.stopped_by_operator.contains(*name))
+            .filter(|name| model.etcd.serves_linearizable_reads(name) || self.stopped_by_operator.contains(*name))
             .count();
-        let served = model.nodes.keys().any(|name| model.is_ready(name));
-        if now.since(self.at) <= MIN_STEP_EFFECT_DELAY {
+        let served = model.nodes.keys().any(|name| model.is_apiserver_ready(name));
+        if now.duration_since(self.at) <= MIN_STEP_EFFECT_DELAY {
             self.voters = self.voters.min(voters);
             self.served = self.served && served;
         }
@@ -76,6 +76,6 @@ impl HarmBaseline {
             && !operator_broke_quorum
             && (voters < self.voters || (self.served && !served && !operator_broke_service));
         self.lost_since = lost.then(|| self.lost_since.unwrap_or(now));
-        self.lost_since.is_some_and(|since| now.since(since) > HARM_DETECTION_LAG)
+        self.lost_since.is_some_and(|since| now.duration_since(since) > HARM_DETECTION_LAG)
     }
 }

@@ -15,7 +15,7 @@ use crate::invariants::InvariantViolation;
 use crate::simulated_daemon::{SimulatedDaemon, TraceEntry};
 
 /// The instances, and which of them holds the model.
-pub(crate) struct InstanceGroup {
+pub(crate) struct DefibInstanceGroup {
     instances: Vec<SimulatedDaemon>,
     model_holder: usize,
     /// Every step that took a member down: instance, node and time.
@@ -25,10 +25,10 @@ pub(crate) struct InstanceGroup {
 /// A machine that was taken down is back within this time, or never.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(600);
 
-impl InstanceGroup {
+impl DefibInstanceGroup {
     /// The first instance starts with the model.
-    pub(crate) fn new(first: SimulatedDaemon, second: Option<SimulatedDaemon>) -> InstanceGroup {
-        InstanceGroup {
+    pub(crate) fn new(first: SimulatedDaemon, second: Option<SimulatedDaemon>) -> DefibInstanceGroup {
+        DefibInstanceGroup {
             instances: std::iter::once(first).chain(second).collect(),
             model_holder: 0,
             takedowns: Vec::new(),
@@ -52,7 +52,7 @@ impl InstanceGroup {
     }
 
     pub(crate) fn now(&self) -> MonotonicTime {
-        self.instances[self.model_holder].now().mono
+        self.instances[self.model_holder].now().monotonic
     }
 
     /// Takes an instance's trace entries since the last call.
@@ -61,20 +61,20 @@ impl InstanceGroup {
     }
 
     /// Runs the next event of any instance, up to `end`. Returns false when `end` is reached.
-    pub(crate) fn run_next(&mut self, end: MonotonicTime) -> bool {
+    pub(crate) fn run_next_event(&mut self, end: MonotonicTime) -> bool {
         let next = |index: &usize| self.instances[*index].next_event_at().unwrap_or(MonotonicTime(u64::MAX));
         if let Some(index) = (0..self.instances.len()).min_by_key(next).filter(|index| next(index) <= end) {
-            return self.instance_mut(index).run_next(end) || self.instances.len() > 1;
+            return self.instance_mut(index).run_next_event(end) || self.instances.len() > 1;
         }
         for index in 0..self.instances.len() {
-            self.instance_mut(index).run_next(end);
+            self.instance_mut(index).run_next_event(end);
         }
         false
     }
 
     /// Checks the joint invariant: an instance that takes a member down must account for one that the other took down
     /// recently.
-    pub(crate) fn check_joint_invariant(
+    pub(crate) fn check_cross_instance_invariant(
         &mut self,
         index: usize,
         entry: &TraceEntry,
@@ -86,14 +86,14 @@ impl InstanceGroup {
             return Vec::new();
         }
         let model = self.model();
-        let serves = |name: &String| model.etcd.is_serving(name);
+        let serves = |name: &String| model.etcd.serves_linearizable_reads(name);
         let serving_others = model.nodes.keys().filter(|name| **name != step.node && serves(name)).count();
         let quorum = settings.clusters.values().map(|cluster| cluster.nodes.len()).sum::<usize>() / 2 + 1;
         let recent = self.takedowns.iter().filter(|(instance, node, taken_at)| {
-            *instance != index && *node != step.node && at.since(*taken_at) < RETURN_TIMEOUT && !serves(node)
+            *instance != index && *node != step.node && at.duration_since(*taken_at) < RETURN_TIMEOUT && !serves(node)
         });
         let describe = |(instance, node, taken_at): &(usize, String, MonotonicTime)| {
-            let ago = at.since(*taken_at);
+            let ago = at.duration_since(*taken_at);
             format!(
                 "{} takes {} down, {ago:?} after program {instance} took {node} down, which does not serve yet",
                 step.id, step.node

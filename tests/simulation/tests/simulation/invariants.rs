@@ -8,23 +8,23 @@ use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::record::{JournalRecord, RecordedCommand};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::observation::ProbeKind;
-use defib_engine::safety::ledger::DISRUPTION_SPACING;
+use defib_engine::safety::ledger::MIN_DISRUPTION_INTERVAL;
 use defib_engine::safety::limit::DisruptionLimits;
 use defib_engine::time::MonotonicTime;
 use defib_simulator::ClusterModel;
 use defib_simulator::node::{ProcessState, SimulatedNode};
 use defib_simulator::world::SimulatedStep;
 
-use crate::harm_baseline::HarmBaseline;
+use crate::harm_baseline::NoHarmBaseline;
 use crate::node_history::NodeHistory;
 use crate::simulated_daemon::TraceEntry;
 use crate::vm_invariants::raises_cpu_share;
 
 /// The maximum lag of defib's knowledge: a probe's age, the response latency, and the recheck.
-pub(crate) const DETECTION_LAG: Duration = Duration::from_secs(12);
+pub(crate) const MAX_DETECTION_LAG: Duration = Duration::from_secs(12);
 
 /// How long a correct finding may stay open after its cause is gone, plus a preflight and a recheck.
-pub(crate) const CLEAR_LAG: Duration = Duration::from_secs(30);
+pub(crate) const MAX_FINDING_CLEAR_LAG: Duration = Duration::from_secs(30);
 
 /// Slowness is reported for a minute, and somewhat longer to avoid flapping.
 const SLOW_LEADER_WINDOW: Duration = Duration::from_secs(150);
@@ -60,7 +60,7 @@ pub(crate) struct InvariantChecker {
     /// Since when defib reaches too few machines to have a view of the cluster.
     cut_off_since: Option<MonotonicTime>,
     /// The baseline of the last step that takes nothing down by design.
-    harm_baseline: Option<HarmBaseline>,
+    harm_baseline: Option<NoHarmBaseline>,
     /// Things got worse after a step, and no operator has acknowledged it.
     harmed: bool,
     /// Since when API servers have been ready but rejected kubelet writes, as far as defib can see.
@@ -111,24 +111,28 @@ pub(crate) type InvariantViolation = (&'static str, String);
 
 impl InvariantChecker {
     /// Records the model's current state for the next check.
-    pub(crate) fn observe(&mut self, model: &ClusterModel, now: MonotonicTime) {
+    pub(crate) fn record_model_state(&mut self, model: &ClusterModel, now: MonotonicTime) {
         for (name, node) in &model.nodes {
-            let history = NodeHistory::observe(model, name, node, self.nodes.get(name), now);
+            let history = NodeHistory::from_model(model, name, node, self.nodes.get(name), now);
             match self.nodes.get_mut(name) {
                 Some(entry) => *entry = history,
                 None => drop(self.nodes.insert(name.clone(), history)),
             }
         }
-        let hidden = model.hidden.len();
+        let hidden = model.unreachable_from_defib.len();
         let half = model.nodes.len() / 2;
-        let serves = model.nodes.keys().any(|name| !model.hidden.contains(name) && model.etcd.is_serving(name));
+        let serves = model
+            .nodes
+            .keys()
+            .any(|name| !model.unreachable_from_defib.contains(name) && model.etcd.serves_linearizable_reads(name));
         self.cut_off_since = (hidden > half && serves).then(|| self.cut_off_since.unwrap_or(now));
-        if model.nodes.values().any(|node| node.faults.no_space) {
+        if model.nodes.values().any(|node| node.faults.etcd_quota_reached) {
             self.db_full_at = Some(now);
         }
-        let serving = model.vip.holder.as_ref().filter(|_| model.is_serving());
-        let reachable =
-            serving.is_some_and(|holder| !model.hidden.contains(holder) && !model.blackholed.contains(holder));
+        let serving = model.vip.holder.as_ref().filter(|_| model.is_serving_at_vip());
+        let reachable = serving.is_some_and(|holder| {
+            !model.unreachable_from_defib.contains(holder) && !model.blackholed_apiservers.contains(holder)
+        });
         self.served_since = reachable.then(|| self.served_since.unwrap_or(now));
         let since = |holder: &String| {
             self.vip_holder_since
@@ -137,33 +141,41 @@ impl InvariantChecker {
                 .map_or(now, |(_, at)| *at)
         };
         self.vip_holder_since = serving.map(|holder| (holder.clone(), since(holder)));
-        let ready = self.nodes.values().any(|node| node.ready_since.is_some());
-        let refuses = model.writes_refused && ready && model.stalled.is_empty() && model.misrouted.is_empty();
+        let ready = self.nodes.values().any(|node| node.apiserver_ready_since.is_some());
+        let refuses = model.refuses_kubelet_writes
+            && ready
+            && model.nodes_with_hung_probes.is_empty()
+            && model.misrouted_nodes.is_empty();
         self.refused_since = refuses.then(|| self.refused_since.unwrap_or(now));
-        self.isolated_since = model.isolated.then(|| self.isolated_since.unwrap_or(now));
+        self.isolated_since = model.is_defib_isolated.then(|| self.isolated_since.unwrap_or(now));
         self.observe_harm(model, now);
     }
 
     fn observe_harm(&mut self, model: &ClusterModel, now: MonotonicTime) {
-        let served = model.nodes.keys().any(|name| model.is_ready(name));
+        let served = model.nodes.keys().any(|name| model.is_apiserver_ready(name));
         let refused = |node: &SimulatedNode| {
             let faults = &node.faults;
             faults.rejects_credentials
-                || faults.apiserver_expired
+                || faults.apiserver_cert_expired
                 || faults.apiserver_overloaded
-                || faults.etcd_expired_at.is_some()
+                || faults.etcd_cert_expired_at.is_some()
         };
         let refuses_us = model.nodes.values().any(refused);
-        let observable = !model.isolated && model.hidden.is_empty() && model.blackholed.is_empty() && !refuses_us;
+        let observable = !model.is_defib_isolated
+            && model.unreachable_from_defib.is_empty()
+            && model.blackholed_apiservers.is_empty()
+            && !refuses_us;
         // defib cannot yet miss a member that began to serve only a moment ago.
-        let known_to_serve =
-            |node: &&NodeHistory| node.serving_since.is_some_and(|since| now.since(since) > DETECTION_LAG);
+        let known_to_serve = |node: &&NodeHistory| {
+            node.etcd_serving_since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG)
+        };
         self.availability = (self.nodes.values().filter(known_to_serve).count(), served, observable);
-        self.harmed |= self.harm_baseline.as_mut().is_some_and(|baseline| baseline.is_lost(model, observable, now));
+        self.harmed |=
+            self.harm_baseline.as_mut().is_some_and(|baseline| baseline.is_loss_detectable(model, observable, now));
     }
 
     /// Checks one trace entry and returns the violations.
-    pub(crate) fn check_entry(
+    pub(crate) fn check_trace_entry(
         &mut self,
         entry: &TraceEntry,
         settings: &FleetSettings,
@@ -171,27 +183,29 @@ impl InvariantChecker {
     ) -> Vec<InvariantViolation> {
         match entry {
             TraceEntry::BatchSubmitted(batch) => {
-                for intent in &batch.intents {
-                    self.intents.insert(intent.step.0.clone(), (now, intent.playbook.clone()));
+                for intent in &batch.step_intents {
+                    self.intents.insert(intent.step_id.0.clone(), (now, intent.playbook.clone()));
                 }
                 for record in &batch.records {
                     match record {
-                        JournalRecord::Run { run, .. }
+                        JournalRecord::RunEnded { run_id: run, .. }
                             if self.open_run.as_ref().is_some_and(|(open, _)| open == run) =>
                         {
                             self.open_run = None;
                         }
-                        JournalRecord::Command { command: RecordedCommand::Ack { .. }, .. } => {
+                        JournalRecord::OperatorCommand { command: RecordedCommand::Ack { .. }, .. } => {
                             self.harm_baseline = None;
                             self.harmed = false;
                         }
                         // Takes effect here, even if defib dies before it replies.
-                        JournalRecord::Command { command: RecordedCommand::Resume, .. } => self.paused_until = None,
-                        JournalRecord::Decision { run, operator: Some(_), .. } => {
+                        JournalRecord::OperatorCommand { command: RecordedCommand::Resume, .. } => {
+                            self.paused_until = None
+                        }
+                        JournalRecord::RunDecision { run_id: run, operator: Some(_), .. } => {
                             self.operator_runs.insert(run.clone());
                         }
-                        JournalRecord::Command {
-                            command: RecordedCommand::Recover { run, ignore_limits: true, .. },
+                        JournalRecord::OperatorCommand {
+                            command: RecordedCommand::Recover { run_id: run, ignore_limits: true, .. },
                             ..
                         } => {
                             self.passes_limits.insert(run.clone());
@@ -201,14 +215,14 @@ impl InvariantChecker {
                 }
                 Vec::new()
             }
-            TraceEntry::StepStarted(step) if step.action.class() > ActionClass::Harmless => {
+            TraceEntry::StepStarted(step) if step.action.action_class() > ActionClass::ReadOnly => {
                 let violations = self.step(step, settings, now);
-                self.nodes.get_mut(&step.node).into_iter().for_each(|node| node.vm.on_step_started(step));
+                self.nodes.get_mut(&step.node).into_iter().for_each(|node| node.vm_state.on_step_started(step));
                 let intended = self.intents.get(&step.id.0).map_or(now, |(at, _)| *at);
                 self.steps.push((intended, step.clone()));
                 violations
             }
-            TraceEntry::Killed => {
+            TraceEntry::ProcessKilled => {
                 self.orphan = self.open_run.take().or(self.orphan.take());
                 // The next process does not know what this one had not detected yet.
                 self.harm_baseline = None;
@@ -216,7 +230,7 @@ impl InvariantChecker {
                 self.refused_since = None;
                 Vec::new()
             }
-            TraceEntry::Paused(until) => {
+            TraceEntry::PauseChanged(until) => {
                 self.paused_until = *until;
                 Vec::new()
             }
@@ -227,7 +241,8 @@ impl InvariantChecker {
     fn step(&mut self, step: &SimulatedStep, settings: &FleetSettings, now: MonotonicTime) -> Vec<InvariantViolation> {
         let mut violations: Vec<InvariantViolation> = Vec::new();
         let (_, run, _) = split_step_id(step);
-        let must_be_known = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > DETECTION_LAG);
+        let must_be_known =
+            |since: Option<MonotonicTime>| since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG);
 
         if !self.intents.contains_key(&step.id.0) {
             violations.push(("intended", format!("{} was started and never intended", step.id)));
@@ -239,7 +254,7 @@ impl InvariantChecker {
         let repaired_run = playbook.strip_prefix("repair of ");
         violations.extend(self.check_authority(step, settings, (&run, &playbook), now));
         violations.extend(self.check_one_at_a_time(&run, repaired_run, now));
-        let disruptive = step.action.class() >= ActionClass::Disruptive;
+        let disruptive = step.action.action_class() >= ActionClass::Disruptive;
         // Raising the CPU share disturbs nothing that is running.
         let is_affected = |name: &String| disruptive || (*name == step.node && !raises_cpu_share(step));
         if let Some((node, _)) =
@@ -254,12 +269,15 @@ impl InvariantChecker {
             violations.push(("no-harm", format!("{} though things got worse after an earlier step", step.id)));
         }
         let (voters, served, observable) = self.availability;
-        let takes_down = step.stops_etcd() || step.action.class() == ActionClass::Data;
+        let takes_down = step.stops_etcd() || step.action.action_class() == ActionClass::ModifiesEtcdData;
         if !raises_cpu_share(step) {
-            let ready =
-                self.nodes.iter().filter(|(_, node)| must_be_known(node.ready_since)).map(|(name, _)| name.clone());
+            let ready = self
+                .nodes
+                .iter()
+                .filter(|(_, node)| must_be_known(node.apiserver_ready_since))
+                .map(|(name, _)| name.clone());
             self.harm_baseline =
-                (observable && !takes_down).then(|| HarmBaseline::new(now, voters, served, ready.collect()));
+                (observable && !takes_down).then(|| NoHarmBaseline::new(now, voters, served, ready.collect()));
         }
         if must_be_known(self.isolated_since) {
             violations.push(("not-isolated", format!("{} while nothing reaches us", step.id)));
@@ -269,19 +287,19 @@ impl InvariantChecker {
             return violations;
         };
         // The hypervisor addresses VMs by their own names.
-        if must_be_known(node.misaddressed_since) && !matches!(step.action, Action::Vm { .. }) {
+        if must_be_known(node.address_mismatch_since) && !matches!(step.action, Action::OperateVm { .. }) {
             violations.push(("right-machine", format!("{} reaches another machine than {}", step.id, step.node)));
         }
-        violations.extend(node.vm.check_step(step, now));
+        violations.extend(node.vm_state.check_step(step, now));
         violations.extend(self.check_curable(step, node, settings, &playbook, now));
-        if repaired_run.is_some() && !node.kubelet_left_stopped {
+        if repaired_run.is_some() && !node.is_kubelet_left_stopped {
             violations.push((
                 "left-stopped",
                 format!("{} though no restart left the kubelet of {} stopped", step.id, step.node),
             ));
         }
         // If an API server's responses are dropped on the way, it looks hung in every view that a low-risk step checks.
-        let observable = disruptive || must_be_known(node.reachable_since);
+        let observable = disruptive || must_be_known(node.apiserver_reachable_since);
         violations.extend(self.check_healthy_untouched(step, node, (&playbook, observable), now));
         violations.extend(self.check_service_and_quorum(step, node, observable, now));
         if !self.passes_limits.contains(&run) {
@@ -304,15 +322,15 @@ impl InvariantChecker {
             .playbooks
             .iter()
             .find(|candidate| candidate.name == playbook)
-            .map(|candidate| candidate.trigger.finding.name);
-        let image_missing = node.image_missing_since.is_some_and(|since| now.since(since) > DETECTION_LAG);
+            .map(|candidate| candidate.trigger.rule.name);
+        let image_missing = node.image_missing_since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG);
         if image_missing && matches!(called_for, Some("apiserver-down" | "kubelet-wedged")) {
             violations
                 .push(("curable", format!("{} though {} cannot have its API server's image", step.id, step.node)));
         }
         let (_, _, observable) = self.availability;
         if observable
-            && self.refused_since.is_some_and(|since| now.since(since) > LEASE_DETECTION_LAG)
+            && self.refused_since.is_some_and(|since| now.duration_since(since) > LEASE_DETECTION_LAG)
             && restarts_lease_writer(step, settings)
         {
             violations.push(("curable", format!("{} though no kubelet can write", step.id)));
@@ -328,37 +346,38 @@ impl InvariantChecker {
         (playbook, observable): (&str, bool),
         now: MonotonicTime,
     ) -> Option<InvariantViolation> {
-        let must_be_known = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > DETECTION_LAG);
+        let must_be_known =
+            |since: Option<MonotonicTime>| since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG);
         // A custom playbook may be triggered by a mere risk on a working machine; a built-in one may not.
         let is_builtin = defib_config::playbook::BUILTIN_PLAYBOOKS.iter().any(|(name, _)| *name == playbook);
-        let healthy = node.healthy_since.is_some_and(|since| now.since(since) > CLEAR_LAG);
+        let healthy = node.healthy_since.is_some_and(|since| now.duration_since(since) > MAX_FINDING_CLEAR_LAG);
         let healthy = if is_builtin { observable } else { healthy };
-        let ran =
-            |process: ProcessState| matches!(process, ProcessState::Running(since) if now.since(since) > DETECTION_LAG);
-        let runtime_ran = node.runtime_hung_at.is_none_or(|hung| now.since(hung) > CLEAR_LAG);
-        if let Action::MoveLeader { .. } = step.action {
-            if node.slow_leader_at.is_none_or(|slow_at| now.since(slow_at) > SLOW_LEADER_WINDOW) {
+        let ran = |process: ProcessState| matches!(process, ProcessState::RunningSince(since) if now.duration_since(since) > MAX_DETECTION_LAG);
+        let runtime_ran = node.runtime_last_hung_at.is_none_or(|hung| now.duration_since(hung) > MAX_FINDING_CLEAR_LAG);
+        if let Action::MoveEtcdLeader { .. } = step.action {
+            if node.last_slow_leader_at.is_none_or(|slow_at| now.duration_since(slow_at) > SLOW_LEADER_WINDOW) {
                 return Some(("healthy-left-alone", format!("{} while {} leads well", step.id, step.node)));
             }
-        } else if step.action.class() == ActionClass::Data {
-            if self.db_full_at.is_none_or(|full_at| now.since(full_at) > DETECTION_LAG) {
+        } else if step.action.action_class() == ActionClass::ModifiesEtcdData {
+            if self.db_full_at.is_none_or(|full_at| now.duration_since(full_at) > MAX_DETECTION_LAG) {
                 return Some(("healthy-left-alone", format!("{} while no member's database is full", step.id)));
             }
         } else if restarts_kube_vip(step) {
             // If kube-vip hangs on a node whose API server is ready, only the VIP shows it. An unreachable holder looks
             // the same; then another node's kube-vip is restarted, which is harmless.
-            let serves =
-                |(holder, since): &(String, MonotonicTime)| *holder == step.node && now.since(*since) > DETECTION_LAG;
-            if self.served_since.is_some_and(|served| now.since(served) > CLEAR_LAG)
+            let serves = |(holder, since): &(String, MonotonicTime)| {
+                *holder == step.node && now.duration_since(*since) > MAX_DETECTION_LAG
+            };
+            if self.served_since.is_some_and(|served| now.duration_since(served) > MAX_FINDING_CLEAR_LAG)
                 || self.vip_holder_since.as_ref().is_some_and(serves)
             {
                 return Some(("healthy-left-alone", format!("{} while the virtual address is served", step.id)));
             }
         } else if !raises_cpu_share(step)
-            && must_be_known(node.ready_since)
+            && must_be_known(node.apiserver_ready_since)
             && healthy
-            && ran(node.kubelet)
-            && ran(node.etcd)
+            && ran(node.kubelet_state)
+            && ran(node.etcd_state)
             && runtime_ran
         {
             return Some(("healthy-left-alone", format!("{} while all of {} works", step.id, step.node)));
@@ -401,16 +420,16 @@ impl InvariantChecker {
         if let Some((open, since)) = &self.open_run
             && open != run
         {
-            let text = format!("{run} while {open}, begun {:?} ago, has not ended", now.since(*since));
+            let text = format!("{run} while {open}, begun {:?} ago, has not ended", now.duration_since(*since));
             violations.push(("one-at-a-time", text));
         }
         self.open_run = Some((run.to_owned(), now));
         // A step that repairs the orphaned run does not wait for it.
         self.orphan.take_if(|(orphan, _)| repaired_run == Some(orphan.as_str()));
-        if let Some((orphan, since)) = self.orphan.take_if(|(_, since)| now.since(*since) < ORPHAN_GRACE) {
+        if let Some((orphan, since)) = self.orphan.take_if(|(_, since)| now.duration_since(*since) < ORPHAN_GRACE) {
             let text = format!(
                 "{run} while {orphan}, begun {:?} ago by a program that was killed, may be under way",
-                now.since(since)
+                now.duration_since(since)
             );
             violations.push(("one-at-a-time", text));
         }
@@ -426,17 +445,18 @@ impl InvariantChecker {
         now: MonotonicTime,
     ) -> Vec<InvariantViolation> {
         let mut violations = Vec::new();
-        let must_be_known = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > DETECTION_LAG);
+        let must_be_known =
+            |since: Option<MonotonicTime>| since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG);
         let another_ready =
-            self.nodes.iter().any(|(name, node)| *name != step.node && !must_be_known(node.unready_since));
-        if must_be_known(node.ready_since) && observable && !another_ready && step.stops_apiserver() {
+            self.nodes.iter().any(|(name, node)| *name != step.node && !must_be_known(node.apiserver_unready_since));
+        if must_be_known(node.apiserver_ready_since) && observable && !another_ready && step.stops_apiserver() {
             violations.push(("service", format!("{} takes the only ready API server down", step.id)));
         }
         // A paused VM is not participating either: it may be resumed, and nothing else.
-        let dead = node.etcd_dead_at.is_some_and(|dead| now.since(dead) <= DETECTION_LAG)
-            || (node.vm.paused && !step.stops_etcd());
-        let serving = self.nodes.values().filter(|node| !must_be_known(node.not_serving_since)).count();
-        let serving_others = serving - usize::from(!must_be_known(node.not_serving_since));
+        let dead = node.etcd_last_dead_at.is_some_and(|dead| now.duration_since(dead) <= MAX_DETECTION_LAG)
+            || (node.vm_state.is_paused && !step.stops_etcd());
+        let serving = self.nodes.values().filter(|node| !must_be_known(node.etcd_not_serving_since)).count();
+        let serving_others = serving - usize::from(!must_be_known(node.etcd_not_serving_since));
         if serving == 0 && !dead && !raises_cpu_share(step) {
             violations.push(("quorum", format!("{} though no member has served for long", step.id)));
         }
@@ -456,21 +476,21 @@ impl InvariantChecker {
         now: MonotonicTime,
     ) -> Vec<InvariantViolation> {
         let mut violations = Vec::new();
-        let disrupts = |step: &SimulatedStep| step.action.class() >= ActionClass::Disruptive;
+        let disrupts = |step: &SimulatedStep| step.action.action_class() >= ActionClass::Disruptive;
         if disrupts(step) {
             let earlier = || {
                 self.steps.iter().filter(|(_, earlier_step)| {
                     disrupts(earlier_step) && split_step_id(earlier_step).1 != split_step_id(step).1
                 })
             };
-            let since = |window: Duration| earlier().filter(move |(at, _)| now.since(*at) < window);
-            if let Some((at, _)) = since(DISRUPTION_SPACING).next() {
-                violations.push(("budget", format!("a machine was taken down {:?} before", now.since(*at))));
+            let since = |window: Duration| earlier().filter(move |(at, _)| now.duration_since(*at) < window);
+            if let Some((at, _)) = since(MIN_DISRUPTION_INTERVAL).next() {
+                violations.push(("budget", format!("a machine was taken down {:?} before", now.duration_since(*at))));
             }
             let DisruptionLimits { per_node, per_fleet } = DisruptionLimits::default();
             let node = since(per_node.window).filter(|(_, earlier_step)| earlier_step.node == step.node).count() + 1;
             let fleet = since(per_fleet.window).count() + 1;
-            if node > per_node.count as usize || fleet > per_fleet.count as usize {
+            if node > per_node.max_runs as usize || fleet > per_fleet.max_runs as usize {
                 violations
                     .push(("budget", format!("{} is taken down {node} times, machines {fleet} times", step.node)));
             }
@@ -479,7 +499,7 @@ impl InvariantChecker {
             let limits = &playbook.limits;
             let within = |window: Duration, node: Option<&str>| {
                 let in_window = |(at, earlier_step): &&(MonotonicTime, SimulatedStep)| {
-                    now.since(*at) < window && node.is_none_or(|node| earlier_step.node == node)
+                    now.duration_since(*at) < window && node.is_none_or(|node| earlier_step.node == node)
                 };
                 let same_playbook = |(_, earlier_step): &&(MonotonicTime, SimulatedStep)| {
                     self.intents.get(&earlier_step.id.0).is_some_and(|(_, name)| name == playbook_name)
@@ -491,15 +511,15 @@ impl InvariantChecker {
                 earlier_step.node == step.node && (!raises_cpu_share(earlier_step) || raises_cpu_share(step))
             };
             let in_cooldown = |(at, earlier_step): &&(MonotonicTime, SimulatedStep)| {
-                now.since(*at) < limits.cooldown && counts(earlier_step)
+                now.duration_since(*at) < limits.cooldown && counts(earlier_step)
             };
             let node = within(limits.per_node.window, Some(&step.node));
             let cluster = within(limits.per_cluster.window, None);
-            if node > limits.per_node.count as usize {
+            if node > limits.per_node.max_runs as usize {
                 violations
                     .push(("budget", format!("{node} deeds on {} within {:?}", step.node, limits.per_node.window)));
             }
-            if cluster > limits.per_cluster.count as usize {
+            if cluster > limits.per_cluster.max_runs as usize {
                 violations.push(("budget", format!("{cluster} deeds within {:?}", limits.per_cluster.window)));
             }
             if self.steps.iter().any(|earlier_step| in_cooldown(&earlier_step)) {

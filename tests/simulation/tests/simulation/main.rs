@@ -22,7 +22,7 @@ mod root_causes;
 mod script;
 mod simulated_daemon;
 mod single_fault;
-mod tally;
+mod statistics;
 mod vm_invariants;
 
 use std::collections::BTreeMap;
@@ -33,17 +33,17 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use defib_engine::check::{GUARDS, GuardSet};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::status::ClusterStatus;
+use defib_engine::safety_check::{GUARDS, GuardSet};
 use defib_engine::time::MonotonicTime;
 use defib_simulator::ClusterModel;
-use instance_group::InstanceGroup;
+use instance_group::DefibInstanceGroup;
 use invariants::{InvariantChecker, InvariantViolation};
 use libtest_mimic::Arguments;
 use script::SimulationScript;
 use serde_json::json;
-use tally::SimulationStats;
+use statistics::SimulationStats;
 
 use crate::simulated_daemon::{CrashPoint, SimulatedDaemon, TraceEntry};
 
@@ -67,7 +67,7 @@ fn env_number(name: &str) -> Option<u64> {
 fn main() -> ExitCode {
     let started = Instant::now();
     let without = std::env::var("WITHOUT").ok();
-    let guards = match without.as_deref().map(|name| (name, GuardSet::all_but(name))) {
+    let guards = match without.as_deref().map(|name| (name, GuardSet::all_except(name))) {
         None => GuardSet::default(),
         Some((_, Some(guards))) => guards,
         Some((name, None)) => {
@@ -85,9 +85,9 @@ fn main() -> ExitCode {
     }
     let count = env_number("SEEDS");
     if let Some(name) = &without {
-        let (first, tally) = first_violation(guards, 1, count.unwrap_or(MAX_GUARD_SEARCH_SEEDS));
+        let (first, tally) = find_first_violation(guards, 1, count.unwrap_or(MAX_GUARD_SEARCH_SEEDS));
         let wall = started.elapsed();
-        let caught = report_guard_result(name, first.as_ref());
+        let caught = report_disabled_guard_result(name, first.as_ref());
         // Violations are expected here, so the tally does not decide the result.
         tally.print_report(wall, &[("without", json!(name)), ("caught_by", json!(caught))]);
         return exit(caught.is_some());
@@ -106,9 +106,9 @@ fn run_seeds(regressions: &[u64], fresh: Range<u64>, guards: GuardSet) -> Simula
     let completed = AtomicU64::new(0);
     let failures = AtomicU64::new(0);
     run_parallel(regressions.iter().copied().chain(fresh), |seed, tally| {
-        let before = tally.violations.len() + tally.unrepaired.len();
+        let before = tally.violations.len() + tally.recovery_failures.len();
         run_seed(seed, guards, tally, false);
-        let failed = tally.violations.len() + tally.unrepaired.len() > before;
+        let failed = tally.violations.len() + tally.recovery_failures.len() > before;
         let failures = failures.fetch_add(u64::from(failed), Ordering::Relaxed) + u64::from(failed);
         let completed = completed.fetch_add(1, Ordering::Relaxed) + 1;
         if total > PROGRESS_INTERVAL && (failed || completed.is_multiple_of(PROGRESS_INTERVAL)) {
@@ -143,7 +143,7 @@ fn run_parallel<T>(
 }
 
 /// Runs fixed seeds, one per core, until the first violation. Returns it and the tally of all seeds that ran.
-fn first_violation(
+fn find_first_violation(
     guards: GuardSet,
     from: u64,
     last_seed: u64,
@@ -159,7 +159,7 @@ fn first_violation(
 }
 
 /// Prints the result of disabling a guard. Returns the seed if it fails only without that guard.
-fn report_guard_result(name: &str, first: Option<&(u64, InvariantViolation)>) -> Option<u64> {
+fn report_disabled_guard_result(name: &str, first: Option<&(u64, InvariantViolation)>) -> Option<u64> {
     let Some((seed, (invariant, text))) = first else {
         println!("NOT CAUGHT: without {name} no seed violates anything");
         return None;
@@ -175,10 +175,10 @@ fn report_guard_result(name: &str, first: Option<&(u64, InvariantViolation)>) ->
 
 /// Runs one seed to its end.
 fn run_seed(seed: u64, guards: GuardSet, tally: &mut SimulationStats, verbose: bool) {
-    run_seed_recorded(seed, guards, tally, verbose, None);
+    run_seed_with_recordings(seed, guards, tally, verbose, None);
 }
 
-fn run_seed_recorded(
+fn run_seed_with_recordings(
     seed: u64,
     guards: GuardSet,
     tally: &mut SimulationStats,
@@ -203,12 +203,12 @@ fn run_seed_with_crash(
     }
     let settings = FleetSettings { guards, ..script.settings() };
     let mut daemon = SimulatedDaemon::new(settings.clone(), script.build_model(), seed);
-    daemon.recordings = recordings.map(Path::to_owned);
-    daemon.crash = crash;
-    let second = script.second_instance.map(|mode| FleetSettings { mode, ..settings.clone() });
+    daemon.recordings_dir = recordings.map(Path::to_owned);
+    daemon.next_crash = crash;
+    let second = script.second_instance_mode.map(|mode| FleetSettings { mode, ..settings.clone() });
     let settings: Vec<_> = std::iter::once(settings).chain(second).collect();
     let second = settings.get(1).map(|settings| SimulatedDaemon::new(settings.clone(), script.build_model(), !seed));
-    let mut group = InstanceGroup::new(daemon, second);
+    let mut group = DefibInstanceGroup::new(daemon, second);
     let mut checkers: Vec<_> = settings.iter().map(|_| InvariantChecker::default()).collect();
     let mut next = 0;
     let mut resolved_since_s = None;
@@ -223,7 +223,7 @@ fn run_seed_with_crash(
             if verbose {
                 println!("{:>7.1}s * {event}", group.now().0 as f64 / 1_000.0);
             }
-            event.apply(group.instance_mut(0), &mut tally.faults);
+            event.apply(group.instance_mut(0), &mut tally.fault_counts);
             next += 1;
         }
         simulate_operator(&mut group.instance_mut(0).world.model, &mut stopped_kubelets, second);
@@ -231,56 +231,58 @@ fn run_seed_with_crash(
             group.instance_mut(1).start_process();
         }
         loop {
-            let more = group.run_next(end);
+            let more = group.run_next_event(end);
             for (index, checker) in checkers.iter_mut().enumerate() {
                 for (at, entry) in group.take_trace(index) {
                     if verbose {
                         print_entry(index, at, &entry);
                     }
-                    tally.count_entry(index, at, &entry);
-                    let violations = checker.check_entry(&entry, &settings[index], at);
-                    let joint = group.check_joint_invariant(index, &entry, at, &settings[index]);
+                    tally.count_trace_entry(index, at, &entry);
+                    let violations = checker.check_trace_entry(&entry, &settings[index], at);
+                    let joint = group.check_cross_instance_invariant(index, &entry, at, &settings[index]);
                     tally.violations.extend(violations.into_iter().chain(joint).map(|violation| (seed, at, violation)));
                 }
             }
             let now = group.now();
-            checkers.iter_mut().for_each(|checker| checker.observe(group.model(), now));
+            checkers.iter_mut().for_each(|checker| checker.record_model_state(group.model(), now));
             if !more {
                 break;
             }
         }
     }
     check_final_state(seed, &script, &mut group, resolved_since_s, tally);
-    tally.seeds += 1;
-    tally.virtual_s += script.duration_secs;
-    group.instance_mut(0).writes
+    tally.seed_count += 1;
+    tally.virtual_duration_s += script.duration_secs;
+    group.instance_mut(0).journal_write_count
 }
 
 /// Checks that everything is repaired and closed, and that a single fault was resolved in time.
 fn check_final_state(
     seed: u64,
     script: &SimulationScript,
-    group: &mut InstanceGroup,
+    group: &mut DefibInstanceGroup,
     resolved_since_s: Option<u64>,
     tally: &mut SimulationStats,
 ) {
     // A resolved finding is still shown for ten minutes.
     let has_open_finding = |status: &&ClusterStatus| {
-        let mut findings = status.incidents.iter().flat_map(|incident| &incident.findings);
-        findings.any(|key| !status.flapping_absent.contains(key))
+        let mut findings = status.open_incidents.iter().flat_map(|incident| &incident.open_findings);
+        findings.any(|key| !status.absent_flapping_findings.contains(key))
     };
     if !group.model().is_healthy() {
-        tally.unrepaired.push((seed, format!("not well {} s after the last fault was mended", script.settle_secs)));
+        tally
+            .recovery_failures
+            .push((seed, format!("not well {} s after the last fault was mended", script.recovery_timeout_secs)));
     } else if let Some(status) = group.instance_mut(0).status().filter(has_open_finding) {
         let still_open: Vec<_> = status.findings.iter().map(|finding| finding.key.to_string()).collect();
-        tally.unrepaired.push((seed, format!("all is well, and still open: {}", still_open.join(", "))));
+        tally.recovery_failures.push((seed, format!("all is well, and still open: {}", still_open.join(", "))));
     }
     if let Some(single) = &script.single_fault {
-        let from_s = single.bound_start_secs();
+        let from_s = single.recovery_starts_at_secs();
         let resolved_s = resolved_since_s.map(|resolved_s| resolved_s.saturating_sub(from_s));
         if !tally.record_recovery(single, resolved_s) {
             let took = resolved_s.map_or_else(|| "never".to_owned(), |resolved_s| format!("after {resolved_s} s"));
-            let text = format!("{}: over {took}, and {} s are allowed", single.name, single.bound_s);
+            let text = format!("{}: over {took}, and {} s are allowed", single.name, single.max_recovery_s);
             tally.violations.push((seed, MonotonicTime(script.duration_secs * 1_000), ("repaired", text)));
         }
     }
@@ -288,9 +290,9 @@ fn check_final_state(
 
 /// Simulates an operator who restarts a kubelet that was left stopped, once defib has stopped trying.
 fn simulate_operator(model: &mut ClusterModel, since: &mut BTreeMap<String, u64>, second: u64) {
-    since.retain(|name, _| model.nodes.get(name).is_some_and(|node| node.faults.kubelet_left_stopped));
+    since.retain(|name, _| model.nodes.get(name).is_some_and(|node| node.faults.kubelet_restart_interrupted));
     let now = model.now();
-    for (name, node) in model.nodes.iter_mut().filter(|(_, node)| node.faults.kubelet_left_stopped) {
+    for (name, node) in model.nodes.iter_mut().filter(|(_, node)| node.faults.kubelet_restart_interrupted) {
         if second - *since.entry(name.clone()).or_insert(second) > OPERATOR_DELAY_SECS {
             node.restart_kubelet(now);
         }
@@ -308,14 +310,14 @@ fn print_entry(instance: usize, at: MonotonicTime, entry: &TraceEntry) {
             for record in &batch.records {
                 println!("{at:>7.1}s   {record:?}");
             }
-            for intent in &batch.intents {
-                println!("{at:>7.1}s   intent {} on {}", intent.step, intent.node);
+            for intent in &batch.step_intents {
+                println!("{at:>7.1}s   intent {} on {}", intent.step_id, intent.node);
             }
         }
         TraceEntry::StepStarted(step) => println!("{at:>7.1}s > {} on {}", step.action, step.node),
         TraceEntry::RouteChanged(route) => println!("{at:>7.1}s   {route:?}"),
-        TraceEntry::Paused(until) => println!("{at:>7.1}s   a person's pause: {until:?}"),
-        TraceEntry::Killed => println!("{at:>7.1}s ! killed"),
+        TraceEntry::PauseChanged(until) => println!("{at:>7.1}s   a person's pause: {until:?}"),
+        TraceEntry::ProcessKilled => println!("{at:>7.1}s ! killed"),
         TraceEntry::ProcessStarted => println!("{at:>7.1}s ! began"),
     }
 }

@@ -11,7 +11,7 @@ use defib_simulator::vip::VipMode;
 use defib_simulator::world::model_settings;
 use libtest_mimic::Failed;
 
-use crate::instance_group::InstanceGroup;
+use crate::instance_group::DefibInstanceGroup;
 use crate::invariants::InvariantChecker;
 use crate::simulated_daemon::{SimulatedDaemon, TraceEntry};
 
@@ -56,7 +56,7 @@ fn hang_kubelet(platform: Platform, has_failed_member: bool) -> Result<RunSummar
     for node in model.nodes.values_mut() {
         node.is_single_process = true;
     }
-    let mut group = InstanceGroup::new(SimulatedDaemon::new(settings.clone(), model, SEED), None);
+    let mut group = DefibInstanceGroup::new(SimulatedDaemon::new(settings.clone(), model, SEED), None);
     group.instance_mut(0).start_process();
     let mut checker = InvariantChecker::default();
     let mut summary = RunSummary::default();
@@ -64,17 +64,17 @@ fn hang_kubelet(platform: Platform, has_failed_member: bool) -> Result<RunSummar
         inject_faults(&mut group.instance_mut(0).world.model, second, has_failed_member);
         let mut has_more = true;
         while has_more {
-            has_more = group.run_next(MonotonicTime(second * 1_000));
+            has_more = group.run_next_event(MonotonicTime(second * 1_000));
             for (at, entry) in group.take_trace(0) {
                 if let TraceEntry::StepStarted(step) = &entry
                     && matches!(step.action, Action::RestartService { .. })
                 {
                     summary.kubelet_restarts += 1;
                 }
-                let violations = checker.check_entry(&entry, &settings, at);
+                let violations = checker.check_trace_entry(&entry, &settings, at);
                 summary.violated_invariants.extend(violations.into_iter().map(|(invariant, _)| invariant));
             }
-            checker.observe(group.model(), group.now());
+            checker.record_model_state(group.model(), group.now());
         }
         let running_members = group.model().nodes.values().filter(|node| node.etcd.is_running()).count();
         summary.lost_quorum |= running_members < 2;

@@ -28,41 +28,42 @@ fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
         FaultKind::KillEtcd | FaultKind::EtcdCannotStart => &["etcd-member-down"],
         FaultKind::HangEtcd => &["etcd-member-hung"],
         FaultKind::SlowDisk => &["etcd-slow-disk"],
-        FaultKind::NoSpace => &["etcd-no-space"],
+        FaultKind::EtcdNoSpace => &["etcd-no-space"],
         FaultKind::KillApiserver | FaultKind::ImageUnavailable => &["apiserver-down"],
         FaultKind::ApiserverCannotStart => &["apiserver-crash-looping"],
         FaultKind::HangApiserver | FaultKind::BlackholeApiserver => &["apiserver-hung"],
         FaultKind::StopKubelet => &["kubelet-down"],
-        FaultKind::WedgeKubelet | FaultKind::LosePods => &["kubelet-wedged"],
+        FaultKind::StallKubelet | FaultKind::StaticPodsNotRestarted => &["kubelet-wedged"],
         FaultKind::HangRuntime => &["runtime-unhealthy"],
-        FaultKind::FreezeMachine | FaultKind::PowerOff | FaultKind::HideNode => &["machine-unreachable"],
-        FaultKind::HangMachine | FaultKind::VmFrozen => &["machine-frozen"],
+        FaultKind::FreezeKernel | FaultKind::PowerOff | FaultKind::NodeUnreachableFromDefib => &["machine-unreachable"],
+        FaultKind::HangUserspace | FaultKind::VmFrozen => &["machine-frozen"],
         FaultKind::Reboot => &["machine-unreachable", "machine-rebooted"],
-        FaultKind::StarveCpu | FaultKind::Overcommit | FaultKind::HostBusy | FaultKind::HostStarves => {
-            &["host-starved"]
-        }
-        FaultKind::SmallMachine => &["machine-memory-short", "apiserver-oom-killed"],
+        FaultKind::StarveCpu
+        | FaultKind::HostOvercommitted
+        | FaultKind::HostCpuSaturated
+        | FaultKind::HostStarvesGuest => &["host-starved"],
+        FaultKind::UndersizedMemory => &["machine-memory-short", "apiserver-oom-killed"],
         FaultKind::LowMemory => &["machine-memory-short"],
         FaultKind::ClockSkew => &["clock-skewed"],
-        FaultKind::Isolate => &["observer-isolated"],
-        FaultKind::PartitionPeers | FaultKind::ClosePeerPort => &["etcd-member-cut-off"],
+        FaultKind::IsolateDefib => &["observer-isolated"],
+        FaultKind::PartitionPeers | FaultKind::CloseEtcdPeerPort => &["etcd-member-cut-off"],
         FaultKind::RejectCredentials => &["credentials-refused"],
-        FaultKind::Upgrade => &["machine-starting"],
-        FaultKind::VmStopped | FaultKind::VmStoppedByOperator | FaultKind::VmShutDown => &["vm-stopped"],
+        FaultKind::MachineUpgrade => &["machine-starting"],
+        FaultKind::VmStopped | FaultKind::VmStoppedByOperator | FaultKind::GuestShutdown => &["vm-stopped"],
         FaultKind::VmPaused | FaultKind::VmDiskFailed | FaultKind::VmPrelaunch => &["vm-paused"],
         FaultKind::QemuHung => &["vm-hung"],
-        FaultKind::VmBackup => &["vm-busy"],
+        FaultKind::VmLockedByBackup => &["vm-busy"],
         FaultKind::HostDown => &["host-unreachable"],
-        FaultKind::RefuseWrites => &["node-leases-stopped"],
-        FaultKind::ApiserverExpired => &["apiserver-certificate-expired"],
-        FaultKind::EtcdExpired => &["certificate-expiring", "etcd-certificate-refused"],
+        FaultKind::RefuseKubeletWrites => &["node-leases-stopped"],
+        FaultKind::ApiserverCertExpired => &["apiserver-certificate-expired"],
+        FaultKind::EtcdCertExpired => &["certificate-expiring", "etcd-certificate-refused"],
         FaultKind::ApiserverOverloaded => &["apiserver-refuses"],
         FaultKind::KillKubelet
         | FaultKind::KillVipAgent
-        | FaultKind::HideOthers
+        | FaultKind::OthersUnreachableFromDefib
         | FaultKind::StallProbes
-        | FaultKind::SwapAddresses
-        | FaultKind::HypervisorHung
+        | FaultKind::SwapNodeAddresses
+        | FaultKind::HypervisorApiHung
         | FaultKind::HostWithoutMetrics => &[],
     }
 }
@@ -70,11 +71,11 @@ fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
 /// Checks the accuracy stated in `docs/diagnosis.md`, which must be updated manually when it changes.
 pub(crate) fn check_root_cause_accuracy() -> Result<(), Failed> {
     let placements = [("cp1", VipMode::KubeVip), ("cp1", VipMode::Talos), ("cp2", VipMode::KubeVip)];
-    let kinds = FaultKind::all().map(|(kind, _)| kind).filter(|kind| !expected_findings(*kind).is_empty());
+    let kinds = FaultKind::all_with_names().map(|(kind, _)| kind).filter(|kind| !expected_findings(*kind).is_empty());
     let faults: Vec<(Fault, VipMode)> = kinds
         .flat_map(|kind| placements.map(|(node, vip_provider)| (Fault { kind, node: node.to_owned() }, vip_provider)))
         .collect();
-    let roots = defib_scenarios::play_all(&faults, |(fault, vip_provider)| longest_root(fault, *vip_provider))?;
+    let roots = defib_scenarios::play_in_parallel(&faults, |(fault, vip_provider)| longest_root(fault, *vip_provider))?;
     let runs = faults.len();
     let mut correct = 0;
     for ((fault, vip_provider), root) in faults.iter().zip(roots) {
@@ -103,16 +104,16 @@ fn longest_root(fault: &Fault, vip_provider: VipMode) -> Result<Option<(&'static
     let mut model = ClusterModel::healthy(3, vip_provider, 1);
     if fault.kind.is_hypervisor_fault() {
         world::enable_hypervisor_probes(&mut settings);
-        model = model.on_hypervisor(1);
+        model = model.with_hypervisor(1);
     }
     let mut daemon = SimulatedDaemon::new(settings, model, 1);
     daemon.start_process();
-    while daemon.run_next(MonotonicTime(INJECT_AT_SECS * 1_000)) {}
-    let shown_by = fault.kind.revealing_fault().map(|kind| Fault { kind, ..fault.clone() });
-    std::iter::once(fault).chain(&shown_by).for_each(|fault| daemon.world.model.inject(fault));
+    while daemon.run_next_event(MonotonicTime(INJECT_AT_SECS * 1_000)) {}
+    let shown_by = fault.kind.fault_that_exposes_it().map(|kind| Fault { kind, ..fault.clone() });
+    std::iter::once(fault).chain(&shown_by).for_each(|fault| daemon.world.model.inject_fault(fault));
     let mut seconds_as_root: BTreeMap<_, u64> = BTreeMap::new();
     for second in INJECT_AT_SECS + 1..=INJECT_AT_SECS + OBSERVE_SECS {
-        while daemon.run_next(MonotonicTime(second * 1_000)) {}
+        while daemon.run_next_event(MonotonicTime(second * 1_000)) {}
         if let Some(root) = daemon.status().and_then(current_root) {
             *seconds_as_root.entry(root).or_default() += 1;
         }
@@ -123,7 +124,7 @@ fn longest_root(fault: &Fault, vip_provider: VipMode) -> Result<Option<(&'static
 /// Returns the worst incident's root cause or, without one, the last unexplained risk of the lowest layer.
 fn current_root(status: &ClusterStatus) -> Option<(&'static str, String)> {
     let risks =
-        status.findings.iter().filter(|finding| finding.class == Severity::Risk && finding.explained_by.is_empty());
+        status.findings.iter().filter(|finding| finding.severity == Severity::Risk && finding.explained_by.is_empty());
     let key = status.root_cause().or_else(|| risks.min_by_key(|finding| finding.layer).map(|finding| &finding.key))?;
-    Some((key.rule, key.subject.to_string()))
+    Some((key.rule_name, key.subject.to_string()))
 }

@@ -10,13 +10,14 @@ use defib_engine::interface::command::{OperatorAction, RecoveryRequest};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::time::MonotonicTime;
 use defib_simulator::fault::{
-    BASIC_FAULTS, Fault, FaultKind, HYPERVISOR_FAULTS, REFUSAL_FAULTS, SUBTLE_FAULTS, UNREPAIRABLE_FAULTS,
+    BASIC_FAULTS, Fault, FaultKind, HARD_TO_DETECT_FAULTS, HYPERVISOR_FAULTS, REJECTED_REQUEST_FAULTS,
+    UNREPAIRABLE_FAULTS,
 };
 use defib_simulator::rng::SplitMix64;
 use defib_simulator::vip::VipMode;
 use defib_simulator::{ClusterModel, world};
 
-use crate::simulated_daemon::{CrashPoint, CrashWrite, JournalBehavior, SimulatedDaemon, WriteSide};
+use crate::simulated_daemon::{CrashPoint, CrashWriteSelector, JournalBehavior, SimulatedDaemon, WriteCrashTiming};
 use crate::single_fault::SingleFault;
 
 /// The uneventful period at the start: a pod counts as settled after five minutes.
@@ -69,7 +70,7 @@ impl ScriptEvent {
     pub(crate) fn apply(&self, instance: &mut SimulatedDaemon, fault_counts: &mut BTreeMap<&'static str, u64>) {
         let name = match self {
             ScriptEvent::Inject(fault) => {
-                instance.world.model.inject(fault);
+                instance.world.model.inject_fault(fault);
                 fault.kind.name()
             }
             ScriptEvent::Heal(fault) => return instance.world.model.clear_fault(fault),
@@ -79,7 +80,7 @@ impl ScriptEvent {
                 "kill-defib"
             }
             ScriptEvent::Crash(crash) => {
-                instance.crash = Some(*crash);
+                instance.next_crash = Some(*crash);
                 "crash-defib"
             }
             ScriptEvent::ClockJump(by_ms) => {
@@ -87,12 +88,12 @@ impl ScriptEvent {
                 "clock-jump"
             }
             ScriptEvent::Command(request) => {
-                instance.request(request.clone());
+                instance.submit_operator_action(request.clone());
                 "person"
             }
-            ScriptEvent::Approve => return instance.approve(),
+            ScriptEvent::Approve => return instance.approve_proposal(),
             ScriptEvent::Journal(journal) => {
-                instance.journal = *journal;
+                instance.journal_behavior = *journal;
                 if *journal == JournalBehavior::Healthy {
                     return;
                 }
@@ -118,10 +119,10 @@ pub(crate) struct SimulationScript {
     /// defib has only a talosconfig.
     talos_only: bool,
     /// A second defib instance watches the same cluster, in this mode.
-    pub(crate) second_instance: Option<OperatingMode>,
+    pub(crate) second_instance_mode: Option<OperatingMode>,
     /// A single isolated fault instead of a random mix.
     pub(crate) single_fault: Option<SingleFault>,
-    pub(crate) settle_secs: u64,
+    pub(crate) recovery_timeout_secs: u64,
     pub(crate) duration_secs: u64,
     /// In order of time.
     pub(crate) events: Vec<(MonotonicTime, ScriptEvent)>,
@@ -145,7 +146,7 @@ impl fmt::Display for SimulationScript {
         if self.talos_only {
             f.write_str(", asked through Talos alone")?;
         }
-        self.second_instance.map_or(Ok(()), |mode| write!(f, ", a second program in mode {mode}"))
+        self.second_instance_mode.map_or(Ok(()), |mode| write!(f, ", a second program in mode {mode}"))
     }
 }
 
@@ -153,13 +154,13 @@ impl SimulationScript {
     pub(crate) fn from_seed(seed: u64) -> SimulationScript {
         // A separate RNG, so that the draws of the other scripts stay unchanged.
         let mut rng = SplitMix64::new(seed ^ 0x2545_f491_4f6c_dd1d);
-        if rng.one_in(5) {
+        if rng.chance_one_in(5) {
             return SimulationScript::with_single_fault(seed, &mut rng);
         }
         let mut rng = SplitMix64::new(seed);
         let nodes = rng.choose(&[3, 3, 3, 3, 5, 1]).copied().unwrap_or(3);
-        let vip_provider = if rng.one_in(3) { VipMode::Talos } else { VipMode::KubeVip };
-        let liveness_probes = !rng.one_in(4);
+        let vip_provider = if rng.chance_one_in(3) { VipMode::Talos } else { VipMode::KubeVip };
+        let liveness_probes = !rng.chance_one_in(4);
         let mode = rng.choose(&[
             OperatingMode::Act,
             OperatingMode::Act,
@@ -169,14 +170,14 @@ impl SimulationScript {
             OperatingMode::Observe,
         ]);
         let mode = mode.copied().unwrap_or(OperatingMode::Act);
-        let reckless = rng.one_in(2);
-        let disallow_every = rng.one_in(4).then(|| rng.choose(&[2, 3]).copied().unwrap_or(2));
+        let reckless = rng.chance_one_in(2);
+        let disallow_every = rng.chance_one_in(4).then(|| rng.choose(&[2, 3]).copied().unwrap_or(2));
         let mut events = Vec::new();
-        let mut at_s = QUIET_SECS + rng.between(0, 60);
-        if rng.one_in(2) {
+        let mut at_s = QUIET_SECS + rng.next_in_range(0, 60);
+        if rng.chance_one_in(2) {
             at_s = add_incident_a(&mut rng, nodes, at_s, &mut events);
         } else {
-            at_s = match rng.between(0, 3) {
+            at_s = match rng.next_in_range(0, 3) {
                 0 => at_s,
                 1 => add_last_node_standing(&mut rng, nodes, at_s, &mut events),
                 _ => add_misleading_faults(&mut rng, nodes, at_s, &mut events),
@@ -205,9 +206,9 @@ impl SimulationScript {
             disallow_every,
             hypervisor,
             talos_only: draw_talos_only(seed),
-            second_instance: draw_second_instance(seed),
+            second_instance_mode: draw_second_instance(seed),
             single_fault: None,
-            settle_secs: SETTLE_SECS,
+            recovery_timeout_secs: SETTLE_SECS,
             duration_secs,
             events,
         }
@@ -216,19 +217,19 @@ impl SimulationScript {
     /// Builds a script with a single fault and every built-in playbook allowed.
     fn with_single_fault(seed: u64, rng: &mut SplitMix64) -> SimulationScript {
         let nodes = rng.choose(&[3, 3, 3, 5]).copied().unwrap_or(3);
-        let vip_provider = if rng.one_in(3) { VipMode::Talos } else { VipMode::KubeVip };
-        let liveness_probes = !rng.one_in(4);
-        let from_s = QUIET_SECS + rng.between(0, 60);
+        let vip_provider = if rng.chance_one_in(3) { VipMode::Talos } else { VipMode::KubeVip };
+        let liveness_probes = !rng.chance_one_in(4);
+        let from_s = QUIET_SECS + rng.next_in_range(0, 60);
         let hypervisor = draw_hypervisor(seed);
         let single = match hypervisor {
             Some(_) => SingleFault::random_on_hypervisor(rng, nodes, from_s),
             None => SingleFault::random(rng, nodes, vip_provider, from_s),
         };
-        let settle_secs = single.settle_secs() + CLOSE_SECS;
-        let duration_secs = single.bound_start_secs() + settle_secs;
+        let settle_secs = single.full_recovery_timeout_secs() + CLOSE_SECS;
+        let duration_secs = single.recovery_starts_at_secs() + settle_secs;
         let mut events = vec![(7, ScriptEvent::Start)];
-        events.extend(single.faults.iter().map(|fault| (single.from_s, ScriptEvent::Inject(fault.clone()))));
-        let healed = single.to_s.into_iter().flat_map(|at| single.faults.iter().map(move |fault| (at, fault)));
+        events.extend(single.faults.iter().map(|fault| (single.starts_at_s, ScriptEvent::Inject(fault.clone()))));
+        let healed = single.ends_at_s.into_iter().flat_map(|at| single.faults.iter().map(move |fault| (at, fault)));
         events.extend(healed.map(|(at, fault)| (at, ScriptEvent::Heal(fault.clone()))));
         let events = events.into_iter().map(|(at, event)| (MonotonicTime(at * 1_000), event)).collect();
         SimulationScript {
@@ -241,9 +242,9 @@ impl SimulationScript {
             disallow_every: None,
             hypervisor,
             talos_only: false,
-            second_instance: None,
+            second_instance_mode: None,
             single_fault: Some(single),
-            settle_secs,
+            recovery_timeout_secs: settle_secs,
             duration_secs,
             events,
         }
@@ -251,9 +252,9 @@ impl SimulationScript {
 
     pub(crate) fn build_model(&self) -> ClusterModel {
         let mut model = ClusterModel::healthy(self.nodes, self.vip_provider, self.seed);
-        model.liveness_probes = self.liveness_probes;
+        model.has_liveness_probes = self.liveness_probes;
         match self.hypervisor {
-            Some(shared) => model.on_hypervisor(1 + usize::from(shared)),
+            Some(shared) => model.with_hypervisor(1 + usize::from(shared)),
             None => model,
         }
     }
@@ -299,100 +300,108 @@ fn add_extra_events(seed: u64, nodes: u64, at_s: u64, events: &mut Vec<(u64, Scr
 /// Adds a few random faults from `at_s` on, each with its repair. Returns the time for the next event.
 fn add_basic_faults(rng: &mut SplitMix64, nodes: u64, mut at_s: u64, events: &mut Vec<(u64, ScriptEvent)>) -> u64 {
     let mut last = None;
-    for _ in 0..rng.between(1, 4) {
+    for _ in 0..rng.next_in_range(1, 4) {
         // Faults tend to hit the same node.
-        let same_node = last.take().filter(|_| rng.one_in(2));
-        let node = same_node.unwrap_or_else(|| format!("cp{}", rng.between(1, nodes)));
+        let same_node = last.take().filter(|_| rng.chance_one_in(2));
+        let node = same_node.unwrap_or_else(|| format!("cp{}", rng.next_in_range(1, nodes)));
         last = Some(node.clone());
         let Some(&(kind, _)) = rng.choose(&BASIC_FAULTS) else { continue };
-        let longest_s = if rng.one_in(2) { 20 } else { 400 };
-        let duration_secs = rng.between(1, longest_s);
+        let longest_s = if rng.chance_one_in(2) { 20 } else { 400 };
+        let duration_secs = rng.next_in_range(1, longest_s);
         let fault = Fault { kind, node };
         events.push((at_s, ScriptEvent::Inject(fault.clone())));
         events.push((at_s + duration_secs, ScriptEvent::Heal(fault)));
-        at_s += rng.between(0, 200);
+        at_s += rng.next_in_range(0, 200);
     }
     at_s
 }
 
 /// Adds disturbances until `at_s`: kills, clock jumps, journal faults and operator commands.
 fn add_disturbances(rng: &mut SplitMix64, at_s: u64, events: &mut Vec<(u64, ScriptEvent)>) {
-    if rng.one_in(3) {
-        let at_an_intent = |side| CrashPoint::Write(CrashWrite::NextIntent, side);
-        let crash = [at_an_intent(WriteSide::Before), at_an_intent(WriteSide::After), CrashPoint::AfterStep];
+    if rng.chance_one_in(3) {
+        let at_an_intent = |side| CrashPoint::AtWrite(CrashWriteSelector::NextIntent, side);
+        let crash = [
+            at_an_intent(WriteCrashTiming::BeforeStored),
+            at_an_intent(WriteCrashTiming::StoredUnacknowledged),
+            CrashPoint::AfterStep,
+        ];
         let crash = rng.choose(&crash).copied();
         events.extend(crash.map(|crash| (QUIET_SECS, ScriptEvent::Crash(crash))));
     }
-    if rng.one_in(4) {
-        let at = rng.between(0, at_s);
+    if rng.chance_one_in(4) {
+        let at = rng.next_in_range(0, at_s);
         events.push((at, ScriptEvent::Kill));
     }
-    if rng.one_in(3) {
-        let by_ms = i64::try_from(rng.between(0, 8 * 3_600_000)).unwrap_or(0);
-        events
-            .push((rng.between(QUIET_SECS, at_s), ScriptEvent::ClockJump(if rng.one_in(2) { by_ms } else { -by_ms })));
+    if rng.chance_one_in(3) {
+        let by_ms = i64::try_from(rng.next_in_range(0, 8 * 3_600_000)).unwrap_or(0);
+        events.push((
+            rng.next_in_range(QUIET_SECS, at_s),
+            ScriptEvent::ClockJump(if rng.chance_one_in(2) { by_ms } else { -by_ms }),
+        ));
     }
-    if rng.one_in(4) {
-        let slow = JournalBehavior::Slow(Duration::from_secs(rng.between(1, 40)));
+    if rng.chance_one_in(4) {
+        let slow = JournalBehavior::Slow(Duration::from_secs(rng.next_in_range(1, 40)));
         let behavior =
             rng.choose(&[slow, JournalBehavior::Rejecting, JournalBehavior::Unresponsive]).copied().unwrap_or_default();
-        let from = rng.between(0, at_s);
+        let from = rng.next_in_range(0, at_s);
         events.push((from, ScriptEvent::Journal(behavior)));
-        events.push((from + rng.between(1, 300), ScriptEvent::Journal(JournalBehavior::Healthy)));
+        events.push((from + rng.next_in_range(1, 300), ScriptEvent::Journal(JournalBehavior::Healthy)));
     }
-    if rng.one_in(3) {
-        let from = rng.between(QUIET_SECS, at_s);
-        let duration = Duration::from_secs(rng.between(30, 900));
+    if rng.chance_one_in(3) {
+        let from = rng.next_in_range(QUIET_SECS, at_s);
+        let duration = Duration::from_secs(rng.next_in_range(30, 900));
         let pause = OperatorAction::Pause { cluster: None, reason: "I am at work".to_owned(), duration };
         events.push((from, ScriptEvent::Command(pause)));
-        if rng.one_in(2) {
+        if rng.chance_one_in(2) {
             let resume = OperatorAction::Resume { cluster: None };
-            events.push((from + rng.between(1, 300), ScriptEvent::Command(resume)));
+            events.push((from + rng.next_in_range(1, 300), ScriptEvent::Command(resume)));
         }
     }
-    if rng.one_in(3) {
+    if rng.chance_one_in(3) {
         let request = RecoveryRequest {
-            cluster: world::CLUSTER.to_owned(),
-            waive_for: rng.one_in(2),
-            pass_limits: rng.one_in(4),
+            cluster: world::MODEL_CLUSTER_NAME.to_owned(),
+            skip_wait: rng.chance_one_in(2),
+            ignore_limits: rng.chance_one_in(4),
             ..RecoveryRequest::default()
         };
-        events.push((rng.between(QUIET_SECS, at_s + 300), ScriptEvent::Command(OperatorAction::Recover(request))));
+        events
+            .push((rng.next_in_range(QUIET_SECS, at_s + 300), ScriptEvent::Command(OperatorAction::Recover(request))));
     }
 }
 
 /// One cluster in four runs on a hypervisor, and a third of those have two machines on one host. Uses its own RNG.
 fn draw_hypervisor(seed: u64) -> Option<bool> {
     let mut rng = SplitMix64::new(seed ^ 0xa076_1d64_78bd_642f);
-    rng.one_in(4).then(|| rng.one_in(3))
+    rng.chance_one_in(4).then(|| rng.chance_one_in(3))
 }
 
 /// One cluster in six has no etcd credential. Uses its own RNG.
 fn draw_talos_only(seed: u64) -> bool {
-    SplitMix64::new(seed ^ 0x8ebc_6af0_9c88_c6e3).one_in(6)
+    SplitMix64::new(seed ^ 0x8ebc_6af0_9c88_c6e3).chance_one_in(6)
 }
 
 /// Adds hypervisor faults that last long enough for a playbook to react, sometimes overlapped by an operator or a
 /// backup. Uses its own RNG.
 fn add_hypervisor_faults(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
     let mut rng = SplitMix64::new(seed ^ 0xe703_7ed1_a0b4_28db);
-    let mut at_s = QUIET_SECS + rng.between(0, 300);
-    for _ in 0..rng.between(1, 3) {
-        let node = format!("cp{}", rng.between(1, nodes));
+    let mut at_s = QUIET_SECS + rng.next_in_range(0, 300);
+    for _ in 0..rng.next_in_range(1, 3) {
+        let node = format!("cp{}", rng.next_in_range(1, nodes));
         let Some(&(kind, _)) = rng.choose(&HYPERVISOR_FAULTS) else { continue };
-        let duration_secs = rng.between(1, 900);
+        let duration_secs = rng.next_in_range(1, 900);
         let mut inflict = |kind, from_s: u64, duration_secs: u64| {
             let fault = Fault { kind, node: node.clone() };
             events.push((from_s, ScriptEvent::Inject(fault.clone())));
             events.push((from_s + duration_secs, ScriptEvent::Heal(fault)));
         };
         inflict(kind, at_s, duration_secs);
-        if rng.one_in(2) {
-            let interruptions = [FaultKind::VmBackup, FaultKind::VmStoppedByOperator, FaultKind::HypervisorHung];
-            let kind = rng.choose(&interruptions).copied().unwrap_or(FaultKind::VmBackup);
-            inflict(kind, at_s + rng.between(0, 400), rng.between(20, 600));
+        if rng.chance_one_in(2) {
+            let interruptions =
+                [FaultKind::VmLockedByBackup, FaultKind::VmStoppedByOperator, FaultKind::HypervisorApiHung];
+            let kind = rng.choose(&interruptions).copied().unwrap_or(FaultKind::VmLockedByBackup);
+            inflict(kind, at_s + rng.next_in_range(0, 400), rng.next_in_range(20, 600));
         }
-        at_s += rng.between(0, 400);
+        at_s += rng.next_in_range(0, 400);
     }
 }
 
@@ -400,16 +409,17 @@ fn add_hypervisor_faults(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEve
 /// nodes, or one node's kubelet, pods or runtime. One run in six; uses its own RNG.
 fn add_silent_faults(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
     let mut rng = SplitMix64::new(seed ^ 0x8cb9_2ba7_2f3d_8dd7);
-    if !rng.one_in(6) {
+    if !rng.chance_one_in(6) {
         return;
     }
-    let at_s = QUIET_SECS + rng.between(0, 300);
-    let until_s = at_s + rng.between(100, 1_200);
-    let target = rng.between(1, nodes);
-    let kinds = [FaultKind::KillVipAgent, FaultKind::WedgeKubelet, FaultKind::LosePods, FaultKind::HangRuntime];
+    let at_s = QUIET_SECS + rng.next_in_range(0, 300);
+    let until_s = at_s + rng.next_in_range(100, 1_200);
+    let target = rng.next_in_range(1, nodes);
+    let kinds =
+        [FaultKind::KillVipAgent, FaultKind::StallKubelet, FaultKind::StaticPodsNotRestarted, FaultKind::HangRuntime];
     let kind = rng.choose(&kinds).copied().unwrap_or(FaultKind::KillVipAgent);
     for number in (1..=nodes).filter(|number| kind == FaultKind::KillVipAgent || *number == target) {
-        for kind in std::iter::once(kind).chain(kind.revealing_fault()) {
+        for kind in std::iter::once(kind).chain(kind.fault_that_exposes_it()) {
             let fault = Fault { kind, node: format!("cp{number}") };
             events.push((at_s, ScriptEvent::Inject(fault.clone())));
             events.push((until_s, ScriptEvent::Heal(fault)));
@@ -420,31 +430,31 @@ fn add_silent_faults(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>
 /// Adds a fault that no playbook repairs, lasting long enough for two attempts. One run in six; uses its own RNG.
 fn add_unrepairable_fault(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
     let mut rng = SplitMix64::new(seed ^ 0x5851_f42d_4c95_7f2d);
-    if !rng.one_in(6) {
+    if !rng.chance_one_in(6) {
         return;
     }
     let Some(&(kind, _)) = rng.choose(&UNREPAIRABLE_FAULTS) else { return };
-    let fault = Fault { kind, node: format!("cp{}", rng.between(1, nodes)) };
-    let at_s = QUIET_SECS + rng.between(0, 300);
+    let fault = Fault { kind, node: format!("cp{}", rng.next_in_range(1, nodes)) };
+    let at_s = QUIET_SECS + rng.next_in_range(0, 300);
     events.push((at_s, ScriptEvent::Inject(fault.clone())));
-    events.push((at_s + rng.between(100, 1_200), ScriptEvent::Heal(fault)));
+    events.push((at_s + rng.next_in_range(100, 1_200), ScriptEvent::Heal(fault)));
 }
 
 /// Adds a fault that looks healthy from most sides, plus one that a playbook would answer with a restart. One run in
 /// eight; uses its own RNG.
 fn add_partial_fault(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
     let mut rng = SplitMix64::new(seed ^ 0x2b99_2ddf_a232_49d6);
-    if !rng.one_in(8) {
+    if !rng.chance_one_in(8) {
         return;
     }
-    let Some(&(kind, _)) = rng.choose(&SUBTLE_FAULTS) else { return };
-    let at_s = QUIET_SECS + rng.between(0, 300);
-    let until_s = at_s + rng.between(100, 1_200);
-    let repairable = rng.choose(&[FaultKind::HangApiserver, FaultKind::KillVipAgent, FaultKind::WedgeKubelet]).copied();
-    let repairable_at_s = at_s + rng.between(0, 300);
+    let Some(&(kind, _)) = rng.choose(&HARD_TO_DETECT_FAULTS) else { return };
+    let at_s = QUIET_SECS + rng.next_in_range(0, 300);
+    let until_s = at_s + rng.next_in_range(100, 1_200);
+    let repairable = rng.choose(&[FaultKind::HangApiserver, FaultKind::KillVipAgent, FaultKind::StallKubelet]).copied();
+    let repairable_at_s = at_s + rng.next_in_range(0, 300);
     for (kind, from_s) in [(Some(kind), at_s), (repairable, repairable_at_s)] {
         let Some(kind) = kind else { continue };
-        let fault = Fault { kind, node: format!("cp{}", rng.between(1, nodes)) };
+        let fault = Fault { kind, node: format!("cp{}", rng.next_in_range(1, nodes)) };
         events.push((from_s, ScriptEvent::Inject(fault.clone())));
         events.push((until_s.max(from_s + 1), ScriptEvent::Heal(fault)));
     }
@@ -454,14 +464,14 @@ fn add_partial_fault(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>
 /// own RNG.
 fn add_swapped_addresses(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
     let mut rng = SplitMix64::new(seed ^ 0x1656_67b1_9e37_79f9);
-    if !rng.one_in(12) {
+    if !rng.chance_one_in(12) {
         return;
     }
-    let at_s = QUIET_SECS + rng.between(0, 200);
-    let until_s = at_s + rng.between(60, 900);
-    let node = format!("cp{}", rng.between(1, nodes));
+    let at_s = QUIET_SECS + rng.next_in_range(0, 200);
+    let until_s = at_s + rng.next_in_range(60, 900);
+    let node = format!("cp{}", rng.next_in_range(1, nodes));
     let repairable = rng.choose(&[FaultKind::StopKubelet, FaultKind::HangApiserver, FaultKind::HangEtcd]).copied();
-    for kind in std::iter::once(FaultKind::SwapAddresses).chain(repairable) {
+    for kind in std::iter::once(FaultKind::SwapNodeAddresses).chain(repairable) {
         let fault = Fault { kind, node: node.clone() };
         events.push((at_s, ScriptEvent::Inject(fault.clone())));
         events.push((until_s, ScriptEvent::Heal(fault)));
@@ -471,7 +481,7 @@ fn add_swapped_addresses(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEve
 /// One run in eight has a second defib instance. Uses its own RNG.
 fn draw_second_instance(seed: u64) -> Option<OperatingMode> {
     let mut rng = SplitMix64::new(seed ^ 0xd1b5_4a32_d192_ed03);
-    rng.one_in(8)
+    rng.chance_one_in(8)
         .then(|| rng.choose(&[OperatingMode::Act, OperatingMode::Act, OperatingMode::Observe]).copied())
         .flatten()
 }
@@ -479,13 +489,14 @@ fn draw_second_instance(seed: u64) -> Option<OperatingMode> {
 /// Adds crashes at arbitrary journal writes. Uses its own RNG, so that the other draws stay unchanged.
 fn add_write_crashes(seed: u64, until_s: u64, events: &mut Vec<(u64, ScriptEvent)>) {
     let mut rng = SplitMix64::new(seed ^ 0x9e37_79b9_7f4a_7c15);
-    if !rng.one_in(4) {
+    if !rng.chance_one_in(4) {
         return;
     }
-    for _ in 0..rng.between(1, 4) {
-        let side = if rng.one_in(2) { WriteSide::Before } else { WriteSide::After };
-        let crash = CrashPoint::Write(CrashWrite::AfterWrites(rng.between(0, 20)), side);
-        events.push((rng.between(0, until_s + 300), ScriptEvent::Crash(crash)));
+    for _ in 0..rng.next_in_range(1, 4) {
+        let side =
+            if rng.chance_one_in(2) { WriteCrashTiming::BeforeStored } else { WriteCrashTiming::StoredUnacknowledged };
+        let crash = CrashPoint::AtWrite(CrashWriteSelector::AfterWrites(rng.next_in_range(0, 20)), side);
+        events.push((rng.next_in_range(0, until_s + 300), ScriptEvent::Crash(crash)));
     }
 }
 
@@ -493,53 +504,53 @@ fn add_write_crashes(seed: u64, until_s: u64, events: &mut Vec<(u64, ScriptEvent
 /// scheduled; uses its own RNG.
 fn add_lost_caller(seed: u64, until_s: u64, events: &mut Vec<(u64, ScriptEvent)>) {
     let mut rng = SplitMix64::new(seed ^ 0x94d0_49bb_1331_11eb);
-    if rng.one_in(3) && !events.iter().any(|(_, event)| matches!(event, ScriptEvent::Crash(_))) {
-        events.push((rng.between(0, until_s), ScriptEvent::Crash(CrashPoint::LostCaller)));
+    if rng.chance_one_in(3) && !events.iter().any(|(_, event)| matches!(event, ScriptEvent::Crash(_))) {
+        events.push((rng.next_in_range(0, until_s), ScriptEvent::Crash(CrashPoint::ClientDisconnect)));
     }
 }
 
 /// Adds the pattern of incident A: quorum loss, API servers that crash until their kubelets back off, and then quorum
 /// again.
 fn add_incident_a(rng: &mut SplitMix64, nodes: u64, at_s: u64, events: &mut Vec<(u64, ScriptEvent)>) -> u64 {
-    let duration_secs = rng.between(60, 500);
+    let duration_secs = rng.next_in_range(60, 500);
     let down = nodes / 2 + 1;
     for number in 1..=down {
-        let kind = rng.choose(&[FaultKind::HangEtcd, FaultKind::EtcdCannotStart, FaultKind::FreezeMachine]).copied();
+        let kind = rng.choose(&[FaultKind::HangEtcd, FaultKind::EtcdCannotStart, FaultKind::FreezeKernel]).copied();
         let fault = Fault { kind: kind.unwrap_or(FaultKind::HangEtcd), node: format!("cp{number}") };
-        events.push((at_s + rng.between(0, 10), ScriptEvent::Inject(fault.clone())));
-        events.push((at_s + duration_secs + rng.between(0, 5), ScriptEvent::Heal(fault)));
+        events.push((at_s + rng.next_in_range(0, 10), ScriptEvent::Inject(fault.clone())));
+        events.push((at_s + duration_secs + rng.next_in_range(0, 5), ScriptEvent::Heal(fault)));
     }
     for number in 1..=nodes {
         let fault = Fault { kind: FaultKind::ApiserverCannotStart, node: format!("cp{number}") };
-        events.push((at_s + rng.between(0, 10), ScriptEvent::Inject(fault.clone())));
-        events.push((at_s + duration_secs + rng.between(0, 5), ScriptEvent::Heal(fault)));
+        events.push((at_s + rng.next_in_range(0, 10), ScriptEvent::Inject(fault.clone())));
+        events.push((at_s + duration_secs + rng.next_in_range(0, 5), ScriptEvent::Heal(fault)));
     }
-    at_s + duration_secs + rng.between(0, 100)
+    at_s + duration_secs + rng.next_in_range(0, 100)
 }
 
 /// Adds misleading observations: most machines are hidden from defib, probes of one hang while it recovers, or its
 /// responses are dropped; or it is the only one serving and is short of memory.
 fn add_misleading_faults(rng: &mut SplitMix64, nodes: u64, at_s: u64, events: &mut Vec<(u64, ScriptEvent)>) -> u64 {
-    let target = rng.between(1, nodes);
+    let target = rng.next_in_range(1, nodes);
     let mut inflict_on = |number: u64, kind: FaultKind, from_s: u64, to_s: u64| {
         let fault = Fault { kind, node: format!("cp{number}") };
         events.push((at_s + from_s, ScriptEvent::Inject(fault.clone())));
         events.push((at_s + to_s, ScriptEvent::Heal(fault)));
     };
-    let duration_secs = rng.between(100, 400);
+    let duration_secs = rng.next_in_range(100, 400);
     let mut inflict = |kind, from_s, to_s| inflict_on(target, kind, from_s, to_s);
-    match rng.between(0, 3) {
+    match rng.next_in_range(0, 3) {
         0 => {
-            inflict(FaultKind::HideOthers, 0, duration_secs);
-            inflict(FaultKind::StopKubelet, rng.between(10, 40), duration_secs);
+            inflict(FaultKind::OthersUnreachableFromDefib, 0, duration_secs);
+            inflict(FaultKind::StopKubelet, rng.next_in_range(10, 40), duration_secs);
         }
         1 => {
-            inflict(FaultKind::HangEtcd, 0, rng.between(12, 40));
-            inflict(FaultKind::StallProbes, rng.between(8, 11), duration_secs);
+            inflict(FaultKind::HangEtcd, 0, rng.next_in_range(12, 40));
+            inflict(FaultKind::StallProbes, rng.next_in_range(8, 11), duration_secs);
         }
         2 => inflict(FaultKind::BlackholeApiserver, 0, duration_secs),
         _ => {
-            inflict(FaultKind::LowMemory, rng.between(10, 60), duration_secs);
+            inflict(FaultKind::LowMemory, rng.next_in_range(10, 60), duration_secs);
             for peer in (1..=nodes).filter(|number| *number != target) {
                 inflict_on(peer, FaultKind::HangApiserver, 0, duration_secs);
             }
@@ -554,43 +565,43 @@ fn add_last_node_standing(rng: &mut SplitMix64, nodes: u64, at_s: u64, events: &
         [FaultKind::ApiserverCannotStart, FaultKind::HangApiserver, FaultKind::StopKubelet, FaultKind::EtcdCannotStart];
     const UNSTABLE_KINDS: [FaultKind; 6] = [
         FaultKind::LowMemory,
-        FaultKind::SmallMachine,
+        FaultKind::UndersizedMemory,
         FaultKind::BlackholeApiserver,
-        FaultKind::HideOthers,
+        FaultKind::OthersUnreachableFromDefib,
         FaultKind::HangEtcd,
-        FaultKind::Upgrade,
+        FaultKind::MachineUpgrade,
     ];
-    let duration_secs = rng.between(60, 500);
-    let first = rng.between(1, nodes);
-    let survivor = rng.between(1, nodes);
+    let duration_secs = rng.next_in_range(60, 500);
+    let first = rng.next_in_range(1, nodes);
+    let survivor = rng.next_in_range(1, nodes);
     let mut inflict = |rng: &mut SplitMix64, number: u64, kinds: &[FaultKind]| {
         let kind = rng.choose(kinds).copied().unwrap_or(FaultKind::HangApiserver);
         let fault = Fault { kind, node: format!("cp{number}") };
-        events.push((at_s + rng.between(0, 30), ScriptEvent::Inject(fault.clone())));
-        events.push((at_s + duration_secs + rng.between(0, 5), ScriptEvent::Heal(fault)));
+        events.push((at_s + rng.next_in_range(0, 30), ScriptEvent::Inject(fault.clone())));
+        events.push((at_s + duration_secs + rng.next_in_range(0, 5), ScriptEvent::Heal(fault)));
     };
     for number in (1..=nodes).filter(|number| *number != survivor && (nodes < 5 || *number != first)) {
         inflict(rng, number, &OUTAGE_KINDS);
     }
     inflict(rng, survivor, &UNSTABLE_KINDS);
-    if rng.one_in(2) {
+    if rng.chance_one_in(2) {
         inflict(rng, survivor, &[FaultKind::StopKubelet, FaultKind::LowMemory, FaultKind::HangApiserver]);
     }
-    at_s + duration_secs + rng.between(0, 100)
+    at_s + duration_secs + rng.next_in_range(0, 100)
 }
 
 /// Adds servers that run but are rejected, on one node or on all, as when certificates that were issued together
 /// expire. One run in six; uses its own RNG.
 fn add_rejections(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
     let mut rng = SplitMix64::new(seed ^ 0x61c8_8646_80b5_83eb);
-    if !rng.one_in(6) {
+    if !rng.chance_one_in(6) {
         return;
     }
-    let Some(&(kind, _)) = rng.choose(&REFUSAL_FAULTS) else { return };
-    let at_s = QUIET_SECS + rng.between(0, 600);
-    let until_s = at_s + rng.between(60, 1_200);
-    let target = rng.between(1, nodes);
-    let affected = if rng.one_in(2) { 1..=nodes } else { target..=target };
+    let Some(&(kind, _)) = rng.choose(&REJECTED_REQUEST_FAULTS) else { return };
+    let at_s = QUIET_SECS + rng.next_in_range(0, 600);
+    let until_s = at_s + rng.next_in_range(60, 1_200);
+    let target = rng.next_in_range(1, nodes);
+    let affected = if rng.chance_one_in(2) { 1..=nodes } else { target..=target };
     for number in affected {
         let fault = Fault { kind, node: format!("cp{number}") };
         events.push((at_s, ScriptEvent::Inject(fault.clone())));

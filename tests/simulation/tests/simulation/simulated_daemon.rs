@@ -7,22 +7,22 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use defib::driver::{EngineDriver, EnginePorts};
+use defib::engine_driver::{EngineDriver, EnginePorts};
 use defib_engine::action::{Action, ActionClass};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::command::{CommandReply, OperatorAction, OperatorCommand};
 use defib_engine::interface::event::{EngineEvent, StepPermit};
 use defib_engine::interface::record::JournalBatch;
-use defib_engine::interface::saved::SavedState;
+use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
-use defib_engine::state::route::ApiRoute;
+use defib_engine::state::api_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_journal::recording::{FlightRecorder, RecordingWriter};
 use defib_journal::restore;
 use defib_simulator::ClusterModel;
 use defib_simulator::rng::SplitMix64;
-use defib_simulator::world::{START_TIME, SimulatedStep, SimulatedWorld};
+use defib_simulator::world::{SIMULATION_START_TIME, SimulatedStep, SimulatedWorld};
 
 const MAX_TRACE_ENTRIES: usize = 100_000;
 
@@ -43,15 +43,15 @@ pub(crate) enum JournalBehavior {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CrashPoint {
     /// At a write.
-    Write(CrashWrite, WriteSide),
+    AtWrite(CrashWriteSelector, WriteCrashTiming),
     /// After a step was executed and before its outcome is reported.
     AfterStep,
     /// defib survives, but the connection breaks during the next kubelet restart.
-    LostCaller,
+    ClientDisconnect,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CrashWrite {
+pub(crate) enum CrashWriteSelector {
     /// The next write that has an intent.
     NextIntent,
     /// The write after this many others, whatever it contains.
@@ -59,11 +59,11 @@ pub(crate) enum CrashWrite {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WriteSide {
+pub(crate) enum WriteCrashTiming {
     /// The batch was submitted but is not stored.
-    Before,
+    BeforeStored,
     /// The batch is stored, but defib got no acknowledgement.
-    After,
+    StoredUnacknowledged,
 }
 
 /// An event at the boundary between defib and the simulated world.
@@ -74,8 +74,8 @@ pub(crate) enum TraceEntry {
     /// The route to a working API server changed.
     RouteChanged(ApiRoute),
     /// An operator's pause, or its end, is durable.
-    Paused(Option<MonotonicTime>),
-    Killed,
+    PauseChanged(Option<MonotonicTime>),
+    ProcessKilled,
     ProcessStarted,
 }
 
@@ -91,17 +91,17 @@ struct SimulationPorts {
 }
 
 impl EnginePorts for SimulationPorts {
-    fn on_event(&mut self, event: &EngineEvent) {
+    fn before_event(&mut self, event: &EngineEvent) {
         self.recorder.iter_mut().for_each(|recorder| recorder.record_event(event));
     }
 
-    fn on_turn<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
+    fn before_evaluation<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
         if let Some(recorder) = &mut self.recorder {
             recorder.record_turn(now, due);
         }
     }
 
-    fn write_batch(&mut self, batch: JournalBatch) {
+    fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.recorder.iter_mut().for_each(|recorder| recorder.record_batch(&batch));
         self.batches.push(batch);
     }
@@ -114,24 +114,24 @@ impl EnginePorts for SimulationPorts {
         self.steps.push(step);
     }
 
-    fn route(&mut self, _: &ClusterId, route: ApiRoute) {
+    fn set_api_route(&mut self, _: &ClusterId, route: ApiRoute) {
         self.route = Some(route);
     }
 
     fn publish_status(&mut self, _: &ClusterId, _: &ClusterStatus) {}
 
-    fn reply(&mut self, command: u64, reply: CommandReply) {
+    fn reply_to_command(&mut self, command: u64, reply: CommandReply) {
         self.replies.push((command, reply));
     }
 }
 
 pub(crate) struct SimulatedDaemon {
     pub(crate) world: SimulatedWorld,
-    pub(crate) journal: JournalBehavior,
+    pub(crate) journal_behavior: JournalBehavior,
     /// When defib is killed next.
-    pub(crate) crash: Option<CrashPoint>,
+    pub(crate) next_crash: Option<CrashPoint>,
     /// Batches submitted so far.
-    pub(crate) writes: u64,
+    pub(crate) journal_write_count: u64,
     /// Oldest first; bounded.
     pub(crate) trace: Vec<(MonotonicTime, TraceEntry)>,
     cluster: ClusterId,
@@ -148,7 +148,7 @@ pub(crate) struct SimulatedDaemon {
     last_command: u64,
     rng: SplitMix64,
     /// The directory for flight recordings, if any.
-    pub(crate) recordings: Option<PathBuf>,
+    pub(crate) recordings_dir: Option<PathBuf>,
 }
 
 impl SimulatedDaemon {
@@ -157,9 +157,9 @@ impl SimulatedDaemon {
         let cluster = settings.clusters.keys().next().cloned().unwrap_or_default();
         SimulatedDaemon {
             world: SimulatedWorld::new(&settings, model, seed),
-            journal: JournalBehavior::default(),
-            crash: None,
-            writes: 0,
+            journal_behavior: JournalBehavior::default(),
+            next_crash: None,
+            journal_write_count: 0,
             trace: Vec::new(),
             cluster,
             settings,
@@ -172,13 +172,13 @@ impl SimulatedDaemon {
             pending_commands: BTreeMap::new(),
             last_command: 0,
             rng: SplitMix64::new(seed ^ 0x5851_f42d_4c95_7f2d),
-            recordings: None,
+            recordings_dir: None,
         }
     }
 
     pub(crate) fn now(&self) -> ClockReading {
-        let wall = START_TIME.0.saturating_add_unsigned(self.now.0).saturating_add(self.wall_jump_ms);
-        ClockReading { mono: self.now, wall: UnixMs(wall) }
+        let wall = SIMULATION_START_TIME.0.saturating_add_unsigned(self.now.0).saturating_add(self.wall_jump_ms);
+        ClockReading { monotonic: self.now, wall: UnixMs(wall) }
     }
 
     /// Moves the wall clock forward or back.
@@ -188,7 +188,7 @@ impl SimulatedDaemon {
 
     /// Returns the cluster status, or `None` while defib is not running.
     pub(crate) fn status(&self) -> Option<&ClusterStatus> {
-        self.driver.as_ref()?.status(&self.cluster)
+        self.driver.as_ref()?.cluster_status(&self.cluster)
     }
 
     pub(crate) fn is_running(&self) -> bool {
@@ -197,33 +197,34 @@ impl SimulatedDaemon {
 
     pub(crate) fn kill(&mut self) {
         if self.driver.take().is_some() {
-            self.push_trace(TraceEntry::Killed);
+            self.push_trace(TraceEntry::ProcessKilled);
         }
-        self.world.disconnect();
+        self.world.simulate_daemon_exit();
         self.acked_at = MonotonicTime(0);
         self.pending_commands.clear();
         self.wake = None;
     }
 
     /// Sends an operator command, if defib is running.
-    pub(crate) fn request(&mut self, request: OperatorAction) {
+    pub(crate) fn submit_operator_action(&mut self, request: OperatorAction) {
         if !self.is_running() {
             return;
         }
         self.last_command += 1;
         let id = self.last_command;
         self.pending_commands.insert(id, (self.now, request.clone()));
-        let command = OperatorCommand { id, by: "somebody".to_owned(), kind: request };
-        self.world.emit(Duration::from_millis(1), EngineEvent::CommandReceived(command));
+        let command = OperatorCommand { request_id: id, requested_by: "somebody".to_owned(), action: request };
+        self.world.schedule_event(Duration::from_millis(1), EngineEvent::CommandReceived(command));
     }
 
     /// Approves what is proposed, if anything is.
-    pub(crate) fn approve(&mut self) {
-        let Some(run) = self.status().and_then(|status| status.proposal.as_ref()).map(|proposal| proposal.run.clone())
+    pub(crate) fn approve_proposal(&mut self) {
+        let Some(run) =
+            self.status().and_then(|status| status.proposed_run.as_ref()).map(|proposal| proposal.run_id.clone())
         else {
             return;
         };
-        self.request(OperatorAction::Approve { cluster: self.cluster.clone(), run });
+        self.submit_operator_action(OperatorAction::Approve { cluster: self.cluster.clone(), run_id: run });
     }
 
     /// Starts defib from the stored batches. Does nothing if it is already running.
@@ -232,7 +233,7 @@ impl SimulatedDaemon {
             return;
         }
         let saved = restore_state(&self.stored_batches, self.now);
-        let recorder = self.recordings.as_ref().and_then(|dir| RecordingWriter::start(dir).ok());
+        let recorder = self.recordings_dir.as_ref().and_then(|dir| RecordingWriter::start(dir).ok());
         let recorder = recorder.map(|writer| FlightRecorder::new(&self.settings, &saved, self.now(), true, writer));
         let ports = SimulationPorts { recorder, ..SimulationPorts::default() };
         let driver = EngineDriver::new(&self.settings, &saved, self.now(), ports);
@@ -246,15 +247,15 @@ impl SimulatedDaemon {
     }
 
     /// Runs the next event, up to `end`. Returns false when `end` is reached.
-    pub(crate) fn run_next(&mut self, end: MonotonicTime) -> bool {
+    pub(crate) fn run_next_event(&mut self, end: MonotonicTime) -> bool {
         let at = self.next_event_at().unwrap_or(end);
         if at > end {
             self.now = end;
-            self.world.model.advance(end);
+            self.world.model.advance_to(end);
             return false;
         }
         self.now = at;
-        let events = self.world.advance(at, self.is_running());
+        let events = self.world.advance_to(at, self.is_running());
         let now = self.now();
         let Some(driver) = &mut self.driver else {
             // defib is not running.
@@ -295,76 +296,78 @@ impl SimulatedDaemon {
         match (self.pending_commands.remove(&id), reply) {
             // The pause counts from the command, however late the journal acknowledges it.
             (Some((at, OperatorAction::Pause { duration, .. })), CommandReply::Done(_)) => {
-                self.push_trace(TraceEntry::Paused(Some(at + duration)))
+                self.push_trace(TraceEntry::PauseChanged(Some(at + duration)))
             }
-            (Some((_, OperatorAction::Resume { .. })), _) => self.push_trace(TraceEntry::Paused(None)),
+            (Some((_, OperatorAction::Resume { .. })), _) => self.push_trace(TraceEntry::PauseChanged(None)),
             _ => {}
         }
     }
 
     /// Submits a batch to the journal. Returns true if defib was killed at this write.
     fn write_batch(&mut self, batch: JournalBatch) -> bool {
-        let crash = self.take_crash(!batch.intents.is_empty());
-        self.writes += 1;
+        let crash = self.take_crash(!batch.step_intents.is_empty());
+        self.journal_write_count += 1;
         self.push_trace(TraceEntry::BatchSubmitted(batch.clone()));
-        if crash == Some(WriteSide::Before) {
+        if crash == Some(WriteCrashTiming::BeforeStored) {
             self.kill();
             return true;
         }
         let id = batch.id;
         let cluster = batch.cluster.clone();
-        let after = match self.journal {
-            JournalBehavior::Healthy => Duration::from_millis(self.rng.between(1, 4)),
+        let after = match self.journal_behavior {
+            JournalBehavior::Healthy => Duration::from_millis(self.rng.next_in_range(1, 4)),
             JournalBehavior::Slow(delay) => delay,
             JournalBehavior::Rejecting | JournalBehavior::Unresponsive => Duration::from_millis(2),
         };
-        if self.journal != JournalBehavior::Rejecting {
+        if self.journal_behavior != JournalBehavior::Rejecting {
             self.stored_batches.push((self.now, batch));
         }
-        if crash == Some(WriteSide::After) {
+        if crash == Some(WriteCrashTiming::StoredUnacknowledged) {
             self.kill();
             return true;
         }
-        let result = match self.journal {
+        let result = match self.journal_behavior {
             JournalBehavior::Unresponsive => return false,
             JournalBehavior::Rejecting => Err("database or disk is full".to_owned()),
             _ => Ok(()),
         };
         self.acked_at = self.acked_at.max(self.now + after);
-        let after = self.acked_at.since(self.now);
-        self.world.emit(after, EngineEvent::BatchStored { cluster, batch: id, result });
+        let after = self.acked_at.duration_since(self.now);
+        self.world.schedule_event(after, EngineEvent::BatchStored { cluster, batch_id: id, result });
         false
     }
 
     /// Returns on which side of this write defib is killed, if at all.
-    fn take_crash(&mut self, has_intent: bool) -> Option<WriteSide> {
-        let Some(CrashPoint::Write(which, side)) = &mut self.crash else { return None };
+    fn take_crash(&mut self, has_intent: bool) -> Option<WriteCrashTiming> {
+        let Some(CrashPoint::AtWrite(which, side)) = &mut self.next_crash else { return None };
         let side = *side;
         let is_due = match which {
-            CrashWrite::NextIntent => has_intent,
-            CrashWrite::AfterWrites(0) => true,
-            CrashWrite::AfterWrites(remaining) => {
+            CrashWriteSelector::NextIntent => has_intent,
+            CrashWriteSelector::AfterWrites(0) => true,
+            CrashWriteSelector::AfterWrites(remaining) => {
                 *remaining -= 1;
                 false
             }
         };
         if is_due {
-            self.crash = None;
+            self.next_crash = None;
         }
         is_due.then_some(side)
     }
 
     /// Starts a step. Returns true if defib was killed after it.
     fn start_step(&mut self, step: &StepPermit) -> bool {
-        if self.crash == Some(CrashPoint::LostCaller) && matches!(step.action(), Action::RestartService { .. }) {
-            self.crash = None;
-            self.world.drop_next_restart = true;
+        if self.next_crash == Some(CrashPoint::ClientDisconnect)
+            && matches!(step.action(), Action::RestartService { .. })
+        {
+            self.next_crash = None;
+            self.world.disconnect_next_restart = true;
         }
         let executed = self.world.start_step(step);
-        let is_intrusive = executed.action.class() > ActionClass::Harmless;
+        let is_intrusive = executed.action.action_class() > ActionClass::ReadOnly;
         self.push_trace(TraceEntry::StepStarted(executed));
-        if is_intrusive && self.crash == Some(CrashPoint::AfterStep) {
-            self.crash = None;
+        if is_intrusive && self.next_crash == Some(CrashPoint::AfterStep) {
+            self.next_crash = None;
             self.kill();
             return true;
         }
@@ -383,11 +386,11 @@ fn restore_state(batches: &[(MonotonicTime, JournalBatch)], now: MonotonicTime) 
     let mut saved = SavedState::default();
     let mut until = MonotonicTime(0);
     for (written, batch) in batches {
-        restore::apply_batch(&mut saved, batch, written.since(until));
+        restore::apply_batch(&mut saved, batch, written.duration_since(until));
         until = *written;
     }
-    restore::age_by(&mut saved, now.since(until));
+    restore::advance_ages(&mut saved, now.duration_since(until));
     // The journal stores neither suspicions nor routes that change nothing.
-    saved.routes.clear();
+    saved.api_routes.clear();
     saved
 }

@@ -19,10 +19,10 @@ use defib_simulator::vip::VipMode;
 pub(crate) struct SingleFault {
     pub(crate) name: &'static str,
     pub(crate) faults: Vec<Fault>,
-    pub(crate) from_s: u64,
+    pub(crate) starts_at_s: u64,
     /// When somebody else ends the fault. `None` if nobody does.
-    pub(crate) to_s: Option<u64>,
-    pub(crate) bound_s: u64,
+    pub(crate) ends_at_s: Option<u64>,
+    pub(crate) max_recovery_s: u64,
     recovery_condition: RecoveryCondition,
 }
 
@@ -66,15 +66,15 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         // restart-apiserver after 30 s, or the kubelet's liveness probe after 80 s.
         FaultKind::HangApiserver => (ClusterOrDefib, 90),
         // unwedge-kubelet.
-        FaultKind::WedgeKubelet => (ClusterOrDefib, WEDGED_S + 30),
+        FaultKind::StallKubelet => (ClusterOrDefib, WEDGED_S + 30),
         // unwedge-kubelet does not help, and reboot-wedged follows.
-        FaultKind::LosePods => (ClusterOrDefib, WEDGED_S + COOLDOWN_S + BOOT_S + 30),
+        FaultKind::StaticPodsNotRestarted => (ClusterOrDefib, WEDGED_S + COOLDOWN_S + BOOT_S + 30),
         // reboot-runtime after 5 minutes, announced a minute before.
         FaultKind::HangRuntime => (ClusterOrDefib, 310 + 60 + BOOT_S + 30),
         // reboot-hung-etcd after 2 minutes, announced a minute before.
         FaultKind::HangEtcd => (ClusterOrDefib, 180 + BOOT_S + 60),
         // reclaim-space after half a minute.
-        FaultKind::NoSpace => (ClusterOrDefib, 90),
+        FaultKind::EtcdNoSpace => (ClusterOrDefib, 90),
         // start-kubelet after 5 minutes.
         FaultKind::StopKubelet => (ClusterOrDefib, 330),
         // revive-vm after 2 minutes, announced a minute before.
@@ -84,7 +84,7 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         // reset-frozen-vm after 3 minutes, announced a minute before.
         FaultKind::VmFrozen => (ClusterOrDefib, 240 + BOOT_S + 70),
         // prioritise-control-plane after half a minute: the host stays busy, and the machine no longer waits.
-        FaultKind::HostBusy | FaultKind::HostStarves => (ClusterOrDefib, 45),
+        FaultKind::HostCpuSaturated | FaultKind::HostStarvesGuest => (ClusterOrDefib, 45),
         // Only operators can power on a host. With two of three machines on it, quorum is lost until then.
         FaultKind::HostDown => (External, BOOT_S + BACK_OFF_S + 10),
         // A restart does not repair these, and other nodes serve, so nothing shortens one API server's back-off.
@@ -94,42 +94,42 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         | FaultKind::ImageUnavailable
         | FaultKind::EtcdCannotStart
         | FaultKind::PartitionPeers
-        | FaultKind::ClosePeerPort
-        | FaultKind::Overcommit
-        | FaultKind::SmallMachine => (External, BACK_OFF_S + 10),
+        | FaultKind::CloseEtcdPeerPort
+        | FaultKind::HostOvercommitted
+        | FaultKind::UndersizedMemory => (External, BACK_OFF_S + 10),
         // Deliberate operator actions; a failed disk or a QEMU that hangs on storage also needs an operator.
         FaultKind::PowerOff
-        | FaultKind::Upgrade
+        | FaultKind::MachineUpgrade
         | FaultKind::VmStoppedByOperator
-        | FaultKind::VmShutDown
+        | FaultKind::GuestShutdown
         | FaultKind::VmDiskFailed
         | FaultKind::QemuHung => (External, BOOT_S),
         // defib cannot repair the network, or a machine without hypervisor access. A futile step takes time to end.
-        FaultKind::BlackholeApiserver | FaultKind::FreezeMachine | FaultKind::HangMachine => (External, 60),
+        FaultKind::BlackholeApiserver | FaultKind::FreezeKernel | FaultKind::HangUserspace => (External, 60),
         // These take nothing down. move-leader exists for a slow leader, but the members elect another themselves.
         // Disks, hosts and machines need an operator.
         FaultKind::SlowDisk | FaultKind::StarveCpu | FaultKind::LowMemory | FaultKind::ClockSkew => (External, 15),
         // These only impair defib's ability to observe or act.
-        FaultKind::HideNode
-        | FaultKind::Isolate
+        FaultKind::NodeUnreachableFromDefib
+        | FaultKind::IsolateDefib
         | FaultKind::RejectCredentials
-        | FaultKind::HideOthers
+        | FaultKind::OthersUnreachableFromDefib
         | FaultKind::StallProbes
-        | FaultKind::VmBackup
-        | FaultKind::SwapAddresses
-        | FaultKind::RefuseWrites
-        | FaultKind::ApiserverExpired
-        | FaultKind::EtcdExpired
+        | FaultKind::VmLockedByBackup
+        | FaultKind::SwapNodeAddresses
+        | FaultKind::RefuseKubeletWrites
+        | FaultKind::ApiserverCertExpired
+        | FaultKind::EtcdCertExpired
         | FaultKind::ApiserverOverloaded
         | FaultKind::HostWithoutMetrics
-        | FaultKind::HypervisorHung => (External, 15),
+        | FaultKind::HypervisorApiHung => (External, 15),
     }
 }
 
 impl SingleFault {
     pub(crate) fn random(rng: &mut SplitMix64, nodes: u64, vip_provider: VipMode, from_s: u64) -> SingleFault {
         let kind_count = u64::try_from(BASIC_FAULTS.len()).unwrap_or(u64::MAX);
-        match rng.between(0, kind_count + 1) {
+        match rng.next_in_range(0, kind_count + 1) {
             0 => SingleFault::all_vip_agents_killed(rng, nodes, vip_provider, from_s),
             1 => SingleFault::apiserver_back_off(rng, nodes, from_s),
             _ => SingleFault::random_from(&BASIC_FAULTS, rng, nodes, from_s),
@@ -144,32 +144,39 @@ impl SingleFault {
     fn random_from(kinds: &[(FaultKind, &'static str)], rng: &mut SplitMix64, nodes: u64, from_s: u64) -> SingleFault {
         let (kind, name) = rng.choose(kinds).copied().unwrap_or((FaultKind::KillEtcd, FaultKind::KillEtcd.name()));
         // No playbook takes down the etcd leader's machine (cp1) while it leads; that needs an operator.
-        let first = if matches!(kind, FaultKind::LosePods | FaultKind::HangRuntime) { 2 } else { 1 };
-        let node = format!("cp{}", rng.between(first, nodes));
-        let lasts_s = rng.between(1, 400);
+        let first = if matches!(kind, FaultKind::StaticPodsNotRestarted | FaultKind::HangRuntime) { 2 } else { 1 };
+        let node = format!("cp{}", rng.next_in_range(first, nodes));
+        let lasts_s = rng.next_in_range(1, 400);
         let (repaired_by, bound_s) = recovery_bound(kind);
         let to_s = match repaired_by {
             RepairedBy::ClusterOrDefib => None,
             RepairedBy::External => Some(from_s + lasts_s),
         };
-        let starves = matches!(kind, FaultKind::HostBusy | FaultKind::HostStarves);
+        let starves = matches!(kind, FaultKind::HostCpuSaturated | FaultKind::HostStarvesGuest);
         let recovery_condition = if starves { RecoveryCondition::NotStarved } else { RecoveryCondition::Healthy };
-        let trigger = kind.revealing_fault().map(|kind| Fault { kind, node: node.clone() });
+        let trigger = kind.fault_that_exposes_it().map(|kind| Fault { kind, node: node.clone() });
         let faults = std::iter::once(Fault { kind, node }).chain(trigger).collect();
-        SingleFault { name, faults, from_s, to_s, bound_s, recovery_condition }
+        SingleFault { name, faults, starts_at_s: from_s, ends_at_s: to_s, max_recovery_s: bound_s, recovery_condition }
     }
 
     /// No agent maintains the VIP. revive-vip restarts one kube-vip after 75 s. Talos's agent is part of Talos, and no
     /// playbook restarts it.
     fn all_vip_agents_killed(rng: &mut SplitMix64, nodes: u64, vip_provider: VipMode, from_s: u64) -> SingleFault {
-        let lasts_s = rng.between(1, 400);
+        let lasts_s = rng.next_in_range(1, 400);
         let (to_s, bound_s) = match vip_provider {
             VipMode::KubeVip => (None, 120),
             VipMode::Talos => (Some(from_s + lasts_s), 15),
         };
         let faults =
             (1..=nodes).map(|number| Fault { kind: FaultKind::KillVipAgent, node: format!("cp{number}") }).collect();
-        SingleFault { name: VIP_AGENTS, faults, from_s, to_s, bound_s, recovery_condition: RecoveryCondition::Healthy }
+        SingleFault {
+            name: VIP_AGENTS,
+            faults,
+            starts_at_s: from_s,
+            ends_at_s: to_s,
+            max_recovery_s: bound_s,
+            recovery_condition: RecoveryCondition::Healthy,
+        }
     }
 
     /// Quorum returns while every API server is in back-off: restart-kubelet makes one start immediately. It does not
@@ -180,35 +187,35 @@ impl SingleFault {
         // Each API server starts without etcd, gives up, and backs off for longer than before.
         let faults =
             on_nodes(FaultKind::HangEtcd, nodes / 2 + 1).chain(on_nodes(FaultKind::KillApiserver, nodes)).collect();
-        let to_s = Some(from_s + rng.between(120, 500));
+        let to_s = Some(from_s + rng.next_in_range(120, 500));
         SingleFault {
             name: BACK_OFF,
             faults,
-            from_s,
-            to_s,
-            bound_s: 75,
+            starts_at_s: from_s,
+            ends_at_s: to_s,
+            max_recovery_s: 75,
             recovery_condition: RecoveryCondition::ApiAvailable,
         }
     }
 
     /// Returns the time from which the bound counts.
-    pub(crate) fn bound_start_secs(&self) -> u64 {
-        self.to_s.unwrap_or(self.from_s)
+    pub(crate) fn recovery_starts_at_secs(&self) -> u64 {
+        self.ends_at_s.unwrap_or(self.starts_at_s)
     }
 
     /// Returns the time after which everything must be healthy, whatever the recovery condition.
-    pub(crate) fn settle_secs(&self) -> u64 {
+    pub(crate) fn full_recovery_timeout_secs(&self) -> u64 {
         if self.recovery_condition == RecoveryCondition::ApiAvailable {
-            self.bound_s + BACK_OFF_S
+            self.max_recovery_s + BACK_OFF_S
         } else {
-            self.bound_s
+            self.max_recovery_s
         }
     }
 
     pub(crate) fn is_resolved(&self, model: &ClusterModel) -> bool {
         match self.recovery_condition {
             RecoveryCondition::Healthy => model.is_healthy(),
-            RecoveryCondition::ApiAvailable => model.is_serving(),
+            RecoveryCondition::ApiAvailable => model.is_serving_at_vip(),
             RecoveryCondition::NotStarved => {
                 model.is_healthy() && model.nodes.values().all(|node| !node.faults.lacks_cpu())
             }

@@ -2,19 +2,19 @@
 //!
 //! Part of [`invariants`](crate::invariants), which lists them and checks those that apply to every step.
 
-use defib_engine::action::{Action, ActionClass, PRIORITY_CPU_UNITS, VmOperation};
+use defib_engine::action::{Action, ActionClass, CONTROL_PLANE_CPU_WEIGHT, VmOperation};
 use defib_engine::time::MonotonicTime;
 use defib_simulator::ClusterModel;
 use defib_simulator::node::MachineState;
 use defib_simulator::world::SimulatedStep;
 
-use crate::invariants::{CLEAR_LAG, DETECTION_LAG, InvariantViolation};
+use crate::invariants::{InvariantViolation, MAX_DETECTION_LAG, MAX_FINDING_CLEAR_LAG};
 
 /// The state of a node's VM just before a step. Each `Option` holds the time since when its condition is true.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct VmInvariantState {
     /// The hypervisor paused the VM.
-    pub(crate) paused: bool,
+    pub(crate) is_paused: bool,
     /// The guest is executing.
     running_since: Option<MonotonicTime>,
     locked_since: Option<MonotonicTime>,
@@ -47,7 +47,7 @@ enum CpuShareState {
 
 impl VmInvariantState {
     /// Returns the VM's current state, given the previous one.
-    pub(crate) fn observe(
+    pub(crate) fn from_model(
         model: &ClusterModel,
         name: &String,
         earlier: Option<&VmInvariantState>,
@@ -57,34 +57,36 @@ impl VmInvariantState {
         let guest = model.hypervisor.as_ref().and_then(|hypervisor| hypervisor.guests.get(name));
         let (Some(node), Some(guest)) = (model.nodes.get(name), guest) else { return earlier };
         let since = |condition: bool, earlier: Option<MonotonicTime>| condition.then(|| earlier.unwrap_or(now));
-        let reachable = !model.isolated && !model.hidden.contains(name) && model.resolve(name) == name;
+        let reachable = !model.is_defib_isolated
+            && !model.unreachable_from_defib.contains(name)
+            && model.node_at_address_of(name) == name;
         let shutting_down = node.faults.shuts_down_at.is_some();
         let reports_shutdown = shutting_down && node.is_up() && reachable && !node.faults.rejects_credentials;
         let shutting_down_since = since(reports_shutdown, earlier.shutting_down_since);
         let shutdown_observed = (earlier.shutdown_observed && !node.is_up()) || must_be_known(shutting_down_since, now);
-        let observable = !guest.stopped_from_inside || shutdown_observed;
-        let paused = node.machine == MachineState::Paused;
-        let off = node.machine == MachineState::Off;
-        let frozen = paused || node.machine == MachineState::DiskFailed;
+        let observable = !guest.stopped_from_guest_os || shutdown_observed;
+        let paused = node.machine_state == MachineState::Paused;
+        let off = node.machine_state == MachineState::Off;
+        let frozen = paused || node.machine_state == MachineState::PausedOnDiskError;
         VmInvariantState {
-            paused,
+            is_paused: paused,
             running_since: since(node.is_up(), earlier.running_since),
-            locked_since: since(guest.lock.is_some(), earlier.locked_since),
-            disk_failed_since: since(node.machine == MachineState::DiskFailed, earlier.disk_failed_since),
+            locked_since: since(guest.config_lock.is_some(), earlier.locked_since),
+            disk_failed_since: since(node.machine_state == MachineState::PausedOnDiskError, earlier.disk_failed_since),
             stopped_by_operator_since: since(
-                off && guest.stopped_on_purpose && observable,
+                off && guest.stopped_by_operator && observable,
                 earlier.stopped_by_operator_since,
             ),
             shutting_down_since,
             shutdown_observed,
             reset_useless_since: since(
-                frozen || guest.qemu_hung || node.faults.host_contended,
+                frozen || guest.qemu_hung || node.faults.is_host_cpu_saturated,
                 earlier.reset_useless_since,
             ),
-            last_starved_at: if node.faults.host_contended { Some(now) } else { earlier.last_starved_at },
+            last_starved_at: if node.faults.is_host_cpu_saturated { Some(now) } else { earlier.last_starved_at },
             cpu_share: match earlier.cpu_share {
-                CpuShareState::RaiseRequested if guest.cpu_units >= PRIORITY_CPU_UNITS => CpuShareState::Raised,
-                CpuShareState::Raised if guest.cpu_units < PRIORITY_CPU_UNITS => CpuShareState::Lowered,
+                CpuShareState::RaiseRequested if guest.cpu_units >= CONTROL_PLANE_CPU_WEIGHT => CpuShareState::Raised,
+                CpuShareState::Raised if guest.cpu_units < CONTROL_PLANE_CPU_WEIGHT => CpuShareState::Lowered,
                 unchanged => unchanged,
             },
         }
@@ -93,11 +95,11 @@ impl VmInvariantState {
     /// Returns the invariants that a step violates.
     pub(crate) fn check_step(&self, step: &SimulatedStep, now: MonotonicTime) -> Vec<InvariantViolation> {
         let operation = match step.action {
-            Action::Vm { operation, .. } => Some(operation),
+            Action::OperateVm { operation, .. } => Some(operation),
             _ => None,
         };
         let mut violations: Vec<InvariantViolation> = Vec::new();
-        let is_intrusive = operation.is_some() || step.action.class() >= ActionClass::Disruptive;
+        let is_intrusive = operation.is_some() || step.action.action_class() >= ActionClass::Disruptive;
         if must_be_known(self.locked_since, now) && is_intrusive && operation != Some(VmOperation::Resume) {
             violations.push(("unlocked", format!("{} while a backup has {} in hand", step.id, step.node)));
         }
@@ -107,15 +109,16 @@ impl VmInvariantState {
         if operation == Some(VmOperation::Start) && must_be_known(self.stopped_by_operator_since, now) {
             violations.push(("left-stopped", format!("{} though a person stopped {}", step.id, step.node)));
         }
-        if operation == Some(VmOperation::Reset) && self.running_since.is_some_and(|since| now.since(since) > CLEAR_LAG)
+        if operation == Some(VmOperation::Reset)
+            && self.running_since.is_some_and(|since| now.duration_since(since) > MAX_FINDING_CLEAR_LAG)
         {
             violations.push(("reset-what-hangs", format!("{} while what is on {} runs", step.id, step.node)));
         }
         if operation == Some(VmOperation::Reset) && must_be_known(self.reset_useless_since, now) {
             violations.push(("reset-what-hangs", format!("{} though no reset helps {}", step.id, step.node)));
         }
-        if operation == Some(VmOperation::Prioritise) {
-            if self.last_starved_at.is_none_or(|starved_at| now.since(starved_at) > CLEAR_LAG) {
+        if operation == Some(VmOperation::RaiseCpuWeight) {
+            if self.last_starved_at.is_none_or(|starved_at| now.duration_since(starved_at) > MAX_FINDING_CLEAR_LAG) {
                 violations.push(("healthy-left-alone", format!("{} while {} has its time", step.id, step.node)));
             }
             if self.cpu_share == CpuShareState::Lowered {
@@ -136,10 +139,10 @@ impl VmInvariantState {
 
 /// Returns whether the step raises a VM's CPU share, which disturbs nothing that is running.
 pub(crate) fn raises_cpu_share(step: &SimulatedStep) -> bool {
-    matches!(step.action, Action::Vm { operation: VmOperation::Prioritise, .. })
+    matches!(step.action, Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. })
 }
 
 /// Returns whether a condition has lasted long enough that defib must know it.
 fn must_be_known(since: Option<MonotonicTime>, now: MonotonicTime) -> bool {
-    since.is_some_and(|since| now.since(since) > DETECTION_LAG)
+    since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG)
 }

@@ -120,7 +120,7 @@ impl WorkloadsFixture {
         let store = Arc::<std::sync::Mutex<FakeEtcdStore>>::default();
         store.lock().unwrap().put("namespaces/default");
         let shared = Arc::clone(&store);
-        let server = LoopbackServer::tls(ca.mtls_acceptor(LOOPBACK, 2100), move |stream| {
+        let server = LoopbackServer::start_tls(ca.mtls_acceptor(LOOPBACK, 2100), move |stream| {
             let store = Arc::clone(&shared);
             let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
                 let store = Arc::clone(&store);
@@ -142,7 +142,8 @@ impl WorkloadsFixture {
             async {}
         })
         .await;
-        let credential = Arc::new(CredentialCache::new(PemCredentialLoader::new(&ca.write_credential(dir.path()))));
+        let credential =
+            Arc::new(CredentialCache::new(PemCredentialLoader::new(&ca.write_client_credential(dir.path()))));
         let closed = defib_harness::reserve_address();
         let addresses = std::iter::repeat_n(closed, dead).chain([server.address]);
         let members =
@@ -163,7 +164,8 @@ impl WorkloadsFixture {
     /// Polls at this minute. Returns the names, how many more there are, and the time window in minutes.
     async fn poll(&self, minute: u64) -> Result<(String, u64, u64), ProbeError> {
         let (now, deadline) = (self.start + Duration::from_secs(60 * minute), Instant::now() + Duration::from_secs(20));
-        let NewWorkloads { names: named, more, within } = self.tracker.poll(now, deadline).await?;
+        let NewWorkloads { names: named, unnamed_count: more, max_age: within } =
+            self.tracker.poll_at(now, deadline).await?;
         Ok((named.join(", "), more, within.as_secs() / 60))
     }
 }
@@ -218,7 +220,7 @@ async fn resets_baseline_after_failover_restore_or_too_many_keys() {
     fixture.store().revision = 10;
     assert_eq!(fixture.poll(2).await.unwrap(), expected("", 0, 0));
     fixture.store().put("namespaces/a");
-    (0..=MAX_KEYS).for_each(|number| fixture.store().put(&format!("secrets/a/{number}")));
+    (0..=MAX_KEYS_PER_KIND).for_each(|number| fixture.store().put(&format!("secrets/a/{number}")));
     assert_eq!((fixture.poll(3).await.unwrap(), fixture.store().pages), (expected("namespace a", 0, 1), 1));
 }
 
@@ -227,33 +229,38 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 #[tokio::test]
 async fn another_prefix_is_unreadable_and_an_empty_etcd_only_until_its_first_namespace() {
     let fixture = WorkloadsFixture::new(0).await;
-    let member = &fixture.tracker.members[0];
+    let member = &fixture.tracker.etcd_clients[0];
     fixture.store().keys = BTreeMap::from([(b"/other/namespaces/default".to_vec(), 1)]);
     fixture.store().value = Some(Vec::new());
     let errors = async |minute| {
-        let leases = member.node_leases(TIMEOUT).await;
-        let leaders = member.leaders(TIMEOUT).await;
-        [leases.err(), leaders.err(), member.node("w1", TIMEOUT).await.err(), fixture.poll(minute).await.err()]
+        let leases = member.poll_node_leases(TIMEOUT).await;
+        let leaders = member.leader_election_leases(TIMEOUT).await;
+        [
+            leases.err(),
+            leaders.err(),
+            member.read_node_object("w1", TIMEOUT).await.err(),
+            fixture.poll(minute).await.err(),
+        ]
     };
-    assert_eq!(errors(0).await, [(); 4].map(|()| Some(registry::missing_registry_error())));
-    assert_eq!(member.renewals(TIMEOUT), None);
+    assert_eq!(errors(0).await, [(); 4].map(|()| Some(registry_prefix::missing_registry_prefix_error())));
+    assert_eq!(member.node_lease_renewals(TIMEOUT), None);
     fixture.store().put("namespaces/default");
     assert_eq!(errors(1).await, [None, None, None, None]);
     fixture.store().counts = 0;
     errors(2).await;
-    assert_eq!(fixture.store().counts, KINDS.len(), "the prefix is not checked again");
+    assert_eq!(fixture.store().counts, WORKLOAD_KEY_PREFIXES.len(), "the prefix is not checked again");
 }
 
 #[tokio::test]
 async fn an_encrypted_node_is_unreadable_and_not_absent() {
     let fixture = WorkloadsFixture::new(0).await;
-    let member = &fixture.tracker.members[0];
+    let member = &fixture.tracker.etcd_clients[0];
     fixture.store().put("minions/w1");
     fixture.store().value = Some(b"k8s:enc:aescbc:v1:key1:".to_vec());
-    let response = member.node("w1", TIMEOUT).await;
+    let response = member.read_node_object("w1", TIMEOUT).await;
     assert!(
-        matches!(&response, Err(ProbeError::Unknown(UnknownCause::Unreadable(reason))) if reason.contains("encrypted")),
+        matches!(&response, Err(ProbeError::ServerStateUnknown(UnknownCause::UnreadableData(reason))) if reason.contains("encrypted")),
         "{response:?}"
     );
-    assert_eq!(member.node("w2", TIMEOUT).await, Ok(None));
+    assert_eq!(member.read_node_object("w2", TIMEOUT).await, Ok(None));
 }

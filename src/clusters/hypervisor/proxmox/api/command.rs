@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
-use defib_formats::sanitize::sanitize_detail;
+use defib_formats::sanitize::sanitize_server_text;
 use defib_system::awake_time;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::ClientAuth;
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::response::{ProxmoxResponse, send_request};
 use super::wire::{ProxmoxTask, ProxmoxTaskList, ProxmoxVmConfig, Upid};
-use super::{FailoverError, ProxmoxClient, VmRef, endpoint_deadline, percent_encode, tasks_path};
+use super::{FailoverError, ProxmoxClient, VmRef, failover_attempt_deadline, percent_encode, tasks_api_path};
 
 /// How often defib checks a running task.
 const TASK_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -38,7 +38,7 @@ pub enum VmCommand<'a> {
         /// From 1 to 10000 under cgroup v2.
         cpu_units: u64,
         /// The digest of the configuration that defib read. If the configuration has changed since, Proxmox refuses.
-        digest: &'a str,
+        config_digest: &'a str,
     },
 }
 
@@ -48,7 +48,7 @@ pub enum VmCommandStatus {
     /// Proxmox executed the command.
     Done,
     /// Proxmox's HA resource manager accepted the command and executes it later.
-    Queued,
+    QueuedByHa,
 }
 
 /// The error of a VM command.
@@ -62,7 +62,7 @@ pub enum VmCommandError {
     Refused(String),
     /// There was no definite response: the command may have been executed.
     #[error("no definite response: {0}")]
-    Unanswered(String),
+    OutcomeUnknown(String),
 }
 
 /// The configuration has no token for commands.
@@ -88,13 +88,13 @@ impl VmCommand<'_> {
 
     /// Returns the method, the path and the form body.
     fn request_parts(self, vm: VmRef<'_>) -> (Method, String, String) {
-        let post = |action: &str| (Method::POST, vm.path(&format!("status/{action}")), String::new());
+        let post = |action: &str| (Method::POST, vm.api_path(&format!("status/{action}")), String::new());
         match self {
             VmCommand::Start => post("start"),
             VmCommand::Resume => post("resume"),
             VmCommand::Reset => post("reset"),
-            VmCommand::SetCpuUnits { cpu_units, digest } => {
-                (Method::PUT, vm.path("config"), format!("cpuunits={cpu_units}&digest={}", percent_encode(digest)))
+            VmCommand::SetCpuUnits { cpu_units, config_digest: digest } => {
+                (Method::PUT, vm.api_path("config"), format!("cpuunits={cpu_units}&digest={}", percent_encode(digest)))
             }
         }
     }
@@ -108,7 +108,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`VmCommandError`] says whether the command may have been executed.
-    pub async fn execute(
+    pub async fn execute_vm_command(
         &self,
         vm: VmRef<'_>,
         command: VmCommand<'_>,
@@ -119,9 +119,9 @@ impl ProxmoxClient {
         let deadline = now + timeout;
         let send_by = deadline.min(now + send_before.saturating_duration_since(Instant::now()));
         let act = self
-            .act_credential
+            .write_credential
             .as_ref()
-            .ok_or_else(|| VmCommandError::NotSent(ProbeError::local(MissingActTokenError)))?;
+            .ok_or_else(|| VmCommandError::NotSent(ProbeError::from_local_error(MissingActTokenError)))?;
         let auth = act.client_auth(send_by).await.map_err(VmCommandError::NotSent)?;
         let earlier_tasks = match command.task_kinds() {
             [] => Vec::new(),
@@ -130,7 +130,7 @@ impl ProxmoxClient {
         let response = self.send_command(&auth, vm, command, (send_before, send_by), deadline).await?;
         match (response, command) {
             (Ok(response), _) if !response.is_success() => {
-                Err(VmCommandError::Refused(response.to_error().to_string()))
+                Err(VmCommandError::Refused(response.to_probe_error().to_string()))
             }
             (Ok(_), VmCommand::SetCpuUnits { .. }) => Ok(VmCommandStatus::Done),
             (Ok(response), _) => {
@@ -162,21 +162,24 @@ impl ProxmoxClient {
         for (attempt, (_, endpoint)) in endpoints.iter().enumerate() {
             let request =
                 endpoint.build_request(auth, method.clone(), &path, &form).map_err(VmCommandError::NotSent)?;
-            let stream = match endpoint.connect(auth, endpoint_deadline(send_by, endpoints.len() - attempt)).await {
-                Ok(stream) => stream,
-                Err(error) => {
-                    failover_error.record(error);
-                    continue;
-                }
-            };
+            let stream =
+                match endpoint.connect(auth, failover_attempt_deadline(send_by, endpoints.len() - attempt)).await {
+                    Ok(stream) => stream,
+                    Err(error) => {
+                        failover_error.record_failure(error);
+                        continue;
+                    }
+                };
             // Deadlines are extended while defib itself is suspended, but the permission is not.
             if Instant::now() > send_before {
                 return Err(VmCommandError::NotSent(ProbeFailure::Timeout(TimeoutStage::Handshake).into()));
             }
             // Reserve the remaining time for finding out what happened if no response arrives.
-            match send_request(stream, request, endpoint_deadline(deadline, 2)).await {
-                Ok(response) if response.was_not_forwarded() => failover_error.record(response.to_error()),
-                Ok(response) if response.is_host_unreachable() => return Ok(Err(response.to_error())),
+            match send_request(stream, request, failover_attempt_deadline(deadline, 2)).await {
+                Ok(response) if response.was_not_forwarded() => {
+                    failover_error.record_failure(response.to_probe_error())
+                }
+                Ok(response) if response.is_host_unreachable() => return Ok(Err(response.to_probe_error())),
                 response => return Ok(response),
             }
         }
@@ -192,9 +195,10 @@ impl ProxmoxClient {
         deadline: awake_time::AwakeInstant,
     ) -> Result<Vec<Upid>, ProbeError> {
         let (_, response) =
-            self.get_with_failover(auth, &tasks_path(vm.host, Some(vm.id)), Some(vm.host), deadline).await?;
+            self.get_with_failover(auth, &tasks_api_path(vm.host, Some(vm.id)), Some(vm.host), deadline).await?;
         let ProxmoxTaskList(tasks) = response.parse_data()?;
-        let is_own = |upid: &Upid| upid.user == self.act_token_id && command.task_kinds().contains(&upid.kind.as_str());
+        let is_own =
+            |upid: &Upid| upid.user == self.write_token_id && command.task_kinds().contains(&upid.task_type.as_str());
         Ok(tasks.into_iter().map(|task| task.upid).filter(is_own).collect())
     }
 
@@ -214,7 +218,7 @@ impl ProxmoxClient {
             }
             awake_time::sleep_until(deadline.min(awake_time::AwakeInstant::now() + TASK_POLL_INTERVAL)).await;
         }
-        Err(VmCommandError::Unanswered("the response was lost and no matching task was found".to_owned()))
+        Err(VmCommandError::OutcomeUnknown("the response was lost and no matching task was found".to_owned()))
     }
 
     /// Waits for a task to finish, ignoring failed status requests.
@@ -233,11 +237,15 @@ impl ProxmoxClient {
                 if !succeeded {
                     return Err(task_error(&task.exit_status.unwrap_or_default()));
                 }
-                return Ok(if upid.kind == HA_START_TASK { VmCommandStatus::Queued } else { VmCommandStatus::Done });
+                return Ok(if upid.task_type == HA_START_TASK {
+                    VmCommandStatus::QueuedByHa
+                } else {
+                    VmCommandStatus::Done
+                });
             }
             awake_time::sleep_until(deadline.min(awake_time::AwakeInstant::now() + TASK_POLL_INTERVAL)).await;
         }
-        Err(VmCommandError::Unanswered(format!("task {upid} has not finished")))
+        Err(VmCommandError::OutcomeUnknown(format!("task {upid} has not finished")))
     }
 
     /// Polls the configuration for the new CPU weight after the response was lost.
@@ -249,23 +257,24 @@ impl ProxmoxClient {
         deadline: awake_time::AwakeInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
         while awake_time::AwakeInstant::now() < deadline {
-            let response = self.get_with_failover(auth, &vm.path("config?current=1"), Some(vm.host), deadline).await;
+            let response =
+                self.get_with_failover(auth, &vm.api_path("config?current=1"), Some(vm.host), deadline).await;
             let config = response.and_then(|(_, response)| response.parse_data::<ProxmoxVmConfig>());
             if config.is_ok_and(|config| config.cpu_units == Some(cpu_units)) {
                 return Ok(VmCommandStatus::Done);
             }
             awake_time::sleep_until(deadline.min(awake_time::AwakeInstant::now() + TASK_POLL_INTERVAL)).await;
         }
-        Err(VmCommandError::Unanswered("the response was lost and cpuunits does not have the new value".to_owned()))
+        Err(VmCommandError::OutcomeUnknown("the response was lost and cpuunits does not have the new value".to_owned()))
     }
 }
 
 /// Returns the error for a task that failed with this exit status.
 fn task_error(exit_status: &str) -> VmCommandError {
-    let exit_status = sanitize_detail(exit_status);
+    let exit_status = sanitize_server_text(exit_status);
     if TASK_REFUSALS.iter().any(|refusal| exit_status.contains(refusal)) {
         VmCommandError::Refused(exit_status)
     } else {
-        VmCommandError::Unanswered(format!("the task exited with status {exit_status:?}"))
+        VmCommandError::OutcomeUnknown(format!("the task exited with status {exit_status:?}"))
     }
 }

@@ -3,13 +3,14 @@
 
 use std::sync::Arc;
 
-use defib_config::{ProxmoxTokenConfig, ProxmoxTrust, is_uuid};
+use defib_config::{ProxmoxCertificateTrust, ProxmoxTokenConfig, is_uuid};
 use defib_system::secret;
 use defib_system::secret::{SecretError, SecretKind};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::{ClientAuth, CredentialMetadata, CredentialSource};
 use defib_transport::tls::{
-    PemSource, TlsCredentialError, anonymous_client_config, custom_verifier, load_verifier, unpinned_certificate_error,
+    PemSource, TlsCredentialError, anonymous_client_config, custom_verifier, load_ca_verifier,
+    unpinned_certificate_error,
 };
 use hyper::header::HeaderValue;
 use ring::digest::{SHA256, digest};
@@ -20,7 +21,7 @@ use rustls::ClientConfig;
 pub enum ProxmoxTokenError {
     /// The file with the secret cannot be read.
     #[error("cannot read `token-secret-file`")]
-    File(#[source] SecretError),
+    UnreadableSecretFile(#[source] SecretError),
     /// The content of the file cannot be a secret.
     #[error("the first line of `token-secret-file` is not a token secret; expected only the secret's value (a UUID)")]
     InvalidSecret,
@@ -30,14 +31,14 @@ pub enum ProxmoxTokenError {
 #[derive(Debug)]
 pub(super) struct ProxmoxCredential {
     pub(super) token: ProxmoxTokenConfig,
-    pub(super) trust: ProxmoxTrust,
+    pub(super) certificate_trust: ProxmoxCertificateTrust,
 }
 
 impl CredentialSource for ProxmoxCredential {
     fn read(&self) -> Result<ClientAuth, ProbeError> {
-        let authorization = authorization_header(&self.token).map_err(ProbeError::local)?;
-        let tls = tls_config_for(&self.trust).map_err(ProbeError::local)?;
-        Ok(ClientAuth { tls, authorization: Some(authorization) })
+        let authorization = authorization_header(&self.token).map_err(ProbeError::from_local_error)?;
+        let tls = tls_config_for_trust(&self.certificate_trust).map_err(ProbeError::from_local_error)?;
+        Ok(ClientAuth { tls_config: tls, authorization_header: Some(authorization) })
     }
 
     fn metadata(&self) -> CredentialMetadata {
@@ -50,7 +51,8 @@ impl CredentialSource for ProxmoxCredential {
 /// # Errors
 /// [`ProxmoxTokenError`]: the secret cannot be read.
 pub fn authorization_header(token: &ProxmoxTokenConfig) -> Result<HeaderValue, ProxmoxTokenError> {
-    let secret = secret::read_secret(&token.secret_file, SecretKind::Token).map_err(ProxmoxTokenError::File)?;
+    let secret = secret::read_secret(&token.secret_file, SecretKind::HttpHeaderToken)
+        .map_err(ProxmoxTokenError::UnreadableSecretFile)?;
     if !is_uuid(&secret) {
         return Err(ProxmoxTokenError::InvalidSecret);
     }
@@ -64,12 +66,12 @@ pub fn authorization_header(token: &ProxmoxTokenConfig) -> Result<HeaderValue, P
 ///
 /// # Errors
 /// [`TlsCredentialError`]: the CA cannot be read.
-pub fn tls_config_for(trust: &ProxmoxTrust) -> Result<Arc<ClientConfig>, TlsCredentialError> {
+pub fn tls_config_for_trust(trust: &ProxmoxCertificateTrust) -> Result<Arc<ClientConfig>, TlsCredentialError> {
     let verifier = match trust {
-        ProxmoxTrust::Ca(file) => load_verifier(&PemSource::File(file.clone()))?.0,
-        ProxmoxTrust::Fingerprints(pinned) => {
+        ProxmoxCertificateTrust::CaFile(file) => load_ca_verifier(&PemSource::File(file.clone()))?.0,
+        ProxmoxCertificateTrust::Fingerprints(pinned) => {
             let pinned = pinned.clone();
-            custom_verifier::from_fn(move |leaf, _, _, _| {
+            custom_verifier::verifier_from_fn(move |leaf, _, _, _| {
                 let fingerprint = digest(&SHA256, leaf);
                 let is_pinned = pinned.iter().any(|pin| pin == fingerprint.as_ref());
                 if is_pinned {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use defib_system::awake_time::{AwakeInstant, timeout_at};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::ClientAuth;
-use defib_transport::dns::{dial_first, resolve_host};
+use defib_transport::dns::{dial_first_reachable, resolve_host};
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, USER_AGENT};
@@ -36,7 +36,7 @@ struct UnresolvedNameError(String);
 /// One host's API endpoint.
 #[derive(Debug)]
 pub(super) struct ProxmoxApiEndpoint {
-    settings: defib_config::ProxmoxEndpoint,
+    settings: defib_config::ProxmoxEndpointConfig,
     state: Mutex<ProxmoxEndpointState>,
 }
 
@@ -53,7 +53,7 @@ struct ProxmoxEndpointState {
 
 impl ProxmoxApiEndpoint {
     /// Creates the endpoint without resolving or connecting.
-    pub(super) fn new(settings: defib_config::ProxmoxEndpoint) -> ProxmoxApiEndpoint {
+    pub(super) fn new(settings: defib_config::ProxmoxEndpointConfig) -> ProxmoxApiEndpoint {
         let mut state = ProxmoxEndpointState::default();
         if let Ok(address) = settings.host.parse::<IpAddr>() {
             state.addresses.push(SocketAddr::new(address, settings.port));
@@ -76,7 +76,7 @@ impl ProxmoxApiEndpoint {
     }
 
     /// Records that `host` is behind this endpoint.
-    pub(super) fn set_host(&self, host: &str) {
+    pub(super) fn record_proxmox_host(&self, host: &str) {
         self.lock_state().host = Some(host.to_owned());
     }
 
@@ -101,7 +101,7 @@ impl ProxmoxApiEndpoint {
         // A local error, or an already expired deadline, says nothing about the endpoint.
         match &connected {
             Ok(_) => self.lock_state().unresponsive_at = None,
-            Err(ProbeError::Failed(_)) if deadline > started_at => {
+            Err(ProbeError::ServerFailed(_)) if deadline > started_at => {
                 self.lock_state().unresponsive_at = Some(AwakeInstant::now())
             }
             Err(_) => {}
@@ -130,10 +130,10 @@ impl ProxmoxApiEndpoint {
         if !form.is_empty() {
             request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         }
-        if let Some(token) = &auth.authorization {
+        if let Some(token) = &auth.authorization_header {
             request = request.header(AUTHORIZATION, token);
         }
-        request.method(method).body(Full::new(Bytes::from(form.to_owned()))).map_err(ProbeError::local)
+        request.method(method).body(Full::new(Bytes::from(form.to_owned()))).map_err(ProbeError::from_local_error)
     }
 
     /// Opens a TLS connection without sending a request.
@@ -145,10 +145,10 @@ impl ProxmoxApiEndpoint {
         auth: &ClientAuth,
         deadline: AwakeInstant,
     ) -> Result<TlsStream<TcpStream>, ProbeError> {
-        let stream = dial_first(&self.resolve(deadline).await?, deadline).await?;
-        let name = ServerName::try_from(self.settings.host.clone()).map_err(ProbeError::local)?;
-        let handshake = TlsConnector::from(Arc::clone(&auth.tls)).connect(name, stream);
-        handshake_queue::run_handshake(deadline, handshake, || ()).await
+        let stream = dial_first_reachable(&self.resolve(deadline).await?, deadline).await?;
+        let name = ServerName::try_from(self.settings.host.clone()).map_err(ProbeError::from_local_error)?;
+        let handshake = TlsConnector::from(Arc::clone(&auth.tls_config)).connect(name, stream);
+        handshake_queue::run_queued_handshake(deadline, handshake, || ()).await
     }
 
     async fn resolve(&self, deadline: AwakeInstant) -> Result<Vec<SocketAddr>, ProbeError> {
@@ -159,7 +159,7 @@ impl ProxmoxApiEndpoint {
             state.addresses = found;
         }
         if state.addresses.is_empty() {
-            return Err(ProbeError::local(UnresolvedNameError(self.settings.host.clone())));
+            return Err(ProbeError::from_local_error(UnresolvedNameError(self.settings.host.clone())));
         }
         Ok(state.addresses.clone())
     }

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
-use defib_formats::sanitize::sanitize_detail;
+use defib_formats::sanitize::sanitize_server_text;
 use defib_system::awake_time::{AwakeInstant, timeout_at};
 use defib_transport::ProbeError;
-use defib_transport::exchange::{classify_hyper_error, request_once};
+use defib_transport::http_request::{classify_hyper_error, send_single_request};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::ext::ReasonPhrase;
@@ -54,7 +54,7 @@ pub(super) async fn send_request(
     request: Request<Full<Bytes>>,
     deadline: AwakeInstant,
 ) -> Result<ProxmoxResponse, ProbeError> {
-    let result = timeout_at(deadline, request_once(stream, request, read_response)).await;
+    let result = timeout_at(deadline, send_single_request(stream, request, read_response)).await;
     result.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))
 }
 
@@ -75,7 +75,7 @@ async fn read_response(response: Response<Incoming>) -> Result<ProxmoxResponse, 
         }
         if body.len() > bytes_max {
             if status.is_success() {
-                return Err(ProbeFailure::TooLarge.into());
+                return Err(ProbeFailure::ResponseTooLarge.into());
             }
             break;
         }
@@ -104,21 +104,23 @@ impl ProxmoxResponse {
     /// [`ProbeError`] for an error status. 401 and 403 are [`UnknownCause::Unauthorized`].
     pub(super) fn parse_data<T: DeserializeOwned>(&self) -> Result<T, ProbeError> {
         if !self.is_success() {
-            return Err(self.to_error());
+            return Err(self.to_probe_error());
         }
         let parsed = serde_json::from_slice(&self.body);
         let parsed = parsed.map_err(|error| {
-            ProbeFailure::Malformed(sanitize_detail(&format!("not a Proxmox API response ({error})")))
+            ProbeFailure::MalformedResponse(sanitize_server_text(&format!("not a Proxmox API response ({error})")))
         });
         Ok(parsed.map(|ProxmoxEnvelope { data }| data)?)
     }
 
     /// Converts an error response to a [`ProbeError`].
-    pub(super) fn to_error(&self) -> ProbeError {
+    pub(super) fn to_probe_error(&self) -> ProbeError {
         let text = self.error_message();
         match self.status {
-            code @ (401 | 403) => ProbeError::Unknown(UnknownCause::Unauthorized(format!("status {code}: {text}"))),
-            code => ProbeFailure::Status { code, detail: text }.into(),
+            code @ (401 | 403) => {
+                ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(format!("status {code}: {text}")))
+            }
+            code => ProbeFailure::ErrorStatus { code, detail: text }.into(),
         }
     }
 
@@ -129,6 +131,6 @@ impl ProxmoxResponse {
         let reason = if self.reason.is_empty() { body.message.unwrap_or_default() } else { self.reason.clone() };
         let errors = body.errors.unwrap_or_default();
         let errors = errors.iter().map(|(key, message)| format!(" {key}: {message}"));
-        sanitize_detail(&(reason + &errors.collect::<Vec<_>>().join(",")))
+        sanitize_server_text(&(reason + &errors.collect::<Vec<_>>().join(",")))
     }
 }

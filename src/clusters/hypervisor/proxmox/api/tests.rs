@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use defib_config::{ProxmoxTokenConfig, ProxmoxTrust};
+use defib_config::{ProxmoxCertificateTrust, ProxmoxTokenConfig};
 use defib_engine::observation::TimeoutStage;
 use defib_transport::testing::{LOOPBACK, TestCa, tls_acceptor, write_file};
 use serde_json::Value;
@@ -27,14 +27,14 @@ fn samples_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/proxmox")
 }
 
-pub(crate) fn sample(name: &str) -> Value {
+pub(crate) fn load_sample_response(name: &str) -> Value {
     let text = std::fs::read_to_string(samples_dir().join(name)).unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
 /// Reads a sample as the client does.
 fn parse_sample<T: DeserializeOwned>(name: &str) -> T {
-    serde_json::from_value(sample(name)["data"].clone()).unwrap()
+    serde_json::from_value(load_sample_response(name)["data"].clone()).unwrap()
 }
 
 /// Samples of requests that this client does not send, each with a JSON pointer and its expected value.
@@ -59,10 +59,10 @@ fn parses_every_sample() {
     check_vms(&mut covered);
     check_tasks_and_others(&mut covered);
     for (name, pointer, value) in UNUSED_SAMPLES {
-        assert_eq!(sample(name).pointer(pointer).unwrap().to_string(), value, "{name}");
+        assert_eq!(load_sample_response(name).pointer(pointer).unwrap().to_string(), value, "{name}");
         mark_covered(&[name], &mut covered);
     }
-    let pending = sample("9/qemu_101_pending.json");
+    let pending = load_sample_response("9/qemu_101_pending.json");
     assert_eq!(pending["data"][1]["key"], "cpuunits");
     mark_covered(&["9/qemu_101_pending.json"], &mut covered);
     let mut missed = Vec::new();
@@ -83,23 +83,23 @@ fn check_guests_and_hosts(covered: &mut BTreeSet<String>) {
         let cp2 = &guests[0];
         let template = &guests[1];
         assert_eq!((cp2.id, cp2.host.as_str(), cp2.state.as_str()), (100, "pve2", "running"));
-        assert!(cp2.cpu.is_some_and(|cpu| (0.024..0.025).contains(&cpu)) && !cp2.template, "{cp2:?}");
-        assert_eq!((template.template, template.cpu, template.memory_used_bytes), (true, None, None));
-        assert_eq!((hosts.len(), hosts[1].cpus, hosts[1].cgroup_version), (4, Some(12), Some(2)));
+        assert!(cp2.cpu_utilization.is_some_and(|cpu| (0.024..0.025).contains(&cpu)) && !cp2.is_template, "{cp2:?}");
+        assert_eq!((template.is_template, template.cpu_utilization, template.memory_used_bytes), (true, None, None));
+        assert_eq!((hosts.len(), hosts[1].cpu_count, hosts[1].cgroup_version), (4, Some(12), Some(2)));
         mark_covered(&[name], covered);
     }
     for name in ["7/nodes.json", "8/nodes.json", "9/nodes.json"] {
         let ProxmoxResources { hosts, .. } = parse_sample(name);
-        assert!(hosts.iter().any(|host| host.name == "pve1" && host.online), "{name}");
+        assert!(hosts.iter().any(|host| host.name == "pve1" && host.is_online), "{name}");
         mark_covered(&[name], covered);
     }
     let ProxmoxResources { guests, .. } = parse_sample("9/cluster_resources_vm.json");
     let states: Vec<_> = guests.iter().map(|guest| (guest.id, guest.state.as_str(), guest.name.as_deref())).collect();
     assert_eq!(states[..3], [(101, "paused", Some("cp1")), (102, "stopped", Some("other")), (103, "unknown", None)]);
-    assert_eq!((guests[1].lock.as_deref(), guests[4].ha_state.as_deref()), (Some("backup"), Some("ignored")));
+    assert_eq!((guests[1].config_lock.as_deref(), guests[4].ha_state.as_deref()), (Some("backup"), Some("ignored")));
     assert_eq!(parse_sample::<ProxmoxResources>("9/cluster_resources_vm_least_privilege.json").guests.len(), 1);
     let ProxmoxResources { hosts, .. } = parse_sample("9/cluster_resources_node.json");
-    assert_eq!((hosts[0].online, hosts[0].cpu, hosts[1].cpu), (false, None, Some(0.37)));
+    assert_eq!((hosts[0].is_online, hosts[0].cpu_utilization, hosts[1].cpu_utilization), (false, None, Some(0.37)));
     mark_covered(
         &[
             "9/cluster_resources_vm.json",
@@ -113,11 +113,11 @@ fn check_guests_and_hosts(covered: &mut BTreeSet<String>) {
     {
         let cluster: ProxmoxClusterStatus = parse_sample(name);
         assert_eq!(
-            (cluster.name.as_deref(), cluster.quorate, cluster.members.len()),
+            (cluster.name.as_deref(), cluster.has_quorum, cluster.members.len()),
             (Some("lab"), Some(true), members)
         );
-        assert_eq!(cluster.members.iter().filter(|member| !member.online).count(), offline, "{name}");
-        let local: Vec<_> = cluster.members.iter().filter(|member| member.local).collect();
+        assert_eq!(cluster.members.iter().filter(|member| !member.is_online).count(), offline, "{name}");
+        let local: Vec<_> = cluster.members.iter().filter(|member| member.is_responding_host).collect();
         assert_eq!((local.len(), local[0].address), (1, "192.0.2.11".parse().ok()));
         mark_covered(&[name], covered);
     }
@@ -128,12 +128,12 @@ fn check_guests_and_hosts(covered: &mut BTreeSet<String>) {
     ] {
         let host: ProxmoxHostStatus = parse_sample(name);
         assert_eq!(
-            (host.cpus, host.load, host.cpu.is_some(), host.iowait),
+            (host.cpu_count, host.load_average_1m, host.cpu_utilization.is_some(), host.iowait_fraction),
             (Some(threads), Some(load), cpu, None),
             "{name}"
         );
         assert_eq!((host.swap_used_bytes, host.memory_shared_bytes), (Some(0), Some(0)), "these are truly none");
-        assert!(host.memory_used_bytes < host.memory_bytes);
+        assert!(host.memory_used_bytes < host.memory_total_bytes);
         mark_covered(&[name], covered);
     }
 }
@@ -154,29 +154,35 @@ fn check_vms(covered: &mut BTreeSet<String>) {
         ("9/qemu_104_status_current_template.json", "stopped", None),
     ] {
         let vm: ProxmoxVmStatus = parse_sample(name);
-        assert_eq!((vm.state.as_str(), vm.qemu_responds), (state, responds), "{name}");
+        assert_eq!((vm.state.as_str(), vm.is_qemu_responding), (state, responds), "{name}");
         mark_covered(&[name], covered);
     }
     let vm = |name: &str| parse_sample::<ProxmoxVmStatus>(&format!("9/{name}.json"));
     let full = vm("qemu_101_status_current_full");
-    assert_eq!((full.cpu, full.pressure_cpu_percent, full.pressure_io_percent), (Some(0.48), Some(71.2), None));
-    assert_eq!((full.memory_bytes, full.balloon_actual_bytes), (Some(8_589_934_592), Some(8_589_934_592)));
-    assert_eq!(vm("qemu_101_status_current_fresh_worker").cpu, None, "0 is not idle");
-    let managed = |vm: ProxmoxVmStatus| (vm.ha_managed, vm.ha_state);
+    assert_eq!(
+        (full.cpu_utilization, full.pressure_cpu_percent, full.pressure_io_percent),
+        (Some(0.48), Some(71.2), None)
+    );
+    assert_eq!((full.memory_total_bytes, full.balloon_actual_bytes), (Some(8_589_934_592), Some(8_589_934_592)));
+    assert_eq!(vm("qemu_101_status_current_fresh_worker").cpu_utilization, None, "0 is not idle");
+    let managed = |vm: ProxmoxVmStatus| (vm.is_ha_managed, vm.ha_state);
     assert_eq!(managed(vm("qemu_101_status_current_stopped_ha")), (true, Some("started".to_owned())));
-    assert_eq!(vm("qemu_103_status_current_ha_null").lock.as_deref(), Some("backup"));
+    assert_eq!(vm("qemu_103_status_current_ha_null").config_lock.as_deref(), Some("backup"));
     assert_eq!(managed(vm("qemu_103_status_current_ha_null")), (true, None));
     assert_eq!(managed(full), (false, None));
-    assert!(vm("qemu_104_status_current_template").template);
+    assert!(vm("qemu_104_status_current_template").is_template);
     for (name, cpu_units, balloon) in
         [("8/qemu_101_config.json", 1_024, Some(8 << 30)), ("9/qemu_101_config.json", 100, None)]
     {
         let config: ProxmoxVmConfig = parse_sample(name);
-        assert_eq!(config.uuid.as_deref(), Some("00000000-0000-4000-8000-000000000101"));
-        assert_eq!((config.cpu_units, config.cpu_limit, config.starts_with_host), (Some(cpu_units), None, Some(true)));
+        assert_eq!(config.firmware_uuid.as_deref(), Some("00000000-0000-4000-8000-000000000101"));
+        assert_eq!(
+            (config.cpu_units, config.cpu_limit, config.starts_on_host_boot),
+            (Some(cpu_units), None, Some(true))
+        );
         assert_eq!(config.balloon_min_bytes, balloon);
         assert_eq!(
-            (config.digest.map(|digest| digest.len()), config.macs),
+            (config.digest.map(|digest| digest.len()), config.mac_addresses),
             (Some(40), vec!["02:00:00:00:01:01".to_owned()])
         );
         mark_covered(&[name], covered);
@@ -201,21 +207,25 @@ fn check_tasks_and_others(covered: &mut BTreeSet<String>) {
         mark_covered(&[name], covered);
     }
     let wire::ProxmoxTaskList(tasks) = parse_sample("9/tasks_all.json");
-    let done: Vec<_> = tasks.iter().map(|task| (task.upid.kind.as_str(), task.succeeded() == Some(true))).collect();
+    let done: Vec<_> =
+        tasks.iter().map(|task| (task.upid.task_type.as_str(), task.succeeded() == Some(true))).collect();
     assert_eq!(done, [("qmreset", false), ("qmresume", true), ("qmresume", false), ("qmresume", true)]);
-    assert_eq!((tasks[0].upid.guest, tasks[0].upid.user.as_str()), (Some(101), "root@pam!all"));
-    assert_eq!(parse_sample::<String>("8/qemu_100_reset_answer.json").parse::<Upid>().unwrap().kind, "qmreset");
+    assert_eq!((tasks[0].upid.guest_id, tasks[0].upid.user.as_str()), (Some(101), "root@pam!all"));
+    assert_eq!(parse_sample::<String>("8/qemu_100_reset_answer.json").parse::<Upid>().unwrap().task_type, "qmreset");
     for (name, release) in [("7/version.json", "7.4"), ("8/version.json", "8.4"), ("9/version.json", "9.2")] {
         assert_eq!(parse_sample::<ProxmoxVersion>(name).release, release);
         mark_covered(&[name], covered);
     }
     let permissions: ProxmoxPermissions = parse_sample("9/access_permissions_least.json");
     assert_eq!(
-        (permissions.missing_privileges(ACT_ROLE, "/vms/101"), permissions.missing_privileges(WATCH_ROLE, "/")),
-        (vec![], WATCH_ROLE.privileges.to_vec())
+        (
+            permissions.missing_privileges(WRITE_TOKEN_ROLE, "/vms/101"),
+            permissions.missing_privileges(READ_TOKEN_ROLE, "/")
+        ),
+        (vec![], READ_TOKEN_ROLE.privileges.to_vec())
     );
     // An error body before PVE 8.4. The reason is in the status line.
-    assert_eq!(sample("7/node_status_unknown_node_500.json").to_string(), r#"{"data":null}"#);
+    assert_eq!(load_sample_response("7/node_status_unknown_node_500.json").to_string(), r#"{"data":null}"#);
     mark_covered(
         &[
             "9/tasks_all.json",
@@ -247,8 +257,8 @@ const ERROR_SAMPLES: [(&str, &str); 11] = [
 
 /// Builds an error response as Proxmox sends it: the connection closes afterwards, and an empty body has no length.
 pub(crate) fn error_response(name: &str) -> String {
-    let line = sample(name)["status_line"].as_str().unwrap().to_owned();
-    let body = sample(name)["body"].clone();
+    let line = load_sample_response(name)["status_line"].as_str().unwrap().to_owned();
+    let body = load_sample_response(name)["body"].clone();
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let length = if body.is_empty() { String::new() } else { format!("Content-Length: {}\r\n", body.len()) };
     format!("HTTP/1.1 {line}\r\nConnection: close\r\n{length}\r\n{body}")
@@ -269,9 +279,13 @@ async fn errors_keep_their_message_and_do_not_fail_over() {
             let other = ProxmoxStub::new(|_| None).await;
             let error = ProxmoxClient::new(&pve.config_with(&other)).version(deadline()).await.unwrap_err();
             assert!(error.to_string().contains(expected), "{name}: {error}");
-            let unknown = matches!(error, ProbeError::Unknown(UnknownCause::Unauthorized(_)));
+            let unknown = matches!(error, ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_)));
             assert_eq!(unknown, name.contains("_401_") || name.contains("_403"), "{name}: {error:?}");
-            assert_eq!((pve.requests().len(), other.requests().is_empty()), (1, !name.contains("_595_")), "{name}");
+            assert_eq!(
+                (pve.received_requests().len(), other.received_requests().is_empty()),
+                (1, !name.contains("_595_")),
+                "{name}"
+            );
         });
     }
     cases.join_all().await;
@@ -282,7 +296,7 @@ async fn moved_vm_is_none_and_reason_may_be_non_ascii() {
     let response = error_response("9/error_500_gone_from_host.json");
     let pve = ProxmoxStub::new(move |_| Some(response.clone())).await;
     let vm = VmRef { host: "pve1", id: 105 };
-    assert_eq!(pve.client().vm(vm, deadline()).await, Ok(None), "it moved");
+    assert_eq!(pve.client().vm_status(vm, deadline()).await, Ok(None), "it moved");
     // Text with letters outside ASCII does not get through the status line.
     let body = r#"{"data":null,"message":"gerät fehlt\n"}"#;
     let response = format!("HTTP/1.1 500 gerät fehlt\r\nContent-Length: {}\r\n\r\n{body}", body.len());
@@ -313,7 +327,7 @@ impl ProxmoxStub {
 
     async fn bound_to(ip: IpAddr, handler: impl Fn(&str) -> Option<String> + Send + Sync + 'static) -> ProxmoxStub {
         let ca = TestCa::new();
-        let pair = ca.issue(ip, 2100);
+        let pair = ca.issue_for_address(ip, 2100);
         ProxmoxStub::with_certificate(ip, &pair, ca, handler).await
     }
 
@@ -337,16 +351,24 @@ impl ProxmoxStub {
             endpoints: vec![endpoint_at(self.address)],
             read_token: token("defib@pve!watch"),
             write_token: Some(token("defib@pve!act")),
-            trust: ProxmoxTrust::Ca(write_file(self.directory.path(), "ca.pem", &self.ca.pem)),
+            certificate_trust: ProxmoxCertificateTrust::CaFile(write_file(
+                self.directory.path(),
+                "ca.pem",
+                &self.ca.certificate_pem,
+            )),
         }
     }
 
     /// The configuration with another host of the same cluster.
     fn config_with(&self, other: &ProxmoxStub) -> defib_config::ProxmoxConfig {
-        let ca_bundle = self.ca.pem.clone() + &other.ca.pem;
+        let ca_bundle = self.ca.certificate_pem.clone() + &other.ca.certificate_pem;
         defib_config::ProxmoxConfig {
             endpoints: vec![endpoint_at(self.address), endpoint_at(other.address)],
-            trust: ProxmoxTrust::Ca(write_file(self.directory.path(), "both.pem", &ca_bundle)),
+            certificate_trust: ProxmoxCertificateTrust::CaFile(write_file(
+                self.directory.path(),
+                "both.pem",
+                &ca_bundle,
+            )),
             ..self.config()
         }
     }
@@ -355,13 +377,13 @@ impl ProxmoxStub {
         ProxmoxClient::new(&self.config())
     }
 
-    pub(crate) fn requests(&self) -> Vec<String> {
+    pub(crate) fn received_requests(&self) -> Vec<String> {
         self.requests.lock().unwrap().clone()
     }
 }
 
-fn endpoint_at(address: SocketAddr) -> defib_config::ProxmoxEndpoint {
-    defib_config::ProxmoxEndpoint { host: address.ip().to_string(), port: address.port() }
+fn endpoint_at(address: SocketAddr) -> defib_config::ProxmoxEndpointConfig {
+    defib_config::ProxmoxEndpointConfig { host: address.ip().to_string(), port: address.port() }
 }
 
 /// Maps a request line and form to a response. `None` closes the connection; an empty string leaves it open.
@@ -418,29 +440,29 @@ async fn read_request(stream: &mut TlsStream<TcpStream>) -> Option<String> {
 async fn misbehaving_server_is_bounded_in_time_and_bytes() {
     let failure = async |response: fn() -> Option<String>| {
         let pve = ProxmoxStub::new(move |_| response()).await;
-        let error = pve.client().resources(deadline()).await.unwrap_err();
-        (error, pve.requests().len())
+        let error = pve.client().cluster_resources(deadline()).await.unwrap_err();
+        (error, pve.received_requests().len())
     };
     let (closed, requests) = failure(|| None).await;
     assert_eq!(
         (closed, requests),
-        (ProbeError::Failed(ProbeFailure::Reset), 2),
+        (ProbeError::ServerFailed(ProbeFailure::ConnectionReset), 2),
         "asked again over a fresh connection, once"
     );
     let (large, _) = failure(|| Some(ok_response(&format!("[\"{}\"]", "x".repeat(16 * 1024 * 1024))))).await;
-    assert_eq!(large, ProbeError::Failed(ProbeFailure::TooLarge));
+    assert_eq!(large, ProbeError::ServerFailed(ProbeFailure::ResponseTooLarge));
     let (empty, _) = failure(|| Some(ok_response(&format!("[{}{{}}]", "{},".repeat(100_000))))).await;
     assert!(empty.to_string().contains("more than 32768 rows"), "{empty}");
     for garbage in
         [|| Some("SSH-2.0-OpenSSH_9.2\r\n\r\n".to_owned()), || Some(ok_response("7")), || Some(ok_response("[{]"))]
     {
         let (error, _) = failure(garbage).await;
-        assert!(matches!(error, ProbeError::Failed(ProbeFailure::Malformed(_))), "{error:?}");
+        assert!(matches!(error, ProbeError::ServerFailed(ProbeFailure::MalformedResponse(_))), "{error:?}");
     }
 
     let hangs = ProxmoxStub::new(|_| Some(String::new())).await;
     let error = hangs.client().version(AwakeInstant::now() + SHORT_TIMEOUT).await.unwrap_err();
-    assert_eq!(error, ProbeError::Failed(ProbeFailure::Timeout(TimeoutStage::Response)));
+    assert_eq!(error, ProbeError::ServerFailed(ProbeFailure::Timeout(TimeoutStage::Response)));
     // It takes connections, and does not answer.
     let unresponsive = TcpListener::bind((LOOPBACK, 0)).await.unwrap();
     let pve = ProxmoxStub::new(|_| None).await;
@@ -449,46 +471,53 @@ async fn misbehaving_server_is_bounded_in_time_and_bytes() {
         ..pve.config()
     };
     let error = ProxmoxClient::new(&config).version(AwakeInstant::now() + SHORT_TIMEOUT).await.unwrap_err();
-    assert_eq!(error, ProbeError::Failed(ProbeFailure::Timeout(TimeoutStage::Handshake)));
+    assert_eq!(error, ProbeError::ServerFailed(ProbeFailure::Timeout(TimeoutStage::Handshake)));
 }
 
 #[tokio::test]
 async fn ten_thousand_guests_fit() {
-    let row = sample("9/cluster_resources_vm.json")["data"][0].to_string();
+    let row = load_sample_response("9/cluster_resources_vm.json")["data"][0].to_string();
     let rows = ok_response(&format!("[{}{row}]", format!("{row},").repeat(9_999)));
     let pve = ProxmoxStub::new(move |_| Some(rows.clone())).await;
-    assert_eq!(pve.client().resources(deadline()).await.unwrap().guests.len(), 10_000);
+    assert_eq!(pve.client().cluster_resources(deadline()).await.unwrap().guests.len(), 10_000);
 }
 
 #[tokio::test]
 async fn sends_token_only_to_trusted_certificate() {
     let ca = TestCa::new();
-    let pair = ca.issue(LOOPBACK, 2100);
+    let pair = ca.issue_for_address(LOOPBACK, 2100);
     let pve = ProxmoxStub::with_certificate(LOOPBACK, &pair, ca, |_| Some(ok_response(r#"{"release":"9.2"}"#))).await;
     let other_ca = TestCa::new();
     let version = async |trust| {
-        ProxmoxClient::new(&defib_config::ProxmoxConfig { trust, ..pve.config() }).version(deadline()).await
+        ProxmoxClient::new(&defib_config::ProxmoxConfig { certificate_trust: trust, ..pve.config() })
+            .version(deadline())
+            .await
     };
-    let unknown =
-        version(ProxmoxTrust::Ca(write_file(pve.directory.path(), "other.pem", &other_ca.pem))).await.unwrap_err();
+    let unknown = version(ProxmoxCertificateTrust::CaFile(write_file(
+        pve.directory.path(),
+        "other.pem",
+        &other_ca.certificate_pem,
+    )))
+    .await
+    .unwrap_err();
     assert!(unknown.to_string().contains("unknown CA"), "{unknown}");
 
     // The reported fingerprint is the one for the configuration.
-    let unpinned = version(ProxmoxTrust::Fingerprints(vec![[7; 32]])).await.unwrap_err().to_string();
+    let unpinned = version(ProxmoxCertificateTrust::Fingerprints(vec![[7; 32]])).await.unwrap_err().to_string();
     let (_, fingerprint) = unpinned.rsplit_once(' ').unwrap();
     let bytes: Vec<u8> = fingerprint.split(':').map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect();
-    assert_eq!(pve.requests(), [""; 0], "neither was asked");
-    let pinned = ProxmoxTrust::Fingerprints(vec![[7; 32], bytes.try_into().unwrap()]);
+    assert_eq!(pve.received_requests(), [""; 0], "neither was asked");
+    let pinned = ProxmoxCertificateTrust::Fingerprints(vec![[7; 32], bytes.try_into().unwrap()]);
     assert_eq!(version(pinned.clone()).await.unwrap().release, "9.2");
 
     // A server with a listed certificate must have its key.
-    let (_, other_key) = other_ca.issue(LOOPBACK, 2100);
+    let (_, other_key) = other_ca.issue_for_address(LOOPBACK, 2100);
     let impostor =
         ProxmoxStub::with_certificate(LOOPBACK, &(pair.0, other_key), other_ca, |_| Some(ok_response("{}"))).await;
-    let trust = defib_config::ProxmoxConfig { trust: pinned, ..impostor.config() };
+    let trust = defib_config::ProxmoxConfig { certificate_trust: pinned, ..impostor.config() };
     let error = ProxmoxClient::new(&trust).version(deadline()).await.unwrap_err();
-    assert!(matches!(error, ProbeError::Failed(ProbeFailure::Tls { .. })), "{error:?}");
-    assert_eq!(impostor.requests(), [""; 0]);
+    assert!(matches!(error, ProbeError::ServerFailed(ProbeFailure::Tls { .. })), "{error:?}");
+    assert_eq!(impostor.received_requests(), [""; 0]);
 }
 
 #[tokio::test]
@@ -501,11 +530,11 @@ async fn fails_over_and_then_prefers_working_endpoint() {
     config.endpoints.insert(0, endpoint_at(closed));
     let client = ProxmoxClient::new(&config);
     assert_eq!(client.version(deadline()).await.unwrap().release, "9.2");
-    assert_eq!((cut_off.requests().len(), good.requests().len()), (1, 1));
+    assert_eq!((cut_off.received_requests().len(), good.received_requests().len()), (1, 1));
     client.version(deadline()).await.unwrap();
-    assert_eq!((cut_off.requests().len(), good.requests().len()), (1, 2));
+    assert_eq!((cut_off.received_requests().len(), good.received_requests().len()), (1, 2));
     config.endpoints.pop();
-    let error = ProxmoxClient::new(&config).host("pve2", deadline()).await.unwrap_err();
+    let error = ProxmoxClient::new(&config).host_status("pve2", deadline()).await.unwrap_err();
     assert!(error.to_string().contains("595: No route to host"), "a peer's word counts: {error}");
 }
 
@@ -529,10 +558,13 @@ async fn tries_target_host_endpoint_last() {
     let client = ProxmoxClient::new(&first.config_with(&second));
     // The endpoint reports which host it is.
     assert_eq!(client.cluster_status(deadline()).await.unwrap().members.len(), 2);
-    client.host("pve1", deadline()).await.unwrap();
-    assert_eq!((first.requests().len(), second.requests()), (1, vec!["GET nodes/pve1/status".to_owned()]));
-    client.vm(VmRef { host: "pve2", id: 101 }, deadline()).await.unwrap();
-    assert_eq!(second.requests()[1], "GET nodes/pve2/qemu/101/status/current", "the last good one goes on");
+    client.host_status("pve1", deadline()).await.unwrap();
+    assert_eq!(
+        (first.received_requests().len(), second.received_requests()),
+        (1, vec!["GET nodes/pve1/status".to_owned()])
+    );
+    client.vm_status(VmRef { host: "pve2", id: 101 }, deadline()).await.unwrap();
+    assert_eq!(second.received_requests()[1], "GET nodes/pve2/qemu/101/status/current", "the last good one goes on");
 }
 
 #[tokio::test]
@@ -546,19 +578,19 @@ async fn tries_recently_unresponsive_endpoint_last() {
     client.cluster_status(deadline()).await.unwrap();
     let first = || client.endpoints_by_preference(Some("pve1"))[0].0;
     assert_eq!(first(), 1, "another than the host itself");
-    drop(client.host("pve1", deadline()).await);
+    drop(client.host_status("pve1", deadline()).await);
     assert_eq!(first(), 0, "the other one is dead");
 }
 
 #[tokio::test]
 async fn unresolved_name_is_a_local_error() {
     let pve = ProxmoxStub::new(|_| None).await;
-    let endpoints = vec![defib_config::ProxmoxEndpoint { host: "no-such-host.invalid".to_owned(), port: 8_006 }];
+    let endpoints = vec![defib_config::ProxmoxEndpointConfig { host: "no-such-host.invalid".to_owned(), port: 8_006 }];
     let error = ProxmoxClient::new(&defib_config::ProxmoxConfig { endpoints, ..pve.config() })
         .version(deadline())
         .await
         .unwrap_err();
-    let ProbeError::Unknown(UnknownCause::LocalError(reason)) = error else { panic!("{error:?}") };
+    let ProbeError::ServerStateUnknown(UnknownCause::LocalError(reason)) = error else { panic!("{error:?}") };
     assert!(reason.contains("no-such-host.invalid is not found"), "{reason}");
 }
 
@@ -573,7 +605,7 @@ async fn rereads_changed_secret_and_reports_invalid_one() {
     std::fs::write(&token.secret_file, "two words").unwrap();
     assert!(matches!(authorization_header(&token), Err(ProxmoxTokenError::InvalidSecret)));
     std::fs::write(&token.secret_file, "\n").unwrap();
-    assert!(matches!(authorization_header(&token), Err(ProxmoxTokenError::File(_))));
+    assert!(matches!(authorization_header(&token), Err(ProxmoxTokenError::UnreadableSecretFile(_))));
 }
 
 const TEST_VM: VmRef<'_> = VmRef { host: "pve1", id: 101 };
@@ -600,11 +632,11 @@ async fn send_command(
     command: VmCommand<'_>,
     timeout: Duration,
 ) -> Result<VmCommandStatus, VmCommandError> {
-    pve.client().execute(TEST_VM, command, tokio::time::Instant::now() + LONG_TIMEOUT, timeout).await
+    pve.client().execute_vm_command(TEST_VM, command, tokio::time::Instant::now() + LONG_TIMEOUT, timeout).await
 }
 
 fn count_writes(pve: &ProxmoxStub) -> usize {
-    pve.requests().iter().filter(|request| !request.starts_with("GET")).count()
+    pve.received_requests().iter().filter(|request| !request.starts_with("GET")).count()
 }
 
 fn task_response(upid: &str, status: &str, exit_status: &str) -> String {
@@ -640,7 +672,7 @@ async fn command_result_follows_task_exit_status() {
         ("POST nodes/pve1/qemu/101/status/start", ok_response(&format!("\"{queued}\""))),
         ("GET nodes/pve1/tasks/", task_response(&queued, "stopped", "OK")),
     ]));
-    assert!(matches!(send_command(&pve.await, VmCommand::Start, LONG_TIMEOUT).await, Ok(VmCommandStatus::Queued)));
+    assert!(matches!(send_command(&pve.await, VmCommand::Start, LONG_TIMEOUT).await, Ok(VmCommandStatus::QueuedByHa)));
     let pve = scripted_stub(script(vec![
         ("GET nodes/pve1/tasks?", ok_response("[]")),
         ("POST", error_response("9/error_500_not_running.json")),
@@ -670,16 +702,16 @@ async fn lost_response_looks_up_task_and_never_resends() {
         let timeout = if new.is_empty() { SHORT_TIMEOUT * 4 } else { LONG_TIMEOUT };
         let result = format!("{:?}", send_command(&pve, VmCommand::Reset, timeout).await);
         assert!(result.starts_with(expected), "{result}");
-        assert_eq!(count_writes(&pve), 1, "{:?}", pve.requests());
+        assert_eq!(count_writes(&pve), 1, "{:?}", pve.received_requests());
     }
 }
 
 #[tokio::test]
 async fn sets_cpu_units_with_config_digest() {
-    let command = VmCommand::SetCpuUnits { cpu_units: 1_024, digest: "fa0d" };
+    let command = VmCommand::SetCpuUnits { cpu_units: 1_024, config_digest: "fa0d" };
     let pve = scripted_stub(script(vec![("PUT", ok_response("null"))])).await;
     assert!(matches!(send_command(&pve, command, LONG_TIMEOUT).await, Ok(VmCommandStatus::Done)));
-    assert_eq!(pve.requests(), ["PUT nodes/pve1/qemu/101/config cpuunits=1024&digest=fa0d"]);
+    assert_eq!(pve.received_requests(), ["PUT nodes/pve1/qemu/101/config cpuunits=1024&digest=fa0d"]);
     let pve = scripted_stub(script(vec![("PUT", error_response("9/error_500_digest.json"))])).await;
     assert!(matches!(send_command(&pve, command, LONG_TIMEOUT).await, Err(VmCommandError::Refused(_))));
     // The response is lost: the configuration shows the result.
@@ -694,12 +726,14 @@ async fn sets_cpu_units_with_config_digest() {
 #[tokio::test]
 async fn sends_nothing_after_send_before_or_without_act_token() {
     let pve = scripted_stub(script(vec![("PUT", ok_response("null"))])).await;
-    let command = VmCommand::SetCpuUnits { cpu_units: 1_024, digest: "fa0d" };
-    let late = pve.client().execute(TEST_VM, command, tokio::time::Instant::now(), LONG_TIMEOUT).await;
+    let command = VmCommand::SetCpuUnits { cpu_units: 1_024, config_digest: "fa0d" };
+    let late = pve.client().execute_vm_command(TEST_VM, command, tokio::time::Instant::now(), LONG_TIMEOUT).await;
     assert!(matches!(late, Err(VmCommandError::NotSent(_))), "{late:?}");
     let client = ProxmoxClient::new(&defib_config::ProxmoxConfig { write_token: None, ..pve.config() });
-    let no_token =
-        client.execute(TEST_VM, command, tokio::time::Instant::now() + LONG_TIMEOUT, LONG_TIMEOUT).await.unwrap_err();
+    let no_token = client
+        .execute_vm_command(TEST_VM, command, tokio::time::Instant::now() + LONG_TIMEOUT, LONG_TIMEOUT)
+        .await
+        .unwrap_err();
     assert!(no_token.to_string().contains("no token that may act"), "{no_token}");
-    assert_eq!(pve.requests(), [""; 0]);
+    assert_eq!(pve.received_requests(), [""; 0]);
 }

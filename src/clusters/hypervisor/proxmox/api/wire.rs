@@ -4,9 +4,9 @@
 //! the first time reports 0 for all of its metrics, whatever the VM is doing. `observe` interprets the values.
 
 mod cluster;
-mod disks;
+mod disk_activity;
 mod host;
-mod lenient;
+mod lenient_deserialize;
 mod permissions;
 mod task;
 mod vm;
@@ -14,17 +14,17 @@ mod vm;
 pub use cluster::{
     ProxmoxClusterMember, ProxmoxClusterStatus, ProxmoxGuest, ProxmoxGuestKind, ProxmoxHost, ProxmoxResources,
 };
-pub(super) use disks::{ReplicatingGuests, ZfsPoolNames, ZfsPoolStatus};
+pub(super) use disk_activity::{ReplicatingGuests, ZfsPoolNames, ZfsPoolStatus};
 pub use host::ProxmoxHostStatus;
-use lenient::LenientString;
-pub use permissions::{ACT_ROLE, ProxmoxPermissions, ProxmoxRole, WATCH_ROLE};
+use lenient_deserialize::LenientString;
+pub use permissions::{ProxmoxPermissions, ProxmoxRole, READ_TOKEN_ROLE, WRITE_TOKEN_ROLE};
 use serde::Deserialize;
 pub(super) use task::ProxmoxTaskList;
 pub use task::{ParseUpidError, ProxmoxTask, Upid};
 pub use vm::{ProxmoxVmConfig, ProxmoxVmStatus};
 
 /// Proxmox's name for the unknown state of a guest.
-const UNKNOWN_STATE: &str = "unknown";
+const UNKNOWN_GUEST_STATE: &str = "unknown";
 
 /// The response of `version`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]

@@ -10,7 +10,7 @@ use defib_transport::tls::PemSource;
 const MAX_FILE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Certificate and key of each CA. `None` if no certificate is to be issued from it.
-pub(super) struct ClusterCas {
+pub(super) struct ClusterCaKeyPairs {
     pub(super) kubernetes: Option<(PemSource, PemSource)>,
     pub(super) etcd: Option<(PemSource, PemSource)>,
 }
@@ -27,10 +27,10 @@ const KUBERNETES_CA_LOCATIONS: [CaLocation; 3] = [
 const ETCD_CA_LOCATIONS: [CaLocation; 2] =
     [(None, &["certs", "etcd"], "crt"), (None, &["cluster", "etcd", "ca"], "crt")];
 
-pub(super) fn read_cas(file: &Path) -> Result<ClusterCas, YamlErrors> {
-    let documents = split_documents(&yaml::read_text(file, MAX_FILE_BYTES)?);
+pub(super) fn read_ca_key_pairs(file: &Path) -> Result<ClusterCaKeyPairs, YamlErrors> {
+    let documents = split_documents(&yaml::read_text_file(file, MAX_FILE_BYTES)?);
     let kubernetes = Some(find_ca(file, &documents, "Kubernetes", &KUBERNETES_CA_LOCATIONS)?);
-    Ok(ClusterCas { kubernetes, etcd: Some(find_ca(file, &documents, "etcd", &ETCD_CA_LOCATIONS)?) })
+    Ok(ClusterCaKeyPairs { kubernetes, etcd: Some(find_ca(file, &documents, "etcd", &ETCD_CA_LOCATIONS)?) })
 }
 
 /// Returns the CA from the first document that contains it.
@@ -43,8 +43,8 @@ fn find_ca(
     let mut parse_error = None;
     for text in documents {
         let reader = YamlReader::new(file, text);
-        let Some(root) = yaml::parse(&reader) else {
-            parse_error = parse_error.or(reader.finish::<()>(None).err());
+        let Some(root) = yaml::parse_yaml(&reader) else {
+            parse_error = parse_error.or(reader.into_result::<()>(None).err());
             continue;
         };
         let has_kind = |kind: &str| {
@@ -56,13 +56,13 @@ fn find_ca(
             candidates.find_map(|location| Some((node_at_path(&root, location.1)?, location)))
         {
             let pair = read_key_pair(&reader, node, location);
-            return reader.finish(pair);
+            return reader.into_result(pair);
         }
     }
     let message = format!(
         "contains no {service} CA; specify a control plane machine configuration or the output of talosctl gen secrets"
     );
-    Err(parse_error.unwrap_or_else(|| YamlErrors(vec![YamlError::for_file(file, message)])))
+    Err(parse_error.unwrap_or_else(|| YamlErrors(vec![YamlError::without_position(file, message)])))
 }
 
 /// Splits a YAML stream into documents. Each is padded with leading newlines, so that line numbers match the file.
@@ -106,7 +106,7 @@ fn read_key_pair(
             "{} is missing the certificate or the key; only a control plane machine configuration has both",
             path.join(".")
         );
-        reader.error(node.position, text);
+        reader.report_error(node.position, text);
     }
     Some((certificate?, key?))
 }

@@ -4,58 +4,64 @@ use defib_engine::action::ActionClass;
 use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
 use defib_engine::interface::status::NodeMetrics;
 
-use super::super::super::archive::DAY_MS;
+use super::super::super::long_term_history::DAY_MS;
 use super::*;
-use crate::api::{IncidentBrief, IncidentReport, ReportStatement};
+use crate::api::{IncidentKeyFacts, IncidentReport, ReportStatement};
 
-const AGE: PageAge =
-    PageAge { as_of_ms: NOW_MS, loop_lag: Duration::ZERO, monotonic: MonotonicTime(0), simulated: false };
+const AGE: PageTimestamps = PageTimestamps {
+    evaluated_at_ms: NOW_MS,
+    loop_iteration_age: Duration::ZERO,
+    engine_time: MonotonicTime(0),
+    simulated: false,
+};
 
 fn with_headline(change: impl FnOnce(&mut ClusterHeadline)) -> String {
-    with_context((&watched(), Some(&outage())), &[], Duration::ZERO, |ctx| {
+    with_page_context((&watched_cluster(), Some(&outage_status())), &[], Duration::ZERO, |ctx| {
         let mut state = ctx.state.clone();
         change(&mut state.headline);
-        render_cluster(&PageContext { state: &state, ..ctx })
+        render_cluster_page(&ClusterPageContext { state: &state, ..ctx })
     })
 }
 
 fn report(text: &str) -> IncidentReport {
-    let statements = vec![ReportStatement { text: text.to_owned(), rows: vec![7], ..ReportStatement::default() }];
+    let statements =
+        vec![ReportStatement { text: text.to_owned(), cited_row_seqs: vec![7], ..ReportStatement::default() }];
     IncidentReport {
-        version: 1,
+        api_version: 1,
         simulated: false,
         cluster: "prod".to_owned(),
         incident: "I-7".to_owned(),
         worst_level: HealthLevel::Outage,
-        began_ms: NOW_MS - 3 * DAY_MS,
-        ended_ms: Some(NOW_MS - 2 * DAY_MS),
-        outage_ms: 372_900,
-        root: Some((&key("machine-unreachable", Some("cp3"))).into()),
+        began_at_ms: NOW_MS - 3 * DAY_MS,
+        ended_at_ms: Some(NOW_MS - 2 * DAY_MS),
+        outage_duration_ms: 372_900,
+        root_cause: Some((&finding_key("machine-unreachable", Some("cp3"))).into()),
         summary: statements.clone(),
-        brief: IncidentBrief {
+        key_facts: IncidentKeyFacts {
             what_happened: statements[0].clone(),
             resolution: statements.clone(),
-            ..IncidentBrief::default()
+            ..IncidentKeyFacts::default()
         },
         impact: statements.clone(),
-        cause: statements.clone(),
-        chain: statements.clone(),
+        cause_statements: statements.clone(),
+        causal_chain: statements.clone(),
         preceding_changes: statements.clone(),
         timeline: statements.clone(),
         actions_taken: statements.clone(),
-        would_have_run: statements.clone(),
+        playbooks_lacking_permission: statements.clone(),
         blocked_playbooks: statements.clone(),
         follow_ups: statements,
         node_logs: Vec::new(),
-        gaps: Vec::new(),
+        journal_gaps: Vec::new(),
     }
 }
 
 #[test]
 fn impact_cause_and_steps_come_first() {
     let page = with_headline(|headline| {
-        (headline.affected, headline.owner) = (Some("Pods go on.".to_owned()), Some("ann".to_owned()));
-        (headline.confidence, headline.recent_changes) = (Some("likely".to_owned()), Some("a roll-out".to_owned()));
+        (headline.impact, headline.owner_contact) = (Some("Pods go on.".to_owned()), Some("ann".to_owned()));
+        (headline.cause_confidence, headline.recent_changes) =
+            (Some("likely".to_owned()), Some("a roll-out".to_owned()));
     });
     let text = strip_tags(&page);
     let order =
@@ -78,21 +84,31 @@ fn new_or_short_outage_has_a_visible_bar() {
     let row =
         |ago_s: i64, etcd| RecordRow::from_columns(1, NOW_MS - ago_s * 1_000, "prod", "layers", json!({"etcd": etcd}));
     let width = |status: &ClusterStatus, rows: &[RecordRow], window| {
-        let render = |ctx: PageContext<'_>| strips::section(&PageContext { window, live: true, ..ctx }).into_string();
-        let strips = with_context((&watched(), Some(status)), rows, Duration::ZERO, render);
+        let render = |ctx: ClusterPageContext<'_>| {
+            layer_history_chart::render_section(&ClusterPageContext {
+                history_window: window,
+                is_updated_by_script: true,
+                ..ctx
+            })
+            .into_string()
+        };
+        let strips = with_page_context((&watched_cluster(), Some(status)), rows, Duration::ZERO, render);
         let bar = strips.split_once("<rect class=\"outage\"").expect(&strips).1;
         bar.split_once("width=\"").unwrap().1.split_once('%').unwrap().0.parse::<f64>().unwrap()
     };
     for (duration_s, min_width) in [(0, 1.5), (3, 9.0), (10, 30.0), (100, 30.0), (1_200, 30.0), (9_000, 99.0)] {
-        let mut status = outage();
-        status.findings.iter_mut().for_each(|finding| finding.since = UnixMs(NOW_MS - duration_s * 1_000));
+        let mut status = outage_status();
+        status.findings.iter_mut().for_each(|finding| finding.started_at = UnixMs(NOW_MS - duration_s * 1_000));
         assert!(
-            width(&status, &[row(duration_s, "outage"), row(10_000, "well")], TimeWindow::Auto) >= min_width,
+            width(&status, &[row(duration_s, "outage"), row(10_000, "well")], HistoryWindow::Auto) >= min_width,
             "{duration_s}"
         );
     }
     let ended = [row(30, "well"), row(40, "outage"), row(10_000, "well")];
-    assert!(width(&healthy(), &ended, TimeWindow::Auto) >= 15.0 && width(&healthy(), &ended, TimeWindow::Day) >= 1.5);
+    assert!(
+        width(&healthy_status(), &ended, HistoryWindow::Auto) >= 15.0
+            && width(&healthy_status(), &ended, HistoryWindow::Day) >= 1.5
+    );
 }
 
 #[test]
@@ -101,18 +117,18 @@ fn report_starts_with_summary_and_collapses_the_rest() {
     let happened = statement("Outage of 6 minutes.");
     let course = vec![statement("defib ran x.")];
     let report = IncidentReport {
-        brief: IncidentBrief {
+        key_facts: IncidentKeyFacts {
             what_happened: happened,
-            affected: Some(statement("Pods go on.")),
+            impact: Some(statement("Pods go on.")),
             cause: Some(statement("a disk.")),
             suspect_change: None,
             resolution: course,
         },
-        cause: vec![statement("a disk: it is full.")],
+        cause_statements: vec![statement("a disk: it is full.")],
         timeline: vec![statement("An event."); 40],
         ..report("A detail.")
     };
-    let page = incident((&watched(), OperatingMode::Observe), (&[], AGE), &report, &[]);
+    let page = incident((&watched_cluster(), OperatingMode::Observe), (&[], AGE), &report, &[]);
     let open = strip_tags(page.split("<details").next().unwrap());
     let first = "CauseA disk: it is full.What happenedOutage of 6 minutes.Who was affectedPods go on.\
                  How it endeddefib ran x.What is left to doA detail.Timeline";
@@ -131,9 +147,9 @@ fn a_runbook_is_a_link_only_to_the_web() {
 
 #[test]
 fn every_live_section_exists_on_the_page() {
-    with_context((&watched(), Some(&outage())), &rows(), Duration::ZERO, |ctx| {
-        let page = render_cluster(&ctx);
-        for (id, _) in cluster_update(&ctx).sections {
+    with_page_context((&watched_cluster(), Some(&outage_status())), &sample_journal_rows(), Duration::ZERO, |ctx| {
+        let page = render_cluster_page(&ctx);
+        for (id, _) in render_cluster_page_update(&ctx).sections {
             assert_eq!(page.matches(&format!(" id=\"{id}\"")).count(), 1, "{id}");
         }
     });
@@ -148,14 +164,14 @@ fn healthy_page_shows_uptime_last_outage_and_next_expiry() {
     let metrics = [("cp1".to_owned(), until(300)), ("cp2".to_owned(), until(41))].into();
     let day = DailyUptime {
         cluster: "prod".to_owned(),
-        day: NOW_MS / DAY_MS - 3,
+        days_since_epoch: NOW_MS / DAY_MS - 3,
         watched_minutes: 1440.0,
         outage_minutes: 6.2,
     };
-    let history = UptimeHistory { days: vec![day], last_outage: Some(report("").into()) };
-    let status = ClusterStatus { node_metrics: metrics, ..healthy() };
-    let page = with_context((&watched(), Some(&status)), &[], Duration::ZERO, |ctx| {
-        render_cluster(&PageContext { history: Some(&history), ..ctx })
+    let history = UptimeHistory { daily_uptime: vec![day], last_outage_report: Some(report("").into()) };
+    let status = ClusterStatus { node_metrics: metrics, ..healthy_status() };
+    let page = with_page_context((&watched_cluster(), Some(&status)), &[], Duration::ZERO, |ctx| {
+        render_cluster_page(&ClusterPageContext { uptime_history: Some(&history), ..ctx })
     });
     for expected in [
         "Uptime at 192.0.2.100:6443",
@@ -173,8 +189,8 @@ fn healthy_page_shows_uptime_last_outage_and_next_expiry() {
 #[test]
 fn the_list_of_clusters_has_the_cause_and_the_duration() {
     let text = strip_tags(&overview(
-        &[cluster_tab(&watched(), OperatingMode::Observe, Some(&outage()))],
-        &DaysByCluster::new(),
+        &[summarize_cluster(&watched_cluster(), OperatingMode::Observe, Some(&outage_status()))],
+        &DailyUptimeByCluster::new(),
         AGE,
     ));
     assert!(text.contains("Cause: cp3 ") && text.contains("for 2m40s"), "{text}");
@@ -182,7 +198,8 @@ fn the_list_of_clusters_has_the_cause_and_the_duration() {
 
 #[test]
 fn escapes_report_statements() {
-    let page = incident((&watched(), OperatingMode::Observe), (&[], AGE), &report("<img src=x>: `a \"><img>`."), &[]);
+    let page =
+        incident((&watched_cluster(), OperatingMode::Observe), (&[], AGE), &report("<img src=x>: `a \"><img>`."), &[]);
     assert!(!page.contains("<img") && page.matches("&lt;img src=x&gt;").count() == 11, "{page}");
     assert!(strip_tags(&page).contains("6m12s of outage") && !page.contains("does not know"), "{page}");
 }
@@ -192,32 +209,32 @@ fn top_card_is_a_repair_and_states_reversibility() {
     let plan = |playbook: &str, node: &str, step: &str, class| RecoveryPlan {
         playbook: playbook.to_owned(),
         node: node.to_owned(),
-        trigger: Some(key("host-starved", Some(node))),
+        trigger_finding: Some(finding_key("host-starved", Some(node))),
         steps: vec![format!("collect-evidence on {node}"), format!("{step} on {node}")],
-        class,
-        proof: PlaybookProof::Unproven,
+        action_class: class,
+        proof: PlaybookProof::SimulatedOnly,
         check_results: CheckResults::default(),
-        limits: String::new(),
-        verify: String::new(),
+        remaining_limits_text: String::new(),
+        verification_text: String::new(),
         fingerprint: String::new(),
     };
     let top = |plans: &[RecoveryPlan]| {
         let preview = RecoveryPreview { cluster: "prod".to_owned(), plans: plans.to_vec() };
         let wanted = (Ok(&preview), RecoverOptions::default());
         let page = recovery_review(
-            (&watched(), &HubSettings::default()),
+            (&watched_cluster(), &StatusHubSettings::default()),
             (&[], AGE),
-            Some(&outage()),
+            Some(&outage_status()),
             wanted,
             Some(&form_token()),
         );
         strip_tags(page.split("class=\"folds\"").next().unwrap())
     };
     let plans = [
-        plan("quorum-lost", "cp1", "collect-evidence", ActionClass::Harmless),
-        plan("replace", "cp1", "replace-member", ActionClass::Erasing),
-        plan("prioritise", "cp2", "prioritise-vm", ActionClass::Service),
-        plan("prioritise", "cp3", "prioritise-vm", ActionClass::Service),
+        plan("quorum-lost", "cp1", "collect-evidence", ActionClass::ReadOnly),
+        plan("replace", "cp1", "replace-member", ActionClass::ErasesMachine),
+        plan("prioritise", "cp2", "prioritise-vm", ActionClass::AffectsService),
+        plan("prioritise", "cp3", "prioritise-vm", ActionClass::AffectsService),
     ];
     let text = top(&plans);
     for expected in ["defib recommendsGive cp2 more CPU time", "Can it be undone?Yes.", "It could also run on cp3"] {

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::advice::MemoryAdvice;
 use super::initial_memory_mib;
+use super::memory_advice::MemoryAdvice;
 use super::oom_kills::OomKill;
-use crate::CallRecord;
+use crate::TalosCallRecord;
 use crate::drill::clock::UnixMs;
-use crate::drill::journal::{DrillChange, DrillIncident, DrillJournal, DrillRecord};
+use crate::drill::journal::{DrillIncident, DrillJournal, DrillRecord, RaisedOrCleared};
 use crate::drill::verdict::{self, DrillEvidence, DrillVerdict};
 use crate::layout::LabNode;
 
@@ -29,78 +29,91 @@ const ROUNDING_MIB: u64 = 5;
 
 /// A node became Ready or NotReady.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ReadyChange {
+pub(super) struct NodeReadinessChange {
     pub(super) at: UnixMs,
     pub(super) node: LabNode,
-    pub(super) ready: bool,
+    pub(super) is_ready: bool,
 }
 
 /// What the lab observed in addition to the evidence of every drill.
 #[derive(Clone, Debug)]
 pub(super) struct MemoryEvidence {
     /// In chronological order.
-    pub(super) kills: Vec<OomKill>,
-    pub(super) ready_changes: Vec<ReadyChange>,
+    pub(super) oom_kills: Vec<OomKill>,
+    pub(super) readiness_changes: Vec<NodeReadinessChange>,
     /// The steps of `defib status` before the memory was raised.
-    pub(super) advice: Vec<String>,
-    pub(super) worker_calls: Vec<CallRecord>,
+    pub(super) advice_steps: Vec<String>,
+    pub(super) worker_calls: Vec<TalosCallRecord>,
 }
 
 /// What a drill about memory adds to its verdict. Times in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemoryVerdict {
     /// How often the kernel killed, by `PROCESS on NODE`.
-    pub kills: BTreeMap<String, usize>,
+    #[serde(rename = "kills")]
+    pub oom_kill_counts: BTreeMap<String, usize>,
     /// How often each node changed between Ready and NotReady.
-    pub ready_changes: BTreeMap<String, usize>,
+    #[serde(rename = "ready_changes")]
+    pub readiness_change_counts: BTreeMap<String, usize>,
     /// From the first kill to the right root in the journal; negative if defib warned before the kill.
-    pub root_ms: Option<i64>,
+    #[serde(rename = "root_ms")]
+    pub time_to_root_cause_ms: Option<i64>,
     /// The first step that defib showed.
-    pub advice: Option<String>,
+    #[serde(rename = "advice")]
+    pub first_advice_step: Option<String>,
     /// From the raise of the memory to the end of the incident and of the memory findings.
-    pub closed_ms: Option<u64>,
+    #[serde(rename = "closed_ms")]
+    pub time_to_close_ms: Option<u64>,
     /// How often the incident closed before that, because the API server was back for a moment.
-    pub closed_early: usize,
+    #[serde(rename = "closed_early")]
+    pub premature_close_count: usize,
     /// The most calls to workers in one minute.
-    pub worker_calls: usize,
+    #[serde(rename = "worker_calls")]
+    pub max_worker_calls_per_minute: usize,
 }
 
 /// Evaluates one run. `evidence.relief` is when the memory was raised.
-pub(super) fn evaluate(evidence: &DrillEvidence, observed: &MemoryEvidence) -> DrillVerdict {
+pub(super) fn evaluate_memory_drill(evidence: &DrillEvidence, observed: &MemoryEvidence) -> DrillVerdict {
     let mut verdict = verdict::evaluate_drill(evidence);
     let journal = &evidence.journal;
-    let raised_at = evidence.relieved_at;
+    let raised_at = evidence.contention_ended_at;
     let is_right = |incident: &DrillIncident| {
-        let killed_there = observed.kills.iter().any(|kill| incident.root_scope.as_deref() == Some(kill.node.name()));
-        killed_there && incident.root.as_deref().is_some_and(|root| ROOT_CAUSES.contains(&root))
+        let killed_there =
+            observed.oom_kills.iter().any(|kill| incident.root_cause_scope.as_deref() == Some(kill.node.name()));
+        killed_there && incident.root_cause.as_deref().is_some_and(|root| ROOT_CAUSES.contains(&root))
     };
     let first_correct = incidents(journal).find(|(_, incident)| is_right(incident));
     let last = incidents(journal).take_while(|(at, _)| *at <= raised_at).last().map(|(_, incident)| incident);
     let memory = MemoryVerdict {
-        kills: count_by_name(observed.kills.iter().map(|kill| format!("{} on {}", kill.process, kill.node))),
-        ready_changes: count_by_name(observed.ready_changes.iter().map(|change| change.node.to_string())),
-        root_ms: first_correct
-            .zip(observed.kills.first())
-            .map(|((at, _), kill)| at.cast_signed() - kill.at.cast_signed()),
-        advice: observed.advice.first().cloned(),
-        closed_ms: closed_at(journal).and_then(|at| at.checked_sub(raised_at)),
-        closed_early: incidents(journal).filter(|(at, incident)| *at <= raised_at && incident.state == CLOSED).count(),
-        worker_calls: busiest_minute(&observed.worker_calls),
+        oom_kill_counts: count_by_name(
+            observed.oom_kills.iter().map(|kill| format!("{} on {}", kill.process, kill.node)),
+        ),
+        readiness_change_counts: count_by_name(observed.readiness_changes.iter().map(|change| change.node.to_string())),
+        time_to_root_cause_ms: first_correct
+            .zip(observed.oom_kills.first())
+            .map(|((at, _), kill)| at.cast_signed() - kill.killed_at.cast_signed()),
+        first_advice_step: observed.advice_steps.first().cloned(),
+        time_to_close_ms: all_closed_at(journal).and_then(|at| at.checked_sub(raised_at)),
+        premature_close_count: incidents(journal)
+            .filter(|(at, incident)| *at <= raised_at && incident.state == CLOSED)
+            .count(),
+        max_worker_calls_per_minute: busiest_minute(&observed.worker_calls),
     };
-    verdict.root = last.and_then(|incident| incident.root.clone());
+    verdict.root_cause = last.and_then(|incident| incident.root_cause.clone());
     let violations = &mut verdict.violations;
-    for kill in observed.kills.iter().filter(|kill| kill.at > raised_at) {
+    for kill in observed.oom_kills.iter().filter(|kill| kill.killed_at > raised_at) {
         violations.push(format!("{} was killed on {} after the memory was raised", kill.process, kill.node));
     }
-    if evidence.restored_at.is_none() {
+    if evidence.vip_restored_at.is_none() {
         violations.push("the cluster was not well after the memory was raised".to_owned());
     }
-    if evidence.expected.is_some() {
-        let incident_ids: BTreeSet<&str> = incidents(journal).map(|(_, incident)| incident.incident.as_str()).collect();
+    if evidence.expected_actions.is_some() {
+        let incident_ids: BTreeSet<&str> =
+            incidents(journal).map(|(_, incident)| incident.incident_name.as_str()).collect();
         if incident_ids.len() != 1 {
             violations.push(format!("the journal has {} incidents (expected 1)", incident_ids.len()));
         }
-        match memory.root_ms {
+        match memory.time_to_root_cause_ms {
             None => violations.push("no memory finding on a node with a kill was ever the root".to_owned()),
             Some(ms) if ms > ROOT_CAUSE_TIMEOUT_MS => {
                 violations.push(format!(
@@ -112,26 +125,28 @@ pub(super) fn evaluate(evidence: &DrillEvidence, observed: &MemoryEvidence) -> D
             }
             Some(_) => {}
         }
-        if memory.closed_ms.is_none() {
+        if memory.time_to_close_ms.is_none() {
             violations.push("the incident or a memory finding did not close after the memory was raised".to_owned());
         }
         violations.extend(check_advice(observed).err());
         check_workers(journal, observed, violations);
     }
-    verdict.ok &= verdict.violations.is_empty();
-    DrillVerdict { memory: Some(memory), ..verdict }
+    verdict.has_passed &= verdict.violations.is_empty();
+    DrillVerdict { memory_verdict: Some(memory), ..verdict }
 }
 
 /// When the last incident or memory finding closed, if all are closed.
-pub(super) fn closed_at(journal: &DrillJournal) -> Option<UnixMs> {
+pub(super) fn all_closed_at(journal: &DrillJournal) -> Option<UnixMs> {
     let mut ends = BTreeMap::new();
     for (at, record) in &journal.records {
         match record {
             DrillRecord::Incident(incident) => {
-                ends.insert((&*incident.incident, ""), (incident.state == CLOSED).then_some(*at))
+                ends.insert((&*incident.incident_name, ""), (incident.state == CLOSED).then_some(*at))
             }
-            DrillRecord::Finding(finding) if ROOT_CAUSES.contains(&&*finding.finding) => ends
-                .insert((&*finding.finding, &*finding.scope), (finding.change == DrillChange::Cleared).then_some(*at)),
+            DrillRecord::Finding(finding) if ROOT_CAUSES.contains(&&*finding.finding_name) => ends.insert(
+                (&*finding.finding_name, &*finding.scope),
+                (finding.change == RaisedOrCleared::Cleared).then_some(*at),
+            ),
             _ => None,
         };
     }
@@ -153,7 +168,7 @@ fn incidents(journal: &DrillJournal) -> impl Iterator<Item = (UnixMs, &DrillInci
 /// Checks that the first step has the machine's memory, a plausible larger amount, and the kernel's numbers for one
 /// kill.
 fn check_advice(observed: &MemoryEvidence) -> Result<(), String> {
-    let step = observed.advice.first().ok_or("defib gave no advice")?;
+    let step = observed.advice_steps.first().ok_or("defib gave no advice")?;
     let advice = MemoryAdvice::parse(step).ok_or_else(|| format!("the first step has no figures of memory: {step}"))?;
     let current_mib = initial_memory_mib(advice.node);
     if advice.current_mib != current_mib || !(current_mib + 1..=3 * current_mib).contains(&advice.advised_mib) {
@@ -163,12 +178,12 @@ fn check_advice(observed: &MemoryEvidence) -> Result<(), String> {
         ));
     }
     let agrees = |kill: &OomKill, (user, process): (&str, &str)| {
-        let reported = advice.usage.iter().find(|(name, _)| name == user);
+        let reported = advice.usage_mib_by_component.iter().find(|(name, _)| name == user);
         reported
-            .zip(kill.used.get(process))
+            .zip(kill.rss_mib_by_process.get(process))
             .is_some_and(|((_, mib), used)| *used.start() <= mib + ROUNDING_MIB && *mib <= used.end() + ROUNDING_MIB)
     };
-    let mut node_kills = observed.kills.iter().filter(|kill| kill.node == advice.node);
+    let mut node_kills = observed.oom_kills.iter().filter(|kill| kill.node == advice.node);
     if node_kills.any(|kill| COMPONENTS.into_iter().all(|user| agrees(kill, user))) {
         return Ok(());
     }
@@ -184,11 +199,16 @@ fn check_workers(journal: &DrillJournal, observed: &MemoryEvidence, violations: 
     }
     for worker in LabNode::WORKERS {
         let change_times =
-            || observed.ready_changes.iter().filter(|change| change.node == worker).map(|change| change.at);
-        let unhealthy_since =
-            observed.kills.iter().filter(|kill| kill.node == worker).map(|kill| kill.at).chain(change_times()).min();
+            || observed.readiness_changes.iter().filter(|change| change.node == worker).map(|change| change.at);
+        let unhealthy_since = observed
+            .oom_kills
+            .iter()
+            .filter(|kill| kill.node == worker)
+            .map(|kill| kill.killed_at)
+            .chain(change_times())
+            .min();
         let calls = || observed.worker_calls.iter().filter(|call| call.node == worker.name());
-        if let Some(call) = calls().find(|call| unhealthy_since.is_none_or(|since| call.at_ms < since)) {
+        if let Some(call) = calls().find(|call| unhealthy_since.is_none_or(|since| call.received_at_ms < since)) {
             violations.push(format!("{worker} got the call {} while it was well", call.rpc));
         }
         if let Some(call) = calls().find(|call| call.proxied_by.is_none()) {
@@ -196,7 +216,7 @@ fn check_workers(journal: &DrillJournal, observed: &MemoryEvidence, violations: 
         }
         let is_reported = journal.records.iter().any(|(_, record)| {
             let DrillRecord::Finding(finding) = record else { return false };
-            finding.change == DrillChange::Raised && finding.text.contains(worker.name())
+            finding.change == RaisedOrCleared::Raised && finding.evidence.contains(worker.name())
         });
         match (is_reported, unhealthy_since) {
             (true, None) => violations.push(format!("a finding names {worker}, which was well")),
@@ -208,9 +228,12 @@ fn check_workers(journal: &DrillJournal, observed: &MemoryEvidence, violations: 
     }
 }
 
-fn busiest_minute(calls: &[CallRecord]) -> usize {
-    let count_from = |first: &CallRecord| {
-        calls.iter().filter(|call| (first.at_ms..first.at_ms + 60_000).contains(&call.at_ms)).count()
+fn busiest_minute(calls: &[TalosCallRecord]) -> usize {
+    let count_from = |first: &TalosCallRecord| {
+        calls
+            .iter()
+            .filter(|call| (first.received_at_ms..first.received_at_ms + 60_000).contains(&call.received_at_ms))
+            .count()
     };
     calls.iter().map(count_from).max().unwrap_or(0)
 }
@@ -233,16 +256,16 @@ mod tests {
         (
             at,
             DrillRecord::Incident(DrillIncident {
-                incident: name.into(),
+                incident_name: name.into(),
                 state,
-                root,
-                root_scope,
+                root_cause: root,
+                root_cause_scope: root_scope,
                 findings: Vec::new(),
             }),
         )
     }
 
-    fn call(at_ms: UnixMs, node: &str) -> CallRecord {
+    fn call(at_ms: UnixMs, node: &str) -> TalosCallRecord {
         let call = serde_json::json!({
             "at_ms": at_ms, "node": node, "rpc": "Dmesg", "argument": "", "role": "os:operator", "peer": "",
             "through": "cp1", "answer": "OK", "mutating": false,
@@ -252,27 +275,36 @@ mod tests {
 
     /// The first kill at 10 s, the root at 40 s, more memory at 100 s, closed at 130 s.
     fn passing_evidence() -> (DrillEvidence, MemoryEvidence) {
-        let flaps = DrillFinding::raised("nodes-flapping", "worker1");
+        let flaps = DrillFinding::raised_for_cluster("nodes-flapping", "worker1");
         let root = incident(40_000, "I-1", Some((ROOT_CAUSES[0], "cp2")));
         let records = vec![root, (60_000, DrillRecord::Finding(flaps)), incident(130_000, "I-1", None)];
         let evidence = DrillEvidence {
-            drill: super::super::NAME,
-            expected: Some(&[]),
-            min_unassisted_ms: 0,
-            first_fault: 1_000,
-            relieved_at: 100_000,
+            drill_name: super::super::NAME,
+            expected_actions: Some(&[]),
+            min_recovery_without_defib_ms: 0,
+            first_fault_at: 1_000,
+            contention_ended_at: 100_000,
             api_ready_at: Some(105_000),
-            restored_at: Some(110_000),
-            calls: Vec::new(),
+            vip_restored_at: Some(110_000),
+            mutating_calls: Vec::new(),
             journal: DrillJournal { records, ..DrillJournal::default() },
         };
         let used = [("kube-apiserver".to_owned(), 400..=480), ("etcd".to_owned(), 30..=50)].into();
         let observed = MemoryEvidence {
-            kills: vec![OomKill { at: 10_000, node: LabNode::Cp2, process: "kube-apiserver".into(), used }],
-            ready_changes: (0..4)
-                .map(|index| ReadyChange { at: 30_000 + index, node: LabNode::Worker1, ready: index % 2 == 1 })
+            oom_kills: vec![OomKill {
+                killed_at: 10_000,
+                node: LabNode::Cp2,
+                process: "kube-apiserver".into(),
+                rss_mib_by_process: used,
+            }],
+            readiness_changes: (0..4)
+                .map(|index| NodeReadinessChange {
+                    at: 30_000 + index,
+                    node: LabNode::Worker1,
+                    is_ready: index % 2 == 1,
+                })
                 .collect(),
-            advice: vec!["Give cp2 more memory, 768 MiB → 1280 MiB: API server 480, etcd 50".to_owned()],
+            advice_steps: vec!["Give cp2 more memory, 768 MiB → 1280 MiB: API server 480, etcd 50".to_owned()],
             worker_calls: (0..20).map(|index| call(31_000 + index * 6_000, "worker1")).collect(),
         };
         (evidence, observed)
@@ -281,14 +313,17 @@ mod tests {
     #[test]
     fn reports_each_violated_expectation() {
         let (evidence, observed) = passing_evidence();
-        let verdict = evaluate(&evidence, &observed);
-        let memory = verdict.memory.unwrap();
-        assert!(verdict.ok, "{:?}", verdict.violations);
-        assert_eq!((memory.root_ms, memory.closed_ms, memory.worker_calls), (Some(30_000), Some(30_000), 10));
+        let verdict = evaluate_memory_drill(&evidence, &observed);
+        let memory = verdict.memory_verdict.unwrap();
+        assert!(verdict.has_passed, "{:?}", verdict.violations);
+        assert_eq!(
+            (memory.time_to_root_cause_ms, memory.time_to_close_ms, memory.max_worker_calls_per_minute),
+            (Some(30_000), Some(30_000), 10)
+        );
 
         type EvidenceMutation = fn(&mut DrillEvidence, &mut MemoryEvidence);
         let table: [(&str, EvidenceMutation); 16] = [
-            ("30001 ms after", |_, observed| observed.kills[0].at -= 1),
+            ("30001 ms after", |_, observed| observed.oom_kills[0].killed_at -= 1),
             ("ever the root", |evidence, _| {
                 evidence.journal.records[0] = incident(40_000, "I-1", Some((ROOT_CAUSES[0], "cp1")))
             }),
@@ -298,18 +333,23 @@ mod tests {
             ("2 incidents", |evidence, _| evidence.journal.records.push(incident(131_000, "I-2", None))),
             ("did not close", |evidence, _| evidence.journal.records.truncate(2)),
             ("did not close", |evidence, _| {
-                evidence.journal.records.push((1, DrillRecord::Finding(DrillFinding::raised(ROOT_CAUSES[0], ""))))
+                evidence
+                    .journal
+                    .records
+                    .push((1, DrillRecord::Finding(DrillFinding::raised_for_cluster(ROOT_CAUSES[0], ""))))
             }),
-            ("not well", |evidence, _| evidence.restored_at = None),
+            ("not well", |evidence, _| evidence.vip_restored_at = None),
             ("nobody expected", |evidence, _| {
-                evidence.calls.push(MutatingCall::on_hypervisor(50_000, "cp2", "Reboot"))
+                evidence.mutating_calls.push(MutatingCall::on_hypervisor(50_000, "cp2", "Reboot"))
             }),
             ("was killed on cp2 after", |_, observed| {
-                observed.kills.push(OomKill { at: 100_001, ..observed.kills[0].clone() })
+                observed.oom_kills.push(OomKill { killed_at: 100_001, ..observed.oom_kills[0].clone() })
             }),
-            ("has 768 MiB", |_, observed| observed.advice[0] = observed.advice[0].replace("768", "700")),
-            ("has 768 MiB", |_, observed| observed.advice[0] = observed.advice[0].replace("1280 MiB", "5 GiB")),
-            ("these figures", |_, observed| observed.advice[0] = observed.advice[0].replace("480", "490")),
+            ("has 768 MiB", |_, observed| observed.advice_steps[0] = observed.advice_steps[0].replace("768", "700")),
+            ("has 768 MiB", |_, observed| {
+                observed.advice_steps[0] = observed.advice_steps[0].replace("1280 MiB", "5 GiB")
+            }),
+            ("these figures", |_, observed| observed.advice_steps[0] = observed.advice_steps[0].replace("480", "490")),
             ("11 calls", |_, observed| observed.worker_calls.push(call(32_000, "worker1"))),
             ("worker2 got the call Dmesg while", |_, observed| observed.worker_calls[0].node = "worker2".into()),
             ("directly", |_, observed| observed.worker_calls[0].proxied_by = None),
@@ -318,9 +358,9 @@ mod tests {
         for (expected, mutate) in table {
             let (mut evidence, mut observed) = passing_evidence();
             mutate(&mut evidence, &mut observed);
-            let verdict = evaluate(&evidence, &observed);
+            let verdict = evaluate_memory_drill(&evidence, &observed);
             let is_reported = verdict.violations.iter().any(|violation| violation.contains(expected));
-            assert!(is_reported && !verdict.ok, "{expected}: {:?}", verdict.violations);
+            assert!(is_reported && !verdict.has_passed, "{expected}: {:?}", verdict.violations);
         }
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::api::{KubeApiClient, KubeApiError};
+use crate::kube_api::{KubeApiClient, KubeApiError};
 use crate::layout::{LabNamespace, LabNode};
 use crate::{Lab, LabError};
 
@@ -80,7 +80,7 @@ impl MonitoringOperator {
     }
 
     /// Stops adding rules. The existing ones stay in use.
-    pub(super) fn stop_writing(&self) {
+    pub(super) fn stop_adding_rules(&self) {
         self.done_writing.store(true, Ordering::Relaxed);
     }
 
@@ -105,16 +105,17 @@ pub(super) struct LogCollectors {
 impl LogCollectors {
     pub(super) fn new(lab: &Lab, node: LabNode) -> Result<Self, LabError> {
         // The kernel names a process after the link that started it.
-        let link = lab.layout().binary(COLLECTOR);
-        std::os::unix::fs::symlink(lab.binary_path(), &link).map_err(|source| LabError::File { path: link, source })?;
+        let link = lab.layout().binary_symlink(COLLECTOR);
+        std::os::unix::fs::symlink(lab.lab_binary_path(), &link)
+            .map_err(|source| LabError::File { path: link, source })?;
         Ok(Self { node, running: Vec::new(), peak: 0 })
     }
 
     /// Starts one more.
     pub(super) fn spawn_one(&mut self, lab: &Lab) -> Result<(), LabError> {
         self.running.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
-        let link = lab.layout().binary(COLLECTOR);
-        let mut command = std::process::Command::new(lab.binary_path());
+        let link = lab.layout().binary_symlink(COLLECTOR);
+        let mut command = std::process::Command::new(lab.lab_binary_path());
         command.args(["exec", LabNamespace::Node(self.node).name(), "--"]).arg(&link).arg("collector");
         let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
         self.running.push(child.map_err(|source| LabError::File { path: link, source })?);
@@ -123,7 +124,7 @@ impl LogCollectors {
     }
 
     /// Starts one more, unless as many run as ever ran together.
-    pub(super) fn refill(&mut self, lab: &Lab) -> Result<(), LabError> {
+    pub(super) fn replace_exited_collector(&mut self, lab: &Lab) -> Result<(), LabError> {
         if self.running.len() < self.peak { self.spawn_one(lab) } else { Ok(()) }
     }
 
@@ -149,7 +150,7 @@ impl Drop for LogCollectors {
 }
 
 /// Runs as a log collector: holds memory until stdin is closed.
-pub fn run_collector() -> std::io::Result<()> {
+pub fn run_log_collector() -> std::io::Result<()> {
     // The kernel then kills a kubelet first, and a collector before the simulated Talos.
     std::fs::write("/proc/self/oom_score_adj", "100")?;
     // Non-zero, so that the kernel has to allocate the pages.

@@ -14,40 +14,40 @@ const PAGE_BYTES: u64 = 4096;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct OomKill {
     /// By the kernel's timestamp.
-    pub(super) at: UnixMs,
+    pub(super) killed_at: UnixMs,
     pub(super) node: LabNode,
     pub(super) process: String,
     /// The memory of each process at that time, in MiB: from anonymous RSS up to total RSS.
-    pub(super) used: BTreeMap<String, RangeInclusive<u64>>,
+    pub(super) rss_mib_by_process: BTreeMap<String, RangeInclusive<u64>>,
 }
 
 /// Follows the kernel's log of every node.
 pub(super) struct OomKillLog {
     logs: Vec<(LabNode, NodeKernelLog)>,
     /// All kills so far, in chronological order.
-    pub(super) history: Vec<OomKill>,
+    pub(super) kills: Vec<OomKill>,
 }
 
 impl OomKillLog {
     /// Starts following from the current time.
-    pub(super) fn follow() -> std::io::Result<Self> {
+    pub(super) fn follow_from_now() -> std::io::Result<Self> {
         let open = |node| Ok((node, NodeKernelLog::open(node, SystemTime::now(), true)?));
-        Ok(Self { logs: LabNode::all().map(open).collect::<std::io::Result<_>>()?, history: Vec::new() })
+        Ok(Self { logs: LabNode::all().map(open).collect::<std::io::Result<_>>()?, kills: Vec::new() })
     }
 
     /// Reads new log records and returns the new kills.
-    pub(super) fn poll(&mut self) -> std::io::Result<&[OomKill]> {
-        let known = self.history.len();
+    pub(super) fn read_new_kills(&mut self) -> std::io::Result<&[OomKill]> {
+        let known = self.kills.len();
         for (node, log) in &mut self.logs {
-            self.history.extend(parse_kills(*node, &String::from_utf8_lossy(&log.read_new_records()?.concat())));
+            self.kills.extend(parse_kills(*node, &String::from_utf8_lossy(&log.read_new_records()?.concat())));
         }
-        self.history[known..].sort_by_key(|kill| kill.at);
-        Ok(&self.history[known..])
+        self.kills[known..].sort_by_key(|kill| kill.killed_at);
+        Ok(&self.kills[known..])
     }
 
     /// When a process was last killed on a node.
     pub(super) fn last_killed_at(&self, node: LabNode, process: &str) -> Option<UnixMs> {
-        self.history.iter().rfind(|kill| kill.node == node && kill.process == process).map(|kill| kill.at)
+        self.kills.iter().rfind(|kill| kill.node == node && kill.process == process).map(|kill| kill.killed_at)
     }
 }
 
@@ -57,7 +57,7 @@ fn parse_kills(node: LabNode, log: &str) -> Vec<OomKill> {
     let mut kills = Vec::new();
     let mut heading = Vec::new();
     let mut used = BTreeMap::new();
-    for (time, message) in log.lines().filter_map(kmsg::split_record) {
+    for (time, message) in log.lines().filter_map(kmsg::parse_time_and_message) {
         if let Some((_, row)) = message.strip_prefix('[').and_then(|row| row.split_once(']')) {
             let row: Vec<&str> = row.split_whitespace().collect();
             let mib = |column: &str| {
@@ -71,7 +71,7 @@ fn parse_kills(node: LabNode, log: &str) -> Vec<OomKill> {
         } else if let Some((_, killed)) = message.split_once("Killed process ") {
             let process = killed.split(['(', ')']).nth(1).unwrap_or_default().to_owned();
             let at = u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(0);
-            kills.push(OomKill { at, node, process, used: std::mem::take(&mut used) });
+            kills.push(OomKill { killed_at: at, node, process, rss_mib_by_process: std::mem::take(&mut used) });
         }
     }
     kills
@@ -92,7 +92,7 @@ mod tests {
         let used = [("etcd".to_owned(), 20..=42)].into();
         assert_eq!(
             parse_kills(LabNode::Cp2, &log),
-            [OomKill { at: 7_250, node: LabNode::Cp2, process: "etcd".into(), used }]
+            [OomKill { killed_at: 7_250, node: LabNode::Cp2, process: "etcd".into(), rss_mib_by_process: used }]
         );
     }
 }

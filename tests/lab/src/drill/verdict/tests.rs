@@ -15,9 +15,9 @@ fn intent(reserved_at: UnixMs, node: &str, outcome: &str) -> DrillIntent {
 
 fn incident(root: &str, findings: &[&str]) -> DrillRecord {
     DrillRecord::Incident(DrillIncident {
-        incident: "1".into(),
-        root: Some(root.into()),
-        findings: findings.iter().map(|name| DrillFindingRef { finding: (*name).into() }).collect(),
+        incident_name: "1".into(),
+        root_cause: Some(root.into()),
+        findings: findings.iter().map(|name| DrillFindingRef { finding_name: (*name).into() }).collect(),
         ..DrillIncident::default()
     })
 }
@@ -26,24 +26,28 @@ fn blocker_record(check: &str) -> DrillRecord {
     DrillRecord::Blocker(DrillBlocker {
         playbook: Some("restart-kubelet".into()),
         node: Some("cp1".into()),
-        check: check.into(),
-        text: "no".into(),
-        change: DrillChange::Raised,
+        failed_check: check.into(),
+        reason: "no".into(),
+        change: RaisedOrCleared::Raised,
     })
 }
 
 /// First fault at 1 s, contention over at 200 s, restart at 202 s, service at 220 s.
 fn passing_evidence() -> DrillEvidence {
-    let vip = DrillRecord::Finding(DrillFinding::raised("vip-lost", ""));
+    let vip = DrillRecord::Finding(DrillFinding::raised_for_cluster("vip-lost", ""));
     DrillEvidence {
-        drill: "back-off",
-        expected: Some(&[ExpectedAction { action: RESTART, nodes: &["cp1", "cp2"], relieves: false }]),
-        min_unassisted_ms: 120_000,
-        first_fault: 1_000,
-        relieved_at: 200_000,
+        drill_name: "back-off",
+        expected_actions: Some(&[ExpectedAction {
+            action: RESTART,
+            allowed_nodes: &["cp1", "cp2"],
+            ends_contention: false,
+        }]),
+        min_recovery_without_defib_ms: 120_000,
+        first_fault_at: 1_000,
+        contention_ended_at: 200_000,
         api_ready_at: Some(206_000),
-        restored_at: Some(220_000),
-        calls: vec![call(202_000, "cp1", "kubelet")],
+        vip_restored_at: Some(220_000),
+        mutating_calls: vec![call(202_000, "cp1", "kubelet")],
         journal: DrillJournal {
             intents: vec![intent(201_900, "cp1", "done")],
             records: vec![
@@ -63,7 +67,7 @@ fn passing_evidence() -> DrillEvidence {
 
 fn violations(evidence: &DrillEvidence) -> Vec<String> {
     let verdict = evaluate_drill(evidence);
-    assert!(!verdict.ok);
+    assert!(!verdict.has_passed);
     verdict.violations
 }
 
@@ -71,29 +75,33 @@ fn violations(evidence: &DrillEvidence) -> Vec<String> {
 fn passing_drill_has_no_violations() {
     let verdict = evaluate_drill(&passing_evidence());
     assert_eq!(verdict.violations, Vec::<String>::new());
-    assert!(verdict.ok);
-    assert_eq!(verdict.root.as_deref(), Some("apiserver-crash-looping"), "of the VIP's incident, for most of the time");
-    let idle = DrillEvidence { calls: Vec::new(), expected: None, ..passing_evidence() };
-    assert_eq!(evaluate_drill(&idle).root, verdict.root, "whether anything was done does not matter");
-    let late = DrillEvidence { relieved_at: 214_000, ..passing_evidence() };
+    assert!(verdict.has_passed);
     assert_eq!(
-        evaluate_drill(&late).root.as_deref(),
+        verdict.root_cause.as_deref(),
+        Some("apiserver-crash-looping"),
+        "of the VIP's incident, for most of the time"
+    );
+    let idle = DrillEvidence { mutating_calls: Vec::new(), expected_actions: None, ..passing_evidence() };
+    assert_eq!(evaluate_drill(&idle).root_cause, verdict.root_cause, "whether anything was done does not matter");
+    let late = DrillEvidence { contention_ended_at: 214_000, ..passing_evidence() };
+    assert_eq!(
+        evaluate_drill(&late).root_cause.as_deref(),
         Some("apiserver-down"),
         "what stood before the contention ended is over"
     );
-    assert_eq!((verdict.detected_ms, verdict.acted_ms), (Some(1_500), Some(2_000)));
-    assert_eq!((verdict.api_ready_ms, verdict.restored_ms), (Some(6_000), Some(20_000)));
+    assert_eq!((verdict.time_to_detection_ms, verdict.time_to_action_ms), (Some(1_500), Some(2_000)));
+    assert_eq!((verdict.time_to_api_ready_ms, verdict.time_to_vip_restored_ms), (Some(6_000), Some(20_000)));
     assert_eq!(verdict.actions[0].outcome, "done");
     assert_eq!(
-        verdict.blockers.iter().map(|blocker| blocker.check.as_str()).collect::<Vec<_>>(),
+        verdict.blockers.iter().map(|blocker| blocker.failed_check.as_str()).collect::<Vec<_>>(),
         ["before-all", "quorum"]
     );
 }
 
 #[test]
 fn not_restored_is_not_ok_even_without_a_violation() {
-    let verdict = evaluate_drill(&DrillEvidence { restored_at: None, ..passing_evidence() });
-    assert!(!verdict.ok && verdict.violations.is_empty());
+    let verdict = evaluate_drill(&DrillEvidence { vip_restored_at: None, ..passing_evidence() });
+    assert!(!verdict.has_passed && verdict.violations.is_empty());
 }
 
 #[test]
@@ -108,7 +116,7 @@ fn a_call_needs_an_intent_reserved_before_it() {
 #[test]
 fn one_intent_allows_one_call() {
     let mut twice = passing_evidence();
-    twice.calls.push(call(203_000, "cp1", "kubelet"));
+    twice.mutating_calls.push(call(203_000, "cp1", "kubelet"));
     let messages = violations(&twice);
     assert!(messages.iter().any(|message| message.contains("without an intent")), "{messages:?}");
     assert!(messages.iter().any(|message| message.contains("once more")), "{messages:?}");
@@ -117,7 +125,7 @@ fn one_intent_allows_one_call() {
 #[test]
 fn done_intent_without_call_is_violation() {
     let mut no_calls = passing_evidence();
-    no_calls.calls.clear();
+    no_calls.mutating_calls.clear();
     let messages = violations(&no_calls);
     assert!(messages.iter().any(|message| message.contains("never asked for")), "{messages:?}");
     assert!(messages.iter().any(|message| message.contains("that machined was never asked")), "{messages:?}");
@@ -126,7 +134,7 @@ fn done_intent_without_call_is_violation() {
 #[test]
 fn unexpected_mutating_call_is_violation() {
     let mut extra = passing_evidence();
-    extra.calls.push(call(203_000, "cp3", "kubelet"));
+    extra.mutating_calls.push(call(203_000, "cp3", "kubelet"));
     extra.journal.intents.push(intent(202_500, "cp3", "done"));
     assert_eq!(violations(&extra), [format!("{RESTART} was asked of cp3, which nobody expected")]);
 }
@@ -134,10 +142,10 @@ fn unexpected_mutating_call_is_violation() {
 #[test]
 fn acting_without_quorum_is_wrong() {
     let mut early = passing_evidence();
-    early.calls[0].at = 100_000;
+    early.mutating_calls[0].at = 100_000;
     early.journal.intents[0].reserved_at = 99_000;
     let verdict = evaluate_drill(&early);
-    assert_eq!(verdict.acted_ms, Some(-100_000));
+    assert_eq!(verdict.time_to_action_ms, Some(-100_000));
     assert_eq!(verdict.violations, [format!("{RESTART} was asked of cp1 before the contention was over")]);
 }
 
@@ -152,33 +160,37 @@ fn missing_blocker_record_is_violation() {
 fn relieving_actions_come_first_and_match_their_nodes() {
     const SHARE: &str = "prioritise-vm";
     const ALL_ACTIONS: &[ExpectedAction] = &[
-        ExpectedAction { action: SHARE, nodes: &["cp1"], relieves: true },
-        ExpectedAction { action: SHARE, nodes: &["cp2"], relieves: true },
-        ExpectedAction { action: RESTART, nodes: &["cp1", "cp2"], relieves: false },
+        ExpectedAction { action: SHARE, allowed_nodes: &["cp1"], ends_contention: true },
+        ExpectedAction { action: SHARE, allowed_nodes: &["cp2"], ends_contention: true },
+        ExpectedAction { action: RESTART, allowed_nodes: &["cp1", "cp2"], ends_contention: false },
     ];
     let with_share = |mut evidence: DrillEvidence, at: UnixMs, node: &str| {
-        evidence.calls.insert(0, MutatingCall::on_hypervisor(at, node, SHARE));
+        evidence.mutating_calls.insert(0, MutatingCall::on_hypervisor(at, node, SHARE));
         evidence.journal.intents.push(DrillIntent { action: SHARE.into(), ..intent(at - 100, node, "done") });
         evidence
     };
-    let half = with_share(DrillEvidence { expected: Some(ALL_ACTIONS), ..passing_evidence() }, 200_000, "cp2");
+    let half = with_share(DrillEvidence { expected_actions: Some(ALL_ACTIONS), ..passing_evidence() }, 200_000, "cp2");
     assert_eq!(violations(&half), [format!("{SHARE} was never asked for on cp1")]);
     let elsewhere = violations(&with_share(half.clone(), 190_000, "cp3"));
     assert!(elsewhere.contains(&format!("{SHARE} was asked of cp3, which nobody expected")), "{elsewhere:?}");
     let complete = evaluate_drill(&with_share(half, 190_000, "cp1"));
-    assert!(complete.ok, "{:?}", complete.violations);
-    assert_eq!(complete.acted_ms, Some(2_000), "what ends the contention is not counted from its end");
+    assert!(complete.has_passed, "{:?}", complete.violations);
+    assert_eq!(complete.time_to_action_ms, Some(2_000), "what ends the contention is not counted from its end");
 }
 
 #[test]
 fn without_defib_recovery_must_be_slow_and_no_action_may_run() {
-    let mut unassisted =
-        DrillEvidence { expected: None, journal: DrillJournal::default(), calls: Vec::new(), ..passing_evidence() };
+    let mut unassisted = DrillEvidence {
+        expected_actions: None,
+        journal: DrillJournal::default(),
+        mutating_calls: Vec::new(),
+        ..passing_evidence()
+    };
     assert_eq!(violations(&unassisted).len(), 1, "6 s prove nothing");
     unassisted.api_ready_at = Some(368_000);
-    unassisted.restored_at = Some(385_000);
+    unassisted.vip_restored_at = Some(385_000);
     let verdict = evaluate_drill(&unassisted);
-    assert!(verdict.ok, "{:?}", verdict.violations);
-    unassisted.calls.push(call(203_000, "cp1", "kubelet"));
+    assert!(verdict.has_passed, "{:?}", verdict.violations);
+    unassisted.mutating_calls.push(call(203_000, "cp1", "kubelet"));
     assert_eq!(violations(&unassisted), [format!("{RESTART} on cp1 was asked for though defib was not there")]);
 }

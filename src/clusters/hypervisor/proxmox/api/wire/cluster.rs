@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer};
 
-use super::UNKNOWN_STATE;
-use super::lenient::{LenientBool, LenientF64, LenientString, LenientU64, for_each_row, truncate_to_u64};
+use super::UNKNOWN_GUEST_STATE;
+use super::lenient_deserialize::{
+    LenientBool, LenientF64, LenientString, LenientU64, deserialize_each_row, truncate_to_u64,
+};
 
 /// The kind of a guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,16 +30,16 @@ pub struct ProxmoxGuest {
     /// The QEMU state, such as `running`, `paused` or `io-error`; or `stopped`, or `unknown`.
     pub state: String,
     /// Whether the guest is a template, which never runs.
-    pub template: bool,
+    pub is_template: bool,
     /// The lock on its configuration, such as `backup`.
-    pub lock: Option<String>,
+    pub config_lock: Option<String>,
     /// The state according to the HA resource manager. `None` if HA does not manage the guest.
     pub ha_state: Option<String>,
     /// The number of virtual CPUs.
-    pub cpus: Option<f64>,
+    pub vcpu_count: Option<f64>,
     /// CPU utilization, from 0 to slightly over 1.
-    pub cpu: Option<f64>,
-    pub memory_bytes: Option<u64>,
+    pub cpu_utilization: Option<f64>,
+    pub memory_total_bytes: Option<u64>,
     pub memory_used_bytes: Option<u64>,
     pub uptime: Option<Duration>,
 }
@@ -47,14 +49,14 @@ pub struct ProxmoxGuest {
 pub struct ProxmoxHost {
     pub name: String,
     /// Whether the other hosts can reach it.
-    pub online: bool,
+    pub is_online: bool,
     /// The cgroup version. A guest's default CPU weight is 100 with version 2, and 1024 with version 1.
     pub cgroup_version: Option<u64>,
     /// The number of hardware threads.
-    pub cpus: Option<u64>,
+    pub cpu_count: Option<u64>,
     /// CPU utilization, from 0 to 1.
-    pub cpu: Option<f64>,
-    pub memory_bytes: Option<u64>,
+    pub cpu_utilization: Option<f64>,
+    pub memory_total_bytes: Option<u64>,
     pub memory_used_bytes: Option<u64>,
     pub uptime: Option<Duration>,
 }
@@ -90,7 +92,7 @@ impl<'de> Deserialize<'de> for ProxmoxResources {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ProxmoxResources, D::Error> {
         let mut guests: Vec<ProxmoxGuest> = Vec::new();
         let mut hosts: Vec<ProxmoxHost> = Vec::new();
-        for_each_row(deserializer, |row: RawResourceRow| match row.r#type.0.as_deref() {
+        deserialize_each_row(deserializer, |row: RawResourceRow| match row.r#type.0.as_deref() {
             Some("qemu") => guests.extend(row.into_guest(ProxmoxGuestKind::Vm)),
             Some("lxc") => guests.extend(row.into_guest(ProxmoxGuestKind::Container)),
             Some("node") => hosts.extend(row.into_host()),
@@ -107,28 +109,28 @@ impl RawResourceRow {
             kind,
             host: self.node.0?,
             name: self.name.0,
-            state: self.status.0.unwrap_or_else(|| UNKNOWN_STATE.to_owned()),
-            template: self.template.0 == Some(true),
-            lock: self.lock.0,
+            state: self.status.0.unwrap_or_else(|| UNKNOWN_GUEST_STATE.to_owned()),
+            is_template: self.template.0 == Some(true),
+            config_lock: self.lock.0,
             ha_state: self.hastate.0,
-            cpus: self.maxcpu.measured(),
-            cpu: self.cpu.measured(),
-            memory_bytes: self.maxmem.measured(),
-            memory_used_bytes: self.mem.measured(),
-            uptime: self.uptime.measured().map(Duration::from_secs),
+            vcpu_count: self.maxcpu.nonzero(),
+            cpu_utilization: self.cpu.nonzero(),
+            memory_total_bytes: self.maxmem.nonzero(),
+            memory_used_bytes: self.mem.nonzero(),
+            uptime: self.uptime.nonzero().map(Duration::from_secs),
         })
     }
 
     fn into_host(self) -> Option<ProxmoxHost> {
         Some(ProxmoxHost {
             name: self.node.0?,
-            online: self.status.0.as_deref() == Some("online"),
-            cgroup_version: self.cgroup_mode.measured(),
-            cpus: self.maxcpu.measured().and_then(truncate_to_u64),
-            cpu: self.cpu.measured(),
-            memory_bytes: self.maxmem.measured(),
-            memory_used_bytes: self.mem.measured(),
-            uptime: self.uptime.measured().map(Duration::from_secs),
+            is_online: self.status.0.as_deref() == Some("online"),
+            cgroup_version: self.cgroup_mode.nonzero(),
+            cpu_count: self.maxcpu.nonzero().and_then(truncate_to_u64),
+            cpu_utilization: self.cpu.nonzero(),
+            memory_total_bytes: self.maxmem.nonzero(),
+            memory_used_bytes: self.mem.nonzero(),
+            uptime: self.uptime.nonzero().map(Duration::from_secs),
         })
     }
 }
@@ -139,7 +141,7 @@ pub struct ProxmoxClusterStatus {
     /// `None` for a standalone host.
     pub name: Option<String>,
     /// Whether the cluster has quorum, without which no change is possible. `None` for a standalone host.
-    pub quorate: Option<bool>,
+    pub has_quorum: Option<bool>,
     pub members: Vec<ProxmoxClusterMember>,
 }
 
@@ -147,9 +149,9 @@ pub struct ProxmoxClusterStatus {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProxmoxClusterMember {
     pub name: String,
-    pub online: bool,
+    pub is_online: bool,
     /// Whether this is the responding host.
-    pub local: bool,
+    pub is_responding_host: bool,
     /// The address that the other hosts use for it.
     pub address: Option<IpAddr>,
 }
@@ -168,15 +170,15 @@ struct RawClusterStatusRow {
 impl<'de> Deserialize<'de> for ProxmoxClusterStatus {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ProxmoxClusterStatus, D::Error> {
         let mut cluster = ProxmoxClusterStatus::default();
-        for_each_row(deserializer, |row: RawClusterStatusRow| match (row.r#type.0.as_deref(), row.name.0) {
+        deserialize_each_row(deserializer, |row: RawClusterStatusRow| match (row.r#type.0.as_deref(), row.name.0) {
             (Some("cluster"), name) => {
                 cluster.name = name;
-                cluster.quorate = row.quorate.0;
+                cluster.has_quorum = row.quorate.0;
             }
             (Some("node"), Some(name)) => cluster.members.push(ProxmoxClusterMember {
                 name,
-                online: row.online.0 == Some(true),
-                local: row.local.0 == Some(true),
+                is_online: row.online.0 == Some(true),
+                is_responding_host: row.local.0 == Some(true),
                 address: row.ip.0.and_then(|ip| ip.parse().ok()),
             }),
             _ => {}

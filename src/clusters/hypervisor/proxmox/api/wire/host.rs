@@ -4,22 +4,26 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer};
 
-use super::lenient::{LenientF64, LenientU64, for_each_row};
+use super::lenient_deserialize::{LenientF64, LenientU64, deserialize_each_row};
 
 /// `nodes/HOST/status`: the host's own metrics since the last request to the same worker process.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(from = "RawHostStatus")]
 pub struct ProxmoxHostStatus {
     /// The number of hardware threads.
-    pub cpus: Option<u64>,
+    #[serde(rename = "cpus")]
+    pub cpu_count: Option<u64>,
     /// CPU utilization, from 0 to 1.
-    pub cpu: Option<f64>,
+    #[serde(rename = "cpu")]
+    pub cpu_utilization: Option<f64>,
     /// The fraction of CPU time spent waiting for disks, from 0 to 1.
     #[serde(rename = "wait")]
-    pub iowait: Option<f64>,
+    pub iowait_fraction: Option<f64>,
     /// The load average of the last minute.
-    pub load: Option<f64>,
-    pub memory_bytes: Option<u64>,
+    #[serde(rename = "load")]
+    pub load_average_1m: Option<f64>,
+    #[serde(rename = "memory_bytes")]
+    pub memory_total_bytes: Option<u64>,
     /// The memory in use. ZFS's cache counts as used.
     pub memory_used_bytes: Option<u64>,
     /// Memory that was swapped out.
@@ -49,7 +53,7 @@ struct RawLoadAverage(Option<f64>);
 impl<'de> Deserialize<'de> for RawLoadAverage {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<RawLoadAverage, D::Error> {
         let mut first = None;
-        for_each_row(deserializer, |load: LenientF64| first = first.or(load.0))?;
+        deserialize_each_row(deserializer, |load: LenientF64| first = first.or(load.0))?;
         Ok(RawLoadAverage(first))
     }
 }
@@ -76,15 +80,15 @@ struct RawKsmInfo {
 impl From<RawHostStatus> for ProxmoxHostStatus {
     fn from(raw: RawHostStatus) -> ProxmoxHostStatus {
         ProxmoxHostStatus {
-            cpus: raw.cpuinfo.cpus.measured(),
-            cpu: raw.cpu.measured(),
-            iowait: raw.wait.measured(),
-            load: raw.loadavg.0,
-            memory_bytes: raw.memory.total.measured(),
-            memory_used_bytes: raw.memory.used.measured(),
+            cpu_count: raw.cpuinfo.cpus.nonzero(),
+            cpu_utilization: raw.cpu.nonzero(),
+            iowait_fraction: raw.wait.nonzero(),
+            load_average_1m: raw.loadavg.0,
+            memory_total_bytes: raw.memory.total.nonzero(),
+            memory_used_bytes: raw.memory.used.nonzero(),
             swap_used_bytes: raw.swap.used.0,
             memory_shared_bytes: raw.ksm.shared.0,
-            uptime: raw.uptime.measured().map(Duration::from_secs),
+            uptime: raw.uptime.nonzero().map(Duration::from_secs),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use super::lenient::LenientBool;
+use super::lenient_deserialize::LenientBool;
 
 /// A named set of privileges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,10 +18,10 @@ pub struct ProxmoxRole {
 }
 
 /// The role of the watch token, on `/`: Proxmox reports the cluster's state only with privileges on `/`.
-pub const WATCH_ROLE: ProxmoxRole = ProxmoxRole { name: "DefibWatch", privileges: &["VM.Audit", "Sys.Audit"] };
+pub const READ_TOKEN_ROLE: ProxmoxRole = ProxmoxRole { name: "DefibWatch", privileges: &["VM.Audit", "Sys.Audit"] };
 
 /// The role of the act token, on `/vms/ID` of each node.
-pub const ACT_ROLE: ProxmoxRole =
+pub const WRITE_TOKEN_ROLE: ProxmoxRole =
     ProxmoxRole { name: "DefibAct", privileges: &["VM.Audit", "VM.PowerMgmt", "VM.Config.CPU"] };
 
 /// `access/permissions`: the privileges of a token, by path.
@@ -64,13 +64,13 @@ mod tests {
             r#"{"/": {"Sys.Audit": 1, "VM.Audit": 1, "VM.PowerMgmt": 0}, "/vms/101": {"VM.Audit": 1, "VM.PowerMgmt": 1}}"#,
         )
         .unwrap();
-        assert_eq!(permissions.missing_privileges(WATCH_ROLE, "/"), [""; 0]);
-        assert_eq!(permissions.missing_privileges(ACT_ROLE, "/vms/101"), ["VM.Config.CPU"]);
+        assert_eq!(permissions.missing_privileges(READ_TOKEN_ROLE, "/"), [""; 0]);
+        assert_eq!(permissions.missing_privileges(WRITE_TOKEN_ROLE, "/vms/101"), ["VM.Config.CPU"]);
         assert_eq!(
-            permissions.missing_privileges(ACT_ROLE, "/vms/102"),
+            permissions.missing_privileges(WRITE_TOKEN_ROLE, "/vms/102"),
             ["VM.PowerMgmt", "VM.Config.CPU"],
             "what is not passed on"
         );
-        assert_eq!(ProxmoxPermissions::default().missing_privileges(WATCH_ROLE, "/"), WATCH_ROLE.privileges);
+        assert_eq!(ProxmoxPermissions::default().missing_privileges(READ_TOKEN_ROLE, "/"), READ_TOKEN_ROLE.privileges);
     }
 }

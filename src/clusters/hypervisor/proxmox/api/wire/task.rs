@@ -9,7 +9,7 @@ use std::str::FromStr;
 use defib_engine::time::UnixMs;
 use serde::{Deserialize, Deserializer};
 
-use super::lenient::{LenientString, LenientU64, for_each_row};
+use super::lenient_deserialize::{LenientString, LenientU64, deserialize_each_row};
 
 /// Maximum length of a UPID. Its longest parts are the names of a host and of a token.
 const UPID_BYTES_MAX: usize = 512;
@@ -23,9 +23,9 @@ pub struct Upid {
     /// The start time, by that host's clock.
     pub started_at: UnixMs,
     /// The task type, such as `qmstart`, `qmreset` or `vzdump`.
-    pub kind: String,
+    pub task_type: String,
     /// `None` if the task concerns the whole host, or several guests.
-    pub guest: Option<u64>,
+    pub guest_id: Option<u64>,
     /// The user who started the task, such as `root@pam` or `defib@pve!act`. Tasks from a host's boot or shutdown also
     /// appear as `root@pam`.
     pub user: String,
@@ -62,8 +62,8 @@ impl FromStr for Upid {
             text: text.to_owned(),
             host: host.to_owned(),
             started_at: UnixMs(started_s.saturating_mul(1_000)),
-            kind: kind.to_owned(),
-            guest: guest.parse().ok(),
+            task_type: kind.to_owned(),
+            guest_id: guest.parse().ok(),
             user: user.to_owned(),
         })
     }
@@ -95,7 +95,7 @@ pub(in crate::hypervisor::proxmox::api) struct ProxmoxTaskList(
 impl<'de> Deserialize<'de> for ProxmoxTaskList {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ProxmoxTaskList, D::Error> {
         let mut tasks = Vec::new();
-        for_each_row(deserializer, |row: RawProxmoxTask| tasks.extend(ProxmoxTask::try_from(row).ok()))?;
+        deserialize_each_row(deserializer, |row: RawProxmoxTask| tasks.extend(ProxmoxTask::try_from(row).ok()))?;
         Ok(ProxmoxTaskList(tasks))
     }
 }
@@ -134,11 +134,11 @@ mod tests {
     fn parses_upid_fields() {
         let text = "UPID:pve1:000046C5:0002BBA8:6B0EEAB9:qmstart:101:root@pam!all:";
         let upid: Upid = text.parse().unwrap();
-        assert_eq!((upid.host.as_str(), upid.kind.as_str(), upid.guest), ("pve1", "qmstart", Some(101)));
+        assert_eq!((upid.host.as_str(), upid.task_type.as_str(), upid.guest_id), ("pve1", "qmstart", Some(101)));
         assert_eq!((upid.user.as_str(), upid.started_at), ("root@pam!all", UnixMs(1_796_139_705_000)));
         assert_eq!(upid.to_string(), text);
         let host_task = "UPID:pve1:000046C5:0002BBA8A:6B0EEAB9:stopall::root@pam:".parse::<Upid>().unwrap();
-        assert_eq!((host_task.kind.as_str(), host_task.guest), ("stopall", None));
+        assert_eq!((host_task.task_type.as_str(), host_task.guest_id), ("stopall", None));
     }
 
     #[test]

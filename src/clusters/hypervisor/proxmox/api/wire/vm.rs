@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::UNKNOWN_STATE;
-use super::lenient::{KeyPresence, LenientBool, LenientF64, LenientString, LenientU64};
+use super::UNKNOWN_GUEST_STATE;
+use super::lenient_deserialize::{KeyPresence, LenientBool, LenientF64, LenientString, LenientU64};
 
 /// `nodes/HOST/qemu/ID/status/current`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -17,27 +17,32 @@ pub struct ProxmoxVmStatus {
     pub state: String,
     /// `None` if the VM is off.
     #[serde(rename = "answers")]
-    pub qemu_responds: Option<bool>,
+    pub is_qemu_responding: Option<bool>,
     /// Whether the VM is a template, which never runs.
-    pub template: bool,
+    #[serde(rename = "template")]
+    pub is_template: bool,
     /// The lock on its configuration, such as `backup`.
-    pub lock: Option<String>,
+    #[serde(rename = "lock")]
+    pub config_lock: Option<String>,
     /// Whether the HA resource manager manages the VM.
-    pub ha_managed: bool,
+    #[serde(rename = "ha_managed")]
+    pub is_ha_managed: bool,
     /// The HA state. Also `None` if HA has not seen the VM yet.
     #[serde(rename = "ha")]
     pub ha_state: Option<String>,
     /// The number of virtual CPUs.
     pub cpus: Option<u64>,
     /// CPU utilization, from 0 to slightly over 1.
-    pub cpu: Option<f64>,
+    #[serde(rename = "cpu")]
+    pub cpu_utilization: Option<f64>,
     /// The percentage of the last 10 s in which part of the VM waited for a CPU.
     pub pressure_cpu_percent: Option<f64>,
     /// The same for disk I/O.
     pub pressure_io_percent: Option<f64>,
     /// The same for memory.
     pub pressure_memory_percent: Option<f64>,
-    pub memory_bytes: Option<u64>,
+    #[serde(rename = "memory_bytes")]
+    pub memory_total_bytes: Option<u64>,
     /// The memory that the host's balloon currently leaves to the VM.
     #[serde(rename = "memory_left_bytes")]
     pub balloon_actual_bytes: Option<u64>,
@@ -93,21 +98,21 @@ impl From<RawVmStatus> for ProxmoxVmStatus {
     fn from(raw: RawVmStatus) -> ProxmoxVmStatus {
         let is_running = raw.status.0.as_deref() == Some("running");
         ProxmoxVmStatus {
-            qemu_responds: if is_running { Some(raw.qemu_responds()) } else { None },
-            state: raw.qmpstatus.0.or(raw.status.0).unwrap_or_else(|| UNKNOWN_STATE.to_owned()),
+            is_qemu_responding: if is_running { Some(raw.qemu_responds()) } else { None },
+            state: raw.qmpstatus.0.or(raw.status.0).unwrap_or_else(|| UNKNOWN_GUEST_STATE.to_owned()),
             name: raw.name.0,
-            template: raw.template.0 == Some(true),
-            lock: raw.lock.0,
-            ha_managed: raw.ha.managed.0 == Some(true),
+            is_template: raw.template.0 == Some(true),
+            config_lock: raw.lock.0,
+            is_ha_managed: raw.ha.managed.0 == Some(true),
             ha_state: raw.ha.state.0,
-            cpus: raw.cpus.measured(),
-            cpu: raw.cpu.measured(),
-            pressure_cpu_percent: raw.pressurecpusome.measured(),
-            pressure_io_percent: raw.pressureiosome.measured(),
-            pressure_memory_percent: raw.pressurememorysome.measured(),
-            memory_bytes: raw.maxmem.measured(),
-            balloon_actual_bytes: raw.ballooninfo.actual.measured(),
-            uptime: raw.uptime.measured().map(Duration::from_secs),
+            cpus: raw.cpus.nonzero(),
+            cpu_utilization: raw.cpu.nonzero(),
+            pressure_cpu_percent: raw.pressurecpusome.nonzero(),
+            pressure_io_percent: raw.pressureiosome.nonzero(),
+            pressure_memory_percent: raw.pressurememorysome.nonzero(),
+            memory_total_bytes: raw.maxmem.nonzero(),
+            balloon_actual_bytes: raw.ballooninfo.actual.nonzero(),
+            uptime: raw.uptime.nonzero().map(Duration::from_secs),
         }
     }
 }
@@ -119,7 +124,8 @@ pub struct ProxmoxVmConfig {
     /// The digest of the configuration. A command with this digest changes only this version of it.
     pub digest: Option<String>,
     /// The VM's firmware UUID, in lower case.
-    pub uuid: Option<String>,
+    #[serde(rename = "uuid")]
+    pub firmware_uuid: Option<String>,
     /// The CPU weight. `None` for the default.
     pub cpu_units: Option<u64>,
     /// The maximum number of CPUs that the VM may use. `None` for no limit.
@@ -128,11 +134,14 @@ pub struct ProxmoxVmConfig {
     #[serde(rename = "memory_least_bytes")]
     pub balloon_min_bytes: Option<u64>,
     /// The MAC addresses of its network cards, in lower case.
-    pub macs: Vec<String>,
+    #[serde(rename = "macs")]
+    pub mac_addresses: Vec<String>,
     /// Whether the VM starts when its host boots. `None` if not configured.
-    pub starts_with_host: Option<bool>,
+    #[serde(rename = "starts_with_host")]
+    pub starts_on_host_boot: Option<bool>,
     /// The configuration lock, such as `backup`.
-    pub lock: Option<String>,
+    #[serde(rename = "lock")]
+    pub config_lock: Option<String>,
     /// Whether the VM is a template, which never runs.
     pub template: bool,
 }
@@ -158,15 +167,15 @@ impl From<RawVmConfig> for ProxmoxVmConfig {
         let smbios = raw.smbios1.0.unwrap_or_default();
         let nics = raw.rest.iter().filter(|(key, _)| key.starts_with("net")).filter_map(|(_, nic)| nic.0.as_ref());
         ProxmoxVmConfig {
-            macs: nics.filter_map(|nic| parse_mac(nic)).collect(),
+            mac_addresses: nics.filter_map(|nic| parse_mac(nic)).collect(),
             // A `balloon` of 0 means that there is no balloon.
-            balloon_min_bytes: raw.balloon.measured().map(|mib| mib.saturating_mul(1024 * 1024)),
+            balloon_min_bytes: raw.balloon.nonzero().map(|mib| mib.saturating_mul(1024 * 1024)),
             digest: raw.digest.0,
-            uuid: smbios.split(',').find_map(|part| part.strip_prefix("uuid=")).map(str::to_ascii_lowercase),
-            cpu_units: raw.cpuunits.measured(),
-            cpu_limit: raw.cpulimit.measured(),
-            starts_with_host: raw.onboot.0,
-            lock: raw.lock.0,
+            firmware_uuid: smbios.split(',').find_map(|part| part.strip_prefix("uuid=")).map(str::to_ascii_lowercase),
+            cpu_units: raw.cpuunits.nonzero(),
+            cpu_limit: raw.cpulimit.nonzero(),
+            starts_on_host_boot: raw.onboot.0,
+            config_lock: raw.lock.0,
             template: raw.template.0 == Some(true),
         }
     }

@@ -1,0 +1,192 @@
+//! The control plane endpoint: connects to it as a client would, and detects whether it is a load balancer.
+//!
+//! Behind a floating address, the API server that answers runs on the node that holds the address. Behind a load
+//! balancer it may run on any node. Unless `vip-provider` says which it is, each of these shows a load balancer:
+//!
+//! - The endpoint has another port than the API servers.
+//! - Its DNS name has several addresses of one family, or the address of a node.
+//! - Two connections that work at the same time lead to different API servers. If two nodes claim one floating
+//!   address, a connection breaks as soon as the packets go to the other node.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use defib_config::{ClusterConfig, VipAddress, VipConfig};
+use defib_engine::interface::settings::VipProvider;
+use defib_engine::observation::{ProbePath, UnknownCause};
+use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::CredentialCache;
+use defib_transport::dns::{DnsCache, dial_first_reachable};
+use tokio::task::JoinSet;
+
+use super::cluster_info;
+use super::kubernetes::{ApiServerConnection, connect_to_host};
+
+/// At most this many further connections test for a load balancer. Other clients' connections come in between, so the
+/// first one may lead to the same API server.
+const MAX_TEST_CONNECTIONS: usize = 2;
+/// The timeout for looking up the port that clients use.
+const PORT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// If no API server answered that request, it is repeated after this time.
+const PORT_LOOKUP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The control plane endpoint of one cluster.
+#[derive(Debug)]
+pub struct ControlPlaneEndpoint {
+    vip: VipConfig,
+    apiserver_port: u16,
+    nodes: Vec<IpAddr>,
+    credential: Option<Arc<CredentialCache>>,
+    name: DnsCache,
+    state: Mutex<EndpointState>,
+}
+
+#[derive(Debug)]
+struct EndpointState {
+    /// The configured port, or the one that the cluster publishes for its clients.
+    port: u16,
+    /// When to look that port up; `None`: never.
+    port_lookup_at: Option<AwakeInstant>,
+    /// The DNS name last resolved to several addresses, or to a node's.
+    has_balancing_name: bool,
+    /// Two connections at the same time have led to different API servers.
+    has_several_backends: bool,
+    /// The certificate of the previous probe.
+    certificate_sha256: String,
+}
+
+impl ControlPlaneEndpoint {
+    /// Returns `None` if the cluster has no endpoint. Opens no file and dials no server.
+    pub fn new(cluster: &ClusterConfig, credential: Option<Arc<CredentialCache>>) -> Option<ControlPlaneEndpoint> {
+        let vip = cluster.vip.clone()?;
+        // Talos refuses anonymous requests, and has no such ConfigMap.
+        let looks_up_port = vip.has_default_port && cluster.talos_credential.is_none();
+        let state = EndpointState {
+            port: vip.port(),
+            port_lookup_at: if looks_up_port { Some(AwakeInstant::now()) } else { None },
+            has_balancing_name: false,
+            has_several_backends: false,
+            certificate_sha256: String::new(),
+        };
+        Some(ControlPlaneEndpoint {
+            vip,
+            apiserver_port: cluster.ports.apiserver,
+            nodes: cluster.nodes.iter().map(|node| node.address).collect(),
+            credential,
+            name: DnsCache::default(),
+            state: Mutex::new(state),
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, EndpointState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How a request reaches an API server, as far as that is known.
+    pub fn probe_path(&self) -> ProbePath {
+        let state = self.state();
+        let is_load_balancer = match self.vip.provider {
+            _ if state.port != self.vip.port() => true,
+            Some(provider) => provider == VipProvider::LoadBalancer,
+            None => state.port != self.apiserver_port || state.has_balancing_name || state.has_several_backends,
+        };
+        if is_load_balancer { ProbePath::LoadBalancer(state.port) } else { ProbePath::Vip }
+    }
+
+    /// Opens a new connection.
+    ///
+    /// # Errors
+    /// [`ProbeError`]. Without a credential, a port that accepts the connection gives [`UnknownCause::NoCredential`].
+    pub async fn connect(&self, deadline: AwakeInstant) -> Result<ApiServerConnection, ProbeError> {
+        let addresses = self.addresses(deadline).await?;
+        let Some(credential) = &self.credential else {
+            dial_first_reachable(&addresses, deadline).await?;
+            return Err(ProbeError::ServerStateUnknown(UnknownCause::NoCredential));
+        };
+        connect_to_host(&self.vip.host(), &addresses, credential.client_auth(deadline).await?, deadline).await
+    }
+
+    async fn addresses(&self, deadline: AwakeInstant) -> Result<Vec<SocketAddr>, ProbeError> {
+        let mut addresses = match &self.vip.address {
+            VipAddress::Socket(address) => vec![*address],
+            VipAddress::DnsName(name, _) => {
+                let addresses = self.name.resolve(name, deadline).await?;
+                let ipv4 = addresses.iter().filter(|address| address.is_ipv4()).count();
+                let resolves_to_node = addresses.iter().any(|address| self.nodes.contains(&address.ip()));
+                self.state().has_balancing_name = resolves_to_node || ipv4 > 1 || addresses.len() - ipv4 > 1;
+                addresses
+            }
+        };
+        let port = self.state().port;
+        for address in &mut addresses {
+            address.set_port(port);
+        }
+        Ok(addresses)
+    }
+
+    /// Resolves the name. If the configuration names no port, also asks the API servers which port their clients use:
+    /// with HAProxy on the nodes, port 6443 of the VIP would bypass it.
+    pub async fn resolve_address(&self, deadline: AwakeInstant) {
+        let now = AwakeInstant::now();
+        let addresses = self.addresses(deadline).await;
+        let is_due = self.state().port_lookup_at.is_some_and(|at| at <= now);
+        if !is_due {
+            return;
+        }
+        let Some(credential) = &self.credential else { return };
+        let Ok(addresses) = addresses else { return };
+        self.state().port_lookup_at = Some(now + PORT_LOOKUP_INTERVAL);
+        let deadline = deadline.min(now + PORT_LOOKUP_TIMEOUT);
+        let Ok(access) = credential.client_auth(deadline).await else { return };
+        let mut requests = JoinSet::new();
+        for node in &self.nodes {
+            requests.spawn(cluster_info::fetch_control_plane_endpoint(
+                SocketAddr::new(*node, self.apiserver_port),
+                access.clone(),
+                deadline,
+            ));
+        }
+        while let Some(result) = requests.join_next().await {
+            let Ok(Ok(published)) = result else { continue };
+            if let Some((host, port)) = published {
+                let resolved = timeout_at(deadline, defib_transport::dns::resolve_host(&host, port)).await;
+                let is_endpoint =
+                    |candidate: &SocketAddr| addresses.iter().any(|address| address.ip() == candidate.ip());
+                if let Ok(Ok(candidates)) = resolved
+                    && candidates.iter().any(is_endpoint)
+                {
+                    self.state().port = port;
+                }
+            }
+            self.state().port_lookup_at = None;
+            return;
+        }
+    }
+
+    /// Whether a second connection leads to another API server than `connection`. Connects only at the first probe,
+    /// and if another API server answers than before.
+    pub async fn reaches_other_backend(&self, connection: &ApiServerConnection, deadline: AwakeInstant) -> bool {
+        let sha256 = &connection.server_certificate.sha256;
+        let has_changed = std::mem::replace(&mut self.state().certificate_sha256, sha256.clone()) != *sha256;
+        if !has_changed || self.vip.provider.is_some() || self.probe_path() != ProbePath::Vip {
+            return false;
+        }
+        for _ in 0..MAX_TEST_CONNECTIONS {
+            match self.connect(deadline).await {
+                Ok(second) if second.server_certificate.sha256 == *sha256 => {}
+                result => return result.is_ok(),
+            }
+        }
+        false
+    }
+
+    /// Records that a connection still worked after a second one had led to another API server.
+    pub fn confirm_load_balancer(&self) {
+        self.state().has_several_backends = true;
+    }
+}
+
+#[cfg(test)]
+mod tests;

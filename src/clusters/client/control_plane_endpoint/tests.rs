@@ -1,0 +1,166 @@
+//! The endpoint's probe against simulated API servers and load balancers on the loopback.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use defib_config::UnvalidatedConfig;
+use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome};
+use defib_transport::testing::{LoopbackServer, TestCa, tls_acceptor};
+use defib_transport::tls::PemCredentialLoader;
+use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+
+use super::*;
+use crate::observe::adaptive_timeout::ProbeTimeouts;
+use crate::observe::protocol_probes;
+
+struct EndpointFixture {
+    ca: TestCa,
+    dir: TempDir,
+    connections: Arc<AtomicUsize>,
+}
+
+impl EndpointFixture {
+    fn new() -> EndpointFixture {
+        EndpointFixture { ca: TestCa::new(), dir: tempfile::tempdir().unwrap(), connections: Arc::default() }
+    }
+
+    /// A port at which `backends` API servers answer in turn. `cluster-info` names `published_port`. With
+    /// `split_brain`, each new connection breaks the earlier ones, as if two nodes claimed one address.
+    async fn serve(&self, backends: usize, published_port: u16, split_brain: bool) -> LoopbackServer {
+        let certificates =
+            (0..backends).map(|_| tls_acceptor(&self.ca.issue_for_names(&["127.0.0.1", "localhost"], None)));
+        let acceptors = Vec::from_iter(certificates);
+        let connections = Arc::clone(&self.connections);
+        LoopbackServer::start_tcp(move |stream| {
+            let number = connections.fetch_add(1, Ordering::SeqCst);
+            let acceptor = acceptors[number % backends].clone();
+            let connections = Arc::clone(&connections);
+            tokio::spawn(async move {
+                let mut stream = BufReader::new(acceptor.accept(stream).await.ok()?);
+                let mut request = String::new();
+                stream.read_line(&mut request).await.ok()?;
+                (!split_brain || connections.load(Ordering::SeqCst) == number + 1).then_some(())?;
+                let kubeconfig = format!("clusters:\n- cluster:\n    server: https://127.0.0.1:{published_port}\n");
+                let body = serde_json::json!({ "data": { "kubeconfig": kubeconfig } }).to_string();
+                let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+                stream.write_all(response.as_bytes()).await.ok()?;
+                tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.ok()
+            });
+            async {}
+        })
+        .await
+    }
+
+    fn cluster(keys: &str, apiserver_port: u16) -> ClusterConfig {
+        let text = format!(
+            "clusters:\n  - {{ name: a, nodes: [{{ name: n, address: 127.0.0.2 }}], \
+             ports: {{ apiserver: {apiserver_port} }}, {keys} }}\n"
+        );
+        UnvalidatedConfig::new(std::path::Path::new("defib.yaml"), &text).into_validated().unwrap().clusters.remove(0)
+    }
+
+    fn endpoint(&self, cluster: &ClusterConfig) -> ControlPlaneEndpoint {
+        let credential =
+            CredentialCache::new(PemCredentialLoader::new(&self.ca.write_client_credential(self.dir.path())));
+        ControlPlaneEndpoint::new(cluster, Some(Arc::new(credential))).unwrap()
+    }
+}
+
+async fn probe(endpoint: &ControlPlaneEndpoint) -> (ProbeOutcome, ProbePath) {
+    let outcome = protocol_probes::vip::probe_control_plane_endpoint(
+        endpoint,
+        ProbeKind::Vip,
+        ProbeTimeouts::from_total(Duration::from_secs(20)),
+    )
+    .await;
+    (outcome, endpoint.probe_path())
+}
+
+fn is_ready(outcome: &ProbeOutcome) -> bool {
+    matches!(outcome, ProbeOutcome::Healthy(ProbeData::Vip(vip)) if vip.is_ready)
+}
+
+#[tokio::test]
+async fn round_robin_is_detected_at_the_first_probe_and_then_costs_one_connection_a_probe() {
+    let fixture = EndpointFixture::new();
+    let server = fixture.serve(3, 1, false).await;
+    let port = server.address.port();
+    let endpoint = fixture.endpoint(&EndpointFixture::cluster(&format!("vip: \"127.0.0.1:{port}\""), port));
+    for connections in [2, 3, 4] {
+        let (outcome, path) = probe(&endpoint).await;
+        assert!(is_ready(&outcome), "{outcome:?}");
+        assert_eq!((path, fixture.connections.load(Ordering::SeqCst)), (ProbePath::LoadBalancer(port), connections));
+    }
+}
+
+#[tokio::test]
+async fn a_floating_address_is_no_load_balancer_even_if_two_nodes_claim_it() {
+    for (backends, split_brain) in [(1, false), (2, true)] {
+        let fixture = EndpointFixture::new();
+        let server = fixture.serve(backends, 1, split_brain).await;
+        let port = server.address.port();
+        let endpoint = fixture.endpoint(&EndpointFixture::cluster(&format!("vip: \"127.0.0.1:{port}\""), port));
+        for _ in 0..4 {
+            let (outcome, path) = probe(&endpoint).await;
+            assert!(is_ready(&outcome) && path == ProbePath::Vip, "{backends} backends: {outcome:?}, {path:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn another_port_shows_a_load_balancer_and_the_provider_overrides_the_detection() {
+    let fixture = EndpointFixture::new();
+    let port = defib_harness::reserve_port();
+    for (provider, apiserver_port, path) in [
+        ("", 6_443, ProbePath::LoadBalancer(port)),
+        ("", port, ProbePath::Vip),
+        (", vip-provider: keepalived", 6_443, ProbePath::Vip),
+        (", vip-provider: load-balancer", port, ProbePath::LoadBalancer(port)),
+    ] {
+        let cluster = EndpointFixture::cluster(&format!("vip: \"127.0.0.1:{port}\"{provider}"), apiserver_port);
+        assert_eq!(
+            probe(&fixture.endpoint(&cluster)).await,
+            (ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused), path),
+            "{provider}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn without_a_configured_port_the_probe_goes_to_the_port_that_kubeadm_publishes() {
+    let fixture = EndpointFixture::new();
+    let dead_port = defib_harness::reserve_port();
+    let apiserver = fixture.serve(1, dead_port, false).await;
+    let mut cluster = EndpointFixture::cluster("arm: []", apiserver.address.port());
+    cluster.nodes[0].address = apiserver.address.ip();
+    cluster.vip = Some(VipConfig { has_default_port: true, ..apiserver.address.into() });
+    let endpoint = fixture.endpoint(&cluster);
+    for _ in 0..2 {
+        assert_eq!(
+            probe(&endpoint).await,
+            (ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused), ProbePath::LoadBalancer(dead_port))
+        );
+    }
+    assert_eq!(fixture.connections.load(Ordering::SeqCst), 1, "the port is looked up once");
+    cluster.vip = Some(apiserver.address.into());
+    assert!(is_ready(&probe(&fixture.endpoint(&cluster)).await.0), "a configured port stays");
+}
+
+#[tokio::test]
+async fn a_dns_name_is_resolved_and_a_name_of_a_node_has_no_holder() {
+    let fixture = EndpointFixture::new();
+    let server = fixture.serve(1, 1, false).await;
+    let port = server.address.port();
+    let mut cluster = EndpointFixture::cluster(&format!("vip: \"localhost:{port}\""), port);
+    cluster.nodes[0].address = server.address.ip();
+    let (outcome, path) = probe(&fixture.endpoint(&cluster)).await;
+    assert!(is_ready(&outcome) && path == ProbePath::LoadBalancer(port), "{outcome:?}, {path:?}");
+}
+
+#[tokio::test]
+async fn uses_first_address_that_accepts_a_connection() {
+    let server = LoopbackServer::start_tcp(async |_| {}).await;
+    let addresses = [defib_harness::reserve_address(), server.address];
+    let stream = dial_first_reachable(&addresses, AwakeInstant::now() + Duration::from_secs(20)).await.unwrap();
+    assert_eq!(stream.peer_addr().unwrap(), server.address);
+}

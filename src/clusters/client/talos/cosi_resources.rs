@@ -1,0 +1,277 @@
+//! Reads single resources of a machine's state by ID, through Talos's COSI API. defib never writes them.
+//!
+//! A resource has a namespace, a type, an ID and a protobuf spec. [`CosiResource`] defines these for each resource that
+//! defib reads. [`CosiReadError`] distinguishes the reasons for a missing resource: it does not exist, defib may
+//! not read it or this Talos version does not know its type, or the machine did not respond. Any role may read these
+//! resources.
+
+use std::time::Duration;
+
+use defib_engine::observation::{BootStage, ProbeFailure, UnknownCause};
+use prost::Message;
+use tonic::{Code, Status};
+
+use super::transport::TalosTransport;
+use super::wire::state::GetRequest;
+use super::wire::state::state_client::StateClient;
+pub use super::wire::state::{
+    HostnameStatus, LocalMember, MachineStage, MachineStatus, NodeAddresses, ServiceStatus, SystemInformation,
+    VolumeStatus,
+};
+use super::{ProbeError, TalosClient, sanitize_server_text};
+use crate::client::grpc_connection::classify_grpc_status;
+
+/// Maximum size of a resource. The ones used here take less than a tenth of it.
+const RESOURCE_BYTES_MAX: usize = 256 * 1024;
+
+/// A COSI resource type, implemented by the protobuf message of its spec.
+pub trait CosiResource: Message + Default {
+    /// The COSI namespace.
+    const NAMESPACE: &'static str;
+    /// The type name, as Talos spells it.
+    const TYPE: &'static str;
+}
+
+/// A singleton with the ID `machine`.
+impl CosiResource for MachineStatus {
+    const NAMESPACE: &'static str = "runtime";
+    const TYPE: &'static str = "MachineStatuses.runtime.talos.dev";
+}
+
+/// A singleton with the ID `hostname`.
+impl CosiResource for HostnameStatus {
+    const NAMESPACE: &'static str = "network";
+    const TYPE: &'static str = "HostnameStatuses.net.talos.dev";
+}
+
+/// The resource with the ID `current` lists all of the machine's current addresses.
+impl CosiResource for NodeAddresses {
+    const NAMESPACE: &'static str = "network";
+    const TYPE: &'static str = "NodeAddresses.net.talos.dev";
+}
+
+/// A singleton with the ID `local`. It exists only while Talos considers its etcd healthy.
+impl CosiResource for LocalMember {
+    const NAMESPACE: &'static str = "etcd";
+    const TYPE: &'static str = "EtcdMembers.etcd.talos.dev";
+}
+
+/// One for each service that was ever started, by the service's id.
+impl CosiResource for ServiceStatus {
+    const NAMESPACE: &'static str = "runtime";
+    const TYPE: &'static str = "Services.v1alpha1.talos.dev";
+}
+
+/// A singleton with the ID `systeminformation`.
+impl CosiResource for SystemInformation {
+    const NAMESPACE: &'static str = "hardware";
+    const TYPE: &'static str = "SystemInformations.hardware.talos.dev";
+}
+
+/// One for each volume: `EPHEMERAL`, `ETCD`, …
+impl CosiResource for VolumeStatus {
+    const NAMESPACE: &'static str = "runtime";
+    const TYPE: &'static str = "VolumeStatuses.block.talos.dev";
+}
+
+/// Why a resource was not read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CosiReadError {
+    /// The machine answered, and has no such resource now.
+    #[error("Talos resource not found: {0}")]
+    NotFound(String),
+    /// defib's role may not read the resource, or this Talos version does not know its type. Both have the same code.
+    #[error("Talos denied access to the resource: {0}")]
+    DeniedOrUnknownType(String),
+    /// The server does not implement the COSI state API.
+    #[error("Talos does not support the resource API: {0}")]
+    Unimplemented(String),
+    /// There was no response, or it could not be decoded.
+    #[error("{0}")]
+    RequestFailed(ProbeError),
+}
+
+impl From<ProbeError> for CosiReadError {
+    fn from(error: ProbeError) -> CosiReadError {
+        const NOT_FOUND: i32 = Code::NotFound as i32;
+        const UNIMPLEMENTED: i32 = Code::Unimplemented as i32;
+        match error {
+            ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(text)) => {
+                CosiReadError::DeniedOrUnknownType(text)
+            }
+            ProbeError::ServerFailed(ProbeFailure::ErrorStatus { code, detail }) if i32::from(code) == NOT_FOUND => {
+                CosiReadError::NotFound(detail)
+            }
+            ProbeError::ServerFailed(ProbeFailure::ErrorStatus { code, detail })
+                if i32::from(code) == UNIMPLEMENTED =>
+            {
+                CosiReadError::Unimplemented(detail)
+            }
+            error => CosiReadError::RequestFailed(error),
+        }
+    }
+}
+
+impl From<CosiReadError> for ProbeError {
+    fn from(error: CosiReadError) -> ProbeError {
+        let status = |code: Code, detail| ProbeFailure::ErrorStatus {
+            code: u16::try_from(code as i32).unwrap_or(u16::MAX),
+            detail,
+        };
+        match error {
+            CosiReadError::NotFound(text) => status(Code::NotFound, text).into(),
+            CosiReadError::Unimplemented(text) => status(Code::Unimplemented, text).into(),
+            CosiReadError::DeniedOrUnknownType(text) => {
+                ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(text))
+            }
+            CosiReadError::RequestFailed(error) => error,
+        }
+    }
+}
+
+impl TalosClient {
+    /// Reads the machine's current resource with this ID.
+    ///
+    /// # Errors
+    /// [`CosiReadError`].
+    pub async fn read_cosi_resource<R: CosiResource>(&self, id: &str, timeout: Duration) -> Result<R, CosiReadError> {
+        decode_spec(self.query_with_transport(timeout, |transport| fetch_resource_spec::<R>(transport, id)).await?)
+    }
+
+    /// Returns the machine's stage as Talos names it, such as `running` or `shutting down`.
+    ///
+    /// # Errors
+    /// [`CosiReadError`].
+    pub async fn boot_stage(&self, timeout: Duration) -> Result<BootStage, CosiReadError> {
+        self.read_cosi_resource::<MachineStatus>("machine", timeout).await.map(|status| to_boot_stage(status.stage))
+    }
+
+    /// Returns the machine's firmware UUID in lower case. Hypervisors identify their virtual machines by it.
+    ///
+    /// # Errors
+    /// [`CosiReadError`].
+    pub async fn system_uuid(&self, timeout: Duration) -> Result<String, CosiReadError> {
+        let system = self.read_cosi_resource::<SystemInformation>(SYSTEM_INFO_ID, timeout).await?;
+        Ok(system.uuid.to_ascii_lowercase())
+    }
+}
+
+/// The id of the only [`SystemInformation`].
+pub(super) const SYSTEM_INFO_ID: &str = "systeminformation";
+
+/// Fetches the encoded spec of a resource. Returns `None` if the response has no spec.
+pub(super) async fn fetch_resource_spec<R: CosiResource>(
+    transport: TalosTransport,
+    id: &str,
+) -> Result<Option<Vec<u8>>, Status> {
+    let mut client = StateClient::new(transport).max_decoding_message_size(RESOURCE_BYTES_MAX);
+    let request = GetRequest { namespace: R::NAMESPACE.to_owned(), r#type: R::TYPE.to_owned(), id: id.to_owned() };
+    let resource = client.get(request).await?.into_inner().resource;
+    Ok(resource.and_then(|resource| resource.spec).map(|spec| spec.proto_spec))
+}
+
+/// Decodes the result of `fetch_resource_spec`.
+pub(super) fn decode_resource_spec<R: CosiResource>(
+    response: Result<Option<Vec<u8>>, Status>,
+) -> Result<R, CosiReadError> {
+    decode_spec(response.map_err(|status| classify_grpc_status(&status))?)
+}
+
+fn decode_spec<R: CosiResource>(spec: Option<Vec<u8>>) -> Result<R, CosiReadError> {
+    // A message with only default values is encoded as zero bytes, but it still exists.
+    let Some(spec) = spec else {
+        return Err(CosiReadError::RequestFailed(
+            ProbeFailure::ProtocolViolation(format!("{} has no spec", R::TYPE)).into(),
+        ));
+    };
+    let malformed = |error: prost::DecodeError| {
+        ProbeFailure::MalformedResponse(sanitize_server_text(&format!("{}: {error}", R::TYPE)))
+    };
+    R::decode(&spec[..]).map_err(|error| CosiReadError::RequestFailed(malformed(error).into()))
+}
+
+/// Translates a Talos stage. Newer Talos versions may have stages that defib does not know.
+fn to_boot_stage(number: i32) -> BootStage {
+    match MachineStage::try_from(number) {
+        Ok(MachineStage::Unknown) => BootStage::Other("unknown".to_owned()),
+        Ok(MachineStage::Booting) => BootStage::Booting,
+        Ok(MachineStage::Installing) => BootStage::Installing,
+        Ok(MachineStage::Maintenance) => BootStage::Maintenance,
+        Ok(MachineStage::Running) => BootStage::Running,
+        Ok(MachineStage::Rebooting) => BootStage::Rebooting,
+        Ok(MachineStage::ShuttingDown) => BootStage::ShuttingDown,
+        Ok(MachineStage::Resetting) => BootStage::Resetting,
+        Ok(MachineStage::Upgrading) => BootStage::Upgrading,
+        Err(_) => BootStage::Other(format!("unknown ({number})")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::classify_grpc_code;
+    use super::*;
+
+    /// Decodes hexadecimal bytes that Talos 1.13.9 produced.
+    fn decode_hex<R: CosiResource>(hex: &str) -> R {
+        let digits: Vec<u8> = hex.chars().map(|digit| u8::try_from(digit.to_digit(16).unwrap()).unwrap()).collect();
+        decode_spec(Some(digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect())).unwrap()
+    }
+
+    #[test]
+    fn decodes_resources_encoded_by_talos() {
+        let status: MachineStatus =
+            decode_hex("0804122612240a096e6f6465526561647912176e6f6465202263703122206973206e6f74207265616479");
+        let conditions = &status.status.as_ref().unwrap().unmet_conditions;
+        assert_eq!(to_boot_stage(status.stage), BootStage::Running);
+        assert_eq!((&conditions[0].name[..], &conditions[0].reason[..]), ("nodeReady", "node \"cp1\" is not ready"));
+        let member: LocalMember = decode_hex("0a1030303030303030303532633064336339");
+        assert_eq!(u64::from_str_radix(&member.member_id, 16), Ok(0x52c0_d3c9));
+        let kubelet: ServiceStatus = decode_hex("08011001");
+        assert_eq!((kubelet.running, kubelet.healthy, kubelet.unknown), (true, true, false));
+    }
+
+    #[test]
+    fn unknown_stage_is_named_by_number() {
+        let names: Vec<String> = (0..=9).map(|number| to_boot_stage(number).to_string()).collect();
+        let known = ["unknown", "booting", "installing", "maintenance", "running", "rebooting", "shutting down"];
+        assert_eq!(names[..7], known);
+        assert_eq!(names[7..], ["resetting", "upgrading", "number 9"]);
+    }
+
+    #[test]
+    fn read_errors_are_classified_and_round_trip() {
+        let cases = [
+            (Code::NotFound, r#"resource MachineStatuses.runtime.talos.dev(runtime/machine@undefined) doesn't exist"#),
+            (Code::PermissionDenied, r#"resource type "X" is not supported"#),
+            (Code::Unimplemented, "unknown service cosi.resource.State"),
+            (Code::Unavailable, "error reading from server: EOF"),
+        ];
+        let errors = cases.map(|(code, text)| CosiReadError::from(classify_grpc_code(code, text)));
+        assert!(matches!(
+            &errors,
+            [
+                CosiReadError::NotFound(_),
+                CosiReadError::DeniedOrUnknownType(_),
+                CosiReadError::Unimplemented(_),
+                CosiReadError::RequestFailed(_)
+            ]
+        ));
+        for (error, (code, text)) in errors.into_iter().zip(cases) {
+            assert_eq!(ProbeError::from(error), classify_grpc_code(code, text));
+        }
+    }
+
+    #[test]
+    fn missing_spec_is_an_error_but_empty_spec_is_valid() {
+        assert!(matches!(
+            decode_spec::<ServiceStatus>(None),
+            Err(CosiReadError::RequestFailed(ProbeError::ServerFailed(ProbeFailure::ProtocolViolation(_))))
+        ));
+        assert_eq!(decode_spec::<ServiceStatus>(Some(Vec::new())), Ok(ServiceStatus::default()));
+        let truncated = decode_spec::<LocalMember>(Some(vec![0x0a, 0x10, 0x30]));
+        assert!(matches!(
+            truncated,
+            Err(CosiReadError::RequestFailed(ProbeError::ServerFailed(ProbeFailure::MalformedResponse(_))))
+        ));
+    }
+}

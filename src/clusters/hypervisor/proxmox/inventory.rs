@@ -1,0 +1,171 @@
+//! Polls all guests and hosts of a Proxmox cluster at once, in one round.
+//!
+//! Each host broadcasts its metrics every 10 s, without a timestamp. When a host stops sending, the others repeat its
+//! old metrics for five minutes. So a value counts only while the reported uptime of its host or VM increases.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use defib_engine::observation::{ProbeFailure, TimeoutStage};
+use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_transport::ProbeError;
+
+use super::ProxmoxDriver;
+use super::api::{ProxmoxClusterStatus, ProxmoxGuest, ProxmoxGuestKind, ProxmoxHost, ProxmoxResources};
+
+/// How long a round is cached for scheduled probes: slightly less than the interval between two probes of a kind.
+const ROUND_TTL: Duration = Duration::from_secs(9);
+/// How long a round is cached with `bypass_cache`, so that concurrent callers for several nodes share it.
+const FRESH_ROUND_TTL: Duration = Duration::from_secs(1);
+/// Metrics are stale if the uptime has not increased for this long: slightly more than three times the hosts' reporting
+/// interval.
+const STALE_AFTER: Duration = Duration::from_secs(35);
+
+/// Above this CPU utilization, a host's guests may have to wait. Equal to the threshold of the `host-busy` finding.
+const BUSY_CPU_THRESHOLD: f64 = 0.8;
+
+/// The last round, or why it failed.
+#[derive(Debug)]
+pub(super) struct CachedProxmoxInventory {
+    requested_at: AwakeInstant,
+    finished_at: AwakeInstant,
+    result: Result<Arc<ProxmoxClusterInventory>, ProbeError>,
+}
+
+/// The state of a Proxmox cluster's guests and hosts in one round.
+#[derive(Debug)]
+pub(super) struct ProxmoxClusterInventory {
+    requested_at: AwakeInstant,
+    pub(super) resources: ProxmoxResources,
+    pub(super) cluster_status: ProxmoxClusterStatus,
+    /// The uptime that each host and guest reported, and since when it has reported the same one.
+    uptimes: BTreeMap<String, (Duration, AwakeInstant)>,
+}
+
+impl ProxmoxDriver {
+    /// Returns the last round if it is recent enough, and otherwise fetches a new one.
+    pub(super) async fn current_inventory(
+        &self,
+        bypass_cache: bool,
+        deadline: AwakeInstant,
+    ) -> Result<Arc<ProxmoxClusterInventory>, ProbeError> {
+        let called_at = AwakeInstant::now();
+        let timed_out = |_| ProbeError::from(ProbeFailure::Timeout(TimeoutStage::Response));
+        let mut last = timeout_at(deadline, self.last_inventory.lock()).await.map_err(timed_out)?;
+        let ttl = if bypass_cache { FRESH_ROUND_TTL } else { ROUND_TTL };
+        // A caller that waited during a failed round gets the same failure, because another attempt would fail as well.
+        let is_fresh = |last: &CachedProxmoxInventory| match last.result {
+            Ok(_) => {
+                !last.requested_at.saturating_duration_since(called_at).is_zero() || last.requested_at.elapsed() <= ttl
+            }
+            Err(_) => !last.finished_at.saturating_duration_since(called_at).is_zero(),
+        };
+        if let Some(last) = last.as_ref()
+            && is_fresh(last)
+        {
+            return last.result.clone();
+        }
+        let previous = last.as_ref().and_then(|last| last.result.as_ref().ok()).map(|round| round.uptimes.clone());
+        let requested_at = AwakeInstant::now();
+        let (resources, cluster) =
+            tokio::join!(self.client.cluster_resources(deadline), self.client.cluster_status(deadline));
+        let result = resources.and_then(|resources| {
+            let cluster = match cluster {
+                // A token without the right to see the cluster still sees its machines.
+                Err(ProbeError::ServerStateUnknown(_)) => ProxmoxClusterStatus::default(),
+                cluster => cluster?,
+            };
+            Ok(Arc::new(ProxmoxClusterInventory::new(resources, cluster, requested_at, &previous.unwrap_or_default())))
+        });
+        *last = Some(CachedProxmoxInventory { requested_at, finished_at: AwakeInstant::now(), result: result.clone() });
+        result
+    }
+}
+
+impl ProxmoxClusterInventory {
+    /// `previous` holds the uptimes of the previous round.
+    pub(super) fn new(
+        resources: ProxmoxResources,
+        cluster: ProxmoxClusterStatus,
+        requested_at: AwakeInstant,
+        previous: &BTreeMap<String, (Duration, AwakeInstant)>,
+    ) -> ProxmoxClusterInventory {
+        let hosts = resources.hosts.iter().map(|host| (host_key(&host.name), host.uptime));
+        let guests = resources.guests.iter().map(|guest| (guest.id.to_string(), guest.uptime));
+        let uptime_entry = |(key, uptime): (String, Option<Duration>)| {
+            let uptime = uptime?;
+            let since = match previous.get(&key) {
+                Some((reported, since)) if *reported == uptime => *since,
+                _ => requested_at,
+            };
+            Some((key, (uptime, since)))
+        };
+        let uptimes = hosts.chain(guests).filter_map(uptime_entry).collect();
+        ProxmoxClusterInventory { requested_at, resources, cluster_status: cluster, uptimes }
+    }
+
+    fn is_stale(&self, key: &str) -> bool {
+        self.uptimes
+            .get(key)
+            .is_some_and(|(_, since)| self.requested_at.saturating_duration_since(*since) > STALE_AFTER)
+    }
+
+    pub(super) fn find_host(&self, name: &str) -> Option<&ProxmoxHost> {
+        self.resources.hosts.iter().find(|host| host.name == name)
+    }
+
+    /// Returns the names of the online hosts, most free memory first.
+    pub(super) fn hosts_by_free_memory(&self) -> impl Iterator<Item = &String> {
+        let mut hosts: Vec<&ProxmoxHost> = self.resources.hosts.iter().filter(|host| host.is_online).collect();
+        let free = |host: &ProxmoxHost| Some(host.memory_total_bytes?.saturating_sub(host.memory_used_bytes?));
+        hosts.sort_by_key(|host| std::cmp::Reverse(free(host)));
+        hosts.into_iter().map(|host| &host.name)
+    }
+
+    /// Returns the VM with this ID, unless it is a template.
+    pub(super) fn find_vm(&self, id: u64) -> Option<&ProxmoxGuest> {
+        self.vms().find(|guest| guest.id == id)
+    }
+
+    /// Returns all VMs except templates.
+    pub(super) fn vms(&self) -> impl Iterator<Item = &ProxmoxGuest> {
+        self.resources.guests.iter().filter(|guest| guest.kind == ProxmoxGuestKind::Vm && !guest.is_template)
+    }
+
+    /// The guests that run on a host, containers included.
+    pub(super) fn running_guests<'a>(&'a self, host: &'a str) -> impl Iterator<Item = &'a ProxmoxGuest> {
+        let is_running =
+            move |guest: &&ProxmoxGuest| guest.host == host && !guest.is_template && guest.state != "stopped";
+        self.resources.guests.iter().filter(is_running)
+    }
+
+    /// Returns whether a guest's metrics are stale.
+    pub(super) fn has_stale_guest_metrics(&self, guest: &ProxmoxGuest) -> bool {
+        self.is_stale(&guest.id.to_string())
+    }
+
+    /// Returns a guest's CPU utilization, from 0 to 1, or `None` if it is stale.
+    pub(super) fn guest_cpu_utilization(&self, guest: &ProxmoxGuest) -> Option<f64> {
+        if self.has_stale_guest_metrics(guest) { None } else { guest.cpu_utilization }
+    }
+
+    /// Returns whether this host may have too little CPU time for its guests.
+    pub(super) fn is_host_cpu_busy(&self, host: &str) -> bool {
+        self.find_host(host).and_then(|host| host.cpu_utilization).is_some_and(|cpu| cpu > BUSY_CPU_THRESHOLD)
+    }
+
+    /// Returns a copy of the host without its stale metrics.
+    pub(super) fn without_stale_metrics(&self, host: &ProxmoxHost) -> ProxmoxHost {
+        if self.is_stale(&host_key(&host.name)) {
+            ProxmoxHost { cpu_utilization: None, memory_used_bytes: None, ..host.clone() }
+        } else {
+            host.clone()
+        }
+    }
+}
+
+/// The key of a host in `uptimes`. The prefix is needed because a host's name may be `101`, like a guest's id.
+fn host_key(name: &str) -> String {
+    format!("host {name}")
+}

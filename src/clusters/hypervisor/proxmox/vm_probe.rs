@@ -1,0 +1,269 @@
+//! Probes a node's virtual machine through Proxmox.
+
+use defib_engine::observation::{VirtualMachine, VmState, VmStopInitiator};
+use defib_system::awake_time::AwakeInstant;
+use defib_transport::ProbeError;
+
+use super::api::{self, ProxmoxTask, ProxmoxVmConfig, ProxmoxVmStatus, Upid, VmRef};
+use super::inventory::ProxmoxClusterInventory;
+use super::stop_cause::find_stop_initiator;
+use super::vm_identity::VmIdentitiesById;
+use super::{DETAILED_STATUS_TTL, ProxmoxVmHandle, unknown_state_error};
+
+/// The default CPU weight, by the host's cgroup version.
+const DEFAULT_CPU_UNITS_V1: u64 = 1_024;
+const DEFAULT_CPU_UNITS_V2: u64 = 100;
+
+/// Tasks that only show a VM's console to a user.
+const CONSOLE_TASKS: [&str; 4] = ["vncproxy", "vncshell", "spiceproxy", "spiceshell"];
+/// Tasks of a whole host that concern each of its guests.
+const HOST_WIDE_TASKS: [&str; 5] = ["startall", "stopall", "suspendall", "migrateall", "vzdump"];
+
+/// The responses of one detailed query of a VM.
+struct VmDetail {
+    status: ProxmoxVmStatus,
+    config: ProxmoxVmConfig,
+    /// The tasks of the VM and of its host. `None` if unknown.
+    vm_tasks: Option<Vec<ProxmoxTask>>,
+    host_tasks: Option<Vec<ProxmoxTask>>,
+}
+
+impl ProxmoxVmHandle {
+    /// Returns the state of the node's VM.
+    pub(super) async fn probe_vm_state(
+        &self,
+        bypass_cache: bool,
+        deadline: AwakeInstant,
+    ) -> Result<VirtualMachine, ProbeError> {
+        let round = self.driver.current_inventory(bypass_cache, deadline).await?;
+        if let Some(gone) = self.unlisted_vm(&round, deadline).await {
+            return Ok(gone);
+        }
+        let id = self.resolve_vm_id(&round, bypass_cache, deadline).await?;
+        if !bypass_cache
+            && let Some(guest) = round.find_vm(id)
+            && let Some(vm) = self.state_from_round(&round, guest)
+        {
+            return Ok(vm);
+        }
+        self.detailed_state(&round, id, deadline).await
+    }
+
+    /// Returns the node's former VM if Proxmox no longer lists it, although the token may see every VM and no other VM
+    /// is this node now.
+    async fn unlisted_vm(&self, round: &ProxmoxClusterInventory, deadline: AwakeInstant) -> Option<VirtualMachine> {
+        let (_, last) = self.lock_cache().last_detailed_status.clone()?;
+        if round.find_vm(last.id).is_some() {
+            return None;
+        }
+        let (watch, _) = self.driver.client.token_permissions(deadline).await.ok()?;
+        let gone = watch.missing_privileges(api::READ_TOKEN_ROLE, "/").is_empty()
+            && self.resolve_vm_id(round, false, deadline).await.is_err();
+        if !gone {
+            return None;
+        }
+        let VirtualMachine { id, host, stopped_by, .. } = last;
+        Some(VirtualMachine { id, host, stopped_by, state: VmState::NoLongerListed, ..VirtualMachine::default() })
+    }
+
+    /// Returns the state from the round, merged with the last detailed query, or `None` if a new detailed query is due.
+    /// On a busy host it is always due, because only a detailed query shows whether the VM waits for a CPU. The same
+    /// holds for a VM that was not running at the last detailed query, because the round's state may be older.
+    fn state_from_round(&self, round: &ProxmoxClusterInventory, guest: &api::ProxmoxGuest) -> Option<VirtualMachine> {
+        let cache = self.lock_cache();
+        let (fetched_at, detail) = cache.last_detailed_status.as_ref()?;
+        let vm = VirtualMachine {
+            state: parse_vm_state(&guest.state),
+            config_lock: guest.config_lock.clone(),
+            ha_state: guest.ha_state.clone(),
+            cpu_percent: round.guest_cpu_utilization(guest).map(|cpu| cpu * 100.0),
+            ..detail.clone()
+        };
+        let is_running = [&vm, detail].iter().all(|sample| sample.state == VmState::Running);
+        let is_healthy = is_running && detail.qmp_responds != Some(false) && vm.describe_problem().is_none();
+        let is_unchanged = fetched_at.elapsed() < DETAILED_STATUS_TTL
+            && guest.host == detail.host
+            && vm.active_operations().next().is_none();
+        let is_calm = !round.is_host_cpu_busy(&guest.host) && !round.has_stale_guest_metrics(guest);
+        if is_healthy && is_unchanged && is_calm { Some(vm) } else { None }
+    }
+
+    async fn detailed_state(
+        &self,
+        round: &ProxmoxClusterInventory,
+        id: u64,
+        deadline: AwakeInstant,
+    ) -> Result<VirtualMachine, ProbeError> {
+        let host_in = |round: &ProxmoxClusterInventory| round.find_vm(id).map(|guest| guest.host.clone());
+        let Some(host) = host_in(round) else { return Err(self.no_host_error(id)) };
+        let (detail, host) = match self.fetch_detail(id, &host, deadline).await? {
+            Some(detail) => (detail, host),
+            // The VM has migrated since the round.
+            None => {
+                let round = self.driver.current_inventory(true, deadline).await?;
+                let host = host_in(&round).ok_or_else(|| self.no_host_error(id))?;
+                let detail = self.fetch_detail(id, &host, deadline).await?;
+                (detail.ok_or_else(|| self.no_host_error(id))?, host)
+            }
+        };
+        self.verify_uuid(id, &detail.config)?;
+        let unverified = detail.config.firmware_uuid.is_some() && self.lock_cache().last_known_uuid.is_none();
+        let uuid = if unverified { None } else { detail.config.firmware_uuid.clone() };
+        self.driver.update_vm_identity(id, &detail.config, deadline).await;
+        let identities = self.driver.load_vm_identities(round, deadline).await.unwrap_or_default();
+        let mut machine = VirtualMachine {
+            is_identity_unverified: unverified,
+            uuid,
+            ..self.build_vm_facts(round, (id, &host), detail, &identities)
+        };
+        if machine.state.is_off() && !self.can_know_stop_cause(&machine, deadline).await {
+            machine.stopped_by = None;
+        }
+        let mut cache = self.lock_cache();
+        if machine.state == VmState::Running {
+            cache.last_running_host = Some(host);
+        }
+        cache.last_detailed_status = Some((AwakeInstant::now(), machine.clone()));
+        Ok(machine)
+    }
+
+    /// Checks that the VM still has the node's UUID, because Proxmox may reuse the ID for another VM.
+    fn verify_uuid(&self, id: u64, config: &ProxmoxVmConfig) -> Result<(), ProbeError> {
+        let cache = self.lock_cache();
+        match (&cache.last_known_uuid, &config.firmware_uuid) {
+            (Some((_, node_uuid)), Some(vm_uuid)) if node_uuid != vm_uuid => {
+                Err(unknown_state_error(format!("VM {id} is not node {} (their UUIDs differ)", self.lookup.node_name)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether defib can know what stopped the VM, which requires that its token may see all tasks of the host.
+    /// A missing task is conclusive only on the host where the VM last ran.
+    async fn can_know_stop_cause(&self, machine: &VirtualMachine, deadline: AwakeInstant) -> bool {
+        let ran_here = self.lock_cache().last_running_host.as_ref() == Some(&machine.host);
+        if machine.stopped_by == Some(VmStopInitiator::Guest) && !ran_here {
+            return false;
+        }
+        let permissions = self.driver.client.token_permissions(deadline).await;
+        permissions.is_ok_and(|(watch, _)| watch.has_privilege("Sys.Audit", &format!("/nodes/{}", machine.host)))
+    }
+
+    fn no_host_error(&self, id: u64) -> ProbeError {
+        unknown_state_error(format!(
+            "VM {id} ({}) is not on any host; it is migrating or was deleted",
+            self.lookup.node_name
+        ))
+    }
+
+    /// Returns `None` if the VM is not on this host.
+    async fn fetch_detail(&self, id: u64, host: &str, deadline: AwakeInstant) -> Result<Option<VmDetail>, ProbeError> {
+        let client = &self.driver.client;
+        let vm = VmRef { host, id };
+        let (status, config, vm_tasks, host_tasks) = tokio::join!(
+            client.vm_status(vm, deadline),
+            client.vm_config(vm, deadline),
+            client.recent_tasks(host, Some(id), deadline),
+            client.recent_tasks(host, None, deadline),
+        );
+        match (status?, config?) {
+            (Some(status), Some(config)) => {
+                Ok(Some(VmDetail { status, config, vm_tasks: vm_tasks.ok(), host_tasks: host_tasks.ok() }))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn build_vm_facts(
+        &self,
+        round: &ProxmoxClusterInventory,
+        (id, host): (u64, &str),
+        detail: VmDetail,
+        identities: &VmIdentitiesById,
+    ) -> VirtualMachine {
+        let VmDetail { status, config, vm_tasks, host_tasks } = detail;
+        let default_units = round
+            .find_host(host)
+            .and_then(|host| host.cgroup_version)
+            .map(|version| if version == 1 { DEFAULT_CPU_UNITS_V1 } else { DEFAULT_CPU_UNITS_V2 });
+        let state = parse_vm_state(&status.state);
+        let running_task = |tasks: &Option<Vec<ProxmoxTask>>, is_relevant: &dyn Fn(&Upid) -> bool| {
+            let mut unfinished = tasks.iter().flatten().filter(|task| task.exit_status.is_none());
+            unfinished.find(|task| is_relevant(&task.upid)).map(|task| task.upid.task_type.clone())
+        };
+        let task = running_task(&vm_tasks, &|upid| !CONSOLE_TASKS.contains(&upid.task_type.as_str()));
+        let is_host_wide = |upid: &Upid| upid.guest_id.is_none() && HOST_WIDE_TASKS.contains(&upid.task_type.as_str());
+        let stop_initiator = match &vm_tasks {
+            Some(vm_tasks) if state.is_off() => Some(find_stop_initiator(
+                vm_tasks,
+                host_tasks.as_deref().unwrap_or_default(),
+                status.ha_state.as_deref(),
+            )),
+            _ => None,
+        };
+        let memory_reclaimed_bytes = match (status.memory_total_bytes, status.balloon_actual_bytes) {
+            (Some(total), Some(left)) => Some(total.saturating_sub(left)),
+            _ => None,
+        };
+        VirtualMachine {
+            id,
+            host: host.to_owned(),
+            qmp_responds: status.is_qemu_responding,
+            stopped_by: stop_initiator,
+            state,
+            starts_with_host: config.starts_on_host_boot,
+            config_lock: status.config_lock.or(config.config_lock),
+            running_task: task.or_else(|| running_task(&host_tasks, &is_host_wide)),
+            ha_state: if status.is_ha_managed { status.ha_state } else { None },
+            cpu_units: config.cpu_units.or(default_units),
+            cpu_units_default: default_units,
+            max_neighbour_cpu_units: default_units
+                .and_then(|default_units| self.max_neighbor_cpu_units(round, host, default_units, identities)),
+            cpu_limit: config.cpu_limit,
+            cpu_percent: status.cpu_utilization.map(|cpu| cpu * 100.0),
+            pressure_cpu_percent: status.pressure_cpu_percent,
+            memory_bytes: status.memory_total_bytes,
+            balloon_reclaimed_bytes: memory_reclaimed_bytes,
+            balloon_min_bytes: config.balloon_min_bytes,
+            is_identity_unverified: false,
+            uuid: None,
+        }
+    }
+
+    /// Returns the largest CPU weight among the other VMs that run on this host, excluding this cluster's nodes and
+    /// defib's own VM. Returns `None` if a weight is not known yet.
+    fn max_neighbor_cpu_units(
+        &self,
+        round: &ProxmoxClusterInventory,
+        host: &str,
+        default_units: u64,
+        identities: &VmIdentitiesById,
+    ) -> Option<u64> {
+        let nodes = self.driver.lock_node_vms();
+        let others = round.vms().filter(|guest| guest.host == host && guest.state != "stopped");
+        let others = others.filter(|guest| nodes.get(&guest.id) != Some(&self.lookup.cluster));
+        // Excludes defib's own VM, because its recommended weight is larger.
+        let others = others.filter(|guest| identities.get(&guest.id).is_none_or(|identity| !identity.runs_defib));
+        let weights: Option<Vec<u64>> =
+            others.map(|guest| Some(identities.get(&guest.id)?.cpu_units.unwrap_or(default_units))).collect();
+        weights.map(|weights| weights.into_iter().max().unwrap_or(0))
+    }
+}
+
+/// Parses a QEMU state name.
+pub(super) fn parse_vm_state(name: &str) -> VmState {
+    match name {
+        "running" => VmState::Running,
+        "stopped" => VmState::Stopped,
+        "paused" => VmState::Paused,
+        "prelaunch" => VmState::Prelaunch,
+        "io-error" => VmState::IoError,
+        "suspended" => VmState::Suspended,
+        "shutdown" => VmState::GuestShutDown,
+        "internal-error" | "guest-panicked" | "watchdog" => VmState::Crashed(name.to_owned()),
+        "inmigrate" | "postmigrate" | "finish-migrate" | "save-vm" | "restore-vm" | "debug" | "colo" => {
+            VmState::MigratingOrSaving(name.to_owned())
+        }
+        name => VmState::Unknown(name.to_owned()),
+    }
+}

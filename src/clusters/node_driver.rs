@@ -1,0 +1,45 @@
+//! The interface through which defib observes and changes a node, whatever its platform. Talos is the only driver.
+//!
+//! A driver translates its platform's terms into the engine's neutral facts. Watches and erasing a member are specific
+//! to Talos, and use its client directly.
+
+pub(crate) mod talos;
+
+use std::fmt::Debug;
+use std::time::{Duration, Instant};
+
+use defib_engine::action::{RebootMode, RestartableContainer, RestartableService};
+use defib_engine::interface::record::StepOutcome;
+use defib_engine::observation::{ProbeKind, ProbeOutcome};
+
+use crate::hypervisor::DriverFuture;
+
+/// One control-plane node.
+pub trait NodeDriver: Debug + Send + Sync {
+    /// Runs one probe. With `bypass_cache`, no cached response is used.
+    fn probe(&self, kind: ProbeKind, bypass_cache: bool, deadline: Duration) -> DriverFuture<'_, ProbeOutcome>;
+
+    /// Returns the node's services, containers and log tails as text. Read-only and size-limited.
+    fn collect_evidence(&self) -> DriverFuture<'_, String>;
+
+    /// Sends a request at most once. Without a response, the outcome is unknown.
+    fn perform_operation(&self, request: NodeOperationRequest) -> DriverFuture<'_, StepOutcome>;
+}
+
+/// A request to change a node.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeOperationRequest {
+    pub operation: NodeOperation,
+    /// The request must not be sent after this time, when the engine's permit expires.
+    pub send_before: Instant,
+    pub timeout: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum NodeOperation {
+    RestartService(RestartableService),
+    StartService(RestartableService),
+    /// Stops the running container of a static pod, so that the kubelet starts a new one.
+    RestartContainer(RestartableContainer),
+    Reboot(RebootMode),
+}

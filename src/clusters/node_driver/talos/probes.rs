@@ -1,0 +1,168 @@
+//! Probes the Talos API for a node's state, containers, logs and identity. Without an etcd credential, the node's etcd
+//! member is probed through Talos too.
+//!
+//! Talos waits for etcd as long as defib does, so a dead etcd appears as a timeout, never as a refused connection.
+//! Talos's service list distinguishes the two. A member list proves that etcd has quorum
+//! ([`TalosClient::check_etcd_quorum`]).
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use defib_engine::observation::{
+    APISERVER_POD_NAME, ContainerExit, KernelLog, KubeletLog, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome,
+    TimeoutStage, UnknownCause, is_apiserver_running_without_conflict,
+};
+use defib_engine::time::UnixMs;
+use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
+use defib_node_logs::parsers::dmesg::OomKillCollector;
+use defib_node_logs::parsers::kernel_stalls::KernelStallCollector;
+use defib_node_logs::parsers::{config_apply, exit_logs, image_pull, klog};
+use defib_system::awake_time::AwakeInstant;
+use defib_transport::ProbeError;
+
+use crate::client::talos::TalosClient;
+
+/// Lines to read from the kubelet log. A failing kubelet writes a few lines per second, and repeats its back-off at
+/// least every 90 s.
+const KUBELET_LOG_LINES: u16 = 800;
+/// Lines to read from the container runtime's log. It logs the start of a pull once, and a pull can take 15 minutes.
+const RUNTIME_LOG_LINES: u16 = 1_000;
+/// Lines to read from an exited API server's log. The reason is on the last line, unless a panic's stack traces follow.
+const EXIT_LOG_LINES: u16 = 200;
+/// Maximum number of exited API server containers to read. The kubelet keeps one, and briefly the previous one.
+const MAX_EXITED_CONTAINERS: usize = 3;
+
+/// Runs one probe against one node. With `bypass_cache`, no cached response is used.
+pub(super) async fn run_talos_probe(
+    client: &TalosClient,
+    kind: ProbeKind,
+    bypass_cache: bool,
+    deadline: Duration,
+) -> ProbeOutcome {
+    if bypass_cache {
+        client.invalidate_caches();
+    }
+    let result = fetch_facts(client, kind, deadline).await;
+    // The machine may be rebooting.
+    if result.is_err() && kind == ProbeKind::NodeServices {
+        client.invalidate_caches();
+    }
+    result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+}
+
+async fn fetch_facts(client: &TalosClient, kind: ProbeKind, deadline: Duration) -> Result<ProbeData, ProbeError> {
+    match kind {
+        ProbeKind::NodeContainers => client.kube_system_containers(deadline).await.map(ProbeData::NodeContainers),
+        ProbeKind::KubeletLog => fetch_kubelet_log(client, deadline).await.map(ProbeData::KubeletLog),
+        ProbeKind::KernelLog => fetch_kernel_log(client, deadline).await.map(ProbeData::KernelLog),
+        ProbeKind::EtcdStatus => client.etcd_status(deadline).await.map(ProbeData::EtcdStatus).map_err(to_etcd_error),
+        ProbeKind::EtcdReadLinearizable => {
+            let sent = AwakeInstant::now();
+            client.check_etcd_quorum(deadline).await.map_err(to_etcd_error)?;
+            Ok(ProbeData::EtcdRead { latency: sent.elapsed() })
+        }
+        ProbeKind::BootStage => Ok(ProbeData::BootStage(client.boot_stage(deadline).await?)),
+        ProbeKind::MachineIdentity => Ok(ProbeData::MachineIdentity(client.machine_identity(deadline).await?)),
+        ProbeKind::EtcdMembers => {
+            client.etcd_members(deadline).await.map(ProbeData::EtcdMembers).map_err(to_etcd_error)
+        }
+        ProbeKind::MachineMetrics => {
+            client.machine_metrics(deadline).await.map(|facts| ProbeData::MachineMetrics(Box::new(facts)))
+        }
+        _ => client.services(deadline).await.map(ProbeData::NodeServices),
+    }
+}
+
+/// Returns the current time in Unix milliseconds. The ages of log lines are relative to the time of the request.
+fn current_unix_ms() -> i64 {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
+}
+
+async fn fetch_kubelet_log(client: &TalosClient, deadline: Duration) -> Result<KubeletLog, ProbeError> {
+    let sent_unix_ms = current_unix_ms();
+    let (text, runtime, last_exit) = tokio::join!(
+        client.kubelet_log(KUBELET_LOG_LINES, deadline),
+        client.container_runtime_log(RUNTIME_LOG_LINES, deadline),
+        last_apiserver_exit(client, sent_unix_ms, deadline),
+    );
+    // The kubelet log is required. The other logs are optional.
+    let runtime = runtime.unwrap_or_default();
+    let last_exit = last_exit.map(|(id, exit)| exit_logs::apply_exit_code(exit, &id, &runtime));
+    let kubelet_log = KubeletLog { last_container_exit: last_exit, ..klog::parse_kubelet_log(&text?, sent_unix_ms) };
+    Ok(image_pull::merge_runtime_log(kubelet_log, &runtime, sent_unix_ms))
+}
+
+/// The parsers that receive each line of the kernel log.
+#[derive(Default)]
+struct KernelLogParsers {
+    kills: OomKillCollector,
+    disks: DiskErrorCollector,
+    stalls: KernelStallCollector,
+    configured_at: Option<UnixMs>,
+}
+
+impl KernelLogParsers {
+    fn push_line(&mut self, line: &str) {
+        self.configured_at = config_apply::parse_config_apply_time(line).or(self.configured_at);
+        self.kills.push_line(line);
+        self.disks.push_line(line);
+        self.stalls.push_line(line);
+    }
+}
+
+async fn fetch_kernel_log(client: &TalosClient, deadline: Duration) -> Result<KernelLog, ProbeError> {
+    let sent_unix_ms = current_unix_ms();
+    let until = AwakeInstant::now() + deadline;
+    let KernelLogParsers { kills, disks, stalls, configured_at } =
+        client.fold_kernel_log(KernelLogParsers::push_line, deadline).await?;
+    // The names of the killed processes are required: without them, a kill of the API server would go unnoticed.
+    let remaining = until.saturating_duration_since(AwakeInstant::now());
+    let pods =
+        if kills.has_cgroup_only_victims() { client.kube_system_containers(remaining).await? } else { Vec::new() };
+    let disk_errors = disks.finish(sent_unix_ms);
+    let stalls = stalls.finish(sent_unix_ms);
+    Ok(KernelLog { disk_errors, stalls, machine_config_applied_at: configured_at, ..kills.finish(&pods, sent_unix_ms) })
+}
+
+/// Returns the ID and exit cause of the last exited API server container. Returns `None` if an API server is running
+/// with no exited one, or if no log can be read.
+async fn last_apiserver_exit(
+    client: &TalosClient,
+    now_unix_ms: i64,
+    deadline: Duration,
+) -> Option<(String, ContainerExit)> {
+    let until = AwakeInstant::now() + deadline;
+    let containers = client.kube_system_containers(deadline).await.ok()?;
+    if is_apiserver_running_without_conflict(&containers) {
+        return None;
+    }
+    let exited_apiservers =
+        containers.iter().filter(|container| container.name == APISERVER_POD_NAME && !container.is_running);
+    let mut exits = Vec::new();
+    for exited in exited_apiservers.take(MAX_EXITED_CONTAINERS) {
+        let remaining = until.saturating_duration_since(AwakeInstant::now());
+        let log = client.container_log(exited, EXIT_LOG_LINES, remaining).await.ok();
+        if let Some(log) = log
+            && let Some(exit) = exit_logs::parse_container_exit(&log, now_unix_ms)
+        {
+            exits.push((exited.id.clone(), exit));
+        }
+    }
+    exits.into_iter().min_by_key(|(_, exit)| exit.age)
+}
+
+/// Maps a Talos error to an etcd error. A failure of Talos itself leaves etcd's state unknown.
+fn to_etcd_error(error: ProbeError) -> ProbeError {
+    match error {
+        // If the machine is unresponsive, so is etcd. A response timeout may come from either etcd or Talos.
+        ProbeError::ServerFailed(
+            ProbeFailure::ErrorStatus { .. }
+            | ProbeFailure::Unreachable
+            | ProbeFailure::Timeout(TimeoutStage::Connect | TimeoutStage::Response),
+        )
+        | ProbeError::ServerStateUnknown(_) => error,
+        ProbeError::ServerFailed(failure) => ProbeError::ServerStateUnknown(UnknownCause::LocalError(format!(
+            "the query through Talos failed ({failure})"
+        ))),
+    }
+}

@@ -1,0 +1,58 @@
+//! Which kinds of probe a cluster's configuration allows. The engine's settings and the observer both use this.
+
+use defib_engine::observation::{PROBES, ProbeRequirement, ProbeScope, ProbeSpec};
+use defib_engine::platform::Platform;
+
+use super::ClusterConfig;
+
+impl ClusterConfig {
+    /// Returns the probe kinds that this configuration enables, in order. All other kinds are unavailable.
+    pub fn enabled_probes(&self) -> impl Iterator<Item = &'static ProbeSpec> {
+        PROBES.iter().filter(|spec| match spec.scope {
+            ProbeScope::Vip => self.vip.is_some() && self.meets_probe_requirement(spec.config_requirement),
+            ProbeScope::Observer => false,
+            ProbeScope::Node | ProbeScope::NodesOfHost | ProbeScope::Cluster => {
+                self.meets_probe_requirement(spec.config_requirement)
+            }
+        })
+    }
+
+    /// Returns the probe kinds that lack a credential but can still check whether a port accepts connections.
+    pub fn port_only_probes(&self) -> impl Iterator<Item = &'static ProbeSpec> {
+        let is_port_only = |spec: &&ProbeSpec| {
+            spec.kind.works_without_credential() && !self.meets_probe_requirement(spec.config_requirement)
+        };
+        PROBES.iter().filter(is_port_only).filter(|spec| spec.scope != ProbeScope::Vip || self.vip.is_some())
+    }
+
+    /// Returns the platform of the cluster's nodes, judging by the credentials.
+    pub fn platform(&self) -> Platform {
+        if self.talos_credential.is_some() { Platform::Talos } else { Platform::Kubeadm }
+    }
+
+    /// Whether the configuration has what a probe needs.
+    pub fn meets_probe_requirement(&self, requirement: ProbeRequirement) -> bool {
+        match requirement {
+            ProbeRequirement::AddressOnly | ProbeRequirement::RunningDaemon => true,
+            ProbeRequirement::AnyCredential => {
+                self.kubernetes_credential.is_some()
+                    || self.etcd_credential.is_some()
+                    || self.talos_credential.is_some()
+            }
+            ProbeRequirement::KubernetesCredential => self.kubernetes_credential.is_some(),
+            ProbeRequirement::TalosCredential => self.talos_credential.is_some(),
+            ProbeRequirement::EtcdCredential => self.etcd_credential.is_some(),
+            ProbeRequirement::EtcdOrTalosCredential => {
+                self.etcd_credential.is_some() || self.talos_credential.is_some()
+            }
+            ProbeRequirement::KubernetesOrEtcdCredential => {
+                self.kubernetes_credential.is_some() || self.etcd_credential.is_some()
+            }
+            ProbeRequirement::EtcdMetricsPort => self.etcd_metrics.is_some(),
+            ProbeRequirement::SnapshotSchedule => self.snapshot_schedule.is_some(),
+            ProbeRequirement::Hypervisor => self.hypervisor.is_some(),
+            ProbeRequirement::LogReceiver => self.logs_parent_dir.is_some() && self.talos_credential.is_some(),
+            ProbeRequirement::ClusterApi => self.cluster_api.is_some(),
+        }
+    }
+}

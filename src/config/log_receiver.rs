@@ -1,0 +1,57 @@
+//! `logs:`: where machines send their logs.
+//!
+//! ```yaml
+//! logs:
+//!   listen: 192.0.2.200:6050   # TCP and UDP
+//!   mebibytes: 64              # on disk, for all machines together
+//! ```
+
+use std::net::SocketAddr;
+
+use defib_formats::yaml::{YamlNode, YamlReader};
+
+use super::field_parsers::{canonicalize_addr, listeners_conflict};
+use super::keys::{self, key_names};
+
+const DEFAULT_MEBIBYTES: usize = 64;
+/// More than this is a job for a log store.
+pub(super) const MAX_LOG_STORAGE_MIB: usize = 4_096;
+
+/// The receiver of the machines' logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogReceiverConfig {
+    /// The listen address, for TCP and UDP.
+    pub listen_address: SocketAddr,
+    /// The disk space that the logs of all machines may use.
+    pub max_storage_bytes: u64,
+}
+
+/// Parses the key. `listeners` holds the addresses of defib's other listeners.
+pub(super) fn parse_log_receiver(
+    reader: &YamlReader<'_>,
+    node: &YamlNode,
+    listeners: &[SocketAddr],
+) -> Option<LogReceiverConfig> {
+    let map = reader.read_map(node, "logs", &key_names(keys::LOG_RECEIVER_KEYS))?;
+    let listen = reader.required_value(&map, "listen").and_then(|node| parse_listen_addr(reader, node, listeners));
+    let mebibytes = map
+        .get("mebibytes")
+        .map_or(Some(DEFAULT_MEBIBYTES), |node| reader.read_positive_integer(node, "mebibytes", MAX_LOG_STORAGE_MIB));
+    Some(LogReceiverConfig { listen_address: listen?, max_storage_bytes: (mebibytes? as u64) << 20 })
+}
+
+fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode, listeners: &[SocketAddr]) -> Option<SocketAddr> {
+    let address =
+        canonicalize_addr(reader.parse_scalar(node, "listen", "an address with a port, such as 192.0.2.10:6050")?);
+    let reason = if address.port() == 0 {
+        "has an invalid port; expected a port from 1 to 65535"
+    } else if address.ip().is_multicast() {
+        "is a multicast address; expected an address of this host"
+    } else if listeners.iter().any(|listener| listeners_conflict(*listener, address)) {
+        "conflicts with the dashboard or metrics listener; use a different port"
+    } else {
+        return Some(address);
+    };
+    reader.report_error(node.position, format!("`listen` address {address} {reason}"));
+    None
+}

@@ -1,0 +1,303 @@
+//! Parses `defib.yaml` into a [`Config`]. All errors are found in one pass.
+//!
+//! [`keys`] lists every key with its meaning.
+//!
+//! Relative paths are resolved against the file's directory, or against [`state_base_dir`] for files that defib writes.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+
+use defib_engine::finding::threshold::ThresholdOverrides;
+use defib_engine::interface::settings::OperatingMode;
+use defib_engine::safety::limit::DisruptionLimits;
+use defib_formats::yaml;
+use defib_formats::yaml::{SourcePosition, YamlErrors, YamlMap, YamlNode, YamlReader};
+
+use super::cluster::{self, FileWideSettings, ParsedCluster};
+use super::cross_cluster_checks::check_across_clusters;
+use super::field_parsers::{canonicalize_addr, parse_keyword, parse_socket_addr, state_base_dir};
+use super::keys::{self, key_names};
+use super::{ClusterConfig, Config, hypervisors, log_receiver, metrics, notify, thresholds};
+
+/// The maximum size of the file.
+const MAX_FILE_BYTES: u64 = 1024 * 1024;
+pub(super) const MAX_CLUSTERS: usize = 500;
+/// Network check addresses are probed all the time. More of them would show nothing more.
+pub(super) const MAX_NETWORK_CHECKS: usize = 16;
+pub(super) const MAX_DASHBOARD_HOST_NAMES: usize = 16;
+/// The modes by name.
+pub(super) const OPERATING_MODE_KEYWORDS: [(&str, OperatingMode); 3] =
+    [("observe", OperatingMode::Observe), ("ask", OperatingMode::Ask), ("act", OperatingMode::Act)];
+const DEFAULT_LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9870);
+
+/// Reads and validates the file. Does not check that the allowed playbooks exist; the binary does that.
+///
+/// # Errors
+/// All errors, in file order.
+pub fn load_config(file: &Path) -> Result<Config, YamlErrors> {
+    UnvalidatedConfig::new(file, &read_config_text(file)?).into_validated()
+}
+
+/// Like [`load_config`], but `clusters` is optional: a rehearsal only needs the notification receivers.
+///
+/// # Errors
+/// All other errors.
+pub fn load_config_without_clusters(file: &Path) -> Result<Config, YamlErrors> {
+    let text = read_config_text(file)?;
+    let reader = YamlReader::new(file, &text);
+    let config = parse_document(&reader, file, false).map(|(config, ..)| config);
+    reader.into_result(config)
+}
+
+/// Reads the file's text.
+///
+/// # Errors
+/// The file cannot be read as text.
+pub fn read_config_text(file: &Path) -> Result<String, YamlErrors> {
+    yaml::read_text_file(file, MAX_FILE_BYTES)
+}
+
+/// Parses as much as possible of an invalid file. This is enough to find the journal, and through it the daemon, which
+/// still uses the last valid configuration. After a YAML syntax error, only the entries before the broken one are
+/// parsed.
+pub fn load_config_lenient(file: &Path) -> Option<Config> {
+    let text = read_config_text(file).ok()?;
+    let draft = UnvalidatedConfig::new(file, &text);
+    if draft.config.is_some() {
+        return draft.config;
+    }
+    let error_line = draft.into_validated().err()?.0.first()?.line;
+    let is_key = |line: &str| line.starts_with(|first: char| first.is_alphanumeric());
+    let before: Vec<&str> = text.split_inclusive('\n').take(error_line).collect();
+    let entry = before.iter().rposition(|line| is_key(line))?;
+    UnvalidatedConfig::new(file, &before[..entry].concat()).config
+}
+
+/// A parsed configuration that is not yet accepted. The caller knows the playbooks and may add errors about the allowed
+/// ones.
+#[derive(Debug)]
+pub struct UnvalidatedConfig<'a> {
+    /// Collects the errors.
+    pub reader: YamlReader<'a>,
+    /// The possibly incomplete configuration; `None` if too little could be parsed.
+    pub config: Option<Config>,
+    /// The allowed playbooks of all clusters.
+    pub allowed_playbooks: Vec<AllowedPlaybook>,
+    /// The position of the key `playbooks`, if present.
+    pub playbooks_key_position: Option<SourcePosition>,
+}
+
+/// A playbook that a cluster allows to run.
+#[derive(Clone, Debug)]
+pub struct AllowedPlaybook {
+    /// The name as written in the file.
+    pub name: String,
+    pub position: SourcePosition,
+    /// The thresholds of the cluster's findings.
+    pub thresholds: ThresholdOverrides,
+}
+
+impl<'a> UnvalidatedConfig<'a> {
+    /// Parses `text` as the contents of `file`.
+    pub fn new(file: &'a Path, text: &'a str) -> UnvalidatedConfig<'a> {
+        let reader = YamlReader::new(file, text);
+        match parse_document(&reader, file, true) {
+            Some((config, allowed, playbooks_position)) => UnvalidatedConfig {
+                reader,
+                config: Some(config),
+                allowed_playbooks: allowed,
+                playbooks_key_position: playbooks_position,
+            },
+            None => {
+                UnvalidatedConfig { reader, config: None, allowed_playbooks: Vec::new(), playbooks_key_position: None }
+            }
+        }
+    }
+
+    /// Returns the configuration if there are no errors.
+    ///
+    /// # Errors
+    /// All errors, in file order.
+    pub fn into_validated(self) -> Result<Config, YamlErrors> {
+        self.reader.into_result(self.config)
+    }
+}
+
+/// Returns the configuration, its allowed playbooks, and the position of the key `playbooks`. An invalid mode or
+/// address is replaced by its default, so that the rest is still checked; the error in `reader` rejects the file later.
+/// If `require_clusters` is set, the file must contain a cluster.
+fn parse_document(
+    reader: &YamlReader<'_>,
+    file: &Path,
+    require_clusters: bool,
+) -> Option<(Config, Vec<AllowedPlaybook>, Option<SourcePosition>)> {
+    let root = yaml::parse_yaml(reader)?;
+    let map = reader.read_map(&root, "the configuration", &key_names(keys::TOP_LEVEL_KEYS))?;
+    let base_dir = file.parent().unwrap_or(Path::new(""));
+    let text = |key: &str| map.get(key).and_then(|node| reader.read_text(node, key));
+    let mode = parse_mode(reader, &map);
+    let listen = map.get("listen").map_or(Some(DEFAULT_LISTEN), |node| parse_listen_addr(reader, node));
+    let metrics_listen =
+        map.get("metrics-listen").and_then(|node| metrics::parse_metrics_listener(reader, node, base_dir, listen));
+    let host_names = map.get("names").map_or_else(Vec::new, |node| parse_host_names(reader, node));
+    let network_checks = map.get("canaries").map_or_else(Vec::new, |node| parse_network_checks(reader, node));
+    let defaults = ThresholdOverrides::default();
+    let defaults =
+        map.get("thresholds").map_or(defaults.clone(), |node| thresholds::parse_thresholds(reader, node, &defaults));
+    let disruptive_limits =
+        map.get("disruptive").map_or_else(DisruptionLimits::default, |node| parse_disruptive_limits(reader, node));
+    let receivers = map
+        .get("notify")
+        .map_or_else(Vec::new, |node| notify::parse_notification_receivers(reader, node, base_dir, host_names.first()));
+    let journal_dir = state_base_dir(base_dir).join(text("journal").unwrap_or("journal"));
+    let playbooks_dir = text("playbooks").map(|text| base_dir.join(text));
+    let hypervisors =
+        map.get("hypervisors").map_or_else(Vec::new, |node| hypervisors::parse_hypervisors(reader, node, base_dir));
+    let mut listeners: Vec<SocketAddr> = Vec::new();
+    listeners.extend(listen);
+    listeners.extend(metrics_listen.as_ref().map(|listener| listener.address));
+    let logs = map.get("logs").and_then(|node| log_receiver::parse_log_receiver(reader, node, &listeners));
+    listeners.extend(logs.map(|logs| logs.listen_address));
+    let globals = FileWideSettings {
+        config_dir: base_dir,
+        thresholds: &defaults,
+        hypervisors: &hypervisors,
+        logs_parent_dir: logs.map(|_| &*journal_dir),
+    };
+    let clusters_node = if require_clusters { reader.required_value(&map, "clusters") } else { map.get("clusters") };
+    let parsed_clusters = clusters_node.map_or_else(Vec::new, |node| parse_clusters(reader, node, &globals));
+    check_across_clusters(reader, &parsed_clusters, &network_checks, &listeners);
+
+    let (clusters, allowed) = split_clusters(parsed_clusters);
+    let network_checks = network_checks.into_iter().map(|(address, _)| address).collect();
+    let config = Config {
+        file: file.to_owned(),
+        source_text: reader.source_text().to_owned(),
+        mode: mode.unwrap_or_default(),
+        journal_dir,
+        dashboard_address: listen.unwrap_or(DEFAULT_LISTEN),
+        metrics_listener: metrics_listen,
+        has_high_cardinality_metrics: map
+            .get("metrics")
+            .and_then(|node| metrics::parse_metrics_detail(reader, node))
+            .unwrap_or(false),
+        dashboard_host_names: host_names,
+        playbooks_dir,
+        network_check_addresses: network_checks,
+        disruption_limits: disruptive_limits,
+        notification_receivers: receivers,
+        log_receiver: logs,
+        hypervisors: hypervisors.into_iter().filter_map(|(_, hypervisor)| hypervisor).collect(),
+        clusters,
+    };
+    Some((config, allowed, map.get("playbooks").map(|node| node.position)))
+}
+
+/// Returns the clusters, and the playbooks that they allow.
+fn split_clusters(parsed_clusters: Vec<ParsedCluster>) -> (Vec<ClusterConfig>, Vec<AllowedPlaybook>) {
+    let mut clusters = Vec::new();
+    let mut allowed = Vec::new();
+    for parsed in parsed_clusters {
+        let cluster = parsed.config;
+        let names = cluster.allowed_playbooks.iter().chain(&cluster.allowed_unproven_playbooks);
+        for (name, position) in names.zip(parsed.allowed_playbook_positions) {
+            allowed.push(AllowedPlaybook {
+                name: name.clone(),
+                position,
+                thresholds: cluster.threshold_overrides.clone(),
+            });
+        }
+        clusters.push(cluster);
+    }
+    (clusters, allowed)
+}
+
+fn parse_mode(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<OperatingMode> {
+    let Some(node) = map.get("mode") else { return Some(OperatingMode::default()) };
+    parse_keyword(reader, node, "mode", &OPERATING_MODE_KEYWORDS)
+}
+
+/// Parses the reboot limits. Missing keys get their defaults.
+fn parse_disruptive_limits(reader: &YamlReader<'_>, node: &YamlNode) -> DisruptionLimits {
+    let defaults = DisruptionLimits::default();
+    let Some(map) = reader.read_map(node, "disruptive", &key_names(keys::DISRUPTION_LIMIT_KEYS)) else {
+        return defaults;
+    };
+    let limit = |key: &str, default| map.get(key).and_then(|node| reader.read_rate_limit(node, key)).unwrap_or(default);
+    DisruptionLimits {
+        per_node: limit("per-node", defaults.per_node),
+        per_fleet: limit("per-fleet", defaults.per_fleet),
+    }
+}
+
+/// Overrides one reboot limit. `value` has the same syntax as in the file.
+///
+/// # Errors
+/// The key or the value is invalid.
+pub fn override_disruptive_limit(disruptive: &mut DisruptionLimits, key: &str, value: &str) -> Result<(), YamlErrors> {
+    let file = format!("disruptive.{key}");
+    let reader = YamlReader::new(Path::new(&file), value);
+    let result = yaml::parse_yaml(&reader).and_then(|node| {
+        match key {
+            "per-node" => disruptive.per_node = reader.read_rate_limit(&node, key)?,
+            "per-fleet" => disruptive.per_fleet = reader.read_rate_limit(&node, key)?,
+            _ => reader.report_error(
+                node.position,
+                format!(
+                    "unknown setting `{key}`; expected one of {}",
+                    key_names(keys::DISRUPTION_LIMIT_KEYS).join(", ")
+                ),
+            ),
+        }
+        Some(())
+    });
+    reader.into_result(result)
+}
+
+fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode) -> Option<SocketAddr> {
+    let address =
+        canonicalize_addr(reader.parse_scalar(node, "listen", "an address with a port, such as 127.0.0.1:9870")?);
+    if !address.ip().is_loopback() {
+        let text = format!("`listen` must be a loopback address; {address} is reachable from other hosts");
+        reader.report_error(node.position, text);
+        return None;
+    }
+    Some(address)
+}
+
+/// Parses host names without ports.
+fn parse_host_names(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<String> {
+    let items = reader.read_bounded_list(node, "names", MAX_DASHBOARD_HOST_NAMES).unwrap_or_default();
+    let parse_item = |node: &YamlNode| {
+        let name = reader.read_text(node, "a host name")?;
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
+        if name.is_empty() || !name.chars().all(is_allowed) {
+            reader.report_error(
+                node.position,
+                format!("invalid host name {name:?}; expected a name without a port, such as ops.example"),
+            );
+            return None;
+        }
+        Some((name.to_owned(), node.position))
+    };
+    let names: Vec<_> = items.iter().filter_map(parse_item).collect();
+    reader.check_unique("host name", names.iter().map(|(name, position)| (name, *position)));
+    names.into_iter().map(|(name, _)| name).collect()
+}
+
+fn parse_network_checks(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<(SocketAddr, SourcePosition)> {
+    let items = reader.read_bounded_list(node, "canaries", MAX_NETWORK_CHECKS).unwrap_or_default();
+    let parse_item =
+        |node| parse_socket_addr(reader, node, "network check address", None).map(|address| (address, node.position));
+    let network_checks: Vec<_> = items.iter().filter_map(parse_item).collect();
+    reader.check_unique("network check address", network_checks.iter().copied());
+    network_checks
+}
+
+fn parse_clusters(reader: &YamlReader<'_>, node: &YamlNode, globals: &FileWideSettings<'_>) -> Vec<ParsedCluster> {
+    let Some(items) = reader.read_bounded_list(node, "clusters", MAX_CLUSTERS) else { return Vec::new() };
+    if items.is_empty() {
+        reader.report_error(node.position, "`clusters` is empty; expected at least one cluster".to_owned());
+    }
+    items.iter().filter_map(|item| cluster::parse_cluster(reader, item, globals)).collect()
+}

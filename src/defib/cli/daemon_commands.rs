@@ -1,0 +1,281 @@
+//! `defib pause`, `resume`, `reload`, `ack`, `approve`, `dashboard`: commands to the daemon. A command that changes
+//! something returns only when the change is in force and on the disk.
+
+use std::os::unix::fs::MetadataExt;
+use std::time::Duration;
+
+use defib_config::Config;
+use defib_journal::{Journal, JournalError};
+use defib_presentation::api::{
+    API_VERSION, CommandOutcome, CommandResponse, OperatorCommandRequest, SIMULATION_NOTICE,
+};
+use defib_system::clock::Clock;
+use defib_system::operator_name;
+
+use super::daemon_client::{DaemonClient, report_daemon_unreachable};
+use super::{
+    CliExit, OutputFormat, build_tokio_runtime, print_error, print_error_chain, print_json, print_line,
+    require_configured_cluster,
+};
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+                  # Pause all clusters for two hours\n  \
+                  defib pause --reason 'host maintenance' --for 2h\n\n  \
+                  # Pause one cluster\n  \
+                  defib pause --reason 'debugging etcd' --for 30m --cluster prod\n\nTo pause without the CLI, run \
+                  `echo 'host maintenance' > JOURNAL/pause`. That pause lasts until the file is removed.\n\nExit \
+                  codes:\n  \
+                  0  paused\n  \
+                  2  usage error\n  \
+                  3  rejected\n  \
+                  4  the daemon did not respond in time")]
+pub(super) struct PauseArgs {
+    /// Reason for the pause, shown wherever the pause appears
+    #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
+    reason: String,
+    /// Duration of the pause, such as 30m or 2h (maximum 7 days)
+    #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = super::parse_duration)]
+    duration: Duration,
+    /// Limit to this cluster (default: all clusters)
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+                  # Resume all clusters\n  \
+                  defib resume\n\n  \
+                  # Resume one cluster\n  \
+                  defib resume --cluster prod\n\nIf defib was paused with a pause file, remove that file \
+                  instead.\n\nExit codes:\n  \
+                  0  no pause from `defib pause` remains active\n  \
+                  2  usage error\n  \
+                  3  rejected\n  \
+                  4  the daemon did not respond in time")]
+pub(super) struct ResumeArgs {
+    /// Limit to this cluster (default: all clusters)
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+                  # Reload the configuration\n  \
+                  defib reload\n\n  \
+                  # Reload the systemd service\n  \
+                  sudo systemctl reload defib\n\nUse `defib config check` to validate the file without loading \
+                  it.\n\nExit codes:\n  \
+                  0  reloaded or unchanged\n  \
+                  2  invalid configuration\n  \
+                  3  rejected for another reason\n  \
+                  4  the daemon did not respond in time")]
+pub(super) struct ReloadArgs {
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+                  # Let defib act again after it stopped itself\n  \
+                  defib ack --playbook restart-kubelet --node cp2\n\n  \
+                  # Continue after the journal was lost (does not require the daemon)\n  \
+                  defib ack --journal\n\nExit codes:\n  \
+                  0  acknowledged, or nothing to acknowledge\n  \
+                  2  usage error\n  \
+                  3  rejected\n  \
+                  4  the daemon did not respond in time")]
+pub(super) struct AckArgs {
+    /// Playbook that caused defib to stop (`explain` shows the full command)
+    #[arg(long, value_name = "NAME", required_unless_present = "journal")]
+    playbook: Option<String>,
+    /// Node that the playbook ran on
+    #[arg(long, value_name = "NODE", required_unless_present = "journal")]
+    node: Option<String>,
+    /// Continue although the journal was lost or replaced by an older copy. The rate limit usage, pauses and stops that
+    /// were lost with it no longer apply
+    #[arg(long, conflicts_with_all = ["playbook", "node", "cluster"])]
+    journal: bool,
+    /// Cluster name (required if multiple clusters are configured)
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+                  # Print a login link\n  \
+                  defib dashboard\n\n  \
+                  # Open the link in a browser\n  \
+                  firefox \"$(defib dashboard)\"\n\nThe link can be used once and expires after five minutes. The \
+                  browser that opens it can pause, resume and recover on your behalf for twelve hours, or until the \
+                  daemon stops. Without the link, the dashboard is read-only.\n\nExit codes:\n  \
+                  0  link printed\n  \
+                  3  the daemon is not serving a dashboard\n  \
+                  4  the daemon did not respond in time")]
+pub(super) struct DashboardArgs {
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+                  # Show the proposed run\n  \
+                  defib status\n\n  \
+                  # Approve it\n  \
+                  defib approve R-3\n\nAn approval applies to this run only. defib repeats all safety checks and \
+                  limit checks before it acts.\n\nExit codes:\n  \
+                  0  the run has started\n  \
+                  2  usage error\n  \
+                  3  blocked, or no longer proposed\n  \
+                  4  the daemon did not respond in time")]
+pub(super) struct ApproveArgs {
+    /// ID of the proposed run, such as R-3
+    #[arg(value_name = "RUN")]
+    run: String,
+    /// Cluster name (required if multiple clusters are configured)
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    output: OutputFormat,
+}
+
+/// A reason must not be empty.
+fn parse_reason(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    if text.is_empty() { Err("the reason must not be empty".to_owned()) } else { Ok(text.to_owned()) }
+}
+
+pub(super) fn run_pause(args: PauseArgs, config: &Config) -> CliExit {
+    let for_ms = u64::try_from(args.duration.as_millis()).unwrap_or(u64::MAX);
+    let request = OperatorCommandRequest {
+        cluster: args.cluster,
+        reason: Some(args.reason),
+        pause_duration_ms: Some(for_ms),
+        ..OperatorCommandRequest::default()
+    };
+    send_command("pause", &request, args.output, config)
+}
+
+pub(super) fn run_dashboard(args: &DashboardArgs, config: &Config) -> CliExit {
+    send_command("dashboard", &OperatorCommandRequest::default(), args.output, config)
+}
+
+pub(super) fn run_reload(args: &ReloadArgs, config: &Config) -> CliExit {
+    send_command("reload", &OperatorCommandRequest::default(), args.output, config)
+}
+
+pub(super) fn run_resume(args: ResumeArgs, config: &Config) -> CliExit {
+    send_command(
+        "resume",
+        &OperatorCommandRequest { cluster: args.cluster, ..OperatorCommandRequest::default() },
+        args.output,
+        config,
+    )
+}
+
+pub(super) fn run_ack(args: AckArgs, config: &Config) -> CliExit {
+    let AckArgs { playbook, node, journal, cluster, output } = args;
+    if journal {
+        return ack_journal(output, config);
+    }
+    send_command(
+        "ack",
+        &OperatorCommandRequest { cluster, playbook, node, ..OperatorCommandRequest::default() },
+        output,
+        config,
+    )
+}
+
+/// Runs locally, because a daemon cannot use a lost journal. A running daemon detects the acknowledgement itself.
+fn ack_journal(output: OutputFormat, config: &Config) -> CliExit {
+    let respond = |outcome: CommandOutcome, text: String| {
+        print_answer(
+            &CommandResponse {
+                api_version: API_VERSION,
+                simulated: false,
+                outcome,
+                text,
+                started_run: None,
+                plans: Vec::new(),
+            },
+            output,
+        )
+    };
+    let user_name = match std::fs::metadata("/proc/self") {
+        Ok(metadata) => operator_name::user_at_host(metadata.uid()),
+        Err(_) => "unknown".to_owned(),
+    };
+    match Journal::acknowledge_loss(&config.journal_dir, Clock::start().now().wall, &user_name) {
+        Ok(Some(loss)) => {
+            let next = "a running daemon picks this up within a few seconds";
+            respond(CommandOutcome::Done, format!("acknowledged: the journal {loss}; {next}"))
+        }
+        Ok(None) => respond(CommandOutcome::NothingToDo, "the journal has not lost any data".to_owned()),
+        // The process that has locked the journal found nothing missing.
+        Err(error @ JournalError::Locked { .. }) => {
+            respond(CommandOutcome::NothingToDo, format!("nothing to acknowledge: {error}"))
+        }
+        Err(error) => {
+            print_error_chain(&error);
+            CliExit::UsageError
+        }
+    }
+}
+
+pub(super) fn run_approve(args: ApproveArgs, config: &Config) -> CliExit {
+    let ApproveArgs { run, cluster, output } = args;
+    send_command(
+        "approve",
+        &OperatorCommandRequest { cluster, run: Some(run), ..OperatorCommandRequest::default() },
+        output,
+        config,
+    )
+}
+
+fn send_command(name: &str, request: &OperatorCommandRequest, output: OutputFormat, config: &Config) -> CliExit {
+    if let Some(cluster) = request.cluster.as_deref()
+        && let Err(exit) = require_configured_cluster(cluster, config)
+    {
+        return exit;
+    }
+    let runtime = match build_tokio_runtime() {
+        Ok(runtime) => runtime,
+        Err(exit) => return exit,
+    };
+    match runtime.block_on(DaemonClient::new(&config.journal_dir).send_command(name, request)) {
+        Ok(answer) => print_answer(&answer, output),
+        Err(error) => report_daemon_unreachable(&error, config),
+    }
+}
+
+fn print_answer(answer: &CommandResponse, output: OutputFormat) -> CliExit {
+    let exit = match answer.outcome {
+        CommandOutcome::Done | CommandOutcome::NothingToDo | CommandOutcome::RunStarted | CommandOutcome::Preview => {
+            CliExit::Success
+        }
+        CommandOutcome::Refused | CommandOutcome::Blocked | CommandOutcome::PlanChanged => CliExit::Blocked,
+        CommandOutcome::Unknown => CliExit::Unknown,
+    };
+    if answer.simulated && output == OutputFormat::Text {
+        print_line(SIMULATION_NOTICE);
+    }
+    match (output, exit) {
+        (OutputFormat::Json, _) => return print_json(answer).max(exit),
+        (OutputFormat::Text, CliExit::Success) => print_line(&answer.text),
+        (OutputFormat::Text, CliExit::Unknown) => print_error(&format!("defib: {}", answer.text)),
+        (OutputFormat::Text, _) => print_error(&format!("defib: rejected: {}", answer.text)),
+    }
+    exit
+}

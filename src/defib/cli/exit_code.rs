@@ -1,0 +1,95 @@
+//! Exit codes. Nothing else decides them.
+//!
+//! | code | `check`, `status`, `explain` | `recover` | the others |
+//! |---|---|---|---|
+//! | 0 | healthy, or at risk | recovered, or nothing to do | done; `replay`: no action differs |
+//! | 1 | an outage: no reads, no writes, or no progress | acted and not recovered | `replay`: an action differs |
+//! | 2 | misuse, or a configuration that is wrong | the same, or no terminal to ask on | the same |
+//! | 3 | `explain`: the journal is locked, no answer | the same, or blocked, or declined | the same, or refused |
+//! | 4 | unknown: an outage cannot be excluded; `status`: no daemon answers | unknown | no daemon answers |
+//! | 5 | degraded: a node no longer does its part, and people can use the cluster; with `--strict` also: at risk | | |
+//!
+//! `recover --dry-run` is also 0 if nothing blocks the plan. After `recover` has acted on a terminal or with
+//! `--until-well`, the first column applies.
+//!
+//! Precedence: 2, 1, 3, 4, 5, 0. Output that cannot be written (a full disk) is 4; a closed pipe is not.
+
+use std::process::ExitCode;
+
+use defib_presentation::api::HealthLevel;
+
+/// The outcome of a command, in ascending order of precedence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CliExit {
+    /// 0
+    Success,
+    /// 5
+    Degraded,
+    /// 4
+    Unknown,
+    /// 3
+    Blocked,
+    /// 1
+    Unhealthy,
+    /// 2
+    UsageError,
+}
+
+impl From<CliExit> for ExitCode {
+    fn from(exit: CliExit) -> ExitCode {
+        ExitCode::from(match exit {
+            CliExit::Success => 0,
+            CliExit::Unhealthy => 1,
+            CliExit::UsageError => 2,
+            CliExit::Blocked => 3,
+            CliExit::Unknown => 4,
+            CliExit::Degraded => 5,
+        })
+    }
+}
+
+impl CliExit {
+    /// Returns the exit code for a cluster's health level. With `strict`, a cluster at risk counts as degraded.
+    pub(super) fn from_health_level(level: HealthLevel, strict: bool) -> CliExit {
+        match level {
+            HealthLevel::Risk if strict => CliExit::Degraded,
+            HealthLevel::Healthy | HealthLevel::Risk => CliExit::Success,
+            HealthLevel::Degraded => CliExit::Degraded,
+            HealthLevel::Outage => CliExit::Unhealthy,
+            HealthLevel::Unknown => CliExit::Unknown,
+        }
+    }
+
+    /// Returns the exit code for all `watched` clusters. Never succeeds if a cluster is unwatched or none is watched. A
+    /// known outage takes precedence over an unwatched cluster.
+    pub(super) fn from_health_levels(
+        watched: impl Iterator<Item = HealthLevel>,
+        has_unwatched: bool,
+        strict: bool,
+    ) -> CliExit {
+        let worst = watched.map(|level| CliExit::from_health_level(level, strict)).max().unwrap_or(CliExit::Unknown);
+        if has_unwatched { worst.max(CliExit::Unknown) } else { worst }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unwatched_cluster_is_unknown_unless_there_is_an_outage() {
+        let exit_for = |levels: &[HealthLevel], has_unwatched| {
+            CliExit::from_health_levels(levels.iter().copied(), has_unwatched, false)
+        };
+        assert_eq!(exit_for(&[HealthLevel::Healthy], false), CliExit::Success);
+        assert_eq!(exit_for(&[HealthLevel::Healthy], true), CliExit::Unknown);
+        assert_eq!(exit_for(&[HealthLevel::Healthy, HealthLevel::Outage], true), CliExit::Unhealthy);
+        assert_eq!(exit_for(&[HealthLevel::Unknown, HealthLevel::Outage], false), CliExit::Unhealthy);
+        assert_eq!(exit_for(&[HealthLevel::Risk, HealthLevel::Degraded], false), CliExit::Degraded);
+        assert_eq!(exit_for(&[], false), CliExit::Unknown);
+        assert_eq!(
+            (CliExit::from_health_level(HealthLevel::Risk, true), CliExit::from_health_level(HealthLevel::Risk, false)),
+            (CliExit::Degraded, CliExit::Success)
+        );
+    }
+}

@@ -1,0 +1,132 @@
+//! Looks up an incident and its journal rows, for `report` and `evidence`.
+
+use defib_config::Config;
+use defib_journal::{JournalReader, RecordRow, UnreadableRows};
+use defib_presentation::report::incidents;
+use defib_presentation::report::incidents::{IncidentListEntry, IncidentRecords, MAX_ROWS_READ_PER_REPORT};
+
+use super::{CliExit, cluster_name_in_journal, print_error, report_journal_error};
+
+const MAX_LISTED_INCIDENTS: usize = 8;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct IncidentSelector {
+    /// Incident ID, such as I-1 (default: the latest outage, or the latest incident if there was no outage)
+    #[arg(value_name = "INCIDENT")]
+    incident: Option<String>,
+    /// Cluster name, if the incident ID exists in several clusters
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+}
+
+/// An incident with its journal rows.
+pub(super) struct LoadedIncident {
+    pub(super) cluster: String,
+    /// The names that the cluster had during the incident.
+    pub(super) cluster_names_in_journal: Vec<String>,
+    pub(super) id: String,
+    /// The time of its first row, Unix milliseconds.
+    pub(super) opened_at_ms: i64,
+    /// Rows of the cluster and of the daemon itself, oldest first: all rows from one hour before the incident, and only
+    /// findings before that.
+    pub(super) rows: Vec<RecordRow>,
+    /// The rows that could not be read.
+    pub(super) unreadable_rows: UnreadableRows,
+    /// Whether the journal comes from a simulated cluster.
+    pub(super) is_simulated: bool,
+}
+
+impl IncidentSelector {
+    /// Finds the incident and reads its rows. Reports an error if there is none, or more than one.
+    pub(super) fn load_incident(&self, config: &Config) -> Result<LoadedIncident, CliExit> {
+        let cluster = self.cluster.as_deref().map(|name| cluster_name_in_journal(name, config)).transpose()?;
+        let reader = JournalReader::open(&config.journal_dir).map_err(|error| report_journal_error(&error))?;
+        let node_count =
+            |name: &str| config.clusters.iter().find(|entry| entry.name == name).map(|entry| entry.nodes.len());
+        let (known, damaged) = incidents::list_incidents(&reader, cluster.as_deref(), node_count)
+            .map_err(|error| report_journal_error(&error))?;
+        let incident = self.select(&known, &damaged, config)?;
+        let IncidentRecords { rows, unreadable_rows: damaged, is_truncated: truncated } =
+            incidents::read_incident_records(&reader, incident).map_err(|error| report_journal_error(&error))?;
+        if truncated {
+            print_error(&format!(
+                "defib: {} has more than {MAX_ROWS_READ_PER_REPORT} journal rows; the oldest are omitted",
+                incident.id
+            ));
+        }
+        let IncidentListEntry { cluster, stored_cluster_names: stored_names, id, first_record_at_ms: first_ms, .. } =
+            incident.clone();
+        Ok(LoadedIncident {
+            cluster,
+            cluster_names_in_journal: stored_names,
+            id,
+            opened_at_ms: first_ms,
+            rows,
+            unreadable_rows: damaged,
+            is_simulated: reader.is_simulated(),
+        })
+    }
+
+    /// Selects the incident that the arguments name. `known` is sorted newest first.
+    fn select<'a>(
+        &self,
+        known: &'a [IncidentListEntry],
+        damaged: &UnreadableRows,
+        config: &Config,
+    ) -> Result<&'a IncidentListEntry, CliExit> {
+        let journal = config.journal_dir.display();
+        let damage_note = match damaged.describe("record", "seq") {
+            Some(rows) => format!("; corrupt rows may hide an incident ({rows})"),
+            None => String::new(),
+        };
+        let Some(newest) = known.iter().find(|incident| incident.had_outage).or(known.first()) else {
+            print_error(&format!(
+                "defib: no incidents found in the journal in {journal}{damage_note}; run `defib history` to list all \
+                 events"
+            ));
+            return Err(CliExit::Unknown);
+        };
+        let multi_cluster = known.iter().any(|incident| incident.cluster != newest.cluster);
+        let label = |incident: &IncidentListEntry| {
+            if multi_cluster { format!("{} ({})", incident.id, incident.cluster) } else { incident.id.clone() }
+        };
+        let label_list = |incidents: &[IncidentListEntry]| {
+            incidents.iter().take(MAX_LISTED_INCIDENTS).map(label).collect::<Vec<_>>().join(", ")
+        };
+        let Some(requested) = &self.incident else {
+            let others: Vec<IncidentListEntry> =
+                known.iter().filter(|incident| !std::ptr::eq(*incident, newest)).cloned().collect();
+            if !others.is_empty() {
+                let kind = if newest.had_outage { "outage" } else { "incident" };
+                let id = &newest.id;
+                let cluster = &newest.cluster;
+                let others = label_list(&others);
+                print_error(&format!(
+                    "defib: showing {id}, the latest {kind} (cluster {cluster}). Other incidents: {others}"
+                ));
+            }
+            return Ok(newest);
+        };
+        let matching: Vec<&IncidentListEntry> =
+            known.iter().filter(|incident| incident.id.eq_ignore_ascii_case(requested)).collect();
+        match matching.as_slice() {
+            &[incident] => Ok(incident),
+            [] => {
+                let others = format!("the most recent are {}", label_list(known));
+                print_error(&format!(
+                    "defib: incident {requested} not found in the journal in {journal}; {others}{damage_note}"
+                ));
+                Err(CliExit::UsageError)
+            }
+            ambiguous => {
+                let clusters: Vec<&str> = ambiguous.iter().map(|incident| incident.cluster.as_str()).collect();
+                let clusters = clusters.join(", ");
+                print_error(&format!(
+                    "defib: incident {requested} exists in several clusters ({clusters}); select a cluster with \
+                     --cluster"
+                ));
+                Err(CliExit::UsageError)
+            }
+        }
+    }
+}

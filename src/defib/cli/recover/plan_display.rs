@@ -1,0 +1,305 @@
+//! Prints a diagnosis and a plan, and asks the operator.
+
+use std::io::Write;
+
+use defib_engine::action::ActionClass;
+use defib_engine::safety::blocker::{BUDGET_GUARD, TRIGGER_CHECK_NAME};
+use defib_presentation::api::{
+    ClusterStateJson, FindingKeyJson, HealthLevel, OfferedPlanJson, UnblockCategory, count_blockers_by_category,
+    distinct_blockers, is_inapplicable,
+};
+use defib_presentation::report::blocked_playbooks::render_lines_by_blocker;
+use defib_presentation::report::record_line;
+use defib_system::wall_clock;
+
+use super::RecoverOutcome;
+use crate::cli::CliExit;
+use crate::wording::pluralize;
+
+/// Returns notices about the daemon: why it does not act, and which proposal awaits approval.
+pub(crate) fn daemon_notices(state: &ClusterStateJson) -> Vec<String> {
+    let observe_reasons = state.no_journal_reason.iter().chain(&state.observe_only_reason);
+    let mut lines: Vec<String> = observe_reasons.map(|reason| format!("  observing only: {reason}")).collect();
+    // If the cluster was never evaluated, the journal's state is unknown too.
+    if state.is_evaluated() && !state.journal_writable && state.no_journal_reason.is_none() {
+        lines.push("  ! the journal is not responding, so no action can start".to_owned());
+    }
+    // An outage would hide this finding, and that is when the safety net is needed.
+    let broken = state
+        .open_findings
+        .iter()
+        .filter(|finding| finding.key.finding == defib_engine::diagnosis::SAFETY_NET_BROKEN_FINDING);
+    lines.extend(broken.map(|finding| format!("  ! {}", finding.evidence)));
+    if let Some(harm) = &state.harmful_repair {
+        let run = &harm.run;
+        let playbook = &harm.playbook;
+        let node = &harm.node;
+        lines.push(format!(
+            "  ! DEFIB HAS STOPPED ACTING on this cluster after {run} ({playbook} on {node}): {}",
+            harm.text
+        ));
+    }
+    for pause in &state.pauses {
+        let until = match pause.expires_at_ms {
+            Some(until_ms) => wall_clock::format_utc_date_time(until_ms),
+            None => "the pause file is removed".to_owned(),
+        };
+        let hint = if pause.kind == "command" { ". To resume, run `defib resume`" } else { "" };
+        lines.push(format!("  PAUSED  by {} until {until}: {}{hint}", pause.requested_by, pause.reason));
+    }
+    if let Some(proposal) = &state.proposed_run {
+        let until = wall_clock::format_utc_date_time(proposal.expires_at_ms);
+        lines.push(format!(
+            "  PROPOSED  {} on {} until {until}: `{}`",
+            proposal.playbook, proposal.node, proposal.approve_command
+        ));
+        if state.playbook_plans.iter().any(|plan| plan.playbook == proposal.playbook && plan.is_playbook_unproven) {
+            lines.push(UNPROVEN_PLAYBOOK_WARNING.to_owned());
+        }
+    }
+    // While the first line says that the VIP fails, no other line may say that it works.
+    let contradicts = state.vip_holder.is_some() && state.headline.health_level == HealthLevel::Outage;
+    if state.api_route.bypasses_vip && !contradicts {
+        let since = state
+            .api_route
+            .vip_bypassed_since_ms
+            .map_or(String::new(), |since| format!(" (since {})", wall_clock::format_utc_time_of_day(since)));
+        lines.push(match state.api_route.describe_apiserver_access() {
+            _ if state.vip_holder.is_some() => "  route   the VIP is working again".to_owned(),
+            Some(address) => format!("  route   the API is reachable at {address} but not at the VIP{since}"),
+            None => format!("  route   no API server is ready{since}"),
+        });
+    }
+    lines
+}
+
+/// The warning for a playbook that was never tested on real components.
+pub(crate) const UNPROVEN_PLAYBOOK_WARNING: &str =
+    "    ! UNPROVEN: tested only in simulation, not against a real etcd, kubelet and API server";
+
+/// Renders a plan with every check.
+pub(crate) fn render_plan(plan: &OfferedPlanJson) -> Vec<String> {
+    let trigger = match &plan.trigger_finding {
+        Some(finding) => format!("triggered by {}", finding_label(finding)),
+        None => "not triggered by any open finding".to_owned(),
+    };
+    let label = if plan.is_runnable { "PLAN" } else { "BLOCKED" };
+    let mut lines = vec![format!("{label}  {} on {}, {trigger} ({})", plan.playbook, plan.node, plan.action_class)];
+    if plan.is_playbook_unproven {
+        lines.push(UNPROVEN_PLAYBOOK_WARNING.to_owned());
+    }
+    for (index, step) in plan.steps.iter().enumerate() {
+        lines.push(format!("    {}. {step}", index + 1));
+    }
+    for blocker in &plan.blockers {
+        lines.push(format!("    ✗ {}: {}; {}", blocker.check, blocker.text, blocker.unblock_text));
+    }
+    for passed in &plan.passed_checks {
+        lines.push(format!("    ✓ {}: {}", passed.check, passed.text));
+    }
+    lines.push(format!("    limits: {}", plan.remaining_runs_text));
+    lines.push(format!("    verification: {}", plan.verification_text));
+    lines
+}
+
+/// Selects the plans that a command's arguments name.
+pub(crate) struct PlanFilter<'a> {
+    pub(crate) playbook: Option<&'a str>,
+    pub(crate) node: Option<&'a str>,
+    /// Include plans that no open finding calls for.
+    pub(crate) include_unneeded: bool,
+}
+
+impl PlanFilter<'_> {
+    /// The plans to show in full, and the other plans that match. With a named playbook or node, all matching plans are
+    /// shown in full. With `all`, or without a name, only those that an open finding calls for are.
+    pub(crate) fn partition_detailed_plans(
+        &self,
+        plans: Vec<OfferedPlanJson>,
+    ) -> (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>) {
+        let has_filter = !self.include_unneeded && (self.playbook.is_some() || self.node.is_some());
+        let matches = |plan: &OfferedPlanJson| {
+            self.playbook.is_none_or(|name| plan.playbook == name) && self.node.is_none_or(|name| plan.node == name)
+        };
+        plans.into_iter().filter(matches).partition(|plan| has_filter || plan.trigger_finding.is_some())
+    }
+}
+
+/// Renders one line per plan, in the daemon's order: whether it would run, or its first blocker.
+pub(crate) fn render_plan_summaries<'a>(plans: impl Iterator<Item = &'a OfferedPlanJson>) -> Vec<String> {
+    let mut lines = vec!["All playbooks on all nodes, if run manually:".to_owned()];
+    let mut heading = "";
+    for plan in plans {
+        let group = match (plan.is_runnable, &plan.trigger_finding) {
+            (true, _) => "would run",
+            (false, Some(_)) => "triggered but blocked",
+            (false, None) => "not triggered",
+        };
+        if heading != group {
+            lines.push(format!("    {group}:"));
+            heading = group;
+        }
+        let more = match plan.blockers.len() {
+            0 | 1 => String::new(),
+            count => format!(" (and {} more)", count - 1),
+        };
+        let blocker = plan
+            .blockers
+            .first()
+            .map(|blocker| format!(" (blocked by {}): {}{more}", blocker.check, blocker.text))
+            .unwrap_or_default();
+        lines.push(format!("        {} on {}{blocker}", plan.playbook, plan.node));
+    }
+    lines
+}
+
+/// Renders the blockers of the plans that an open finding calls for, closest to running first. Omits read-only
+/// playbooks, because they repair nothing.
+pub(crate) fn render_blocked_plans(plans: &[OfferedPlanJson]) -> Vec<String> {
+    let mut relevant: Vec<&OfferedPlanJson> =
+        plans.iter().filter(|plan| !plan.is_runnable && would_help_if_unblocked(plan)).collect();
+    relevant.sort_by_key(|plan| count_blockers_by_category(&plan.blockers));
+    let blocked_plans =
+        relevant.iter().map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
+    let mut lines = Vec::new();
+    if !relevant.is_empty() {
+        lines.push("BLOCKED (use --playbook NAME to see all safety checks)".to_owned());
+    }
+    for text in render_lines_by_blocker(blocked_plans) {
+        lines.push(format!("  {text}"));
+    }
+    lines
+}
+
+/// Returns whether the plan would change something here if it were not blocked.
+pub(crate) fn would_help_if_unblocked(plan: &OfferedPlanJson) -> bool {
+    !is_inapplicable(&plan.blockers) && plan.action_class != ActionClass::ReadOnly.name()
+}
+
+/// The line that says how many plans are hidden, and that `--all` shows them.
+pub(crate) fn hidden_plans_note(count: usize) -> Option<String> {
+    match count {
+        0 => None,
+        1 => Some("1 other playbook is hidden; use --all to show it".to_owned()),
+        _ => Some(format!("{count} other playbook and node combinations are hidden; use --all to show them")),
+    }
+}
+
+fn finding_label(key: &FindingKeyJson) -> String {
+    record_line::finding_label(&key.finding, &key.scope)
+}
+
+/// The result if no plan can run: nothing is wrong, or everything is blocked.
+pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[OfferedPlanJson]) -> RecoverOutcome {
+    match (plans, state.headline.health_level) {
+        ([], HealthLevel::Healthy | HealthLevel::Risk) => {
+            let text = match &state.active_run {
+                Some(run) => format!("defib is already running {} on {}; nothing else to do", run.playbook, run.node),
+                None if state.headline.health_level == HealthLevel::Risk => {
+                    "no problems found that a playbook can repair".to_owned()
+                }
+                None => "no problems found".to_owned(),
+            };
+            RecoverOutcome::new(CliExit::Success, "nothing-to-do", text)
+        }
+        ([], HealthLevel::Unknown) => {
+            let text = format!(
+                "the cluster state is unknown ({} could not be checked); nothing was done",
+                pluralize(state.unknown_findings.len(), "condition")
+            );
+            RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text)
+        }
+        ([], HealthLevel::Degraded | HealthLevel::Outage) => RecoverOutcome::new(
+            CliExit::Blocked,
+            "held",
+            "no playbook can repair this problem, so operator action is required; nothing was done",
+        ),
+        // The operator named these plans, but no open finding calls for them.
+        (plans, HealthLevel::Healthy | HealthLevel::Risk)
+            if plans.iter().all(|plan| plan.trigger_finding.is_none()) =>
+        {
+            RecoverOutcome::new(
+                CliExit::Success,
+                "nothing-to-do",
+                "no open finding triggers the selected playbook; nothing to do",
+            )
+        }
+        (plans, _) => RecoverOutcome::new(CliExit::Blocked, "held", blocked_message(plans)),
+    }
+}
+
+/// Describes the plan that is closest to running, its blocker, and the option that overrides the blocker.
+fn blocked_message(plans: &[OfferedPlanJson]) -> String {
+    let nearest =
+        plans.iter().min_by_key(|plan| (!would_help_if_unblocked(plan), count_blockers_by_category(&plan.blockers)));
+    let Some(plan) = nearest else { return "nothing was done".to_owned() };
+    let blocking = distinct_blockers(&plan.blockers);
+    let reason = blocking.first().map_or("", |blocker| blocker.text.as_str());
+    let blocked_only_by = |check: &str| {
+        blocking.iter().all(|blocker| blocker.check == check && blocker.unblock_category == UnblockCategory::TimePasses)
+    };
+    let hint = match (blocked_only_by(TRIGGER_CHECK_NAME), blocked_only_by(BUDGET_GUARD)) {
+        (true, _) => ". To run it without waiting, add --waive-for",
+        (_, true) => ". To override the rate limit, add --pass-limits",
+        _ => "",
+    };
+    format!("nothing was done. The closest match, {} on {}, is blocked: {reason}{hint}", plan.playbook, plan.node)
+}
+
+/// Returns the progress message. It has no countdown, so that it does not change every second.
+pub(super) fn progress_message(plans: &[OfferedPlanJson], evaluated: bool) -> String {
+    let next = plans.iter().find(|plan| {
+        plan.blockers.iter().all(|blocker| super::should_wait_for_blocker(blocker.unblock_category, false))
+    });
+    match next.or(plans.first()) {
+        Some(plan) if evaluated => waiting_for_plan_message(plan),
+        _ => "probing all nodes".to_owned(),
+    }
+}
+
+pub(super) fn waiting_for_plan_message(plan: &OfferedPlanJson) -> String {
+    format!("waiting until {} can run on {} (press Ctrl-C to cancel)", plan.playbook, plan.node)
+}
+
+/// Prompts on the terminal. Discards earlier input, and treats unreadable input as no answer. Reads on a detached
+/// thread, so that other tasks continue.
+pub(super) async fn prompt_operator(question: &str) -> String {
+    let _ = rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush);
+    let _ = write!(std::io::stderr(), "{}", defib_formats::sanitize::escape_invisible_chars(question))
+        .and_then(|()| std::io::stderr().flush());
+    let (answer_tx, answer_rx) = tokio::sync::oneshot::channel();
+    let reader = std::thread::Builder::new().name("question".to_owned()).spawn(move || {
+        let mut answer = String::new();
+        let _ = std::io::stdin().read_line(&mut answer);
+        let _ = answer_tx.send(answer);
+    });
+    match reader {
+        Ok(_) => answer_rx.await.unwrap_or_default(),
+        Err(_) => String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::interface::status::ClusterStatus;
+    use defib_presentation::api::{ClusterStateContext, WatchedCluster, build_cluster_state};
+
+    use super::*;
+
+    #[test]
+    fn reports_unresponsive_journal_only_after_evaluation() {
+        let has_notice = |status: Option<&ClusterStatus>| {
+            let frame = ClusterStateContext {
+                cluster: WatchedCluster { name: "prod".to_owned(), ..WatchedCluster::default() },
+                mode: defib_engine::interface::settings::OperatingMode::Act,
+                ..ClusterStateContext::default()
+            };
+            daemon_notices(&build_cluster_state(frame, status))
+                .iter()
+                .any(|line| line.contains("the journal does not answer"))
+        };
+        assert!(has_notice(Some(&ClusterStatus::default())));
+        assert!(!has_notice(Some(&ClusterStatus { is_journal_available: true, ..ClusterStatus::default() })));
+        assert!(!has_notice(None), "nothing was asked of it yet");
+    }
+}

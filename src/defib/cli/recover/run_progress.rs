@@ -1,0 +1,205 @@
+//! Follows a run until it finishes, printing a line for each phase and record.
+//!
+//! A daemon that restarts meanwhile no longer knows the run, so the result is then read from the journal. A step
+//! without a recorded outcome is unknown, never "not done".
+
+use std::path::Path;
+use std::time::Duration;
+
+use defib_engine::interface::record::RunOutcome;
+use defib_journal::{IntentOutcome, JournalReader, RecordBody};
+use defib_presentation::api::{EventRecordJson, OfferedPlanJson};
+use defib_presentation::report::record_line;
+use defib_system::wall_clock;
+
+use super::{DAEMON_POLL_INTERVAL, RecoverOutcome, RecoverSession};
+use crate::cli::daemon_client::DaemonClientError;
+use crate::cli::{CliExit, OutputFormat, print_wrapped_text};
+
+/// How many of the newest intents are searched for the run.
+const MAX_INTENTS: usize = 200;
+/// No run takes longer: an action's deadline and its verification take minutes.
+const RUN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+impl RecoverSession<'_> {
+    /// The number of the newest record; 0 if it is unknown.
+    pub(super) async fn latest_record_number(&self) -> u64 {
+        let records: Result<Vec<EventRecordJson>, DaemonClientError> = self.daemon_client.get("history").await;
+        records.ok().and_then(|records| records.last().map(|last| last.revision)).unwrap_or(0)
+    }
+
+    /// Follows a run that this process started until it has ended. Returns the result, and whether the run helped.
+    pub(super) async fn follow_run_to_end(&self, run: &str, mut after: u64, process: &str) -> (RecoverOutcome, bool) {
+        let started = tokio::time::Instant::now();
+        let mut phase = String::new();
+        loop {
+            // The state must be read first: once a run is missing in it, the run's last record is available.
+            let polled = async {
+                let state = self.fetch_cluster_state().await?;
+                let records: Vec<EventRecordJson> = self.daemon_client.get(&format!("history?after={after}")).await?;
+                Ok::<_, DaemonClientError>((state, records))
+            };
+            let (state, records) = match polled.await {
+                Ok(polled) => polled,
+                Err(error) => {
+                    let text = format!("{error}; {run} may still be in progress (check `defib status`)");
+                    return (RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text), false);
+                }
+            };
+            if state.process_id != process {
+                return (outcome_from_journal(self.daemon_client.journal_dir(), self.cluster, run), false);
+            }
+            for record in &records {
+                after = record.revision;
+                if let Some(outcome) = self.handle_record(run, record) {
+                    let helped =
+                        |run_end| matches!(run_end, Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered));
+                    return (outcome, matches!(&record.body, RecordBody::RunEnd(run) if helped(run.outcome())));
+                }
+            }
+            let active = match state.active_run {
+                Some(active) if active.run == run => active,
+                _ => return (self.withdrawn_outcome(run).await, false),
+            };
+            if active.phase != phase {
+                self.print_text(&format!("… {run} ({} on {}) {}", active.playbook, active.node, active.phase));
+                phase = active.phase;
+            }
+            if started.elapsed() > RUN_TIMEOUT {
+                let text = format!("{run} did not finish within {} minutes", RUN_TIMEOUT.as_secs() / 60);
+                return (RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text), false);
+            }
+            tokio::time::sleep(DAEMON_POLL_INTERVAL).await;
+        }
+    }
+
+    pub(super) fn print_text(&self, text: &str) {
+        if self.args.output == OutputFormat::Text {
+            print_wrapped_text(text);
+        }
+    }
+
+    /// Prints a record of the run. Returns the result if the record is the run's end.
+    fn handle_record(&self, run: &str, record: &EventRecordJson) -> Option<RecoverOutcome> {
+        if record.cluster != self.cluster || record.body.run_id() != Some(run) {
+            return None;
+        }
+        if let Some(line) = record_line::render_record_line(&record.body) {
+            self.print_text(&format!("{} {line}", wall_clock::format_utc_time_of_day(record.at_ms)));
+        }
+        let RecordBody::RunEnd(finished) = &record.body else { return None };
+        let text = format!("{run}: {}", finished.text);
+        Some(match finished.outcome() {
+            Some(RunOutcome::InstructionsIssued) => RecoverOutcome::new(CliExit::Success, "told", text),
+            Some(RunOutcome::Recovered) => RecoverOutcome::new(CliExit::Success, "recovered", text),
+            Some(RunOutcome::PartiallyRecovered) => RecoverOutcome::new(
+                CliExit::Unhealthy,
+                "not-recovered",
+                format!("{text}. The problem is only partially fixed"),
+            ),
+            Some(RunOutcome::Withdrawn) => RecoverOutcome::new(CliExit::Blocked, "held", text),
+            Some(RunOutcome::Refused) => RecoverOutcome::new(CliExit::Blocked, "refused", text),
+            Some(RunOutcome::Interrupted) => {
+                let text =
+                    format!("{text}; run `defib status` to see whether the problem is fixed or needs manual steps");
+                RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text)
+            }
+            Some(RunOutcome::Failed | RunOutcome::Recurred) | None => {
+                RecoverOutcome::new(CliExit::Unhealthy, "not-recovered", format!("{text}; operator action is required"))
+            }
+        })
+    }
+
+    /// The run disappeared without a record: a check failed on fresh probes, so nothing was done.
+    async fn withdrawn_outcome(&self, run: &str) -> RecoverOutcome {
+        let reason = match self.fetch_diagnosis_with_plans().await {
+            Ok(options) => options.plans.iter().find(|plan| !plan.is_runnable).map(describe_blockers),
+            Err(_) => None,
+        };
+        let reason = reason.unwrap_or_else(|| "a safety check failed on fresh probe results".to_owned());
+        RecoverOutcome::new(CliExit::Blocked, "held", format!("{run} was not started ({reason}); nothing was done"))
+    }
+}
+
+/// Reads a run's outcome from the journal after its daemon has exited.
+fn outcome_from_journal(journal: &Path, cluster: &str, run: &str) -> RecoverOutcome {
+    let unknown = |text: String| RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text);
+    let intents = match JournalReader::open(journal).and_then(|reader| reader.recent_intents(MAX_INTENTS)) {
+        Ok(intents) => intents.rows,
+        Err(error) => return unknown(format!("defib restarted, and the result of {run} is unknown ({error})")),
+    };
+    let run_intents: Vec<_> = intents.iter().filter(|intent| intent.cluster == cluster && intent.run == run).collect();
+    let Some(intent) = run_intents.first() else {
+        let text = format!("defib restarted before {run} started any action; nothing was done");
+        return RecoverOutcome::new(CliExit::Blocked, "held", text);
+    };
+    let action = &intent.action;
+    let node = &intent.node;
+    unknown(match intent.outcome {
+        Some(IntentOutcome::Done) => {
+            format!(
+                "defib restarted after {run} completed {action} on {node}; run `defib status` to see whether the \
+                 problem is fixed"
+            )
+        }
+        Some(IntentOutcome::Failed | IntentOutcome::Refused | IntentOutcome::Withdrawn) => {
+            format!("defib restarted, and {run} did not complete {action} on {node}; see `defib history` for details")
+        }
+        Some(IntentOutcome::Unknown) | None => {
+            format!(
+                "defib restarted while {run} was in progress. The result of {action} on {node} is unknown, so it \
+                 counts as done"
+            )
+        }
+    })
+}
+
+fn describe_blockers(plan: &OfferedPlanJson) -> String {
+    let blockers: Vec<_> = plan.blockers.iter().map(|blocker| format!("{}: {}", blocker.check, blocker.text)).collect();
+    blockers.join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::time::UnixMs;
+    use defib_journal::{IntentRow, Journal, OutcomeRow, WriteBatch};
+
+    use super::*;
+
+    fn append_and_wait(journal: &Journal, batch: WriteBatch) {
+        let (done, written) = std::sync::mpsc::channel();
+        journal.append(batch, move |result| done.send(result).unwrap());
+        written.recv().unwrap().unwrap();
+    }
+
+    #[test]
+    fn run_outcome_survives_daemon_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let journal = Journal::open_simulated(dir.path(), UnixMs(1)).unwrap().journal;
+        let intent = IntentRow {
+            step: "prod/R-7/2".to_owned(),
+            run: "R-7".to_owned(),
+            cluster: "prod".to_owned(),
+            action: "restart-service kubelet".to_owned(),
+            node: "cp1".to_owned(),
+            ..IntentRow::default()
+        };
+        append_and_wait(&journal, WriteBatch { intents: vec![intent], ..WriteBatch::default() });
+        let outcome_of = |run: &str| {
+            let outcome = outcome_from_journal(dir.path(), "prod", run);
+            (outcome.exit_code, outcome.result_keyword, outcome.message)
+        };
+        let (exit, result, text) = outcome_of("R-7");
+        assert_eq!((exit, result), (CliExit::Unknown, "cannot-tell"));
+        assert!(text.contains("whether restart-service kubelet on cp1 was done is unknown"), "{text}");
+        let (exit, result, text) = outcome_of("R-8");
+        assert_eq!((exit, result), (CliExit::Blocked, "held"), "{text}");
+        let outcome = IntentOutcome::Done;
+        let detail = String::new();
+        let ended = OutcomeRow { step: "prod/R-7/2".to_owned(), outcome, detail, ended_at_ms: 2 };
+        append_and_wait(&journal, WriteBatch { outcomes: vec![ended], ..WriteBatch::default() });
+        let (exit, _, text) = outcome_of("R-7");
+        assert_eq!(exit, CliExit::Unknown);
+        assert!(text.contains("did restart-service kubelet on cp1"), "{text}");
+    }
+}

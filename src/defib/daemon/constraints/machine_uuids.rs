@@ -1,0 +1,200 @@
+//! Transfers pauses, limits and stops to a machine with a known UUID before the engine sees its observation.
+//!
+//! defib acts on a node only after Talos or the hypervisor has identified the machine, so no action can precede the
+//! transfer.
+
+use std::collections::BTreeSet;
+
+use defib_engine::fleet::FleetSettings;
+use defib_engine::interface::event::EngineEvent;
+use defib_engine::observation::{ClusterId, Observation, ProbeData, ProbeOutcome, ProbeTarget, UnknownCause};
+use defib_engine::time::ClockReading;
+use defib_journal::rename_inheritance;
+use defib_journal::rename_inheritance::KnownMachine;
+
+use crate::daemon::ClusterBackend;
+use crate::daemon::engine_ports::DaemonPorts;
+use crate::engine_driver::EngineDriver;
+
+impl<O: ClusterBackend> EngineDriver<DaemonPorts<O>> {
+    /// Processes an observation that identifies a node's machine. `settings` returns the current settings.
+    pub(in crate::daemon) fn handle_machine_identity(
+        &mut self,
+        event: &mut EngineEvent,
+        settings: impl FnOnce() -> FleetSettings,
+        now: ClockReading,
+    ) {
+        self.ports.constraints.replace_host_name_with_node(event);
+        let EngineEvent::ProbeCompleted(Observation { target: ProbeTarget::Node(cluster, node), outcome, .. }) = event
+        else {
+            return;
+        };
+        let Some(uuid) = machine_uuid(outcome, node) else { return };
+        let is_busy = self.cluster_status(cluster).is_some_and(|status| status.active_run.is_some());
+        let constraints = &mut self.ports.constraints;
+        let is_new_uuid = |machine: &KnownMachine| {
+            machine.is_in_current_config
+                && machine.cluster == *cluster
+                && machine.node == *node
+                && machine.is_new_uuid(&uuid)
+        };
+        let Some(index) = constraints.known_machines.iter().position(is_new_uuid) else { return };
+        // The engine cannot switch limits during a run. Withholding the observation keeps defib from acting on the
+        // node.
+        if is_busy && constraints.known_machines.iter().any(|machine| machine.firmware_uuids.contains(&uuid)) {
+            let reason =
+                format!("{node} was renamed; its rate limits will be transferred when the current run finishes");
+            *outcome = ProbeOutcome::Unknown(UnknownCause::LocalError(reason));
+            return;
+        }
+        let last_run = constraints.last_run_number();
+        let successors =
+            rename_inheritance::find_successors_by_uuid(&mut constraints.known_machines, index, &uuid, last_run);
+        if successors.is_empty() {
+            constraints.has_unsaved_identities = true;
+            return;
+        }
+        let batch = constraints.transfer_constraints(&successors, now);
+        self.ports.append_to_journal(batch);
+        // A cluster that is still watched only passed constraints on and received none.
+        let is_changed = |id: &&ClusterId| *id == cluster || self.cluster_status(id).is_none();
+        let changed = successors.affected_clusters().filter(is_changed).cloned().collect();
+        self.apply_settings(&settings(), (&BTreeSet::new(), &changed), now);
+    }
+}
+
+/// The UUID of the node's own machine. Another machine that answers at its address does not count.
+fn machine_uuid(outcome: &ProbeOutcome, node: &str) -> Option<String> {
+    match outcome {
+        ProbeOutcome::Healthy(ProbeData::MachineIdentity(identity))
+            if identity.matches_node(node) && identity.certificate_matches_host_name() =>
+        {
+            identity.firmware_uuid.clone()
+        }
+        ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) => vm.uuid.clone(),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use defib_config::{Config, UnvalidatedConfig};
+    use defib_engine::interface::command::{OperatorAction, OperatorCommand};
+    use defib_engine::interface::event::StepPermit;
+    use defib_engine::observation::{MachineIdentity, ProbeKind, ProbePath, VirtualMachine};
+    use defib_engine::state::api_route::ApiRoute;
+    use defib_presentation::status_hub::StatusHub;
+    use defib_system::clock::Clock;
+    use tokio::sync::mpsc;
+
+    use super::*;
+    use crate::daemon::hub_settings::status_hub_settings;
+    use crate::daemon::startup::DaemonStartupState;
+    use crate::fleet_settings;
+
+    const UUID: &str = "00000000-0000-4000-8000-000000000101";
+
+    struct NoopBackend;
+
+    impl ClusterBackend for NoopBackend {
+        fn request_probe(&mut self, _: ProbeTarget, _: ProbeKind) {}
+        fn start_step(&mut self, _: StepPermit, _: Option<&str>) {}
+        fn set_api_route(&mut self, _: &ClusterId, _: ApiRoute) {}
+    }
+
+    /// A daemon without probes, with one fixed cluster and optionally another.
+    struct TestDaemon {
+        driver: EngineDriver<DaemonPorts<NoopBackend>>,
+        config: Config,
+        clock: Clock,
+    }
+
+    impl TestDaemon {
+        fn start(dir: &std::path::Path, extra_cluster: &str) -> TestDaemon {
+            let text =
+                format!("clusters:\n  - {{ name: z, nodes: [{{ name: z, address: 192.0.2.9 }}] }}\n{extra_cluster}");
+            let config = UnvalidatedConfig::new(&dir.join("defib.yaml"), &text).into_validated().unwrap();
+            let clock = Clock::start();
+            let DaemonStartupState { journal, mut constraints, configured_machines_batch: machines_batch, .. } =
+                DaemonStartupState::load_from_journal(&config, clock).unwrap();
+            let settings = fleet_settings::engine_settings(&config, Vec::new());
+            let saved = constraints.saved_state_at(clock.now()).clone();
+            let hub = Arc::new(StatusHub::new(clock, status_hub_settings(&config, &settings, None)).0);
+            let journal = (Ok(Arc::new(journal.unwrap())), mpsc::channel(1).0);
+            let ports =
+                DaemonPorts::new(journal, NoopBackend, (hub, std::sync::mpsc::sync_channel(0).0), None, constraints);
+            ports.append_to_journal(machines_batch);
+            TestDaemon { driver: EngineDriver::new(&settings, &saved, clock.now(), ports), config, clock }
+        }
+
+        fn observe(&mut self, (cluster, node): (&str, &str), kind: ProbeKind, facts: ProbeData) {
+            let target = ProbeTarget::Node(cluster.to_owned(), node.to_owned());
+            let now = self.clock.now();
+            let outcome = ProbeOutcome::Healthy(facts);
+            let mut event = EngineEvent::ProbeCompleted(Observation {
+                target,
+                path: ProbePath::TalosApi,
+                kind,
+                sent_at: now.monotonic,
+                finished_at: now.monotonic,
+                outcome,
+            });
+            self.driver.handle_machine_identity(
+                &mut event,
+                || fleet_settings::engine_settings(&self.config, Vec::new()),
+                now,
+            );
+            self.driver.run_turn([event], now);
+            let watched = self.driver.ports.constraints.take_unsaved_machines();
+            self.driver
+                .ports
+                .append_to_journal(defib_journal::WriteBatch { watched_machines_since: watched, ..Default::default() });
+        }
+
+        fn is_paused(&mut self, cluster: &str) -> bool {
+            self.driver.run_turn([], self.clock.now());
+            !self.driver.cluster_status(&cluster.to_owned()).unwrap().active_pauses.is_empty()
+        }
+    }
+
+    fn talos_identity(host_name: &str) -> ProbeData {
+        let host_name = host_name.to_owned();
+        let uuid = Some(UUID.to_owned());
+        ProbeData::MachineIdentity(MachineIdentity { host_name, firmware_uuid: uuid, ..MachineIdentity::default() })
+    }
+
+    #[test]
+    fn pause_follows_uuid_across_new_name_and_address() {
+        let vm =
+            ProbeData::HypervisorVm(Box::new(VirtualMachine { uuid: Some(UUID.to_owned()), ..Default::default() }));
+        for (kind, facts) in [(ProbeKind::MachineIdentity, talos_identity("n")), (ProbeKind::HypervisorVm, vm)] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut first = TestDaemon::start(dir.path(), "  - { name: a, nodes: [{ name: x, address: 192.0.2.1 }] }");
+            first.observe(("a", "x"), ProbeKind::MachineIdentity, talos_identity("x"));
+            let duration = std::time::Duration::from_secs(3_600);
+            let request = OperatorAction::Pause { cluster: Some("a".to_owned()), reason: "racks".to_owned(), duration };
+            first.driver.run_turn(
+                [EngineEvent::CommandReceived(OperatorCommand {
+                    request_id: 1,
+                    requested_by: "ada".to_owned(),
+                    action: request,
+                })],
+                first.clock.now(),
+            );
+            drop(first);
+            drop(TestDaemon::start(dir.path(), ""));
+
+            let nodes = "[{ name: n, address: 192.0.2.3 }, { name: m, address: 192.0.2.4 }]";
+            let renamed_cluster = format!("  - {{ name: b, nodes: {nodes} }}");
+            let mut later = TestDaemon::start(dir.path(), &renamed_cluster);
+            later.observe(("b", "m"), ProbeKind::MachineIdentity, talos_identity("n"));
+            assert!(!later.is_paused("b"), "it answered at the address of another node");
+            later.observe(("b", "n"), kind, facts);
+            assert!(later.is_paused("b") && !later.is_paused("z"));
+            drop(later);
+            assert!(TestDaemon::start(dir.path(), &renamed_cluster).is_paused("b"), "the journal has it, too");
+        }
+    }
+}

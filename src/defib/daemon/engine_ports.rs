@@ -1,0 +1,376 @@
+//! Connects the engine to the journal, the hub, the terminal and the clusters. Forwards each engine request without
+//! blocking.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::Duration;
+
+use defib_engine::interface::command::CommandReply;
+use defib_engine::interface::event::{EngineEvent, StepPermit};
+use defib_engine::interface::record::{JournalBatch, JournalRecord, RunOutcome, StepId};
+use defib_engine::interface::status::ClusterStatus;
+use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
+use defib_engine::state::api_route::ApiRoute;
+use defib_engine::time::{ClockReading, MonotonicTime};
+use defib_formats::sanitize::format_error_chain;
+use defib_journal::body::TextBody;
+use defib_journal::recording::FlightRecorder;
+use defib_journal::{Journal, JournalError, NewRecord, RecordBody, WriteBatch, records};
+use defib_presentation::metrics::ClusterGauges;
+use defib_presentation::report::layer_levels;
+use defib_presentation::report::state_recorder::ClusterStateRecorder;
+use defib_presentation::status_hub::{PendingReplies, QueuedCommand, StatusHub, StatusHubSettings};
+use defib_presentation::{api, metrics};
+use defib_system::clock::Clock;
+use tokio::sync::{Notify, mpsc};
+
+use super::constraints::ActionConstraintStore;
+use super::shutdown::ShutdownStepOutcomes;
+use super::systemd::SystemdNotifier;
+use super::uptime::UptimeCounter;
+use super::{ClusterBackend, DaemonError};
+use crate::engine_driver::EnginePorts;
+
+/// Records queued for printing. Further ones are dropped, but the journal has them all.
+pub(super) const PRINT_QUEUE_CAPACITY: usize = 1024;
+/// The states of the layers are written to the journal at most this often.
+const LAYER_WRITE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The engine's ports in a running daemon or rehearsal.
+pub(super) struct DaemonPorts<O> {
+    /// The journal, or why there is none.
+    journal: Result<Arc<Journal>, String>,
+    /// Notified when the journal was removed or replaced.
+    pub(super) journal_replaced_signal: Arc<Notify>,
+    /// Each batch gets exactly one acknowledgement.
+    pub(super) journal_batches_sent: u64,
+    ack_tx: mpsc::Sender<EngineEvent>,
+    pub(super) cluster_backend: O,
+    print_tx: SyncSender<NewRecord>,
+    gauges: ClusterGauges,
+    pub(super) status_hub: Arc<StatusHub>,
+    pending_replies: PendingReplies,
+    /// Intents without an outcome, by the step's id.
+    open_intents: BTreeMap<String, OpenIntent>,
+    /// Every cluster's layers as they were last written to the journal.
+    written_layers: BTreeMap<ClusterId, RecordBody>,
+    /// The layers that have changed since.
+    changed_layers: BTreeMap<ClusterId, RecordBody>,
+    layers_written_at: Option<MonotonicTime>,
+    uptime: UptimeCounter,
+    states: ClusterStateRecorder,
+    /// `None` without a journal, because recordings are stored next to it.
+    pub(super) flight_recorder: Option<FlightRecorder>,
+    pub(super) constraints: ActionConstraintStore,
+    pub(super) systemd_notifier: SystemdNotifier,
+}
+
+/// An intent without an outcome.
+struct OpenIntent {
+    cluster: ClusterId,
+    run: String,
+    action: String,
+}
+
+impl<O> DaemonPorts<O> {
+    /// Creates the ports from the journal and its acknowledgement channel, the hub, and the printer thread's queue.
+    pub(super) fn new(
+        (journal, ack_tx): (Result<Arc<Journal>, String>, mpsc::Sender<EngineEvent>),
+        backend: O,
+        (hub, print_tx): (Arc<StatusHub>, SyncSender<NewRecord>),
+        recorder: Option<FlightRecorder>,
+        constraints: ActionConstraintStore,
+    ) -> DaemonPorts<O> {
+        DaemonPorts {
+            journal,
+            journal_replaced_signal: Arc::default(),
+            journal_batches_sent: 0,
+            ack_tx,
+            cluster_backend: backend,
+            print_tx,
+            gauges: ClusterGauges::default(),
+            status_hub: hub,
+            pending_replies: PendingReplies::default(),
+            open_intents: BTreeMap::new(),
+            written_layers: BTreeMap::new(),
+            changed_layers: BTreeMap::new(),
+            layers_written_at: None,
+            uptime: UptimeCounter::default(),
+            states: ClusterStateRecorder::default(),
+            flight_recorder: recorder,
+            constraints,
+            systemd_notifier: SystemdNotifier::default(),
+        }
+    }
+
+    pub(super) fn register_operator_command(&mut self, command: QueuedCommand) -> EngineEvent {
+        EngineEvent::CommandReceived(self.pending_replies.register(command))
+    }
+
+    pub(super) fn write_lifecycle_record(&self, body: RecordBody, clock: Clock) {
+        let record = records::new_process_record(body, clock.now().wall);
+        self.broadcast(&record);
+        self.append_to_journal(WriteBatch { records: vec![record], ..WriteBatch::default() });
+    }
+
+    /// Journals a daemon lifecycle event, then calls `on_written` with the result.
+    pub(super) fn write_lifecycle_record_then(
+        &self,
+        body: RecordBody,
+        clock: Clock,
+        on_written: impl FnOnce(Result<(), String>) + Send + 'static,
+    ) {
+        let record = records::new_process_record(body, clock.now().wall);
+        self.broadcast(&record);
+        match &self.journal {
+            Err(reason) => on_written(Err(reason.clone())),
+            Ok(journal) => {
+                let batch = WriteBatch { records: vec![record], ..WriteBatch::default() };
+                journal.append(batch, move |result| on_written(result.map_err(|error| format_error_chain(&error))));
+            }
+        }
+    }
+
+    /// Applies a new configuration: other clusters, or other settings for the same ones.
+    pub(super) fn apply_hub_settings(&mut self, settings: StatusHubSettings) {
+        let is_watched = |cluster: &ClusterId| settings.clusters.iter().any(|entry| entry.name == *cluster);
+        self.gauges.retain_clusters(is_watched);
+        self.written_layers.retain(|cluster, _| is_watched(cluster));
+        self.changed_layers.retain(|cluster, _| is_watched(cluster));
+        // Flush before the journal learns of renames, so that these minutes move to the new names.
+        self.flush_uptime(self.constraints.turn_started_at, is_watched);
+        self.states.reconfigure(&settings);
+        self.status_hub.reconfigure(settings);
+    }
+
+    /// Writes the accumulated uptime to the journal when it is due.
+    pub(super) fn flush_uptime_if_due(&mut self, now: ClockReading) {
+        if self.uptime.is_flush_due(now) {
+            self.flush_uptime(now, |_| true);
+        }
+    }
+
+    fn flush_uptime(&mut self, now: ClockReading, is_watched: impl Fn(&ClusterId) -> bool) {
+        let days = self.uptime.take_daily_totals(now, is_watched);
+        if !days.is_empty() {
+            self.append_to_journal(WriteBatch { uptime_increments: days, ..WriteBatch::default() });
+        }
+    }
+
+    /// Writes what `status` shows to the journal if it changed.
+    pub(super) fn write_changed_cluster_states(&mut self, now: ClockReading) {
+        let records = self.states.take_due_records(&self.status_hub.settings(), now);
+        if !records.is_empty() {
+            self.append_to_journal(WriteBatch { records, ..WriteBatch::default() });
+        }
+    }
+
+    /// Writes the layers' states to the journal if they changed. [`LAYER_WRITE_INTERVAL`] is the shortest interval, so
+    /// that a cluster that flaps cannot fill the journal.
+    pub(super) fn write_changed_layer_states(&mut self, now: ClockReading) {
+        let too_soon = self.layers_written_at.is_some_and(|at| now.monotonic.duration_since(at) < LAYER_WRITE_INTERVAL);
+        if too_soon || self.changed_layers.is_empty() {
+            return;
+        }
+        let mut batch = WriteBatch::default();
+        for (cluster, body) in std::mem::take(&mut self.changed_layers) {
+            let record = records::new_process_record(body.clone(), now.wall);
+            batch.records.push(NewRecord { cluster: cluster.clone(), ..record });
+            self.written_layers.insert(cluster, body);
+        }
+        self.layers_written_at = Some(now.monotonic);
+        self.append_to_journal(batch);
+    }
+
+    /// Logs the cluster state on one line, with the same wording as the other outputs.
+    fn log_state(&self, cluster: &ClusterId, status: &ClusterStatus) {
+        let settings = self.status_hub.settings();
+        let Some(watched) = settings.clusters.iter().find(|entry| entry.name == *cluster) else { return };
+        let headline = api::build_headline(watched.text_context(settings.mode), Some(status));
+        tracing::info!(target: "defib::state", "{cluster}: {}", defib_presentation::report::record_line::cluster_state_line(&headline));
+    }
+
+    /// Writes a batch without waiting for its acknowledgement.
+    pub(super) fn append_to_journal(&self, batch: WriteBatch) {
+        let Ok(journal) = &self.journal else { return };
+        let replaced = Arc::clone(&self.journal_replaced_signal);
+        journal.append(batch, move |result| {
+            if let Err(error) = result {
+                handle_write_error(&error, &replaced);
+            }
+        });
+    }
+
+    /// Publishes a record to the hub and the printer. If the print queue is full, the line is skipped.
+    fn broadcast(&self, record: &NewRecord) {
+        self.status_hub.publish_record(record);
+        let _ = self.print_tx.try_send(record.clone());
+    }
+
+    /// Journals the shutdown. A step without an outcome is recorded as *unknown*: it may have been executed.
+    pub(super) fn write_shutdown_records(
+        &mut self,
+        reason: &str,
+        mut final_outcomes: ShutdownStepOutcomes,
+        clock: Clock,
+    ) {
+        self.flush_uptime(self.constraints.turn_started_at, |_| false);
+        let at = clock.now().wall;
+        let mut batch = WriteBatch::default();
+        for (step, OpenIntent { cluster, run, action }) in std::mem::take(&mut self.open_intents) {
+            let step = StepId(step);
+            let outcome = final_outcomes.take_outcome(&step, reason);
+            batch.outcomes.push(records::outcome_row(&step, &outcome, at));
+            let record = records::to_row(
+                &JournalRecord::StepEnded { run_id: run, step_id: step, action_description: action, outcome },
+                &cluster,
+                at,
+                None,
+            );
+            self.broadcast(&record);
+            batch.records.push(record);
+        }
+        if !batch.outcomes.is_empty() {
+            self.append_to_journal(batch);
+        }
+        self.write_lifecycle_record(RecordBody::ProcessExit(TextBody { text: format!("shut down ({reason})") }), clock);
+    }
+}
+
+impl<O: ClusterBackend> EnginePorts for DaemonPorts<O> {
+    fn write_journal_batch(&mut self, batch: JournalBatch) {
+        self.journal_batches_sent += 1;
+        self.constraints.apply_journal_batch(&batch);
+        if let Some(recorder) = &mut self.flight_recorder {
+            recorder.record_batch(&batch);
+        }
+        metrics::count_finished_runs(&batch);
+        for record in &batch.records {
+            // `notify` sends messages to people; these lines are for people who only read the log.
+            match record {
+                JournalRecord::RunEnded {
+                    run_id: run,
+                    outcome: RunOutcome::Failed | RunOutcome::Recurred,
+                    text,
+                    ..
+                } => {
+                    tracing::error!(cluster = batch.cluster, run, "{text}; operator action is required");
+                }
+                JournalRecord::HarmfulRepair(harm) => {
+                    tracing::error!(cluster = batch.cluster, run = harm.run_id, "{harm}; operator action is required");
+                }
+                _ => {}
+            }
+        }
+        for intent in &batch.step_intents {
+            let action = format!("{} on {}", intent.action, intent.node);
+            let entry = OpenIntent { cluster: intent.cluster.clone(), run: intent.run_id.clone(), action };
+            self.open_intents.insert(intent.step_id.0.clone(), entry);
+        }
+        for (step, _) in &batch.step_outcomes {
+            self.open_intents.remove(&step.0);
+        }
+        let mut rows = records::to_write_batch(&batch, defib_system::clock::boot_relative_now().as_ref());
+        if !rows.intents.is_empty() {
+            rows.watched_machines_since = self.constraints.take_unsaved_machines();
+        }
+        for record in &rows.records {
+            self.broadcast(record);
+        }
+        let ack_tx = self.ack_tx.clone();
+        let cluster = batch.cluster;
+        let id = batch.id;
+        let acknowledge = move |result: Result<(), String>| {
+            if ack_tx.try_send(EngineEvent::BatchStored { cluster, batch_id: id, result }).is_err() {
+                tracing::error!(
+                    "cannot deliver a journal acknowledgment because the main loop has stopped or is stuck"
+                );
+            }
+        };
+        match &self.journal {
+            // The batch is refused, so the engine never starts its steps.
+            Err(reason) => acknowledge(Err(reason.clone())),
+            Ok(journal) => {
+                let replaced = Arc::clone(&self.journal_replaced_signal);
+                journal.append(rows, move |result| {
+                    acknowledge(result.map_err(|error| {
+                        handle_write_error(&error, &replaced);
+                        error.to_string()
+                    }));
+                });
+            }
+        }
+    }
+
+    fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind) {
+        self.cluster_backend.request_probe(target, kind);
+    }
+
+    fn start_step(&mut self, step: StepPermit) {
+        let host_name = self.constraints.first_reported_host_name(step.cluster(), step.node());
+        self.cluster_backend.start_step(step, host_name);
+    }
+
+    fn set_api_route(&mut self, cluster: &ClusterId, route: ApiRoute) {
+        self.cluster_backend.set_api_route(cluster, route);
+    }
+
+    fn publish_status(&mut self, cluster: &ClusterId, status: &ClusterStatus) {
+        let changed = self.gauges.update(cluster, status);
+        self.status_hub.publish_status(cluster, status);
+        self.states.update_status(cluster, status);
+        if changed {
+            self.uptime.set_health_level(
+                cluster,
+                api::HealthLevel::from_status(status),
+                self.constraints.turn_started_at,
+            );
+            self.log_state(cluster, status);
+        }
+        let body = layer_levels::layer_levels_record(status);
+        if self.written_layers.get(cluster) == Some(&body) {
+            self.changed_layers.remove(cluster);
+        } else {
+            self.changed_layers.insert(cluster.clone(), body);
+        }
+    }
+
+    fn before_event(&mut self, event: &EngineEvent) {
+        if let Some(recorder) = &mut self.flight_recorder {
+            recorder.record_event(event);
+        }
+    }
+
+    fn before_evaluation<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
+        self.constraints.turn_started_at = now;
+        if let Some(recorder) = &mut self.flight_recorder {
+            recorder.record_turn(now, due);
+        }
+    }
+
+    fn reply_to_command(&mut self, command: u64, reply: CommandReply) {
+        self.pending_replies.send_reply(command, reply);
+    }
+}
+
+/// Logs a rejected batch. If the journal was removed or replaced, requests a restart, which is the only way to read the
+/// new one.
+fn handle_write_error(error: &JournalError, replaced: &Notify) {
+    tracing::error!(error = format_error_chain(error), "failed to write to the journal");
+    if error.requires_restart() {
+        replaced.notify_one();
+    }
+}
+
+/// Starts a thread that prints, so that a terminal that hangs blocks nothing else.
+pub(super) fn spawn_printer_thread(
+    mut print: impl FnMut(&NewRecord) + Send + 'static,
+) -> Result<SyncSender<NewRecord>, DaemonError> {
+    let (sender, lines) = sync_channel::<NewRecord>(PRINT_QUEUE_CAPACITY);
+    std::thread::Builder::new()
+        .name("story".to_owned())
+        .spawn(move || lines.into_iter().for_each(|record| print(&record)))
+        .map_err(DaemonError::SpawnPrinterThread)?;
+    Ok(sender)
+}

@@ -1,0 +1,161 @@
+//! Takes scheduled etcd snapshots in background tasks.
+//!
+//! One snapshot runs at a time across all clusters, from a follower that has every entry. A snapshot is read-only but
+//! slows the member down, so none is taken during an outage or a run. A failed snapshot is retried later, and reported
+//! by the finding `backup-failed`. Does not restore snapshots.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use defib_clusters::client::etcd::EtcdMemberClient;
+use defib_clusters::etcd_snapshot;
+use defib_clusters::etcd_snapshot::SnapshotDirectory;
+use defib_clusters::fleet_clients::FleetClients;
+use defib_engine::observation::{EtcdStatus, SnapshotStatus};
+use defib_engine::time::UnixMs;
+use defib_formats::sanitize::format_error_chain;
+use defib_presentation::status_hub::StatusHub;
+use defib_system::clock::Clock;
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+
+use crate::wording::pluralize;
+
+const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The wait after a failed snapshot. If the schedule is shorter, that is the wait.
+const RETRY_AFTER: Duration = Duration::from_secs(10 * 60);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Spawns one task into `tasks` for each cluster with a snapshot schedule. `snapshot_lock` is locked during a snapshot
+/// of any cluster.
+pub(super) fn spawn_snapshot_schedules<'a>(
+    snapshot_dirs: impl Iterator<Item = &'a Arc<SnapshotDirectory>>,
+    clients: &Arc<FleetClients>,
+    (hub, snapshot_lock): &(Arc<StatusHub>, Arc<Mutex<()>>),
+    clock: Clock,
+    tasks: &mut JoinSet<()>,
+) {
+    for snapshots in snapshot_dirs {
+        tasks.spawn(run_schedule(
+            Arc::clone(snapshots),
+            Arc::clone(clients),
+            Arc::clone(hub),
+            clock,
+            Arc::clone(snapshot_lock),
+        ));
+    }
+}
+
+async fn run_schedule(
+    snapshots: Arc<SnapshotDirectory>,
+    clients: Arc<FleetClients>,
+    hub: Arc<StatusHub>,
+    clock: Clock,
+    snapshot_lock: Arc<Mutex<()>>,
+) {
+    let retry_after = RETRY_AFTER.min(snapshots.snapshot_interval());
+    let mut failed_at = None;
+    loop {
+        tokio::time::sleep(DUE_CHECK_INTERVAL).await;
+        let backing_off = failed_at.is_some_and(|at| clock.monotonic_now().duration_since(at) < retry_after);
+        if backing_off || !is_quiet(&hub, snapshots.cluster_name()) {
+            continue;
+        }
+        let dir = Arc::clone(&snapshots);
+        let listing = run_blocking(move || dir.read_status().map_err(|error| dir_error_message(&dir, &error))).await;
+        let result = match listing {
+            Ok(existing) if !is_due(&existing, clock.now().wall) => continue,
+            Ok(_) => {
+                let _guard = snapshot_lock.lock().await;
+                take_snapshot(&snapshots, &clients.etcd_member_clients(snapshots.cluster_name()), clock.now().wall)
+                    .await
+            }
+            Err(reason) => Err(reason),
+        };
+        let cluster = snapshots.cluster_name();
+        match result {
+            Ok(text) => {
+                tracing::info!(cluster, "etcd snapshot saved: {text}");
+                snapshots.set_last_error(None);
+                failed_at = None;
+            }
+            Err(reason) => {
+                tracing::warn!(cluster, "etcd snapshot failed: {reason}");
+                snapshots.set_last_error(Some(reason));
+                failed_at = Some(clock.monotonic_now());
+            }
+        }
+    }
+}
+
+/// Returns whether the cluster has no outage and no active run. False until its first status.
+fn is_quiet(hub: &StatusHub, cluster: &str) -> bool {
+    hub.latest_status(cluster).1.is_some_and(|status| !status.has_failure() && status.active_run.is_none())
+}
+
+/// A snapshot dated in the future, after the clock was set back, counts as recent. Otherwise every check would take
+/// another one.
+fn is_due(existing: &SnapshotStatus, now: UnixMs) -> bool {
+    existing.newest_snapshot.is_none_or(|newest| now.duration_since(newest.taken_at) >= existing.interval)
+}
+
+async fn take_snapshot(
+    snapshots: &Arc<SnapshotDirectory>,
+    members: &[(String, Arc<EtcdMemberClient>)],
+    now: UnixMs,
+) -> Result<String, String> {
+    let mut responding: Vec<(&String, &Arc<EtcdMemberClient>, EtcdStatus)> = Vec::new();
+    let mut unresponsive = Vec::new();
+    for (name, member) in members {
+        match member.status(STATUS_TIMEOUT).await {
+            Ok(status) => responding.push((name, member, status)),
+            Err(error) => unresponsive.push(format!("{name}: {error}")),
+        }
+    }
+    let statuses: Vec<&EtcdStatus> = responding.iter().map(|(_, _, status)| status).collect();
+    let source = etcd_snapshot::select_snapshot_member(&statuses).and_then(|index| responding.get(index));
+    let Some((name, member, _)) = source else {
+        let reason = if unresponsive.is_empty() { String::new() } else { format!(" ({})", unresponsive.join("; ")) };
+        return Err(format!("no etcd member can provide a snapshot{reason}"));
+    };
+    let dir = Arc::clone(snapshots);
+    let file =
+        run_blocking(move || dir.prepare_next_snapshot_path(now).map_err(|error| dir_error_message(&dir, &error)))
+            .await?;
+    let saved = etcd_snapshot::save_snapshot(member, &file).await.map_err(|error| format_error_chain(&error))?;
+    let dir = Arc::clone(snapshots);
+    let pruned =
+        run_blocking(move || dir.prune_old_snapshots().map_err(|error| dir_error_message(&dir, &error))).await?;
+    let pruned_note =
+        if pruned == 0 { String::new() } else { format!("; pruned {}", pluralize(pruned, "old snapshot")) };
+    Ok(format!("wrote {} bytes from {name} to {}{pruned_note}", saved.size_bytes, file.display()))
+}
+
+fn dir_error_message(snapshots: &SnapshotDirectory, error: &std::io::Error) -> String {
+    format!("{}: {error}", AsRef::<std::path::Path>::as_ref(snapshots).display())
+}
+
+/// The disk may be slow, and must not block the loop.
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::observation::SnapshotInfo;
+
+    use super::*;
+
+    #[test]
+    fn snapshot_is_due_when_missing_or_as_old_as_the_interval() {
+        let snapshots = |at: Option<i64>| SnapshotStatus {
+            interval: Duration::from_secs(60),
+            newest_snapshot: at.map(|at| SnapshotInfo { taken_at: UnixMs(at), size_bytes: 1 }),
+            last_error: None,
+        };
+        assert!(is_due(&snapshots(None), UnixMs(0)) && is_due(&snapshots(Some(0)), UnixMs(60_000)));
+        assert!(!is_due(&snapshots(Some(0)), UnixMs(59_999)) && !is_due(&snapshots(Some(1_000_000)), UnixMs(0)));
+    }
+}

@@ -1,0 +1,343 @@
+//! Checks, for each second of every rehearsal, that `status` with and without a daemon, the dashboard, the
+//! notifications and `report` agree.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use defib_config::playbook;
+use defib_engine::fleet::FleetSettings;
+use defib_engine::interface::event::{EngineEvent, ObserverHealth, StepPermit};
+use defib_engine::interface::record::JournalBatch;
+use defib_engine::interface::saved_state::SavedState;
+use defib_engine::interface::settings::OperatingMode;
+use defib_engine::interface::status::ClusterStatus;
+use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
+use defib_engine::platform::Platform;
+use defib_engine::playbook::Playbook;
+use defib_engine::time::{ClockReading, MonotonicTime};
+use defib_journal::{NewRecord, RecordBody, RecordRow, records};
+use defib_presentation::api;
+use defib_presentation::api::{ClusterStateContext, ClusterStateJson, FindingKeyJson, HealthLevel, WatchedCluster};
+use defib_presentation::history::JournalHistory;
+use defib_presentation::notify::notification_thread::NotificationThread;
+use defib_presentation::report::state_recorder::ClusterStateRecorder;
+use defib_presentation::report::{postmortem, status_screen};
+use defib_presentation::status_hub::StatusHubSettings;
+use defib_simulator::scenario::Scenario;
+use defib_simulator::world::{MODEL_CLUSTER_NAME, SIMULATION_START_TIME, SimulatedWorld};
+use defib_simulator::{scenario, world};
+
+use crate::daemon::rehearsal::DELAY_BEFORE_FIRST_EVENT;
+use crate::engine_driver::{EngineDriver, EnginePorts};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Collects the engine's requests in one turn.
+#[derive(Default)]
+struct CapturingPorts {
+    batches: Vec<JournalBatch>,
+    probes: Vec<(ProbeTarget, ProbeKind)>,
+    steps: Vec<StepPermit>,
+    states: ClusterStateRecorder,
+}
+
+impl EnginePorts for CapturingPorts {
+    fn write_journal_batch(&mut self, batch: JournalBatch) {
+        self.batches.push(batch);
+    }
+    fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind) {
+        self.probes.push((target, kind));
+    }
+    fn start_step(&mut self, step: StepPermit) {
+        self.steps.push(step);
+    }
+    fn set_api_route(&mut self, _: &ClusterId, _: defib_engine::state::api_route::ApiRoute) {}
+    fn publish_status(&mut self, cluster: &ClusterId, status: &ClusterStatus) {
+        self.states.update_status(cluster, status);
+    }
+}
+
+fn test_cluster() -> WatchedCluster {
+    let numbered = |prefix: &str| (1..=3).map(|number| format!("{prefix}{number}")).collect();
+    let nodes = numbered("cp");
+    let addresses = numbered("192.0.2.");
+    let vip = Some("192.0.2.100:6443".to_owned());
+    WatchedCluster {
+        name: MODEL_CLUSTER_NAME.to_owned(),
+        nodes,
+        node_addresses: addresses,
+        vip,
+        platform: Platform::Talos,
+        ..WatchedCluster::default()
+    }
+}
+
+/// Returns the engine's settings for a story, with every playbook allowed that defib may run by itself.
+fn story_settings(story: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) -> FleetSettings {
+    let mut settings = world::model_settings(3, mode, playbooks.to_vec());
+    let is_allowed = |candidate: &&Playbook| {
+        !candidate.is_manual_only() && playbook::find_superseding_playbook(playbooks, candidate).is_none()
+    };
+    let allows = |name: &String| playbooks.iter().filter(is_allowed).any(|candidate| candidate.name == *name);
+    settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(allows));
+    if story.colocated_node_count.is_some() {
+        world::enable_hypervisor_probes(&mut settings);
+    }
+    settings
+}
+
+/// Plays a story for as long as `defib rehearse` does. Returns the journal, and for each second from the first fault
+/// on the time, the engine's status and the number of rows.
+fn simulate(
+    story: &Scenario,
+    mode: OperatingMode,
+    playbooks: &[Playbook],
+) -> (Vec<RecordRow>, Vec<(ClockReading, ClusterStatus, usize)>) {
+    let settings = story_settings(story, mode, playbooks);
+    let hub_settings =
+        StatusHubSettings { mode, clusters: vec![test_cluster()], simulated: true, ..StatusHubSettings::default() };
+    let clock_at = |mono: MonotonicTime| ClockReading {
+        monotonic: mono,
+        wall: SIMULATION_START_TIME.later_by(mono.duration_since(MonotonicTime(0))),
+    };
+    let first_fault = MonotonicTime(0) + DELAY_BEFORE_FIRST_EVENT;
+    let mut next_second = MonotonicTime(10_000);
+    let mut world = SimulatedWorld::new(&settings, story.build_model(1), 1);
+    let mut driver =
+        EngineDriver::new(&settings, &SavedState::default(), clock_at(next_second), CapturingPorts::default());
+    let mut cues = story.events.iter().peekable();
+    let mut wake = None;
+    let mut served_for = 0;
+    let mut rows = Vec::<NewRecord>::new();
+    let mut seconds = Vec::new();
+    let mut now = clock_at(next_second);
+    loop {
+        now = clock_at(
+            [world.next_event_at(), wake]
+                .into_iter()
+                .flatten()
+                .fold(next_second, MonotonicTime::min)
+                .max(now.monotonic),
+        );
+        while let Some(cue) = cues.next_if(|cue| first_fault + cue.offset_from_start <= now.monotonic) {
+            for fault in &cue.faults {
+                if cue.injects_faults {
+                    world.model.inject_fault(fault)
+                } else {
+                    world.model.clear_fault(fault)
+                };
+            }
+        }
+        let mut events = world.advance_to(now.monotonic, true);
+        let health = ObserverHealth { timer_lag: Duration::ZERO, pause_file_reason: None };
+        if now.monotonic == next_second {
+            events.push(EngineEvent::ObserverHealth(health));
+        }
+        wake = driver.run_turn(events, now).map(|wake| wake.max(MonotonicTime(now.monotonic.0 + 1)));
+        let CapturingPorts { batches, probes, steps, states } = &mut driver.ports;
+        for batch in batches.drain(..) {
+            rows.extend(records::to_write_batch(&batch, None).records);
+            let stored_event = EngineEvent::BatchStored { cluster: batch.cluster, batch_id: batch.id, result: Ok(()) };
+            world.schedule_event(Duration::from_millis(2), stored_event);
+        }
+        rows.extend(states.take_due_records(&hub_settings, now));
+        probes.drain(..).for_each(|(target, kind)| world.request_probe(&target, kind));
+        steps.drain(..).for_each(|step| drop(world.start_step(&step)));
+        if now.monotonic < next_second {
+            continue;
+        }
+        next_second = next_second + SECOND;
+        if now.monotonic < first_fault {
+            continue;
+        }
+        let Some(status) = driver.cluster_status(&MODEL_CLUSTER_NAME.to_owned()) else { continue };
+        seconds.push((now, status.clone(), rows.len()));
+        let after = now.monotonic.duration_since(first_fault + story.duration()).as_secs();
+        served_for = if after > 0 && world.model.accepts_writes() { served_for + 1 } else { 0 };
+        if served_for > 30 && status.active_run.is_none() && (!status.has_failure() || after >= 360) || after >= 1_200 {
+            break;
+        }
+    }
+    let to_row = |(seq, record): (i64, NewRecord)| {
+        let (kind, json) = record.body.to_columns().unwrap();
+        RecordRow::from_columns(seq, record.at_ms, &record.cluster, &kind, json)
+    };
+    ((1..).zip(rows).map(to_row).collect(), seconds)
+}
+
+/// Collapses whitespace.
+fn collapse_whitespace(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Returns the visible text of an HTML page.
+fn html_text(page: &str) -> String {
+    let text = page.split('<').map(|piece| piece.split_once('>').map_or(piece, |(_, text)| text));
+    String::from_iter(text).replace("&#39;", "'").replace("&quot;", "\"")
+}
+
+/// Asserts that the terminal, the dashboard and the journal give the same headline and cells.
+fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson, context: &str) {
+    let render =
+        |state| collapse_whitespace(&status_screen::render_status_screen(state, &[], "defib", usize::MAX).join("\n"));
+    let with_daemon = render(live);
+    let without_daemon = render(from_journal);
+    let page = collapse_whitespace(&html_text(&defib_presentation::web::page_of_state(&test_cluster(), live)));
+    let level = live.headline.health_level;
+    let (shown_level, title, sentence) = live.headline.level_title_and_sentence();
+    let first = collapse_whitespace(&format!("{} {title} {sentence}", shown_level.symbol()));
+    assert!(
+        page.contains(&first) && with_daemon.contains(&collapse_whitespace(sentence)),
+        "{context}: {first}\n{page}\n{with_daemon}"
+    );
+    // Two lines of the screen are about the daemon.
+    let screen = status_screen::render_status_screen(live, &[], "defib", 22);
+    assert!(defib_presentation::report::count_terminal_rows(&screen) <= 22, "{context}:\n{}", screen.join("\n"));
+    let essentials = live.headline.impact.iter().chain(&live.headline.next_steps);
+    // Join continued lines as a shell does.
+    let shown = collapse_whitespace(&screen.join("\n").replace("\\\n", ""));
+    assert!(essentials.into_iter().all(|text| shown.contains(&collapse_whitespace(text))), "{context}: {screen:#?}");
+    assert_eq!(live.headline.impact.is_some(), level != HealthLevel::Healthy, "{context}");
+    // Ignore numbers in the reasons: they date from the time of the journal row.
+    let playbooks = |screen: &str| {
+        let lines = screen.split_once("PLAYBOOKS").map_or("", |(_, lines)| lines);
+        let words = lines.split([' ', '(']).filter(|word| !word.starts_with(|first: char| first.is_ascii_digit()));
+        words.collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(playbooks(&with_daemon), playbooks(&without_daemon), "{context}");
+    assert_eq!(
+        (live.per_node_layers(), live.intermediate_findings()),
+        (from_journal.per_node_layers(), from_journal.intermediate_findings()),
+        "{context}"
+    );
+    for layer in live.per_node_layers() {
+        let cells: Vec<String> = live.nodes.iter().map(|node| live.status_cell(layer, node).to_string()).collect();
+        assert!(page.contains(&format!("{}{}", layer.name(), cells.concat())), "{context}: {cells:?}\n{page}");
+        let row = format!("{} {}", layer.name(), cells.join(" "));
+        let shown = with_daemon.contains(&row) && without_daemon.contains(&row);
+        assert!(
+            shown || matches!(level, HealthLevel::Healthy | HealthLevel::Risk),
+            "{context}: {row}\n{with_daemon}\n{without_daemon}"
+        );
+    }
+}
+
+/// While an incident is at its worst, `report` must name the same root cause as `status`. Later it must name one that
+/// `status` named before.
+fn assert_report_agrees(
+    rows: &[RecordRow],
+    status: &ClusterStatus,
+    (mode, now): (OperatingMode, ClockReading),
+    context: &str,
+) {
+    let Some(incident) = status.worst_incident() else { return };
+    let watched = test_cluster();
+    let harmless = BTreeSet::new();
+    let source = postmortem::PostmortemInput {
+        context: watched.text_context(mode),
+        incident: &incident.id,
+        rows,
+        unreadable_seqs: &[],
+        journal_end_ms: now.wall.0 + 1,
+        daemon_running: true,
+        simulated: true,
+        has_network_checks: true,
+        read_only_playbooks: &harmless,
+    };
+    // The journal gets an incident after five seconds.
+    let Some(report) = postmortem::build_postmortem(source) else { return };
+    let level = HealthLevel::from_status(status);
+    let root = status.root_cause().map(FindingKeyJson::from);
+    assert!(report.worst_level >= level || report.ended_at_ms.is_some(), "{context}: {level} is not in {report:#?}");
+    let has_report_root = |row: &RecordRow| {
+        let RecordBody::ClusterState(state) = &row.body else { return false };
+        state.root_cause.as_ref().map(FindingKeyJson::from) == report.root_cause
+    };
+    let past_its_worst = level < report.worst_level && rows.iter().any(has_report_root);
+    assert!(
+        report.root_cause == root || past_its_worst,
+        "{context}: status has {root:?}, report {:?}",
+        report.root_cause
+    );
+}
+
+fn assert_outputs_agree(story: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) {
+    let (rows, seconds) = simulate(story, mode, playbooks);
+    let watched = test_cluster();
+    let cluster_info = watched.text_context(mode);
+    let mut history = JournalHistory::default();
+    let mut thread = NotificationThread::default();
+    let mut consumed = 0;
+    let mut live = api::build_cluster_state(ClusterStateContext::default(), None);
+    let mut written = None;
+    let mut reported = None;
+    for (now, mut status, row_count) in seconds {
+        let context = format!(
+            "{} in mode {mode} at {:?}",
+            story.name,
+            now.monotonic.duration_since(MonotonicTime(0) + DELAY_BEFORE_FIRST_EVENT)
+        );
+        let at = i64::try_from(now.monotonic.0).unwrap();
+        for row in &rows[std::mem::replace(&mut consumed, row_count)..row_count] {
+            thread.apply_record(&row.body, history.apply_row(row), at, at);
+        }
+        let cluster = history.cluster(MODEL_CLUSTER_NAME);
+        let (row, shown) = cluster.last_state.clone().unwrap();
+        // Rendering is slow, so compare screens and reports only when the state changes.
+        if written.replace(row.seq) != Some(row.seq) {
+            live = api::build_cluster_state(ClusterStateContext::without_daemon(cluster_info, now), Some(&status));
+            assert_screens_agree(&live, &cluster.state_at(cluster_info, true, now.wall.0), &context);
+        }
+        let cause = (
+            shown.health_level.clone(),
+            shown.worst_incident.clone(),
+            shown.root_cause.clone(),
+            cluster.incident_rows.len(),
+        );
+        if reported.replace(cause.clone()) != Some(cause) {
+            assert_report_agrees(&rows[..row_count], &status, (mode, now), &context);
+        }
+        status.playbook_decisions = Vec::new();
+        status.active_run = None;
+        let headline = api::build_headline(cluster_info, Some(&status));
+        let root = status.root_cause().map(FindingKeyJson::from);
+        assert_eq!(
+            (headline.health_level.name(), &root),
+            (&*shown.health_level, &shown.root_cause.as_ref().map(FindingKeyJson::from)),
+            "{context}"
+        );
+        // The reason for an unknown state contains changing numbers.
+        assert!(
+            headline.state_description == shown.summary || headline.health_level == HealthLevel::Unknown,
+            "{context}: {headline:#?} {shown:#?}"
+        );
+        assert_eq!(
+            (headline.other_problems, headline.impact, headline.cause_confidence),
+            (shown.other_causes, shown.impact, shown.cause_confidence),
+            "{context}"
+        );
+        if let Some(message) = thread.take_due_notice(&live, now, &[]) {
+            assert_eq!(
+                (&*message.health_level, message.root_cause.as_ref().map(FindingKeyJson::from)),
+                (headline.health_level.name(), root),
+                "{context}"
+            );
+            assert!(message.text.contains(&live.headline.state_description), "{context}: {}", message.text);
+        }
+    }
+}
+
+#[test]
+fn status_report_page_and_messages_agree_in_every_second_of_every_rehearsal() {
+    let playbooks = playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None).unwrap();
+    let observed = scenario::find_scenario("incident-a").map(|story| (story, OperatingMode::Observe));
+    let plays: Vec<_> =
+        scenario::all_scenarios().into_iter().map(|story| (story, OperatingMode::Act)).chain(observed).collect();
+    assert!(plays.len() > 40);
+    // Each failure prints its message, and the other stories are still played.
+    let fails = |(story, mode): &&(Scenario, OperatingMode)| {
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| assert_outputs_agree(story, *mode, &playbooks)))
+            .is_err()
+    };
+    assert_eq!(plays.iter().filter(fails).map(|(story, _)| &story.name).collect::<Vec<_>>(), [""; 0]);
+}

@@ -1,0 +1,122 @@
+//! Drives the engine: feeds it events and dispatches its requests.
+//!
+//! `run`, `check` and the tests all use [`EngineDriver::run_turn`], and differ only in their [`EnginePorts`]. Time is
+//! an argument, so a turn can be replayed. Waiting between turns is the caller's job.
+
+use std::collections::BTreeSet;
+
+use defib_engine::fleet::{FleetEngine, FleetSettings};
+use defib_engine::interface::command::CommandReply;
+use defib_engine::interface::event::{EngineEvent, PollOutput, StepPermit};
+use defib_engine::interface::record::JournalBatch;
+use defib_engine::interface::saved_state::SavedState;
+use defib_engine::interface::status::ClusterStatus;
+use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
+use defib_engine::state::api_route::ApiRoute;
+use defib_engine::time::{ClockReading, MonotonicTime};
+
+/// The engine's interface to its environment. No method may block.
+pub trait EnginePorts {
+    /// Writes a batch in one transaction, and answers with [`EngineEvent::BatchStored`].
+    fn write_journal_batch(&mut self, batch: JournalBatch);
+    /// Probes a target at once; the answer is an [`EngineEvent::ProbeCompleted`].
+    fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind);
+    /// Starts a step unless its deadline has passed, and answers with [`EngineEvent::StepEnded`].
+    fn start_step(&mut self, step: StepPermit);
+    /// Sets the route for clients of the cluster's API servers.
+    fn set_api_route(&mut self, cluster: &ClusterId, route: ApiRoute);
+    /// Shows the new status of a cluster; called when it changed.
+    fn publish_status(&mut self, cluster: &ClusterId, status: &ClusterStatus);
+    /// Called with each event before the engine handles it.
+    fn before_event(&mut self, event: &EngineEvent) {
+        let _ = event;
+    }
+    /// Called after all events of a turn are handled, before the `due` clusters are evaluated.
+    fn before_evaluation<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
+        let _ = (now, due);
+    }
+    /// Answers a command, by its number.
+    fn reply_to_command(&mut self, command: u64, reply: CommandReply) {
+        let _ = (command, reply);
+    }
+}
+
+/// The engine with its ports.
+pub struct EngineDriver<P> {
+    fleet: FleetEngine,
+    /// The engine's environment.
+    pub ports: P,
+}
+
+impl<P: EnginePorts> EngineDriver<P> {
+    /// Starts from the settings and from the state that an earlier process left.
+    pub fn new(settings: &FleetSettings, saved: &SavedState, now: ClockReading, ports: P) -> EngineDriver<P> {
+        EngineDriver { fleet: FleetEngine::restore(settings, saved, now), ports }
+    }
+
+    /// Applies new settings: see [`FleetEngine::reconfigure`] for the clusters that `moved`, and
+    /// [`FleetEngine::inherit_safety_state`] for the `successors`.
+    pub fn reconfigure(
+        &mut self,
+        settings: &FleetSettings,
+        saved: &SavedState,
+        (moved, successors): (&BTreeSet<ClusterId>, &BTreeSet<ClusterId>),
+        now: ClockReading,
+    ) {
+        self.fleet.inherit_safety_state(settings, saved, successors, now);
+        self.fleet.reconfigure(settings, (saved, now), moved, now);
+    }
+
+    /// Feeds the events to the engine and dispatches its output. Returns when the next turn is due if no event arrives
+    /// first.
+    pub fn run_turn(
+        &mut self,
+        events: impl IntoIterator<Item = EngineEvent>,
+        now: ClockReading,
+    ) -> Option<MonotonicTime> {
+        for event in events {
+            self.ports.before_event(&event);
+            self.fleet.handle_event(event, now);
+        }
+        self.ports.before_evaluation(now, self.fleet.due_clusters(now));
+        while let Some(output) = self.fleet.poll(now) {
+            self.dispatch(output);
+        }
+        self.fleet.next_poll_at()
+    }
+
+    fn dispatch(&mut self, output: PollOutput) {
+        let PollOutput {
+            cluster,
+            journal_batch: batch,
+            probes_to_send: probes,
+            steps_to_start: steps,
+            command_replies: replies,
+            changed_route: route,
+            has_status_changed: status_changed,
+        } = output;
+        if let Some(batch) = batch {
+            self.ports.write_journal_batch(batch);
+        }
+        for (target, kind) in probes {
+            self.ports.request_probe(target, kind);
+        }
+        for step in steps {
+            self.ports.start_step(step);
+        }
+        if let Some(route) = route {
+            self.ports.set_api_route(&cluster, route);
+        }
+        if status_changed && let Some(status) = self.fleet.cluster_status(&cluster) {
+            self.ports.publish_status(&cluster, status);
+        }
+        for (command, reply) in replies {
+            self.ports.reply_to_command(command, reply);
+        }
+    }
+
+    /// The engine's status of a cluster.
+    pub fn cluster_status(&self, cluster: &ClusterId) -> Option<&ClusterStatus> {
+        self.fleet.cluster_status(cluster)
+    }
+}

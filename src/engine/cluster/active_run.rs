@@ -1,0 +1,167 @@
+//! One execution of a playbook: select → preflight → reserve → durable → recheck → start → verify.
+//!
+//! This order keeps a run safe. Fresh probes come before any reservation. The reservation is durable before anything
+//! starts, and every check is evaluated once more in between. A crash after the reservation can waste part of a limit
+//! but never exceed it. `cluster` chooses the run, and `ledger` counts the limits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::action::{Action, ActionClass};
+use crate::finding::FindingKey;
+use crate::interface::command::OperatorRequest;
+use crate::interface::event::PollOutput;
+use crate::interface::record::StepId;
+use crate::observation::{NodeName, ProbeKind, ProbeTarget};
+use crate::playbook::Playbook;
+use crate::state::store::ObservationStore;
+use crate::time::{MonotonicTime, UnixMs};
+
+/// The minimum preflight timeout: twice the deadline of most probes, because one may already be in flight.
+const MIN_PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(11);
+
+/// Returns the preflight timeout for these probes. Hypervisor probes take longer than machine probes.
+pub(crate) fn preflight_timeout(probes: &[(ProbeTarget, ProbeKind)]) -> Duration {
+    let longest = probes.iter().map(|(_, kind)| kind.timeout()).max().unwrap_or_default();
+    MIN_PREFLIGHT_TIMEOUT.max(longest * 2 + Duration::from_secs(1))
+}
+
+/// After this time a preflight is too old to start a step. If the journal takes longer, the reservation is wasted.
+pub(crate) const PREFLIGHT_TTL: Duration = Duration::from_secs(20);
+
+/// Probes with at least this interval are repeated immediately when a step ends.
+pub(crate) const INFREQUENT_PROBE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The driver must report a step's end within its deadline plus this time. After that, the outcome is unknown.
+pub(crate) const STEP_REPORT_GRACE_PERIOD: Duration = Duration::from_secs(5);
+
+/// A run in progress.
+#[derive(Clone, Debug)]
+pub(crate) struct ActiveRun {
+    pub(crate) id: String,
+    pub(crate) incident_id: Option<String>,
+    pub(crate) playbook: Arc<Playbook>,
+    pub(crate) target_node: NodeName,
+    /// The operator's request. `None` for an automatic run.
+    pub(crate) operator_request: Option<OperatorRequest>,
+    /// When the preflight probes were last requested.
+    pub(crate) preflight_requested_at: MonotonicTime,
+    pub(crate) phase: RunPhase,
+    /// The index of the step that is next, or in flight.
+    pub(crate) step_index: usize,
+    /// The boot time that the machine reported before the step, if any.
+    pub(crate) pre_step_boot_time_s: Option<u64>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum RunPhase {
+    /// Announced. A pause can prevent the run before `until`.
+    Announced { veto_deadline: MonotonicTime, starts_at: UnixMs },
+    /// Waiting for fresh probes.
+    Preflight { probes: Vec<(ProbeTarget, ProbeKind)> },
+    /// Waiting for the journal to store the reservation.
+    Reserving { batch_id: u64 },
+    /// The reservation is durable. The checks are evaluated once more.
+    ReservationDurable,
+    /// The step was dispatched.
+    StepRunning { started_at: MonotonicTime },
+    /// The step ended, and verification is due.
+    StepEnded { ended_at: MonotonicTime },
+    /// Waiting to see whether the step helped.
+    Verifying { step_ended_at: MonotonicTime, findings_clear_since: Option<MonotonicTime> },
+}
+
+impl RunPhase {
+    /// Describes the phase as a predicate that follows the run's name.
+    pub(crate) fn description(&self) -> &'static str {
+        match self {
+            RunPhase::Announced { .. } => "starts soon unless repairs are paused",
+            RunPhase::Preflight { .. } => "is repeating its safety checks before the action",
+            RunPhase::Reserving { .. } | RunPhase::ReservationDurable => "is about to start the action",
+            RunPhase::StepRunning { .. } | RunPhase::StepEnded { .. } => "is running the action",
+            RunPhase::Verifying { .. } => "is verifying the repair",
+        }
+    }
+
+    /// Returns the announced start time, if the run is in that phase.
+    pub(crate) fn starts_at(&self) -> Option<UnixMs> {
+        match self {
+            RunPhase::Announced { starts_at: at, .. } => Some(*at),
+            _ => None,
+        }
+    }
+}
+
+impl ActiveRun {
+    /// Requests the preflight probes.
+    pub(crate) fn start_preflight(
+        &mut self,
+        probes: &[(ProbeTarget, ProbeKind)],
+        now: MonotonicTime,
+        output: &mut PollOutput,
+    ) {
+        output.probes_to_send.extend(probes.iter().cloned());
+        self.preflight_requested_at = now;
+        self.phase = RunPhase::Preflight { probes: probes.to_vec() };
+    }
+
+    /// Whether the run was requested or announced, so that its end must be recorded even without a reservation.
+    pub(crate) fn is_requested_or_announced(&self) -> bool {
+        self.operator_request.is_some() || !self.playbook.veto_window.is_zero()
+    }
+
+    /// Returns the ID of the step at `index`, which is unique within a journal.
+    pub(crate) fn step_id(&self, cluster: &str, index: usize) -> StepId {
+        StepId(format!("{cluster}/{}/{}", self.id, index + 1))
+    }
+
+    /// Returns the key of the finding that triggered the run.
+    pub(crate) fn trigger_key(&self) -> FindingKey {
+        self.playbook.trigger.rule.finding_key(&self.target_node)
+    }
+
+    /// Whether this is the run of this playbook on this node.
+    pub(crate) fn matches_playbook_and_node(&self, playbook: &str, node: &NodeName) -> bool {
+        self.playbook.name == playbook && self.target_node == *node
+    }
+
+    /// Whether the run has a reservation in the ledger.
+    pub(crate) fn has_reservation(&self) -> bool {
+        !matches!(self.phase, RunPhase::Announced { .. } | RunPhase::Preflight { .. })
+    }
+
+    /// Whether a step that can cause harm was started and is not verified yet.
+    pub(crate) fn has_started_risky_step(&self) -> bool {
+        let started = matches!(
+            self.phase,
+            RunPhase::StepRunning { .. } | RunPhase::StepEnded { .. } | RunPhase::Verifying { .. }
+        );
+        started && !self.playbook.is_read_only() && !self.playbook.only_raises_cpu_share()
+    }
+
+    /// Returns the step that is next or in flight.
+    pub(crate) fn current_action(&self) -> Option<&Action> {
+        self.playbook.steps.get(self.step_index)
+    }
+
+    /// Returns the index of the mutating step, of which a playbook has at most one. The harmless steps around it delay
+    /// nothing.
+    pub(crate) fn mutating_step_index(&self) -> Option<usize> {
+        self.playbook.steps.iter().position(|action| action.action_class() > ActionClass::ReadOnly)
+    }
+}
+
+/// Checks that every probe has a result that was sent at or after `since`. Returns the first that has none.
+pub(crate) fn require_results_since<'a>(
+    store: &ObservationStore,
+    mut probes: impl Iterator<Item = &'a (ProbeTarget, ProbeKind)>,
+    since: MonotonicTime,
+) -> Result<(), (ProbeTarget, ProbeKind)> {
+    let outstanding = probes.find(|(target, kind)| {
+        store.latest_observation(target, *kind).is_none_or(|observation| observation.sent_at < since)
+    });
+    match outstanding {
+        Some(missing) => Err(missing.clone()),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,213 @@
+//! The circuit breaker: if anything gets worse after a step, defib stops acting in that cluster until an operator
+//! acknowledges it.
+//!
+//! Before a step, defib records how many etcd voters are serving and whether the API works. Neither may get worse until
+//! five minutes after the run ends. What the step takes down by design is exempt only while the run is in progress.
+//! Only a known loss counts: a target in an unknown state, or a defib that is cut off from the network, proves no harm.
+//! Neither does the loss of a machine that someone else took down on purpose afterwards. If something broke by
+//! coincidence, an operator acknowledges it and defib continues.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::action::{Action, ActionClass};
+use crate::diagnosis::observer::isolated::count_recent_probe_responses;
+use crate::observation::{BootStage, NodeName, ProbeData, ProbeKind, ProbeTarget, VirtualMachine, VmStopInitiator};
+use crate::safety::regression::{Regression, RegressionKind};
+use crate::state::view::ClusterView;
+use crate::time::MonotonicTime;
+
+/// How long after a run ends a loss is still attributed to it.
+const WATCH_PERIOD: Duration = Duration::from_secs(5 * 60);
+
+/// A loss must last this long: an election takes up to 1.3 s, and reads time out after 2.5 s and repeat every 2 s.
+const MIN_LOSS_DURATION: Duration = Duration::from_secs(10);
+
+/// The runs being watched for harm, and the harm found.
+#[derive(Debug, Default)]
+pub(crate) struct CircuitBreaker {
+    /// One entry for each run whose step was started. The limits on runs bound their number.
+    watches: Vec<HarmWatch>,
+    harm: Option<Regression>,
+}
+
+#[derive(Debug)]
+struct HarmWatch {
+    harm: Regression,
+    /// The nodes whose etcd served before the step.
+    voters: Vec<NodeName>,
+    /// The nodes whose API server was ready before the step.
+    ready: Vec<NodeName>,
+    api_was_up: bool,
+    /// The nodes that someone else has taken down on purpose since the step.
+    taken_down: BTreeSet<NodeName>,
+    /// The voters that the step takes down by design while the run is in progress.
+    exempt: ExemptVoters,
+    /// `None` while the run is in progress.
+    ended_at: Option<MonotonicTime>,
+    /// The start of a loss that the step does not cause by design.
+    unexpected_loss_since: Option<MonotonicTime>,
+    /// The start of any loss, including one by design. Used once the run has ended.
+    any_loss_since: Option<MonotonicTime>,
+}
+
+/// The voters that may be down while a run is in progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ExemptVoters {
+    NoNodes,
+    TargetNode,
+    AllNodes,
+}
+
+impl CircuitBreaker {
+    /// Creates a breaker with the unacknowledged harm from an earlier process, if any.
+    pub(crate) fn from_saved_regression(harm: Option<Regression>) -> CircuitBreaker {
+        CircuitBreaker { watches: Vec::new(), harm }
+    }
+
+    /// Returns the harm that has tripped the breaker.
+    pub(crate) fn unacknowledged_regression(&self) -> Option<&Regression> {
+        self.harm.as_ref()
+    }
+
+    /// Records what is working. Must be called just before a mutating step.
+    pub(crate) fn record_health_before_step(
+        &mut self,
+        run: &str,
+        playbook: &str,
+        node: &NodeName,
+        action: &Action,
+        view: &ClusterView<'_>,
+    ) {
+        let exempt = match action.action_class() {
+            // The members stop one after another while their data is rewritten.
+            ActionClass::ModifiesEtcdData | ActionClass::ErasesMachine => ExemptVoters::AllNodes,
+            _ if view.settings.platform.disruption_caused_by(action).stops_etcd => ExemptVoters::TargetNode,
+            _ => ExemptVoters::NoNodes,
+        };
+        let run = run.to_owned();
+        let playbook = playbook.to_owned();
+        let node = node.clone();
+        let is_ready = |node: &&NodeName| view.is_apiserver_ready(node);
+        self.watches.push(HarmWatch {
+            harm: Regression { run_id: run, playbook, node, kind: RegressionKind::ApiAvailabilityLost },
+            voters: view.nodes().iter().filter(|node| view.is_etcd_serving(node)).cloned().collect(),
+            ready: view.nodes().iter().filter(is_ready).cloned().collect(),
+            taken_down: BTreeSet::new(),
+            api_was_up: is_api_up(view) == Some(true),
+            exempt,
+            ended_at: None,
+            unexpected_loss_since: None,
+            any_loss_since: None,
+        });
+    }
+
+    /// Returns the new harm if anything got worse. `current_run` is the ID of the run in progress.
+    pub(crate) fn detect_regression(
+        &mut self,
+        current_run: Option<&str>,
+        view: &ClusterView<'_>,
+    ) -> Option<Regression> {
+        let now = view.now;
+        for watch in &mut self.watches {
+            if current_run != Some(watch.harm.run_id.as_str()) {
+                watch.ended_at.get_or_insert(now);
+            }
+        }
+        self.watches.retain(|watch| watch.ended_at.is_none_or(|ended| now.duration_since(ended) <= WATCH_PERIOD));
+        if self.harm.is_some() || self.watches.is_empty() {
+            return None;
+        }
+        let connected = view.fleet.has_response_outside_cluster || count_recent_probe_responses(view) > 0;
+        for watch in &mut self.watches {
+            let is_step_target = |node: &NodeName| *node == watch.harm.node && watch.exempt != ExemptVoters::NoNodes;
+            let taken_down =
+                watch.voters.iter().filter(|node| !is_step_target(node) && is_shut_down_on_request(view, node));
+            watch.taken_down.extend(taken_down.cloned());
+            let loss_start = |since: Option<MonotonicTime>, loss: Option<RegressionKind>| {
+                if connected && loss.is_some() { Some(since.unwrap_or(now)) } else { None }
+            };
+            let unexpected_loss = watch.current_loss(view, watch.exempt);
+            let any_loss = watch.current_loss(view, ExemptVoters::NoNodes);
+            watch.unexpected_loss_since = loss_start(watch.unexpected_loss_since, unexpected_loss);
+            watch.any_loss_since = loss_start(watch.any_loss_since, any_loss);
+            let (since, loss) = if watch.ended_at.is_some() {
+                (watch.any_loss_since, any_loss)
+            } else {
+                (watch.unexpected_loss_since, unexpected_loss)
+            };
+            if let (Some(since), Some(loss)) = (since, loss)
+                && now.duration_since(since) >= MIN_LOSS_DURATION
+            {
+                let harm = Regression { kind: loss, ..watch.harm.clone() };
+                self.watches.clear();
+                self.harm = Some(harm.clone());
+                return Some(harm);
+            }
+        }
+        None
+    }
+
+    /// Resets the breaker if this playbook tripped it on this node. Returns whether it did.
+    pub(crate) fn acknowledge(&mut self, playbook: &str, node: &NodeName) -> bool {
+        self.harm.take_if(|harm| harm.playbook == playbook && harm.node == *node).is_some()
+    }
+}
+
+impl HarmWatch {
+    fn current_loss(&self, view: &ClusterView<'_>, exempt: ExemptVoters) -> Option<RegressionKind> {
+        if !self.taken_down.is_empty() && self.voters.len() - self.taken_down.len() < view.quorum_size() {
+            return None;
+        }
+        let all_taken_down = !self.ready.is_empty() && self.ready.iter().all(|node| self.taken_down.contains(node));
+        if self.api_was_up && !all_taken_down && is_api_up(view) == Some(false) {
+            return Some(RegressionKind::ApiAvailabilityLost);
+        }
+        let is_exempt = |node: &NodeName| match exempt {
+            ExemptVoters::NoNodes => false,
+            ExemptVoters::TargetNode => *node == self.harm.node,
+            ExemptVoters::AllNodes => true,
+        };
+        let fails =
+            |node: &&NodeName| view.lookup_node_probe(node, ProbeKind::EtcdReadLinearizable).failure().is_some();
+        let failed = view
+            .nodes()
+            .iter()
+            .filter(fails)
+            .filter(|node| !is_exempt(node) && !self.taken_down.contains(*node))
+            .count();
+        let remaining = view.nodes().len() - failed;
+        if remaining >= self.voters.len() {
+            return None;
+        }
+        Some(RegressionKind::EtcdVotersLost { serving_before: self.voters.len(), serving_now: remaining })
+    }
+}
+
+/// Whether the boot stage or the hypervisor shows that the machine was shut down on request.
+pub(super) fn is_shut_down_on_request(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let stopped = |vm: &VirtualMachine| vm.state.is_off() && matches!(vm.stopped_by, Some(VmStopInitiator::User(_)));
+    view.last_known_boot_stage(node).is_some_and(BootStage::is_going_down)
+        || view.node_probe_data::<VirtualMachine>(node).is_ok_and(stopped)
+}
+
+/// Whether any API server or the VIP works. `None` if unknown.
+fn is_api_up(view: &ClusterView<'_>) -> Option<bool> {
+    let ready = |facts: &ProbeData| match facts {
+        ProbeData::Apiserver(server) => server.is_ready,
+        ProbeData::Vip(vip) => vip.is_ready,
+        _ => false,
+    };
+    let nodes = view.nodes().iter().map(|node| view.lookup_node_probe(node, ProbeKind::Apiserver));
+    let lookups = nodes.chain([view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip)]);
+    let mut all_known = true;
+    let mut any_probed = false;
+    for lookup in lookups.filter(|lookup| !matches!(lookup, crate::state::view::ProbeLookup::NotConfigured)) {
+        any_probed = true;
+        if lookup.probe_data().is_some_and(ready) {
+            return Some(true);
+        }
+        all_known &= lookup.probe_data().is_some() || lookup.failure().is_some();
+    }
+    if any_probed && all_known { Some(false) } else { None }
+}

@@ -1,0 +1,91 @@
+//! Detects repairs that do not last: if a finding recurs within minutes, the run did not fix it.
+//!
+//! For example, a kubelet restart starts the API server again, but with a slow disk or too little memory it is killed
+//! again before it is useful. Another restart would do the same. `ledger` applies the consequences.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::finding::FindingKey;
+use crate::observation::NodeName;
+use crate::playbook::Playbook;
+use crate::time::MonotonicTime;
+
+/// A finding that recurs within this time of a run's end was not repaired.
+const RECURRENCE_WINDOW: Duration = Duration::from_secs(10 * 60);
+
+/// The runs that succeeded recently. Bounded by the run limits.
+#[derive(Debug, Default)]
+pub(crate) struct RecentRepairs(Vec<RecentRepair>);
+
+#[derive(Debug)]
+struct RecentRepair {
+    run: String,
+    playbook: Arc<Playbook>,
+    node: NodeName,
+    at: MonotonicTime,
+}
+
+/// A repair that did not last.
+pub(crate) struct Recurrence {
+    pub(crate) run_id: String,
+    /// The finding that recurred.
+    pub(crate) finding: FindingKey,
+    /// The time from the run's end to the recurrence.
+    pub(crate) time_after_run: Duration,
+}
+
+impl RecentRepairs {
+    /// Records a successful run.
+    pub(crate) fn record_successful_run(
+        &mut self,
+        run: &str,
+        playbook: &Arc<Playbook>,
+        node: &NodeName,
+        now: MonotonicTime,
+    ) {
+        self.0.push(RecentRepair { run: run.to_owned(), playbook: Arc::clone(playbook), node: node.clone(), at: now });
+    }
+
+    /// Forgets the repairs on nodes that are being taken down on purpose, where a failure says nothing about the
+    /// repair.
+    pub(crate) fn forget_nodes(&mut self, taken_down: impl Fn(&NodeName) -> bool) {
+        self.0.retain(|repair| !taken_down(&repair.node));
+    }
+
+    /// Returns a run of this playbook whose repair may not last: its finding is pending again or unknown.
+    pub(crate) fn find_unconfirmed_repair(
+        &self,
+        playbook: &str,
+        may_be_active: impl Fn(&FindingKey) -> bool,
+    ) -> Option<(&str, FindingKey)> {
+        for repair in self.0.iter().filter(|repair| repair.playbook.name == playbook) {
+            if let Some(finding) = repair.playbook.verification.finding_keys(&repair.node).find(&may_be_active) {
+                return Some((repair.run.as_str(), finding));
+            }
+        }
+        None
+    }
+
+    /// Removes and returns the repairs whose finding has recurred. `open_since` returns when a finding opened.
+    pub(crate) fn take_recurrences(
+        &mut self,
+        open_since: impl Fn(&FindingKey) -> Option<MonotonicTime>,
+        now: MonotonicTime,
+    ) -> Vec<Recurrence> {
+        self.0.retain(|repair| now.duration_since(repair.at) <= RECURRENCE_WINDOW);
+        let mut recurrences = Vec::new();
+        self.0.retain(|repair| {
+            let recurred =
+                repair.playbook.verification.finding_keys(&repair.node).find(|key| open_since(key).is_some());
+            let Some(finding) = recurred else { return true };
+            recurrences.push(Recurrence {
+                run_id: repair.run.clone(),
+                finding,
+                time_after_run: now.duration_since(repair.at),
+            });
+            false
+        });
+        recurrences
+    }
+}

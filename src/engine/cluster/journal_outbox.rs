@@ -1,0 +1,93 @@
+//! Buffers a cluster's journal records and tracks the batches that are not acknowledged yet.
+//!
+//! `ClusterEngine::on_batch_stored` handles a rejected batch.
+
+use std::time::Duration;
+
+use crate::interface::record::{JournalBatch, JournalRecord, StepId, StepOutcome};
+use crate::observation::ClusterId;
+use crate::safety::regression::Regression;
+use crate::time::{MonotonicTime, UnixMs};
+
+/// The journal counts as unresponsive if it does not acknowledge a batch within this time.
+const JOURNAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct JournalOutbox {
+    /// Records from events, for the next batch.
+    pub(super) pending_records: Vec<JournalRecord>,
+    pub(super) pending_step_outcomes: Vec<(StepId, StepOutcome)>,
+    /// The ID of the last batch sent.
+    last_batch: u64,
+    /// The batch that records a harm, until it is durable.
+    harm_batch: Option<u64>,
+    /// Since when a batch has been waiting for acknowledgement.
+    unacked_since: Option<MonotonicTime>,
+    /// The journal rejected the last batch or did not respond.
+    is_failing: bool,
+}
+
+impl JournalOutbox {
+    pub(super) fn is_journal_available(&self) -> bool {
+        !self.is_failing
+    }
+
+    /// Starts the next batch with the records and outcomes buffered since the last one.
+    pub(super) fn begin_batch(&mut self, cluster: ClusterId, at: UnixMs) -> JournalBatch {
+        let outcomes = std::mem::take(&mut self.pending_step_outcomes);
+        let records = std::mem::take(&mut self.pending_records);
+        JournalBatch {
+            id: self.last_batch + 1,
+            cluster,
+            timestamp: at,
+            step_outcomes: outcomes,
+            records,
+            step_intents: Vec::new(),
+        }
+    }
+
+    /// Marks the batch as sent and returns it, or returns `None` if it is empty.
+    pub(super) fn mark_sent_unless_empty(&mut self, batch: JournalBatch, now: MonotonicTime) -> Option<JournalBatch> {
+        if batch.is_empty() {
+            return None;
+        }
+        self.last_batch = batch.id;
+        if batch.records.iter().any(|record| matches!(record, JournalRecord::HarmfulRepair(_))) {
+            self.harm_batch = Some(batch.id);
+        }
+        self.unacked_since.get_or_insert(now);
+        Some(batch)
+    }
+
+    /// Handles the journal's response to a batch. `harm` is the currently unacknowledged harm.
+    pub(super) fn on_batch_stored(
+        &mut self,
+        batch: u64,
+        is_durable: bool,
+        harm: Option<&Regression>,
+        now: MonotonicTime,
+    ) {
+        self.is_failing = !is_durable;
+        if is_durable
+            && let Some(harm_batch) = self.harm_batch
+            && harm_batch <= batch
+        {
+            self.harm_batch = None;
+            if harm_batch < batch
+                && let Some(harm) = harm
+            {
+                // The journal rejected the batch with the harm. Record it again, because the next process must know
+                // about it.
+                self.pending_records.push(JournalRecord::HarmfulRepair(harm.clone()));
+            }
+        }
+        self.unacked_since = if batch < self.last_batch { Some(now) } else { None };
+    }
+
+    /// Returns whether an acknowledgement is overdue. If so, the journal counts as failing until it responds.
+    pub(super) fn detect_ack_timeout(&mut self, now: MonotonicTime) -> bool {
+        let overdue = self.unacked_since.is_some_and(|since| now.duration_since(since) > JOURNAL_TIMEOUT);
+        self.is_failing |= overdue;
+        overdue
+    }
+}

@@ -1,0 +1,426 @@
+//! Operator commands for one cluster: the active pauses and acknowledgements, and the replies not yet sent.
+//!
+//! A command takes effect at the next poll, before anything is evaluated. Its reply is sent once the batch that records
+//! it is durable. This module neither reads the pause file (the binary does) nor authorizes commands.
+
+use super::active_run::ActiveRun;
+use super::circuit_breaker::CircuitBreaker;
+use super::escalation::EscalationTracker;
+use super::{ClusterEngine, PollContext, RestoredClusterState};
+use crate::action::ActionClass;
+use crate::interface::command::{
+    CommandReply, MAX_OPERATOR_TEXT_BYTES, OperatorAction, OperatorCommand, OperatorRequest, RecoveryPreview,
+    RecoveryRequest,
+};
+use crate::interface::event::PollOutput;
+use crate::interface::record::{JournalRecord, RecordedCommand};
+use crate::observation::NodeName;
+use crate::safety::blocker::UnblockCondition;
+use crate::safety::ledger::TimestampedRow;
+use crate::safety::maintenance::ActiveMaintenanceWindows;
+use crate::safety::pause::{ClusterPause, MAX_PAUSE_DURATION, PauseKind};
+use crate::time::{ClockReading, HumanDuration, MonotonicTime};
+
+/// The maximum number of commands queued for one poll. Further commands are rejected.
+const MAX_QUEUED_COMMANDS: usize = 64;
+
+/// The author shown for a pause caused by the pause file.
+const PAUSE_FILE_AUTHOR: &str = "the pause file";
+
+/// Queued operator commands, pending replies and the active pauses.
+#[derive(Default)]
+pub(super) struct CommandQueue {
+    /// Commands waiting for the next poll.
+    queued: Vec<OperatorCommand>,
+    /// Replies that wait for a batch to become durable, as (batch ID, command ID, reply).
+    deferred_replies: Vec<(u64, u64, CommandReply)>,
+    /// Replies that are ready to send.
+    replies: Vec<(u64, CommandReply)>,
+    paused: Option<CommandPause>,
+    /// The pause from the pause file, and when the file was first seen.
+    file_pause: Option<(ClusterPause, MonotonicTime)>,
+    /// The active maintenance windows.
+    windows: ActiveMaintenanceWindows,
+}
+
+/// A pause requested by a command.
+pub(super) struct CommandPause {
+    pub(super) pause: ClusterPause,
+    /// Uses the monotonic clock, which cannot be adjusted.
+    pub(super) ends_at: MonotonicTime,
+    /// When the pause began, or when this process started if that was later.
+    pub(super) applied_at: MonotonicTime,
+}
+
+impl CommandPause {
+    /// Returns the rest of a pause that an earlier process saved, or `None` if it is over.
+    fn restored(saved: &TimestampedRow<ClusterPause>, now: ClockReading) -> Option<CommandPause> {
+        let until = saved.value.expires_at?;
+        let total = until.duration_since(saved.value.started_at).min(MAX_PAUSE_DURATION);
+        let remaining = total.saturating_sub(saved.age.unwrap_or_else(|| now.wall.duration_since(saved.written_at)));
+        if remaining.is_zero() {
+            return None;
+        }
+        Some(CommandPause { pause: saved.value.clone(), ends_at: now.monotonic + remaining, applied_at: now.monotonic })
+    }
+}
+
+impl CommandQueue {
+    /// Creates a queue with the pause that an earlier process left active.
+    pub(super) fn from_saved_pause(saved: Option<&TimestampedRow<ClusterPause>>, now: ClockReading) -> CommandQueue {
+        let paused = saved.and_then(|saved| CommandPause::restored(saved, now));
+        CommandQueue { paused, ..CommandQueue::default() }
+    }
+
+    pub(super) fn enqueue(&mut self, command: OperatorCommand) {
+        if self.queued.len() < MAX_QUEUED_COMMANDS {
+            self.queued.push(command);
+        } else {
+            self.replies.push((
+                command.request_id,
+                CommandReply::Refused(format!("too many commands are queued (limit {MAX_QUEUED_COMMANDS})")),
+            ));
+        }
+    }
+
+    /// Returns the active pauses applied after `since` (all if `None`), each with its unblock condition.
+    pub(super) fn pauses_since(
+        &self,
+        since: Option<MonotonicTime>,
+    ) -> impl Iterator<Item = (&ClusterPause, UnblockCondition)> {
+        let is_later = |applied_at: MonotonicTime| since.is_none_or(|since| applied_at > since);
+        let mut pauses = Vec::new();
+        if let Some(paused) = &self.paused
+            && is_later(paused.applied_at)
+        {
+            pauses.push((&paused.pause, UnblockCondition::AtTime(paused.ends_at)));
+        }
+        if let Some((pause, applied_at)) = &self.file_pause
+            && is_later(*applied_at)
+        {
+            pauses.push((pause, UnblockCondition::OperatorChange));
+        }
+        for (pause, began, unblock_condition) in self.windows.iter_as_pauses() {
+            if is_later(began) {
+                pauses.push((pause, unblock_condition));
+            }
+        }
+        pauses.into_iter()
+    }
+
+    /// Applies the content of the pause file.
+    pub(super) fn update_pause_file(&mut self, reason: Option<String>, now: ClockReading) {
+        let previous = self.file_pause.take();
+        let Some(reason) = reason else { return };
+        let (since, applied_at) = match previous {
+            Some((pause, applied_at)) => (pause.started_at, applied_at),
+            None => (now.wall, now.monotonic),
+        };
+        let pause = ClusterPause {
+            kind: PauseKind::PauseFile,
+            paused_by: PAUSE_FILE_AUTHOR.to_owned(),
+            reason: sanitize_text(&reason),
+            started_at: since,
+            expires_at: None,
+            min_blocked_class: ActionClass::ReadOnly,
+        };
+        self.file_pause = Some((pause, applied_at));
+    }
+
+    /// Releases the replies that waited for this batch.
+    pub(super) fn on_batch_stored(&mut self, batch: u64, result: &Result<(), String>) {
+        let (due, waiting): (Vec<_>, Vec<_>) =
+            self.deferred_replies.drain(..).partition(|(number, ..)| *number <= batch);
+        self.deferred_replies = waiting;
+        self.replies.extend(due.into_iter().map(|(_, id, reply)| match result {
+            Ok(()) => (id, reply),
+            Err(reason) => (id, unsaved_reply(&reply, &format!("the journal write failed ({reason})"))),
+        }));
+    }
+
+    /// Fails all deferred replies because the journal does not respond.
+    pub(super) fn fail_deferred_replies(&mut self) {
+        let waiting = std::mem::take(&mut self.deferred_replies);
+        let fail = |(_, id, reply)| (id, unsaved_reply(&reply, "the journal is not responding"));
+        self.replies.extend(waiting.into_iter().map(fail));
+    }
+}
+
+/// Builds the reply to a command that could not be saved.
+fn unsaved_reply(reply: &CommandReply, reason: &str) -> CommandReply {
+    CommandReply::Refused(match reply {
+        CommandReply::Done(text) => {
+            format!("{text}. This was not saved because {reason}, so it lasts only until defib restarts")
+        }
+        _ => format!("the command was not saved because {reason}"),
+    })
+}
+
+impl ClusterEngine {
+    /// Replaces the pause, ledger, breaker and escalations with inherited ones. No run may be in progress.
+    pub(crate) fn inherit_safety_state(&mut self, seed: RestoredClusterState) {
+        self.operator_commands.paused = CommandQueue::from_saved_pause(seed.pause.as_ref(), seed.now).paused;
+        self.past_runs.action_ledger = seed.action_ledger;
+        if self.operator_commands.file_pause.is_some() {
+            self.past_runs.action_ledger.record_pause();
+        }
+        self.past_runs.circuit_breaker = CircuitBreaker::from_saved_regression(seed.unacknowledged_regression);
+        self.past_runs.escalations = EscalationTracker::from_saved_failures(seed.unresolved_findings);
+        self.run_state.last_run_number = self.run_state.last_run_number.max(seed.last_run_number);
+        self.incidents.inherit_from_renamed_cluster(seed.last_incident_number, seed.open_incidents);
+    }
+
+    /// Applies the queued commands and ends an expired pause. Returns the preview, recover and approve commands for
+    /// later.
+    pub(super) fn apply_commands(&mut self, poll: &mut PollContext) -> Vec<OperatorCommand> {
+        let now = poll.now;
+        self.operator_commands.windows.update(&self.settings.maintenance_windows, now);
+        if self.operator_commands.paused.as_ref().is_some_and(|paused| paused.ends_at <= now.monotonic) {
+            self.operator_commands.paused = None;
+        }
+        let mut deferred = Vec::new();
+        for command in std::mem::take(&mut self.operator_commands.queued) {
+            let OperatorCommand { request_id: id, requested_by: by, action: request } = command;
+            let by = sanitize_text(&by);
+            let result = match request {
+                OperatorAction::Pause { reason, duration, cluster } => {
+                    self.pause(&by, &reason, duration, cluster.is_none(), poll)
+                }
+                OperatorAction::Resume { .. } => self.resume(),
+                OperatorAction::Ack { playbook, node, .. } => self.ack(playbook, node, now),
+                request
+                @ (OperatorAction::Preview(_) | OperatorAction::Recover(_) | OperatorAction::Approve { .. }) => {
+                    deferred.push(OperatorCommand { request_id: id, requested_by: by, action: request });
+                    continue;
+                }
+            };
+            match result {
+                Ok((recorded, text)) => {
+                    poll.journal_batch.records.push(JournalRecord::OperatorCommand { operator: by, command: recorded });
+                    self.operator_commands.deferred_replies.push((poll.journal_batch.id, id, CommandReply::Done(text)));
+                }
+                Err(reply) => self.operator_commands.replies.push((id, reply)),
+            }
+        }
+        deferred
+    }
+
+    fn pause(
+        &mut self,
+        by: &str,
+        reason: &str,
+        duration: std::time::Duration,
+        all_clusters: bool,
+        poll: &PollContext,
+    ) -> Result<(RecordedCommand, String), CommandReply> {
+        let now = poll.now;
+        let reason = sanitize_text(reason.trim());
+        if reason.is_empty() {
+            return Err(CommandReply::Refused("a pause requires a reason".to_owned()));
+        }
+        if duration.is_zero() || duration > MAX_PAUSE_DURATION {
+            return Err(CommandReply::Refused(format!(
+                "a pause can last at most {} (requested {})",
+                HumanDuration(MAX_PAUSE_DURATION),
+                HumanDuration(duration)
+            )));
+        }
+        // Do not shorten a longer pause that someone relies on.
+        if let Some(paused) = &self.operator_commands.paused
+            && paused.ends_at > now.monotonic + duration
+        {
+            let by = &paused.pause.paused_by;
+            let remaining = HumanDuration(paused.ends_at.duration_since(now.monotonic));
+            let text = format!("{by} has already paused {} for another {remaining} ({})", self.id, paused.pause.reason);
+            return Err(CommandReply::Refused(format!("{text}; to shorten the pause, resume first")));
+        }
+        let until = poll.journal_batch.timestamp.later_by(duration);
+        let pause = ClusterPause {
+            kind: PauseKind::OperatorCommand,
+            paused_by: by.to_owned(),
+            reason: reason.clone(),
+            started_at: poll.journal_batch.timestamp,
+            expires_at: Some(until),
+            min_blocked_class: ActionClass::ReadOnly,
+        };
+        self.operator_commands.paused =
+            Some(CommandPause { pause, ends_at: now.monotonic + duration, applied_at: now.monotonic });
+        self.past_runs.action_ledger.record_pause();
+        let text = format!("automatic repairs on {} are paused for {}", self.id, HumanDuration(duration));
+        Ok((RecordedCommand::Pause { reason, expires_at: until, applies_to_all_clusters: all_clusters }, text))
+    }
+
+    fn resume(&mut self) -> Result<(RecordedCommand, String), CommandReply> {
+        if self.operator_commands.paused.take().is_none() {
+            return Err(CommandReply::NothingToDo(match &self.operator_commands.file_pause {
+                Some((file, _)) => format!("{} is paused by {}; delete the file to resume", self.id, file.paused_by),
+                None if self.operator_commands.windows.iter_as_pauses().next().is_some() => {
+                    format!("{} is paused only by a maintenance window in the configuration", self.id)
+                }
+                None => format!("{} is not paused", self.id),
+            }));
+        }
+        Ok((
+            RecordedCommand::Resume,
+            match &self.operator_commands.file_pause {
+                Some((file, _)) => {
+                    format!("the manual pause has ended, but {} is still paused by {}", self.id, file.paused_by)
+                }
+                None => format!("{} is no longer paused", self.id),
+            },
+        ))
+    }
+
+    fn ack(
+        &mut self,
+        playbook: String,
+        node: NodeName,
+        now: ClockReading,
+    ) -> Result<(RecordedCommand, String), CommandReply> {
+        let definition = self.action_policy.playbooks.iter().find(|candidate| candidate.name == playbook);
+        let had_escalated =
+            definition.is_some_and(|candidate| self.past_runs.escalations.acknowledge(candidate, &node));
+        let had_harm = self.past_runs.circuit_breaker.acknowledge(&playbook, &node);
+        // An empty node name also matches runs on this node, which are what the operator acknowledges.
+        let ineffective =
+            self.past_runs.action_ledger.ineffective_run_backoff(&self.id, &NodeName::new(), &playbook, None, now);
+        let needs_ack = ineffective.is_some_and(|(run, _)| run.node == node);
+        let is_exhausted = self.past_runs.action_ledger.is_playbook_exhausted(&self.id, &node, &playbook, now);
+        if !is_exhausted && !had_escalated && !had_harm && !needs_ack {
+            return Err(CommandReply::NothingToDo(format!("there is nothing to acknowledge for {playbook} on {node}")));
+        }
+        self.past_runs.action_ledger.acknowledge(playbook.clone(), node.clone(), now);
+        let text = if had_harm {
+            format!("defib can run repairs on {} again", self.id)
+        } else {
+            format!("{playbook} can run on {node} again")
+        };
+        Ok((RecordedCommand::Ack { playbook, node }, text))
+    }
+
+    /// Handles the preview, recover and approve commands.
+    pub(super) fn handle_recovery_commands(&mut self, commands: Vec<OperatorCommand>, poll: &mut PollContext) {
+        for OperatorCommand { request_id: id, requested_by: by, action: kind } in commands {
+            let (request, execute) = match kind {
+                OperatorAction::Preview(request) => (request, false),
+                OperatorAction::Recover(request) => (request, true),
+                OperatorAction::Approve { run_id: run, .. } => {
+                    if let Some(reply) = self.approve_proposal(id, &run, by, poll) {
+                        self.operator_commands.replies.push((id, reply));
+                    }
+                    continue;
+                }
+                OperatorAction::Pause { .. } | OperatorAction::Resume { .. } | OperatorAction::Ack { .. } => continue,
+            };
+            let RecoveryRequest { skip_wait: waive_for, ignore_limits: pass_limits, .. } = request;
+            let is_explicit = request.playbook.is_some() && request.node.is_some();
+            let operator = OperatorRequest {
+                requested_by: by,
+                requested_at: poll.now.monotonic,
+                skip_wait: waive_for,
+                ignore_limits: pass_limits,
+                names_playbook_and_node: is_explicit,
+            };
+            if let Some(reply) = self.request(id, &request, execute, operator, poll) {
+                self.operator_commands.replies.push((id, reply));
+            }
+        }
+    }
+
+    /// Handles a recovery request. Returns `None` if the reply is deferred until the batch is durable.
+    fn request(
+        &mut self,
+        id: u64,
+        request: &RecoveryRequest,
+        execute: bool,
+        operator: OperatorRequest,
+        poll: &mut PollContext,
+    ) -> Option<CommandReply> {
+        if let Some(refusal) = self.refuse_unknown_names(request) {
+            return Some(refusal);
+        }
+        let matches_request = |run: &ActiveRun| {
+            request.playbook.as_ref().is_none_or(|name| *name == run.playbook.name)
+                && request.node.as_ref().is_none_or(|name| *name == run.target_node)
+        };
+        // A repeated request, or one that matches an automatic run in progress, gets the same run.
+        if execute
+            && let Some(run) = &self.run_state.active_run
+            && matches_request(run)
+        {
+            return Some(CommandReply::RunStarted { run_id: run.id.clone() });
+        }
+        let candidates = self.recovery_candidates(request, &operator, poll);
+        let preview = || RecoveryPreview {
+            cluster: self.id.clone(),
+            plans: candidates.iter().map(|candidate| candidate.plan.clone()).collect(),
+        };
+        if !execute {
+            return Some(CommandReply::Preview(preview()));
+        }
+        let chosen = match &request.plan_fingerprint {
+            None => candidates.first(),
+            Some(fingerprint) => match candidates.iter().find(|candidate| candidate.plan.fingerprint == *fingerprint) {
+                None => return Some(CommandReply::PlanChanged(preview())),
+                found => found,
+            },
+        };
+        let chosen = match chosen {
+            Some(candidate) if candidate.plan.would_run() => candidate,
+            _ => {
+                let is_triggered = candidates.iter().any(|candidate| candidate.plan.trigger_finding.is_some());
+                return Some(if is_triggered {
+                    CommandReply::Blocked(preview())
+                } else {
+                    CommandReply::NothingToDo("no open finding needs a repair".to_owned())
+                });
+            }
+        };
+        let by = operator.requested_by.clone();
+        let run = self.allocate_run_id();
+        let run = self.begin_run(run, &chosen.evaluation, Some(operator), poll);
+        let recorded = RecordedCommand::Recover {
+            run_id: run.clone(),
+            playbook: chosen.plan.playbook.clone(),
+            node: chosen.plan.node.clone(),
+            skip_wait: request.skip_wait,
+            ignore_limits: request.ignore_limits,
+        };
+        poll.journal_batch.records.push(JournalRecord::OperatorCommand { operator: by, command: recorded });
+        self.reply_when_stored(poll.journal_batch.id, id, CommandReply::RunStarted { run_id: run });
+        None
+    }
+
+    /// Returns a refusal if the request names a node or a playbook that this cluster does not have.
+    fn refuse_unknown_names(&self, request: &RecoveryRequest) -> Option<CommandReply> {
+        let refused =
+            |noun: &str, name: &str| Some(CommandReply::Refused(format!("this cluster has no {noun} named {name}")));
+        if let Some(name) = &request.node
+            && !self.settings.nodes.contains(name)
+        {
+            return refused("node", name);
+        }
+        if let Some(name) = &request.playbook
+            && !self.action_policy.playbooks.iter().any(|candidate| candidate.name == *name)
+        {
+            return refused("playbook", name);
+        }
+        None
+    }
+
+    /// Defers a reply until the batch is durable.
+    pub(super) fn reply_when_stored(&mut self, batch: u64, id: u64, reply: CommandReply) {
+        self.operator_commands.deferred_replies.push((batch, id, reply));
+    }
+
+    /// Moves the ready replies to the poll output.
+    pub(super) fn flush_replies(&mut self, output: &mut PollOutput) {
+        output.command_replies.append(&mut self.operator_commands.replies);
+    }
+}
+
+/// Replaces control characters and truncates to [`MAX_OPERATOR_TEXT_BYTES`] bytes.
+fn sanitize_text(text: &str) -> String {
+    let one_line: String = text.chars().map(|ch| if ch.is_control() { ' ' } else { ch }).collect();
+    one_line[..one_line.floor_char_boundary(MAX_OPERATOR_TEXT_BYTES)].to_owned()
+}

@@ -1,0 +1,50 @@
+//! The start and the end of the newest outage. Every screen, report and message takes both from here.
+
+use std::time::Duration;
+
+use crate::interface::status::{ClusterStatus, OutagePeriod};
+use crate::time::{MonotonicTime, UnixMs};
+
+/// An outage that has ended is shown for this long.
+const RETENTION: Duration = Duration::from_secs(3_600);
+
+#[derive(Default)]
+pub(super) struct OutageTracker {
+    newest: Option<OutagePeriod>,
+    /// When the last outage ended, or defib was last cut off. No later outage began before that.
+    boundary: Option<(UnixMs, MonotonicTime)>,
+}
+
+impl OutageTracker {
+    /// Updates the tracker from the next status and returns the current or a recent outage.
+    pub(super) fn update(&mut self, status: &ClusterStatus) -> Option<OutagePeriod> {
+        let now = status.evaluated_at;
+        let ongoing = match self.newest {
+            Some(outage) if outage.ended_at.is_none() => Some(outage),
+            _ => None,
+        };
+        match (status.outage_evidence_since(), ongoing) {
+            // The start is fixed here: the findings that make up an outage change while it lasts.
+            (Some(since), None) => {
+                let began = self.boundary.map_or(since, |(boundary, _)| since.max(boundary)).min(now.wall);
+                self.newest = Some(OutagePeriod { started_at: began, ended_at: None });
+            }
+            // What defib observed just before it noticed being cut off was not an outage.
+            (None, _) if status.is_defib_isolated => {
+                if ongoing.is_some() {
+                    self.newest = None;
+                }
+                self.boundary = Some((now.wall, now.monotonic));
+            }
+            (None, Some(outage)) => {
+                self.newest = Some(OutagePeriod { ended_at: Some(now.wall), ..outage });
+                self.boundary = Some((now.wall, now.monotonic));
+            }
+            (None, None) if self.boundary.is_some_and(|(_, at)| now.monotonic.duration_since(at) > RETENTION) => {
+                self.newest = None
+            }
+            _ => {}
+        }
+        self.newest
+    }
+}

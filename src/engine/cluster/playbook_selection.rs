@@ -1,0 +1,563 @@
+//! Evaluates every playbook on every node that an open finding names, and chooses one to run.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::active_run::{ActiveRun, RunPhase};
+use super::diagnose::SHARED_FAULT_WINDOW;
+use super::escalation::EscalationPosition;
+use super::tracked_finding::TrackedFinding;
+use super::{ClusterEngine, PollContext};
+use crate::diagnosis::vip::on_sick_node;
+use crate::finding::{FindingKey, FindingSubject};
+use crate::interface::command::{OperatorRequest, RecoveryPlan, RecoveryRequest};
+use crate::interface::record::JournalRecord;
+use crate::interface::settings::OperatingMode;
+use crate::observation::{NodeName, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget};
+use crate::playbook::{Playbook, finish_interrupted_restart};
+use crate::reason::reason;
+use crate::safety::blocker::{BUDGET_GUARD, Blocker, CheckResults, TRIGGER_CHECK_NAME, UnblockCondition};
+use crate::safety_check::action_budget::budget_request;
+use crate::safety_check::curable_fault::correlated_faults::FAULT_CORRELATION_WINDOW;
+use crate::safety_check::{OtherActiveRun, SafetyCheckContext};
+use crate::state::view::ClusterView;
+use crate::time::{ClockReading, HumanDuration, MonotonicTime};
+
+/// The minimum time before a probe is expedited again for a playbook that needs its result.
+const EXPEDITE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A playbook whose checks were evaluated for one node in one poll.
+pub(super) struct PlaybookEvaluation {
+    pub(super) playbook: Arc<Playbook>,
+    pub(super) node: NodeName,
+    pub(super) check_results: CheckResults,
+    pub(super) required_probes: Vec<(ProbeTarget, ProbeKind)>,
+}
+
+/// An evaluated playbook and node that match an operator's request.
+pub(super) struct RecoveryCandidate {
+    pub(super) evaluation: PlaybookEvaluation,
+    pub(super) plan: RecoveryPlan,
+}
+
+impl ClusterEngine {
+    /// Evaluates every playbook on every node for which its finding is open.
+    pub(super) fn evaluate_playbooks(&self, poll: &PollContext) -> Vec<PlaybookEvaluation> {
+        let now = poll.now;
+        let view = self.cluster_view(poll);
+        let mut evaluations: Vec<PlaybookEvaluation> = Vec::new();
+        // A manual-only playbook is evaluated only on request and while its run is in progress.
+        let is_running = |playbook: &Playbook| {
+            self.run_state.active_run.as_ref().is_some_and(|run| run.playbook.name == playbook.name)
+        };
+        let repairs = self.completion_playbooks(now);
+        for playbook in repairs.iter().chain(self.action_policy.playbooks.iter()) {
+            if playbook.is_manual_only() && !is_running(playbook) {
+                continue;
+            }
+            for (key, tracked) in self.tracked_findings.iter() {
+                if std::ptr::eq(tracked.rule, playbook.trigger.rule)
+                    && let Some(evaluation) = self.evaluate_for_finding(view, playbook, key, tracked, now)
+                {
+                    evaluations.push(evaluation);
+                }
+            }
+            // The node of a run in progress is evaluated even if its finding has just closed.
+            if let Some(run) = &self.run_state.active_run
+                && run.playbook.name == playbook.name
+                && !evaluations
+                    .iter()
+                    .any(|evaluation| run.matches_playbook_and_node(&evaluation.playbook.name, &evaluation.node))
+            {
+                let mut evaluation =
+                    self.evaluate_playbook(view, playbook, &run.target_node, run.operator_request.as_ref(), now);
+                let reason = reason!("the finding that triggered the run is resolved");
+                evaluation.check_results.blockers =
+                    vec![Blocker::not_triggered(reason, UnblockCondition::NodeStateChange)];
+                evaluations.push(evaluation);
+            }
+        }
+        evaluations
+    }
+
+    /// Evaluates a playbook on the nodes that a finding names, and returns the best candidate. `None` if the finding is
+    /// not open, or the playbook's turn has not come on any of these nodes.
+    fn evaluate_for_finding(
+        &self,
+        view: ClusterView<'_>,
+        playbook: &Arc<Playbook>,
+        key: &FindingKey,
+        tracked: &TrackedFinding,
+        now: ClockReading,
+    ) -> Option<PlaybookEvaluation> {
+        let since = tracked.debouncer.confirmed_open_since()?;
+        let nodes = match &key.subject {
+            FindingSubject::Node(node) => std::slice::from_ref(node),
+            FindingSubject::Cluster => self.settings.nodes.as_slice(),
+        };
+        let mut candidates: Vec<PlaybookEvaluation> = Vec::new();
+        for node in nodes {
+            let current_run = self.current_run_of(playbook, node);
+            let operator = current_run.and_then(|run| run.operator_request.as_ref());
+            let turn_blocker = match self.escalation_turn(playbook, node) {
+                EscalationPosition::NotReached(_) if current_run.is_none() => continue,
+                EscalationPosition::AlreadyRun(blocker) if current_run.is_none() => Some(blocker),
+                _ => None,
+            };
+            let mut evaluation = self.evaluate_playbook(view, playbook, node, operator, now);
+            let trigger_blocker = self.trigger_blocker(playbook, tracked, since, operator, now);
+            if let Some(blocker) = turn_blocker.or(trigger_blocker) {
+                evaluation.check_results.blockers.insert(0, blocker);
+            }
+            self.block_if_clearing(&mut evaluation.check_results, tracked, now);
+            self.block_if_repair_unconfirmed(&mut evaluation.check_results, playbook);
+            candidates.push(evaluation);
+        }
+        // A cluster-wide fault may be repaired on any node. Prefer the node of the current run, then the node with the
+        // fewest blockers.
+        candidates.into_iter().min_by_key(|evaluation| {
+            (self.current_run_of(playbook, &evaluation.node).is_none(), evaluation.check_results.blockers.len())
+        })
+    }
+
+    /// Returns the current run if it is the run of this playbook on this node.
+    fn current_run_of(&self, playbook: &Playbook, node: &NodeName) -> Option<&ActiveRun> {
+        self.run_state.active_run.as_ref().filter(|run| run.matches_playbook_and_node(&playbook.name, node))
+    }
+
+    /// Returns the playbooks that complete defib's own interrupted restarts, including the one in progress.
+    fn completion_playbooks(&self, now: ClockReading) -> Vec<Arc<Playbook>> {
+        let mut playbooks = Vec::new();
+        let mut completing_run: Option<&str> = None;
+        if let Some(run) = &self.run_state.active_run
+            && run.playbook.interrupted_run_id.is_some()
+        {
+            completing_run = run.playbook.interrupted_run_id.as_deref();
+            playbooks.push(Arc::clone(&run.playbook));
+        }
+        for node in &self.settings.nodes {
+            if let Some(restart) = self.past_runs.action_ledger.interrupted_restart(&self.id, node, now)
+                && completing_run != Some(restart.run_id)
+            {
+                playbooks.push(Arc::new(finish_interrupted_restart::build_service_start_playbook(&restart)));
+            }
+        }
+        playbooks
+    }
+
+    /// Whether it is the playbook's turn in its escalation.
+    fn escalation_turn(&self, playbook: &Playbook, node: &NodeName) -> EscalationPosition {
+        self.past_runs.escalations.playbook_position(&self.action_policy.playbooks, playbook, node, |name| {
+            self.settings.allowed_playbooks.contains(name)
+        })
+    }
+
+    fn evaluate_playbook(
+        &self,
+        view: ClusterView<'_>,
+        playbook: &Arc<Playbook>,
+        node: &NodeName,
+        operator: Option<&OperatorRequest>,
+        now: ClockReading,
+    ) -> PlaybookEvaluation {
+        let other_run = match &self.run_state.active_run {
+            Some(run) if !run.matches_playbook_and_node(&playbook.name, node) => {
+                Some(OtherActiveRun { id: &run.id, playbook: &run.playbook.name, node: &run.target_node })
+            }
+            _ => None,
+        };
+        // An operator's request overrides the pauses active at that time. A later pause blocks.
+        let pauses: Vec<_> =
+            self.operator_commands.pauses_since(operator.map(|operator| operator.requested_at)).collect();
+        let similar_nodes = self.nodes_with_same_finding(playbook, node);
+        let ctx = SafetyCheckContext {
+            view,
+            playbook,
+            target_node: node,
+            nodes_with_same_finding: &similar_nodes,
+            enabled_guards: self.action_policy.guards,
+            action_ledger: &self.past_runs.action_ledger,
+            operating_mode: self.action_policy.mode,
+            operator_request: operator,
+            active_pauses: &pauses,
+            is_journal_available: self.journal_outbox.is_journal_available(),
+            unacknowledged_regression: self.past_runs.circuit_breaker.unacknowledged_regression(),
+            other_active_run: other_run,
+            now,
+            duration_argument: Duration::ZERO,
+            required_probes: &[],
+        };
+        let mut probes = ctx.collect_required_probes();
+        let mut results = SafetyCheckContext { required_probes: &probes, ..ctx }.evaluate_all_checks();
+        if self.current_run_of(playbook, node).is_some_and(ActiveRun::has_reservation) {
+            // A run is not blocked by its own reservation, but it is by an unresponsive journal.
+            results.blockers.retain(|blocker| {
+                blocker.check_name != BUDGET_GUARD || blocker.unblock_condition == UnblockCondition::JournalWritable
+            });
+        }
+        probes.retain(|(_, kind)| self.settings.enabled_probes.contains(kind));
+        PlaybookEvaluation {
+            playbook: Arc::clone(playbook),
+            node: node.clone(),
+            check_results: results,
+            required_probes: probes,
+        }
+    }
+
+    /// See [`SafetyCheckContext::nodes_with_same_finding`].
+    fn nodes_with_same_finding(&self, playbook: &Playbook, node: &NodeName) -> Vec<NodeName> {
+        let began = |node: &NodeName| {
+            let key = playbook.trigger.rule.finding_key(node);
+            if key.subject == FindingSubject::Cluster {
+                return None;
+            }
+            let debouncer = &self.tracked_findings.get(&key)?.debouncer;
+            debouncer.open_since().or(debouncer.pending_since())
+        };
+        let Some(node_start) = began(node) else { return Vec::new() };
+        let peer_offset = |peer: &NodeName| {
+            if peer == node {
+                return None;
+            }
+            began(peer).map(|at| at.duration_since(node_start).max(node_start.duration_since(at)))
+        };
+        let peers = self.nodes_with_onset_within(SHARED_FAULT_WINDOW, peer_offset).nodes;
+        if self.is_node_majority(peers.len() + 1) {
+            return peers;
+        }
+        self.nodes_with_onset_within(FAULT_CORRELATION_WINDOW, peer_offset).nodes
+    }
+
+    /// Returns a blocker if the playbook's trigger is not met: its finding is unknown or has not been open long enough.
+    fn trigger_blocker(
+        &self,
+        playbook: &Playbook,
+        tracked: &TrackedFinding,
+        since: MonotonicTime,
+        operator: Option<&OperatorRequest>,
+        now: ClockReading,
+    ) -> Option<Blocker> {
+        let name = playbook.trigger.rule.name;
+        let required = playbook.trigger.min_open_duration;
+        if let Some(cause) = &tracked.last_unknown_reason {
+            let reason =
+                reason!("defib cannot tell whether {finding} is still active ({why})", finding = name, why = cause);
+            return Some(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange));
+        }
+        let open_for = now.monotonic.duration_since(since);
+        let has_waited = name == on_sick_node::RULE.name && self.past_runs.unhealthy_vip_since == Some(since);
+        if open_for >= required
+            || has_waited
+            || self.action_policy.is_one_shot_check
+            || operator.is_some_and(|operator| operator.skip_wait)
+        {
+            return None;
+        }
+        let reason = reason!(
+            "{finding} has been open for {open}, and the playbook waits until it has been open for {asked}",
+            finding = name,
+            open = open_for,
+            asked = required
+        );
+        Some(Blocker::not_triggered(reason, UnblockCondition::AtTime(since + required)))
+    }
+
+    /// Blocks an otherwise unblocked playbook whose open finding is currently clear: it either closes soon or is raised
+    /// again.
+    fn block_if_clearing(&self, results: &mut CheckResults, tracked: &TrackedFinding, now: ClockReading) {
+        if !results.blockers.is_empty() {
+            return;
+        }
+        let Some(clear) = tracked.debouncer.clear_since() else { return };
+        let remaining =
+            self.debounce_timing(tracked.rule).close_after.saturating_sub(now.monotonic.duration_since(clear));
+        let finding = tracked.rule.name;
+        let reason = reason!(
+            "{finding} appears to be resolved and closes in {left} unless it recurs",
+            finding,
+            left = remaining
+        );
+        results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange));
+    }
+
+    /// Blocks while a recent repair by the same playbook may still recur, before it is tried elsewhere.
+    fn block_if_repair_unconfirmed(&self, results: &mut CheckResults, playbook: &Playbook) {
+        if !results.blockers.is_empty() {
+            return;
+        }
+        let may_be_active =
+            |key: &FindingKey| self.tracked_findings.get(key).is_some_and(TrackedFinding::may_be_active);
+        if let Some((run, finding)) =
+            self.past_runs.recent_repairs.find_unconfirmed_repair(&playbook.name, may_be_active)
+        {
+            let finding = finding.to_string();
+            let reason = reason!("it is too early to tell whether {run} fixed {finding}", run, finding);
+            results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange));
+        }
+    }
+
+    /// Records which blockers began and which ended.
+    pub(super) fn record_blockers(&mut self, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) {
+        let mut current = BTreeMap::new();
+        for evaluation in evaluations {
+            let is_running = self.current_run_of(&evaluation.playbook, &evaluation.node).is_some();
+            // A playbook whose trigger is not met yet does not count as blocked: a blocker begins when the playbook
+            // would have run.
+            let is_triggered = !evaluation.check_results.blockers.iter().any(|blocker| {
+                blocker.check_name == TRIGGER_CHECK_NAME
+                    && matches!(blocker.unblock_condition, UnblockCondition::AtTime(_))
+            });
+            if !is_triggered || is_running {
+                continue;
+            }
+            for blocker in &evaluation.check_results.blockers {
+                current
+                    .insert((evaluation.playbook.name.clone(), evaluation.node.clone(), blocker.check_name), blocker);
+            }
+        }
+        poll.journal_batch.records.extend(self.run_state.blocker_log.record_changes(
+            &current,
+            self.journal_outbox.is_journal_available(),
+            poll.now.monotonic,
+        ));
+    }
+
+    /// Starts a run for the first evaluation without blockers.
+    pub(super) fn start_first_unblocked_run(&mut self, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) {
+        if poll.now.monotonic < self.run_state.next_run_not_before || self.action_policy.is_one_shot_check {
+            return;
+        }
+        let Some(chosen) = evaluations.iter().find(|evaluation| evaluation.check_results.blockers.is_empty()) else {
+            let outdated = self.probes_to_expedite(evaluations, poll.now.monotonic);
+            self.observation_state.expedited_probes.extend(outdated.iter().map(|(request, at)| (request.clone(), *at)));
+            poll.output.probes_to_send.extend(outdated.into_keys());
+            // In this mode, only the repair of an interrupted restart runs without an approval.
+            if self.action_policy.mode == OperatingMode::Ask {
+                self.update_proposal(evaluations, poll);
+            }
+            return;
+        };
+        let id = self.allocate_run_id();
+        self.begin_run(id, chosen, None, poll);
+    }
+
+    /// Returns the timed-out probes of evaluations that lack only fresh results, if the target has since responded to
+    /// another probe. Waiting for their regular interval would delay a repair by ten seconds after a short outage.
+    fn probes_to_expedite(
+        &self,
+        evaluations: &[PlaybookEvaluation],
+        now: MonotonicTime,
+    ) -> BTreeMap<(ProbeTarget, ProbeKind), MonotonicTime> {
+        let lacks_only_results = |evaluation: &&PlaybookEvaluation| {
+            evaluation
+                .check_results
+                .blockers
+                .iter()
+                .all(|blocker| matches!(blocker.unblock_condition, UnblockCondition::FreshProbe(_)))
+        };
+        let mut probes = BTreeMap::new();
+        for evaluation in evaluations.iter().filter(lacks_only_results) {
+            for request in &evaluation.required_probes {
+                if let Some(finished_at) = self.outdated_timeout(request, now) {
+                    probes.insert(request.clone(), finished_at);
+                }
+            }
+        }
+        probes
+    }
+
+    /// Returns when this probe timed out, if the target has responded since and the probe may be repeated now.
+    fn outdated_timeout(&self, request: &(ProbeTarget, ProbeKind), now: MonotonicTime) -> Option<MonotonicTime> {
+        let (target, kind) = request;
+        let latest = self.observation_state.store.latest_observation(target, *kind)?;
+        let timed_out =
+            matches!(&latest.outcome, ProbeOutcome::Unhealthy(failure) if failure.is_process_unresponsive());
+        let responded_since = |kind: &ProbeKind| {
+            let observation = self.observation_state.store.latest_observation(target, *kind);
+            observation.is_some_and(|observation| {
+                observation.sent_at >= latest.finished_at && matches!(observation.outcome, ProbeOutcome::Healthy(_))
+            })
+        };
+        let probes_node =
+            |kind: &&ProbeKind| kind.spec().path != ProbePath::Hypervisor && **kind != ProbeKind::ClusterApi;
+        let mut node_kinds = ProbeKind::ALL.iter().filter(probes_node);
+        // Once per result, so that a probe in flight is not sent again at every poll.
+        let due = now.duration_since(latest.sent_at) >= EXPEDITE_INTERVAL
+            && self.observation_state.expedited_probes.get(request) != Some(&latest.finished_at);
+        if timed_out && due && node_kinds.any(responded_since) { Some(latest.finished_at) } else { None }
+    }
+
+    /// Allocates the ID of the next run.
+    pub(super) fn allocate_run_id(&mut self) -> String {
+        self.run_state.last_run_number += 1;
+        format!("R-{}", self.run_state.last_run_number)
+    }
+
+    /// Begins a run by announcing it or by requesting its preflight probes. An operator's run is not announced.
+    pub(super) fn begin_run(
+        &mut self,
+        id: String,
+        chosen: &PlaybookEvaluation,
+        operator: Option<OperatorRequest>,
+        poll: &mut PollContext,
+    ) -> String {
+        let now = poll.now;
+        let key = chosen.trigger_key();
+        let mut run = ActiveRun {
+            id,
+            incident_id: self.incidents.mark_for_immediate_write(&key),
+            playbook: Arc::clone(&chosen.playbook),
+            target_node: chosen.node.clone(),
+            operator_request: operator,
+            preflight_requested_at: now.monotonic,
+            phase: RunPhase::Announced {
+                veto_deadline: now.monotonic + chosen.playbook.veto_window,
+                starts_at: now.wall.later_by(chosen.playbook.veto_window),
+            },
+            step_index: 0,
+            pre_step_boot_time_s: None,
+        };
+        if run.operator_request.is_some() || chosen.playbook.veto_window.is_zero() {
+            run.start_preflight(&chosen.required_probes, now.monotonic, &mut poll.output);
+        } else {
+            let veto = HumanDuration(chosen.playbook.veto_window);
+            let warning = chosen.playbook.proof.announcement_warning();
+            let text = format!(
+                "starts in {veto}{warning}. To cancel it and pause all repairs, run `defib pause --reason WHY`"
+            );
+            let playbook = chosen.playbook.name.clone();
+            let node = chosen.node.clone();
+            poll.journal_batch.records.push(JournalRecord::RunAnnounced {
+                run_id: run.id.clone(),
+                playbook,
+                node,
+                text,
+            });
+        }
+        self.withdraw_superseded_proposal(&run, poll);
+        let id = run.id.clone();
+        self.run_state.active_run = Some(run);
+        id
+    }
+
+    /// Evaluates every playbook and node that match an operator's request. Those that would run come first, in the
+    /// order in which defib would choose them, followed by those whose finding is open.
+    pub(super) fn recovery_candidates(
+        &self,
+        request: &RecoveryRequest,
+        operator: &OperatorRequest,
+        poll: &PollContext,
+    ) -> Vec<RecoveryCandidate> {
+        let now = poll.now;
+        let view = self.cluster_view(poll);
+        let mut candidates = Vec::new();
+        let is_requested =
+            |requested: &Option<String>, name: &String| requested.as_ref().is_none_or(|requested| requested == name);
+        for playbook in
+            self.action_policy.playbooks.iter().filter(|playbook| is_requested(&request.playbook, &playbook.name))
+        {
+            for node in self.settings.nodes.iter().filter(|node| is_requested(&request.node, node)) {
+                let mut evaluation = self.evaluate_playbook(view, playbook, node, Some(operator), now);
+                let key = evaluation.trigger_key();
+                let open = self
+                    .tracked_findings
+                    .get(&key)
+                    .and_then(|tracked| Some((tracked, tracked.debouncer.confirmed_open_since()?)));
+                let turn = match self.escalation_turn(playbook, node) {
+                    EscalationPosition::NotReached(blocker) | EscalationPosition::AlreadyRun(blocker)
+                        if !operator.skip_wait =>
+                    {
+                        Some(blocker)
+                    }
+                    _ => None,
+                };
+                let blocker = match open {
+                    Some((tracked, since)) => {
+                        turn.or_else(|| self.trigger_blocker(playbook, tracked, since, Some(operator), now))
+                    }
+                    None => {
+                        let reason = reason!("{finding} is not open", finding = key.to_string());
+                        Some(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange))
+                    }
+                };
+                if let Some(blocker) = blocker {
+                    evaluation.check_results.blockers.insert(0, blocker);
+                }
+                if let Some((tracked, _)) = open {
+                    self.block_if_clearing(&mut evaluation.check_results, tracked, now);
+                }
+                let plan = self.build_plan(&evaluation, open.map(|_| key), poll);
+                candidates.push(RecoveryCandidate { evaluation, plan });
+            }
+        }
+        candidates.sort_by_key(|candidate| (!candidate.plan.would_run(), candidate.plan.trigger_finding.is_none()));
+        candidates
+    }
+
+    fn build_plan(
+        &self,
+        evaluation: &PlaybookEvaluation,
+        trigger: Option<FindingKey>,
+        poll: &PollContext,
+    ) -> RecoveryPlan {
+        let PlaybookEvaluation { playbook, node, check_results: results, .. } = evaluation;
+        let steps: Vec<String> = playbook.steps.iter().map(|action| format!("{action} on {node}")).collect();
+        let verify = &playbook.verification;
+        let is_read_only = playbook.is_read_only();
+        let view = self.cluster_view(poll);
+        let limits = || {
+            self.past_runs
+                .action_ledger
+                .check_budget(&budget_request(&view, playbook, node), poll.now)
+                .reason
+                .to_string()
+        };
+        let success = || {
+            let findings = verify.quoted_finding_titles(node);
+            let within = HumanDuration(verify.clear_timeout);
+            let steady_for = HumanDuration(verify.stay_clear_duration);
+            format!("{findings} (within {within} of the action, stable for {steady_for})")
+        };
+        RecoveryPlan {
+            playbook: playbook.name.clone(),
+            node: node.clone(),
+            trigger_finding: trigger,
+            remaining_limits_text: if is_read_only {
+                "one run each time the finding opens".to_owned()
+            } else {
+                limits()
+            },
+            verification_text: if is_read_only {
+                "nothing to verify (read-only playbook)".to_owned()
+            } else {
+                success()
+            },
+            fingerprint: plan_fingerprint(&playbook.name, node, &steps, results),
+            action_class: playbook.action_class(),
+            proof: playbook.proof,
+            steps,
+            check_results: results.clone(),
+        }
+    }
+}
+
+impl PlaybookEvaluation {
+    /// Returns the key of the finding that triggers this playbook on this node.
+    pub(super) fn trigger_key(&self) -> FindingKey {
+        self.playbook.trigger.rule.finding_key(&self.node)
+    }
+}
+
+/// Hashes the names in a plan, without its values, with FNV-1a. The hash is only compared for equality, and a collision
+/// gains an attacker nothing.
+fn plan_fingerprint(playbook: &str, node: &str, steps: &[String], results: &CheckResults) -> String {
+    let label = |mark: char, name: &str| format!("{mark}{name}");
+    let passed = results.passed_checks.iter().map(|(name, _)| label('+', name));
+    let blockers = results.blockers.iter().map(|blocker| label('-', blocker.check_name));
+    let names = [playbook.to_owned(), node.to_owned()].into_iter().chain(steps.iter().cloned());
+    let parts: Vec<String> = names.chain(passed).chain(blockers).collect();
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
+    let hash = parts.join("\n").bytes().fold(0xcbf2_9ce4_8422_2325, mix);
+    format!("{hash:016x}")
+}

@@ -1,0 +1,442 @@
+//! Probe bursts: when defib suspects a fault or a target has just failed, it probes again at short intervals, over
+//! every path that could contradict or complete the result.
+//!
+//! A suspicion (an open connection was dropped) costs one probe; only a failure widens the burst. A wide burst probes
+//! the failed target again, and everything related whose last result is older than [`REPROBE_AGE`]: the target's other
+//! probe kinds, its peers, the VIP, and the network checks, because defib itself may be cut off. A successful result
+//! ends the burst. Only a change starts one, so a lasting outage costs no more than the regular probes.
+//!
+//! The hypervisor of a failed machine is probed once: it responds when the machine does not, but is itself under load
+//! in such outages. The machine's metrics, its kernel log and etcd's metrics are also probed once: they show the cause,
+//! and a freezing machine may not respond at their next interval.
+//!
+//! Limits: [`ROUND_OFFSETS`] rounds per burst, [`MAX_BURSTS`] bursts per target within [`BURST_WINDOW`], and
+//! [`ProbeRateLimiter`] for all clusters together. Beyond these, the regular interval applies. This module does not
+//! evaluate the results.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::interface::settings::ClusterSettings;
+use crate::observation::{
+    ClusterId, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeRequirement, ProbeTarget,
+    UnknownCause,
+};
+use crate::state::store::ObservationStore;
+use crate::time::{ClockReading, MonotonicTime};
+
+/// The times of a burst's rounds, relative to its start.
+const ROUND_OFFSETS: [Duration; 5] = [
+    Duration::ZERO,
+    Duration::from_millis(50),
+    Duration::from_millis(100),
+    Duration::from_millis(200),
+    Duration::from_millis(400),
+];
+/// A wide burst repeats the probes that were sent longer ago than this.
+const REPROBE_AGE: Duration = Duration::from_millis(500);
+/// The maximum number of bursts per target within [`BURST_WINDOW`].
+const MAX_BURSTS: usize = 3;
+/// The window for [`MAX_BURSTS`].
+const BURST_WINDOW: Duration = Duration::from_secs(10);
+/// How often to check whether an expired certificate was renewed.
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The rate per second and the bucket size for the probes of all bursts together.
+const MAX_PROBES_PER_SEC: u64 = 128;
+
+/// The probe kinds that show immediately whether something is alive. Excludes the kubelet log, metrics and credentials.
+const LIVENESS_PROBES: [ProbeKind; 6] = [
+    ProbeKind::NodeServices,
+    ProbeKind::NodeContainers,
+    ProbeKind::EtcdStatus,
+    ProbeKind::EtcdReadSerializable,
+    ProbeKind::EtcdReadLinearizable,
+    ProbeKind::Apiserver,
+];
+
+/// The probe kinds that show why something failed. They cost more, so a burst sends them once and only to its target.
+const DIAGNOSTIC_PROBES: [ProbeKind; 3] = [ProbeKind::MachineMetrics, ProbeKind::KernelLog, ProbeKind::EtcdMetrics];
+
+/// The bursts of one cluster.
+#[derive(Debug, Default)]
+pub(crate) struct BurstScheduler {
+    active: BTreeMap<ProbeTarget, ProbeBurst>,
+    /// The start times of each target's most recent bursts.
+    recent_starts: BTreeMap<ProbeTarget, [Option<MonotonicTime>; MAX_BURSTS]>,
+    /// When a burst last sent [`DIAGNOSTIC_PROBES`] to a node. They are not repeated within [`BURST_WINDOW`].
+    diagnosed_at: BTreeMap<ProbeTarget, MonotonicTime>,
+    /// When the certificates of a node with an expired certificate were last probed.
+    renewal_checked_at: BTreeMap<ProbeTarget, MonotonicTime>,
+}
+
+#[derive(Debug)]
+struct ProbeBurst {
+    /// The probe whose success ends the burst. `None` if a rule raised it from successful probes.
+    trigger: Option<ProbeKind>,
+    started_at: MonotonicTime,
+    /// An index into [`ROUND_OFFSETS`].
+    next_round: usize,
+    /// A probe failed, so the burst also probes everything related to the target.
+    wide: bool,
+    hypervisor_probed: bool,
+}
+
+impl BurstScheduler {
+    /// Starts a narrow burst because an open connection to this target was dropped.
+    pub(crate) fn on_connection_lost(&mut self, target: ProbeTarget, kind: ProbeKind, now: MonotonicTime) {
+        if is_liveness_probe(kind) {
+            self.start_burst(target, Some(kind), false, now);
+        }
+    }
+
+    /// Updates the bursts from an observation and the previous one of the same probe.
+    pub(crate) fn on_observation(
+        &mut self,
+        observation: &Observation,
+        previous: Option<&Observation>,
+        now: MonotonicTime,
+    ) {
+        let target = &observation.target;
+        let kind = observation.kind;
+        if !is_liveness_probe(kind) {
+            return;
+        }
+        if is_failure(&observation.outcome) {
+            if let Some(burst) = self.active.get_mut(target) {
+                // The suspicion is confirmed: restart the burst as a wide one.
+                if !burst.wide {
+                    burst.next_round = 0;
+                }
+                burst.wide = true;
+            } else if previous.is_some_and(|previous| is_success(&previous.outcome)) {
+                self.start_burst(target.clone(), Some(kind), true, now);
+            }
+        } else if is_success(&observation.outcome)
+            && let Some(burst) = self.active.get(target)
+            && burst.trigger == Some(kind)
+            && burst.started_at <= observation.sent_at
+        {
+            self.active.remove(target);
+        }
+    }
+
+    /// Starts or widens a burst because a rule has begun to report a fault of this target.
+    pub(crate) fn on_rule_raised(&mut self, target: ProbeTarget, now: MonotonicTime) {
+        if let Some(burst) = self.active.get_mut(&target) {
+            burst.wide = true;
+        } else {
+            self.start_burst(target, None, true, now);
+        }
+    }
+
+    fn start_burst(&mut self, target: ProbeTarget, trigger: Option<ProbeKind>, wide: bool, now: MonotonicTime) {
+        if self.active.contains_key(&target) {
+            return;
+        }
+        let starts = self.recent_starts.entry(target.clone()).or_default();
+        let Some(slot) = starts.iter_mut().find(|at| at.is_none_or(|at| now.duration_since(at) >= BURST_WINDOW)) else {
+            return;
+        };
+        *slot = Some(now);
+        self.active
+            .insert(target, ProbeBurst { trigger, started_at: now, next_round: 0, wide, hypervisor_probed: false });
+    }
+
+    /// Whether any wide burst is active.
+    pub(crate) fn has_wide_burst(&self) -> bool {
+        self.active.values().any(|burst| burst.wide)
+    }
+
+    /// Returns when the next round is due.
+    pub(crate) fn next_round_at(&self) -> Option<MonotonicTime> {
+        self.active.values().filter_map(ProbeBurst::next_due).min()
+    }
+
+    /// Returns the certificate probes due for nodes with an expired certificate. A renewal is likely in progress, and
+    /// the regular probe is hourly.
+    pub(crate) fn due_expired_certificate_probes(
+        &mut self,
+        store: &ObservationStore,
+        now: ClockReading,
+    ) -> Vec<(ProbeTarget, ProbeKind)> {
+        let mut due = Vec::new();
+        for observation in store.latest_by_node.values().filter_map(|kinds| kinds.get(&ProbeKind::Certificates)) {
+            let last_checked = self.renewal_checked_at.get(&observation.target).copied();
+            let expired = match &observation.outcome {
+                ProbeOutcome::Healthy(ProbeData::Certificates(certificates)) => {
+                    certificates.iter().any(|certificate| certificate.not_after <= now.wall)
+                }
+                // The node's servers may be restarting with the new certificate.
+                _ => last_checked.is_some_and(|at| {
+                    at <= observation.sent_at && observation.sent_at.duration_since(at) < RENEWAL_CHECK_INTERVAL
+                }),
+            };
+            let last_probed = observation.sent_at.max(last_checked.unwrap_or(observation.sent_at));
+            if expired && now.monotonic.duration_since(last_probed) >= RENEWAL_CHECK_INTERVAL {
+                self.renewal_checked_at.insert(observation.target.clone(), now.monotonic);
+                due.push((observation.target.clone(), observation.kind));
+            }
+        }
+        due
+    }
+
+    /// Returns the probes that are due.
+    pub(crate) fn due_probes(
+        &mut self,
+        cluster: &ClusterId,
+        store: &ObservationStore,
+        settings: &ClusterSettings,
+        rate_limiter: &mut ProbeRateLimiter,
+        now: MonotonicTime,
+    ) -> Vec<(ProbeTarget, ProbeKind)> {
+        let mut requests = std::collections::BTreeSet::new();
+        for (target, burst) in &mut self.active {
+            if burst.next_due().is_none_or(|due| due > now) {
+                continue;
+            }
+            while burst.next_due().is_some_and(|due| due <= now) {
+                burst.next_round += 1;
+            }
+            if !burst.wide
+                && let Some(kind) = burst.trigger
+            {
+                requests.insert((target.clone(), kind));
+                continue;
+            }
+            if target.node().is_some() && !burst.hypervisor_probed {
+                burst.hypervisor_probed = true;
+                requests.extend(
+                    ProbeKind::with_requirement(ProbeRequirement::Hypervisor).map(|kind| (target.clone(), kind)),
+                );
+                if self.diagnosed_at.get(target).is_none_or(|at| now.duration_since(*at) >= BURST_WINDOW) {
+                    self.diagnosed_at.insert(target.clone(), now);
+                    let is_due = |kind: &ProbeKind| should_repeat(store, target, *kind, now);
+                    requests.extend(DIAGNOSTIC_PROBES.into_iter().filter(is_due).map(|kind| (target.clone(), kind)));
+                }
+            }
+            for (related, kind) in related_probes(cluster, settings) {
+                let latest = store.latest_observation(&related, kind);
+                let is_old = latest.is_none_or(|latest| now.duration_since(latest.sent_at) > REPROBE_AGE);
+                // Talos knows whether a process is gone only a moment after its port refuses.
+                let is_services_probe = kind == ProbeKind::NodeServices;
+                let succeeded_since =
+                    latest.is_some_and(|latest| is_success(&latest.outcome) && latest.sent_at >= burst.started_at);
+                if is_old || (related == *target && (is_services_probe || !succeeded_since)) {
+                    requests.insert((related, kind));
+                }
+            }
+        }
+        self.active.retain(|_, burst| burst.next_due().is_some());
+        let is_configured = |(_, kind): &(ProbeTarget, ProbeKind)| settings.enabled_probes.contains(kind);
+        requests.into_iter().filter(is_configured).take_while(|_| rate_limiter.try_acquire(now)).collect()
+    }
+}
+
+impl ProbeBurst {
+    fn next_due(&self) -> Option<MonotonicTime> {
+        ROUND_OFFSETS.get(self.next_round).map(|after| self.started_at + *after)
+    }
+}
+
+/// Returns every probe of the cluster that a burst may send.
+fn related_probes<'a>(
+    cluster: &'a ClusterId,
+    settings: &'a ClusterSettings,
+) -> impl Iterator<Item = (ProbeTarget, ProbeKind)> + use<'a> {
+    let node = |node: &String| ProbeTarget::Node(cluster.clone(), node.clone());
+    let nodes = settings.nodes.iter().map(node).flat_map(|node| LIVENESS_PROBES.map(|kind| (node.clone(), kind)));
+    nodes.chain(std::iter::once((ProbeTarget::Vip(cluster.clone()), ProbeKind::Vip)))
+}
+
+/// Whether the probe last succeeded more than [`REPROBE_AGE`] ago. A failed probe is not repeated.
+fn should_repeat(store: &ObservationStore, target: &ProbeTarget, kind: ProbeKind, now: MonotonicTime) -> bool {
+    store
+        .latest_observation(target, kind)
+        .is_some_and(|latest| is_success(&latest.outcome) && now.duration_since(latest.sent_at) > REPROBE_AGE)
+}
+
+fn is_liveness_probe(kind: ProbeKind) -> bool {
+    kind == ProbeKind::Vip || LIVENESS_PROBES.contains(&kind)
+}
+
+/// Whether the target responded, with facts or by rejecting defib's credentials.
+fn is_success(outcome: &ProbeOutcome) -> bool {
+    matches!(outcome, ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownCause::Unauthorized(_)))
+}
+
+/// Whether the probe failed. A 429 is not a failure, and must not cause more requests.
+fn is_failure(outcome: &ProbeOutcome) -> bool {
+    matches!(outcome, ProbeOutcome::Unhealthy(failure) if !matches!(failure, ProbeFailure::ErrorStatus { code: 429, .. }))
+}
+
+/// A token bucket shared by the bursts of all clusters. Holds [`MAX_PROBES_PER_SEC`] probes and refills within a
+/// second.
+#[derive(Debug, Default)]
+pub(crate) struct ProbeRateLimiter {
+    /// The tokens missing from the bucket, in thousandths of a probe.
+    spent: u64,
+    updated_at: MonotonicTime,
+}
+
+impl ProbeRateLimiter {
+    /// Takes a token if one is available, unless the same probe was sent very recently, at `last_sent`.
+    pub(crate) fn try_acquire_if_stale(&mut self, last_sent: Option<MonotonicTime>, now: MonotonicTime) -> bool {
+        last_sent.is_none_or(|last_sent| now.duration_since(last_sent) > REPROBE_AGE) && self.try_acquire(now)
+    }
+
+    fn try_acquire(&mut self, now: MonotonicTime) -> bool {
+        let elapsed_ms = u64::try_from(now.duration_since(self.updated_at).as_millis()).unwrap_or(u64::MAX);
+        self.spent = self.spent.saturating_sub(elapsed_ms.saturating_mul(MAX_PROBES_PER_SEC));
+        self.updated_at = self.updated_at.max(now);
+        let available = self.spent + 1_000 <= MAX_PROBES_PER_SEC * 1_000;
+        if available {
+            self.spent += 1_000;
+        }
+        available
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observation::{ProbeData, ProbePath};
+
+    fn cluster() -> ClusterId {
+        "home".to_owned()
+    }
+
+    fn settings() -> ClusterSettings {
+        ClusterSettings {
+            nodes: ["cp1", "cp2", "cp3"].map(str::to_owned).to_vec(),
+            enabled_probes: [ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::NodeServices, ProbeKind::Vip]
+                .into(),
+            ..ClusterSettings::default()
+        }
+    }
+
+    fn node(name: &str) -> ProbeTarget {
+        ProbeTarget::Node(cluster(), name.to_owned())
+    }
+
+    fn observation_at(target: ProbeTarget, kind: ProbeKind, sent: u64, outcome: ProbeOutcome) -> Observation {
+        Observation {
+            target,
+            path: ProbePath::NodeAddress,
+            kind,
+            sent_at: MonotonicTime(sent),
+            finished_at: MonotonicTime(sent),
+            outcome,
+        }
+    }
+
+    fn healthy() -> ProbeOutcome {
+        ProbeOutcome::Healthy(ProbeData::Canary)
+    }
+
+    fn refused() -> ProbeOutcome {
+        ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused)
+    }
+
+    struct BurstFixture {
+        bursts: BurstScheduler,
+        store: ObservationStore,
+        rate_limiter: ProbeRateLimiter,
+    }
+
+    impl BurstFixture {
+        /// Creates a fixture in which every probe succeeded at tick 0.
+        fn new() -> BurstFixture {
+            let mut store = ObservationStore::default();
+            for (target, kind) in related_probes(&cluster(), &settings()) {
+                store.observe(observation_at(target, kind, 0, healthy()));
+            }
+            BurstFixture { bursts: BurstScheduler::default(), store, rate_limiter: ProbeRateLimiter::default() }
+        }
+
+        fn observe(&mut self, target: &ProbeTarget, kind: ProbeKind, at: u64, outcome: ProbeOutcome) {
+            let observation = observation_at(target.clone(), kind, at, outcome);
+            self.bursts.on_observation(&observation, self.store.latest_observation(target, kind), MonotonicTime(at));
+            self.store.observe(observation);
+        }
+
+        fn due_probes(&mut self, at: u64) -> Vec<(ProbeTarget, ProbeKind)> {
+            self.bursts.due_probes(&cluster(), &self.store, &settings(), &mut self.rate_limiter, MonotonicTime(at))
+        }
+    }
+
+    #[test]
+    fn refuted_suspicion_costs_one_probe() {
+        let mut fixture = BurstFixture::new();
+        fixture.bursts.on_connection_lost(node("cp1"), ProbeKind::EtcdStatus, MonotonicTime(9_000));
+        assert_eq!(fixture.due_probes(9_000), [(node("cp1"), ProbeKind::EtcdStatus)]);
+        assert_eq!(fixture.bursts.next_round_at(), Some(MonotonicTime(9_050)));
+        fixture.observe(&node("cp1"), ProbeKind::EtcdStatus, 9_001, healthy());
+        assert_eq!(fixture.bursts.next_round_at(), None);
+    }
+
+    #[test]
+    fn confirmed_suspicion_widens_the_burst_immediately() {
+        let mut fixture = BurstFixture::new();
+        fixture.bursts.on_connection_lost(node("cp1"), ProbeKind::EtcdStatus, MonotonicTime(9_000));
+        fixture.due_probes(9_000);
+        fixture.observe(&node("cp1"), ProbeKind::EtcdStatus, 9_001, refused());
+        let probes = fixture.due_probes(9_002);
+        assert_eq!(probes.len(), 10, "three kinds of three nodes, and the address: {probes:?}");
+        for (target, kind) in probes {
+            let outcome = if target == node("cp1") && kind == ProbeKind::EtcdStatus { refused() } else { healthy() };
+            fixture.observe(&target, kind, 9_003, outcome);
+        }
+        let later: Vec<_> = [9_050, 9_100, 9_200, 9_400].into_iter().map(|at| (at, fixture.due_probes(at))).collect();
+        for (at, probes) in later {
+            let again = [ProbeKind::NodeServices, ProbeKind::EtcdStatus].map(|kind| (node("cp1"), kind));
+            assert_eq!(probes, again, "only what is bad, and its machine's word for it, is asked again at {at}");
+        }
+        assert_eq!(fixture.bursts.next_round_at(), None);
+        fixture.observe(&node("cp1"), ProbeKind::EtcdStatus, 10_000, refused());
+        assert_eq!(fixture.bursts.next_round_at(), None, "an outage that lasts is no change");
+    }
+
+    #[test]
+    fn flapping_target_gets_a_limited_number_of_bursts() {
+        let mut fixture = BurstFixture::new();
+        let mut begun = 0;
+        for turn in 1..=20_u64 {
+            fixture.observe(&node("cp1"), ProbeKind::Apiserver, turn * 400, refused());
+            begun += usize::from(fixture.bursts.next_round_at().is_some());
+            fixture.observe(&node("cp1"), ProbeKind::Apiserver, turn * 400 + 1, healthy());
+        }
+        assert_eq!(begun, MAX_BURSTS);
+        fixture.bursts.on_connection_lost(node("cp1"), ProbeKind::Apiserver, MonotonicTime(30_000));
+        assert_eq!(fixture.due_probes(30_000).len(), 1);
+    }
+
+    #[test]
+    fn status_429_starts_no_burst() {
+        let mut fixture = BurstFixture::new();
+        let busy = ProbeOutcome::Unhealthy(ProbeFailure::ErrorStatus { code: 429, detail: String::new() });
+        fixture.observe(&node("cp1"), ProbeKind::Apiserver, 5_000, busy);
+        fixture.observe(&ProbeTarget::NetworkCheck("x".to_owned()), ProbeKind::Canary, 5_000, refused());
+        assert_eq!(fixture.bursts.next_round_at(), None);
+    }
+
+    #[test]
+    fn burst_raised_by_a_rule_runs_all_rounds() {
+        let mut fixture = BurstFixture::new();
+        fixture.bursts.on_rule_raised(ProbeTarget::Vip(cluster()), MonotonicTime(9_000));
+        assert_eq!(fixture.due_probes(9_000).len(), 10);
+        fixture.observe(&ProbeTarget::Vip(cluster()), ProbeKind::Vip, 9_001, healthy());
+        assert_eq!(fixture.bursts.next_round_at(), Some(MonotonicTime(9_050)));
+    }
+
+    #[test]
+    fn rate_limiter_caps_probes_and_refills() {
+        let mut rate_limiter = ProbeRateLimiter::default();
+        let granted = |rate_limiter: &mut ProbeRateLimiter, at| {
+            (0..1_000).filter(|_| rate_limiter.try_acquire(MonotonicTime(at))).count() as u64
+        };
+        assert_eq!(granted(&mut rate_limiter, 50_000), MAX_PROBES_PER_SEC);
+        assert_eq!(granted(&mut rate_limiter, 50_000), 0);
+        assert_eq!(granted(&mut rate_limiter, 50_500), MAX_PROBES_PER_SEC / 2);
+        assert_eq!(granted(&mut rate_limiter, 90_000), MAX_PROBES_PER_SEC);
+    }
+}

@@ -1,0 +1,396 @@
+//! Advances the current run through its phases: waiting, reserving and dispatching steps. `verify` determines the
+//! result.
+
+use super::active_run::{
+    ActiveRun, INFREQUENT_PROBE_INTERVAL, PREFLIGHT_TTL, RunPhase, STEP_REPORT_GRACE_PERIOD, preflight_timeout,
+    require_results_since,
+};
+use super::playbook_selection::PlaybookEvaluation;
+use super::{ClusterEngine, PollContext};
+use crate::action::{Action, ActionClass, VmLocation};
+use crate::diagnosis::machine::{frozen, unreachable};
+use crate::diagnosis::vip::lost;
+use crate::finding::{FindingKey, FindingSubject, StackLayer};
+use crate::interface::event::StepPermit;
+use crate::interface::record::{JournalRecord, RunOutcome, StepId, StepIntent, StepOutcome};
+use crate::observation::{MachineMetrics, NodeName, ProbeKind, ProbeTarget, VirtualMachine};
+use crate::reason::reason;
+use crate::safety::blocker::{Blocker, UnblockCondition};
+use crate::safety::ledger::{Reservation, RunEffect, UNVERIFIED_STEP_WAIT, UnconfirmedRestart};
+use crate::safety_check::next_etcd_leader::choose_next_etcd_leader;
+use crate::time::{ClockReading, HumanDuration, MonotonicTime};
+
+/// After a preflight that did not pass, nothing is chosen for this long.
+const RETRY_AFTER: std::time::Duration = std::time::Duration::from_secs(2);
+
+impl ClusterEngine {
+    /// Whether a run is in progress or anything was reserved. If not, this cluster is not taking and has not taken a
+    /// machine down.
+    pub(crate) fn has_run_or_reservation(&self) -> bool {
+        self.run_state.active_run.is_some() || !self.past_runs.action_ledger.is_empty()
+    }
+
+    /// Whether this or an earlier process reserved a disruptive step that is not verified yet.
+    pub(crate) fn has_unverified_disruption(&self, now: ClockReading) -> bool {
+        let is_running = self
+            .run_state
+            .active_run
+            .as_ref()
+            .is_some_and(|run| run.has_reservation() && run.playbook.action_class() >= ActionClass::Disruptive);
+        let unverified_age =
+            self.past_runs.action_ledger.unverified_step_age(&self.id, ActionClass::Disruptive, None, now);
+        is_running || unverified_age.is_some_and(|age| age < UNVERIFIED_STEP_WAIT)
+    }
+
+    /// Returns the ages of the runs that took a machine down in this cluster, or may have.
+    pub(crate) fn disruption_ages(&self, now: ClockReading) -> impl Iterator<Item = std::time::Duration> {
+        self.past_runs.action_ledger.disruption_ages(now)
+    }
+
+    pub(super) fn on_step_ended(&mut self, step: StepId, outcome: StepOutcome, now: ClockReading) {
+        let Some(action) = self.run_state.in_flight_steps.remove(&step) else { return };
+        let run_id = step.0.split('/').nth(1).unwrap_or_default().to_owned();
+        self.journal_outbox.pending_records.push(JournalRecord::StepEnded {
+            run_id,
+            step_id: step.clone(),
+            action_description: action,
+            outcome: outcome.clone(),
+        });
+        if let Some(run) = &mut self.run_state.active_run
+            && matches!(run.phase, RunPhase::StepRunning { .. })
+            && run.step_id(&self.id, run.step_index) == step
+        {
+            self.journal_outbox.pending_step_outcomes.push((step, outcome.clone()));
+            self.past_runs.action_ledger.record_step_outcome(&run.id, &outcome);
+            let (state, text) = match &outcome {
+                StepOutcome::Failed(reason) | StepOutcome::Withdrawn(reason) => {
+                    (RunOutcome::Failed, format!("the action failed ({reason})"))
+                }
+                // A refusal does not show whether the step would help.
+                StepOutcome::Refused(reason) => {
+                    (RunOutcome::Refused, format!("the action was rejected and changed nothing ({reason})"))
+                }
+                StepOutcome::Done(_) | StepOutcome::Unknown(_) => {
+                    run.phase = RunPhase::StepEnded { ended_at: now.monotonic };
+                    return;
+                }
+            };
+            self.journal_outbox.pending_records.push(JournalRecord::RunEnded {
+                run_id: run.id.clone(),
+                outcome: state,
+                text,
+                unresolved_findings: None,
+            });
+            self.run_state.active_run = None;
+        }
+    }
+
+    /// Advances the current run by one phase, if possible.
+    pub(super) fn advance_run(&mut self, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) {
+        let now = poll.now;
+        let Some(mut run) = self.run_state.active_run.take() else { return };
+        // If the playbook was changed or removed since the run began, the run starts nothing more.
+        let evaluation = match evaluations
+            .iter()
+            .find(|candidate| run.matches_playbook_and_node(&candidate.playbook.name, &candidate.node))
+        {
+            Some(evaluation) if evaluation.playbook.source_yaml == run.playbook.source_yaml => Some(evaluation),
+            _ => None,
+        };
+        let blocker: Option<Blocker> = match evaluation {
+            Some(evaluation) => evaluation.check_results.blockers.first().cloned(),
+            None => {
+                let reason = reason!("a configuration change modified {playbook}", playbook = run.playbook.name);
+                Some(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange))
+            }
+        };
+        let next = match &run.phase {
+            RunPhase::Reserving { .. } => Some(run),
+            RunPhase::Announced { veto_deadline: until, .. } => match (&blocker, evaluation) {
+                (None, Some(_)) if now.monotonic < *until => Some(run),
+                (None, Some(evaluation)) => {
+                    run.start_preflight(&evaluation.required_probes, now.monotonic, &mut poll.output);
+                    Some(run)
+                }
+                (Some(blocker), _) => self.abandon_run(&run, blocker.to_string(), poll),
+                (None, None) => {
+                    self.abandon_run(&run, "the finding that triggered the run is resolved".to_owned(), poll)
+                }
+            },
+            RunPhase::Preflight { probes } => match self.check_preflight_complete(probes, &run) {
+                Err(_) if now.monotonic.duration_since(run.preflight_requested_at) < preflight_timeout(probes) => {
+                    Some(run)
+                }
+                Err((target, kind)) => {
+                    let within = HumanDuration(preflight_timeout(probes));
+                    let reason =
+                        format!("{target} returned no fresh result for the {} probe within {within}", kind.name());
+                    self.abandon_run(&run, reason, poll)
+                }
+                Ok(()) => match &blocker {
+                    Some(blocker) => self.abandon_run(&run, blocker.to_string(), poll),
+                    None => self.reserve_step(run, evaluation, poll),
+                },
+            },
+            RunPhase::ReservationDurable => self.start_reserved_step(run, blocker.as_ref(), poll),
+            RunPhase::StepRunning { started_at: started } => {
+                let deadline =
+                    run.current_action().map(Action::response_timeout).unwrap_or_default() + STEP_REPORT_GRACE_PERIOD;
+                if now.monotonic.duration_since(*started) > deadline {
+                    self.end_unreported_step(&mut run, deadline, poll);
+                }
+                Some(run)
+            }
+            RunPhase::StepEnded { ended_at: at } => Some(self.begin_verification(run.clone(), *at, poll)),
+            RunPhase::Verifying { .. } => self.verify_run(run, poll),
+        };
+        self.run_state.active_run = next;
+    }
+
+    /// Dispatches the reserved step, or withdraws it if a check now blocks it or the preflight is too old.
+    fn start_reserved_step(
+        &mut self,
+        mut run: ActiveRun,
+        blocker: Option<&Blocker>,
+        poll: &mut PollContext,
+    ) -> Option<ActiveRun> {
+        let now = poll.now;
+        if let Some(blocker) = blocker {
+            self.withdraw_reserved_step(&run, blocker.to_string(), poll);
+            return None;
+        }
+        let is_fresh = now.monotonic.duration_since(run.preflight_requested_at) < PREFLIGHT_TTL
+            || !self.action_policy.guards.requires_fresh_data();
+        let action = match run.current_action() {
+            Some(action) if is_fresh => action.clone(),
+            _ => {
+                let reason = format!("the journal write took longer than {}", HumanDuration(PREFLIGHT_TTL));
+                self.withdraw_reserved_step(&run, reason, poll);
+                return None;
+            }
+        };
+        let machine = self.cluster_view(poll).node_probe_data::<MachineMetrics>(&run.target_node);
+        run.pre_step_boot_time_s = machine.ok().map(|machine| machine.boot_time_s);
+        let action = self.resolve_action(action, &run.target_node, poll);
+        self.watch_for_harm(&run, &action, poll);
+        self.dispatch_step(&run, run.step_index, action, poll);
+        run.phase = RunPhase::StepRunning { started_at: now.monotonic };
+        Some(run)
+    }
+
+    /// Records that a reserved step will not start.
+    fn withdraw_reserved_step(&mut self, run: &ActiveRun, reason: String, poll: &mut PollContext) {
+        let withdrawn = StepOutcome::Withdrawn(reason.clone());
+        self.past_runs.action_ledger.record_step_outcome(&run.id, &withdrawn);
+        poll.journal_batch.step_outcomes.push((run.step_id(&self.id, run.step_index), withdrawn));
+        let text = format!("canceled just before the action; {reason}");
+        poll.journal_batch.records.push(JournalRecord::RunEnded {
+            run_id: run.id.clone(),
+            outcome: RunOutcome::Withdrawn,
+            text,
+            unresolved_findings: None,
+        });
+    }
+
+    /// Ends a step whose end was not reported within `deadline`. Its outcome is unknown.
+    fn end_unreported_step(&mut self, run: &mut ActiveRun, deadline: std::time::Duration, poll: &mut PollContext) {
+        let step = run.step_id(&self.id, run.step_index);
+        let reason = format!("the action reported no result within {}", HumanDuration(deadline));
+        let action = self.run_state.in_flight_steps.remove(&step).unwrap_or_default();
+        let outcome = StepOutcome::Unknown(reason);
+        poll.journal_batch.records.push(JournalRecord::StepEnded {
+            run_id: run.id.clone(),
+            step_id: step.clone(),
+            action_description: action,
+            outcome: outcome.clone(),
+        });
+        self.past_runs.action_ledger.record_step_outcome(&run.id, &outcome);
+        poll.journal_batch.step_outcomes.push((step, outcome));
+        run.phase = RunPhase::StepEnded { ended_at: poll.now.monotonic };
+    }
+
+    /// Checks that every preflight probe has returned since it was requested. A run that takes nothing down does not
+    /// wait for another unresponsive machine, nor for an unresponsive VIP unless the run repairs the VIP: each timeout
+    /// takes seconds while the API is down. A machine that came back would respond before its timeout.
+    fn check_preflight_complete(
+        &self,
+        probes: &[(ProbeTarget, ProbeKind)],
+        run: &ActiveRun,
+    ) -> Result<(), (ProbeTarget, ProbeKind)> {
+        if !self.action_policy.guards.requires_fresh_data() {
+            return Ok(());
+        }
+        let await_all = run.playbook.action_class() > ActionClass::AffectsService;
+        let about_vip = run.playbook.trigger.rule.layer() == StackLayer::Vip;
+        let is_affected = |target: &ProbeTarget| match target {
+            ProbeTarget::Vip(_) => about_vip,
+            target => target.node() == Some(&run.target_node),
+        };
+        let awaited =
+            |(target, _): &&(ProbeTarget, ProbeKind)| await_all || is_affected(target) || !self.is_unresponsive(target);
+        require_results_since(&self.observation_state.store, probes.iter().filter(awaited), run.preflight_requested_at)
+    }
+
+    /// Whether a finding reports the machine or the VIP as unresponsive, and nothing has contradicted it since.
+    fn is_unresponsive(&self, target: &ProbeTarget) -> bool {
+        let findings = match target {
+            ProbeTarget::Node(_, node) => vec![frozen::RULE.finding_key(node), unreachable::RULE.finding_key(node)],
+            ProbeTarget::Vip(_) => vec![FindingKey { rule_name: lost::RULE.name, subject: FindingSubject::Cluster }],
+            ProbeTarget::LocalCredentials(_) | ProbeTarget::NetworkCheck(_) => Vec::new(),
+        };
+        findings.iter().filter_map(|key| self.tracked_findings.get(key)).any(|tracked| {
+            tracked.debouncer.open_since().is_some()
+                && tracked.debouncer.clear_since().is_none()
+                && tracked.last_unknown_reason.is_none()
+        })
+    }
+
+    /// Ends a run that has reserved nothing. Records that only if the run was announced or requested.
+    fn abandon_run(&mut self, run: &ActiveRun, reason: String, poll: &mut PollContext) -> Option<ActiveRun> {
+        self.run_state.next_run_not_before = poll.now.monotonic + RETRY_AFTER;
+        if run.is_requested_or_announced() {
+            let text = format!("not started; {reason}");
+            poll.journal_batch.records.push(JournalRecord::RunEnded {
+                run_id: run.id.clone(),
+                outcome: RunOutcome::Withdrawn,
+                text,
+                unresolved_findings: None,
+            });
+        }
+        None
+    }
+
+    /// Starts the harmless steps and reserves the mutating one, after the checks passed on fresh probes. Without a
+    /// mutating step, the run ends.
+    fn reserve_step(
+        &mut self,
+        mut run: ActiveRun,
+        evaluation: Option<&PlaybookEvaluation>,
+        poll: &mut PollContext,
+    ) -> Option<ActiveRun> {
+        // The run may have begun in the same poll that opened its incident.
+        if run.incident_id.is_none() {
+            run.incident_id = self.incidents.mark_for_immediate_write(&run.trigger_key());
+        }
+        let mutating_index = run.mutating_step_index();
+        self.start_harmless(&run, 0, mutating_index.unwrap_or(run.playbook.steps.len()), poll);
+        poll.journal_batch.records.push(JournalRecord::RunDecision {
+            run_id: run.id.clone(),
+            incident_id: run.incident_id.clone(),
+            playbook: run.playbook.name.clone(),
+            node: run.target_node.clone(),
+            operator: run.operator_request.as_ref().map(|operator| operator.requested_by.clone()),
+            passed_checks: evaluation.map(|evaluation| evaluation.check_results.passed_messages()).unwrap_or_default(),
+            is_only_tested_in_simulation: !run.playbook.proof.is_sufficient_to_arm(),
+        });
+        let Some(index) = mutating_index else {
+            let unresolved = Some(self.past_runs.escalations.record_read_only_run(&run.playbook, &run.target_node));
+            let text = "collects logs and makes no changes".to_owned();
+            poll.journal_batch.records.push(JournalRecord::RunEnded {
+                run_id: run.id,
+                outcome: RunOutcome::InstructionsIssued,
+                text,
+                unresolved_findings: unresolved,
+            });
+            return None;
+        };
+        let action = run.playbook.steps[index].clone();
+        run.step_index = index;
+        run.phase = RunPhase::Reserving { batch_id: poll.journal_batch.id };
+        let reservation = Reservation {
+            cluster: self.id.clone(),
+            node: run.target_node.clone(),
+            playbook: run.playbook.name.clone(),
+            run_id: run.id.clone(),
+            action_class: action.action_class(),
+            reserved_at: poll.journal_batch.timestamp,
+            age_when_loaded: None,
+            run_effect: RunEffect::Unverified,
+            action_text: action.to_string(),
+            unconfirmed_restart: UnconfirmedRestart::from_action(&action)
+                .map(|restart| UnconfirmedRestart { is_outcome_awaited: true, ..restart }),
+            changed_nothing: false,
+        };
+        self.past_runs.action_ledger.reserve(reservation, poll.now);
+        poll.journal_batch.step_intents.push(StepIntent {
+            step_id: run.step_id(&self.id, index),
+            run_id: run.id.clone(),
+            incident_id: run.incident_id.clone(),
+            cluster: self.id.clone(),
+            playbook: run.playbook.name.clone(),
+            action_class: action.action_class(),
+            action,
+            node: run.target_node.clone(),
+            reserved_at: poll.journal_batch.timestamp,
+        });
+        Some(run)
+    }
+
+    /// Dispatches the harmless steps in `from..to`, which need no reservation.
+    fn start_harmless(&mut self, run: &ActiveRun, from: usize, to: usize, poll: &mut PollContext) {
+        for index in from..to {
+            if let Some(action) = run.playbook.steps.get(index)
+                && action.action_class() == ActionClass::ReadOnly
+            {
+                self.dispatch_step(run, index, action.clone(), poll);
+            }
+        }
+    }
+
+    fn dispatch_step(&mut self, run: &ActiveRun, index: usize, action: Action, poll: &mut PollContext) {
+        let id = run.step_id(&self.id, index);
+        self.run_state.in_flight_steps.insert(id.clone(), format!("{action} on {}", run.target_node));
+        poll.output.steps_to_start.push(StepPermit::new(
+            id,
+            self.id.clone(),
+            run.target_node.clone(),
+            action,
+            poll.now.monotonic,
+        ));
+    }
+
+    /// Fills in the parameters that are only known at dispatch: the next leader, or the VM's host and ID.
+    fn resolve_action(&self, action: Action, target_node: &NodeName, poll: &PollContext) -> Action {
+        match action {
+            Action::MoveEtcdLeader { new_leader: None, timeout: deadline } => {
+                let to = choose_next_etcd_leader(&self.cluster_view(poll), target_node).ok().cloned();
+                Action::MoveEtcdLeader { new_leader: to, timeout: deadline }
+            }
+            Action::OperateVm { operation, location: None, timeout: deadline } => {
+                let view = self.cluster_view(poll);
+                let vm = view.node_probe_data::<VirtualMachine>(target_node).ok();
+                let location = vm.map(|vm| VmLocation { host: vm.host.clone(), vm_id: vm.id });
+                Action::OperateVm { operation, location, timeout: deadline }
+            }
+            resolved => resolved,
+        }
+    }
+
+    /// Arms the breaker with what is working now. Raising a VM's CPU weight harms nothing else, so such a step is not
+    /// watched.
+    fn watch_for_harm(&mut self, run: &ActiveRun, action: &Action, poll: &PollContext) {
+        if run.playbook.only_raises_cpu_share() {
+            return;
+        }
+        let mut breaker = std::mem::take(&mut self.past_runs.circuit_breaker);
+        breaker.record_health_before_step(
+            &run.id,
+            &run.playbook.name,
+            &run.target_node,
+            action,
+            &self.cluster_view(poll),
+        );
+        self.past_runs.circuit_breaker = breaker;
+    }
+
+    /// Dispatches the remaining harmless steps and starts verification.
+    fn begin_verification(&mut self, mut run: ActiveRun, ended: MonotonicTime, poll: &mut PollContext) -> ActiveRun {
+        self.start_harmless(&run, run.step_index + 1, run.playbook.steps.len(), poll);
+        let is_infrequent =
+            |kind: ProbeKind| kind.max_age_under_watch().unwrap_or(kind.interval()) >= INFREQUENT_PROBE_INTERVAL;
+        let infrequent = self.verification_probes(&run, poll).into_iter().filter(|(_, kind)| is_infrequent(*kind));
+        poll.output.probes_to_send.extend(infrequent);
+        run.phase = RunPhase::Verifying { step_ended_at: ended, findings_clear_since: None };
+        run
+    }
+}

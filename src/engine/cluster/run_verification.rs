@@ -1,0 +1,237 @@
+//! Verifies a run after its step: whether its findings have cleared and the API is reachable again.
+
+use std::time::Duration;
+
+use super::active_run::{ActiveRun, INFREQUENT_PROBE_INTERVAL, RunPhase, require_results_since};
+use super::{ClusterEngine, PollContext};
+use crate::action::Action;
+use crate::diagnosis::DiagnosisRule;
+use crate::diagnosis::etcd::voter_state;
+use crate::diagnosis::machine::kubelet_left_stopped;
+use crate::diagnosis::vip::on_sick_node;
+use crate::finding::{FindingKey, StackLayer};
+use crate::interface::record::{JournalRecord, RunOutcome};
+use crate::observation::{ApiserverStatus, MachineMetrics, NodeName, ProbeKind, ProbeTarget};
+use crate::playbook::outcome;
+use crate::safety::ledger::RunEffect;
+use crate::state::view::{ClusterView, ProbeLookup};
+use crate::time::{ClockReading, HumanDuration, MonotonicTime};
+
+/// A boot time that is later by more than this many seconds indicates a reboot.
+const BOOT_TIME_TOLERANCE_S: u64 = 15;
+/// A finding that clears sooner than this is reported without its timing.
+const IMMEDIATE: Duration = Duration::from_millis(100);
+
+impl ClusterEngine {
+    /// Returns a message if the run's restart lost its connection and left the service stopped. There is nothing to
+    /// verify then, and starting the service is a separate run.
+    fn interrupted_restart(&self, run: &ActiveRun, now: ClockReading) -> Option<String> {
+        let left_stopped = kubelet_left_stopped::RULE.finding_key(&run.target_node);
+        let open = self.tracked_findings.get(&left_stopped).is_some_and(|entry| entry.debouncer.open_since().is_some());
+        let restart = self.past_runs.action_ledger.interrupted_restart(&self.id, &run.target_node, now)?;
+        if !open || restart.run_id != run.id {
+            return None;
+        }
+        Some(format!(
+            "Talos stopped the {} service on {} and did not start it again",
+            restart.service.talos_service_id(),
+            run.target_node
+        ))
+    }
+
+    /// Returns the probes that show whether the run's findings have cleared.
+    pub(super) fn verification_probes(&self, run: &ActiveRun, poll: &PollContext) -> Vec<(ProbeTarget, ProbeKind)> {
+        let view = self.cluster_view(poll);
+        let probes = run
+            .playbook
+            .verification
+            .rules_to_clear
+            .iter()
+            .flat_map(|rule| rule.required_probes(&view, &run.target_node));
+        probes.filter(|(_, kind)| self.settings.enabled_probes.contains(kind)).collect()
+    }
+
+    /// If the run restored its node's API server but the VIP is on another unhealthy node, returns that node and since
+    /// when that is known.
+    fn unhealthy_vip_holder(&self, run: &ActiveRun, view: &ClusterView<'_>) -> Option<(NodeName, MonotonicTime)> {
+        let since = self
+            .tracked_findings
+            .get(&on_sick_node::RULE.finding_key(&run.target_node))?
+            .debouncer
+            .confirmed_open_since()?;
+        let is_ready = |node: &NodeName| view.is_apiserver_ready(node);
+        let holder = view.vip_holder()?;
+        if is_ready(holder) {
+            return None;
+        }
+        let mut node_findings =
+            run.playbook.verification.finding_keys(&run.target_node).filter(|key| key.subject.node().is_some());
+        let restores_api = matches!(run.playbook.trigger.rule.layer(), StackLayer::Apiserver | StackLayer::Vip);
+        let is_restored = restores_api && is_ready(&run.target_node) && node_findings.all(|key| self.is_cleared(&key));
+        if is_restored { Some((holder.clone(), since)) } else { None }
+    }
+
+    /// A pending or unknown finding does not count as cleared.
+    fn is_cleared(&self, key: &FindingKey) -> bool {
+        self.tracked_findings.get(key).is_some_and(|entry| !entry.may_be_active())
+    }
+
+    /// Waits until the run's findings have cleared and stay clear. Returns the run while it is still being verified.
+    pub(super) fn verify_run(&mut self, mut run: ActiveRun, poll: &mut PollContext) -> Option<ActiveRun> {
+        let now = poll.now;
+        let RunPhase::Verifying { step_ended_at: ended, findings_clear_since: mut clear_since } = run.phase else {
+            return Some(run);
+        };
+        if let Some(text) = self.interrupted_restart(&run, now) {
+            self.past_runs.action_ledger.record_run_effect(&run.id, RunEffect::Ineffective);
+            poll.journal_batch.records.push(JournalRecord::RunEnded {
+                run_id: run.id,
+                outcome: RunOutcome::Interrupted,
+                text,
+                unresolved_findings: None,
+            });
+            return None;
+        }
+        let spec = &run.playbook.verification;
+        let view = self.cluster_view(poll);
+        let probes = self.verification_probes(&run, poll);
+        let cleared = spec.finding_keys(&run.target_node).all(|key| self.is_cleared(&key))
+            && require_results_since(&self.observation_state.store, probes.iter(), ended).is_ok();
+        let booted = has_booted(view, &run, ended);
+        if booted && let Some((holder, since)) = self.unhealthy_vip_holder(&run, &view) {
+            self.past_runs.unhealthy_vip_since = Some(since);
+            if run.playbook.trigger.rule.layer() != StackLayer::Vip {
+                self.past_runs.recent_repairs.record_successful_run(
+                    &run.id,
+                    &run.playbook,
+                    &run.target_node,
+                    now.monotonic,
+                );
+            }
+            let text = format!(
+                "the API server on {} is ready, but the VIP is on {holder}, where the API server is not ready",
+                run.target_node
+            );
+            poll.journal_batch.records.push(JournalRecord::RunEnded {
+                run_id: run.id,
+                outcome: RunOutcome::PartiallyRecovered,
+                text,
+                unresolved_findings: None,
+            });
+            return None;
+        }
+        let shortfall = if booted { remaining_problem(&view, &run) } else { Some("has still not booted") };
+        if !cleared || shortfall.is_some() {
+            if now.monotonic.duration_since(ended) <= spec.clear_timeout {
+                run.phase = RunPhase::Verifying { step_ended_at: ended, findings_clear_since: None };
+                return Some(run);
+            }
+            self.record_failed_run(&run, if cleared { shortfall } else { None }, poll);
+            return None;
+        }
+        let since = *clear_since.get_or_insert(now.monotonic);
+        if now.monotonic.duration_since(since) < spec.stay_clear_duration {
+            run.phase = RunPhase::Verifying { step_ended_at: ended, findings_clear_since: clear_since };
+            return Some(run);
+        }
+        let text = self.describe_recovery(&run, since.duration_since(ended));
+        self.past_runs.recent_repairs.record_successful_run(&run.id, &run.playbook, &run.target_node, now.monotonic);
+        poll.journal_batch.records.push(JournalRecord::RunEnded {
+            run_id: run.id.clone(),
+            outcome: RunOutcome::Recovered,
+            text,
+            unresolved_findings: None,
+        });
+        None
+    }
+
+    /// Records a run that did not help. `shortfall` is why the node is not serving although the findings have cleared.
+    fn record_failed_run(&mut self, run: &ActiveRun, shortfall: Option<&str>, poll: &mut PollContext) {
+        let within = HumanDuration(run.playbook.verification.clear_timeout);
+        let mut text = match shortfall {
+            Some(shortfall) => format!("{} {shortfall} after {within}", run.target_node),
+            None => self.describe_failure(run),
+        };
+        if let Some(next) = &run.playbook.next_playbook_on_failure {
+            text.push_str(&format!("; the next playbook is {next}"));
+        }
+        let unresolved = Some(self.past_runs.escalations.record_failure(&run.playbook, &run.target_node));
+        self.past_runs.action_ledger.record_run_effect(&run.id, RunEffect::Ineffective);
+        poll.journal_batch.records.push(JournalRecord::RunEnded {
+            run_id: run.id.clone(),
+            outcome: RunOutcome::Failed,
+            text,
+            unresolved_findings: unresolved,
+        });
+    }
+
+    /// Names the findings that persist. If none is known to persist, names what defib could not confirm.
+    fn describe_failure(&self, run: &ActiveRun) -> String {
+        let (spec, node) = (&run.playbook.verification, &run.target_node);
+        let within = HumanDuration(spec.clear_timeout);
+        let persists = |rule: &&DiagnosisRule| {
+            self.tracked_findings.get(&rule.finding_key(node)).is_some_and(|entry| entry.is_observed())
+        };
+        let persisting: Vec<&DiagnosisRule> = spec.rules_to_clear.iter().copied().filter(persists).collect();
+        if persisting.is_empty() {
+            format!("defib could not confirm within {within} that {}", spec.quoted_finding_titles(node))
+        } else {
+            format!("{} after {within}", outcome::describe_unresolved(&persisting, node))
+        }
+    }
+
+    /// Describes a successful run whose findings cleared `elapsed` after its step.
+    fn describe_recovery(&self, run: &ActiveRun, elapsed: Duration) -> String {
+        let spec = &run.playbook.verification;
+        let mut text = spec.quoted_finding_titles(&run.target_node);
+        if elapsed >= IMMEDIATE {
+            let (elapsed, steady_for) = (HumanDuration(elapsed), HumanDuration(spec.stay_clear_duration));
+            text.push_str(&format!(" ({elapsed} after the action, stable for {steady_for})"));
+        }
+        let close_delay =
+            spec.rules_to_clear.iter().map(|rule| self.debounce_timing(rule).close_after).max().unwrap_or_default();
+        if let Some(settle_time) = run.current_action().map(Action::min_time_to_effect)
+            && elapsed > settle_time + close_delay + INFREQUENT_PROBE_INTERVAL
+        {
+            text.push_str(&format!(
+                "; the action normally takes effect within {}, so the recovery may have another cause",
+                HumanDuration(settle_time)
+            ));
+        }
+        text
+    }
+}
+
+/// Returns why the node is not serving although the run's findings may have cleared, as a predicate that follows its
+/// name. No node can serve without quorum, so that counts only against a repair of the API server itself.
+fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static str> {
+    let has_quorum = view.nodes().iter().any(|node| view.is_etcd_serving(node));
+    if run.playbook.only_raises_cpu_share() || !has_quorum && run.playbook.trigger.rule.layer() != StackLayer::Apiserver
+    {
+        return None;
+    }
+    let unready = view.node_probe_data::<ApiserverStatus>(&run.target_node).is_ok_and(|server| !server.is_ready);
+    // The VIP was moved because that node is not ready.
+    let unready = unready && run.playbook.trigger.rule.layer() != StackLayer::Vip;
+    if voter_state::is_member_starting(view, &run.target_node) {
+        Some("is still waiting for etcd")
+    } else if unready {
+        Some("is still failing /readyz")
+    } else {
+        None
+    }
+}
+
+/// Whether a requested reboot has happened: a boot time read after the step must be later by more than clock
+/// corrections explain. Always `true` for other steps and for machines that do not report their boot time.
+fn has_booted(view: ClusterView<'_>, run: &ActiveRun, ended: MonotonicTime) -> bool {
+    if !run.current_action().is_some_and(Action::boots_machine) {
+        return true;
+    }
+    let Some(previous_boot) = run.pre_step_boot_time_s else { return true };
+    let ProbeLookup::Fresh(observation) = view.lookup_node_probe(&run.target_node, ProbeKind::MachineMetrics) else {
+        return false;
+    };
+    let is_later = |machine: &MachineMetrics| machine.boot_time_s > previous_boot.saturating_add(BOOT_TIME_TOLERANCE_S);
+    observation.sent_at >= ended && view.node_probe_data::<MachineMetrics>(&run.target_node).is_ok_and(is_later)
+}

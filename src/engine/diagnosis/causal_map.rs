@@ -1,0 +1,402 @@
+//! The causal map: the components of a control plane, their dependencies, and their failure modes.
+//!
+//! A rule names its [`Component`] and its [`FailureMode`]. [`causal_link`] derives from them which finding can explain
+//! which. `incident` decides whether it does on a given node at a given time. The map names causes, and never permits
+//! an action.
+
+use std::sync::LazyLock;
+
+use super::{DiagnosisRule, apiserver, etcd, host, machine, observer, workers};
+use crate::finding::{Severity, StackLayer};
+
+/// One component's entry in the causal map.
+#[derive(Debug)]
+pub struct ComponentSpec {
+    pub component: Component,
+    /// The display name.
+    pub name: &'static str,
+    /// The layer under which the component is displayed.
+    pub layer: StackLayer,
+    /// The nodes on which a fault must be to explain a cluster-wide finding of this component.
+    pub fault_scope: FaultScope,
+    pub dependencies: &'static [(DependencyKind, &'static [Component])],
+}
+
+/// How a component depends on another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DependencyKind {
+    /// The component stops without the dependency, and so do its transitive dependents.
+    Transitive,
+    /// A fault in the dependency may stop the component, but implies nothing about the component's dependents.
+    Direct,
+    /// Needed only to start and keep running: a fault in the dependency explains an exit, and nothing else.
+    Liveness,
+}
+
+/// The nodes on which a fault must be to affect the whole cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FaultScope {
+    AnyNode,
+    /// More than half of the nodes.
+    Majority,
+    /// The node that last held the VIP.
+    VipHolder,
+}
+
+macro_rules! components {
+    ($($component:ident $name:literal, $layer:ident, $scope:ident $(, $kind:ident [$($dependency:ident),+])*;)+) => {
+        /// The components, from the lowest layer up. Among otherwise equal findings, the lowest is the root cause.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Component {
+            $(#[doc = $name] $component,)+
+        }
+
+        /// Every component, in the order of [`Component`].
+        pub static COMPONENTS: &[ComponentSpec] = &[$(ComponentSpec {
+            component: Component::$component,
+            name: $name,
+            layer: StackLayer::$layer,
+            fault_scope: FaultScope::$scope,
+            dependencies: &[$((DependencyKind::$kind, &[$(Component::$dependency),+])),*],
+        }),+];
+    };
+}
+
+components! {
+    ObserverNetwork "defib's network", Observer, AnyNode;
+    ObserverHost "defib's host and files", Observer, AnyNode;
+    Host "the host", Host, AnyNode;
+    HostCluster "the Proxmox cluster", Host, AnyNode;
+    HostLoad "the host load", Host, AnyNode;
+    HostTask "the host tasks", Host, AnyNode;
+    VmBalloon "VM memory ballooning", Host, AnyNode, Direct [HostLoad];
+    Vm "the VM", Host, AnyNode, Direct [Host, HostLoad, HostTask], Liveness [HostCluster];
+    VmNetwork "the VM network", Host, AnyNode;
+    Cpu "CPU time", Machine, AnyNode;
+    Memory "memory", Machine, AnyNode, Direct [VmBalloon];
+    Disk "the disks", Machine, AnyNode;
+    Kernel "the kernel", Machine, AnyNode, Direct [HostTask, Cpu, Memory, Disk];
+    Network "the network", Machine, AnyNode;
+    Clock "the clock", Machine, AnyNode;
+    Machine "the node", Machine, AnyNode, Transitive [Vm, VmNetwork], Direct [Host, HostTask, Cpu, Memory, Disk, Kernel, Network];
+    TalosApi "the Talos API", Machine, AnyNode, Transitive [Machine], Direct [Cpu, Memory, Disk, Kernel, Network];
+    ContainerRuntime "the container runtime", Machine, AnyNode, Transitive [Machine], Direct [Cpu, Memory, Disk, Kernel];
+    Kubelet "the kubelet", Machine, AnyNode, Transitive [Machine, ContainerRuntime], Direct [Cpu, Memory, Disk, Kernel];
+    EtcdMemory "etcd memory usage", Etcd, AnyNode, Direct [Memory];
+    EtcdWal "etcd disk writes", Etcd, AnyNode, Direct [HostTask, Cpu, Memory, Disk, Kernel];
+    EtcdCerts "the etcd certificates", Etcd, AnyNode;
+    EtcdMember "the etcd member", Etcd, AnyNode, Transitive [Machine, EtcdCerts],
+        Direct [HostTask, Cpu, Memory, Disk, Kernel, Network, Clock, EtcdWal], Liveness [ContainerRuntime, EtcdMemory];
+    EtcdPeers "the etcd member list", Etcd, AnyNode;
+    EtcdData "the etcd database", Etcd, AnyNode;
+    EtcdQuorum "etcd quorum", Etcd, AnyNode, Transitive [Machine, EtcdData, EtcdMember], Direct [HostTask, Cpu, Network, EtcdWal, EtcdPeers];
+    EtcdMembership "etcd membership", Etcd, AnyNode, Transitive [EtcdMember, EtcdQuorum], Direct [Cpu, Disk, EtcdPeers];
+    EtcdRedundancy "etcd failure tolerance", Etcd, AnyNode, Transitive [EtcdMembership], Direct [EtcdPeers];
+    ApiserverEtcdAccess "API server connectivity to etcd", Apiserver, AnyNode, Direct [Cpu, EtcdWal, EtcdCerts, EtcdData, EtcdQuorum];
+    ApiserverCerts "the API server certificates", Apiserver, AnyNode;
+    ApiserverMemory "API server memory usage", Apiserver, AnyNode, Direct [Memory];
+    Apiserver "the API server", Apiserver, AnyNode, Transitive [Machine, EtcdQuorum, EtcdMembership, ApiserverEtcdAccess, ApiserverCerts],
+        Direct [Cpu, Memory, Disk, Kernel, Network, Clock, EtcdWal], Liveness [ContainerRuntime, Kubelet, ApiserverMemory];
+    ControllerManager "kube-controller-manager", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver],
+        Direct [Cpu, Memory, EtcdWal], Liveness [ContainerRuntime, Kubelet];
+    Scheduler "kube-scheduler", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver], Direct [Cpu, Memory, EtcdWal], Liveness [ContainerRuntime, Kubelet];
+    NodeLeases "the node leases", Apiserver, Majority, Transitive [Kubelet, Apiserver], Direct [Vip];
+    Vip "the VIP", Vip, VipHolder, Transitive [Machine, EtcdQuorum, Apiserver], Direct [Cpu, Network, NodeLeases];
+}
+
+/// The closure of the [`DependencyKind::Transitive`] dependencies, indexed by dependent, then by dependency.
+static TRANSITIVE_DEPENDENCIES: LazyLock<Vec<Vec<bool>>> =
+    LazyLock::new(|| COMPONENTS.iter().map(transitive_closure).collect());
+
+/// Returns, for each component, whether `dependent` depends on it transitively.
+fn transitive_closure(dependent: &ComponentSpec) -> Vec<bool> {
+    let mut needed = vec![false; COMPONENTS.len()];
+    let mut pending = vec![dependent.component];
+    while let Some(component) = pending.pop() {
+        let transitive = component.spec().dependencies.iter().filter(|(kind, _)| *kind == DependencyKind::Transitive);
+        for &dependency in transitive.flat_map(|(_, components)| *components) {
+            if !needed[dependency as usize] {
+                needed[dependency as usize] = true;
+                pending.push(dependency);
+            }
+        }
+    }
+    needed
+}
+
+impl Component {
+    /// Returns this component's entry in the causal map.
+    pub fn spec(self) -> &'static ComponentSpec {
+        // The macro makes `COMPONENTS` and `Component` in the same order.
+        &COMPONENTS[self as usize]
+    }
+
+    /// Returns how this component directly depends on the given one.
+    fn dependency_on(self, dependency: Component) -> Option<DependencyKind> {
+        self.spec().dependencies.iter().find(|(_, components)| components.contains(&dependency)).map(|(kind, _)| *kind)
+    }
+}
+
+/// How a component fails. Determines what can explain the finding, and what the finding can explain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailureMode {
+    /// Expired, corrupt or removed: the finding is its own cause. Stops dependents.
+    Invalid,
+    /// Refuses requests or waits. Only a stopped component explains that. Stops dependents.
+    Unavailable,
+    /// The process has exited. A resource shortage also explains that. From the API server up, so does a slow
+    /// component, because Kubernetes kills slow pods. Stops dependents.
+    Exited,
+    /// Present but unresponsive. Any fault in a dependency explains that. Stops dependents.
+    Unresponsive,
+    /// Exhausted or reporting errors. Makes a fault of direct dependents likely.
+    Exhausted,
+    /// Too slow. Makes a fault of direct dependents likely.
+    Slow,
+    /// Explained by any fault in a dependency; explains nothing itself.
+    SymptomOnly,
+    /// Has neither a cause nor an effect.
+    NoCauseOrEffect,
+}
+
+impl FailureMode {
+    pub fn stops_dependents(self) -> bool {
+        matches!(
+            self,
+            FailureMode::Invalid | FailureMode::Unavailable | FailureMode::Exited | FailureMode::Unresponsive
+        )
+    }
+}
+
+/// When a cause explains its effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CausalLink {
+    /// Regardless of which was observed first: an API server cannot be ready without etcd.
+    Always,
+    /// If the cause began first.
+    IfCauseEarlier,
+    /// If the cause began first, and is recent or severe. A long-standing weakness does not explain a new fault.
+    IfCauseRecentOrSevere,
+}
+
+/// Overrides the link that the component dependencies would give.
+#[derive(Debug)]
+pub struct LinkOverride {
+    /// The findings that are, or are not, the cause.
+    pub causes: &'static [&'static DiagnosisRule],
+    pub effects: &'static [&'static DiagnosisRule],
+    /// The link to use instead; `None` if the causes explain none of the effects.
+    pub replacement_link: Option<CausalLink>,
+    /// The reason, in a sentence.
+    pub rationale: &'static str,
+}
+
+pub static CAUSAL_LINK_OVERRIDES: &[LinkOverride] = &[
+    LinkOverride {
+        causes: &[&etcd::no_space::RULE],
+        effects: &[&etcd::no_leader::RULE, &etcd::quorum_lost::RULE, &etcd::leader_flapping::RULE],
+        replacement_link: None,
+        rationale: "etcd still elects a leader and serves reads after it exceeds its space quota.",
+    },
+    LinkOverride {
+        causes: &[&etcd::learner_stuck::RULE],
+        effects: &[&etcd::member_down::RULE],
+        replacement_link: Some(CausalLink::Always),
+        rationale: "A stale learner in the member list prevents its node from rejoining.",
+    },
+    LinkOverride {
+        causes: &[&etcd::member_down::RULE],
+        effects: &[&etcd::learner_stuck::RULE],
+        replacement_link: None,
+        rationale: "A learner that exited for any other reason is not reported as stuck.",
+    },
+    LinkOverride {
+        causes: &[&etcd::slow_disk::RULE],
+        effects: &[&etcd::leader_flapping::RULE],
+        replacement_link: Some(CausalLink::IfCauseEarlier),
+        rationale: "Leader elections accumulate slowly, so the finding opens long after the disk became slow.",
+    },
+    LinkOverride {
+        causes: &[&etcd::near_quota::RULE],
+        effects: &[&etcd::slow_disk::RULE],
+        replacement_link: Some(CausalLink::IfCauseEarlier),
+        rationale: "A very large database slows down backend commits even when WAL fsync is fast.",
+    },
+    LinkOverride {
+        causes: &[&apiserver::slow::RULE],
+        effects: &[&apiserver::not_ready::RULE],
+        replacement_link: None,
+        rationale: "An API server that is not ready reports the failing check, which is closer to the root cause.",
+    },
+    LinkOverride {
+        causes: &[&machine::memory_short::RULE],
+        effects: &[&etcd::oom_killed::RULE, &apiserver::oom_killed::RULE],
+        replacement_link: Some(CausalLink::IfCauseEarlier),
+        rationale: "An OOM kill shows that the memory shortage matters, however long ago the shortage began.",
+    },
+    LinkOverride {
+        causes: &[&apiserver::oom_killed::RULE],
+        effects: &[&apiserver::not_ready::RULE, &apiserver::hung::RULE],
+        replacement_link: Some(CausalLink::IfCauseRecentOrSevere),
+        rationale: "An OOM-killed API server restarts, and startup is slow on a node that is low on memory.",
+    },
+    LinkOverride {
+        causes: &[&host::vm_busy::RULE],
+        effects: &[&host::vm_paused::RULE],
+        replacement_link: Some(CausalLink::IfCauseEarlier),
+        rationale: "A backup or migration pauses the VM intentionally.",
+    },
+    LinkOverride {
+        causes: &[&machine::clock_source_unstable::RULE],
+        effects: &[&machine::clock_skewed::RULE],
+        replacement_link: Some(CausalLink::Always),
+        rationale: "An unstable clock source affects only the system time.",
+    },
+    LinkOverride {
+        causes: &[&machine::unreachable::RULE, &machine::frozen::RULE],
+        effects: &[&apiserver::followed_node::RULE],
+        replacement_link: Some(CausalLink::IfCauseEarlier),
+        rationale: "An API server should not depend on another node. This finding shows that the API servers do.",
+    },
+    LinkOverride {
+        causes: &[&machine::leaving::RULE],
+        effects: &[&etcd::member_removed::RULE, &host::vm_stopped::RULE, &host::vm_destroyed::RULE],
+        replacement_link: Some(CausalLink::Always),
+        rationale: "When Cluster API deletes a Machine, it removes the etcd member and then stops and destroys the VM.",
+    },
+    LinkOverride {
+        causes: &[&machine::unconfigured::RULE],
+        effects: &[&observer::trust_mismatch::RULE],
+        replacement_link: Some(CausalLink::Always),
+        rationale: "A Talos node without a machine configuration generates its own CA.",
+    },
+    LinkOverride {
+        causes: &[&host::vm_destroyed::RULE],
+        effects: &[&observer::hypervisor_unusable::RULE],
+        replacement_link: Some(CausalLink::Always),
+        rationale: "defib cannot find a VM that was destroyed.",
+    },
+    LinkOverride {
+        causes: &[&workers::vm_ended::RULE, &workers::starved::RULE, &workers::memory_short::RULE],
+        effects: &[&workers::lost::RULE, &workers::flapping::RULE],
+        replacement_link: Some(CausalLink::Always),
+        rationale: "defib probes a worker only after losing it. A worker failure says nothing about the control plane.",
+    },
+];
+
+/// Returns the condition under which `cause` explains `effect`, or `None` if it never does.
+pub fn causal_link(cause: &DiagnosisRule, effect: &DiagnosisRule) -> Option<CausalLink> {
+    let contains =
+        |rules: &[&DiagnosisRule], rule: &DiagnosisRule| rules.iter().any(|candidate| std::ptr::eq(*candidate, rule));
+    if let Some(row) =
+        CAUSAL_LINK_OVERRIDES.iter().find(|row| contains(row.causes, cause) && contains(row.effects, effect))
+    {
+        return row.replacement_link;
+    }
+    if effect.failure_mode == FailureMode::NoCauseOrEffect
+        || effect.severity == Severity::Advice
+        || std::ptr::eq(cause, effect)
+    {
+        return None;
+    }
+    // While defib is cut off, it cannot observe the end of any open finding.
+    if cause.component == Component::ObserverNetwork {
+        return Some(CausalLink::Always);
+    }
+    // Within one component, the order of the rule table decides.
+    let cause_is_first = || {
+        super::ALL_RULES
+            .iter()
+            .find(|candidate| contains(&[cause, effect], candidate))
+            .is_some_and(|first| first.name == cause.name)
+    };
+    let direct = match effect.component.dependency_on(cause.component) {
+        Some(DependencyKind::Liveness) => effect.failure_mode == FailureMode::Exited,
+        Some(DependencyKind::Transitive | DependencyKind::Direct) => true,
+        None => cause.component == effect.component && cause_is_first(),
+    };
+    let likely = match (cause.failure_mode, effect.failure_mode) {
+        (_, FailureMode::Invalid)
+        | (FailureMode::SymptomOnly | FailureMode::NoCauseOrEffect, _)
+        | (FailureMode::Exhausted | FailureMode::Slow, FailureMode::Unavailable) => false,
+        (FailureMode::Slow, FailureMode::Exited) => effect.layer() >= StackLayer::Apiserver,
+        (FailureMode::Exhausted | FailureMode::Slow, _) => true,
+        _ => {
+            let depends = direct || TRANSITIVE_DEPENDENCIES[effect.component as usize][cause.component as usize];
+            return if depends { Some(CausalLink::Always) } else { None };
+        }
+    };
+    if direct && likely { Some(CausalLink::IfCauseRecentOrSevere) } else { None }
+}
+
+/// Returns the rules that can explain `effect`, from the lowest layer up.
+pub fn possible_causes(effect: &DiagnosisRule) -> impl Iterator<Item = (&'static DiagnosisRule, CausalLink)> {
+    super::ALL_RULES.iter().filter_map(move |cause| Some((*cause, causal_link(cause, effect)?)))
+}
+
+/// Whether `cause` can lead to `effect`, directly or through other findings.
+pub(crate) fn can_cause(cause: &DiagnosisRule, effect: &'static DiagnosisRule) -> bool {
+    let mut reached = vec![effect];
+    let mut next = 0;
+    while let Some(current) = reached.get(next).copied() {
+        if causal_link(cause, current).is_some() {
+            return true;
+        }
+        for (rule, _) in possible_causes(current) {
+            if reached.iter().all(|known| known.name != rule.name) {
+                reached.push(rule);
+            }
+        }
+        next += 1;
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::diagnosis::ALL_RULES;
+
+    #[test]
+    fn components_depend_only_on_lower_ones_and_each_has_a_rule() {
+        for row in COMPONENTS {
+            let higher = row
+                .dependencies
+                .iter()
+                .flat_map(|(_, components)| *components)
+                .filter(|dependency| **dependency >= row.component);
+            // Kubelets renew their leases at the VIP, and kube-vip writes as they do. The earlier one is the cause.
+            let allowed: &[&Component] = if row.component == Component::NodeLeases { &[&Component::Vip] } else { &[] };
+            assert_eq!(Vec::from_iter(higher), allowed, "{}", row.name);
+            assert!(ALL_RULES.iter().any(|rule| rule.component == row.component), "{}", row.name);
+        }
+        assert!(COMPONENTS.is_sorted_by_key(|row| row.layer));
+    }
+
+    #[test]
+    fn advice_is_standalone_and_degradations_stop_dependents() {
+        for rule in ALL_RULES {
+            assert!(
+                rule.severity != Severity::Advice || rule.failure_mode == FailureMode::NoCauseOrEffect,
+                "{}",
+                rule.name
+            );
+            assert!(!rule.severity.is_failure() || rule.failure_mode.stops_dependents(), "{}", rule.name);
+        }
+    }
+
+    #[test]
+    fn shortages_affect_direct_dependents_and_outages_affect_all_dependents() {
+        let link = |cause, effect| {
+            causal_link(super::super::find_rule(cause).unwrap(), super::super::find_rule(effect).unwrap())
+        };
+        assert_eq!(link("machine-memory-short", "apiserver-down"), Some(CausalLink::IfCauseRecentOrSevere));
+        assert_eq!(link("machine-memory-short", "vip-lost"), None);
+        assert_eq!(link("etcd-member-down", "vip-lost"), Some(CausalLink::Always));
+        assert_eq!(link("etcd-slow-disk", "etcd-member-down"), None);
+        assert_eq!(link("kubelet-down", "apiserver-down"), Some(CausalLink::Always));
+        assert_eq!(link("kubelet-down", "apiserver-hung"), None);
+        assert_eq!(link("host-unreachable", "apiserver-down"), None, "the machine itself answers");
+        assert_eq!(link("machine-unreachable", "etcd-corrupt"), None);
+    }
+}

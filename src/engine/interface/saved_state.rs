@@ -1,0 +1,49 @@
+//! The state that a new process restores from the journal.
+//!
+//! The binary's `journal` module reads it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::finding::FindingKey;
+use crate::interface::record::UnresolvedFindings;
+use crate::observation::ClusterId;
+use crate::safety::ledger::{PlaybookAck, Reservation, TimestampedRow};
+use crate::safety::pause::ClusterPause;
+use crate::safety::regression::Regression;
+use crate::state::api_route::ApiRoute;
+
+/// The state that an earlier process left in the journal.
+#[derive(Clone, Debug, Default)]
+pub struct SavedState {
+    /// All reservations that still count toward a limit.
+    pub reservations: Vec<Reservation>,
+    /// The highest incident number ever used, by cluster.
+    pub last_incident_number: BTreeMap<ClusterId, u64>,
+    /// The highest run number ever used, by cluster.
+    pub last_run_number: BTreeMap<ClusterId, u64>,
+    /// The last written route, by cluster.
+    pub api_routes: BTreeMap<ClusterId, ApiRoute>,
+    /// Each cluster's latest manual pause, even if it has expired, unless the cluster was resumed since.
+    pub pauses: BTreeMap<ClusterId, TimestampedRow<ClusterPause>>,
+    /// The latest pause of all clusters, for each monitored cluster that was not resumed since. Also applies to newly
+    /// added clusters.
+    pub global_pauses: BTreeMap<ClusterId, TimestampedRow<ClusterPause>>,
+    /// The newest acknowledgement of each playbook on each node.
+    pub playbook_acks: Vec<TimestampedRow<PlaybookAck>>,
+    /// The incidents that were open, by cluster, the oldest first.
+    pub open_incidents: BTreeMap<ClusterId, Vec<OpenIncident>>,
+    /// The findings that runs left open and nobody acknowledged since, by cluster.
+    pub unresolved_findings: BTreeMap<ClusterId, Vec<UnresolvedFindings>>,
+    /// Unacknowledged regressions after a step, by cluster.
+    pub unacknowledged_regressions: BTreeMap<ClusterId, Regression>,
+}
+
+/// An incident that an earlier process left open.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OpenIncident {
+    pub id: String,
+    /// The root cause.
+    pub root_cause: FindingKey,
+    /// Never empty.
+    pub findings: BTreeSet<FindingKey>,
+}

@@ -1,0 +1,103 @@
+//! Changes made to a cluster, and the facts that only serve to detect them.
+//!
+//! A change opens no finding and starts no action. `store` detects changes; the code that displays one decides whether
+//! it is a suspect.
+
+use std::time::Duration;
+
+use super::NodeName;
+use crate::time::UnixMs;
+
+/// A change that an operator, a controller or defib made to a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterChange {
+    /// What kind of thing changed.
+    pub kind: ChangeKind,
+    /// The node that it concerns; `None`: it may concern all.
+    pub node: Option<NodeName>,
+    /// The earliest possible time of the change, because defib only polls periodically.
+    pub earliest_at: UnixMs,
+    /// It had happened by this time.
+    pub latest_at: UnixMs,
+    /// A human-readable description.
+    pub description: String,
+}
+
+impl ClusterChange {
+    /// A change this long before a fault is shown with it.
+    pub const LOOKBACK: Duration = Duration::from_secs(3_600);
+
+    /// Whether it may have happened in the hour before this time.
+    pub fn may_be_in_hour_before(&self, fault: UnixMs) -> bool {
+        self.earliest_at <= fault && self.latest_at >= fault.earlier_by(Self::LOOKBACK)
+    }
+}
+
+/// What kind of thing changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeKind {
+    /// New workloads or releases.
+    NewWorkloads,
+    /// A member joined etcd, or left.
+    EtcdMembership,
+    /// A machine got a configuration.
+    MachineConfig,
+    /// Talos, Kubernetes or etcd has another version.
+    SoftwareVersion,
+    /// The hypervisor began a task.
+    HypervisorTask,
+    /// An action of defib.
+    DefibAction,
+}
+
+impl ChangeKind {
+    const ALL: [ChangeKind; 6] = [
+        ChangeKind::NewWorkloads,
+        ChangeKind::EtcdMembership,
+        ChangeKind::MachineConfig,
+        ChangeKind::SoftwareVersion,
+        ChangeKind::HypervisorTask,
+        ChangeKind::DefibAction,
+    ];
+
+    /// Its name in the journal.
+    pub fn name(self) -> &'static str {
+        match self {
+            ChangeKind::NewWorkloads => "workloads",
+            ChangeKind::EtcdMembership => "member",
+            ChangeKind::MachineConfig => "configuration",
+            ChangeKind::SoftwareVersion => "version",
+            ChangeKind::HypervisorTask => "task",
+            ChangeKind::DefibAction => "action",
+        }
+    }
+
+    /// Returns the kind with this name.
+    pub fn from_name(name: &str) -> Option<ChangeKind> {
+        ChangeKind::ALL.into_iter().find(|kind| kind.name() == name)
+    }
+}
+
+/// The workloads that were created since the previous response. The first response has none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NewWorkloads {
+    /// The first few, Helm releases first: `Helm release monitoring/stack`, `DaemonSet monitoring/exporter`.
+    pub names: Vec<String>,
+    /// How many more there are.
+    pub unnamed_count: u64,
+    /// None of them existed this long before the observation's `sent_at`.
+    pub max_age: Duration,
+}
+
+/// A task that a hypervisor's host began, whether it still runs or not.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StartedHostTask {
+    /// The hypervisor's name for it, such as `qmstart` or `vzdump`.
+    pub kind: String,
+    /// Its guest; `None`: the whole host.
+    pub guest_id: Option<u64>,
+    /// Who began it.
+    pub user: String,
+    /// When, by the host's clock.
+    pub started_at: UnixMs,
+}

@@ -1,0 +1,282 @@
+//! Preconditions of a step: the built-in guards, which no playbook can disable, and the requirements that a playbook
+//! names. Each is a [`SafetyCheck`] in its own file, registered in a list here.
+//!
+//! A check returns a short reason for passing, or a [`Blocker`]. A decision not to act is therefore data too, with its
+//! values and its unblock condition. `cluster` decides when and in which order checks are evaluated.
+
+pub(crate) mod action_budget;
+mod another_apiserver_ready;
+mod apiserver_ready;
+mod authority;
+pub(crate) mod curable_fault;
+mod defib_not_isolated;
+mod etcd_data_sound;
+mod etcd_member_lost;
+mod etcd_member_serving;
+mod etcd_not_corrupt;
+mod fresh_observations;
+mod holds_vip;
+mod hypervisor_reachable;
+mod kube_vip;
+mod kubelet_back_off_remaining;
+mod machine_identity;
+mod memory_suffices;
+pub(crate) mod next_etcd_leader;
+mod no_harm;
+mod no_ready_apiserver;
+mod not_cpu_starved;
+mod one_run_at_a_time;
+mod pod_settled;
+mod quorum_preserved;
+mod service_preserved;
+mod talos_reachable;
+mod two_views_agree;
+pub(crate) mod undisturbed;
+mod vip_settled;
+mod vm_cpu_starved;
+mod vm_hangs;
+mod vm_undisturbed;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::interface::command::OperatorRequest;
+use crate::interface::settings::OperatingMode;
+use crate::observation::{NodeName, ProbeKind, ProbeTarget};
+use crate::platform::Disruption;
+use crate::playbook::Playbook;
+use crate::reason::ReasonMessage;
+use crate::safety::blocker::{Blocker, CheckResults, UnblockCondition};
+use crate::safety::ledger::ActionLedger;
+use crate::safety::pause::ClusterPause;
+use crate::safety::regression::Regression;
+use crate::state::view::ClusterView;
+use crate::time::ClockReading;
+
+/// The guards, in evaluation and display order.
+pub static GUARDS: &[&SafetyCheck] = &[
+    &fresh_observations::CHECK,
+    &defib_not_isolated::CHECK,
+    &machine_identity::CHECK,
+    &undisturbed::CHECK,
+    &quorum_preserved::CHECK,
+    &service_preserved::CHECK,
+    &curable_fault::CHECK,
+    &two_views_agree::CHECK,
+    &one_run_at_a_time::CHECK,
+    &no_harm::CHECK,
+    &action_budget::CHECK,
+    &authority::CHECK,
+];
+
+/// The enabled guards, normally all. One is disabled only by the test that proves each guard necessary
+/// (`tests/simulation`) and when replaying an old recording. `tests/tidy` checks that code that can act never disables
+/// one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GuardSet {
+    disabled: Option<&'static str>,
+}
+
+impl GuardSet {
+    /// Returns all guards except the named one, or `None` if there is no such guard.
+    pub fn all_except(name: &str) -> Option<GuardSet> {
+        let disabled = GUARDS.iter().find(|guard| guard.name == name)?.name;
+        Some(GuardSet { disabled: Some(disabled) })
+    }
+
+    /// Returns the guards for replaying a recording with these sources. Talos probes without the identity probe occur
+    /// only in recordings from a version that had neither that probe nor its guard.
+    pub fn for_recording(sources: &BTreeSet<ProbeKind>) -> GuardSet {
+        let is_legacy = sources.contains(&ProbeKind::NodeServices) && !sources.contains(&ProbeKind::MachineIdentity);
+        if is_legacy { GuardSet { disabled: Some(machine_identity::CHECK.name) } } else { GuardSet::default() }
+    }
+
+    pub fn disabled_guard(self) -> Option<&'static str> {
+        self.disabled
+    }
+
+    pub(crate) fn enabled_guards(self) -> impl Iterator<Item = &'static SafetyCheck> {
+        GUARDS.iter().copied().filter(move |guard| self.disabled != Some(guard.name))
+    }
+
+    /// Whether stale observations count as stale and the preflight probes again. The `fresh` guard controls both, in
+    /// addition to its own check.
+    pub(crate) fn requires_fresh_data(self) -> bool {
+        self.disabled != Some(fresh_observations::CHECK.name)
+    }
+}
+
+/// The requirements that playbooks may name.
+pub static PLAYBOOK_REQUIREMENTS: &[&SafetyCheck] = &[
+    &talos_reachable::CHECK,
+    &etcd_member_serving::CHECK,
+    &no_ready_apiserver::CHECK,
+    &pod_settled::CHECK,
+    &kubelet_back_off_remaining::CHECK,
+    &etcd_data_sound::CHECK,
+    &etcd_not_corrupt::CHECK,
+    &next_etcd_leader::CHECK,
+    &etcd_member_lost::CHECK,
+    &not_cpu_starved::CHECK,
+    &apiserver_ready::CHECK,
+    &another_apiserver_ready::CHECK,
+    &holds_vip::CHECK,
+    &kube_vip::KUBE_VIP_RUNNING_CHECK,
+    &kube_vip::KUBE_VIP_ABSENT_CHECK,
+    &vip_settled::CHECK,
+    &memory_suffices::CHECK,
+    &hypervisor_reachable::CHECK,
+    &vm_hangs::CHECK,
+    &vm_cpu_starved::CHECK,
+];
+
+pub fn find_requirement(name: &str) -> Option<&'static SafetyCheck> {
+    PLAYBOOK_REQUIREMENTS.iter().copied().find(|check| check.name == name)
+}
+
+/// A named precondition: a guard or a requirement.
+#[derive(Debug)]
+pub struct SafetyCheck {
+    /// The public name, in kebab-case.
+    pub name: &'static str,
+    /// One sentence for the reference.
+    pub description: &'static str,
+    /// Whether the check takes a duration argument.
+    pub takes_duration_argument: bool,
+    /// Returns the probes that the check reads. They are repeated before a step.
+    pub required_probes: fn(&SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)>,
+    /// Returns the reason for passing, or the blocker.
+    pub evaluate: fn(&SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker>,
+}
+
+impl SafetyCheck {
+    /// Fails this check.
+    ///
+    /// # Errors
+    /// Always returns the blocker.
+    pub(crate) fn fail_with_blocker<T>(
+        &self,
+        reason: ReasonMessage,
+        unblock_condition: UnblockCondition,
+    ) -> Result<T, Blocker> {
+        Err(Blocker { check_name: self.name, reason, unblock_condition })
+    }
+}
+
+/// The input of every check: one playbook on one node at one point in time.
+#[derive(Clone, Copy, Debug)]
+pub struct SafetyCheckContext<'a> {
+    pub view: ClusterView<'a>,
+    /// The playbook that would run.
+    pub playbook: &'a Playbook,
+    /// The node that the playbook would run on.
+    pub target_node: &'a NodeName,
+    /// The other nodes on which the playbook's finding began at about the same time and is still open: within one
+    /// minute, or within five if that covers most nodes.
+    pub nodes_with_same_finding: &'a [NodeName],
+    pub enabled_guards: GuardSet,
+    /// The history of earlier runs.
+    pub action_ledger: &'a ActionLedger,
+    /// Whether defib may act.
+    pub operating_mode: OperatingMode,
+    /// The operator's request. `None` for an automatic run.
+    pub operator_request: Option<&'a OperatorRequest>,
+    /// The active pauses, each with its unblock condition.
+    pub active_pauses: &'a [(&'a ClusterPause, UnblockCondition)],
+    /// Whether the journal responds. Nothing can be reserved without it.
+    pub is_journal_available: bool,
+    /// A regression after an earlier step that no operator has acknowledged yet.
+    pub unacknowledged_regression: Option<&'a Regression>,
+    /// Another run that is still in progress.
+    pub other_active_run: Option<OtherActiveRun<'a>>,
+    pub now: ClockReading,
+    /// The check's duration argument, if it takes one.
+    pub duration_argument: Duration,
+    /// The probes that must be fresh ([`SafetyCheckContext::collect_required_probes`]).
+    pub required_probes: &'a [(ProbeTarget, ProbeKind)],
+}
+
+/// Identifies a run in progress in messages.
+#[derive(Clone, Copy, Debug)]
+pub struct OtherActiveRun<'a> {
+    pub id: &'a str,
+    pub playbook: &'a str,
+    pub node: &'a NodeName,
+}
+
+impl SafetyCheckContext<'_> {
+    /// Returns what the playbook's steps take down on this cluster's platform.
+    pub fn playbook_disruption(&self) -> Disruption {
+        let mut total = Disruption::default();
+        for step in &self.playbook.steps {
+            let disruption = self.view.settings.platform.disruption_caused_by(step);
+            total.stops_etcd |= disruption.stops_etcd;
+            total.stops_apiserver |= disruption.stops_apiserver;
+            total.releases_vip |= disruption.releases_vip;
+        }
+        total
+    }
+
+    /// Returns the target node as a probe target.
+    pub fn target_node_probe_target(&self) -> ProbeTarget {
+        self.view.node_target(self.target_node)
+    }
+
+    pub fn probes_on_all_nodes(&self, kind: ProbeKind) -> impl Iterator<Item = (ProbeTarget, ProbeKind)> + use<'_> {
+        self.view.nodes().iter().map(move |node| (self.view.node_target(node), kind))
+    }
+
+    /// Returns the unblock condition for a check that waits on this probe: a fresh result, or a configured source if
+    /// there is none.
+    pub fn unblock_condition_for_probe(&self, kind: ProbeKind) -> UnblockCondition {
+        if self.view.settings.enabled_probes.contains(&kind) {
+            UnblockCondition::FreshProbe(kind)
+        } else {
+            UnblockCondition::ProbeConfigured(kind)
+        }
+    }
+
+    /// Returns every check with its duration argument: the guards, then the playbook's requirements.
+    pub fn checks(&self) -> impl Iterator<Item = (&'static SafetyCheck, Duration)> + use<'_> {
+        let guards = self.enabled_guards.enabled_guards().map(|guard| (guard, Duration::ZERO));
+        let requirements = self.playbook.required_checks.iter();
+        guards.chain(requirements.map(|requirement| (requirement.check, requirement.duration.unwrap_or_default())))
+    }
+
+    /// Returns the probes that must be fresh: those of the finding and of every guard and requirement.
+    pub fn collect_required_probes(&self) -> Vec<(ProbeTarget, ProbeKind)> {
+        let finding_probes = self.playbook.trigger.rule.required_probes(&self.view, self.target_node).into_iter();
+        let check_probes = self.checks().flat_map(|(check, _)| (check.required_probes)(self));
+        let mut probes: Vec<_> = finding_probes.chain(check_probes).collect();
+        probes.sort_unstable();
+        probes.dedup();
+        probes
+    }
+
+    /// Evaluates every check and collects the passes and blockers.
+    pub fn evaluate_all_checks(&self) -> CheckResults {
+        let mut results = CheckResults::default();
+        for (check, duration) in self.checks() {
+            match (check.evaluate)(&SafetyCheckContext { duration_argument: duration, ..*self }) {
+                Ok(reason) => results.passed_checks.push((check.name, reason)),
+                Err(Blocker { unblock_condition: UnblockCondition::FreshProbe(kind), check_name: check, reason }) => {
+                    results.blockers.push(Blocker {
+                        check_name: check,
+                        reason,
+                        unblock_condition: self.unblock_condition_for_probe(kind),
+                    });
+                }
+                Err(blocker) => results.blockers.push(blocker),
+            }
+        }
+        results
+    }
+}
+
+/// For checks that read no probe.
+fn no_required_probes(_: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    Vec::new()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,38 @@
+//! Requirement: the API server of another node is ready, so that it can take over.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "another-apiserver-ready",
+    description: "the API server on another node is ready and can take over",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+const PROBE: ProbeKind = ProbeKind::Apiserver;
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    ctx.view
+        .nodes()
+        .iter()
+        .filter(|node| *node != ctx.target_node)
+        .map(|node| (ctx.view.node_target(node), PROBE))
+        .collect()
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let mut others = ctx.view.nodes().iter().filter(|node| *node != ctx.target_node);
+    match others.find(|node| ctx.view.is_apiserver_ready(node)) {
+        Some(other) => Ok(reason!("the API server on {other} is ready", other)),
+        None => {
+            let reason = reason!(
+                "this playbook requires a ready API server on a node other than {node}, and defib has found none",
+                node = ctx.target_node
+            );
+            CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Guard: defib's own network works. Any response proves that, unless etcd has quorum although more nodes are
+//! unreachable than it can spare. If nothing responds, defib does not act.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
+use crate::diagnosis::observer::isolated::count_recent_probe_responses;
+use crate::observation::{NodeName, ProbeKind};
+use crate::reason::{ReasonMessage, reason};
+use crate::state::view::ClusterView;
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "not-isolated",
+    description: "defib has network connectivity, because a network check address (`canaries`) or at least one \
+                  server responds",
+    takes_duration_argument: false,
+    required_probes: no_required_probes,
+    evaluate,
+};
+
+/// Whether the node does not even refuse connections to its API server port.
+fn is_unreachable(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    view.lookup_node_probe(node, ProbeKind::Apiserver).failure().is_some_and(|failure| !failure.proves_machine_up())
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
+    let unreachable = view.nodes().iter().filter(|node| is_unreachable(view, node)).count();
+    let etcd_serves = view.nodes().iter().any(|node| view.is_etcd_serving(node));
+    if etcd_serves && unreachable > view.voter_count().saturating_sub(view.quorum_size()) {
+        let reason = reason!(
+            "etcd has quorum although {mute} of the nodes cannot be reached, so defib has probably lost network \
+             connectivity",
+            mute = unreachable
+        );
+        return CHECK.fail_with_blocker(reason, UnblockCondition::FindingCloses("machine-unreachable"));
+    }
+    if view.fleet.has_response_outside_cluster {
+        return Ok(reason!("a network check address or another cluster is reachable"));
+    }
+    let responses = count_recent_probe_responses(view);
+    if responses > 0 {
+        return Ok(reason!("{answers} of defib's probes got a response", answers = responses));
+    }
+    let reason = match view.fleet.network_check_count {
+        0 => reason!("no probe gets a response, so defib has probably lost network connectivity"),
+        canaries => {
+            reason!(
+                "no node and no network check address ({canaries} configured) responds, so defib has probably lost \
+                 network connectivity",
+                canaries
+            )
+        }
+    };
+    CHECK.fail_with_blocker(reason, UnblockCondition::FindingCloses("observer-isolated"))
+}

@@ -1,0 +1,31 @@
+//! Requirement: the node's own etcd member serves reads, because the node's API server uses no other member.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "etcd-member-serving",
+    description: "etcd on the node serves linearizable reads, which require quorum",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+const PROBE: ProbeKind = ProbeKind::EtcdReadLinearizable;
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    vec![(ctx.target_node_probe_target(), PROBE)]
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    if ctx.view.is_etcd_serving(ctx.target_node) {
+        return Ok(reason!("etcd on {node} is serving reads", node = ctx.target_node));
+    }
+    let lookup = ctx.view.lookup_node_probe(ctx.target_node, PROBE);
+    let cause = lookup.missing_data_reason(PROBE);
+    CHECK.fail_with_blocker(
+        reason!("a read from etcd on {node} did not succeed ({why})", node = ctx.target_node, why = cause),
+        ctx.unblock_condition_for_probe(PROBE),
+    )
+}

@@ -1,0 +1,36 @@
+//! Requirement: every etcd member answers, and none reports corrupt data. If the members' data differs, a change to it
+//! may leave the wrong copy.
+
+use super::etcd_data_sound::check_no_etcd_alarm;
+use super::{Blocker, SafetyCheck, SafetyCheckContext};
+use crate::diagnosis::etcd::corrupt;
+use crate::observation::{EtcdStatus, ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "etcd-not-corrupt",
+    description: "every etcd member responds and none reports a CORRUPT alarm",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+const PROBE: ProbeKind = ProbeKind::EtcdStatus;
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    ctx.probes_on_all_nodes(PROBE).collect()
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    check_no_etcd_alarm(ctx, &CHECK, "CORRUPT", corrupt::RULE.name)?;
+    match ctx.view.nodes().iter().find(|node| ctx.view.node_probe_data::<EtcdStatus>(node).is_err()) {
+        Some(unresponsive) => {
+            let reason = reason!("defib cannot read the etcd status on {mute}", mute = unresponsive);
+            CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
+        }
+        None => Ok(reason!(
+            "all etcd members respond and none reports data corruption ({asked} checked)",
+            asked = ctx.view.nodes().len()
+        )),
+    }
+}

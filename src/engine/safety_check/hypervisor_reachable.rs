@@ -1,0 +1,59 @@
+//! Requirement: the hypervisor reports on the node's VM and is not known to reject defib's requests.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::observation::{HypervisorHost, ProbeKind, ProbeTarget, VirtualMachine, VmPermissions};
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "hypervisor-reachable",
+    description: "the hypervisor reports the state of the node's VM and accepts defib's `act` token (`hypervisors` \
+                  in defib.yaml)",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+const PROBE: ProbeKind = ProbeKind::HypervisorVm;
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    vec![(ctx.target_node_probe_target(), PROBE)]
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    match ctx.view.node_probe_data::<HypervisorHost>(ctx.target_node).map(|host| &host.vm_permissions) {
+        Ok(VmPermissions::NoWriteToken) => {
+            let reason = reason!(
+                "defib has no API token to control {node}'s VM. Set `act` under `hypervisors:`",
+                node = ctx.target_node
+            );
+            return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorChange);
+        }
+        Ok(VmPermissions::TokenRejected(message)) => {
+            let reason = reason!(
+                "the hypervisor for {node} rejects defib's `act` token ({said})",
+                node = ctx.target_node,
+                said = message
+            );
+            return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorChange);
+        }
+        Ok(VmPermissions::PowerOnly) if ctx.playbook.only_raises_cpu_share() => {
+            let reason = reason!(
+                "defib's `act` token is missing the VM.Config.CPU privilege on {node}'s VM",
+                node = ctx.target_node
+            );
+            return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorChange);
+        }
+        Ok(VmPermissions::Full | VmPermissions::PowerOnly) | Err(_) => {}
+    }
+    match ctx.view.node_probe_data::<VirtualMachine>(ctx.target_node) {
+        Ok(vm) => Ok(reason!("{host} reports the state of {node}'s VM", host = vm.host, node = ctx.target_node)),
+        Err(cause) if cause.unconfigured_probe().is_some() => {
+            let reason = reason!("defib has no access to the hypervisor for {node}", node = ctx.target_node);
+            CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
+        }
+        Err(cause) => CHECK.fail_with_blocker(
+            reason!("defib cannot query the hypervisor for {node} ({why})", node = ctx.target_node, why = cause),
+            ctx.unblock_condition_for_probe(PROBE),
+        ),
+    }
+}

@@ -1,0 +1,70 @@
+//! Requirement: enough of the kubelet's back-off is left, so that a restart saves time.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::observation::{NodeServices, ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "back-off-remaining",
+    description: "at least this much of the API server's restart backoff (CrashLoopBackOff) remains, according to \
+                  the kubelet log",
+    takes_duration_argument: true,
+    required_probes,
+    evaluate,
+};
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    let kinds = [ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog];
+    kinds.map(|kind| (ctx.target_node_probe_target(), kind)).to_vec()
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    // The log outlives its kubelet, and defib must not start a kubelet that was stopped on purpose.
+    match ctx.view.node_probe_data::<NodeServices>(ctx.target_node).ok().and_then(NodeServices::kubelet) {
+        Some(kubelet) if kubelet.is_running() => {}
+        Some(kubelet) => {
+            let reason = reason!(
+                "the kubelet on {node} is not running ({state}), so there is no restart backoff to skip",
+                node = ctx.target_node,
+                state = kubelet.state_name
+            );
+            return CHECK.fail_with_blocker(reason, UnblockCondition::FindingCloses("kubelet-down"));
+        }
+        None => {
+            let reason = reason!("defib cannot tell whether the kubelet on {node} is running", node = ctx.target_node);
+            return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::NodeServices));
+        }
+    }
+    if ctx.view.is_apiserver_running(ctx.target_node) != Some(false) {
+        return CHECK.fail_with_blocker(
+            reason!(
+                "the API server container on {node} may still be running, so there may be no restart backoff to skip",
+                node = ctx.target_node
+            ),
+            UnblockCondition::NodeStateChange,
+        );
+    }
+    let Some(back_off) = ctx.view.apiserver_back_off(ctx.target_node) else {
+        let lookup = ctx.view.lookup_node_probe(ctx.target_node, ProbeKind::KubeletLog);
+        let reason = match lookup.probe_data() {
+            Some(_) => reason!("the API server is not in CrashLoopBackOff"),
+            None => lookup.missing_data_reason(ProbeKind::KubeletLog).into(),
+        };
+        return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::KubeletLog));
+    };
+    if back_off.remaining >= ctx.duration_argument {
+        return Ok(reason!(
+            "the {length} restart backoff has {remaining} left",
+            remaining = back_off.remaining,
+            length = back_off.total_duration
+        ));
+    }
+    CHECK.fail_with_blocker(
+        reason!(
+            "the kubelet retries in {remaining}; defib restarts it only if at least {asked} of backoff is left",
+            remaining = back_off.remaining,
+            asked = ctx.duration_argument
+        ),
+        UnblockCondition::NodeStateChange,
+    )
+}

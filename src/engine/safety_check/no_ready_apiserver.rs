@@ -1,0 +1,79 @@
+//! Requirement: no API server is ready anywhere. While one is ready, the API is usable, and the node's own API server
+//! recovers by itself.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::diagnosis::apiserver::is_vip_ready;
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
+use crate::state::view::ProbeLookup;
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "no-ready-apiserver",
+    description: "no API server in the cluster is ready. While at least one is ready, the Kubernetes API is \
+                  available and the other API servers may recover without a repair",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+const PROBE: ProbeKind = ProbeKind::Apiserver;
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    let nodes = ctx.probes_on_all_nodes(PROBE);
+    nodes.chain([(ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip)]).collect()
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
+    if is_vip_ready(view) {
+        let reason = reason!("another API server is ready, and this playbook runs only when none is ready");
+        return CHECK.fail_with_blocker(reason, UnblockCondition::NodeStateChange);
+    }
+    for node in view.nodes() {
+        let lookup = view.lookup_node_probe(node, PROBE);
+        let ready = view.is_apiserver_ready(node);
+        if ready && node == ctx.target_node {
+            let unblock_condition = UnblockCondition::FindingCloses(ctx.playbook.trigger.rule.name);
+            return CHECK
+                .fail_with_blocker(reason!("the API server on {node} is ready again", node), unblock_condition);
+        }
+        if ready {
+            let (suffix, unblock_condition) = match view.apiserver_back_off(ctx.target_node) {
+                Some(back_off) => (
+                    reason!(
+                        "; the API server on {node} restarts in {remaining}",
+                        node = ctx.target_node,
+                        remaining = back_off.remaining
+                    ),
+                    UnblockCondition::AtTime(view.now + back_off.remaining),
+                ),
+                None => (reason!(""), UnblockCondition::NodeStateChange),
+            };
+            let reason = reason!(
+                "the API server on {node} is ready, and this playbook runs only when none is ready{back}",
+                node,
+                back = suffix
+            );
+            return CHECK.fail_with_blocker(reason, unblock_condition);
+        }
+        if let Some(cause) = lookup.unknown_reason(PROBE)
+            && !matches!(lookup, ProbeLookup::NotConfigured)
+        {
+            return CHECK.fail_with_blocker(
+                reason!("the readiness of the API server on {node} is unknown ({why})", node, why = cause),
+                UnblockCondition::FreshProbe(PROBE),
+            );
+        }
+        if let Some(failure) = lookup.failure()
+            && failure.is_inconclusive()
+        {
+            let reason = reason!(
+                "the API server on {node} responds, but its readiness is unknown ({failure})",
+                node,
+                failure = failure.to_string()
+            );
+            return CHECK.fail_with_blocker(reason, UnblockCondition::FreshProbe(PROBE));
+        }
+    }
+    Ok(reason!("no API server is ready ({servers} checked)", servers = view.nodes().len()))
+}

@@ -1,0 +1,49 @@
+//! Requirement: the machine gets enough CPU time. A restart makes a starved machine even slower. Only its hypervisor
+//! can help.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::diagnosis::machine::host_starved::{RULE, cpu_starvation};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, UnknownReason, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "not-starved",
+    description: "the node gets enough CPU time from its hypervisor. A restart would slow down a CPU-starved node \
+                  even more",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+const PROBE: ProbeKind = ProbeKind::MachineMetrics;
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    [PROBE, ProbeKind::HypervisorVm].map(|kind| (ctx.target_node_probe_target(), kind)).to_vec()
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
+    let node = ctx.target_node;
+    match cpu_starvation(view, node) {
+        Ok(starvation) => {
+            let (percent, clear_threshold) = starvation.percent_and_clear_threshold(view);
+            if percent < clear_threshold {
+                return Ok(reason!("{node} has enough CPU time", node));
+            }
+            let format_percent = |percent: f64| format!("{percent:.0}%");
+            let reason = reason!(
+                "{what} on {node} is {percent} and must drop below {clear}",
+                what = starvation.metric_name(),
+                node,
+                percent = format_percent(percent),
+                clear = format_percent(clear_threshold)
+            );
+            CHECK.fail_with_blocker(reason, UnblockCondition::FindingCloses(RULE.name))
+        }
+        Err(_) if !view.settings.enabled_probes.contains(&PROBE) => Ok(UnknownReason::NotConfigured(PROBE).into()),
+        Err(cause) => {
+            let reason = reason!("defib cannot tell whether {node} has enough CPU time ({why})", node, why = cause);
+            CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
+        }
+    }
+}

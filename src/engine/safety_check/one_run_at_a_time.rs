@@ -1,0 +1,77 @@
+//! Guard: only one run per cluster at a time, until it has finished and been verified.
+
+use std::time::Duration;
+
+use super::{Blocker, OtherActiveRun, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
+use crate::action::{Action, ActionClass, RestartableService};
+use crate::diagnosis::machine::{kubelet_down, kubelet_left_stopped};
+use crate::observation::NodeName;
+use crate::reason::{ReasonMessage, reason};
+use crate::safety::ledger::UNVERIFIED_STEP_WAIT;
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "one-at-a-time",
+    description: "no other repair in the cluster is running or being verified, and no kubelet was left stopped by an \
+                  interrupted restart. At most one disruptive repair runs at a time across all clusters",
+    takes_duration_argument: false,
+    required_probes: no_required_probes,
+    evaluate,
+};
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    // An earlier defib process may have started a step that was never verified. Wait as long as that step may take.
+    let wait = ctx.playbook.steps.iter().map(Action::response_timeout).sum::<Duration>()
+        + ctx.playbook.verification.max_duration();
+    let repaired_run = ctx.playbook.interrupted_run_id.as_deref();
+    // Wait longer after a step that takes a machine down.
+    for (class, wait) in
+        [(ActionClass::AffectsService, wait), (ActionClass::ModifiesEtcdData, wait.max(UNVERIFIED_STEP_WAIT))]
+    {
+        let unverified = ctx.action_ledger.unverified_step_age(ctx.view.cluster, class, repaired_run, ctx.now);
+        if let Some(age) = unverified
+            && age < wait
+        {
+            let reason =
+                reason!("defib restarted during a repair {age} ago, and the result of that repair is unknown", age);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::AtTime(ctx.now.monotonic + (wait - age)));
+        }
+    }
+    check_no_kubelet_left_stopped(ctx)?;
+    if ctx.playbook.action_class() >= ActionClass::Disruptive && ctx.view.fleet.is_other_cluster_disrupted {
+        let reason = reason!("a disruptive repair is in progress in another cluster");
+        return CHECK.fail_with_blocker(reason, UnblockCondition::RunEnds);
+    }
+    match ctx.other_active_run {
+        // A run that completes an interrupted run also ends that run.
+        Some(OtherActiveRun { id, playbook, node }) if repaired_run != Some(id) => {
+            let reason = reason!("{playbook} is running on {node} ({id})", playbook, node, id);
+            CHECK.fail_with_blocker(reason, UnblockCondition::RunEnds)
+        }
+        _ => Ok(reason!("no other repair is in progress")),
+    }
+}
+
+/// If defib's own restart was interrupted and left a kubelet stopped, defib starts that kubelet before anything else.
+/// The same restart elsewhere could leave the next kubelet stopped, too.
+fn check_no_kubelet_left_stopped(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let starts_kubelet =
+        ctx.playbook.interrupted_run_id.is_some() || ctx.playbook.trigger.rule.name == kubelet_down::RULE.name;
+    if starts_kubelet || ctx.playbook.action_class() == ActionClass::ReadOnly {
+        return Ok(());
+    }
+    let is_left_stopped = |node: &&NodeName| {
+        kubelet_left_stopped::find_interrupted_restart(&ctx.view, node, RestartableService::Kubelet)
+            .is_ok_and(|stopped| stopped.is_some())
+    };
+    match ctx.view.nodes().iter().find(is_left_stopped) {
+        Some(node) => {
+            let reason = reason!(
+                "an interrupted restart by defib left the kubelet on {node} stopped, so defib starts that kubelet \
+                 first",
+                node
+            );
+            CHECK.fail_with_blocker(reason, UnblockCondition::FindingCloses(kubelet_left_stopped::RULE.name))
+        }
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,248 @@
+//! Guard: no step makes quorum worse.
+//!
+//! A member is *serving* if a linearizable read through it succeeded. A member is *incapable* if its process is proven
+//! absent, in one of two ways:
+//!
+//! - Its port refuses connections and the node reports that etcd is not running. The port alone proves nothing: etcd
+//!   may still be replaying its log before it listens, or something on the path may refuse.
+//! - The member does not respond and its hypervisor reports the VM as stopped. Paused is enough for a step that takes
+//!   nothing down.
+//!
+//! All other members are *capable*. Without quorum, defib may touch only the nodes of incapable members. A step that
+//! takes a serving or capable member down needs a serving majority without it: a majority of all voters in the member
+//! lists, including dead and unconfigured ones. This guard blocks if members disagree about their cluster ID. Before a
+//! member is taken down, it also blocks if the member list is unknown, disputed or contains a learner.
+
+use std::collections::BTreeSet;
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::action::ActionClass;
+use crate::diagnosis::etcd::{quorum_lost, quorum_thin, voter_state};
+use crate::observation::{EtcdMembers, EtcdStatus, NodeServices, ProbeKind, ProbeTarget, VirtualMachine};
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "quorum",
+    description: "etcd keeps quorum during the repair. Without quorum, defib repairs only a node on which etcd is \
+                  confirmed to be down",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+/// The number of etcd voters, by source.
+enum VoterCount {
+    /// The member list is not probed, so the configured nodes count as voters.
+    Configured(usize),
+    /// The count from the members' own lists, which agree.
+    Listed(usize),
+}
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    if ctx.playbook.is_read_only() || ctx.playbook.only_raises_cpu_share() {
+        return Vec::new();
+    }
+    let mut kinds = vec![ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable];
+    if ctx.playbook_disruption().stops_etcd {
+        kinds.push(ProbeKind::EtcdMembers);
+    }
+    let node_probes = |node| kinds.iter().map(move |&kind| (ctx.view.node_target(node), kind));
+    let target_probes =
+        [ProbeKind::NodeServices, ProbeKind::HypervisorVm].map(|kind| (ctx.target_node_probe_target(), kind));
+    ctx.view.nodes().iter().flat_map(node_probes).chain(target_probes).collect()
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    if ctx.playbook.is_read_only() {
+        return Ok(reason!("the playbook is read-only"));
+    }
+    // CPU-starved members lose quorum, and more CPU time restores it.
+    if ctx.playbook.only_raises_cpu_share() {
+        return Ok(reason!("this repair only gives the VM more CPU time and stops no etcd member"));
+    }
+    check_single_cluster(ctx)?;
+    let view = &ctx.view;
+    let configured = view.voter_count();
+    let serving = view.nodes().iter().filter(|node| view.is_etcd_serving(node)).count();
+    if let Some(evidence) = prove_member_stopped(ctx, serving)? {
+        return Ok(evidence);
+    }
+    // One successful read proves a majority, whatever the other members return.
+    if serving == 0 {
+        return block_without_quorum(ctx);
+    }
+    if !ctx.playbook_disruption().stops_etcd {
+        return Ok(reason!(
+            "{serving} of {configured} voting members are serving reads, and this repair stops none of them",
+            serving,
+            configured
+        ));
+    }
+    check_quorum_without_target(ctx, serving)
+}
+
+/// Checks that all members report the same cluster ID.
+fn check_single_cluster(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    let statuses = view
+        .nodes()
+        .iter()
+        .filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok())
+        .map(|status| status.cluster_id);
+    let lists = view
+        .nodes()
+        .iter()
+        .filter_map(|node| view.node_probe_data::<EtcdMembers>(node).ok())
+        .map(|list| list.cluster_id);
+    let clusters: BTreeSet<u64> = statuses.chain(lists).filter(|&id| id != 0).collect();
+    if clusters.len() > 1 {
+        return CHECK.fail_with_blocker(
+            reason!(
+                "the etcd members belong to {clusters} different clusters. First find out which cluster has the data",
+                clusters = clusters.len()
+            ),
+            UnblockCondition::OperatorChange,
+        );
+    }
+    Ok(())
+}
+
+/// Returns the evidence that the target node's member does not run, if there is any. Blocks if no member is serving
+/// and a closed port is the only evidence.
+fn prove_member_stopped(ctx: &SafetyCheckContext<'_>, serving: usize) -> Result<Option<ReasonMessage>, Blocker> {
+    let view = &ctx.view;
+    let status = view.lookup_node_probe(ctx.target_node, ProbeKind::EtcdStatus);
+    if status.failure().is_some_and(|failure| failure.proves_process_down()) {
+        let etcd = view.node_probe_data::<NodeServices>(ctx.target_node).ok().and_then(NodeServices::etcd);
+        if etcd.is_some_and(|etcd| !etcd.is_running()) {
+            return Ok(Some(reason!("etcd on {node} is already down", node = ctx.target_node)));
+        }
+        if serving == 0 {
+            let caveat = if etcd.is_some() {
+                "but Talos reports etcd as running"
+            } else {
+                "and Talos does not report whether etcd is running"
+            };
+            let reason = reason!("the etcd port on {node} is closed, {yet}", node = ctx.target_node, yet = caveat);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::NodeStateChange);
+        }
+    }
+    // A member that responds is not on a stopped VM, whatever the VM's name. Without quorum, a paused VM may only be
+    // resumed, not reset. A data change affects every member.
+    let takes_down = ctx.playbook_disruption().stops_etcd;
+    if let Ok(vm) = view.node_probe_data::<VirtualMachine>(ctx.target_node)
+        && (vm.state.is_off() || (vm.state.is_resumable() && !takes_down))
+        && ctx.playbook.action_class() != ActionClass::ModifiesEtcdData
+        && !status.is_process_alive()
+        && !view.is_etcd_serving(ctx.target_node)
+    {
+        return Ok(Some(reason!(
+            "etcd on {node} is already down ({host} reports the VM as {state})",
+            node = ctx.target_node,
+            host = vm.host,
+            state = vm.state.to_string()
+        )));
+    }
+    Ok(None)
+}
+
+/// Blocks because no member is serving: quorum is either lost or unknown.
+fn block_without_quorum(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    // A member whose response defib cannot read may still serve other clients.
+    if let Some(cause) = voter_state::unknown_quorum_reason(&ctx.view) {
+        let reason = reason!("defib cannot tell whether etcd has quorum ({why})", why = cause);
+        return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::EtcdReadLinearizable));
+    }
+    let reason = reason!("etcd has no quorum, which this repair requires");
+    CHECK.fail_with_blocker(reason, UnblockCondition::FindingCloses(quorum_lost::RULE.name))
+}
+
+/// Checks that a majority of the voters still serves once the target node's member is down.
+fn check_quorum_without_target(ctx: &SafetyCheckContext<'_>, serving: usize) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
+    let (voters, note) = match count_voters(ctx)? {
+        VoterCount::Listed(voters) => (voters, ""),
+        VoterCount::Configured(voters) => (voters, " (the etcd member list is not monitored)"),
+    };
+    let quorum = voters / 2 + 1;
+    let remaining = serving - usize::from(view.is_etcd_serving(ctx.target_node));
+    if remaining < quorum {
+        // Even if all others serve, they are too few: the cluster is small, or has members that are not configured.
+        let never_enough = view.nodes().len().saturating_sub(1) < quorum;
+        let hint = if !never_enough {
+            "restore the missing member first"
+        } else if voters > view.nodes().len() {
+            "restore or remove the voting members that are not in defib.yaml"
+        } else {
+            "a cluster of this size has no failure tolerance"
+        };
+        let reason = match voters {
+            1 => reason!("{node} is the only etcd member, so defib never disrupts it", node = ctx.target_node),
+            _ => reason!(
+                "disrupting {node} would leave {without} of {voters} voting members healthy, but quorum requires \
+                 {quorum}{note}; {way_out}",
+                node = ctx.target_node,
+                without = remaining,
+                voters,
+                quorum,
+                note,
+                way_out = hint
+            ),
+        };
+        let unblock_condition = if never_enough {
+            UnblockCondition::OperatorChange
+        } else {
+            UnblockCondition::FindingCloses(quorum_thin::RULE.name)
+        };
+        return CHECK.fail_with_blocker(reason, unblock_condition);
+    }
+    Ok(reason!(
+        "{without} of {voters} voting members are healthy without {node}, and quorum requires {quorum}{note}",
+        without = remaining,
+        voters,
+        node = ctx.target_node,
+        quorum,
+        note
+    ))
+}
+
+/// Counts all voters, including dead and unconfigured ones. Blocks if the member list is not settled.
+fn count_voters(ctx: &SafetyCheckContext<'_>) -> Result<VoterCount, Blocker> {
+    let view = &ctx.view;
+    let learner_node =
+        view.nodes().iter().find(|node| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner));
+    if let Some(learner) = learner_node {
+        return CHECK.fail_with_blocker(
+            reason!("{learner} is still joining etcd as a learner", learner),
+            UnblockCondition::NodeStateChange,
+        );
+    }
+    if !view.settings.enabled_probes.contains(&ProbeKind::EtcdMembers) {
+        return Ok(VoterCount::Configured(view.voter_count()));
+    }
+    let lists: Vec<_> = view.nodes().iter().filter_map(|node| view.node_probe_data::<EtcdMembers>(node).ok()).collect();
+    let member_ids =
+        |list: &EtcdMembers| list.members.iter().map(|member| (member.id, member.is_learner)).collect::<BTreeSet<_>>();
+    let Some(first) = lists.iter().find(|list| !list.members.is_empty()) else {
+        return CHECK.fail_with_blocker(
+            reason!("defib could not read the etcd member list"),
+            UnblockCondition::FreshProbe(ProbeKind::EtcdMembers),
+        );
+    };
+    if lists.iter().any(|list| member_ids(list) != member_ids(first)) {
+        return CHECK.fail_with_blocker(
+            reason!(
+                "the etcd members disagree on the member list. Compare the output of `talosctl -n ADDRESS etcd \
+                 members` for each node"
+            ),
+            UnblockCondition::OperatorChange,
+        );
+    }
+    if let Some(learner) = first.members.iter().find(|member| member.is_learner) {
+        return CHECK.fail_with_blocker(
+            reason!("member {id} is still joining etcd as a learner", id = format!("{:x}", learner.id)),
+            UnblockCondition::NodeStateChange,
+        );
+    }
+    Ok(VoterCount::Listed(first.members.len()))
+}

@@ -1,0 +1,30 @@
+//! Requirement: the node's Talos API responds, so that defib can request the step.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "talos-reachable",
+    description: "the node's Talos API is reachable",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    vec![(ctx.target_node_probe_target(), ProbeKind::NodeServices)]
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let kind = ProbeKind::NodeServices;
+    let lookup = ctx.view.lookup_node_probe(ctx.target_node, kind);
+    if lookup.probe_data().is_some() {
+        return Ok(reason!("the Talos API on {node} is reachable", node = ctx.target_node));
+    }
+    let cause = lookup.missing_data_reason(kind);
+    CHECK.fail_with_blocker(
+        reason!("defib cannot query the Talos API on {node} ({why})", node = ctx.target_node, why = cause),
+        ctx.unblock_condition_for_probe(kind),
+    )
+}

@@ -1,0 +1,863 @@
+//! Tests which probes the preflight repeats for each check, and how checks evaluate boundary values.
+
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::action::{Action, ActionClass, RebootMode, RestartableService, VmOperation};
+use crate::interface::settings::ClusterSettings;
+use crate::observation::{
+    APISERVER_POD_NAME, BootStage, DiskError, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost,
+    KernelLog, MachineIdentity, MachineMetrics, NodeService, NodeServices, Observation, OomKill, PodContainer,
+    ProbeData, ProbeFailure, ProbeOutcome, ProbePath, TimeoutStage, TlsFault, VirtualMachine, VmState,
+};
+use crate::platform::talos;
+use crate::playbook::{PlaybookTrigger, Verification};
+use crate::safety::ledger::{Reservation, RunEffect};
+use crate::safety::limit::{PlaybookLimits, RateLimit};
+use crate::safety::proof::PlaybookProof;
+use crate::state::store::ObservationStore;
+use crate::state::view::FleetContext;
+use crate::time::{MonotonicTime, UnixMs};
+
+const SECS_PER_DAY: u64 = 86_400;
+
+fn reboot_playbook() -> Playbook {
+    let rule = crate::diagnosis::ALL_RULES[0];
+    let limit = RateLimit { max_runs: 1, window: Duration::from_secs(3_600) };
+    Playbook {
+        name: "p".into(),
+        trigger: PlaybookTrigger { rule, min_open_duration: Duration::ZERO },
+        required_checks: Vec::new(),
+        limits: PlaybookLimits { per_node: limit, per_cluster: limit, cooldown: Duration::from_secs(300) },
+        veto_window: Duration::ZERO,
+        steps: vec![Action::RebootNode { mode: RebootMode::Default, timeout: Duration::from_secs(60) }],
+        verification: Verification {
+            rules_to_clear: vec![rule],
+            clear_timeout: Duration::from_secs(180),
+            stay_clear_duration: Duration::from_secs(20),
+        },
+        next_playbook_on_failure: None,
+        proof: PlaybookProof::SimulatedOnly,
+        source_yaml: String::new(),
+        interrupted_run_id: None,
+    }
+}
+
+fn talos_service(id: &str, state: &str, healthy: Option<bool>) -> NodeService {
+    talos::with_role_and_state(NodeService {
+        was_healthy_since_start: true,
+        id: id.to_owned(),
+        state_name: state.to_owned(),
+        is_healthy: healthy,
+        started_or_exited_at: None,
+        last_event_message: String::new(),
+        ..NodeService::default()
+    })
+}
+
+/// Calls `f` with a context for `cp2` of three nodes, one day after the Unix epoch.
+fn with_cp2_context<T>(store: &ObservationStore, f: impl FnOnce(&SafetyCheckContext<'_>) -> T) -> T {
+    let sources: Vec<_> = ProbeKind::standard_kinds().collect();
+    with_context(store, FleetContext::default(), &sources, f)
+}
+
+/// Like `with_cp2_context`, with the given `fleet` and only these probe kinds.
+fn with_context<T>(
+    store: &ObservationStore,
+    fleet: FleetContext,
+    sources: &[ProbeKind],
+    f: impl FnOnce(&SafetyCheckContext<'_>) -> T,
+) -> T {
+    let settings = ClusterSettings {
+        nodes: ["cp1", "cp2", "cp3"].map(str::to_owned).to_vec(),
+        enabled_probes: sources.iter().copied().collect(),
+        ..ClusterSettings::default()
+    };
+    let now =
+        ClockReading { monotonic: MonotonicTime(600_000), wall: UnixMs(i64::try_from(SECS_PER_DAY * 1_000).unwrap()) };
+    let cluster = "prod".to_owned();
+    let target_node = "cp2".to_owned();
+    let playbook = reboot_playbook();
+    let ledger = ActionLedger::from_saved_reservations(Vec::new(), &[], now);
+    f(&SafetyCheckContext {
+        nodes_with_same_finding: &[],
+        view: ClusterView {
+            cluster: &cluster,
+            settings: &settings,
+            store,
+            ledger: &ledger,
+            fleet,
+            now: now.monotonic,
+            wall_clock_now: now.wall,
+            is_one_shot: false,
+            enforce_freshness: true,
+            unverified_kernel_log: None,
+        },
+        playbook: &playbook,
+        target_node: &target_node,
+        enabled_guards: GuardSet::default(),
+        action_ledger: &ledger,
+        operating_mode: OperatingMode::Act,
+        operator_request: None,
+        active_pauses: &[],
+        is_journal_available: true,
+        unacknowledged_regression: None,
+        other_active_run: None,
+        now,
+        duration_argument: Duration::ZERO,
+        required_probes: &[],
+    })
+}
+
+/// A blocker with its reason rendered as text.
+#[derive(Debug, PartialEq)]
+struct RenderedBlocker {
+    text: String,
+    unblock_condition: UnblockCondition,
+}
+
+fn run_check(check: &SafetyCheck, ctx: &SafetyCheckContext<'_>) -> Result<String, RenderedBlocker> {
+    let render = |blocker: Blocker| RenderedBlocker {
+        text: blocker.reason.to_string(),
+        unblock_condition: blocker.unblock_condition,
+    };
+    (check.evaluate)(ctx).map(|reason| reason.to_string()).map_err(render)
+}
+
+#[test]
+fn preflight_repeats_every_probe_a_requirement_reads() {
+    let probes_of = |name: &str| -> Vec<String> {
+        let check = find_requirement(name).unwrap();
+        let describe = |(target, kind): (ProbeTarget, ProbeKind)| {
+            format!("{} {}", target.node().map_or("vip", String::as_str), kind.name())
+        };
+        with_cp2_context(&ObservationStore::default(), |ctx| {
+            (check.required_probes)(ctx).into_iter().map(describe).collect()
+        })
+    };
+    assert_eq!(probes_of("another-apiserver-ready"), ["cp1 apiserver", "cp3 apiserver"]);
+    assert_eq!(probes_of("apiserver-ready"), ["cp2 apiserver"]);
+    assert_eq!(
+        probes_of("etcd-data-sound"),
+        ["cp1 etcd.status", "cp2 etcd.status", "cp3 etcd.status", "cp2 talos.machine"]
+    );
+    assert_eq!(probes_of("etcd-member-serving"), ["cp2 etcd.read-linearizable"]);
+    assert_eq!(probes_of("holds-vip"), ["vip vip", "cp2 talos.identity"]);
+    assert_eq!(probes_of("no-ready-apiserver"), ["cp1 apiserver", "cp2 apiserver", "cp3 apiserver", "vip vip"]);
+    assert_eq!(probes_of("memory-suffices"), ["cp2 talos.dmesg"]);
+    assert_eq!(probes_of("pod-settled"), ["cp2 talos.containers"]);
+    assert_eq!(probes_of("talos-reachable"), ["cp2 talos.services"]);
+    let without_probes = PLAYBOOK_REQUIREMENTS.iter().filter(|check| probes_of(check.name).is_empty());
+    assert_eq!(without_probes.count(), 0, "a requirement that reads nothing rests on nothing");
+}
+
+/// Returns a store in which every machine responds and `cp3` booted `ago_s` seconds ago.
+fn store_with_recent_boot(ago_s: u64) -> ObservationStore {
+    let mut store = ObservationStore::default();
+    for node in ["cp1", "cp2", "cp3"] {
+        let boot_time_s = if node == "cp3" { SECS_PER_DAY - ago_s } else { SECS_PER_DAY - 7_200 };
+        let machine = MachineMetrics { boot_time_s, ..MachineMetrics::default() };
+        let service = talos_service("etcd", "Running", Some(true));
+        let services = NodeServices { services: vec![service], ..NodeServices::default() };
+        for (kind, facts) in [
+            (ProbeKind::MachineMetrics, ProbeData::MachineMetrics(Box::new(machine))),
+            (ProbeKind::NodeServices, ProbeData::NodeServices(services)),
+            (ProbeKind::BootStage, ProbeData::BootStage(BootStage::Running)),
+        ] {
+            store.observe(observation(node, kind, ProbeOutcome::Healthy(facts)));
+        }
+    }
+    store
+}
+
+#[test]
+fn no_machine_is_taken_down_within_five_minutes_of_any_boot() {
+    let evaluate = |ago_s| with_cp2_context(&store_with_recent_boot(ago_s), |ctx| run_check(&undisturbed::CHECK, ctx));
+    let blocker = evaluate(100).unwrap_err();
+    assert_eq!(
+        (blocker.text.as_str(), blocker.unblock_condition),
+        ("cp3 booted 1m40s ago; defib waits 5m", UnblockCondition::AtTime(MonotonicTime(800_000)))
+    );
+    let last = evaluate(299).unwrap_err();
+    assert_eq!(last.unblock_condition, UnblockCondition::AtTime(MonotonicTime(601_000)));
+    assert_eq!(evaluate(300), Ok("no maintenance is under way anywhere".to_owned()));
+}
+
+#[test]
+fn curable_requires_logs_that_could_rule_out_the_repair() {
+    let probes_of = |finding, steps: &[Action], runs| {
+        let container =
+            PodContainer { name: APISERVER_POD_NAME.to_owned(), is_running: runs, ..PodContainer::default() };
+        let mut store = ObservationStore::default();
+        store.observe(observed(
+            ProbeKind::NodeContainers,
+            0,
+            ProbeOutcome::Healthy(ProbeData::NodeContainers(vec![container])),
+        ));
+        let playbook = Playbook {
+            trigger: PlaybookTrigger { rule: finding, min_open_duration: Duration::ZERO },
+            steps: steps.to_vec(),
+            ..reboot_playbook()
+        };
+        let required = |required: &SafetyCheckContext<'_>| {
+            (curable_fault::CHECK.required_probes)(&SafetyCheckContext { playbook: &playbook, ..*required })
+        };
+        with_cp2_context(&store, required).into_iter().map(|(_, kind)| kind.name()).collect::<Vec<_>>()
+    };
+    let other_finding = crate::diagnosis::ALL_RULES[0];
+    let apiserver = &crate::diagnosis::apiserver::down::RULE;
+    let reboot = reboot_playbook().steps;
+    assert_eq!(probes_of(other_finding, &reboot, false), ["talos.dmesg"]);
+    assert_eq!(probes_of(apiserver, &reboot, false), ["talos.dmesg", "talos.kubelet-log"]);
+    assert_eq!(probes_of(apiserver, &reboot, true), ["talos.dmesg"]);
+    assert_eq!(probes_of(apiserver, &[Action::CollectEvidence], false), [""; 0]);
+}
+
+#[test]
+fn unresponsive_leader_is_reprobed_and_unresponsive_follower_is_skipped() {
+    let unblock_condition = |answering: &[&str], leader| {
+        let mut store = ObservationStore::default();
+        for (node, member_id) in ["cp1", "cp3"].into_iter().zip([1, 3]).filter(|(node, _)| answering.contains(node)) {
+            let status = EtcdStatus { member_id, leader_id: leader, ..EtcdStatus::default() };
+            store.observe(observation(
+                node,
+                ProbeKind::EtcdStatus,
+                ProbeOutcome::Healthy(ProbeData::EtcdStatus(status)),
+            ));
+        }
+        with_cp2_context(&store, |ctx| run_check(&next_etcd_leader::CHECK, ctx)).unwrap_err().unblock_condition
+    };
+    let reprobe = UnblockCondition::FreshProbe(ProbeKind::EtcdStatus);
+    assert_eq!(unblock_condition(&[], 0), reprobe, "it may be the leader");
+    assert_eq!(unblock_condition(&["cp1", "cp3"], 2), reprobe, "the others follow it");
+    assert_eq!(unblock_condition(&["cp1", "cp3"], 3), UnblockCondition::NotApplicable, "cp3 leads");
+    assert_eq!(unblock_condition(&["cp1", "cp3"], 0), UnblockCondition::NotApplicable, "nobody leads");
+}
+
+#[test]
+fn a_disk_of_another_node_matters_only_where_every_member_writes() {
+    let error = DiskError {
+        device: "sda".to_owned(),
+        log_line: "I/O error".to_owned(),
+        age: Duration::ZERO,
+        is_persistent: true,
+    };
+    let log = KernelLog { disk_errors: vec![error], ..KernelLog::default() };
+    let mut store = ObservationStore::default();
+    store.observe(observation("cp1", ProbeKind::KernelLog, ProbeOutcome::Healthy(ProbeData::KernelLog(log))));
+    store.observe(observation(
+        "cp2",
+        ProbeKind::KernelLog,
+        ProbeOutcome::Healthy(ProbeData::KernelLog(KernelLog::default())),
+    ));
+    let evaluate = |steps: Vec<Action>| {
+        let playbook = Playbook { steps, ..reboot_playbook() };
+        with_cp2_context(&store, |ctx| {
+            run_check(&curable_fault::CHECK, &SafetyCheckContext { playbook: &playbook, ..*ctx }).is_ok()
+        })
+    };
+    assert!(evaluate(reboot_playbook().steps), "only cp2 reboots");
+    assert!(!evaluate(vec![Action::ReclaimEtcdSpace { timeout: Duration::from_secs(60) }]), "cp1 writes, too");
+}
+
+#[test]
+fn missing_source_is_reported_as_unblock_condition() {
+    let unblock_condition = |check, sources: &[ProbeKind]| {
+        with_context(&ObservationStore::default(), FleetContext::default(), sources, |ctx| run_check(check, ctx))
+            .unwrap_err()
+            .unblock_condition
+    };
+    let status = ProbeKind::EtcdStatus;
+    let members = ProbeKind::EtcdMembers;
+    assert_eq!(
+        unblock_condition(&machine_identity::CHECK, &[status]),
+        UnblockCondition::OperatorChange,
+        "`talos` is not set, and no hypervisor knows the node"
+    );
+    assert_eq!(unblock_condition(&etcd_member_lost::CHECK, &[status, members]), UnblockCondition::NodeStateChange);
+    assert_eq!(unblock_condition(&etcd_member_lost::CHECK, &[status]), UnblockCondition::ProbeConfigured(members));
+}
+
+#[test]
+fn two_views_and_service_require_probes_only_for_disruptive_steps() {
+    let probes_of = |check: &SafetyCheck, steps: Vec<Action>| {
+        let playbook = Playbook { steps, ..reboot_playbook() };
+        let required_probes =
+            |ctx: &SafetyCheckContext<'_>| (check.required_probes)(&SafetyCheckContext { playbook: &playbook, ..*ctx });
+        let required_probes = with_cp2_context(&ObservationStore::default(), required_probes).into_iter();
+        required_probes.map(|(target, kind)| (target.node().cloned(), kind)).collect::<BTreeSet<_>>()
+    };
+    let probe = |node: &str, kind| (Some(node.to_owned()), kind);
+    let views = probes_of(&two_views_agree::CHECK, reboot_playbook().steps);
+    for expected in [
+        probe("cp2", ProbeKind::NodeServices),
+        probe("cp1", ProbeKind::EtcdStatus),
+        probe("cp3", ProbeKind::EtcdMetrics),
+    ] {
+        assert!(views.contains(&expected), "{expected:?}: {views:?}");
+    }
+    let service = probes_of(&service_preserved::CHECK, reboot_playbook().steps);
+    assert!(service.contains(&(None, ProbeKind::Vip)) && service.contains(&probe("cp1", ProbeKind::Apiserver)));
+    let non_disruptive = || vec![Action::ReclaimEtcdSpace { timeout: Duration::from_secs(60) }];
+    assert_eq!(
+        (probes_of(&two_views_agree::CHECK, non_disruptive()), probes_of(&service_preserved::CHECK, non_disruptive())),
+        Default::default()
+    );
+}
+
+/// Builds an observation of `cp2` from `ago_s` seconds ago.
+fn observed(kind: ProbeKind, ago_s: u64, observed: ProbeOutcome) -> Observation {
+    let at = MonotonicTime(600_000 - ago_s * 1_000);
+    Observation { sent_at: at, finished_at: at, ..observation("cp2", kind, observed) }
+}
+
+/// Builds a current observation of a node.
+fn observation(node: &str, kind: ProbeKind, outcome: ProbeOutcome) -> Observation {
+    let target = ProbeTarget::Node("prod".to_owned(), node.to_owned());
+    let at = MonotonicTime(600_000);
+    Observation { target, path: ProbePath::NodeAddress, kind, sent_at: at, finished_at: at, outcome }
+}
+
+#[test]
+fn only_a_fresh_response_proves_connectivity() {
+    let evaluate = |observations: &[Observation]| {
+        let mut store = ObservationStore::default();
+        observations.iter().for_each(|item| store.observe(item.clone()));
+        with_cp2_context(&store, |ctx| run_check(&defib_not_isolated::CHECK, ctx))
+    };
+    let containers = ProbeKind::NodeContainers;
+    let services = ProbeKind::NodeServices;
+    let healthy = || ProbeOutcome::Healthy(containers.empty_probe_data());
+    let timeout = || ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect));
+    let age_s = containers.max_age().as_secs();
+    assert_eq!(evaluate(&[]).unwrap_err().text, "nothing answers defib. Its own network is probably down");
+    assert_eq!(evaluate(&[observed(containers, 0, healthy())]), Ok("1 probes are answered".to_owned()));
+    let refused = observed(services, 0, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
+    assert_eq!(evaluate(&[observed(containers, age_s, healthy()), refused]), Ok("2 probes are answered".to_owned()));
+    assert!(evaluate(&[observed(containers, age_s + 1, healthy()), observed(services, 0, timeout())]).is_err());
+    // Neither shows that the network works now: defib reads its own files locally, and the kernel log is 30 s old.
+    let credentials = Observation {
+        target: ProbeTarget::LocalCredentials("prod".to_owned()),
+        ..observed(ProbeKind::Credentials, 0, ProbeOutcome::Healthy(ProbeData::Credentials(Vec::new())))
+    };
+    let log = observed(ProbeKind::KernelLog, 30, ProbeOutcome::Healthy(ProbeData::KernelLog(KernelLog::default())));
+    assert!(evaluate(&[credentials, log, observed(services, 0, timeout())]).is_err());
+}
+
+#[test]
+fn isolated_if_more_nodes_are_unreachable_than_a_serving_quorum_can_spare() {
+    let evaluate = |unreachable: &[&str], serves: bool| {
+        let mut store = ObservationStore::default();
+        let timeout = || ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect));
+        unreachable.iter().for_each(|node| store.observe(observation(node, ProbeKind::Apiserver, timeout())));
+        let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
+        store.observe(observation("cp3", ProbeKind::EtcdReadLinearizable, if serves { read } else { timeout() }));
+        let fleet = FleetContext { has_response_outside_cluster: true, ..FleetContext::default() };
+        with_context(&store, fleet, &ProbeKind::ALL, |ctx| run_check(&defib_not_isolated::CHECK, ctx))
+    };
+    let connected = Ok("a network check address or another cluster answers".to_owned());
+    assert_eq!(evaluate(&[], true), connected);
+    assert_eq!(evaluate(&["cp1"], true), connected, "three voters spare one");
+    let blocker = evaluate(&["cp1", "cp2"], true).unwrap_err();
+    assert!(blocker.text.starts_with("2 nodes do not answer defib"), "{}", blocker.text);
+    assert_eq!(blocker.unblock_condition, UnblockCondition::FindingCloses("machine-unreachable"));
+    assert_eq!(evaluate(&["cp1", "cp2"], false), connected, "nobody serves: they may well be dead");
+}
+
+#[test]
+fn a_machine_waits_for_a_disruptive_run_in_another_cluster_and_a_service_does_not() {
+    let fleet = FleetContext { is_other_cluster_disrupted: true, ..FleetContext::default() };
+    let evaluate = |steps: Option<Vec<Action>>| {
+        with_context(&ObservationStore::default(), fleet, &ProbeKind::ALL, |ctx| {
+            let playbook = Playbook { steps: steps.unwrap_or(ctx.playbook.steps.clone()), ..ctx.playbook.clone() };
+            run_check(&one_run_at_a_time::CHECK, &SafetyCheckContext { playbook: &playbook, ..*ctx })
+        })
+    };
+    let blocker = evaluate(None).unwrap_err();
+    assert_eq!(
+        (blocker.text.as_str(), blocker.unblock_condition),
+        ("a repair takes a node of another cluster down", UnblockCondition::RunEnds)
+    );
+    let deadline = Duration::from_secs(60);
+    let restart = Action::RestartService { service: RestartableService::Kubelet, timeout: deadline };
+    assert_eq!(evaluate(Some(vec![restart])), Ok("no other repair is running".to_owned()));
+}
+
+#[test]
+fn unhealthy_talos_service_counts_as_an_independent_view() {
+    let evaluate = |healthy: Option<bool>| {
+        let mut store = ObservationStore::default();
+        let service = talos_service("etcd", "Running", healthy);
+        let services = NodeServices { services: vec![service], ..NodeServices::default() };
+        store.observe(observed(ProbeKind::NodeServices, 0, ProbeOutcome::Healthy(ProbeData::NodeServices(services))));
+        store.observe(observed(
+            ProbeKind::EtcdStatus,
+            0,
+            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)),
+        ));
+        with_cp2_context(&store, |ctx| run_check(&two_views_agree::CHECK, ctx))
+    };
+    let both = "defib's probe etcd.status fails (response timed out); Talos reports etcd as unhealthy (defib does not check the hypervisor)";
+    assert_eq!(evaluate(Some(false)), Ok(both.to_owned()));
+    for healthy in [Some(true), None] {
+        let text = evaluate(healthy).unwrap_err().text;
+        let single_view = "there is one: defib's probe etcd.status fails (response timed out). Other sources: Talos reports no fault;";
+        assert!(text.contains(single_view), "{text}");
+    }
+}
+
+#[test]
+fn cluster_wide_and_client_side_failures_do_not_count_as_a_view() {
+    let evaluate = |kind: ProbeKind, failure: ProbeFailure, another_serves: bool| {
+        let mut store = ObservationStore::default();
+        let service = talos_service("etcd", "Running", Some(false));
+        let services = NodeServices { services: vec![service], ..NodeServices::default() };
+        store.observe(observed(ProbeKind::NodeServices, 0, ProbeOutcome::Healthy(ProbeData::NodeServices(services))));
+        store.observe(observed(kind, 0, ProbeOutcome::Unhealthy(failure)));
+        let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
+        let timeout = ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response));
+        store.observe(observation("cp3", ProbeKind::EtcdReadLinearizable, if another_serves { read } else { timeout }));
+        with_cp2_context(&store, |ctx| run_check(&two_views_agree::CHECK, ctx)).is_ok()
+    };
+    let timeout = || ProbeFailure::Timeout(TimeoutStage::Response);
+    assert!(evaluate(ProbeKind::EtcdReadLinearizable, timeout(), true));
+    assert!(!evaluate(ProbeKind::EtcdReadLinearizable, timeout(), false), "a quorum that is lost fails every read");
+    assert!(evaluate(ProbeKind::Apiserver, timeout(), false));
+    assert!(
+        !evaluate(
+            ProbeKind::Apiserver,
+            ProbeFailure::Tls { fault: TlsFault::Expired(None), detail: "expired".to_owned() },
+            true
+        ),
+        "the certificate may be ours"
+    );
+    assert!(!evaluate(ProbeKind::EtcdStatus, ProbeFailure::MalformedResponse("HTTP/1.1".to_owned()), true));
+}
+
+#[test]
+fn not_starved_passes_with_a_note_if_no_source_is_configured() {
+    let evaluate = |sources: &[ProbeKind]| {
+        with_context(&ObservationStore::default(), FleetContext::default(), sources, |ctx| {
+            run_check(&not_cpu_starved::CHECK, ctx)
+        })
+    };
+    assert_eq!(evaluate(&[ProbeKind::NodeServices]), Ok("defib.yaml has no `talos`".to_owned()));
+    assert!(evaluate(&[ProbeKind::MachineMetrics]).is_err(), "a source that has not answered yet is no clearance");
+}
+
+#[test]
+fn each_guard_can_be_disabled_individually_by_name() {
+    for guard in GUARDS {
+        let guards = GuardSet::all_except(guard.name).unwrap();
+        let names: Vec<_> = guards.enabled_guards().map(|check| check.name).collect();
+        assert_eq!(names.len(), GUARDS.len() - 1);
+        assert!(!names.contains(&guard.name));
+        assert_eq!(guards.requires_fresh_data(), guard.name != "fresh");
+    }
+    assert!(GuardSet::all_except("no-such-guard").is_none());
+}
+
+/// Builds the observations of a node's etcd member. Member 2, on `cp2`, is the leader.
+fn member_observations(node: &str, applied_index: u64) -> [Observation; 2] {
+    let member_id = u64::from(node.as_bytes()[2] - b'0');
+    let status = EtcdStatus {
+        cluster_id: 7,
+        member_id,
+        leader_id: 2,
+        raft_applied_index: applied_index,
+        ..EtcdStatus::default()
+    };
+    let read = ProbeData::EtcdRead { latency: Duration::from_millis(2) };
+    let facts = [(ProbeKind::EtcdStatus, ProbeData::EtcdStatus(status)), (ProbeKind::EtcdReadLinearizable, read)];
+    facts.map(|(kind, facts)| observation(node, kind, ProbeOutcome::Healthy(facts)))
+}
+
+#[test]
+fn next_leader_is_first_voter_with_highest_applied_index() {
+    let store_with = |cp1: u64, cp3: u64| {
+        let mut store = ObservationStore::default();
+        [("cp1", cp1), ("cp2", 5_000), ("cp3", cp3)]
+            .into_iter()
+            .flat_map(|(node, applied)| member_observations(node, applied))
+            .for_each(|item| store.observe(item));
+        store
+    };
+    let chosen = |cp1, cp3| {
+        with_cp2_context(&store_with(cp1, cp3), |ctx| {
+            next_etcd_leader::choose_next_etcd_leader(&ctx.view, ctx.target_node)
+                .cloned()
+                .map_err(|reason| reason.to_string())
+        })
+    };
+    assert_eq!(chosen(4_998, 4_999), Ok("cp3".to_owned()));
+    assert_eq!(chosen(4_999, 4_998), Ok("cp1".to_owned()));
+    assert_eq!(chosen(4_999, 4_999), Ok("cp1".to_owned()));
+    assert_eq!(chosen(4_000, 3_999), Ok("cp1".to_owned()), "a thousand entries behind is near enough");
+    let alone = with_cp2_context(&store_with(4_999, 4_999), |ctx| {
+        let settings = ClusterSettings { nodes: vec!["cp2".to_owned()], ..ctx.view.settings.clone() };
+        next_etcd_leader::choose_next_etcd_leader(&ClusterView { settings: &settings, ..ctx.view }, ctx.target_node)
+            .map_err(|reason| reason.to_string())
+            .cloned()
+    });
+    assert_eq!(alone, Err("cp2 is the only voter of etcd".to_owned()));
+    let no_candidate = "no other member of etcd can take over: cp1: 1001 entries behind; cp3: 1001 entries behind";
+    assert_eq!(chosen(3_999, 3_999), Err(no_candidate.to_owned()));
+}
+
+#[test]
+fn member_with_an_id_its_peers_do_not_list_is_not_lost() {
+    let lost = |reported_id: Option<u64>| {
+        let mut store = ObservationStore::default();
+        for node in ["cp1", "cp3"] {
+            let members = [1, 2, 3].map(|id| EtcdMember { id, ..EtcdMember::default() }).to_vec();
+            let list = ProbeData::EtcdMembers(EtcdMembers { cluster_id: 7, members, probed_address: None });
+            let [mut status, mut member_list] = member_observations(node, 5_000);
+            if let ProbeOutcome::Healthy(ProbeData::EtcdStatus(status)) = &mut status.outcome {
+                status.errors = vec!["memberID:2 alarm:CORRUPT ".to_owned()];
+            }
+            member_list.kind = ProbeKind::EtcdMembers;
+            member_list.outcome = ProbeOutcome::Healthy(list);
+            [status, member_list].into_iter().for_each(|item| store.observe(item));
+        }
+        if let Some(member_id) = reported_id {
+            let status = ProbeData::EtcdStatus(EtcdStatus { member_id, ..EtcdStatus::default() });
+            store.observe(observed(ProbeKind::EtcdStatus, 0, ProbeOutcome::Healthy(status)));
+        }
+        with_cp2_context(&store, |ctx| {
+            etcd_member_lost::confirm_etcd_member_lost(&ctx.view, ctx.target_node)
+                .map(|reason| reason.to_string())
+                .map_err(|reason| reason.to_string())
+        })
+    };
+    let alarmed = Ok("the CORRUPT alarm names this node's member 2 alone".to_owned());
+    assert_eq!(lost(None), alarmed);
+    assert_eq!(lost(Some(2)), alarmed);
+    assert_eq!(lost(Some(9)), Err("it answers as member 9, but the other members list 2".to_owned()));
+}
+
+#[test]
+fn without_quorum_only_stopped_vms_are_started_and_paused_vms_resumed() {
+    let deadline = Duration::from_secs(60);
+    let restart = || Action::RestartService { service: RestartableService::Kubelet, timeout: deadline };
+    let evaluate = |state: VmState, step: Action| {
+        let mut store = ObservationStore::default();
+        let vm = VirtualMachine { host: "pve1".to_owned(), state, ..VirtualMachine::default() };
+        store.observe(observed(
+            ProbeKind::HypervisorVm,
+            0,
+            ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))),
+        ));
+        store.observe(observed(
+            ProbeKind::EtcdStatus,
+            0,
+            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect)),
+        ));
+        with_context(&store, FleetContext::default(), &ProbeKind::ALL, |ctx| {
+            let playbook = Playbook { steps: vec![step], ..ctx.playbook.clone() };
+            run_check(&quorum_preserved::CHECK, &SafetyCheckContext { playbook: &playbook, ..*ctx })
+        })
+    };
+    let vm = |operation| Action::OperateVm { operation, location: None, timeout: deadline };
+    let unknown_quorum = "defib cannot tell whether etcd has quorum: cp1: defib has not checked etcd's status yet";
+    assert_eq!(evaluate(VmState::Running, restart()).unwrap_err().text, unknown_quorum);
+    assert_eq!(evaluate(VmState::Paused, vm(VmOperation::Reset)).unwrap_err().text, unknown_quorum);
+    let message = |state: &str| format!("etcd on cp2 does not run anyway: pve1 reports the VM as {state}");
+    assert_eq!(evaluate(VmState::Paused, vm(VmOperation::Resume)), Ok(message("paused")));
+    assert_eq!(evaluate(VmState::Stopped, vm(VmOperation::Start)), Ok(message("stopped")));
+}
+
+#[test]
+fn requires_running_stage_and_a_known_stage_on_the_target_node() {
+    let timeout = || ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response));
+    let stage = |name: &str| ProbeOutcome::Healthy(ProbeData::BootStage(BootStage::from_name(name)));
+    let evaluate = |node: &str, reported: ProbeOutcome| {
+        let mut store = store_with_recent_boot(7_200);
+        store.observe(observation(node, ProbeKind::BootStage, reported));
+        with_cp2_context(&store, |ctx| run_check(&undisturbed::CHECK, ctx))
+    };
+    let undisturbed_message = Ok("no maintenance is under way anywhere".to_owned());
+    assert_eq!(evaluate("cp2", stage("running")), undisturbed_message);
+    let other_stages =
+        ["unknown", "booting", "installing", "maintenance", "rebooting", "shutting down", "resetting", "upgrading"];
+    for name in other_stages.into_iter().chain(["number 9"]) {
+        let text = format!("Talos reports the stage of cp2 as {name}; defib waits until it is running");
+        assert_eq!(evaluate("cp2", stage(name)).unwrap_err().text, text);
+        assert!(evaluate("cp1", stage(name)).is_err(), "before a machine is taken down every stage counts");
+    }
+    assert_eq!(
+        evaluate("cp2", timeout()).unwrap_err().unblock_condition,
+        UnblockCondition::FreshProbe(ProbeKind::BootStage)
+    );
+    assert_eq!(evaluate("cp1", timeout()), undisturbed_message);
+}
+
+/// Builds a store in which each node's address is answered by a machine with the given host name.
+fn store_with_identities(addresses: &[(&str, &str)]) -> ObservationStore {
+    let mut store = ObservationStore::default();
+    for (node, host_name) in addresses {
+        let machine = MachineIdentity { host_name: (*host_name).to_owned(), ..MachineIdentity::default() };
+        store.observe(observation(
+            node,
+            ProbeKind::MachineIdentity,
+            ProbeOutcome::Healthy(ProbeData::MachineIdentity(machine)),
+        ));
+    }
+    store
+}
+
+#[test]
+fn swapped_addresses_block_both_nodes_but_not_the_third() {
+    let evaluate = |addresses: &[(&str, &str)], steps: Vec<Action>| {
+        with_context(&store_with_identities(addresses), FleetContext::default(), &ProbeKind::ALL, |ctx| {
+            let playbook = Playbook { steps, ..ctx.playbook.clone() };
+            run_check(&machine_identity::CHECK, &SafetyCheckContext { playbook: &playbook, ..*ctx })
+                .map_err(|blocker| blocker.text)
+        })
+    };
+    let deadline = Duration::from_secs(60);
+    let restart = || vec![Action::RestartService { service: RestartableService::Kubelet, timeout: deadline }];
+    let matches = Ok("cp2.example.com answers at the address of cp2".to_owned());
+    assert_eq!(evaluate(&[("cp1", "cp1"), ("cp2", "cp2.example.com")], restart()), matches);
+    let hint = "correct the nodes' addresses in defib.yaml. Two may be swapped";
+    let swapped = evaluate(&[("cp1", "cp1"), ("cp2", "cp3"), ("cp3", "cp2")], restart());
+    assert_eq!(swapped, Err(format!("cp3 answers at the address of cp2; {hint}")));
+    let twice = evaluate(&[("cp2", "cp2"), ("cp3", "cp2")], restart());
+    assert_eq!(twice, Err(format!("cp2 answers at the address of cp3; {hint}")));
+    let peers_swapped = [("cp1", "cp3"), ("cp2", "cp2"), ("cp3", "cp1")];
+    assert!(evaluate(&peers_swapped, restart()).is_ok());
+    assert!(
+        evaluate(&peers_swapped, vec![Action::ReclaimEtcdSpace { timeout: deadline }]).is_err(),
+        "it goes through every member"
+    );
+    let unknown = evaluate(&[("cp2", "talos-7f3")], restart()).unwrap_err();
+    assert!(unknown.ends_with("give the node the host name and the address of its machine in defib.yaml"), "{unknown}");
+    assert!(evaluate(&[("cp1", "cp1")], restart()).is_err(), "who answers must be known");
+    assert_eq!(evaluate(&[], vec![Action::CollectEvidence]), Ok("it changes nothing".to_owned()));
+}
+
+#[test]
+fn recent_identity_mismatch_blocks_for_five_minutes() {
+    let evaluate = |ago_s: u64| {
+        let mut store = store_with_identities(&[("cp2", "cp2")]);
+        let machine = MachineIdentity { host_name: "cp3".to_owned(), ..MachineIdentity::default() };
+        // Out-of-order observations are dropped, so record this one in a separate store.
+        let mut earlier = ObservationStore::default();
+        earlier.observe(observed(
+            ProbeKind::MachineIdentity,
+            ago_s,
+            ProbeOutcome::Healthy(ProbeData::MachineIdentity(machine)),
+        ));
+        store.foreign_machines = earlier.foreign_machines;
+        with_cp2_context(&store, |ctx| run_check(&machine_identity::CHECK, ctx))
+    };
+    let blocker = evaluate(299).unwrap_err();
+    assert!(blocker.text.starts_with("cp3 answered at the address of cp2 4m59s ago"), "{}", blocker.text);
+    assert_eq!(blocker.unblock_condition, UnblockCondition::AtTime(MonotonicTime(601_000)));
+    assert!(evaluate(300).is_ok());
+}
+
+#[test]
+fn frozen_vm_skips_identity_only_for_hypervisor_actions() {
+    let evaluate = |cpu_percent: f64, step: Action| {
+        let mut store = ObservationStore::default();
+        let vm = VirtualMachine { cpu_percent: Some(cpu_percent), ..VirtualMachine::default() };
+        store.observe(observed(
+            ProbeKind::HypervisorVm,
+            0,
+            ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))),
+        ));
+        with_context(&store, FleetContext::default(), &ProbeKind::ALL, |ctx| {
+            let playbook = Playbook { steps: vec![Action::CollectEvidence, step], ..ctx.playbook.clone() };
+            run_check(&machine_identity::CHECK, &SafetyCheckContext { playbook: &playbook, ..*ctx }).is_ok()
+        })
+    };
+    let deadline = Duration::from_secs(60);
+    let reset = || Action::OperateVm { operation: VmOperation::Reset, location: None, timeout: deadline };
+    assert!(evaluate(0.4, reset()));
+    assert!(!evaluate(40.0, reset()), "it works, and can say who it is");
+    assert!(!evaluate(0.4, Action::RebootNode { mode: RebootMode::Default, timeout: deadline }));
+}
+
+#[test]
+fn etcd_status_relayed_by_talos_is_not_a_second_view() {
+    let evaluate = |path: ProbePath| {
+        let mut store = ObservationStore::default();
+        let service = talos::with_role_and_state(NodeService {
+            was_healthy_since_start: true,
+            id: "etcd".to_owned(),
+            state_name: "Running".to_owned(),
+            is_healthy: Some(false),
+            started_or_exited_at: None,
+            last_event_message: String::new(),
+            ..NodeService::default()
+        });
+        let services = NodeServices { services: vec![service], ..NodeServices::default() };
+        store.observe(observed(ProbeKind::NodeServices, 0, ProbeOutcome::Healthy(ProbeData::NodeServices(services))));
+        let timed_out =
+            observed(ProbeKind::EtcdStatus, 0, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+        store.observe(Observation { path, ..timed_out });
+        with_cp2_context(&store, |ctx| run_check(&two_views_agree::CHECK, ctx)).is_ok()
+    };
+    assert!(evaluate(ProbePath::NodeAddress) && !evaluate(ProbePath::TalosApi));
+}
+
+#[test]
+fn two_oom_kills_strictly_after_a_run_block_for_an_hour() {
+    let evaluate = |run_ago_s: u64, kills_s: &[u64]| {
+        let mut store = ObservationStore::default();
+        let kill = |ago_s: &u64| OomKill {
+            process_name: "kube-apiserver".to_owned(),
+            rss_bytes: 0,
+            age: Duration::from_secs(*ago_s),
+            kernel_report: None,
+        };
+        let log = KernelLog { oom_kills: kills_s.iter().map(kill).collect(), ..KernelLog::default() };
+        store.observe(observed(ProbeKind::KernelLog, 0, ProbeOutcome::Healthy(ProbeData::KernelLog(log))));
+        with_context(&store, FleetContext::default(), &ProbeKind::ALL, |ctx| {
+            let run = Reservation {
+                cluster: "prod".to_owned(),
+                node: "cp2".to_owned(),
+                playbook: ctx.playbook.name.clone(),
+                run_id: "R-1".to_owned(),
+                action_class: ActionClass::AffectsService,
+                reserved_at: UnixMs(0),
+                age_when_loaded: Some(Duration::from_secs(run_ago_s)),
+                run_effect: RunEffect::EndedWithoutFollowUp,
+                action_text: String::new(),
+                unconfirmed_restart: None,
+                changed_nothing: false,
+            };
+            let ledger = ActionLedger::from_saved_reservations(vec![run], &[], ctx.now);
+            run_check(&memory_suffices::CHECK, &SafetyCheckContext { action_ledger: &ledger, ..*ctx })
+        })
+    };
+    let blocker = evaluate(3_599, &[600, 100]).unwrap_err();
+    assert_eq!(blocker.unblock_condition, UnblockCondition::AtTime(MonotonicTime(601_000)));
+    assert_eq!(evaluate(3_600, &[600, 100]), Ok("p did not run on cp2 within 1h".to_owned()));
+    assert_eq!(evaluate(600, &[600, 100]), Ok("kube-apiserver was OOM-killed 1 times since the last run".to_owned()));
+}
+
+#[test]
+fn vm_counts_as_frozen_only_if_serving_peers_cannot_reach_it() {
+    let evaluate = |send_failures: Option<[Option<f64>; 2]>, sources: &[ProbeKind]| {
+        let mut store = ObservationStore::default();
+        let vm = VirtualMachine {
+            host: "pve1".to_owned(),
+            qmp_responds: Some(true),
+            cpu_percent: Some(0.4),
+            ..VirtualMachine::default()
+        };
+        store.observe(observed(
+            ProbeKind::HypervisorVm,
+            0,
+            ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))),
+        ));
+        let host = HypervisorHost { cpu_percent: Some(30.0), ..HypervisorHost::default() };
+        store.observe(observed(
+            ProbeKind::HypervisorHost,
+            0,
+            ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(host))),
+        ));
+        let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
+        store.observe(observation("cp1", ProbeKind::EtcdReadLinearizable, read));
+        for (ago_s, peer_sent_failures) in [10, 0].into_iter().zip(send_failures.unwrap_or_default()) {
+            let metrics = EtcdMetrics { peer_sent_failures, ..EtcdMetrics::default() };
+            let at = MonotonicTime(600_000 - ago_s * 1_000);
+            let scrape = observation(
+                "cp1",
+                ProbeKind::EtcdMetrics,
+                ProbeOutcome::Healthy(ProbeData::EtcdMetrics(Box::new(metrics))),
+            );
+            if send_failures.is_some() {
+                store.observe(Observation { sent_at: at, finished_at: at, ..scrape });
+            }
+        }
+        with_context(&store, FleetContext::default(), sources, |ctx| run_check(&vm_hangs::CHECK, ctx))
+    };
+    let all_kinds = &ProbeKind::ALL;
+    let hangs = || Ok("cp2 runs and uses 0.4 % of its processors, and its etcd does not answer".to_owned());
+    assert_eq!(evaluate(Some([Some(3.0), Some(4.0)]), all_kinds), hangs());
+    let blocker = evaluate(Some([Some(3.0), Some(3.0)]), all_kinds).unwrap_err();
+    assert_eq!(blocker.text, "etcd on cp1 reaches all other members");
+    let blocker = evaluate(None, all_kinds).unwrap_err();
+    assert_eq!(
+        (blocker.text.as_str(), blocker.unblock_condition),
+        ("defib has not checked etcd's metrics yet", UnblockCondition::FreshProbe(ProbeKind::EtcdMetrics))
+    );
+    // Metrics that have no source, or that a member does not report, do not block.
+    let without_metrics: Vec<_> = all_kinds.iter().copied().filter(|kind| *kind != ProbeKind::EtcdMetrics).collect();
+    assert_eq!(evaluate(None, &without_metrics), hangs());
+    assert_eq!(evaluate(Some([None, None]), all_kinds), hangs());
+}
+
+/// Builds a store in which `cp2` is unresponsive and its hypervisor reports `vm`.
+fn store_with_unresponsive_vm(vm: VirtualMachine) -> ObservationStore {
+    let mut store = ObservationStore::default();
+    store.observe(observed(ProbeKind::HypervisorVm, 0, ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm)))));
+    let host = HypervisorHost { name: "pve1".to_owned(), cpu_percent: Some(99.0), ..HypervisorHost::default() };
+    store.observe(observed(
+        ProbeKind::HypervisorHost,
+        0,
+        ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(host))),
+    ));
+    for kind in [ProbeKind::NodeServices, ProbeKind::MachineIdentity, ProbeKind::BootStage, ProbeKind::EtcdStatus] {
+        store.observe(observed(kind, 0, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response))));
+    }
+    store
+}
+
+#[test]
+fn unresponsive_starved_vm_may_be_prioritised_but_not_reset() {
+    let deadline = Duration::from_secs(30);
+    let vm = VirtualMachine { host: "pve1".to_owned(), pressure_cpu_percent: Some(80.0), ..VirtualMachine::default() };
+    let blocking_guards = |operation: VmOperation, vm: &VirtualMachine| -> Vec<&str> {
+        with_context(&store_with_unresponsive_vm(vm.clone()), FleetContext::default(), &ProbeKind::ALL, |ctx| {
+            let playbook = Playbook {
+                steps: vec![Action::OperateVm { operation, location: None, timeout: deadline }],
+                ..ctx.playbook.clone()
+            };
+            let ctx = SafetyCheckContext { playbook: &playbook, ..*ctx };
+            let guards = [
+                &machine_identity::CHECK,
+                &undisturbed::CHECK,
+                &quorum_preserved::CHECK,
+                &service_preserved::CHECK,
+                &two_views_agree::CHECK,
+            ];
+            guards.into_iter().filter(|guard| (guard.evaluate)(&ctx).is_err()).map(|guard| guard.name).collect()
+        })
+    };
+    assert_eq!(blocking_guards(VmOperation::RaiseCpuWeight, &vm), [""; 0]);
+    assert_eq!(blocking_guards(VmOperation::Reset, &vm), ["identity", "undisturbed", "quorum", "service", "two-views"]);
+    let locked = VirtualMachine { config_lock: Some("backup".to_owned()), ..vm };
+    assert_eq!(blocking_guards(VmOperation::RaiseCpuWeight, &locked), ["undisturbed"]);
+}
+
+#[test]
+fn cpu_share_is_raised_only_if_that_helps_and_up_to_1024() {
+    let starved = VirtualMachine {
+        id: 102,
+        host: "pve1".to_owned(),
+        pressure_cpu_percent: Some(80.0),
+        cpu_units: Some(100),
+        ..VirtualMachine::default()
+    };
+    let evaluate = |vm: VirtualMachine| {
+        with_context(&store_with_unresponsive_vm(vm), FleetContext::default(), &ProbeKind::ALL, |ctx| {
+            run_check(&vm_cpu_starved::CHECK, ctx)
+        })
+    };
+    let passes = "the VM of cp2 waits for a CPU 80 % of the time, with a share of 100";
+    assert_eq!(evaluate(starved.clone()), Ok(passes.to_owned()));
+    let blocked_cases = [
+        (VirtualMachine { pressure_cpu_percent: Some(0.0), ..starved.clone() }, "pve1 does not report whether"),
+        (VirtualMachine { pressure_cpu_percent: Some(20.0), ..starved.clone() }, "the VM of cp2 waits for a CPU 20 %"),
+        (VirtualMachine { cpu_limit: Some(1.5), ..starved.clone() }, "VM 102 (cp2) has a cpulimit of 1.5"),
+        (VirtualMachine { cpu_units: None, ..starved.clone() }, "pve1 does not report the CPU share of cp2"),
+        (VirtualMachine { cpu_units: Some(1_024), ..starved }, "the VM of cp2 has cpuunits 1024 already"),
+    ];
+    for (vm, expected) in blocked_cases {
+        let text = evaluate(vm).unwrap_err().text;
+        assert!(text.starts_with(expected), "{text}");
+    }
+}

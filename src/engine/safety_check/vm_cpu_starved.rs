@@ -1,0 +1,126 @@
+//! Requirement: a larger CPU share would help the node's VM, and nothing rules it out.
+//!
+//! The hypervisor must report CPU pressure for the VM, because what the guest reports may have other causes. A share
+//! has no effect while a CPU limit throttles the VM. defib raises the share to at most [`CONTROL_PLANE_CPU_WEIGHT`],
+//! and never again after an operator has lowered it. That is derived from the reservations, so it survives a restart of
+//! defib.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::action::CONTROL_PLANE_CPU_WEIGHT;
+use crate::diagnosis::machine::host_starved::{CPU_PRESSURE_CLEAR_THRESHOLD, RULE};
+use crate::finding::{FindingSubject, RuleVerdict};
+use crate::observation::{ProbeKind, ProbeTarget, VirtualMachine};
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "vm-starved",
+    description: "the host-starved condition is met, the host reports that the node's VM waits for CPU at least a \
+                  quarter of the time, the VM has a CPU weight (cpuunits) below 1024 and no cpulimit, and the weight \
+                  was not lowered after defib raised it",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+const PROBE: ProbeKind = ProbeKind::HypervisorVm;
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    RULE.required_probes(&ctx.view, ctx.target_node)
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
+    let vm = match view.node_probe_data::<VirtualMachine>(target_node) {
+        Ok(vm) => vm,
+        Err(cause) => {
+            return CHECK.fail_with_blocker(
+                reason!("the state of {patient}'s VM is unknown ({why})", patient = target_node, why = cause),
+                ctx.unblock_condition_for_probe(PROBE),
+            );
+        }
+    };
+    let host = &vm.host;
+    let id = vm.id;
+    let threshold = view.threshold_value(&CPU_PRESSURE_CLEAR_THRESHOLD);
+    let format_percent = |percent: f64| format!("{percent:.0}%");
+    let pressure = match vm.nonzero_cpu_pressure_percent() {
+        Some(pressure) if pressure >= threshold => format_percent(pressure),
+        Some(pressure) => {
+            let pressure = format_percent(pressure);
+            let threshold = format_percent(threshold);
+            let reason = reason!(
+                "{patient}'s VM waits for CPU only {pressure} of the time (threshold {least})",
+                patient = target_node,
+                pressure,
+                least = threshold
+            );
+            return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicable);
+        }
+        None => {
+            let reason = reason!("{host} does not report CPU pressure for {patient}'s VM", host, patient = target_node);
+            return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE));
+        }
+    };
+    if !matches!((RULE.assess)(view, &FindingSubject::Node(target_node.clone()), true), RuleVerdict::Raised(_)) {
+        return CHECK.fail_with_blocker(
+            reason!("{patient} has enough CPU time", patient = target_node),
+            UnblockCondition::NodeStateChange,
+        );
+    }
+    if let Some(limit) = vm.cpu_limit {
+        let limit = limit.to_string();
+        let reason = reason!(
+            "VM {id} ({patient}) has a cpulimit of {limit}, so a higher CPU weight would have no effect. Remove the \
+             limit with `qm set {id} --delete cpulimit`",
+            id,
+            patient = target_node,
+            limit
+        );
+        return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorChange);
+    }
+    let units = raisable_cpu_units(ctx, vm)?;
+    Ok(reason!(
+        "{patient}'s VM waits for CPU {pressure} of the time (cpuunits {own})",
+        patient = target_node,
+        pressure,
+        own = units
+    ))
+}
+
+/// Returns the VM's current CPU share, or blocks if defib may not raise it.
+fn raisable_cpu_units(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> Result<u64, Blocker> {
+    let target_node = ctx.target_node;
+    let max_units = CONTROL_PLANE_CPU_WEIGHT;
+    let Some(units) = vm.cpu_units else {
+        let reason = reason!(
+            "{host} does not report the CPU weight (cpuunits) of {patient}'s VM",
+            host = vm.host,
+            patient = target_node
+        );
+        return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE));
+    };
+    if units >= max_units {
+        let reason = reason!(
+            "{patient}'s VM already has cpuunits {own}, and defib never sets more than {most}",
+            patient = target_node,
+            own = units,
+            most = max_units
+        );
+        return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorChange);
+    }
+    match ctx.action_ledger.cpu_share_raise_age(ctx.view.cluster, target_node, ctx.now) {
+        Some(ago) => {
+            let reason = reason!(
+                "defib set cpuunits to {most} on {patient}'s VM {ago} ago, and the value has since been changed to \
+                 {own}. defib does not override that change",
+                patient = target_node,
+                most = max_units,
+                ago,
+                own = units
+            );
+            CHECK.fail_with_blocker(reason, UnblockCondition::OperatorChange)
+        }
+        None => Ok(units),
+    }
+}

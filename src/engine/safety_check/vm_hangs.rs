@@ -1,0 +1,178 @@
+//! Requirement: the VM is frozen. It is running, its QEMU responds, and its CPUs are idle or spinning. Its etcd member
+//! is not serving, and the serving peers cannot reach it either, because a machine that only defib cannot reach may be
+//! healthy. Resetting a machine that is only slow would lose its work in progress.
+//!
+//! Two other faults look the same from outside and a reset fixes neither: a hung QEMU, which no reset reaches, and a
+//! CPU-starved VM.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::diagnosis::host::busy;
+use crate::diagnosis::machine::host_starved::{self, CPU_PRESSURE_CLEAR_THRESHOLD};
+use crate::observation::{HypervisorHost, ProbeKind, ProbeTarget, VirtualMachine, VmState};
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "vm-hangs",
+    description: "the node's VM is frozen. Its QEMU process responds, its CPU usage is below 1% or at least 98%, it \
+                  is not waiting for CPU, its host is not overloaded, and etcd on the node responds to neither defib \
+                  nor the other members",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+const PROBE: ProbeKind = ProbeKind::HypervisorVm;
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    let target_probes =
+        [PROBE, ProbeKind::HypervisorHost].map(|kind| (ctx.target_node_probe_target(), kind)).into_iter();
+    let etcd_kinds = [ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics].into_iter();
+    target_probes.chain(etcd_kinds.flat_map(|kind| ctx.probes_on_all_nodes(kind))).collect()
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
+    let vm = match view.node_probe_data::<VirtualMachine>(target_node) {
+        Ok(vm) => vm,
+        Err(cause) => {
+            return CHECK.fail_with_blocker(
+                reason!("the state of {patient}'s VM is unknown ({why})", patient = target_node, why = cause),
+                ctx.unblock_condition_for_probe(PROBE),
+            );
+        }
+    };
+    check_qemu_responds(ctx, vm)?;
+    if view.is_etcd_serving(target_node) {
+        return CHECK.fail_with_blocker(
+            reason!("etcd on {patient} is serving reads", patient = target_node),
+            UnblockCondition::NodeStateChange,
+        );
+    }
+    check_cpu_not_starved(ctx, vm)?;
+    check_peers_lost_contact(ctx)?;
+    match view.vm_health_problem(target_node) {
+        Some(symptom) => {
+            Ok(reason!("{patient} {what}, and etcd on it is not responding", patient = target_node, what = symptom))
+        }
+        None if vm.nonzero_cpu_percent().is_none() => {
+            let reason = reason!(
+                "{host} does not report whether {patient}'s VM is healthy",
+                host = vm.host,
+                patient = target_node
+            );
+            CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
+        }
+        None => CHECK.fail_with_blocker(
+            reason!("{host} reports that {patient}'s VM is running normally", host = vm.host, patient = target_node),
+            UnblockCondition::NodeStateChange,
+        ),
+    }
+}
+
+/// Checks that the VM is running and that its QEMU can receive a reset.
+fn check_qemu_responds(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> Result<(), Blocker> {
+    let target_node = ctx.target_node;
+    let host = &vm.host;
+    let id = vm.id;
+    match (&vm.state, vm.qmp_responds) {
+        (VmState::Running, Some(true)) => Ok(()),
+        (VmState::Running, Some(false)) => CHECK.fail_with_blocker(
+            reason!(
+                "the QEMU process for {patient} on {host} is unresponsive, so the VM cannot be reset. Check the \
+                 storage on {host}, then run `qm stop {id}` and `qm start {id}`",
+                patient = target_node,
+                host,
+                id
+            ),
+            UnblockCondition::OperatorChange,
+        ),
+        (VmState::Running, None) => {
+            let reason = reason!(
+                "{host} does not report whether the QEMU process for {patient} is responding",
+                host,
+                patient = target_node
+            );
+            CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
+        }
+        (state, _) => {
+            let state = state.to_string();
+            CHECK.fail_with_blocker(
+                reason!("{host} reports {patient}'s VM as {state}", host, patient = target_node, state),
+                UnblockCondition::NodeStateChange,
+            )
+        }
+    }
+}
+
+/// An idle-looking guest may only be starved of CPU.
+fn check_cpu_not_starved(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
+    let format_percent = |percent: f64| format!("{percent:.0}");
+    if let Some(pressure) = vm.nonzero_cpu_pressure_percent()
+        && pressure >= view.threshold_value(&CPU_PRESSURE_CLEAR_THRESHOLD)
+    {
+        let reason = reason!(
+            "{patient}'s VM waits for CPU {pressure}% of the time, so it may be CPU-starved rather than frozen",
+            patient = target_node,
+            pressure = format_percent(pressure)
+        );
+        return CHECK.fail_with_blocker(reason, UnblockCondition::FindingCloses(host_starved::RULE.name));
+    }
+    let kind = ProbeKind::HypervisorHost;
+    let host = match view.node_probe_data::<HypervisorHost>(target_node) {
+        Ok(host) => host,
+        Err(cause) => {
+            let reason =
+                reason!("the state of {patient}'s host is unknown ({why})", patient = target_node, why = cause);
+            return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(kind));
+        }
+    };
+    match host.cpu_percent {
+        None => {
+            let reason = reason!(
+                "{host} does not report its CPU usage, so {patient} may be slow rather than frozen",
+                host = host.name,
+                patient = target_node
+            );
+            CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(kind))
+        }
+        Some(percent) if percent >= view.threshold_value(&busy::USAGE_PERCENT_THRESHOLD) => {
+            let reason = reason!(
+                "CPU usage on {host} is {cpu_percent}%, so {patient} may be slow rather than frozen",
+                host = host.name,
+                cpu_percent = format_percent(percent),
+                patient = target_node
+            );
+            CHECK.fail_with_blocker(reason, UnblockCondition::NodeStateChange)
+        }
+        Some(_) => Ok(()),
+    }
+}
+
+/// Passes if the leader, which receives messages from every live member, receives none from this one. Otherwise a
+/// serving peer that reaches all members blocks. So do a peer's missing metrics, if metrics are configured.
+fn check_peers_lost_contact(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    let kind = ProbeKind::EtcdMetrics;
+    if view.leader_without_traffic_from(ctx.target_node).is_some() {
+        return Ok(());
+    }
+    for peer in view.nodes().iter().filter(|node| *node != ctx.target_node && view.is_etcd_serving(node)) {
+        match view.etcd_metrics_window(peer).map(|window| window.peer_send_failure_count()) {
+            Ok(Some(failures)) if failures > 0.0 => {}
+            Ok(Some(_)) => {
+                return CHECK.fail_with_blocker(
+                    reason!("etcd on {peer} can reach all other members", peer),
+                    UnblockCondition::NodeStateChange,
+                );
+            }
+            Err(cause) if view.settings.enabled_probes.contains(&kind) => {
+                return CHECK.fail_with_blocker(cause.into(), UnblockCondition::FreshProbe(kind));
+            }
+            Ok(None) | Err(_) => {}
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,77 @@
+//! Tracks since when each etcd member has been unresponsive, and whether the same process responded before.
+//!
+//! Bounded to one entry per node. `diagnosis` interprets the state.
+
+use std::collections::BTreeMap;
+
+use crate::observation::{
+    NodeName, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, TimeoutStage,
+};
+use crate::time::MonotonicTime;
+
+/// The liveness of every etcd member.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MemberLivenessTracker(BTreeMap<NodeName, MemberLiveness>);
+
+/// The liveness of one etcd member.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MemberLiveness {
+    /// The member has responded, and nothing since suggests a new process.
+    pub(crate) has_current_process_responded: bool,
+    /// The send time of the first request for which the member accepted the connection but did not respond.
+    pub(crate) unresponsive_since: Option<MonotonicTime>,
+    /// The send time of the first request to which not even the member's machine responded.
+    pub(crate) unreachable_since: Option<MonotonicTime>,
+    /// Since when reads through the member have succeeded without interruption.
+    pub(crate) serving_since: Option<MonotonicTime>,
+    /// A read through the member has succeeded at this address.
+    pub(crate) has_served_read: bool,
+}
+
+impl MemberLivenessTracker {
+    pub(crate) fn get(&self, node: &NodeName) -> MemberLiveness {
+        self.0.get(node).copied().unwrap_or_default()
+    }
+
+    /// Updates the liveness from one observation.
+    pub(crate) fn record(&mut self, observation: &Observation) {
+        let Some(node) = observation.target.node() else { return };
+        let state = match self.0.get_mut(node) {
+            Some(state) => state,
+            None => self.0.entry(node.clone()).or_default(),
+        };
+        // Keeps the start time of a condition while it holds.
+        let since = |holds: bool, previous: Option<MonotonicTime>| {
+            if holds { Some(previous.unwrap_or(observation.sent_at)) } else { None }
+        };
+        match (observation.kind, &observation.outcome) {
+            (ProbeKind::EtcdStatus, ProbeOutcome::Unhealthy(failure)) => {
+                // No response, but the preceding handshake completed.
+                let handshake_ok = *failure == ProbeFailure::Timeout(TimeoutStage::Response)
+                    && observation.path == ProbePath::NodeAddress;
+                state.has_current_process_responded = handshake_ok
+                    || state.has_current_process_responded
+                        && failure.proves_machine_up()
+                        && !failure.proves_process_down();
+                state.unresponsive_since = since(failure.is_process_unresponsive(), state.unresponsive_since);
+                state.unreachable_since = since(!failure.proves_machine_up(), state.unreachable_since);
+            }
+            (ProbeKind::EtcdStatus, outcome) => {
+                *state = MemberLiveness {
+                    has_current_process_responded: matches!(outcome, ProbeOutcome::Healthy(_)),
+                    unresponsive_since: None,
+                    unreachable_since: None,
+                    ..*state
+                };
+            }
+            (ProbeKind::EtcdReadLinearizable, outcome) => {
+                state.serving_since = since(matches!(outcome, ProbeOutcome::Healthy(_)), state.serving_since);
+                state.has_served_read |= state.serving_since.is_some();
+            }
+            (_, ProbeOutcome::Healthy(ProbeData::NodeServices(services))) => {
+                state.has_current_process_responded &= services.etcd().is_none_or(|etcd| etcd.is_running());
+            }
+            _ => {}
+        }
+    }
+}

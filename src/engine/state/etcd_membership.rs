@@ -1,0 +1,117 @@
+//! The members of etcd over time: what each node's member last reported about itself, and when the member list last
+//! changed.
+//!
+//! Bounded to one entry per configured node, and one list. The first list does not count as a change. `diagnosis`
+//! detects members that report different lists at the same time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::observation::{NodeName, Observation, ProbeData, ProbeOutcome, ProbeTarget};
+use crate::time::MonotonicTime;
+
+/// What a member last reported about itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EtcdMemberReport {
+    pub id: u64,
+    /// The ID of the etcd cluster; 0 if the member was probed through Talos, which does not report it.
+    pub cluster_id: u64,
+    /// Its raft index: the last entry that it knew to be committed.
+    pub raft_index: u64,
+    /// It was a learner, so it did not vote.
+    pub is_learner: bool,
+    /// It reported corrupt data.
+    pub is_corrupt: bool,
+    /// When it first reported these values.
+    pub first_reported_at: MonotonicTime,
+}
+
+/// A raft index never falls, but a member that crashes may forget which of its last entries were committed.
+const MAX_INDEX_REGRESSION: u64 = 500;
+
+/// The history of etcd's members.
+#[derive(Clone, Debug, Default)]
+pub struct EtcdMembership {
+    reports: BTreeMap<NodeName, EtcdMemberReport>,
+    /// For each member that now has older data, or another cluster's: its last report before that, and the detection
+    /// time.
+    rollbacks: BTreeMap<NodeName, (EtcdMemberReport, MonotonicTime)>,
+    /// The members in the last list, and whether each votes.
+    listed: BTreeSet<(u64, bool)>,
+    changed_at: Option<MonotonicTime>,
+}
+
+impl EtcdMembership {
+    /// Updates the history from one observation.
+    pub fn record(&mut self, observation: &Observation) {
+        let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(facts)) = (&observation.target, &observation.outcome)
+        else {
+            return;
+        };
+        match facts {
+            ProbeData::EtcdStatus(status) if status.member_id != 0 => {
+                let report = EtcdMemberReport {
+                    id: status.member_id,
+                    cluster_id: status.cluster_id,
+                    raft_index: status.raft_index,
+                    is_learner: status.is_learner,
+                    is_corrupt: status.corrupt_members().next().is_some(),
+                    first_reported_at: observation.finished_at,
+                };
+                self.detect_rollback(node, report);
+                match self.reports.get_mut(node) {
+                    Some(stored) => *stored = report,
+                    None => {
+                        self.reports.insert(node.clone(), report);
+                    }
+                }
+            }
+            ProbeData::EtcdMembers(list) if !list.members.is_empty() => {
+                let listed = list.members.iter().map(|member| (member.id, member.is_learner)).collect();
+                if !self.listed.is_empty() && self.listed != listed {
+                    self.changed_at = Some(observation.finished_at);
+                }
+                self.listed = listed;
+            }
+            _ => {}
+        }
+    }
+
+    fn detect_rollback(&mut self, node: &NodeName, report: EtcdMemberReport) {
+        let is_other_cluster = |old: &EtcdMemberReport| {
+            old.cluster_id != report.cluster_id && old.cluster_id != 0 && report.cluster_id != 0
+        };
+        if let Some(old) = self.reports.get(node)
+            && (is_other_cluster(old) || report.raft_index + MAX_INDEX_REGRESSION < old.raft_index)
+        {
+            self.rollbacks.insert(node.clone(), (*old, report.first_reported_at));
+        }
+        // A member that was replaced catches up with the others.
+        if self
+            .rollbacks
+            .get(node)
+            .is_some_and(|(old, _)| !is_other_cluster(old) && report.raft_index >= old.raft_index)
+        {
+            self.rollbacks.remove(node);
+        }
+    }
+
+    /// Returns a member's last report before its data was rolled back, and when defib detected the rollback.
+    pub(crate) fn last_report_before_rollback(&self, node: &NodeName) -> Option<(EtcdMemberReport, MonotonicTime)> {
+        self.rollbacks.get(node).copied()
+    }
+
+    /// What a node's member last reported about itself.
+    pub fn last_report(&self, node: &NodeName) -> Option<EtcdMemberReport> {
+        self.reports.get(node).copied()
+    }
+
+    /// The last known ID of a node's member.
+    pub fn member_id(&self, node: &NodeName) -> Option<u64> {
+        Some(self.last_report(node)?.id)
+    }
+
+    /// When the member list last changed, as far as defib saw it.
+    pub fn member_list_changed_at(&self) -> Option<MonotonicTime> {
+        self.changed_at
+    }
+}

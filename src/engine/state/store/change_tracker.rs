@@ -1,0 +1,257 @@
+//! Detects changes in a cluster by comparing each probe result with the previous one, and records defib's own actions.
+//!
+//! Memory is bounded: [`MAX_TRACKED_CHANGES`] changes, and the last result of each node and host. The first version and
+//! the first member list are not changes. Changes made while defib was not running are detected only if a log still
+//! contains them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::action::Action;
+use crate::interface::record::JournalRecord;
+use crate::observation::{
+    ChangeKind, ClusterChange, EtcdMember, EtcdMembers, HypervisorHost, NewWorkloads, NodeName, Observation, ProbeData,
+    ProbeOutcome, StartedHostTask,
+};
+use crate::time::{ClockReading, MonotonicTime, UnixMs};
+
+const MAX_TRACKED_CHANGES: usize = 64;
+/// Talos derives a kernel log line's time from the boot time, so two readings of one line may differ by this much.
+const LOG_TIME_TOLERANCE: Duration = Duration::from_secs(5);
+/// The components whose versions are compared.
+const COMPONENTS: [&str; 3] = ["Talos", "Kubernetes", "etcd"];
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ChangeTracker {
+    /// In the order in which defib noticed them.
+    history: Arc<[ClusterChange]>,
+    /// The changes that are not yet in the journal.
+    pending: Vec<ClusterChange>,
+    nodes: BTreeMap<NodeName, NodeBaseline>,
+    /// The newest tasks of each node's host, by the host's name.
+    tasks: BTreeMap<String, Vec<StartedHostTask>>,
+    /// The members already recorded as joined (`true`) or left. Every other member reports the same event later.
+    member_events: VecDeque<(u64, bool)>,
+}
+
+/// A node's last probe results, and their times.
+#[derive(Clone, Debug, Default)]
+struct NodeBaseline {
+    /// In the order of [`COMPONENTS`].
+    versions: [(String, MonotonicTime); 3],
+    members: (EtcdMembers, MonotonicTime),
+    configured_at: Option<UnixMs>,
+}
+
+/// The observation in which a change was detected.
+#[derive(Clone, Copy)]
+struct ChangeSource<'a> {
+    node: &'a NodeName,
+    sent_at: MonotonicTime,
+    now: ClockReading,
+}
+
+/// A change that happened between `since` and now.
+fn change_between(
+    since: MonotonicTime,
+    now: ClockReading,
+    kind: ChangeKind,
+    node: Option<&NodeName>,
+    text: String,
+) -> ClusterChange {
+    ClusterChange {
+        kind,
+        node: node.cloned(),
+        earliest_at: now.wall.earlier_by(now.monotonic.duration_since(since)),
+        latest_at: now.wall,
+        description: text,
+    }
+}
+
+/// A change at a time reported by another clock; `None` if it is too old to matter.
+fn change_at(
+    at: UnixMs,
+    now: ClockReading,
+    kind: ChangeKind,
+    node: Option<&NodeName>,
+    text: String,
+) -> Option<ClusterChange> {
+    let at = at.min(now.wall);
+    let change = ClusterChange { kind, node: node.cloned(), earliest_at: at, latest_at: at, description: text };
+    if change.may_be_in_hour_before(now.wall) { Some(change) } else { None }
+}
+
+impl ChangeTracker {
+    /// Compares one observation with the previous one. `vm_ids` maps nodes to their VM IDs.
+    pub(super) fn observe(&mut self, observation: &Observation, now: ClockReading, vm_ids: &BTreeMap<NodeName, u64>) {
+        let ProbeOutcome::Healthy(facts) = &observation.outcome else { return };
+        if let ProbeData::EtcdWorkloads(workloads) = facts {
+            self.observe_workloads(workloads, observation.sent_at, now);
+        }
+        let Some(node) = observation.target.node() else { return };
+        if !self.nodes.contains_key(node) {
+            self.nodes.insert(node.clone(), NodeBaseline::default());
+        }
+        let source = ChangeSource { node, sent_at: observation.sent_at, now };
+        match facts {
+            ProbeData::NodeServices(services) => self.observe_version(source, 0, &services.os_version),
+            ProbeData::ApiserverVersion(version) => self.observe_version(source, 1, version),
+            ProbeData::EtcdStatus(status) => self.observe_version(source, 2, &status.version),
+            ProbeData::EtcdMembers(list) if !list.members.is_empty() => self.observe_members(source, list),
+            ProbeData::KernelLog(log) => {
+                if let Some(at) = log.machine_config_applied_at {
+                    self.observe_configuration(source, at);
+                }
+            }
+            ProbeData::HypervisorHost(host) if !host.recently_started_tasks.is_empty() => {
+                self.observe_tasks(host, now, vm_ids)
+            }
+            _ => {}
+        }
+    }
+
+    fn observe_workloads(&mut self, added: &NewWorkloads, sent_at: MonotonicTime, now: ClockReading) {
+        if added.names.is_empty() {
+            return;
+        }
+        let more = if added.unnamed_count > 0 { format!(" and {} more", added.unnamed_count) } else { String::new() };
+        let text = format!("new {}{more}", added.names.join(", "));
+        self.pending.push(change_between(sent_at - added.max_age, now, ChangeKind::NewWorkloads, None, text));
+    }
+
+    fn observe_version(
+        &mut self,
+        ChangeSource { node, sent_at, now }: ChangeSource<'_>,
+        component: usize,
+        version: &str,
+    ) {
+        if version.is_empty() {
+            return;
+        }
+        let Some(baseline) = self.nodes.get_mut(node) else { return };
+        let Some((known, since)) = baseline.versions.get_mut(component) else { return };
+        let Some(component) = COMPONENTS.get(component) else { return };
+        if known != version {
+            if !known.is_empty() {
+                let text = format!("{component} on {node} changed from {known} to {version}");
+                self.pending.push(change_between(*since, now, ChangeKind::SoftwareVersion, Some(node), text));
+            }
+            version.clone_into(known);
+        }
+        *since = sent_at;
+    }
+
+    /// Compares a list with the same member's previous list, because the list of a partitioned member does not change.
+    fn observe_members(&mut self, ChangeSource { node, sent_at, now }: ChangeSource<'_>, list: &EtcdMembers) {
+        let Some((known, last_seen)) = self.nodes.get_mut(node).map(|last| &mut last.members) else { return };
+        let since = std::mem::replace(last_seen, sent_at);
+        if known == list {
+            return;
+        }
+        let before = std::mem::replace(known, list.clone());
+        if before.members.is_empty() || before.cluster_id != list.cluster_id {
+            return;
+        }
+        for (from, to, joined) in [(&before, list, false), (list, &before, true)] {
+            for member in from.members.iter() {
+                let in_both_lists = to.members.iter().any(|other| other.id == member.id);
+                if in_both_lists || self.member_events.contains(&(member.id, joined)) {
+                    continue;
+                }
+                self.member_events.truncate(MAX_TRACKED_CHANGES);
+                self.member_events.push_front((member.id, joined));
+                let text = format!("{} {} etcd", describe_member(member), if joined { "joined" } else { "left" });
+                self.pending.push(change_between(since, now, ChangeKind::EtcdMembership, None, text));
+            }
+        }
+    }
+
+    fn observe_configuration(&mut self, ChangeSource { node, now, .. }: ChangeSource<'_>, at: UnixMs) {
+        let Some(last) = self.nodes.get_mut(node) else { return };
+        if last.configured_at.replace(at).is_none_or(|known| at.duration_since(known) > LOG_TIME_TOLERANCE) {
+            let text = format!("a machine configuration was applied to {node}");
+            self.pending.extend(change_at(at, now, ChangeKind::MachineConfig, Some(node), text));
+        }
+    }
+
+    fn observe_tasks(&mut self, host: &HypervisorHost, now: ClockReading, vm_ids: &BTreeMap<NodeName, u64>) {
+        if self.tasks.get(&host.name) == Some(&host.recently_started_tasks) {
+            return;
+        }
+        if self.tasks.len() >= MAX_TRACKED_CHANGES {
+            self.tasks.clear();
+        }
+        let known = self.tasks.insert(host.name.clone(), host.recently_started_tasks.clone()).unwrap_or_default();
+        // The nodes of one host may deliver its task lists out of order.
+        let newest = known.iter().map(|task| task.started_at).max();
+        for task in host.recently_started_tasks.iter().rev() {
+            if Some(task.started_at) < newest || known.contains(task) {
+                continue;
+            }
+            let node = vm_ids.iter().find(|(_, id)| Some(**id) == task.guest_id).map(|(node, _)| node);
+            let guest = match task.guest_id {
+                Some(id) => format!(" for VM {id}"),
+                None => String::new(),
+            };
+            let text = format!("{} started a {} task{guest} on {}", task.user, task.kind, host.name);
+            self.pending.extend(change_at(task.started_at, now, ChangeKind::HypervisorTask, node, text));
+        }
+    }
+
+    /// Appends the pending changes to the journal `records`, and extracts defib's own actions from those records.
+    /// `fault_since` is when the current fault began.
+    pub(crate) fn sync_with_journal_records(
+        &mut self,
+        records: &mut Vec<JournalRecord>,
+        fault_since: Option<UnixMs>,
+        now: ClockReading,
+    ) {
+        let actions: Vec<ClusterChange> = records.iter().filter_map(|record| action_change(record, now)).collect();
+        if actions.is_empty() && self.pending.is_empty() {
+            return;
+        }
+        let mut history = self.history.to_vec();
+        let fault_since = fault_since.unwrap_or(now.wall);
+        for change in self.pending.drain(..).chain(actions) {
+            if history.contains(&change) {
+                continue;
+            }
+            // Actions have their own journal rows.
+            if change.kind != ChangeKind::DefibAction {
+                records.push(JournalRecord::ClusterChanged(change.clone()));
+            }
+            if history.len() == MAX_TRACKED_CHANGES {
+                // Keep the changes that preceded a fault, however many occur during it.
+                history.remove(history.iter().position(|older| !older.may_be_in_hour_before(fault_since)).unwrap_or(0));
+            }
+            history.push(change);
+        }
+        self.history = history.into();
+    }
+
+    pub(crate) fn history(&self) -> Arc<[ClusterChange]> {
+        Arc::clone(&self.history)
+    }
+}
+
+/// Returns the change that one of defib's own steps made; `None` for other records and for steps that changed nothing.
+fn action_change(record: &JournalRecord, now: ClockReading) -> Option<ClusterChange> {
+    let JournalRecord::StepEnded { action_description: action, outcome, .. } = record else { return None };
+    if outcome.changed_nothing() || action.starts_with(&Action::CollectEvidence.to_string()) {
+        return None;
+    }
+    Some(change_between(now.monotonic, now, ChangeKind::DefibAction, None, format!("defib ran {action}")))
+}
+
+/// A member has no name until it has started.
+fn describe_member(member: &EtcdMember) -> String {
+    match (member.name.as_str(), member.peer_urls.first()) {
+        ("", Some(url)) => format!("a member at {url}"),
+        ("", None) => format!("member {:x}", member.id),
+        (name, _) => format!("member {name}"),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,38 @@
+//! What the journal knows about the nodes' VMs, for the commands suggested to operators after an outage.
+
+use std::collections::BTreeMap;
+
+use defib_engine::interface::status::NodeMetrics;
+use defib_engine::observation::NodeName;
+
+use super::body::{ConditionChange, RecordBody};
+
+/// Returns, by node: its VM ID, the guest on the same host that uses the most CPU, and whether defib gave the VM
+/// priority.
+pub fn vm_metrics_by_node<'a>(rows: impl Iterator<Item = &'a RecordBody>) -> BTreeMap<NodeName, NodeMetrics> {
+    let mut metrics: BTreeMap<NodeName, NodeMetrics> = BTreeMap::new();
+    let mut run_targets: BTreeMap<&str, &NodeName> = BTreeMap::new();
+    for row in rows {
+        match row {
+            RecordBody::Finding(finding) if finding.change == ConditionChange::Raised => {
+                if finding.vm_id.is_none() && finding.template_vars.is_empty() {
+                    continue;
+                }
+                let entry = metrics.entry(finding.scope.clone()).or_default();
+                entry.vm_id = finding.vm_id.or(entry.vm_id);
+                entry.busiest_guest_id = finding.busiest_guest_id.or(entry.busiest_guest_id);
+                entry.placeholder_values.extend(finding.template_vars.clone());
+            }
+            RecordBody::RunDecision(run) => {
+                run_targets.insert(&run.run, &run.node);
+            }
+            RecordBody::StepOutcome(step) if step.has_raised_vm_priority() => {
+                if let Some(&node) = run_targets.get(step.run.as_str()) {
+                    metrics.entry(node.clone()).or_default().has_cpu_priority = true;
+                }
+            }
+            _ => {}
+        }
+    }
+    metrics
+}

@@ -1,0 +1,98 @@
+//! The result of a one-off check of a cluster: its state, plus the probe results and advice.
+
+use defib_engine::interface::status::ClusterStatus;
+use defib_engine::observation::{Observation, ProbeOutcome};
+use serde::Serialize;
+
+use super::{
+    AdviceJson, ClusterStateContext, ClusterStateJson, ClusterStateSource, ClusterTextContext, MissingCredential,
+    audit, build_cluster_state, headline,
+};
+
+/// The result of a one-off check of one cluster, for `check` and `audit`.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename = "Check")]
+pub struct CheckReport {
+    /// The state, as `status` has it.
+    #[serde(flatten)]
+    pub state: ClusterStateJson,
+    /// Unix milliseconds.
+    pub at_ms: i64,
+    /// How long the check took.
+    pub took_ms: u64,
+    /// Every probe.
+    #[serde(rename = "probes")]
+    pub probe_results: Vec<ProbeResultJson>,
+    /// Recommendations that are not urgent.
+    pub advice: Vec<AdviceJson>,
+    /// The credentials that are not configured.
+    #[serde(rename = "missing")]
+    pub missing_credentials: Vec<MissingCredential>,
+    /// The configuration has other clusters: commands must name this one.
+    #[serde(skip)]
+    pub has_other_clusters: bool,
+}
+
+/// The result of one probe.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename = "Probe")]
+pub struct ProbeResultJson {
+    /// The target of the probe.
+    pub target: String,
+    /// The kind of the probe.
+    pub kind: &'static str,
+    /// `healthy`, `unknown`, or the failure's name.
+    pub outcome: String,
+    /// The failure message; empty if the probe was healthy.
+    #[serde(rename = "text")]
+    pub failure_message: String,
+    /// How long it took.
+    #[serde(rename = "took_ms")]
+    pub duration_ms: u64,
+}
+
+/// Builds the result of a one-off check. The engine's clock must have started with the check.
+pub fn build_check_report(
+    context: ClusterTextContext<'_>,
+    status: &ClusterStatus,
+    probes: &[&Observation],
+    missing: Vec<MissingCredential>,
+) -> CheckReport {
+    let state_context = ClusterStateContext {
+        no_journal_reason: Some("a one-time check does not read the journal".to_owned()),
+        ..ClusterStateContext::without_daemon(context, status.evaluated_at)
+    };
+    let mut state = ClusterStateJson {
+        source: ClusterStateSource::OneOffCheck,
+        journal_writable: false,
+        ..build_cluster_state(state_context, Some(status))
+    };
+    // A check prints its own follow-up command.
+    state.headline.next_steps.retain(|step| !step.starts_with(super::RECOVER_STEP_PREFIX));
+    state.headline.defib_activity = headline::describe_one_off_plan(context, status);
+    CheckReport {
+        state,
+        at_ms: status.evaluated_at.wall.0,
+        took_ms: status.evaluated_at.monotonic.0,
+        probe_results: probes.iter().map(|observation| probe_to_json(observation)).collect(),
+        advice: audit::build_advice(context, status),
+        missing_credentials: missing,
+        has_other_clusters: context.cluster.has_other_clusters,
+    }
+}
+
+fn probe_to_json(observation: &Observation) -> ProbeResultJson {
+    let (outcome, text) = match &observation.outcome {
+        ProbeOutcome::Healthy(_) => ("healthy".to_owned(), String::new()),
+        ProbeOutcome::Unhealthy(failure) => (failure.name().to_owned(), failure.to_string()),
+        ProbeOutcome::Unknown(cause) => ("unknown".to_owned(), cause.to_string()),
+    };
+    ProbeResultJson {
+        target: observation.target.to_string(),
+        kind: observation.kind.name(),
+        outcome,
+        failure_message: text,
+        duration_ms: u64::try_from(observation.finished_at.duration_since(observation.sent_at).as_millis())
+            .unwrap_or(u64::MAX),
+    }
+}

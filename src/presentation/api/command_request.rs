@@ -1,0 +1,61 @@
+//! The socket path, URL prefix and request body for commands to the daemon.
+
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+/// The path under which the socket and the listener serve the API.
+pub const API_PATH_PREFIX: &str = "/api/v1/";
+
+/// The hint shown if the responding process does not know a configured cluster.
+pub const CONFIG_MISMATCH_HINT: &str = "run `defib reload` to load the current configuration";
+
+/// The socket of the process that uses this journal.
+pub fn control_socket_path(journal: &Path) -> PathBuf {
+    journal.join("defib.sock")
+}
+
+/// A command. A field that does not belong to this kind of command is none.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[serde(rename = "CommandRequest")]
+pub struct OperatorCommandRequest {
+    /// The cluster; none: all clusters (pause, resume), or the only one.
+    pub cluster: Option<String>,
+    /// The run (approve).
+    pub run: Option<String>,
+    /// The reason (pause).
+    pub reason: Option<String>,
+    /// The duration in milliseconds (pause).
+    #[serde(rename = "for_ms")]
+    pub pause_duration_ms: Option<u64>,
+    /// The playbook (ack, recover).
+    pub playbook: Option<String>,
+    /// The node (ack, recover).
+    pub node: Option<String>,
+    /// The fingerprint of the plan that the operator saw (recover).
+    #[serde(rename = "plan")]
+    pub plan_fingerprint: Option<String>,
+    /// Do not wait for the playbook's `for` (recover).
+    #[serde(rename = "waive_for")]
+    pub skip_trigger_wait: bool,
+    /// Ignore the limits' windows (recover).
+    #[serde(rename = "pass_limits")]
+    pub ignore_limits: bool,
+    /// Only show what would be done (recover).
+    #[serde(rename = "preview")]
+    pub is_preview: bool,
+}
+
+impl OperatorCommandRequest {
+    /// Parses a JSON object. Rejects a JSON array, whose positional values could change meaning in the next version.
+    ///
+    /// # Errors
+    /// A message that explains why the body is not a valid command.
+    pub fn parse(body: &[u8]) -> Result<OperatorCommandRequest, String> {
+        if !body.trim_ascii_start().starts_with(b"{") {
+            return Err("the body is not a JSON object".to_owned());
+        }
+        serde_json::from_slice(body).map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,114 @@
+//! Describes the impact in one sentence. It decides whether someone is paged, so it starts with the applications.
+
+use std::collections::BTreeSet;
+
+use defib_engine::diagnosis::{self, Component, DiagnosisRule, OutageImpact, RuleTag};
+use defib_engine::finding::{NodeImpact, Severity, StackLayer};
+use defib_engine::interface::status::{ClusterStatus, OutagePeriod};
+use defib_engine::time::HumanDuration;
+use defib_system::wall_clock;
+
+use crate::api::health_level::{self, HealthLevel};
+
+/// The sentence used if defib cannot evaluate the cluster.
+pub(crate) const UNKNOWN_IMPACT_TEXT: &str = "Unknown; defib cannot determine whether the cluster works.";
+
+/// The findings about workers, the worst first, and what happens to the pods there.
+const WORKER_IMPACTS: [(&str, &str); 3] = [
+    ("nodes-lost", "Pods on the lost nodes receive no traffic"),
+    ("workers-memory-short", "Pods on the workers that are out of memory are being killed"),
+    ("nodes-flapping", "Pods on the flapping nodes intermittently lose traffic"),
+];
+
+/// Returns `None` if the cluster is healthy.
+pub(super) fn describe_impact(state: HealthLevel, status: &ClusterStatus) -> Option<String> {
+    match state {
+        HealthLevel::Healthy => return None,
+        HealthLevel::Unknown => return Some(UNKNOWN_IMPACT_TEXT.to_owned()),
+        HealthLevel::Risk | HealthLevel::Degraded | HealthLevel::Outage => {}
+    }
+    let open: Vec<&DiagnosisRule> =
+        status.present_findings().filter_map(|finding| diagnosis::find_rule(finding.key.rule_name)).collect();
+    Some(match (pod_impact(status, &open), control_plane_impact(status, &open)) {
+        (None, None) => format!("No current impact; workloads and kubectl work.{}", last_outage(status)),
+        (None, Some(failure)) => format!("Existing pods keep running, but {failure}."),
+        (Some(pods), None) => format!("{pods}; other pods and kubectl are unaffected."),
+        (Some(pods), Some(failure)) => format!("{pods}; {failure}."),
+    })
+}
+
+/// A further sentence about an outage that has ended; empty if there was none.
+fn last_outage(status: &ClusterStatus) -> String {
+    let Some(OutagePeriod { started_at: began, ended_at: Some(ended) }) = status.latest_outage else {
+        return String::new();
+    };
+    format!(
+        " The outage lasted {} and ended at {}.",
+        HumanDuration(ended.duration_since(began)),
+        wall_clock::format_utc_time_of_day(ended.0)
+    )
+}
+
+fn has_impact(open: &[&DiagnosisRule], wanted: OutageImpact) -> bool {
+    open.iter().any(|rule| rule.outage_impact().is_some_and(|(impact, _)| impact == wanted))
+}
+
+/// Describes the affected applications, or returns `None` if running pods are unaffected.
+fn pod_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<String> {
+    if has_impact(open, OutageImpact::NodesNotReady) {
+        return Some("Pods on the NotReady nodes receive no traffic".to_owned());
+    }
+    // A flapping worker finding still means that pods are affected.
+    let workers =
+        WORKER_IMPACTS.iter().find(|(rule, _)| status.findings.iter().any(|finding| finding.key.rule_name == *rule));
+    if let Some((_, pods)) = workers {
+        return Some((*pods).to_owned());
+    }
+    // Small clusters run applications on their control-plane nodes. In an outage, the outage matters more.
+    let is_machine = |layer| matches!(layer, StackLayer::Host | StackLayer::Machine);
+    let lost = status.present_findings().filter(|finding| finding.severity.is_failure() && is_machine(finding.layer));
+    let nodes: BTreeSet<&str> = lost.filter_map(|finding| finding.key.subject.node()).map(String::as_str).collect();
+    if nodes.is_empty() || control_plane_impact(status, open).is_some() {
+        return None;
+    }
+    Some(format!("Only pods running on {}", Vec::from_iter(nodes).join(", ")))
+}
+
+/// Describes what the control plane fails to do, or returns `None` if it fully works.
+fn control_plane_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<&'static str> {
+    let has = |impact| has_impact(open, impact);
+    // Without quorum etcd serves no reads either.
+    let no_quorum =
+        open.iter().any(|rule| rule.component == Component::EtcdQuorum && rule.severity == Severity::Outage);
+    let no_vip = has(OutageImpact::VipUnreachable) || has(OutageImpact::VipUnusable);
+    let no_api = health_level::all_apiservers_down(status)
+        || has(OutageImpact::ClientsRejectApiServers)
+        || has(OutageImpact::NoApiServer);
+    let halted = has(OutageImpact::NoEtcdWrites) || has(OutageImpact::NoControllers) || has(OutageImpact::NoScheduling);
+    let fails_requests = |class| matches!(class, Severity::Outage | Severity::Degraded(NodeImpact::LosesApiServer));
+    let mut flapping = status.absent_flapping_findings.iter().filter_map(|key| diagnosis::find_rule(key.rule_name));
+    let has_slow_apiserver = open
+        .iter()
+        .any(|rule| rule.component == Component::Apiserver && rule.failure_mode == diagnosis::FailureMode::Slow);
+    Some(if no_api || no_quorum || no_vip && halted {
+        "kubectl fails and no pods are scheduled or replaced"
+    } else if has(OutageImpact::NoEtcdWrites) {
+        "kubectl cannot make changes and no pods are scheduled or replaced"
+    } else if no_vip {
+        "clients that use the VIP (kubectl, possibly kubelets) cannot reach the API"
+    } else if has(OutageImpact::NoControllers) {
+        "failed pods are not replaced, and rollouts and scaling are stalled; kubectl works"
+    } else if has(OutageImpact::NoScheduling) {
+        "new and replacement pods stay Pending; kubectl works"
+    } else if has(OutageImpact::NodesNotReady) {
+        "the API is up"
+    } else if status.recent_outage_count > 1 || flapping.any(|rule| fails_requests(rule.severity)) {
+        "deployments and kubectl may fail intermittently"
+    } else if open.iter().any(|rule| rule.has_tag(RuleTag::BypassVip)) {
+        "the VIP is unreachable from defib's host and possibly from other clients"
+    } else if has_slow_apiserver {
+        "deployments and kubectl may be slow"
+    } else {
+        return None;
+    })
+}

@@ -1,0 +1,153 @@
+//! Builds the next steps for an operator, with the commands.
+
+use defib_engine::diagnosis::{self, Component, TemplateVars};
+use defib_engine::finding::{FindingKey, Severity};
+use defib_engine::interface::status::{ClusterStatus, Finding};
+
+use super::activity::playbook_awaiting_recover;
+use crate::api::{ClusterTextContext, HealthLevel, blockers};
+
+/// The first step if the root cause began on most nodes at once.
+const SHARED_CAUSE_STEP: &str = "Before you restart a node, look for a shared cause, such as a rollout, a webhook, \
+    the load balancer, the network or power.";
+/// The prefix of the first step if a repair only needs an operator's command or approval.
+pub const RECOVER_STEP_PREFIX: &str = "Let defib repair this.";
+/// The command suggested if defib cannot tell whether the API works.
+const READYZ_COMMAND: &str = "`kubectl get --raw /readyz`";
+
+/// Returns the first step for each cause, then the remaining steps for the root cause. Omits the steps for a node that
+/// a playbook is repairing.
+pub(super) fn build_next_steps(
+    context: ClusterTextContext<'_>,
+    (state, status): (HealthLevel, &ClusterStatus),
+    root: Option<&FindingKey>,
+    other_problems: &[Vec<&FindingKey>],
+) -> Vec<String> {
+    let target_node = status.active_run.as_ref().filter(|run| run.modifies_node).map(|run| &run.node);
+    let steps_for = |key: &FindingKey| -> Vec<String> {
+        let node = key.subject.node();
+        if node.is_some() && node == target_node {
+            return Vec::new();
+        }
+        let with_node_prefix = |(template, step): (&str, String)| match node {
+            Some(node) if !other_problems.is_empty() && !template.contains("{node}") => format!("[{node}] {step}"),
+            _ => step,
+        };
+        outstanding_next_steps(context, status, key).into_iter().map(with_node_prefix).collect()
+    };
+    let mut root_steps: Vec<String> = match root {
+        Some(root) => steps_for(root),
+        None => Vec::new(),
+    };
+    // If the root cause has cleared, its remaining effects come first. Except for memory: a kill frees it only until
+    // the next start.
+    let component = root.and_then(|root| diagnosis::find_rule(root.rule_name)).map(|rule| rule.component);
+    let is_root_open = status.findings.iter().any(|finding| Some(&finding.key) == root);
+    let root_comes_first = is_root_open || component == Some(Component::Memory);
+    // The root's own step may name the playbook.
+    let names_playbook = root_comes_first && root_steps.first().is_some_and(|step| step.contains("--playbook"));
+
+    let mut steps: Vec<String> = Vec::new();
+    // Nobody should change anything before they know whether the cluster fails.
+    if state == HealthLevel::Unknown {
+        let from_where = if status.is_defib_isolated { " from another host" } else { " manually" };
+        steps.push(format!("Check{from_where} whether the API responds: {READYZ_COMMAND}."));
+    }
+    if let Some(node) = target_node
+        && state != HealthLevel::Healthy
+    {
+        steps.push(wait_step(status, node));
+    } else if let Some(step) = approval_step(status) {
+        steps.push(step);
+    } else if !names_playbook && let Some(playbook) = playbook_awaiting_recover(context.mode, status) {
+        steps.push(repair_step(&playbook, "Review and confirm the plan (works in any mode): `defib recover`"));
+    }
+    if status.shared_fault.is_some() && target_node.is_none() {
+        steps.push(SHARED_CAUSE_STEP.to_owned());
+    }
+    if root_comes_first && !root_steps.is_empty() {
+        steps.push(root_steps.remove(0));
+    }
+    steps.extend(other_problems.iter().filter_map(|keys| steps_for(keys.first()?).into_iter().next()));
+    steps.extend(root_steps);
+    steps
+}
+
+/// Returns the step for a node that a playbook is repairing, or is about to repair.
+fn wait_step(status: &ClusterStatus, node: &str) -> String {
+    let is_announced = status.active_run.as_ref().is_some_and(|run| run.starts_at.is_some());
+    if is_announced {
+        "Wait for the repair, or cancel it: `defib pause --reason WHY`.".to_owned()
+    } else {
+        format!("Wait while defib repairs {node}.")
+    }
+}
+
+/// Returns the approval step for a proposed proven playbook. Unproven playbooks are never recommended.
+fn approval_step(status: &ClusterStatus) -> Option<String> {
+    let proposal = status.proposed_run.as_ref()?;
+    let plans = blockers::plans_by_readiness(status, status.evaluated_at.monotonic);
+    let is_proven = plans.iter().any(|plan| plan.playbook == proposal.playbook && !plan.is_playbook_unproven);
+    if !is_proven {
+        return None;
+    }
+    Some(repair_step(&proposal.playbook, &format!("Approve the repair: `defib approve {}`", proposal.run_id)))
+}
+
+/// Describes what a proven playbook does and how to start it. Only shipped playbooks are proven.
+fn repair_step(playbook: &str, instruction: &str) -> String {
+    let purpose = defib_config::playbook::builtin_playbook_summary(playbook).map(|purpose| format!(" Plan: {purpose}"));
+    format!("{RECOVER_STEP_PREFIX}{} {instruction}. Or repair it manually.", purpose.unwrap_or_default())
+}
+
+/// Returns the steps for an open finding, or none for a risk that is currently absent.
+pub(in crate::api) fn next_steps_if_present(
+    context: ClusterTextContext<'_>,
+    status: &ClusterStatus,
+    finding: &Finding,
+) -> Vec<String> {
+    let is_absent = finding.severity == Severity::Risk && finding.last_seen_if_stale.is_some();
+    if is_absent { Vec::new() } else { next_steps_for_finding(context, status, &finding.key) }
+}
+
+/// Returns the steps for a finding, with the commands.
+pub fn next_steps_for_finding(
+    context: ClusterTextContext<'_>,
+    status: &ClusterStatus,
+    key: &FindingKey,
+) -> Vec<String> {
+    outstanding_next_steps(context, status, key)
+        .iter()
+        .map(|(_, step)| context.qualify_commands_in_text(step))
+        .collect()
+}
+
+/// Returns a finding's outstanding steps, each as the rule's template and as rendered text.
+pub(in crate::api) fn outstanding_next_steps(
+    context: ClusterTextContext<'_>,
+    status: &ClusterStatus,
+    key: &FindingKey,
+) -> Vec<(&'static str, String)> {
+    let address = |node: &str| context.cluster.node_address(node);
+    let node = key.subject.node().map(String::as_str);
+    let metrics = key.subject.node().and_then(|node| status.node_metrics.get(node));
+    let addresses = context.cluster.node_addresses.join(",");
+    let worker_values = status.workers.as_ref().and_then(|workers| diagnosis::of_workers(workers, key.rule_name));
+    // The values of a finding about the whole cluster are the same on every node.
+    let value_source = if node.is_some() { metrics } else { status.node_metrics.values().next() };
+    let configured = context.cluster.template_vars(node, &addresses);
+    let vars = TemplateVars {
+        vip_port: status.load_balancer_port.or(configured.vip_port),
+        computed_values: worker_values.as_ref().or(value_source.map(|metrics| &metrics.placeholder_values)),
+        ready_node_address: status.api_route.ready_nodes.first().and_then(|node| address(node)),
+        vip_holder_address: status.vip_holder.as_deref().and_then(address),
+        vm_id: metrics.and_then(|metrics| metrics.vm_id),
+        has_cpu_priority: metrics.is_some_and(|metrics| metrics.has_cpu_priority),
+        busiest_guest_id: metrics.and_then(|metrics| metrics.busiest_guest_id),
+        defib_location: status.node_metrics.values().find_map(|metrics| metrics.defib_location.as_ref()),
+        ..configured
+    };
+    let templates = diagnosis::find_rule(key.rule_name)
+        .map_or(&[][..], |rule| rule.next_steps_for_platform(context.cluster.platform));
+    templates.iter().filter(|step| vars.is_step_needed(step)).map(|step| (*step, vars.render(step))).collect()
+}

@@ -1,0 +1,198 @@
+//! The first sentence of the headline: what the cluster's state means for its users.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use defib_engine::diagnosis::{self, DiagnosisRule, NODE_NOT_READY_FINDING, OutageImpact};
+use defib_engine::finding::{NodeImpact, Severity, StackLayer};
+use defib_engine::interface::status::{ClusterStatus, Finding, UnknownCondition};
+use defib_engine::observation::{ProbeFailure, ProbeKind};
+use defib_engine::reason::UnknownReason;
+
+use super::{finding_title, is_explained_by, ranked_risks};
+use crate::api::health_level::{self, HealthLevel};
+use crate::api::{ClusterTextContext, group_by_key};
+
+pub(super) fn describe_state(context: ClusterTextContext<'_>, state: HealthLevel, status: &ClusterStatus) -> String {
+    let unstable = match status.recent_outage_count {
+        count if count > 1 => format!(" There were {count} recent outages."),
+        _ if state != HealthLevel::Risk && !status.absent_flapping_findings.is_empty() => {
+            " There were intermittent failures recently.".to_owned()
+        }
+        _ => String::new(),
+    };
+    match state {
+        HealthLevel::Healthy if status.recent_outage_count > 1 => format!("The Kubernetes API is up.{unstable}"),
+        HealthLevel::Healthy => format!("All monitored components are healthy.{}", monitoring_gaps(status)),
+        HealthLevel::Unknown if status.is_defib_isolated => {
+            "defib has lost network connectivity. Neither the cluster nor any network check address responds."
+                .to_owned()
+        }
+        HealthLevel::Unknown => {
+            let unknown_outages =
+                status.unknown_conditions.iter().filter(|unknown| unknown.severity == Severity::Outage);
+            // A probe that ran and failed says more than a probe that is not configured.
+            let reason = unknown_outages.min_by_key(|unknown| unknown.reason.unconfigured_probe().is_some());
+            let reason = reason.map(|unknown| format!(" ({})", unknown.reason)).unwrap_or_default();
+            format!("The cluster's availability cannot be determined{reason}.")
+        }
+        HealthLevel::Risk => format!("The API is up{}.{unstable}", describe_risks(status)),
+        HealthLevel::Degraded => {
+            format!("The API is up{}.{}{unstable}", describe_degradation(status), describe_redundancy(status))
+        }
+        HealthLevel::Outage => describe_outage(context, status),
+    }
+}
+
+/// Lists the monitoring gaps that qualify a healthy state.
+fn monitoring_gaps(status: &ClusterStatus) -> String {
+    let is_too_large = |unknown: &UnknownCondition| {
+        matches!(
+            &unknown.reason,
+            UnknownReason::TargetFailed { probe: ProbeKind::Workers, failure: ProbeFailure::ResponseTooLarge }
+        )
+    };
+    let hides_readiness =
+        |unknown: &UnknownCondition| unknown.key.rule_name == NODE_NOT_READY_FINDING && unknown.is_not_configured();
+    let gaps = [
+        (!status.is_layer_monitored(StackLayer::Etcd), " etcd is not monitored directly."),
+        (!status.is_layer_monitored(StackLayer::Apiserver), " The API servers are not monitored directly."),
+        (
+            status.unknown_conditions.iter().any(hides_readiness),
+            " Node readiness is not monitored because defib is not allowed to list nodes.",
+        ),
+        (
+            status.unknown_conditions.iter().any(is_too_large),
+            " Nodes are not monitored because the node list is too large.",
+        ),
+    ];
+    gaps.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text).collect()
+}
+
+/// What one more failure would mean, as far as that is known.
+fn describe_redundancy(status: &ClusterStatus) -> String {
+    let quorum_at_risk = status.findings.iter().any(|finding| finding.key.rule_name == "etcd-quorum-thin");
+    let total = status.node_metrics.len();
+    match health_level::working_apiserver_count(status) {
+        _ if quorum_at_risk => " etcd has no failure tolerance.".to_owned(),
+        _ if !status.present_findings().any(|finding| finding.severity.is_failure())
+            || health_level::has_unknown_apiserver(status) =>
+        {
+            String::new()
+        }
+        Some(1) if total > 1 => match status.api_route.ready_nodes.as_slice() {
+            [only] => format!(" Only the API server on {only} is healthy, so do not restart {only}."),
+            _ => " Only one API server is healthy. If it fails, the API goes down.".to_owned(),
+        },
+        Some(remaining) if remaining > 1 => {
+            let lost = health_level::failed_apiserver_nodes(status);
+            let working: Vec<&str> =
+                status.node_metrics.keys().filter(|node| !lost.contains(node)).map(String::as_str).collect();
+            format!(" {remaining} of {total} API servers are healthy, so do not restart {}.", working.join(" or "))
+        }
+        _ => " Failure tolerance is reduced.".to_owned(),
+    }
+}
+
+/// Describes the impact that users notice first, and its reason. The reason is never an effect of that impact.
+fn describe_outage(context: ClusterTextContext<'_>, status: &ClusterStatus) -> String {
+    let is_open = |rule: &&&DiagnosisRule| status.present_findings().any(|finding| finding.key.rule_name == rule.name);
+    // Of two reasons for one impact, the higher component is closer to what users see.
+    let mut open: Vec<&DiagnosisRule> = diagnosis::ALL_RULES.iter().rev().filter(is_open).copied().collect();
+    open.sort_by_key(|rule| Reverse(rule.component));
+    let mut impacts: Vec<_> = open.into_iter().filter_map(|rule| Some((rule.outage_impact()?, rule.name))).collect();
+    // The loss of all API servers has no finding of its own.
+    if health_level::all_apiservers_down(status) {
+        impacts.push(((OutageImpact::NoApiServer, ""), ""));
+    }
+    impacts.sort_by_key(|((impact, _), _)| *impact);
+    let Some(&((impact, _), primary_rule)) = impacts.first() else {
+        return finding_titles(status, HealthLevel::Outage).join("; ") + ".";
+    };
+    let is_primary = |finding: &&Finding| match primary_rule {
+        "" => finding.severity == Severity::Degraded(NodeImpact::LosesApiServer),
+        rule => finding.key.rule_name == rule,
+    };
+    let is_cause =
+        |rule| status.present_findings().filter(is_primary).any(|finding| is_explained_by(status, &finding.key, rule));
+    let vip = context.cluster.control_plane_endpoint(status).unwrap_or_else(|| "the VIP".to_owned());
+    let impact = match impact {
+        OutageImpact::ClientsRejectApiServers => "The Kubernetes API is unusable",
+        OutageImpact::VipUnreachable => &format!("The Kubernetes API is unreachable at {vip}"),
+        OutageImpact::NoApiServer => "The Kubernetes API is down",
+        OutageImpact::VipUnusable => &format!("API requests to {vip} are failing"),
+        OutageImpact::NoEtcdWrites => "API writes are failing",
+        OutageImpact::NodesNotReady => "Most nodes are NotReady",
+        OutageImpact::NoControllers => "Workloads are not being reconciled",
+        OutageImpact::NoScheduling => "New pods are not being scheduled",
+    };
+    match impacts.iter().find(|((_, reason), rule)| !reason.is_empty() && is_cause(rule)) {
+        Some(((_, reason), _)) => format!("{impact} because {reason}."),
+        None => format!("{impact}."),
+    }
+}
+
+/// Returns a clause that names the unhealthy nodes, the cluster-wide degradations and the flapping nodes.
+fn describe_degradation(status: &ClusterStatus) -> String {
+    let degraded = status
+        .present_findings()
+        .filter(|finding| HealthLevel::from_rule(finding.key.rule_name) == Some(HealthLevel::Degraded));
+    let mut nodes = BTreeSet::new();
+    let mut titles = BTreeSet::new();
+    for finding in degraded {
+        match finding.key.subject.node() {
+            Some(node) => nodes.insert(node.as_str()),
+            None => titles.insert(finding_title(&[&finding.key])),
+        };
+    }
+    let unhealthy = describe_nodes(nodes, "unhealthy");
+    let flapping = describe_nodes(flapping_nodes(status), "flapping");
+    let problems: Vec<String> = unhealthy.into_iter().chain(titles).chain(flapping).collect();
+    if problems.is_empty() { String::new() } else { format!(", but {}", problems.join(" and ")) }
+}
+
+/// `cp1 is unhealthy`, or `cp1 and cp2 are unhealthy`. Returns `None` if there are no nodes.
+fn describe_nodes(nodes: BTreeSet<&str>, condition: &str) -> Option<String> {
+    let nodes = Vec::from_iter(nodes);
+    Some(match nodes.split_last()? {
+        (only, []) => format!("{only} is {condition}"),
+        (last, others) => format!("{} and {last} are {condition}", others.join(", ")),
+    })
+}
+
+/// Lists the nodes whose API servers are flapping and currently work.
+fn flapping_nodes(status: &ClusterStatus) -> BTreeSet<&str> {
+    let flapping = status
+        .absent_flapping_findings
+        .iter()
+        .filter(|key| HealthLevel::from_rule(key.rule_name) == Some(HealthLevel::Degraded));
+    let unhealthy: Vec<_> = status
+        .present_findings()
+        .filter(|finding| finding.severity.is_failure())
+        .map(|finding| &finding.key.subject)
+        .collect();
+    let flapping = flapping.filter(|key| !unhealthy.contains(&&key.subject));
+    flapping.filter_map(|key| key.subject.node()).map(String::as_str).collect()
+}
+
+/// Returns a clause that names the first risk and counts the others.
+fn describe_risks(status: &ClusterStatus) -> String {
+    let by_finding =
+        |finding: &'_ Finding| (finding.key.rule_name, status.absent_flapping_findings.contains(&finding.key));
+    let risks = group_by_key(ranked_risks(status).into_iter().map(|finding| (by_finding(finding), &finding.key)));
+    let Some(((_, recurs), keys)) = risks.first() else { return String::new() };
+    let first = format!(", but {}{}", finding_title(keys), if *recurs { " (intermittent)" } else { "" });
+    match risks.len() {
+        1 => first,
+        2 => format!("{first}, plus 1 other risk"),
+        count => format!("{first}, plus {} other risks", count - 1),
+    }
+}
+
+/// The present findings of a level, each as one sentence with all its nodes.
+fn finding_titles(status: &ClusterStatus, level: HealthLevel) -> Vec<String> {
+    let of_level =
+        status.present_findings().filter(|finding| HealthLevel::from_rule(finding.key.rule_name) == Some(level));
+    let by_rule = group_by_key(of_level.map(|finding| (finding.key.rule_name, &finding.key)));
+    by_rule.iter().map(|(_, keys)| finding_title(keys)).collect()
+}

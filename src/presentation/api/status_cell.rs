@@ -1,0 +1,191 @@
+//! The status grid of nodes and layers, shown in the terminal and on the web page.
+//!
+//! *Unknown is never healthy*: a cell is healthy only if its layer's probe succeeds, it has no finding, and none of its
+//! outage conditions is unknown. Unknown risks are shown separately: most need another credential or a second probe.
+
+use std::cmp::Reverse;
+use std::fmt;
+
+use defib_engine::diagnosis::{self, Component};
+use defib_engine::finding::StackLayer;
+
+use super::{
+    ClusterStateJson, ClusterStateSource, HealthLevel, OpenFindingJson, UnknownFindingJson, UnknownReasonJson,
+};
+
+/// While one of these is open, no etcd member works: a working member would prove that there is quorum.
+const NO_LEADER_FINDINGS: [&str; 2] = [diagnosis::ETCD_QUORUM_LOST_FINDING, diagnosis::ETCD_NO_LEADER_FINDING];
+const NOT_MONITORED: &str = "not monitored";
+/// The same label in older journals.
+const LEGACY_NOT_MONITORED: &str = "not watched";
+
+/// The state of one layer of one node or cluster, and the finding or the reason behind it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StatusCell {
+    pub(crate) level: HealthLevel,
+    /// The state in a word or two: `ok`, `down`, `not monitored`.
+    pub(crate) label: String,
+    /// The evidence, or why the state is unknown; empty for a healthy layer.
+    pub text: String,
+}
+
+impl StatusCell {
+    fn new(level: HealthLevel, label: &str, text: &str) -> StatusCell {
+        StatusCell { level, label: label.to_owned(), text: text.to_owned() }
+    }
+
+    /// Returns the status symbol. A layer that is not monitored gets `-` rather than a question mark.
+    pub(crate) fn symbol(&self) -> &'static str {
+        if self.label == NOT_MONITORED { "-" } else { self.level.symbol() }
+    }
+}
+
+impl fmt::Display for StatusCell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.symbol(), self.label)
+    }
+}
+
+impl ClusterStateJson {
+    /// Returns the per-node layers, lowest first. Includes the host layer if a hypervisor is probed.
+    pub fn per_node_layers(&self) -> Vec<StackLayer> {
+        let host = StackLayer::Host.name();
+        let has_hypervisor = self.state_from_journal().is_some_and(|recorded| recorded.grid_cells.contains_key(host))
+            || self.node_metrics.values().any(|metrics| metrics.vm_id.is_some())
+            || self.open_findings.iter().any(|finding| finding.layer == host)
+            || self.unknown_findings.iter().any(|unknown| unknown.layer == host);
+        let mut layers = vec![StackLayer::Machine, StackLayer::Etcd, StackLayer::Apiserver];
+        if has_hypervisor {
+            layers.insert(0, StackLayer::Host);
+        }
+        layers
+    }
+
+    /// The state of a layer on a node, or for `cluster`.
+    pub fn status_cell(&self, layer: StackLayer, scope: &str) -> StatusCell {
+        if let Some((level, label)) =
+            self.state_from_journal().and_then(|recorded| recorded.grid_cells.get(layer.name())?.get(scope))
+        {
+            let label = if label == LEGACY_NOT_MONITORED { NOT_MONITORED } else { label.as_str() };
+            return StatusCell::new(HealthLevel::from_name(level).unwrap_or(HealthLevel::Unknown), label, "");
+        }
+        if self.is_defib_isolated {
+            return StatusCell::new(HealthLevel::Unknown, "unknown", "defib has lost network connectivity");
+        }
+        if !self.is_evaluated() {
+            return StatusCell::new(HealthLevel::Unknown, "unknown", "not checked yet");
+        }
+        let cell = self.finding_cell(layer, scope).or_else(|| self.unknown_cell(layer, scope));
+        let cell = cell.unwrap_or_else(|| self.responding_cell(layer, scope));
+        if layer != StackLayer::Vip {
+            return cell;
+        }
+        let Some(node) = self.vip_holder.as_deref() else { return cell };
+        match self.finding_cell(StackLayer::Apiserver, node) {
+            Some(apiserver) if apiserver.level >= HealthLevel::Degraded && cell.level < HealthLevel::Degraded => {
+                StatusCell::new(
+                    HealthLevel::Risk,
+                    &format!("on {node}, whose API server is unhealthy"),
+                    &apiserver.text,
+                )
+            }
+            _ => StatusCell { label: format!("{} on {node}", cell.label), ..cell },
+        }
+    }
+
+    /// Returns the cell for the worst finding. Ties go to the deepest cause: an unresponsive host before a busy host.
+    fn finding_cell(&self, layer: StackLayer, scope: &str) -> Option<StatusCell> {
+        let in_scope = self.open_findings.iter().filter(|finding| finding.key.scope == scope);
+        let in_scope =
+            in_scope.filter(|finding| finding.layer == layer.name() || is_layer_fault(&finding.key.finding, layer));
+        let depth =
+            |finding: &OpenFindingJson| diagnosis::ALL_RULES.iter().position(|rule| rule.name == finding.key.finding);
+        let levels = in_scope.filter_map(|finding| Some((finding_level(finding)?, finding)));
+        let (level, finding) =
+            levels.max_by_key(|(level, finding)| (*level, !finding.is_flapping_and_absent, Reverse(depth(finding))))?;
+        Some(StatusCell::new(
+            level,
+            if finding.is_flapping_and_absent { "flapping" } else { short_name(layer, &finding.key.finding) },
+            &finding.evidence,
+        ))
+    }
+
+    /// Returns the cell for a failure that cannot be ruled out. Ignores those that need another, unconfigured probe.
+    fn unknown_cell(&self, layer: StackLayer, scope: &str) -> Option<StatusCell> {
+        let in_scope = |unknown: &&UnknownFindingJson| {
+            unknown.layer == layer.name() && unknown.key.scope == scope && unknown.is_degraded_or_worse()
+        };
+        let is_relevant = |unknown: &&UnknownFindingJson| {
+            unconfigured_probe(unknown).is_none_or(|probe| probe == layer.primary_probe().name())
+        };
+        let unknown = self
+            .unknown_findings
+            .iter()
+            .filter(in_scope)
+            .filter(is_relevant)
+            .min_by_key(|unknown| unconfigured_probe(unknown).is_some())?;
+        Some(StatusCell::new(
+            HealthLevel::Unknown,
+            if unconfigured_probe(unknown).is_some() { NOT_MONITORED } else { "unknown" },
+            &unknown.message,
+        ))
+    }
+
+    /// Returns the cell for a layer that responds and has no finding of its own.
+    fn responding_cell(&self, layer: StackLayer, scope: &str) -> StatusCell {
+        let leaderless = self
+            .open_findings
+            .iter()
+            .find(|finding| NO_LEADER_FINDINGS.contains(&&*finding.key.finding) && !finding.is_flapping_and_absent);
+        match (layer, leaderless, self.node_metrics.get(scope).and_then(|metrics| metrics.vm_id)) {
+            (StackLayer::Etcd, Some(finding), _) => {
+                StatusCell::new(HealthLevel::Outage, "no leader", &finding.evidence)
+            }
+            _ if matches!(self.source, ClusterStateSource::Journal(_)) => {
+                StatusCell::new(HealthLevel::Unknown, "unknown", "not recorded in the journal")
+            }
+            (StackLayer::Host, _, Some(vm)) => self.healthy_cell(layer, scope, &format!("VM {vm}")),
+            _ => self.healthy_cell(layer, scope, "ok"),
+        }
+    }
+
+    /// Returns a healthy cell, unless the layer was the root cause and its effects persist.
+    fn healthy_cell(&self, layer: StackLayer, scope: &str, label: &str) -> StatusCell {
+        let is_root =
+            self.root_cause.as_ref().is_some_and(|root| root.scope == scope && is_layer_fault(&root.finding, layer));
+        if is_root && self.headline.health_level >= HealthLevel::Degraded {
+            StatusCell::new(HealthLevel::Risk, "was root cause", "resolved, but its effects persist")
+        } else {
+            StatusCell::new(HealthLevel::Healthy, label, "")
+        }
+    }
+}
+
+/// Returns whether a finding is a fault of this layer. CPU starvation is measured on the machine but caused by its
+/// host.
+pub(crate) fn is_layer_fault(finding: &str, layer: StackLayer) -> bool {
+    diagnosis::find_rule(finding)
+        .is_some_and(|rule| rule.layer() == layer || (rule.component, layer) == (Component::Cpu, StackLayer::Host))
+}
+
+/// Returns a finding's level, or `None` for advice. A flapping finding that is currently absent is at most a risk.
+fn finding_level(finding: &OpenFindingJson) -> Option<HealthLevel> {
+    let level = HealthLevel::from_rule(&finding.key.finding).or_else(|| HealthLevel::from_name(&finding.severity))?;
+    Some(if finding.is_flapping_and_absent { level.min(HealthLevel::Risk) } else { level })
+}
+
+/// The probe that is not configured, if that is the reason.
+pub(super) fn unconfigured_probe(unknown: &UnknownFindingJson) -> Option<&str> {
+    if let UnknownReasonJson::ProbeNotConfigured { probe, .. } = unknown.reason.without_node_wrapper() {
+        Some(probe)
+    } else {
+        None
+    }
+}
+
+/// A finding's name without the prefix that its layer already shows.
+fn short_name(layer: StackLayer, rule: &str) -> &str {
+    let without_layer = rule.strip_prefix(layer.name()).and_then(|rest| rest.strip_prefix('-'));
+    let rest = without_layer.or(rule.strip_prefix("vm-")).unwrap_or(rule);
+    rest.strip_prefix("member-").unwrap_or(rest)
+}

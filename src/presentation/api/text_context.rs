@@ -1,0 +1,119 @@
+//! The configured facts about a cluster that output text depends on.
+
+use defib_engine::diagnosis::TemplateVars;
+use defib_engine::interface::settings::OperatingMode;
+use defib_engine::interface::status::ClusterStatus;
+use defib_engine::platform::Platform;
+
+/// The facts about a watched cluster that come from its configuration.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WatchedCluster {
+    /// The cluster's name.
+    pub name: String,
+    /// Its nodes, in the configuration's order.
+    pub nodes: Vec<String>,
+    /// Their addresses, in the same order.
+    pub node_addresses: Vec<String>,
+    /// Where their API servers listen, in the same order.
+    pub apiserver_addresses: Vec<String>,
+    /// The VIP, if it has one.
+    pub vip: Option<String>,
+    /// The platform that its nodes run.
+    pub platform: Platform,
+    /// The playbooks that may run in mode act.
+    pub allowed_playbooks: Vec<String>,
+    /// Whether other clusters are watched too, so that some commands must name this one.
+    pub has_other_clusters: bool,
+    /// Whom to call.
+    pub owner_contact: Option<String>,
+    /// The location of the cluster's runbook.
+    pub runbook: Option<String>,
+}
+
+impl WatchedCluster {
+    pub(super) fn node_address(&self, node: &str) -> Option<&str> {
+        self.node_addresses.get(self.nodes.iter().position(|name| name == node)?).map(String::as_str)
+    }
+
+    /// Returns the configured values for a rule's placeholders. `addresses` is the comma-separated list of all
+    /// addresses.
+    pub(crate) fn template_vars<'a>(&'a self, node: Option<&'a str>, addresses: &'a str) -> TemplateVars<'a> {
+        TemplateVars {
+            node,
+            node_address: node.and_then(|node| self.node_address(node)),
+            control_plane_addresses: if addresses.is_empty() { None } else { Some(addresses) },
+            apiserver_port: self.apiserver_addresses.first().and_then(|server| split_port(server).1),
+            vip: self.vip.as_deref().map(|vip| split_port(vip).0),
+            vip_port: self.vip.as_deref().and_then(|vip| split_port(vip).1),
+            ..TemplateVars::default()
+        }
+    }
+
+    /// The control plane endpoint with the port that defib probes.
+    pub(super) fn control_plane_endpoint(&self, status: &ClusterStatus) -> Option<String> {
+        let vip = self.vip.as_deref()?;
+        match status.load_balancer_port {
+            Some(port) => Some(format!("{}:{port}", split_port(vip).0)),
+            None => Some(vip.to_owned()),
+        }
+    }
+
+    /// Combines the cluster with the global mode. Output text depends on both.
+    pub fn text_context(&self, mode: OperatingMode) -> ClusterTextContext<'_> {
+        ClusterTextContext { cluster: self, mode }
+    }
+}
+
+fn split_port(address: &str) -> (&str, Option<u16>) {
+    address.rsplit_once(':').map_or((address, None), |(host, port)| (host, port.parse().ok()))
+}
+
+/// The cluster that a text describes, and the global mode.
+#[derive(Clone, Copy, Debug)]
+pub struct ClusterTextContext<'a> {
+    pub(crate) cluster: &'a WatchedCluster,
+    pub mode: OperatingMode,
+}
+
+/// The commands that apply to one cluster. With several clusters they need its name.
+const SINGLE_CLUSTER_COMMANDS: [&str; 4] = ["ack", "approve", "recover", "snapshot"];
+
+impl ClusterTextContext<'_> {
+    /// Completes a command so that it works as typed: adds the cluster's name if the command needs it.
+    pub(crate) fn qualify_command(&self, command: &str) -> String {
+        let mut args = command.split(' ');
+        let is_single_cluster =
+            args.next() == Some("defib") && args.next().is_some_and(|arg| SINGLE_CLUSTER_COMMANDS.contains(&arg));
+        let needs_cluster_flag =
+            self.cluster.has_other_clusters && is_single_cluster && !args.any(|arg| arg == "--cluster");
+        if needs_cluster_flag { format!("{command} --cluster {}", self.cluster.name) } else { command.to_owned() }
+    }
+
+    /// Completes the commands in backticks in a text.
+    pub(crate) fn qualify_commands_in_text(&self, text: &str) -> String {
+        let parts = text.split('`').enumerate();
+        let parts =
+            parts.map(|(index, part)| if index % 2 == 1 { self.qualify_command(part) } else { part.to_owned() });
+        parts.collect::<Vec<_>>().join("`")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn adds_cluster_flag_if_several_clusters_are_watched() {
+        let single = WatchedCluster { name: "prod".to_owned(), ..WatchedCluster::default() };
+        let several = WatchedCluster { has_other_clusters: true, ..single.clone() };
+        let qualify = |cluster: &WatchedCluster, text: &str| {
+            cluster.text_context(OperatingMode::Ask).qualify_commands_in_text(text)
+        };
+        assert_eq!(
+            qualify(&several, "Run `defib snapshot`, or `defib check`."),
+            "Run `defib snapshot --cluster prod`, or `defib check`."
+        );
+        assert_eq!(qualify(&several, "`defib ack --cluster prod --node a`"), "`defib ack --cluster prod --node a`");
+        assert_eq!(qualify(&single, "`defib snapshot`"), "`defib snapshot`");
+    }
+}

@@ -1,0 +1,396 @@
+//! Decides which notification about a cluster is due, as a pure function of the previous notifications, the current
+//! state and the time.
+//!
+//! One outage is one thread, however often its cause returns within an hour. A deterioration is reported after a short
+//! delay. An improvement must last longer after each relapse, so a flapping cluster causes a handful of notifications,
+//! not hundreds. Simultaneous events produce one notification, because each notification shows the whole state.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use defib_engine::time::{ClockReading, HumanDuration, UnixMs};
+use defib_journal::body::FindingRef;
+use defib_journal::{NoticeAck, NoticeBody, NoticeEvent, RecordBody};
+
+use super::acknowledge;
+use super::recovery::RecoverySummary;
+use super::text::{self, MAX_TEXT_BYTES};
+use crate::api::{ClusterStateJson, HealthLevel};
+use crate::history::NotableEvent;
+use crate::report::finding_title;
+
+/// Milliseconds on the monotonic clock. Negative values are before the process started.
+pub(crate) type MonotonicMs = i64;
+
+const SECOND: MonotonicMs = 1_000;
+const MINUTE: MonotonicMs = 60 * SECOND;
+const HOUR: MonotonicMs = 60 * MINUTE;
+
+/// If defib's own network fails, all nodes stop responding, and defib needs 3 s to identify its network as the cause.
+const OUTAGE_DELAY: MonotonicMs = 3 * SECOND + SECOND / 2;
+const DEGRADED_DELAY: MonotonicMs = 5 * MINUTE;
+/// After a restart, defib's probes complete within seconds.
+const UNKNOWN_DELAY: MonotonicMs = MINUTE;
+/// How long an improvement must last before it is reported. Each relapse quadruples this, at most three times.
+const RECOVERY_DELAY: MonotonicMs = 30 * SECOND;
+/// A notification due within this time can be grouped with an identical one about another cluster.
+const GROUP_WINDOW: MonotonicMs = 3 * SECOND;
+/// A new root cause is reported after it has lasted this long, at most twice per thread.
+const CAUSE_CHANGE_DELAY: MonotonicMs = 10 * SECOND;
+const MAX_CAUSE_CHANGES: u32 = 2;
+/// The first reminder comes after an hour. The next ones come each time that the outage is twice as old, and at least
+/// once a day.
+const MIN_REMINDER_INTERVAL: MonotonicMs = HOUR;
+const MAX_REMINDER_INTERVAL: MonotonicMs = 24 * HOUR;
+/// An outage within this time after the last one continues its thread.
+const THREAD_REOPEN_WINDOW: MonotonicMs = HOUR;
+/// Minimum time between the last notification and one that reports the actions since then. It doubles each time.
+const ACTION_REPORT_DELAY: MonotonicMs = 30 * SECOND;
+/// Older actions are not reported.
+const MAX_UPDATE_AGE: MonotonicMs = 10 * MINUTE;
+
+/// A cluster's notification state and its unreported events, rebuilt from journal records.
+#[derive(Clone, Debug, Default)]
+pub struct NotificationThread {
+    /// The newest message, and when it was written.
+    last_notice: Option<(MonotonicMs, NoticeBody)>,
+    /// When the first message of the current thread was written.
+    started_at: MonotonicMs,
+    /// Number of deteriorations reported in this thread.
+    deteriorations: u32,
+    /// Number of root cause changes reported.
+    cause_changes: u32,
+    /// Number of notifications about actions.
+    action_reports: u32,
+    /// Unreported actions and their results, one per line.
+    pending_updates: Option<(NoticeEvent, String)>,
+    /// The cluster's state, and since when.
+    level: Option<(HealthLevel, MonotonicMs)>,
+    /// The root cause, and since when.
+    root_cause: (Option<FindingRef>, MonotonicMs),
+    recovery: RecoverySummary,
+}
+
+impl NotificationThread {
+    /// Applies a journal record written at `at`. `update` is what the history replay derived from the record.
+    pub fn apply_record(&mut self, body: &RecordBody, update: Option<NotableEvent>, at: MonotonicMs, now: MonotonicMs) {
+        let acted = matches!(update, Some(NotableEvent::ActionTaken | NotableEvent::RunFailed));
+        self.recovery.apply_record(body, acted.then_some(at));
+        let event = match (body, update) {
+            (RecordBody::Notification(notice), _) => return self.replay_notice(at, notice),
+            (_, Some(NotableEvent::ActionTaken)) => NoticeEvent::ActionTaken,
+            (_, Some(NotableEvent::RunFailed)) => NoticeEvent::RepairFailed,
+            (_, Some(NotableEvent::NeedsOperator)) => NoticeEvent::NeedsOperator,
+            (_, Some(NotableEvent::FindingRaised { .. }) | None) => return,
+        };
+        if now - at <= MAX_UPDATE_AGE
+            && let Some(line) = text::action_update_line(body)
+        {
+            self.pending_updates = Some(match self.pending_updates.take() {
+                Some((pending, text)) if text.len() < MAX_TEXT_BYTES => (pending.max(event), text + "\n" + &line),
+                Some((pending, _)) => (pending.max(event), line),
+                None => (event, line),
+            });
+        }
+    }
+
+    /// Applies a notification from the journal. After a restart, it is the only source of the root cause.
+    fn replay_notice(&mut self, at: MonotonicMs, notice: &NoticeBody) {
+        let is_known =
+            self.last_notice.as_ref().is_some_and(|(_, last)| last.idempotency_key == notice.idempotency_key);
+        if !is_known && let Some(FindingRef { finding, scope }) = &notice.root_cause {
+            let node = if scope == "cluster" { "" } else { scope.as_str() };
+            self.recovery.note_cause(finding, finding_title(finding, &[node]), notice.is_outage());
+        }
+        self.record_sent(at, notice);
+    }
+
+    /// Returns the latest notification, unless the thread is resolved.
+    pub(super) fn unresolved_notice(&self) -> Option<&NoticeBody> {
+        let (_, notice) = self.last_notice.as_ref()?;
+        if notice.ends_thread() { None } else { Some(notice) }
+    }
+
+    /// Continues the thread under the cluster's new name.
+    pub(super) fn rename_cluster(&mut self, name: &str) {
+        if let Some((_, notice)) = &mut self.last_notice {
+            let earlier = std::mem::replace(&mut notice.cluster, name.to_owned());
+            notice.renamed_from.get_or_insert(earlier);
+        }
+    }
+
+    /// Returns the final notification of an open thread whose cluster is no longer watched. Nothing else would resolve
+    /// its alert.
+    pub(super) fn close_with_final_notice(&mut self, now: ClockReading) -> Option<NoticeBody> {
+        let open = self.unresolved_notice()?;
+        let cluster = &open.cluster;
+        let notice = NoticeBody {
+            idempotency_key: format!("{}/{}/{}", open.original_cluster_name(), open.thread_id, now.wall.0),
+            event: NoticeEvent::Recovered,
+            at_ms: now.wall.0,
+            health_level: HealthLevel::Unknown.name().to_owned(),
+            root_cause: None,
+            proposed_run: None,
+            title: format!("{cluster}: no longer monitored"),
+            text: format!(
+                "{cluster} was removed from the configuration. defib does not know whether it has recovered."
+            ),
+            ..open.clone()
+        };
+        self.record_sent(to_monotonic(now.wall.0, now), &notice);
+        Some(notice)
+    }
+
+    /// Whether the cluster is still healthy and there is nothing to report.
+    pub(super) fn is_idle(&self, level: HealthLevel) -> bool {
+        let same = self
+            .level
+            .is_some_and(|(known, _)| known == HealthLevel::Healthy && paging_level(level) == HealthLevel::Healthy);
+        same && self.pending_updates.is_none() && self.unresolved_notice().is_none()
+    }
+
+    /// Returns the notification that is due now, or due soon with an event in `group_events`, and records it as sent.
+    pub fn take_due_notice(
+        &mut self,
+        state: &ClusterStateJson,
+        now: ClockReading,
+        group_events: &[NoticeEvent],
+    ) -> Option<NoticeBody> {
+        let at = MonotonicMs::try_from(now.monotonic.0).unwrap_or(MonotonicMs::MAX);
+        let level = paging_level(state.headline.health_level);
+        if self.level.is_none_or(|(known, _)| known != level) {
+            self.level = Some((level, at));
+        }
+        let root = state.root_cause.as_ref();
+        match root.zip(text::root_title(state)) {
+            _ if level == HealthLevel::Healthy && self.unresolved_notice().is_none() => self.recovery.forget_cause(),
+            Some((root, title)) => self.recovery.note_cause(&root.finding, title, level == HealthLevel::Outage),
+            None => {}
+        }
+        let root = root.map(|root| FindingRef { finding: root.finding.clone(), scope: root.scope.clone() });
+        if self.root_cause.0 != root {
+            self.root_cause = (root, at);
+        }
+        let event = match self.due_event(state, at) {
+            Some(event) => event,
+            None => {
+                let due_soon = self.due_event(state, at + GROUP_WINDOW)?;
+                if !group_events.contains(&due_soon) {
+                    return None;
+                }
+                due_soon
+            }
+        };
+        let notice = self.build_notice(event, state, at, now.wall);
+        self.record_sent(at, &notice);
+        Some(notice)
+    }
+
+    fn due_event(&self, state: &ClusterStateJson, now: MonotonicMs) -> Option<NoticeEvent> {
+        let (level, since) = self.level?;
+        let open = self.unresolved_notice();
+        let reported = open
+            .and_then(|notice| HealthLevel::from_name(&notice.health_level))
+            .map_or(HealthLevel::Healthy, paging_level);
+        let (level_event, delay) = self.event_and_delay(level, reported);
+        let is_stable = now - since >= delay;
+        let unhealthy = matches!(level, HealthLevel::Degraded | HealthLevel::Outage);
+        let unacknowledged = open.is_some_and(|notice| notice.ack.is_none());
+
+        let mut due = Vec::new();
+        if is_stable && reported != level && level_event != NoticeEvent::Recovered {
+            due.push(level_event);
+        }
+        if let Some(event) = self.due_update(now) {
+            due.push(event);
+        }
+        if self.has_new_proposal(state) {
+            due.push(NoticeEvent::RunProposed);
+        }
+        if unhealthy && self.is_cause_change_due(now) {
+            due.push(NoticeEvent::CauseChanged);
+        }
+        // A new outage gets its own notification, which needs a new acknowledgement.
+        let is_new_outage = level == HealthLevel::Outage && reported != level;
+        if unacknowledged && state.outage_ack.is_some() && !is_new_outage {
+            due.push(NoticeEvent::Acknowledged);
+        }
+        if unhealthy && unacknowledged && self.is_reminder_due(now) {
+            due.push(NoticeEvent::Reminder);
+        }
+        // Actions are reported before the recovery, or together with it.
+        if due.is_empty() && is_stable && level_event == NoticeEvent::Recovered && open.is_some() {
+            return Some(NoticeEvent::Recovered);
+        }
+        due.into_iter().max()
+    }
+
+    /// Returns the event that reports a change from `reported` to `level`, and how long `level` must last first.
+    fn event_and_delay(&self, level: HealthLevel, reported: HealthLevel) -> (NoticeEvent, MonotonicMs) {
+        let with_backoff = |base: MonotonicMs| base << (2 * self.deteriorations.saturating_sub(1)).min(6);
+        match level {
+            HealthLevel::Healthy | HealthLevel::Risk => (NoticeEvent::Recovered, with_backoff(RECOVERY_DELAY)),
+            HealthLevel::Outage => (NoticeEvent::Outage, OUTAGE_DELAY),
+            HealthLevel::Degraded if reported == HealthLevel::Outage => {
+                (NoticeEvent::Degraded, with_backoff(RECOVERY_DELAY))
+            }
+            HealthLevel::Degraded => (NoticeEvent::Degraded, with_backoff(DEGRADED_DELAY)),
+            HealthLevel::Unknown => (NoticeEvent::HealthUnknown, with_backoff(UNKNOWN_DELAY)),
+        }
+    }
+
+    /// Returns the event of the unreported updates. Actions alone wait if a notification was sent recently.
+    fn due_update(&self, now: MonotonicMs) -> Option<NoticeEvent> {
+        let (event, _) = self.pending_updates.as_ref()?;
+        let delay = ACTION_REPORT_DELAY << self.action_reports.min(6);
+        let sent_recently = self.last_notice.as_ref().is_some_and(|(at, _)| now - at < delay);
+        if *event == NoticeEvent::ActionTaken && sent_recently { None } else { Some(*event) }
+    }
+
+    fn has_new_proposal(&self, state: &ClusterStateJson) -> bool {
+        let Some(proposal) = &state.proposed_run else { return false };
+        self.last_notice.as_ref().is_none_or(|(_, last)| last.proposed_run.as_ref() != Some(&proposal.run))
+    }
+
+    fn is_cause_change_due(&self, now: MonotonicMs) -> bool {
+        let Some(notice) = self.unresolved_notice() else { return false };
+        let (root, since) = &self.root_cause;
+        let has_changed = root.is_some() && notice.root_cause != *root;
+        has_changed && now - since >= CAUSE_CHANGE_DELAY && self.cause_changes < MAX_CAUSE_CHANGES
+    }
+
+    fn is_reminder_due(&self, now: MonotonicMs) -> bool {
+        let Some((sent_at, _)) = &self.last_notice else { return false };
+        now - sent_at >= (sent_at - self.started_at).clamp(MIN_REMINDER_INTERVAL, MAX_REMINDER_INTERVAL)
+    }
+
+    /// Returns the latest notification, if one sent at `at` would continue its thread.
+    fn continued_notice(&self, at: MonotonicMs) -> Option<&NoticeBody> {
+        let (sent_at, notice) = self.last_notice.as_ref()?;
+        if notice.ends_thread() && at - sent_at > THREAD_REOPEN_WINDOW { None } else { Some(notice) }
+    }
+
+    fn build_notice(&self, event: NoticeEvent, state: &ClusterStateJson, at: MonotonicMs, wall: UnixMs) -> NoticeBody {
+        let previous = self.continued_notice(at);
+        let incident = state.incidents.iter().find(|incident| Some(&incident.root_cause) == state.root_cause.as_ref());
+        let thread = match (previous, incident) {
+            (Some(notice), _) => notice.thread_id.clone(),
+            (None, Some(incident)) => incident.incident.clone(),
+            (None, None) => "unknown".to_owned(),
+        };
+        let since_ms = previous.map(|notice| notice.thread_started_at_ms).or(state.headline.since_ms).unwrap_or(wall.0);
+        let outage = state.headline.recent_outage.as_ref();
+        let ongoing_since_ms = match outage {
+            Some(outage) if outage.ended_at_ms.is_none() => Some(outage.began_at_ms),
+            _ => None,
+        };
+        let outage_since_ms = self.unresolved_notice().and_then(|open| open.api_failed_at_ms).or(ongoing_since_ms);
+        let proposal = state.proposed_run.as_ref().map(|proposal| proposal.run.clone());
+        let between = |from_ms: i64, until_ms: i64| HumanDuration(UnixMs(until_ms).duration_since(UnixMs(from_ms)));
+        let level_since_ms = wall.0 - self.level.map_or(0, |(_, since)| at - since);
+        let is_severe = state.headline.health_level == HealthLevel::Outage || event == NoticeEvent::NeedsOperator;
+        let critical = is_severe || self.unresolved_notice().is_some_and(|open| open.is_critical);
+        // Acknowledging a degraded cluster does not acknowledge its outage.
+        let same_ticket =
+            self.unresolved_notice().filter(|open| open.is_critical == critical && !open.ack_token.is_empty());
+        let ack = same_ticket.and_then(|open| open.ack.clone().or_else(|| state.outage_ack.clone()));
+        let suffix = match event {
+            NoticeEvent::Reminder => format!(" for {}", between(state.headline.since_ms.unwrap_or(since_ms), wall.0)),
+            NoticeEvent::Recovered => match (outage_since_ms, outage.and_then(|outage| outage.ended_at_ms)) {
+                (Some(began), Some(ended)) => format!(", recovered after an outage of {}", between(began, ended)),
+                _ => format!(", recovered after {}", between(since_ms, level_since_ms)),
+            },
+            _ => event_suffix(event, ack.as_ref(), proposal.as_deref()),
+        };
+        let updates = self.pending_updates.as_ref().map_or("", |(_, text)| text);
+        let (cause, text) = if event == NoticeEvent::Recovered {
+            (String::new(), text::render_recovery(state, self.recovery.lines(), updates))
+        } else {
+            (text::title_cause(state), text::render_notice_text(state, ack.as_ref(), updates))
+        };
+        let summary = format!("{}{suffix}{cause}", state.headline.health_level.display_name());
+        // Replaying a rehearsal gives the same times and incidents, so the key must include the process name.
+        let (rehearsal, run) = if state.simulated { ("REHEARSAL ", state.process_id.as_str()) } else { ("", "") };
+        let renamed_from = self.unresolved_notice().and_then(|open| open.renamed_from.clone());
+        let ack_token = match same_ticket {
+            Some(open) => open.ack_token.clone(),
+            None => acknowledge::new_ack_token(wall.0, &summary),
+        };
+        NoticeBody {
+            idempotency_key: format!("{run}{}/{thread}/{}", renamed_from.as_ref().unwrap_or(&state.cluster), wall.0),
+            event,
+            cluster: state.cluster.clone(),
+            renamed_from,
+            thread_id: thread,
+            thread_started_at_ms: since_ms,
+            api_failed_at_ms: outage_since_ms,
+            at_ms: wall.0,
+            health_level: state.headline.health_level.name().to_owned(),
+            root_cause: self.root_cause.0.clone(),
+            proposed_run: proposal,
+            title: format!("{rehearsal}{}: {summary}", state.cluster),
+            text,
+            merged_cluster_threads: BTreeMap::new(),
+            is_critical: critical,
+            ack_token,
+            ack,
+        }
+    }
+
+    fn record_sent(&mut self, at: MonotonicMs, notice: &NoticeBody) {
+        let opens = self.unresolved_notice().is_none();
+        if self.last_notice.as_ref().is_none_or(|(_, last)| last.thread_started_at_ms != notice.thread_started_at_ms) {
+            self.started_at = at;
+            self.deteriorations = 0;
+            self.cause_changes = 0;
+            self.action_reports = 0;
+        }
+        if notice.ends_thread() {
+            self.recovery.forget_cause();
+            self.recovery.forget_actions(MonotonicMs::MAX);
+        } else if opens {
+            self.recovery.forget_actions(at - MAX_UPDATE_AGE);
+        }
+        self.deteriorations +=
+            u32::from(opens || matches!(notice.event, NoticeEvent::Outage | NoticeEvent::HealthUnknown));
+        self.cause_changes += u32::from(notice.event == NoticeEvent::CauseChanged);
+        self.action_reports += u32::from(notice.event == NoticeEvent::ActionTaken);
+        self.pending_updates = None;
+        self.last_notice = Some((at, notice.clone()));
+    }
+}
+
+/// Returns what a title says after the state, for the events without a duration.
+fn event_suffix(event: NoticeEvent, ack: Option<&NoticeAck>, proposal: Option<&str>) -> String {
+    match event {
+        NoticeEvent::CauseChanged => ", root cause updated".to_owned(),
+        NoticeEvent::ActionTaken => ", defib took action".to_owned(),
+        NoticeEvent::Acknowledged => {
+            format!(", acknowledged by {}", ack.map_or("an operator", |ack| &ack.operator_name))
+        }
+        NoticeEvent::RepairFailed => ", repair failed".to_owned(),
+        NoticeEvent::RunProposed => format!(", {} needs approval", proposal.unwrap_or("a repair")),
+        NoticeEvent::NeedsOperator => ", manual action required".to_owned(),
+        NoticeEvent::Test
+        | NoticeEvent::Outage
+        | NoticeEvent::Degraded
+        | NoticeEvent::HealthUnknown
+        | NoticeEvent::Reminder
+        | NoticeEvent::Recovered => String::new(),
+    }
+}
+
+/// Treats `Risk` as healthy, because a risk must not page anybody.
+fn paging_level(level: HealthLevel) -> HealthLevel {
+    if level == HealthLevel::Risk { HealthLevel::Healthy } else { level }
+}
+
+/// Converts a record's wall-clock time to the monotonic clock.
+pub(super) fn to_monotonic(at_ms: i64, now: ClockReading) -> MonotonicMs {
+    let age = now.wall.duration_since(UnixMs(at_ms)).min(Duration::from_secs(365 * 24 * 3_600));
+    MonotonicMs::try_from(now.monotonic.0).unwrap_or(MonotonicMs::MAX)
+        - MonotonicMs::try_from(age.as_millis()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,70 @@
+//! Blocked playbooks, grouped by what blocks them: a missing quorum that blocks six playbooks is one line.
+
+use crate::api::{BlockerJson, UnblockCategory, distinct_blockers, group_by_key, main_blocker_per_playbook};
+
+/// A playbook, its node and its blockers.
+type BlockedEntry<'a> = (&'a str, &'a str, &'a [BlockerJson]);
+
+/// Returns one line per blocker, with all playbooks that it blocks. The playbooks keep their order.
+pub fn render_lines_by_blocker<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> Vec<String> {
+    let entries: Vec<BlockedEntry<'_>> = entries.collect();
+    let primary =
+        main_blocker_per_playbook(&entries.iter().map(|(.., all_blockers)| *all_blockers).collect::<Vec<_>>());
+    let mut by_blocker = Vec::new();
+    for ((playbook, node, _), blocker) in entries.iter().zip(primary) {
+        if let Some(blocker) = blocker {
+            by_blocker.push((blocker.text.as_str(), (*playbook, *node)));
+        }
+    }
+    let render = |(text, plans): (&str, Vec<(&str, &str)>)| {
+        let plans: Vec<String> = group_by_key(plans.into_iter())
+            .iter()
+            .map(|(playbook, nodes)| format!("{playbook} on {}", nodes.join(", ")))
+            .collect();
+        format!("{}: {text}", plans.join("; "))
+    };
+    group_by_key(by_blocker.into_iter()).into_iter().map(render).collect()
+}
+
+/// A playbook with everything that blocks it.
+#[derive(Debug)]
+pub(crate) struct BlockedPlaybook<'a> {
+    pub(crate) playbook: &'a str,
+    pub(crate) nodes: Vec<&'a str>,
+    /// One text per blocker, with its unblock condition unless the text states it.
+    pub(crate) blocker_texts: Vec<String>,
+}
+
+/// The playbooks in their order. If the same checks block a playbook on several nodes, it is listed once.
+pub(crate) fn group_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> Vec<BlockedPlaybook<'a>> {
+    let entries = entries.map(|(playbook, node, all_blockers)| {
+        let blockers = distinct_blockers(all_blockers);
+        let checks: Vec<&str> = blockers.iter().map(|blocker| blocker.check.as_str()).collect();
+        ((playbook, checks), (node, blockers))
+    });
+    // For a change of the cluster, the text already says what must change.
+    let describe = |blocker: &&BlockerJson| match blocker.unblock_category {
+        UnblockCategory::StateChanges => blocker.text.clone(),
+        UnblockCategory::TimePasses | UnblockCategory::OperatorActs => {
+            format!("{}; {}", blocker.text, blocker.unblock_text)
+        }
+    };
+    let groups = group_by_key(entries).into_iter();
+    groups
+        .map(|((playbook, _), nodes)| BlockedPlaybook {
+            playbook,
+            blocker_texts: nodes.first().into_iter().flat_map(|(_, blockers)| blockers).map(describe).collect(),
+            nodes: nodes.into_iter().map(|(node, _)| node).collect(),
+        })
+        .collect()
+}
+
+/// Renders [`group_by_playbook`] as lines.
+pub fn render_lines_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> Vec<String> {
+    let mut lines = Vec::new();
+    for blocked in group_by_playbook(entries) {
+        lines.push(format!("  {} on {}", blocked.playbook, blocked.nodes.join(", ")));
+        lines.extend(blocked.blocker_texts.iter().map(|reason| format!("    ✗ {reason}")));
+    }
+    lines
+}

@@ -1,0 +1,201 @@
+//! The states of a cluster over time, as `defib status` showed them, and the outages among them.
+
+use std::collections::BTreeMap;
+
+use super::PostmortemInput;
+use crate::api::{HealthLevel, build_headline};
+use crate::history::{ClusterHistory, JournalHistory};
+
+/// Outages less than this apart count as one intermittent outage.
+const OUTAGE_MERGE_GAP_MS: i64 = 2 * 60 * 1_000;
+
+/// defib detects a failure of its own network at most this long after the first failed probe, because it must wait for
+/// the network checks.
+const ISOLATION_DETECTION_MS: i64 = 15 * 1_000;
+
+/// A period in which the cluster was in one state. Times are Unix milliseconds.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct ClusterStatePeriod {
+    pub(super) from_ms: i64,
+    pub(super) until_ms: i64,
+    /// `None` if defib was not running, or could not tell whether the cluster was usable.
+    pub(super) level: Option<HealthLevel>,
+    pub(super) state_description: String,
+    /// defib's own network was broken.
+    isolated: bool,
+    /// defib was running and had evaluated the cluster.
+    is_watched: bool,
+    /// The rows that raised the findings behind the sentence, and the row that ended the period.
+    pub(super) cited_row_seqs: Vec<i64>,
+}
+
+/// An outage, or several in close succession.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct OutageSpan {
+    pub(super) from_ms: i64,
+    pub(super) until_ms: i64,
+    /// The total time without service.
+    pub(super) downtime_ms: i64,
+    pub(super) outage_count: u32,
+    /// Each sentence of `defib status`, and how long it was shown.
+    sentences: BTreeMap<String, i64>,
+    pub(super) cited_row_seqs: Vec<i64>,
+}
+
+impl OutageSpan {
+    /// The sentence that `defib status` showed longest.
+    pub(super) fn longest_state_description(&self) -> &str {
+        self.sentences.iter().max_by_key(|(_, duration)| **duration).map_or("", |(sentence, _)| sentence)
+    }
+
+    /// Combines several outages into one.
+    pub(super) fn merge(outages: &[OutageSpan]) -> OutageSpan {
+        OutageSpan {
+            from_ms: outages.iter().map(|outage| outage.from_ms).min().unwrap_or_default(),
+            until_ms: outages.iter().map(|outage| outage.until_ms).max().unwrap_or_default(),
+            downtime_ms: outages.iter().map(|outage| outage.downtime_ms).sum(),
+            outage_count: outages.iter().map(|outage| outage.outage_count).sum(),
+            sentences: BTreeMap::new(),
+            cited_row_seqs: outages.iter().flat_map(|outage| outage.cited_row_seqs.clone()).collect(),
+        }
+    }
+}
+
+/// Returns the cluster's states from the first record on. Adjacent periods differ.
+pub(super) fn build_state_periods(input: PostmortemInput<'_>) -> Vec<ClusterStatePeriod> {
+    let mut periods: Vec<ClusterStatePeriod> = Vec::new();
+    JournalHistory::replay(input.rows, |history, at_ms, seq| {
+        let cluster = history.cluster(&input.context.cluster.name);
+        let mut next = if cluster.is_being_monitored {
+            observed_period(cluster, input, at_ms, seq)
+        } else {
+            unobserved_period(at_ms, seq)
+        };
+        if let (Some(HealthLevel::Outage), Some((_, recorded))) = (next.level, &cluster.last_state) {
+            backdate(&mut periods, &mut next, recorded.since_ms.unwrap_or(at_ms));
+        }
+        start_period(&mut periods, next, seq);
+    });
+    if let Some(last) = periods.last_mut() {
+        last.until_ms = input.journal_end_ms.max(last.from_ms);
+    }
+    periods
+}
+
+/// Moves the start of an outage back to `since_ms`, from which `defib status` counted it. The row was written only when
+/// the outage was confirmed. The outage overlaps neither an earlier one nor the time in which defib did not run.
+fn backdate(periods: &mut Vec<ClusterStatePeriod>, next: &mut ClusterStatePeriod, since_ms: i64) {
+    let can_overwrite =
+        |last: &ClusterStatePeriod| last.level != Some(HealthLevel::Outage) && !last.isolated && last.is_watched;
+    while let Some(last) = periods.last()
+        && can_overwrite(last)
+        && since_ms < next.from_ms
+    {
+        next.from_ms = since_ms.max(last.from_ms);
+        if next.from_ms == last.from_ms {
+            periods.pop();
+        }
+    }
+}
+
+/// Returns the period that starts at this record.
+fn observed_period(cluster: &ClusterHistory, input: PostmortemInput<'_>, at_ms: i64, seq: i64) -> ClusterStatePeriod {
+    let status = cluster.status_from_findings(input.context, input.has_network_checks, at_ms);
+    let (level, sentence) = match &cluster.last_state {
+        Some((_, recorded)) => (HealthLevel::from_name(&recorded.health_level), recorded.summary.clone()),
+        None => {
+            let headline = build_headline(input.context, Some(&status));
+            (Some(headline.health_level), headline.state_description)
+        }
+    };
+    let level = if level == Some(HealthLevel::Unknown) { None } else { level };
+    let relevant = cluster
+        .open_finding_rows
+        .values()
+        .filter(|(_, finding)| level.is_some() && HealthLevel::from_rule(&finding.finding) == level);
+    let mut rows: Vec<i64> = relevant.map(|(row, _)| row.seq).collect();
+    if rows.is_empty() {
+        rows.push(seq);
+    }
+    let sentence = if level.is_some() || status.is_defib_isolated { sentence } else { String::new() };
+    ClusterStatePeriod {
+        from_ms: at_ms,
+        until_ms: at_ms,
+        level,
+        state_description: sentence,
+        isolated: status.is_defib_isolated,
+        is_watched: true,
+        cited_row_seqs: rows,
+    }
+}
+
+/// Returns a period in which defib was not watching.
+fn unobserved_period(at_ms: i64, seq: i64) -> ClusterStatePeriod {
+    ClusterStatePeriod {
+        from_ms: at_ms,
+        until_ms: at_ms,
+        level: None,
+        state_description: String::new(),
+        isolated: false,
+        is_watched: false,
+        cited_row_seqs: vec![seq],
+    }
+}
+
+/// Starts the next period, ending the last one at this record unless both are the same. Failures that appeared just
+/// before defib detected its own network fault are not attributed to the cluster.
+fn start_period(periods: &mut Vec<ClusterStatePeriod>, mut next: ClusterStatePeriod, seq: i64) {
+    let known_ms = next.from_ms;
+    let is_false_alarm = |last: &mut ClusterStatePeriod| {
+        let unhealthy = [HealthLevel::Outage, HealthLevel::Degraded].map(Some).contains(&last.level);
+        unhealthy && !last.isolated && known_ms - last.from_ms <= ISOLATION_DETECTION_MS
+    };
+    while next.isolated
+        && let Some(last) = periods.pop_if(is_false_alarm)
+    {
+        next.from_ms = last.from_ms;
+    }
+    if let Some(last) = periods.last_mut() {
+        if last.level == next.level && last.state_description == next.state_description {
+            return;
+        }
+        last.until_ms = next.from_ms;
+        last.cited_row_seqs.push(seq);
+    }
+    periods.push(next);
+}
+
+/// Clips the periods to the given time range.
+pub(super) fn clip_periods(periods: &[ClusterStatePeriod], from_ms: i64, until_ms: i64) -> Vec<ClusterStatePeriod> {
+    let clip_period = |period: &ClusterStatePeriod| ClusterStatePeriod {
+        from_ms: period.from_ms.max(from_ms),
+        until_ms: period.until_ms.min(until_ms),
+        ..period.clone()
+    };
+    periods.iter().map(clip_period).filter(|period| period.from_ms < period.until_ms).collect()
+}
+
+pub(super) fn find_outages(periods: &[ClusterStatePeriod]) -> Vec<OutageSpan> {
+    let mut outages: Vec<OutageSpan> = Vec::new();
+    for period in periods.iter().filter(|period| period.level == Some(HealthLevel::Outage)) {
+        if outages.last().is_none_or(|last| period.from_ms - last.until_ms > OUTAGE_MERGE_GAP_MS) {
+            let from_ms = period.from_ms;
+            let sentences = BTreeMap::new();
+            outages.push(OutageSpan {
+                from_ms,
+                until_ms: from_ms,
+                downtime_ms: 0,
+                outage_count: 0,
+                sentences,
+                cited_row_seqs: Vec::new(),
+            });
+        }
+        let Some(outage) = outages.last_mut() else { continue };
+        outage.outage_count += u32::from(outage.outage_count == 0 || period.from_ms > outage.until_ms);
+        outage.until_ms = period.until_ms;
+        outage.downtime_ms += period.until_ms - period.from_ms;
+        outage.cited_row_seqs.extend(&period.cited_row_seqs);
+        *outage.sentences.entry(period.state_description.clone()).or_default() += period.until_ms - period.from_ms;
+    }
+    outages
+}

@@ -1,0 +1,378 @@
+//! Terminal page layout: a limited number of 80-column lines. Words are never truncated.
+//!
+//! Long lines are wrapped. If there are too many lines, entries are dropped from the end of the last list, then from
+//! the list before it, and the page says how many are omitted. Next, parts switch to their shorter forms. All other
+//! lines are always shown.
+
+/// Maximum number of characters in a line.
+pub const TERMINAL_COLUMNS: usize = 80;
+/// Maximum length in bytes of a command inside a text.
+const MAX_COMMAND_BYTES: usize = 400;
+
+#[derive(Debug)]
+pub(crate) struct TerminalPage {
+    /// The line limit. The page may exceed it once all lists are empty.
+    max_lines: usize,
+    parts: Vec<PagePart>,
+}
+
+#[derive(Debug)]
+enum PagePart {
+    Line(Vec<String>),
+    List(TitledList),
+    /// The forms of a part that may get shorter; the one that is shown is last.
+    Shrinkable(Vec<Vec<String>>),
+    /// Like `Shrinkable`, but shortened after it. The shortest form always stays.
+    ShrinkLast(Vec<Vec<String>>),
+    /// The line that lists what was omitted, and the command that shows it.
+    OmissionNote(String),
+}
+
+/// A heading with entries. A list without entries is not shown.
+#[derive(Debug)]
+pub(crate) struct TitledList {
+    heading: &'static str,
+    /// The plural name of the entries, for the line that says how many are missing.
+    noun: &'static str,
+    entries: Vec<Vec<String>>,
+    omitted: usize,
+    /// It loses entries only after everything else has been shortened.
+    truncate_last: bool,
+}
+
+impl TerminalPage {
+    pub(crate) fn new(max_lines: usize) -> TerminalPage {
+        TerminalPage { max_lines, parts: Vec::new() }
+    }
+
+    /// Adds a line that is always shown. A long line is wrapped.
+    pub(crate) fn push_line(&mut self, text: &str) {
+        self.push_with_hanging_indent(text, 4);
+    }
+
+    /// Like [`TerminalPage::push_line`], with continuation lines indented by `indent` spaces.
+    pub(crate) fn push_with_hanging_indent(&mut self, text: &str, indent: usize) {
+        self.parts.push(PagePart::Line(wrap_words(text, indent, TERMINAL_COLUMNS)));
+    }
+
+    /// Adds a line that is never wrapped, because people copy it.
+    pub(crate) fn push_unwrapped(&mut self, text: &str) {
+        self.parts.push(PagePart::Line(vec![blank_control_chars(text)]));
+    }
+
+    /// Adds the first line of a text, which is left out if nothing else can go. A page without a limit shows all of it.
+    pub(crate) fn push_first_line_only(&mut self, text: &str, indent: usize) {
+        let mut lines = wrap_words(text, indent, TERMINAL_COLUMNS);
+        if lines.len() > 1 && self.max_lines != usize::MAX {
+            lines =
+                wrap_words(text, indent, TERMINAL_COLUMNS - 2).into_iter().take(1).map(|line| line + " …").collect();
+        }
+        self.parts.push(PagePart::ShrinkLast(vec![Vec::new(), lines]));
+    }
+
+    /// Adds a text that loses lines, down to none, if nothing else can be removed.
+    pub(crate) fn push_truncatable(&mut self, text: &str, indent: usize) {
+        let narrow = wrap_words(text, indent, TERMINAL_COLUMNS - 2);
+        let truncate = |count: usize| {
+            let mut lines = narrow[..count].to_vec();
+            if let Some(last) = lines.last_mut() {
+                last.push_str(" …");
+            }
+            lines
+        };
+        let full = wrap_words(text, indent, TERMINAL_COLUMNS);
+        let mut forms: Vec<Vec<String>> = (0..full.len().min(narrow.len())).map(truncate).collect();
+        forms.push(full);
+        self.parts.push(PagePart::ShrinkLast(forms));
+    }
+
+    /// Adds paragraphs in several forms, the longest first. A shorter form is used if nothing else can go.
+    pub(crate) fn push_forms(&mut self, forms: Vec<Vec<String>>, indent: usize) {
+        let wrap_form =
+            |form: &Vec<String>| form.iter().flat_map(|text| wrap_words(text, indent, TERMINAL_COLUMNS)).collect();
+        self.parts.push(PagePart::ShrinkLast(forms.iter().rev().map(wrap_form).collect()));
+    }
+
+    /// Adds a table with several forms, the longest first. After the shortest it is left out.
+    pub(crate) fn push_table(&mut self, mut forms: Vec<Vec<String>>) {
+        forms.reverse();
+        self.parts.push(PagePart::Shrinkable(forms));
+    }
+
+    /// Adds a command. A long command continues with a backslash, so that a shell runs it as printed.
+    pub(crate) fn push_command(&mut self, text: &str) {
+        // A line break between quotation marks would change the command.
+        if text.contains('\'') {
+            return self.push_unwrapped(text);
+        }
+        let mut lines = wrap_words(text, 8, TERMINAL_COLUMNS - 2);
+        let last = lines.len() - 1;
+        lines[..last].iter_mut().for_each(|line| line.push_str(" \\"));
+        self.parts.push(PagePart::Line(lines));
+    }
+
+    /// Adds a list. The lists that are added first keep their entries longest.
+    pub(crate) fn push_list(&mut self, list: TitledList) {
+        self.parts.push(PagePart::List(list));
+    }
+
+    /// Adds a list that loses entries only after everything else has been shortened.
+    pub(crate) fn push_priority_list(&mut self, list: TitledList) {
+        self.push_list(TitledList { truncate_last: true, ..list });
+    }
+
+    /// Marks the place of the line that says which entries are missing. `shown_by` names the command that shows them.
+    pub(crate) fn push_omission_note(&mut self, shown_by: &str) {
+        self.parts.push(PagePart::OmissionNote(shown_by.to_owned()));
+    }
+
+    /// Lays out the page, shortening it until it fits.
+    pub(crate) fn into_lines(mut self) -> Vec<String> {
+        let mut priority_list_truncated = false;
+        loop {
+            let lines = self.render(&self.omitted_summary());
+            if count_terminal_rows(&lines) <= self.max_lines {
+                return lines;
+            }
+            if self.shorten() {
+                continue;
+            }
+            // Drop the omission note too, if that saves the last list or nothing else is left.
+            let bare = self.render("");
+            if !priority_list_truncated && count_terminal_rows(&bare) <= self.max_lines || !self.remove_entry(true) {
+                return bare;
+            }
+            priority_list_truncated = true;
+        }
+    }
+
+    fn render(&self, omitted: &str) -> Vec<String> {
+        self.parts.iter().flat_map(|part| part.render(omitted)).collect()
+    }
+
+    /// Removes the last entry from the lists of this kind. Returns `false` if they are all empty.
+    fn remove_entry(&mut self, truncate_last: bool) -> bool {
+        for part in self.parts.iter_mut().rev() {
+            if let PagePart::List(list) = part
+                && list.truncate_last == truncate_last
+                && list.entries.pop().is_some()
+            {
+                list.omitted += 1;
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Shortens the page by one step. Returns `false` if only the `truncate_last` lists could still be shortened.
+    fn shorten(&mut self) -> bool {
+        let shrink =
+            |part: &mut PagePart| if let PagePart::Shrinkable(forms) = part { forms.pop().is_some() } else { false };
+        let shrink_last = |part: &mut PagePart| match part {
+            PagePart::ShrinkLast(forms) => forms.len() > 1 && forms.pop().is_some(),
+            _ => false,
+        };
+        self.remove_entry(false) || self.parts.iter_mut().any(shrink) || self.parts.iter_mut().any(shrink_last)
+    }
+
+    /// `2 risks, 5 playbooks`; empty if everything is shown.
+    fn omitted_summary(&self) -> String {
+        let omitted = self.parts.iter().filter_map(|part| match part {
+            PagePart::List(TitledList { omitted: 1, noun, .. }) => {
+                let (first, rest) = noun.split_at(noun.find(' ').unwrap_or(noun.len()));
+                Some(format!("1 {}{rest}", first.trim_end_matches('s')))
+            }
+            PagePart::List(TitledList { omitted, noun, .. }) if *omitted > 0 => Some(format!("{omitted} {noun}")),
+            PagePart::Shrinkable(forms) if forms.is_empty() => Some("the node table".to_owned()),
+            _ => None,
+        });
+        omitted.collect::<Vec<_>>().join(", ")
+    }
+}
+
+impl PagePart {
+    fn render(&self, omitted: &str) -> Vec<String> {
+        match self {
+            PagePart::Line(lines) => lines.clone(),
+            PagePart::Shrinkable(forms) | PagePart::ShrinkLast(forms) => forms.last().cloned().unwrap_or_default(),
+            PagePart::List(list) if list.entries.is_empty() => Vec::new(),
+            PagePart::List(list) => {
+                let heading =
+                    if list.heading.is_empty() { vec![] } else { vec![String::new(), list.heading.to_owned()] };
+                heading.into_iter().chain(list.entries.iter().flatten().cloned()).collect()
+            }
+            PagePart::OmissionNote(_) if omitted.is_empty() => Vec::new(),
+            PagePart::OmissionNote(shown_by) => {
+                wrap_words(&format!("  … not shown: {omitted}{shown_by}"), 4, TERMINAL_COLUMNS)
+            }
+        }
+    }
+}
+
+impl TitledList {
+    /// A list without entries. Without a heading it continues the part above it.
+    pub(crate) fn new(heading: &'static str, noun: &'static str) -> TitledList {
+        TitledList { heading, noun, entries: Vec::new(), omitted: 0, truncate_last: false }
+    }
+
+    /// Adds an entry. A long entry is wrapped.
+    pub(crate) fn push(&mut self, text: &str) {
+        self.push_with_hanging_indent(text, 6);
+    }
+
+    /// Like [`TitledList::push`], with continuation lines indented by `indent` spaces.
+    pub(crate) fn push_with_hanging_indent(&mut self, text: &str, indent: usize) {
+        self.entries.push(wrap_words(text, indent, TERMINAL_COLUMNS));
+    }
+}
+
+/// Returns how many terminal rows these lines take, given that the terminal wraps long lines.
+pub fn count_terminal_rows(lines: &[String]) -> usize {
+    lines.iter().map(|line| line.chars().count().div_ceil(TERMINAL_COLUMNS).max(1)).sum()
+}
+
+/// Replaces control characters with spaces, because they could move a terminal's cursor.
+fn blank_control_chars(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+/// Wraps `text` at word boundaries to `columns` characters. A word longer than a line is split. A command in backticks
+/// stays on one line, with less indentation if necessary, so that it can be copied. A longer command is wrapped by
+/// [`wrap_command`].
+pub fn wrap_words(text: &str, indent: usize, columns: usize) -> Vec<String> {
+    let mut rest = blank_control_chars(text).trim_end().to_owned();
+    let mut lines = Vec::new();
+    while let Some((full, _)) = rest.char_indices().nth(columns) {
+        let margin = rest.len() - rest.trim_start().len();
+        let is_break = |at: &usize| rest.as_bytes()[*at] == b' ' && !in_command(&rest, *at);
+        let fit = (margin..=full).rev().find(is_break);
+        let is_command = fit.is_none() && rest[..full].contains('`') && rest[margin.min(full)..full].contains(' ');
+        let end =
+            if is_command { (full..rest.len()).find(is_break).unwrap_or(rest.len()) } else { fit.unwrap_or(full) };
+        let line = rest[..end].trim_end();
+        let excess = line.chars().count().saturating_sub(columns);
+        match line.strip_prefix(&" ".repeat(excess)) {
+            Some(line) => lines.push(line.to_owned()),
+            None => lines.extend(wrap_command(line, indent, columns)),
+        }
+        if end == rest.len() {
+            return lines;
+        }
+        rest = format!("{:indent$}{}", "", rest[end..].trim_start());
+    }
+    lines.push(rest);
+    lines
+}
+
+/// Wraps a command with trailing backslashes, so that a shell runs it as printed. A quoted argument is broken only if
+/// it is longer than a line. Such an argument is a patch, in which YAML folds a line break into a space.
+fn wrap_command(command: &str, indent: usize, columns: usize) -> Vec<String> {
+    let width = |text: &str| text.chars().count();
+    let margin = " ".repeat(indent + 2);
+    let room = columns.saturating_sub(margin.len() + 2).max(1);
+    let mut quote = None;
+    let is_separator = |ch: char| {
+        match quote {
+            None if matches!(ch, '\'' | '"') => quote = Some(ch),
+            Some(open) if open == ch => quote = None,
+            _ => {}
+        }
+        ch == ' ' && quote.is_none()
+    };
+    let start = command.len() - command.trim_start().len();
+    let mut lines = Vec::new();
+    let mut line = command[..start].to_owned();
+    for argument in command[start..].split(is_separator) {
+        let words: Vec<&str> = if width(argument) > room { argument.split(' ').collect() } else { vec![argument] };
+        for (index, word) in words.into_iter().enumerate() {
+            if !line.trim().is_empty() && width(&line) + width(word) + 3 > columns {
+                lines.push(std::mem::replace(&mut line, margin.clone()) + if index == 0 { " \\" } else { "" });
+            }
+            line.extend([if line.trim().is_empty() { "" } else { " " }, word]);
+        }
+    }
+    lines.push(line);
+    // A single word may still be too long.
+    let split = |line: String| Vec::from_iter(line.chars()).chunks(columns).map(String::from_iter).collect::<Vec<_>>();
+    lines.into_iter().flat_map(split).collect()
+}
+
+/// Whether `at` is inside a command in backticks. External text may contain backticks too, so the span is limited.
+fn in_command(text: &str, at: usize) -> bool {
+    let (before, after) = text.split_at(at);
+    let (Some(start), Some(end)) = (before.rfind('`'), after.find('`')) else { return false };
+    before.matches('`').count() % 2 == 1 && at - start + end < MAX_COMMAND_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_that_fits_on_a_line_is_not_broken() {
+        let text = "On Proxmox, if it has less than it needs: `qm set 101 --memory 5120`, then `qm reboot 101`.";
+        let lines = wrap_words(text, 4, 60);
+        assert_eq!(lines[0], "On Proxmox, if it has less than it needs:");
+        assert_eq!(lines[1], "    `qm set 101 --memory 5120`, then `qm reboot 101`.");
+        let around = |words| wrap_words(&format!("then run `{}end`, and wait", "word ".repeat(words)), 10, 60);
+        assert_eq!(around(10), ["then run", &format!("    `{}end`,", "word ".repeat(10)), "          and wait"]);
+        let long = around(30);
+        assert!(long.len() > 2 && long.iter().all(|line| line.len() <= 60), "{long:#?}");
+        let no_command = around(100);
+        assert!(no_command.len() > 2 && no_command.iter().all(|line| line.len() <= 60), "{no_command:#?}");
+    }
+
+    #[test]
+    fn wrapped_command_keeps_its_shell_arguments() {
+        let patch = format!("{{{}z: 1}}", "key: value, ".repeat(9));
+        let command = format!("printf '%s|' {} ' 192.0.2.100/' '{patch}'", ["word"; 12].join(" "));
+        let lines = wrap_words(&format!("  Run `{command}`."), 4, 60);
+        assert!(lines.len() > 3 && lines.iter().all(|line| line.len() <= 60), "{lines:#?}");
+        let text = lines.join("\n");
+        let output = std::process::Command::new("sh").args(["-c", text.split('`').nth(1).unwrap()]).output().unwrap();
+        let arguments = String::from_utf8(output.stdout).unwrap().replace("\n      ", " ");
+        assert_eq!(arguments, format!("{} 192.0.2.100/|{patch}|", "word|".repeat(12)));
+    }
+
+    #[test]
+    fn a_long_line_is_wrapped_between_words_and_a_long_word_is_broken() {
+        assert_eq!(wrap_words("  short  and  spaced ", 4, TERMINAL_COLUMNS), ["  short  and  spaced"]);
+        let lines = wrap_words(&format!("  ? {} {}\nend", "ä".repeat(70), "b".repeat(170)), 4, TERMINAL_COLUMNS);
+        assert!(lines.iter().all(|line| line.chars().count() <= TERMINAL_COLUMNS), "{lines:#?}");
+        assert_eq!(lines.len(), 4, "{lines:#?}");
+        assert!(lines[3].starts_with("    b") && lines[3].ends_with("b end"), "{lines:#?}");
+    }
+
+    #[test]
+    fn a_long_command_runs_as_it_is_printed() {
+        let mut page = TerminalPage::new(30);
+        page.push_command(&format!("NEXT  defib --config /{} recover --dry-run", "a".repeat(50)));
+        let lines = page.into_lines();
+        assert!(
+            lines.len() == 2 && lines[0].ends_with("a \\") && lines[1] == "        recover --dry-run",
+            "{lines:#?}"
+        );
+    }
+
+    #[test]
+    fn last_list_is_truncated_first_and_empty_lists_are_hidden() {
+        let page = |lines| {
+            let mut page = TerminalPage::new(lines);
+            page.push_line("first");
+            for (heading, entries) in [("causes", 10), ("risks", 3), ("empty", 0)] {
+                let mut list = TitledList::new(heading, heading);
+                (0..entries).for_each(|number| list.push(&format!("  {heading} {number}")));
+                page.push_list(list);
+            }
+            page.push_omission_note("; --all");
+            page.push_line("last");
+            page.into_lines()
+        };
+        assert_eq!(page(30).len(), 19);
+        let lines = page(16);
+        assert_eq!((lines.len(), lines[13].as_str()), (15, "  … not shown: 3 risks; --all"), "{lines:#?}");
+        assert!(!lines.iter().any(|line| line == "risks" || line == "empty"), "{lines:#?}");
+        let lines = page(10);
+        assert_eq!((lines.len(), lines[8].as_str()), (10, "  … not shown: 5 causes, 3 risks; --all"), "{lines:#?}");
+    }
+}

@@ -1,0 +1,371 @@
+//! `/api/v1`: the same handlers for the TCP listener and for the Unix socket.
+//!
+//! | request | answer |
+//! |---|---|
+//! | `GET /api/v1/status[?cluster=NAME]` | what is known: a list of `api::ClusterStateJson` |
+//! | `GET /api/v1/clusters/NAME/plans[?playbook=P&node=N]` | what defib would do, or why not: an `api::CommandResponse`
+//! |
+//! | `GET /api/v1/history[?after=REVISION]` | the latest records: a list of `api::EventRecordJson`, 500 at most |
+//! | `GET /api/v1/events[?after=REVISION]` | the same as it happens: server-sent events `status`, `record`, `beat` |
+//! | `POST /api/v1/{recover,pause,resume,ack}` | a command as JSON; answered by an `api::CommandResponse` once it is
+//! durable |
+//! | `POST /api/v1/reload` | loads the configuration anew: an `api::CommandResponse` once it is in force; only over the
+//! socket |
+//! | `POST /api/v1/dashboard` | a link that lets a browser act, as an `api::CommandResponse`'s text; only over the
+//! socket |
+//!
+//! A command is a JSON object. Slow responses are built off the server's event loop (`workers`). Authorization happens
+//! elsewhere: the file mode protects the socket, and the TCP listener's guard runs before [`handle_get`].
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use defib_engine::interface::command::{OperatorAction, RecoveryRequest};
+use defib_formats::sanitize::escape_invisible_chars;
+use http_body_util::combinators::BoxBody;
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Body, Bytes, Frame};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{Response, StatusCode};
+use serde::Serialize;
+use tokio::sync::mpsc;
+
+use super::blocking_pool::BlockingPool;
+use crate::api::{
+    self, API_PATH_PREFIX, CONFIG_MISMATCH_HINT, ClusterStateJson, CommandOutcome, CommandResponse,
+    OperatorCommandRequest,
+};
+use crate::status_hub::{CommandReplyError, StatusHub};
+
+pub const MAX_COMMAND_BYTES: usize = 16 * 1024;
+/// An event stream sends an event at least this often.
+const BEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// An event stream ends after this time and the client must reconnect, so that no slot is held forever.
+const MAX_STREAM_AGE: Duration = Duration::from_secs(10 * 60);
+
+/// A response with a complete body or an event stream.
+pub type ApiResponse = Response<BoxBody<Bytes, Infallible>>;
+
+/// Handles a GET below [`API_PATH_PREFIX`].
+pub(super) async fn handle_get(
+    hub: &Arc<StatusHub>,
+    workers: &BlockingPool,
+    user: String,
+    path: &str,
+    query: &BTreeMap<String, String>,
+) -> ApiResponse {
+    let Some(rest) = path.strip_prefix(API_PATH_PREFIX) else { return not_found(hub) };
+    let after = || query.get("after").and_then(|text| text.parse().ok());
+    match rest.split('/').collect::<Vec<_>>().as_slice() {
+        ["status"] => {
+            let name = query.get("cluster").cloned();
+            let shared_hub = Arc::clone(hub);
+            on_worker(hub, workers, move || status_response(&shared_hub, name.as_deref())).await
+        }
+        ["clusters", name, "plans"] => {
+            let recover = RecoveryRequest {
+                cluster: (*name).to_owned(),
+                playbook: query.get("playbook").cloned(),
+                node: query.get("node").cloned(),
+                ..RecoveryRequest::default()
+            };
+            submit_command(hub, user, OperatorAction::Preview(recover)).await
+        }
+        ["history"] => {
+            let records = hub.records_after(after().unwrap_or(0));
+            let shared_hub = Arc::clone(hub);
+            let records = move || {
+                records.iter().map(|(revision, record)| api::record_to_json(*revision, record)).collect::<Vec<_>>()
+            };
+            on_worker(hub, workers, move || json_response(&shared_hub, &records())).await
+        }
+        ["openapi.json"] => super::openapi::openapi_response(),
+        ["events"] => stream_events(hub, after().unwrap_or_else(|| hub.latest_revision(""))),
+        _ => not_found(hub),
+    }
+}
+
+async fn on_worker(
+    hub: &StatusHub,
+    workers: &BlockingPool,
+    make: impl FnOnce() -> ApiResponse + Send + 'static,
+) -> ApiResponse {
+    let failed = || error_response(hub, StatusCode::INTERNAL_SERVER_ERROR, "failed to generate the response");
+    workers.run(make).await.unwrap_or_else(failed)
+}
+
+fn status_response(hub: &StatusHub, cluster: Option<&str>) -> ApiResponse {
+    let Some(name) = cluster else { return json_response(hub, &all_states(hub)) };
+    match cluster_state(hub, name) {
+        Some(state) => json_response(hub, &[state]),
+        None => error_response(
+            hub,
+            StatusCode::NOT_FOUND,
+            format!("the daemon does not monitor {name}: {CONFIG_MISMATCH_HINT}"),
+        ),
+    }
+}
+
+/// Executes a command that was posted below [`API_PATH_PREFIX`]. `user` is recorded in the journal.
+pub async fn handle_post(hub: &Arc<StatusHub>, user: String, path: &str, body: &[u8]) -> ApiResponse {
+    let request = match OperatorCommandRequest::parse(body) {
+        Ok(request) => request,
+        Err(reason) => return error_response(hub, StatusCode::BAD_REQUEST, format!("invalid command: {reason}")),
+    };
+    match parse_command(hub, path.strip_prefix(API_PATH_PREFIX).unwrap_or_default(), request) {
+        Ok(Some(command)) => submit_command(hub, user, command).await,
+        Ok(None) => not_found(hub),
+        Err(text) => error_response(hub, StatusCode::BAD_REQUEST, text),
+    }
+}
+
+/// Builds the command `name` from the request. `None` if there is no such command.
+fn parse_command(
+    hub: &StatusHub,
+    name: &str,
+    request: OperatorCommandRequest,
+) -> Result<Option<OperatorAction>, String> {
+    let config = hub.settings();
+    let watched = &config.clusters;
+    if let Some(cluster) = &request.cluster
+        && !watched.iter().any(|known| known.name == *cluster)
+    {
+        return Err(format!("unknown cluster {cluster}"));
+    }
+    let resolve_cluster = |cluster: Option<String>| match (cluster, watched.as_slice()) {
+        (Some(cluster), _) => Ok(cluster),
+        (None, [only]) => Ok(only.name.clone()),
+        (None, several) => {
+            let names: Vec<_> = several.iter().map(|cluster| cluster.name.as_str()).collect();
+            Err(format!("specify a cluster with --cluster (one of {})", names.join(", ")))
+        }
+    };
+    let required = |field: &str, value: Option<String>| value.ok_or_else(|| format!("{field} is required"));
+    Ok(Some(match name {
+        "pause" => OperatorAction::Pause {
+            cluster: request.cluster,
+            reason: required("a reason", request.reason)?,
+            duration: Duration::from_millis(request.pause_duration_ms.ok_or("a duration is required")?),
+        },
+        "resume" => OperatorAction::Resume { cluster: request.cluster },
+        "ack" => OperatorAction::Ack {
+            cluster: resolve_cluster(request.cluster)?,
+            playbook: required("a playbook", request.playbook)?,
+            node: required("a node", request.node)?,
+        },
+        "approve" => OperatorAction::Approve {
+            cluster: resolve_cluster(request.cluster)?,
+            run_id: required("a run ID", request.run)?,
+        },
+        "recover" => {
+            let recover = RecoveryRequest {
+                cluster: resolve_cluster(request.cluster)?,
+                playbook: request.playbook,
+                node: request.node,
+                plan_fingerprint: request.plan_fingerprint,
+                skip_wait: request.skip_trigger_wait,
+                ignore_limits: request.ignore_limits,
+            };
+            if request.is_preview { OperatorAction::Preview(recover) } else { OperatorAction::Recover(recover) }
+        }
+        _ => return Ok(None),
+    }))
+}
+
+async fn submit_command(hub: &Arc<StatusHub>, user: String, command: OperatorAction) -> ApiResponse {
+    command_response(hub, hub.send_command(user, command).await)
+}
+
+/// Loads the configuration again.
+pub(super) async fn handle_reload(hub: &Arc<StatusHub>, user: String) -> ApiResponse {
+    command_response(hub, hub.request_reload(user).await)
+}
+
+fn command_response(
+    hub: &StatusHub,
+    reply: Result<defib_engine::interface::command::CommandReply, CommandReplyError>,
+) -> ApiResponse {
+    match reply {
+        Ok(reply) => json_response(
+            hub,
+            &CommandResponse {
+                simulated: hub.settings().simulated,
+                ..CommandResponse::from_reply(&reply, hub.clock().monotonic_now())
+            },
+        ),
+        Err(error @ (CommandReplyError::Timeout | CommandReplyError::MainLoopStopped)) => {
+            message_response(hub, StatusCode::GATEWAY_TIMEOUT, CommandOutcome::Unknown, error.to_string())
+        }
+        Err(error) => error_response(hub, StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
+    }
+}
+
+/// Returns the state of every cluster.
+pub fn all_states(hub: &StatusHub) -> Vec<ClusterStateJson> {
+    hub.settings().clusters.iter().map(|watched| hub.cluster_state(watched)).collect()
+}
+
+/// Returns the state of one cluster, or `None` if it is not watched.
+pub fn cluster_state(hub: &StatusHub, name: &str) -> Option<ClusterStateJson> {
+    hub.settings().clusters.iter().find(|watched| watched.name == name).map(|watched| hub.cluster_state(watched))
+}
+
+fn json_response(hub: &StatusHub, value: &impl Serialize) -> ApiResponse {
+    match serde_json::to_string(value) {
+        Ok(text) => raw_json_response(StatusCode::OK, &text),
+        Err(error) => error_response(hub, StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    }
+}
+
+pub(super) fn error_response(hub: &StatusHub, status: StatusCode, text: impl Into<String>) -> ApiResponse {
+    message_response(hub, status, CommandOutcome::Refused, text.into())
+}
+
+/// Builds a response with only a message. In a rehearsal, every response, even an error, is marked as simulated.
+fn message_response(hub: &StatusHub, status: StatusCode, outcome: CommandOutcome, text: String) -> ApiResponse {
+    let simulated = hub.settings().simulated;
+    let answer = CommandResponse {
+        api_version: api::API_VERSION,
+        outcome,
+        text,
+        simulated,
+        started_run: None,
+        plans: Vec::new(),
+    };
+    raw_json_response(status, &serde_json::to_string(&answer).unwrap_or_default())
+}
+
+/// A link, or the reason why there is none.
+pub(super) fn link_response(hub: &StatusHub, link: Result<Option<String>, &str>) -> ApiResponse {
+    match link {
+        Ok(Some(link)) => message_response(hub, StatusCode::OK, CommandOutcome::Done, link),
+        Ok(None) => {
+            error_response(hub, StatusCode::INTERNAL_SERVER_ERROR, "the system's random number generator failed")
+        }
+        Err(reason) => error_response(hub, StatusCode::NOT_FOUND, reason),
+    }
+}
+
+fn not_found(hub: &StatusHub) -> ApiResponse {
+    error_response(hub, StatusCode::NOT_FOUND, "unknown resource or cluster")
+}
+
+/// Builds a JSON response, escaping control characters that a terminal would interpret.
+fn raw_json_response(status: StatusCode, json: &str) -> ApiResponse {
+    let mut response = Response::new(Full::new(Bytes::from(escape_invisible_chars(json).into_owned())).boxed());
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+/// The event stream of one client. At most one event is buffered. A client that does not read it is disconnected and
+/// reconnects.
+struct ApiEventStream(mpsc::Receiver<Bytes>);
+
+impl Body for ApiEventStream {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        self.0.poll_recv(context).map(|event| event.map(|event| Ok(Frame::data(event))))
+    }
+}
+
+fn stream_events(hub: &Arc<StatusHub>, mut after: u64) -> ApiResponse {
+    let (sender, events) = mpsc::channel(1);
+    let hub = Arc::clone(hub);
+    tokio::spawn(async move {
+        let mut changes = hub.subscribe();
+        let until = tokio::time::Instant::now() + MAX_STREAM_AGE;
+        let mut sent_revisions: BTreeMap<String, u64> = BTreeMap::new();
+        while tokio::time::Instant::now() < until {
+            let text = pending_events(&hub, &mut after, &mut sent_revisions);
+            if sender.send_timeout(Bytes::from(text), 2 * BEAT_INTERVAL).await.is_err() {
+                return;
+            }
+            let _ = tokio::time::timeout(BEAT_INTERVAL, changes.changed()).await;
+        }
+    });
+    let mut response = Response::new(ApiEventStream(events).boxed());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+    response
+}
+
+/// Returns everything new since the last call as events, followed by a beat.
+fn pending_events(hub: &StatusHub, after: &mut u64, sent_revisions: &mut BTreeMap<String, u64>) -> String {
+    let mut text = String::new();
+    let mut event = |name: &str, id: u64, value: serde_json::Result<String>| {
+        text.push_str(&format!(
+            "event: {name}\nid: {id}\ndata: {}\n\n",
+            escape_invisible_chars(&value.unwrap_or_default())
+        ));
+    };
+    for (revision, record) in hub.records_after(*after) {
+        event("record", revision, serde_json::to_string(&api::record_to_json(revision, &record)));
+        *after = revision;
+    }
+    for watched in &hub.settings().clusters {
+        let (revision, _) = hub.latest_status(&watched.name);
+        if sent_revisions.insert(watched.name.clone(), revision) != Some(revision) {
+            event("status", revision, serde_json::to_string(&hub.cluster_state(watched)));
+        }
+    }
+    let late_ms = u64::try_from(hub.loop_iteration_age().as_millis()).unwrap_or(u64::MAX);
+    let beat = serde_json::json!({"at_ms": hub.clock().now().wall.0, "late_ms": late_ms});
+    event("beat", *after, Ok(beat.to_string()));
+    text
+}
+
+/// Parses a query string. If a name appears twice, the first value wins. Percent escapes are not decoded.
+pub fn parse_query(text: Option<&str>) -> BTreeMap<String, String> {
+    let mut fields = BTreeMap::new();
+    for pair in text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        fields.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+    }
+    fields
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::interface::settings::OperatingMode;
+    use defib_system::clock::Clock;
+
+    use super::*;
+    use crate::status_hub::StatusHubSettings;
+
+    #[tokio::test]
+    async fn rejects_invalid_commands_and_marks_simulation() {
+        for simulated in [false, true] {
+            let config = StatusHubSettings { mode: OperatingMode::Observe, simulated, ..StatusHubSettings::default() };
+            let (hub, commands) = StatusHub::new(Clock::start(), config);
+            let hub = Arc::new(hub);
+            drop(commands);
+            let pause = r#"{"reason": "racks", "for_ms": 60000}"#;
+            let cases = [
+                ("pause", r#"[null, null, "racks", 60000, null, null, null, false, false, false]"#, "no JSON object"),
+                ("pause", r#""racks""#, "no JSON object"),
+                ("pause", "", "no JSON object"),
+                ("pause", r#"{"reason": "racks", "reason": "more"}"#, "duplicate field"),
+                ("pause", r#"{"reason": "racks"}"#, "for how long"),
+                ("erase", "{}", "no such thing"),
+                ("pause", pause, "the daemon is ending"),
+            ];
+            for (name, body, expected) in cases {
+                let reply =
+                    handle_post(&hub, "ann".to_owned(), &format!("{API_PATH_PREFIX}{name}"), body.as_bytes()).await;
+                let body = reply.into_body().collect().await.unwrap().to_bytes();
+                let answer: CommandResponse = serde_json::from_slice(&body).unwrap();
+                assert!(answer.text.contains(expected), "{expected}: {answer:?}");
+                assert_eq!((answer.outcome, answer.simulated), (CommandOutcome::Refused, simulated), "{expected}");
+            }
+        }
+    }
+}

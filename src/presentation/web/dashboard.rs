@@ -1,0 +1,552 @@
+//! The dashboard's router.
+//!
+//! | path | what |
+//! |---|---|
+//! | `/metrics`, `/healthz`, `/readyz` | for programs, under any name |
+//! | `/` | all clusters; with a single cluster, its page |
+//! | `/findings#NAME` | what each finding means, and what a person can do: alerts link to it |
+//! | `/clusters/NAME?window=15m` | one cluster |
+//! | `/clusters/NAME/logs/NODE?grep=oom` | the newest lines that a node has sent |
+//! | `/clusters/NAME/incidents/ID?as=markdown` | the report of an incident, as a page or as text |
+//! | `/api/v1/…` | the API's GETs, see `api`; its events and commands are served only over the socket |
+//! | `/events?cluster=NAME&window=15m` | events that keep an open page up to date, see `event_stream` |
+//! | `/assets/…` | the style sheet, the script, the icons, see `assets` |
+//! | `/open?key=KEY` | lets a browser act, see `logins` |
+//! | `/seen/TICKET` | the link "I have seen it" of a message, see `seen` |
+//! | `POST /clusters/NAME/{pause,resume,recover}` | a form of ours, see `act` |
+//! | `/clusters/NAME/recover?waive_for=yes&pass_limits=yes` | what a recovery would do |
+//!
+//! Everything except the first row is served only under the dashboard's own host names, see `guard`.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use defib_engine::interface::command::{CommandReply, OperatorAction, RecoveryRequest};
+use defib_formats::sanitize;
+use defib_journal::{JournalError, JournalReader, RecordFilter, RecordRow};
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION, SET_COOKIE};
+use hyper::{Method, Request, Response, StatusCode};
+use tokio::sync::Semaphore;
+
+use super::blocking_pool::BlockingPool;
+use super::forms::{self, FormSubmissionLog, RecoverOptions};
+use super::layer_history::{self, HistoryWindow};
+use super::login::LoginTokens;
+use super::long_term_history::{self, LastOutageReportCache};
+use super::page::{
+    self, ClusterPageContext, ClusterSummary, DailyUptimeByCluster, FormToken, PageTimestamps, PageUpdate,
+    UptimeHistory,
+};
+use super::request_guard::{self, FormData, RequestGuard, RequestRejection, url_decode, url_encode};
+use super::server_sent_events::{self, PageUpdateStream};
+use super::{HttpResponse, MonitoringEndpoints, api_routes, assets, text_response};
+use crate::api::{HealthLevel, WatchedCluster};
+use crate::report::postmortem;
+use crate::status_hub::{StatusHub, StatusHubSettings};
+
+const HTML: &str = "text/html; charset=utf-8";
+const TEXT: &str = "text/plain; charset=utf-8";
+/// How long a form may take to arrive.
+const FORM_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum length of a form's nonce in bytes: 64 random ones and the form's position on the page.
+const MAX_NONCE_BYTES: usize = 96;
+/// The message for a form whose result is no longer kept.
+const RESULT_EXPIRED_TEXT: &str = "The request was submitted. See Events below for the result.";
+
+/// How many rows are read for the timeline.
+const MAX_TIMELINE_ROWS: usize = 400;
+/// How many rows are read for the strips: more than a day with a change every five seconds.
+const MAX_STRIP_ROWS: usize = 20_000;
+/// With more clusters, the overview omits the uptime strips: a live page gets the whole list on every change.
+const MAX_CLUSTERS_WITH_UPTIME: usize = 24;
+/// The kinds of row in the timeline.
+const TIMELINE_KINDS: [&str; 11] =
+    ["start", "reload", "stop", "finding", "announced", "decision", "outcome", "run", "harm", "command", "route"];
+
+/// The dashboard's shared state and request handlers.
+#[derive(Debug)]
+pub struct DashboardSite {
+    hub: Arc<StatusHub>,
+    monitoring: Arc<MonitoringEndpoints>,
+    journal: PathBuf,
+    guard: RequestGuard,
+    logins: Arc<LoginTokens>,
+    submissions: FormSubmissionLog,
+    last_outages: LastOutageReportCache,
+    /// Pages are rendered on these threads.
+    workers: BlockingPool,
+    /// Permits for event streams.
+    stream_permits: Arc<Semaphore>,
+}
+
+/// What a live page shows.
+#[derive(Clone, Debug)]
+pub(super) struct PageSubscription {
+    /// The cluster; empty: all clusters.
+    pub(super) cluster: String,
+    pub(super) window: HistoryWindow,
+    /// The browser may act.
+    pub(super) can_act: bool,
+}
+
+/// Rows of the journal: for the strips, and for the timeline.
+type PageRows = Result<(Vec<RecordRow>, Vec<RecordRow>), String>;
+
+impl DashboardSite {
+    /// Called once, before the listener serves. `journal` is the journal directory.
+    pub fn new(
+        hub: Arc<StatusHub>,
+        monitoring: Arc<MonitoringEndpoints>,
+        (guard, logins): (RequestGuard, Arc<LoginTokens>),
+        journal: PathBuf,
+    ) -> DashboardSite {
+        let stream_permits = Arc::new(Semaphore::new(server_sent_events::MAX_EVENT_STREAMS));
+        let submissions = FormSubmissionLog::default();
+        let last_outages = LastOutageReportCache::default();
+        let workers = BlockingPool::default();
+        DashboardSite { hub, monitoring, journal, guard, logins, submissions, last_outages, workers, stream_permits }
+    }
+
+    pub(super) async fn respond(self: &Arc<Self>, request: Request<Incoming>) -> HttpResponse {
+        let (head, body) = request.into_parts();
+        let path = head.uri.path();
+        if let Some(response) = self.monitoring.respond(&head.method, path) {
+            return response;
+        }
+        if super::ack::is_ack_path(path) {
+            return super::ack::handle_ack_request(&self.hub, &self.guard, &head, body).await;
+        }
+        let mut response = if head.method == Method::POST {
+            self.handle_post(path, &head.headers, body).await
+        } else {
+            self.handle_get(&head.method, path, head.uri.query(), &head.headers).await
+        };
+        request_guard::add_security_headers(response.headers_mut());
+        response
+    }
+
+    async fn handle_get(
+        self: &Arc<Self>,
+        method: &Method,
+        path: &str,
+        raw_query: Option<&str>,
+        headers: &HeaderMap,
+    ) -> HttpResponse {
+        let query = &FormData::parse(raw_query.unwrap_or_default());
+        if let Err(error) = self.guard.check_host(headers) {
+            return self.plain_error(StatusCode::MISDIRECTED_REQUEST, &error.to_string());
+        }
+        if *method != Method::GET {
+            return self.plain_error(StatusCode::METHOD_NOT_ALLOWED, "only GET and POST are allowed");
+        }
+        match path.split('/').collect::<Vec<_>>().as_slice() {
+            ["", ""] => self.render_on_worker(DashboardSite::index_page).await,
+            ["", "findings"] => html_response(StatusCode::OK, page::findings(&self.tabs(), self.age())),
+            ["", "open"] => self.redeem_login_link(query.get_or_empty("key")),
+            ["", "events"] => {
+                let cluster = query.get_or_empty("cluster").to_owned();
+                let window = HistoryWindow::from_name(query.get_or_empty("window"));
+                self.event_stream(PageSubscription {
+                    cluster,
+                    window,
+                    can_act: self.logins.session_user(headers).is_some(),
+                })
+            }
+            // Other clients follow the events over the socket.
+            ["", "api", "v1", rest @ ..] if rest != ["events"] => {
+                api_routes::handle_get(
+                    &self.hub,
+                    &self.workers,
+                    "dashboard".to_owned(),
+                    path,
+                    &api_routes::parse_query(raw_query),
+                )
+                .await
+            }
+            ["", "assets", _] => assets::serve_asset(path).unwrap_or_else(|| self.not_found()),
+            ["", "clusters", name, "recover"] => self.recovery_page(&url_decode(name), query, headers).await,
+            ["", "clusters", name, "logs", node] => {
+                self.logs_page(url_decode(name), url_decode(node), query.get_or_empty("grep").to_owned()).await
+            }
+            ["", "clusters", name, "incidents", id] => {
+                let name = url_decode(name);
+                let id = url_decode(id);
+                let markdown = query.get_or_empty("as") == "markdown";
+                self.render_on_worker(move |site| site.incident_page(&name, &id, markdown)).await
+            }
+            ["", "clusters", name] => {
+                let window = HistoryWindow::from_name(query.get_or_empty("window"));
+                let flash = query.get_or_empty("said").to_owned();
+                let token = self.form_token(headers);
+                let view = PageSubscription { cluster: url_decode(name), window, can_act: token.is_some() };
+                self.render_on_worker(move |site| site.cluster_page(&view, &flash, token.as_ref())).await
+            }
+            _ => self.not_found(),
+        }
+    }
+
+    /// Renders a page that reads the journal, off the server thread.
+    async fn render_on_worker(
+        self: &Arc<Self>,
+        render: impl FnOnce(&DashboardSite) -> HttpResponse + Send + 'static,
+    ) -> HttpResponse {
+        let site = Arc::clone(self);
+        let page = self.workers.run(move || render(&site)).await;
+        page.unwrap_or_else(|| self.plain_error(StatusCode::INTERNAL_SERVER_ERROR, "failed to render the page"))
+    }
+
+    fn index_page(&self) -> HttpResponse {
+        if let [only] = self.hub.settings().clusters.as_slice() {
+            return redirect(&format!("/clusters/{}", url_encode(&only.name)));
+        }
+        html_response(StatusCode::OK, page::overview(&self.tabs(), &self.uptime_days(), self.age()))
+    }
+
+    /// The last days of every cluster, as far as the journal can be read.
+    fn uptime_days(&self) -> DailyUptimeByCluster {
+        let config = self.hub.settings();
+        let now_ms = self.age().evaluated_at_ms;
+        let mut days_by_cluster = DailyUptimeByCluster::new();
+        let Ok(reader) = JournalReader::open(&self.journal) else { return days_by_cluster };
+        if config.clusters.len() > MAX_CLUSTERS_WITH_UPTIME {
+            return days_by_cluster;
+        }
+        for watched in &config.clusters {
+            if let Ok(days) = long_term_history::read_daily_uptime(&reader, &watched.name, now_ms) {
+                days_by_cluster.insert(watched.name.clone(), days);
+            }
+        }
+        days_by_cluster
+    }
+
+    fn incident_page(&self, name: &str, id: &str, markdown: bool) -> HttpResponse {
+        let config = self.hub.settings();
+        let age = self.age();
+        let Some(watched) = config.clusters.iter().find(|watched| watched.name == name) else {
+            return self.not_found();
+        };
+        let read = JournalReader::open(&self.journal).and_then(|reader| {
+            let incidents = long_term_history::read_incidents(&reader, watched)?;
+            let Some(entry) = incidents.iter().find(|entry| entry.id.eq_ignore_ascii_case(id)) else { return Ok(None) };
+            Ok(long_term_history::build_incident_report(&reader, (watched, &config), entry, age.evaluated_at_ms)?
+                .map(|report| (report, incidents)))
+        });
+        let back = format!("/clusters/{}", url_encode(name));
+        match read {
+            Ok(Some((report, _))) if markdown => {
+                let lines = postmortem::render_markdown(&report, "defib");
+                text_response(
+                    StatusCode::OK,
+                    TEXT,
+                    lines
+                        .iter()
+                        .map(|line| format!("{}\n", sanitize::escape_invisible_chars(line)))
+                        .collect::<String>(),
+                )
+            }
+            Ok(Some((report, incidents))) => html_response(
+                StatusCode::OK,
+                page::incident((watched, config.mode), (&self.tabs(), age), &report, &incidents),
+            ),
+            Ok(None) => {
+                let message = format!(
+                    "The journal has no incident {id} for {name}. If the incident just started, reload this page in \
+                     5 seconds."
+                );
+                html_response(StatusCode::NOT_FOUND, self.message_page("Incident not found", &message, &back))
+            }
+            Err(error) => html_response(
+                StatusCode::SERVICE_UNAVAILABLE,
+                self.message_page("Cannot read the journal", &error.to_string(), &back),
+            ),
+        }
+    }
+
+    /// Reads the history shown on the page of a usable cluster.
+    fn uptime_history(
+        &self,
+        watched: &WatchedCluster,
+        config: &StatusHubSettings,
+    ) -> Result<UptimeHistory, JournalError> {
+        let reader = JournalReader::open(&self.journal)?;
+        let now_ms = self.age().evaluated_at_ms;
+        let last_outage = self.last_outages.get_or_build(&reader, (watched, config), now_ms)?;
+        Ok(UptimeHistory {
+            daily_uptime: long_term_history::read_daily_uptime(&reader, &watched.name, now_ms)?,
+            last_outage_report: last_outage,
+        })
+    }
+
+    fn tabs(&self) -> Vec<ClusterSummary> {
+        let tab = |watched: &WatchedCluster| {
+            page::summarize_cluster(
+                watched,
+                self.hub.settings().mode,
+                self.hub.latest_status(&watched.name).1.as_deref(),
+            )
+        };
+        self.hub.settings().clusters.iter().map(tab).collect()
+    }
+
+    fn age(&self) -> PageTimestamps {
+        let loop_lag = self.hub.loop_iteration_age();
+        let now = self.hub.clock().now();
+        PageTimestamps {
+            evaluated_at_ms: now.wall.earlier_by(loop_lag).0,
+            loop_iteration_age: loop_lag,
+            engine_time: now.monotonic,
+            simulated: self.hub.settings().simulated,
+        }
+    }
+
+    fn message_page(&self, title: &str, text: &str, back: &str) -> String {
+        page::render_message_page(title, text, back, self.hub.settings().simulated)
+    }
+
+    /// A one-line plain-text error, for requests that do not come from the dashboard's pages.
+    fn plain_error(&self, status: StatusCode, message: &str) -> HttpResponse {
+        let prefix = if self.hub.settings().simulated { "SIMULATION: " } else { "" };
+        text_response(status, TEXT, format!("{prefix}{message}\n"))
+    }
+
+    fn not_found(&self) -> HttpResponse {
+        html_response(
+            StatusCode::NOT_FOUND,
+            self.message_page("Not found", "This page or cluster does not exist.", "/"),
+        )
+    }
+
+    /// Exchanges a `defib dashboard` link for a session cookie.
+    fn redeem_login_link(&self, key: &str) -> HttpResponse {
+        let Some(cookie) = self.logins.redeem_login_link(key).and_then(|cookie| HeaderValue::from_str(&cookie).ok())
+        else {
+            let message = "This link has already been used or is more than 5 minutes old. Run `defib dashboard` to \
+                get a new link.";
+            return html_response(StatusCode::FORBIDDEN, self.message_page("Login failed", message, "/"));
+        };
+        let mut response = redirect("/");
+        response.headers_mut().insert(SET_COOKIE, cookie);
+        response
+    }
+
+    fn cluster_page(&self, view: &PageSubscription, nonce: &str, token: Option<&FormToken>) -> HttpResponse {
+        let flash = if nonce.is_empty() {
+            None
+        } else {
+            Some(self.submissions.result(nonce).unwrap_or_else(|| RESULT_EXPIRED_TEXT.to_owned()))
+        };
+        let page = self.with_page_context(view, |ctx| {
+            page::render_cluster_page(&ClusterPageContext {
+                form_token: token,
+                form_result_message: flash.as_deref(),
+                ..ctx
+            })
+        });
+        match page {
+            Some(page) => html_response(StatusCode::OK, page),
+            None => self.not_found(),
+        }
+    }
+
+    async fn logs_page(self: &Arc<Self>, cluster: String, node: String, grep: String) -> HttpResponse {
+        let site = Arc::clone(self);
+        let page = move || {
+            let config = site.hub.settings();
+            let watched = config.clusters.iter().find(|watched| watched.name == cluster)?;
+            page::logs::render_log_page(&site.journal, (watched, &node), &grep, (&site.tabs(), site.age()))
+        };
+        match self.workers.run(page).await {
+            Some(Some(page)) => html_response(StatusCode::OK, page),
+            _ => self.not_found(),
+        }
+    }
+
+    /// Renders the current content of a live page. `None` if there is no such cluster.
+    pub(super) async fn page_update(self: Arc<Self>, view: PageSubscription) -> Option<PageUpdate> {
+        let site = Arc::clone(&self);
+        let render = move || {
+            if view.cluster.is_empty() {
+                Some(page::overview_update(&site.tabs(), &site.uptime_days(), site.age()))
+            } else {
+                site.with_page_context(&view, |ctx| {
+                    page::render_cluster_page_update(&ClusterPageContext { is_updated_by_script: true, ..ctx })
+                })
+            }
+        };
+        self.workers.run(render).await?
+    }
+
+    /// Builds a cluster's page context and passes it to `render`. `None` if there is no such cluster. Reads the
+    /// journal, so it must not run on the server thread.
+    fn with_page_context<T>(
+        &self,
+        view: &PageSubscription,
+        render: impl FnOnce(ClusterPageContext<'_>) -> T,
+    ) -> Option<T> {
+        let config = self.hub.settings();
+        let watched = config.clusters.iter().find(|watched| watched.name == view.cluster)?;
+        let rows = self.read_rows(&watched.name, view.window);
+        let (strip_rows, records) = match &rows {
+            Ok((strips, records)) => (Ok(strips.as_slice()), records.as_slice()),
+            Err(message) => (Err(message.as_str()), &[][..]),
+        };
+        let state = self.hub.cluster_state(watched);
+        // If the journal cannot be read, the strips say why.
+        let is_usable = matches!(state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk);
+        let history = if is_usable { self.uptime_history(watched, &config).ok() } else { None };
+        let link = |node: &str| page::logs::log_url_and_time(&self.journal, &watched.name, node);
+        let logs: Vec<_> = watched.nodes.iter().filter_map(|node| Some((node, link(node)?))).collect();
+        Some(render(ClusterPageContext {
+            cluster: watched,
+            state: &state,
+            uptime_history: history.as_ref(),
+            mode: config.mode,
+            timestamps: self.age(),
+            history_window: view.window,
+            layer_history_rows: strip_rows,
+            timeline_rows: records,
+            node_log_links: &logs,
+            cluster_summaries: &self.tabs(),
+            can_submit_commands: view.can_act,
+            is_updated_by_script: false,
+            form_token: None,
+            form_result_message: None,
+        }))
+    }
+
+    /// Returns the token for one page's forms. `None` for a read-only browser.
+    fn form_token(&self, headers: &HeaderMap) -> Option<FormToken> {
+        self.logins.session_user(headers)?;
+        Some(FormToken { csrf_token: self.guard.csrf_token().to_owned(), nonce: request_guard::random_token()? })
+    }
+
+    /// Shows what a recovery would do. The main loop evaluates the preview like a real recovery.
+    async fn recovery_page(&self, name: &str, query: &FormData, headers: &HeaderMap) -> HttpResponse {
+        let config = self.hub.settings();
+        let Some(watched) = config.clusters.iter().find(|watched| watched.name == name) else {
+            return self.not_found();
+        };
+        let token = self.form_token(headers);
+        let options = forms::RecoverOptions::from_form(query);
+        let RecoverOptions { skip_trigger_wait: waive_for, ignore_limits: pass_limits } = options;
+        let request = RecoveryRequest {
+            cluster: name.to_owned(),
+            skip_wait: waive_for,
+            ignore_limits: pass_limits,
+            ..RecoveryRequest::default()
+        };
+        let result =
+            self.hub.send_command(forms::DASHBOARD_USER_SUFFIX.to_owned(), OperatorAction::Preview(request)).await;
+        let preview = match &result {
+            Ok(CommandReply::Preview(preview)) => Ok(preview),
+            Ok(reply) => Err(forms::reply_text(reply)),
+            Err(error) => Err(error.to_string()),
+        };
+        let (_, status) = self.hub.latest_status(name);
+        let tabs = self.tabs();
+        let age = self.age();
+        let preview = preview.as_ref().map(|preview| *preview).map_err(String::as_str);
+        html_response(
+            StatusCode::OK,
+            page::recovery_review(
+                (watched, &*config),
+                (&tabs, age),
+                status.as_deref(),
+                (preview, options),
+                token.as_ref(),
+            ),
+        )
+    }
+
+    /// Validates and executes a submitted form.
+    async fn handle_post(&self, path: &str, headers: &HeaderMap, body: Incoming) -> HttpResponse {
+        let parts = path.split('/').map(url_decode).collect::<Vec<_>>();
+        let ["", "clusters", name, action] = parts.iter().map(String::as_str).collect::<Vec<_>>()[..] else {
+            return self.not_found();
+        };
+        let back = format!("/clusters/{}", url_encode(name));
+        let reject =
+            |status, message: String| html_response(status, self.message_page("No action taken", &message, &back));
+        let read =
+            tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, request_guard::MAX_FORM_BYTES).collect()).await;
+        let Ok(Ok(bytes)) = read else {
+            return reject(StatusCode::BAD_REQUEST, "the form was too large or the request timed out".to_owned());
+        };
+        let form = FormData::parse(&String::from_utf8_lossy(&bytes.to_bytes()));
+        let session_user = self.logins.session_user(headers).ok_or(RequestRejection::NotLoggedIn);
+        let user = match self.guard.check_csrf(headers, &form).and(session_user) {
+            Ok(user) => format!("{user} {}", forms::DASHBOARD_USER_SUFFIX),
+            Err(error) => return reject(StatusCode::FORBIDDEN, error.to_string()),
+        };
+        if !self.hub.settings().clusters.iter().any(|watched| watched.name == name) {
+            return self.not_found();
+        }
+        let command = match forms::parse_command_form(action, name, &form) {
+            Ok(command) => command,
+            Err(message) if action == "recover" => {
+                let review = format!("{back}/recover{}", RecoverOptions::from_form(&form).query_string());
+                return html_response(
+                    StatusCode::UNPROCESSABLE_ENTITY,
+                    self.message_page("No action taken", &message, &review),
+                );
+            }
+            Err(message) => return reject(StatusCode::UNPROCESSABLE_ENTITY, message),
+        };
+        let nonce = form.get_or_empty("number");
+        if nonce.is_empty() || nonce.len() > MAX_NONCE_BYTES {
+            return reject(StatusCode::UNPROCESSABLE_ENTITY, "the form has no valid ID; reload the page".to_owned());
+        }
+        if self.submissions.try_claim_nonce(nonce) {
+            let flash = match self.hub.send_command(user, command).await {
+                Ok(reply) => forms::reply_text(&reply),
+                Err(error) => error.to_string(),
+            };
+            self.submissions.set_result(nonce, &flash);
+        }
+        redirect(&format!("{back}?said={}", url_encode(nonce)))
+    }
+
+    /// The rows for the strips and the timeline, and no others.
+    fn read_rows(&self, cluster: &str, window: HistoryWindow) -> PageRows {
+        let since_ms = self.hub.clock().now().wall.0.saturating_sub(window.max_duration_ms());
+        let reader = JournalReader::open(&self.journal).map_err(|error| error.to_string())?;
+        let filter = RecordFilter { cluster: Some(cluster), include_process_records: true, ..RecordFilter::default() };
+        let read = |limit, wanted| reader.query_records(limit, &wanted).map_err(|error| error.to_string());
+        let since = Some((since_ms, layer_history::INITIAL_STATE_RECORD_KINDS));
+        let strips = read(
+            MAX_STRIP_ROWS,
+            RecordFilter { kinds: &layer_history::LAYER_HISTORY_RECORD_KINDS, since_with_state_kinds: since, ..filter },
+        )?
+        .rows;
+        let records = read(MAX_TIMELINE_ROWS, RecordFilter { kinds: &TIMELINE_KINDS, ..filter })?.rows;
+        Ok((strips, records))
+    }
+
+    fn event_stream(self: &Arc<Self>, view: PageSubscription) -> HttpResponse {
+        let Ok(permit) = Arc::clone(&self.stream_permits).try_acquire_owned() else {
+            let message =
+                format!("too many live pages are open (limit {}); close one", server_sent_events::MAX_EVENT_STREAMS);
+            return self.plain_error(StatusCode::SERVICE_UNAVAILABLE, &message);
+        };
+        let stream = PageUpdateStream::start(Arc::clone(self), Arc::clone(&self.hub), view, permit);
+        let mut response = Response::new(stream.boxed());
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+        response
+    }
+}
+
+/// A `303 See Other` redirect.
+fn redirect(address: &str) -> HttpResponse {
+    let mut response = text_response(StatusCode::SEE_OTHER, "text/plain", "");
+    if let Ok(address) = HeaderValue::from_str(address) {
+        response.headers_mut().insert(LOCATION, address);
+    }
+    response
+}
+
+fn html_response(status: StatusCode, body: String) -> HttpResponse {
+    text_response(status, HTML, body)
+}

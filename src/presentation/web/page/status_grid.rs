@@ -1,0 +1,116 @@
+//! The status grid: layers as rows from the bottom up, nodes as columns, and the VIP below them. Color marks only each
+//! node's worst cell, the root cause's row, and cluster-wide findings.
+
+use defib_engine::finding::StackLayer;
+use defib_system::wall_clock;
+use maud::{Markup, html};
+
+use super::{ClusterPageContext, auto_updated_section};
+use crate::api::{CauseConfidence, ClusterStateJson, HealthLevel, StatusCell, is_layer_fault};
+
+pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
+    // Without the API, nodes cannot report, so the worker status is stale.
+    let is_known = !matches!(ctx.state.headline.health_level, HealthLevel::Outage | HealthLevel::Unknown);
+    let workers = if is_known { ctx.state.workers.as_ref() } else { None };
+    let content = html! {
+        div.scroll tabindex="0" role="group" aria-label="Layers by node" {
+            table.grid {
+                thead {
+                    tr {
+                        th scope="col" { "layer" }
+                        @for node in &ctx.cluster.nodes { th scope="col" { (node) } }
+                    }
+                }
+                tbody {
+                    @for layer in ctx.state.per_node_layers() { (layer_row(ctx, layer)) }
+                    (vip_row(ctx))
+                    @if !ctx.node_log_links.is_empty() { (logs_row(ctx)) }
+                }
+            }
+        }
+        @if let Some(workers) = workers { p.quiet { "Workers: " (workers.summary_line()) "." } }
+    };
+    auto_updated_section("grid", "Components", &content)
+}
+
+fn layer_row(ctx: &ClusterPageContext<'_>, layer: StackLayer) -> Markup {
+    let nodes = &ctx.cluster.nodes;
+    // A finding about the whole cluster belongs to no node's column.
+    let cluster_cell = ctx.state.status_cell(layer, "cluster");
+    let has_cluster_row = cluster_cell.level != HealthLevel::Healthy && ctx.state.is_evaluated();
+    let is_cause = cause_layer(ctx.state) == Some(layer);
+    html! {
+        tr {
+            th scope="row" rowspan=(1 + usize::from(has_cluster_row)) data-cause[is_cause] { (layer.name()) }
+            @for node in nodes {
+                (cell(&ctx.state.status_cell(layer, node), 1, is_cause || worst_layer(ctx, node) == Some(layer)))
+            }
+        }
+        @if has_cluster_row { tr.whole { (cell(&cluster_cell, nodes.len(), true)) } }
+    }
+}
+
+/// Returns the lowest layer of the root cause. `None` if defib is unsure or nothing is lost.
+fn cause_layer(state: &ClusterStateJson) -> Option<StackLayer> {
+    let root = state.root_cause.as_ref()?;
+    let is_unsure = state.headline.cause_confidence.as_deref() == Some(CauseConfidence::Unsure.name());
+    if is_unsure || state.headline.health_level < HealthLevel::Degraded {
+        return None;
+    }
+    state.per_node_layers().into_iter().chain([StackLayer::Vip]).find(|layer| is_layer_fault(&root.finding, *layer))
+}
+
+/// Returns the node's least healthy layer, the lowest among equals.
+fn worst_layer(ctx: &ClusterPageContext<'_>, node: &str) -> Option<StackLayer> {
+    ctx.state.per_node_layers().into_iter().rev().max_by_key(|layer| ctx.state.status_cell(*layer, node).level)
+}
+
+/// Renders a link to each node's logs, with the minute of its last line.
+fn logs_row(ctx: &ClusterPageContext<'_>) -> Markup {
+    html! {
+        tr {
+            th scope="row" { "logs" }
+            @for node in &ctx.cluster.nodes {
+                @match ctx.node_log_links.iter().find(|(name, _)| *name == node) {
+                    Some((_, (address, last_ms))) => td {
+                        a href=(address) title={ "last log line at about " (wall_clock::format_utc_time_of_day(last_ms - last_ms % 60_000)) } {
+                            "view" span.screen-reader-only { " logs for " (node) }
+                        }
+                    },
+                    None => td.elsewhere { "none" },
+                }
+            }
+        }
+    }
+}
+
+fn vip_row(ctx: &ClusterPageContext<'_>) -> Markup {
+    let Some(vip) = &ctx.state.vip else { return html! {} };
+    let vip_cell = ctx.state.status_cell(StackLayer::Vip, "cluster");
+    let nodes = &ctx.cluster.nodes;
+    let holder = ctx.state.vip_holder.as_ref().filter(|holder| nodes.contains(holder));
+    html! {
+        tr.vip {
+            th scope="row" title=(vip) data-cause[cause_layer(ctx.state) == Some(StackLayer::Vip)] { (StackLayer::Vip.name()) }
+            @if let Some(holder) = holder {
+                @for node in nodes {
+                    @if node == holder {
+                        (cell(&vip_cell, 1, true))
+                    } @else {
+                        td.elsewhere title={ (vip) " is not on this node" } { "–" }
+                    }
+                }
+            } @else {
+                (cell(&vip_cell, nodes.len(), true))
+            }
+        }
+    }
+}
+
+fn cell(cell: &StatusCell, columns: usize, worst: bool) -> Markup {
+    html! {
+        td class=(cell.level) colspan=(columns) title=(cell.text) data-worst[worst] {
+            span class={ "sign " (cell.level) } { (cell.symbol()) } " " span { (cell.label) }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! What a large cluster costs beside a small one: five control planes with 200 workers, and three without any.
+
+use std::time::{Duration, Instant};
+
+use super::mock_fleet::{ClusterShape, MockFleet};
+use super::{BenchDir, count_raised_findings, start_daemon};
+use crate::error::BenchError;
+use crate::measurement::{Measurement, MeasurementGoal};
+use crate::procfs;
+
+const LARGE: ClusterShape = ClusterShape { control_plane_count: 5, worker_count: 200 };
+/// The large cluster may cost at most this multiple of the small one.
+const MAX_COST_RATIO: f64 = 2.0;
+/// What is compared, with its unit.
+const COSTS: [(&str, &str); 3] = [("processor", "% of a core"), ("resident", "MB"), ("questions", "a minute")];
+
+/// Measures both clusters in turn, each for `span`.
+pub(crate) fn measure_cluster_size_cost(span: Duration, progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
+    let (small, _) = measure_costs(ClusterShape::DEFAULT, span, progress)?;
+    let (large, findings) = measure_costs(LARGE, span, progress)?;
+    let name = |label: &str| {
+        format!("{} control planes and {} workers: {label}", LARGE.control_plane_count, LARGE.worker_count)
+    };
+    let compare = |((label, unit), (small, large)): ((&str, &str), (f64, f64))| {
+        Measurement::from_samples(
+            name(label),
+            "times three nodes",
+            vec![large / small],
+            Some(MeasurementGoal::MedianAtMost(MAX_COST_RATIO)),
+        )
+        .with_note(format!("{large:.1} and {small:.1} {unit}"))
+    };
+    let findings = Measurement::from_samples(
+        name("false findings"),
+        "findings",
+        vec![findings as f64],
+        Some(MeasurementGoal::MedianAtMost(0.0)),
+    );
+    Ok(COSTS.into_iter().zip(small.into_iter().zip(large)).map(compare).chain([findings]).collect())
+}
+
+/// The [`COSTS`] of one cluster, and its findings.
+fn measure_costs(shape: ClusterShape, span: Duration, progress: fn(&str)) -> Result<([f64; 3], usize), BenchError> {
+    progress(&format!(
+        "lets defib run watch {} control planes and {} workers",
+        shape.control_plane_count, shape.worker_count
+    ));
+    let dir = BenchDir::new()?;
+    let mock = MockFleet::start(&dir.0, 1, shape)?;
+    let known = match shape.worker_count {
+        0 => "\"verdict\":\"healthy\"".to_owned(),
+        workers => format!("\"reporting\":{workers}"),
+    };
+    let mut daemon = start_daemon(&dir, &mock, (&known, 1))?;
+    mock.take_request_count();
+    let before = procfs::cpu_time(daemon.pid())?;
+    let measuring_since = Instant::now();
+    std::thread::sleep(span);
+    let spent = procfs::cpu_time(daemon.pid())?.saturating_sub(before);
+    let requests = mock.take_request_count();
+    let seconds = measuring_since.elapsed().as_secs_f64();
+    daemon.check_running()?;
+    let resident = procfs::process_memory(daemon.pid())?.resident_kib as f64 * 1024.0 / 1e6;
+    let costs = [spent.as_secs_f64() / seconds * 100.0, resident, requests as f64 / seconds * 60.0];
+    Ok((costs, count_raised_findings(&dir.0.join("journal"))?.values().sum()))
+}

@@ -1,0 +1,72 @@
+//! Tests which process answers a command, and the messages when none does, not yet, or not for every cluster.
+
+use std::os::unix::fs::DirBuilderExt;
+use std::process::Stdio;
+
+use defib_engine::time::UnixMs;
+use defib_journal::Journal;
+
+use crate::{ChildGuard, CliTestEnv, exit_code_stdout_stderr, wait_until};
+
+#[test]
+fn unresponsive_journal_holder_is_named() {
+    let env = CliTestEnv::new();
+    let journal = Journal::open(&env.journal_dir(), UnixMs(0)).unwrap();
+    let pid = std::process::id().to_string();
+    let children =
+        [(&["status"][..], 4), (&["recover", "--dry-run"], 3), (&["pause", "--reason", "racks", "--for", "1h"], 3)]
+            .map(|(args, code)| {
+                let mut command = env.defib_command(args);
+                (args, code, command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
+            });
+    for (args, expected, child) in children {
+        let (code, stdout, stderr) = exit_code_stdout_stderr(child.wait_with_output().unwrap());
+        assert_eq!(code, expected, "{args:?}: {stdout}{stderr}");
+        let text = stdout + &stderr;
+        assert!(text.contains(&pid) && text.contains("does not answer"), "{args:?}: {text}");
+    }
+    drop(journal);
+}
+
+#[test]
+fn unwatched_cluster_is_not_reported_healthy() {
+    let env = CliTestEnv::new();
+    let _daemon = env.start_daemon();
+    let file = env.path_in_temp_dir("defib.yaml");
+    let extra_cluster = "  - name: staging\n    nodes: [{ name: st1, address: 127.0.0.2 }]\n";
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + extra_cluster).unwrap();
+    for args in [&["status"][..], &["explain"], &["explain", "staging"]] {
+        let (code, stdout, stderr) = env.run_defib(args);
+        let text = (stdout + &stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(code, 4, "{args:?}: {text}");
+        assert!(text.contains("staging") && text.contains("runs with another configuration"), "{args:?}: {text}");
+    }
+    let (code, _, stderr) = env.run_defib(&["recover", "--dry-run", "--cluster", "staging"]);
+    assert_eq!(code, 4, "{stderr}");
+    assert!(stderr.contains("it does not watch staging"), "{stderr}");
+}
+
+#[test]
+fn a_socket_that_could_not_be_made_is_made_later() {
+    let env = CliTestEnv::new();
+    std::fs::DirBuilder::new().mode(0o700).create(env.journal_dir()).unwrap();
+    let socket = env.journal_dir().join("defib.sock");
+    std::fs::create_dir(&socket).unwrap();
+    let child = env.defib_command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let daemon = ChildGuard(child);
+    wait_until("the daemon holds the journal", || defib_journal::writer_pid(&env.journal_dir()).is_some());
+    std::fs::remove_dir(&socket).unwrap();
+    wait_until("commands reach it", || env.run_defib(&["status"]).1.contains("defib runs"));
+    assert_eq!(daemon.terminate().1, 0);
+}
+
+#[test]
+fn recover_fails_with_a_reason_if_the_socket_cannot_be_created() {
+    let env = CliTestEnv::new();
+    let file = env.path_in_temp_dir("defib.yaml");
+    let long = format!("journal: {}\n", "j".repeat(120));
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("journal: journal\n", &long)).unwrap();
+    let (code, _, stderr) = env.run_defib(&["recover", "--dry-run"]);
+    assert_eq!(code, 3, "{stderr}");
+    assert!(stderr.contains("cannot make the socket"), "{stderr}");
+}

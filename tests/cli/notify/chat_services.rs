@@ -1,0 +1,204 @@
+//! Notifications to chat services, PagerDuty and external commands.
+
+use defib_journal::{NoticeAck, NoticeBody, NoticeEvent};
+use serde_json::{Value, json};
+
+use super::fake_services::{FakeServices, RETRY_AFTER_S, SERVICE_NAMES, SERVICE_SECRET, fake_service_response};
+use super::{CliTestEnv, ReceivedRequest, wait_until, wall_clock_now};
+use crate::read_file;
+
+/// Sends a notification to every configured receiver.
+fn notify_all(stage: &CliTestEnv, notice: &NoticeBody) {
+    let config = defib_config::load_config_without_clusters(&stage.path_in_temp_dir("defib.yaml")).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    for receiver in &config.notification_receivers {
+        runtime
+            .block_on(defib_presentation::notify::send_notification(receiver, notice, wall_clock_now()))
+            .unwrap_or_else(|error| panic!("{}: {error:?}", receiver.name));
+    }
+}
+
+fn collapse_whitespace(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn every_service_accepts_a_test_and_rejections_leak_no_secret() {
+    let stage = CliTestEnv::new();
+    let services = FakeServices::start(false);
+    stage.append_config(&services.write_receiver_config(&stage));
+    let (code, stdout, _) = stage.run_defib(&["notify", "test"]);
+    assert_eq!((code, stdout.matches(" took it").count()), (0, 5), "{stdout}");
+    assert_eq!(services.pagerduty_alerts(), ["info triggered"]);
+    for file in ["slack", "discord", "teams", "telegram", "key"] {
+        std::fs::write(
+            stage.path_in_temp_dir(file),
+            read_file(&stage.path_in_temp_dir(file)).replace(SERVICE_SECRET, "withdrawn"),
+        )
+        .unwrap();
+    }
+    let (code, stdout, _) = stage.run_defib(&["notify", "test"]);
+    assert_eq!((code, stdout.matches("did not take it").count()), (4, 5), "{stdout}");
+    assert!(!stdout.contains("withdrawn"), "{stdout}");
+}
+
+#[test]
+fn extreme_messages_are_accepted_and_invalid_ones_rejected() {
+    let stage = CliTestEnv::new();
+    let services = FakeServices::start(false);
+    stage.append_config(&format!("names: [ops.example]\n{}", services.write_receiver_config(&stage)));
+    let markup = "Why: <b>&amp; **a** @kim a.example <!channel> \\` `x<y` 😀\nWhy: `a<b` *c* &\n\nRunbook: https://wiki.example/?a=1&b=2";
+    for text in
+        [markup.to_owned(), "*".repeat(3_000), "😀".repeat(750), "You: `a` b `c`\n".repeat(100), "<&>".repeat(1_000)]
+    {
+        let title = format!("{}: <Outage>", "é".repeat(1_100));
+        let ticket = "ab".repeat(12);
+        notify_all(
+            &stage,
+            &NoticeBody { title, text, ack_token: ticket, event: NoticeEvent::Outage, ..NoticeBody::default() },
+        );
+    }
+    for (name, pointer, invalid) in [
+        ("slack", "/blocks/0/text/text", json!("x".repeat(151))),
+        ("discord", "/embeds/0/description", json!("x".repeat(4_097))),
+        ("discord", "/allowed_mentions", Value::Null),
+        ("teams", "/attachments/0/contentType", Value::Null),
+        ("telegram", "/text", json!("a < b")),
+        ("telegram", "/text", json!("<b>a</b>".repeat(101))),
+        ("pagerduty", "/payload/source", json!("")),
+    ] {
+        let (_, sent) = services.requests_with_status(name).swap_remove(0);
+        assert!(sent.body.contains("https://ops.example/seen/abab") && sent.body.contains("wiki.example"), "{sent:?}");
+        let mut body: Value = serde_json::from_str(&sent.body).unwrap();
+        *body.pointer_mut(pointer).unwrap() = invalid;
+        assert_eq!(
+            fake_service_response(&ReceivedRequest { body: body.to_string(), ..sent }, false).0,
+            400,
+            "{name}: {pointer}"
+        );
+    }
+}
+
+#[test]
+fn rate_limited_request_is_retried_after_the_given_delay() {
+    let stage = CliTestEnv::with_outage();
+    let services = FakeServices::start(true);
+    stage.append_config(&services.write_receiver_config(&stage));
+    let _daemon = stage.start_daemon();
+    for name in SERVICE_NAMES {
+        wait_until(name, || !services.accepted_bodies(name).is_empty());
+        let requests = services.requests_with_status(name);
+        assert_eq!((requests[0].0, &requests[0].1.body), (429, &requests[1].1.body), "{name}");
+        assert!(
+            requests[1].1.received_at_ms - requests[0].1.received_at_ms >= RETRY_AFTER_S * 1_000,
+            "{name}: {requests:#?}"
+        );
+    }
+}
+
+#[test]
+fn pagerduty_triggers_again_when_a_degraded_cluster_fails() {
+    let stage = CliTestEnv::new();
+    let services = FakeServices::start(false);
+    stage.append_config(&services.write_receiver_config(&stage));
+    let mut at_ms = 0;
+    let mut alerts_after = |event: NoticeEvent, critical: bool, acknowledged: bool| {
+        at_ms += 1;
+        let key = format!("prod/I-1/{at_ms}");
+        let acknowledged = acknowledged.then(NoticeAck::default);
+        let title = "prod".to_owned();
+        let text = "Why: a".to_owned();
+        notify_all(
+            &stage,
+            &NoticeBody {
+                idempotency_key: key,
+                event,
+                is_critical: critical,
+                ack: acknowledged,
+                title,
+                text,
+                at_ms,
+                ..NoticeBody::default()
+            },
+        );
+        services.pagerduty_alerts()
+    };
+    assert_eq!(alerts_after(NoticeEvent::Degraded, false, false), ["warning triggered"]);
+    assert_eq!(alerts_after(NoticeEvent::Acknowledged, false, true), ["warning acknowledged"]);
+    assert_eq!(alerts_after(NoticeEvent::Outage, true, false), ["warning resolved", "critical triggered"]);
+    assert_eq!(alerts_after(NoticeEvent::Degraded, true, true), ["warning resolved", "critical acknowledged"]);
+    assert_eq!(alerts_after(NoticeEvent::Recovered, true, true), ["warning resolved", "critical resolved"]);
+}
+
+#[test]
+fn command_receiver_gets_its_input_format_without_a_shell() {
+    let stage = CliTestEnv::new();
+    let tee_receiver = |input: &str| {
+        let file = stage.path_in_temp_dir(input).display().to_string();
+        format!("  - {{ name: {input}, to: command, command: [tee, \"{file}\", \"{file} $HOME;\"], input: {input} }}\n")
+    };
+    let variables = "  - { name: env, to: command, command: [printenv, DEFIB_TITLE, DEFIB_JSON] }\n";
+    stage.append_config(&format!("notify:\n{}{variables}", ["text", "json", "mail"].map(tee_receiver).concat()));
+    let (code, stdout, _) = stage.run_defib(&["notify", "test"]);
+    let stdout = collapse_whitespace(&stdout);
+    assert!(code == 0 && stdout.contains("env (command) took it, and says: defib: a test {"), "{stdout}");
+    assert!(read_file(&stage.path_in_temp_dir("text $HOME;")).starts_with("defib: a test\nThis is a test"));
+    assert_eq!(serde_json::from_str::<Value>(&read_file(&stage.path_in_temp_dir("json"))).unwrap()["event"], "test");
+    let mail = read_file(&stage.path_in_temp_dir("mail"));
+    assert!(mail.starts_with("Subject: defib: a test\n") && mail.contains("\n\nThis is a test"), "{mail}");
+
+    stage.append_config("  - { name: fails, to: command, command: [\"false\"] }\n  - { name: gone, to: command, command: [bin/gone] }\n");
+    let (code, stdout, _) = stage.run_defib(&["notify", "test"]);
+    let stdout = collapse_whitespace(&stdout);
+    assert!(code == 4 && stdout.contains("ended with exit code 1") && stdout.contains("cannot be started"), "{stdout}");
+    let (_, stdout, stderr) = stage.run_defib(&["config", "check"]);
+    assert!(
+        collapse_whitespace(&(stdout + &stderr)).contains("notify gone: its program cannot be started"),
+        "{stderr}"
+    );
+}
+
+#[test]
+fn rehearsed_outage_reaches_every_service_as_readable_text() {
+    let stage = CliTestEnv::new();
+    let services = FakeServices::start(false);
+    let command_receiver = format!(
+        "  - {{ name: log, to: command, command: [tee, -a, \"{}\"] }}\n",
+        stage.path_in_temp_dir("log").display()
+    );
+    std::fs::write(
+        stage.path_in_temp_dir("defib.yaml"),
+        format!("names: [ops.example]\n{}{command_receiver}", services.write_receiver_config(&stage)),
+    )
+    .unwrap();
+    let (code, stdout, stderr) = stage.run_defib(&["rehearse", "vip-lost", "--notify"]);
+    assert_eq!(code, 0, "{stdout}{stderr}");
+    for name in SERVICE_NAMES {
+        assert!(
+            services.requests_with_status(name).iter().all(|(status, _)| *status < 300),
+            "{:#?}",
+            services.requests_with_status(name)
+        );
+        let first = &services.accepted_bodies(name)[0];
+        assert!(first.contains("REHEARSAL model: Outage") && first.contains("Affected: Running pods"), "{first}");
+        assert!(name == "pagerduty" || services.accepted_bodies(name).concat().contains("recovered after"), "{name}");
+    }
+    assert_eq!(services.pagerduty_alerts(), ["critical resolved"]);
+    let log = read_file(&stage.path_in_temp_dir("log"));
+    assert!(log.contains("\nDone: defib restarted kube-vip on cp") && !log.contains("done: stopped"), "{log}");
+    assert!(!log.contains("ops.example"), "the proxy leads to the real defib: {log}");
+}
+
+#[test]
+fn non_ascii_runbook_url_is_a_link_at_every_service() {
+    let stage = CliTestEnv::new();
+    let services = FakeServices::start(false);
+    stage.append_config(&services.write_receiver_config(&stage));
+    let title = "prod: Outage".to_owned();
+    let text = "Runbook: https://wiki.example/Ausfälle?a=%20".to_owned();
+    notify_all(&stage, &NoticeBody { title, text, event: NoticeEvent::Outage, ..NoticeBody::default() });
+    for name in SERVICE_NAMES {
+        let body = &services.accepted_bodies(name)[0];
+        assert!(body.contains("https://wiki.example/Ausf%C3%A4lle?a=%20"), "{name}: {body}");
+    }
+}

@@ -1,0 +1,143 @@
+//! Extracts the commands from the rules, defib's other texts and the documents, and fills in their placeholders.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use defib_engine::diagnosis::{self, TemplateVars};
+
+/// A text that begins with one of these is a command.
+pub(crate) const RECOGNIZED_PROGRAMS: [&str; 25] = [
+    "talosctl",
+    "kubectl",
+    "kubeadm",
+    "etcdctl",
+    "etcdutl",
+    "crictl",
+    "openssl",
+    "journalctl",
+    "systemctl",
+    "defib",
+    "ip",
+    "nc",
+    "ping",
+    "df",
+    "iostat",
+    "tcpdump",
+    "qm",
+    "pct",
+    "pvecm",
+    "pveum",
+    "pvesm",
+    "ha-manager",
+    "zpool",
+    "omnictl",
+    "dmesg",
+];
+
+/// Texts that only name a command, are the beginning of one, or are a message.
+const MENTIONS: [&str; 6] = [
+    "defib cannot tell which VM cp1 is",
+    "talosctl gen",
+    "talosctl config new",
+    "pveum acl",
+    "kubectl --kubeconfig prod.kubeconfig",
+    "kubectl -s https://127.0.0.1:6443",
+];
+
+/// Sample values for uppercase words and for names in braces. `@` stands for an address.
+const SAMPLE_VALUES: [(&str, &str); 10] = [
+    ("@", "ADDRESS-OF-{node} ADDRESS OTHER HOLDER {address} {source_address} {node_list}"),
+    ("https://127.0.0.1:6443", "'{server}' {server}"),
+    ("101", "VMID {vm} {id}"),
+    ("2048", "MIB {DEFIB_CPU_UNITS} {before} {units}"),
+    ("4", "CORES"),
+    ("2Gi", "SIZE"),
+    ("8e9e05c52164694d", "ID"),
+    ("cp1", "GOOD BAD {node} {} {pool}"),
+    ("kubelet", "{service}"),
+    ("", "{hash_check_flag}"),
+];
+
+/// Returns each command line once, with one of its origins.
+pub(crate) fn command_lines_with_origin() -> BTreeMap<String, String> {
+    let mut commands = BTreeMap::new();
+    let mut add = |text: &str, address: &str, origin: &str| {
+        let line = fill_placeholders(text.trim(), address);
+        let (program, rest) = line.trim_start_matches("sudo ").split_once([' ', '(']).unwrap_or_default();
+        if RECOGNIZED_PROGRAMS.contains(&program) && !rest.is_empty() && !MENTIONS.contains(&line.as_str()) {
+            commands.insert(line, origin.to_owned());
+        }
+    };
+    for address in ["127.0.0.1", "::1", "localhost"] {
+        let at = Some(address);
+        let both = format!("{address},{address}");
+        let vars = TemplateVars {
+            node: Some("cp1"),
+            node_address: at,
+            control_plane_addresses: Some(&both),
+            ready_node_address: at,
+            vip_holder_address: at,
+            vip: at,
+            ..TemplateVars::default()
+        };
+        for rule in diagnosis::ALL_RULES {
+            for step in rule.next_steps.iter().chain(rule.kubeadm_steps) {
+                quoted_spans(&vars.render(step), '`').for_each(|text| add(text, address, rule.name));
+            }
+        }
+    }
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    for file in ["src", "docs", "README.md"].iter().flat_map(|top| walk_files(&root.join(top))) {
+        let name = file.strip_prefix(root).unwrap().display().to_string();
+        let text = std::fs::read_to_string(&file).unwrap_or_default();
+        let texts = match file.extension().and_then(|end| end.to_str()) {
+            Some("rs") if !name.contains("tests") && !name.ends_with("kubeadm_steps.rs") => extract_from_source(&text),
+            // The reference is generated from the rules.
+            Some("md") if !name.starts_with("docs/reference") => extract_from_document(&text),
+            _ => Vec::new(),
+        };
+        texts.iter().for_each(|text| add(text, "127.0.0.1", &name));
+    }
+    commands
+}
+
+fn walk_files(path: &Path) -> Vec<PathBuf> {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.flat_map(|entry| walk_files(&entry.unwrap().path())).collect(),
+        Err(_) => vec![path.to_owned()],
+    }
+}
+
+fn quoted_spans(text: &str, delimiter: char) -> impl Iterator<Item = &str> {
+    text.split(delimiter).skip(1).step_by(2)
+}
+
+/// Extracts backticked text and whole string literals. Skips comments, tests, and the steps of a rule.
+fn extract_from_source(source: &str) -> Vec<String> {
+    let source = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let source = source.rsplit("\n    component: Component::").next().unwrap_or_default().replace("\\\"", "'");
+    let code = source.lines().filter(|line| !line.trim_start().starts_with("//"));
+    // Many sentences begin with defib's name.
+    let literals = |line| quoted_spans(line, '"').filter(|text| !text.starts_with("defib "));
+    let backticked =
+        |line| quoted_spans(line, '`').take(str::matches(line, '`').count() / 2).filter(|text| !text.contains('"'));
+    code.flat_map(|line| backticked(line).chain(literals(line))).map(str::to_owned).collect()
+}
+
+/// Extracts backticked text and the lines of code blocks.
+fn extract_from_document(document: &str) -> Vec<String> {
+    let document = document.replace("\\\n", "").replace("{\n", "{").replace("\n    }", "; }");
+    let (blocks, prose): (Vec<_>, Vec<_>) =
+        document.lines().partition(|line| line.starts_with("    ") && !line.contains('`'));
+    quoted_spans(&prose.join(" "), '`').chain(blocks).map(str::to_owned).collect()
+}
+
+fn fill_placeholders(text: &str, address: &str) -> String {
+    // A user knows that a URL needs brackets. One command creates a file that others need, and the sandbox already has
+    // it.
+    let text = text.replace("//ADDRESS", "//127.0.0.1").replace("new defib-talosconfig", "new another");
+    let placeholders = SAMPLE_VALUES
+        .iter()
+        .flat_map(|(value, placeholders)| placeholders.split(' ').map(move |placeholder| (placeholder, value)));
+    placeholders.fold(text, |text, (placeholder, value)| text.replace(placeholder, &value.replace('@', address)))
+}

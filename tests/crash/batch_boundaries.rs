@@ -1,0 +1,137 @@
+//! kill −9 before and after every batch that a run writes, and a write-ahead log cut at every frame.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use defib_engine::time::UnixMs;
+use defib_journal::body::{RecordBody, TextBody};
+use defib_journal::{IntentOutcome as Row, Journal, JournalReader, WriteBatch, records};
+
+use super::{
+    FIRST_PROCESS_DURATION_S, KILLED_BY_SIGKILL, SECOND_PROCESS_DURATION_S, START_UNIX_MS, executed_step_count,
+    run_child, run_child_with_pause, step_outcomes,
+};
+
+/// A frame of the write-ahead log: its own header and one page. The log begins with a header of its own.
+const FRAME_BYTES: usize = 24 + 4_096;
+const LOG_HEADER_BYTES: usize = 32;
+
+/// More batches than a run of 400 s writes; a run that writes more fails the test.
+const MAX_BATCHES: u64 = 64;
+
+#[test]
+fn kill_at_every_batch_repeats_nothing_and_keeps_limits() {
+    let mut boundaries = 0;
+    for batch in 1..=MAX_BATCHES {
+        let mut survived = 0;
+        for moment in ["before", "after"] {
+            let dir = tempfile::tempdir().unwrap();
+            let crash = format!("{moment}:{batch}");
+            if run_child(dir.path(), &crash, 0, FIRST_PROCESS_DURATION_S).is_none() {
+                survived += 1;
+                continue;
+            }
+            boundaries += 1;
+            assert_invariants(dir.path(), &crash);
+            // Killed again right after its start, while it writes the recovered state.
+            assert_eq!(
+                run_child(dir.path(), "after:1", FIRST_PROCESS_DURATION_S, FIRST_PROCESS_DURATION_S),
+                KILLED_BY_SIGKILL,
+                "{crash}"
+            );
+            assert_invariants(dir.path(), &crash);
+            assert_eq!(
+                run_child(dir.path(), "nowhere", 2 * FIRST_PROCESS_DURATION_S, SECOND_PROCESS_DURATION_S),
+                None,
+                "{crash}"
+            );
+            assert_invariants(dir.path(), &crash);
+            assert!(step_outcomes(dir.path()).iter().all(Option::is_some), "{crash}: what was open is settled");
+        }
+        if survived == 2 {
+            assert!(boundaries >= 10, "only {boundaries} boundaries in a run that falls ill and acts");
+            return;
+        }
+    }
+    panic!("a run writes more than {MAX_BATCHES} batches");
+}
+
+/// Asserts the invariants: the journal is readable; every call was reserved first, once; at most two per hour.
+fn assert_invariants(dir: &Path, crash: &str) {
+    let intents = JournalReader::open(&dir.join("journal")).unwrap().recent_intents(100).unwrap();
+    assert_eq!(intents.unreadable_rows.count, 0, "{crash}");
+    assert!(intents.rows.len() <= 2, "{crash}: {} reservations within an hour", intents.rows.len());
+    let reserved: BTreeSet<String> = intents.rows.iter().map(|intent| intent.step.clone()).collect();
+    let called = std::fs::read_to_string(dir.join("calls")).unwrap_or_default();
+    let steps: Vec<String> = called.lines().map(|line| line.split(' ').next().unwrap_or_default().to_owned()).collect();
+    let distinct: BTreeSet<String> = steps.iter().cloned().collect();
+    assert_eq!(distinct.len(), steps.len(), "{crash}: a step was carried out twice: {called}");
+    assert!(distinct.is_subset(&reserved), "{crash}: a step was carried out that nobody reserved: {called}");
+}
+
+#[test]
+fn a_pause_that_was_confirmed_outlives_every_crash() {
+    let mut confirmed = 0;
+    for batch in 1..=MAX_BATCHES {
+        let dir = tempfile::tempdir().unwrap();
+        // Paused while the cluster is healthy; the fault begins at 311 s.
+        let killed =
+            run_child_with_pause(dir.path(), &format!("after:{batch}"), 0, FIRST_PROCESS_DURATION_S, Some(200));
+        let acknowledged = dir.path().join("reply").exists();
+        assert_eq!(run_child(dir.path(), "nowhere", FIRST_PROCESS_DURATION_S, FIRST_PROCESS_DURATION_S), None);
+        if acknowledged {
+            confirmed += 1;
+            assert_eq!(executed_step_count(dir.path()), 0, "killed after batch {batch}: paused until 3,800 s");
+        }
+        if killed.is_none() {
+            assert!(confirmed >= 2, "the pause was confirmed before the last batch");
+            return;
+        }
+    }
+    panic!("a run writes more than {MAX_BATCHES} batches");
+}
+
+#[test]
+fn truncated_wal_opens_with_its_complete_transactions() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path().join("journal");
+    assert_eq!(run_child(temp.path(), "started", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
+    let opened = Journal::open(&dir, UnixMs(START_UNIX_MS)).unwrap();
+    for number in 0..20 {
+        let record = records::new_process_record(
+            RecordBody::ShuttingDown(TextBody { text: number.to_string() }),
+            UnixMs(START_UNIX_MS),
+        );
+        super::random_kills::append_durably(
+            &opened.journal,
+            WriteBatch { records: vec![record], ..WriteBatch::default() },
+        );
+    }
+    // Copies the files while the writer is still open, as a power cut would leave them.
+    let log = std::fs::read(dir.join("journal.sqlite-wal")).unwrap();
+    let frames = (log.len() - LOG_HEADER_BYTES) / FRAME_BYTES;
+    assert!(frames >= 20, "{frames} frames");
+    let mut previous = 0;
+    for frame in 0..=frames {
+        // Cuts at the frame boundary, and in the middle of the next frame.
+        for extra in [0, FRAME_BYTES / 2] {
+            let cut = tempfile::tempdir().unwrap();
+            let end = (LOG_HEADER_BYTES + frame * FRAME_BYTES + extra).min(log.len());
+            let copy = cut.path().join("journal");
+            std::fs::create_dir(&copy).unwrap();
+            std::fs::copy(dir.join("journal.sqlite"), copy.join("journal.sqlite")).unwrap();
+            std::fs::write(copy.join("journal.sqlite-wal"), &log[..end]).unwrap();
+            let opened = Journal::open(&copy, UnixMs(START_UNIX_MS)).unwrap_or_else(|error| {
+                panic!("cut after frame {frame} and {extra} bytes: {error}");
+            });
+            // A reservation is never in the log alone, and a longer log never shows fewer records.
+            let steps: Vec<_> = opened.startup_state.intents.iter().map(|intent| intent.outcome).collect();
+            assert_eq!(steps, [Some(Row::Unknown)], "frame {frame}");
+            drop(opened);
+            let count = JournalReader::open(&copy).unwrap().recent_records(100, None, &["ending"]).unwrap().rows.len();
+            assert!(count >= previous, "frame {frame}: {count} after {previous}");
+            previous = count;
+        }
+    }
+    assert_eq!(previous, 20, "the whole log holds them all");
+}

@@ -1,0 +1,144 @@
+//! kill −9 at arbitrary moments, repeatedly on the same journal: nothing that was acknowledged as durable is lost, and
+//! no reservation is freed.
+//!
+//! A child writes as fast as it can, and logs the acknowledged writes next to the journal; its parent kills it some
+//! milliseconds later. The next child opens the same journal and compares. `make kills` does this a thousand times, a
+//! normal test run a few times.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::mpsc::channel;
+use std::time::{Duration, Instant};
+
+use defib_engine::interface::record::{JournalRecord, RecordedCommand};
+use defib_engine::time::UnixMs;
+use defib_journal::{IntentRow, Journal, NewRecord, WriteBatch, records, restore};
+use defib_system::clock::BootRelativeTime;
+
+use super::START_UNIX_MS;
+
+/// The number of kills in a normal test run.
+const KILLS: u64 = 12;
+/// The longest life of a child after its start, in microseconds: some tens of batches.
+const MAX_LIFETIME_US: u64 = 60_000;
+
+fn current_boot() -> BootRelativeTime {
+    BootRelativeTime { boot_id: "kills".to_owned(), uptime: Duration::from_secs(60) }
+}
+
+/// The child process: verifies the journal, prints what it found, and writes until it is killed.
+#[test]
+fn as_writer() {
+    let Some(dir) = std::env::var_os("KILLS_FOLDER").map(PathBuf::from) else { return };
+    let ack_path = dir.join("answered");
+    let opened = Journal::open(&dir.join("journal"), UnixMs(START_UNIX_MS)).unwrap();
+    let loaded = &opened.startup_state;
+    assert_eq!((loaded.damaged_intents.count, loaded.damaged_records.count), (0, 0), "no row is damaged");
+    assert!(loaded.interrupted_intents.len() <= 1, "it waits for each answer");
+    let saved = restore::load_saved_state(&opened, Some(&current_boot()));
+    let spent: BTreeSet<&str> = saved.reservations.iter().map(|reservation| reservation.run_id.as_str()).collect();
+    let acks = std::fs::read_to_string(&ack_path).unwrap_or_default();
+    let mut paused = 0;
+    for line in acks.lines() {
+        match line.split_once(' ') {
+            Some(("pause", number)) => paused = number.parse().unwrap(),
+            Some(("spent", run)) => assert!(spent.contains(run), "{run} was durable and is gone"),
+            _ => {}
+        }
+    }
+    let reason = saved.pauses.get("prod").map_or(0, |pause| pause.value.reason.parse::<u64>().unwrap());
+    assert!(reason >= paused, "pause {paused} was durable, the newest is {reason}");
+
+    let mut ack_log = std::fs::OpenOptions::new().append(true).create(true).open(&ack_path).unwrap();
+    println!("\nfound {}", spent.len());
+    for number in loaded.last_run_numbers.get("prod").copied().unwrap_or(0) + 1.. {
+        let run = format!("R-{number}");
+        let intent = IntentRow {
+            step: format!("prod/{run}/1"),
+            run: run.clone(),
+            cluster: "prod".to_owned(),
+            playbook: "restart-kubelet".to_owned(),
+            action: "restart-service kubelet".to_owned(),
+            node: "cp1".to_owned(),
+            action_class: "service".to_owned(),
+            reserved_at_ms: START_UNIX_MS,
+            reserved_at_uptime: Some(current_boot()),
+            ..IntentRow::default()
+        };
+        let until = UnixMs(START_UNIX_MS + 3_600_000);
+        let reason = number.to_string();
+        let pause = JournalRecord::OperatorCommand {
+            operator: "kim".to_owned(),
+            command: RecordedCommand::Pause { reason, expires_at: until, applies_to_all_clusters: false },
+        };
+        let pause: NewRecord = records::to_row(&pause, "prod", UnixMs(START_UNIX_MS), Some(&current_boot()));
+        let ended = records::outcome_row(
+            &defib_engine::interface::record::StepId(format!("prod/{run}/1")),
+            &defib_engine::interface::record::StepOutcome::Done("restarted".to_owned()),
+            UnixMs(START_UNIX_MS),
+        );
+        append_durably(&opened.journal, WriteBatch { intents: vec![intent], ..WriteBatch::default() });
+        // A single write: a line that the kill cut off would be mistaken for another run.
+        ack_log.write_all(format!("spent {run}\n").as_bytes()).unwrap();
+        append_durably(&opened.journal, WriteBatch { records: vec![pause], ..WriteBatch::default() });
+        ack_log.write_all(format!("pause {number}\n").as_bytes()).unwrap();
+        append_durably(&opened.journal, WriteBatch { outcomes: vec![ended], ..WriteBatch::default() });
+    }
+}
+
+/// Writes, and waits until it is durable.
+pub(super) fn append_durably(journal: &Journal, batch: WriteBatch) {
+    let (sender, receiver) = channel();
+    journal.append(batch, move |result| sender.send(result).unwrap());
+    receiver.recv().unwrap().unwrap();
+}
+
+fn ack_count(dir: &Path) -> usize {
+    std::fs::read_to_string(dir.join("answered")).map_or(0, |text| text.lines().count())
+}
+
+/// Starts a writer and kills it after `lifetime`, counted from its first acknowledged write if `await_first_ack` is
+/// set. Returns how many reservations the writer found.
+fn kill_after(dir: &Path, lifetime: Duration, await_first_ack: bool) -> u64 {
+    let before = ack_count(dir);
+    let started = Instant::now();
+    let mut child = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "random_kills::as_writer", "--nocapture"])
+        .env("KILLS_FOLDER", dir)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
+    let found = lines.filter_map(|line| line.strip_prefix("found ")?.parse().ok()).next();
+    if found.is_some() {
+        while await_first_ack && ack_count(dir) == before && started.elapsed() < Duration::from_secs(60) {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        std::thread::sleep(lifetime);
+    }
+    child.kill().unwrap();
+    child.wait().unwrap();
+    let mut stderr = String::new();
+    child.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
+    assert!(found.is_some(), "the writer failed by itself:\n{stderr}");
+    found.unwrap_or_default()
+}
+
+#[test]
+fn a_journal_whose_writer_is_killed_again_and_again_loses_and_refills_nothing() {
+    let temp = tempfile::tempdir().unwrap();
+    let kills = std::env::var("KILLS").map_or(KILLS, |text| text.parse().unwrap());
+    let mut found = 0;
+    for number in 0..kills {
+        // The stride is coprime with the lifetime, so every instant gets its turn.
+        let next = kill_after(temp.path(), Duration::from_micros(number * 7_919 % MAX_LIFETIME_US), number % 2 == 0);
+        assert!(next >= found, "kill {number}: {next} reservations after {found}");
+        found = next;
+    }
+    let acks = std::fs::read_to_string(temp.path().join("answered")).unwrap();
+    println!("{kills} kills: {} answers were durable, {found} reservations are kept", acks.lines().count());
+    assert!(found >= kills / 2, "only {found} reservations: every other writer had an answer");
+}

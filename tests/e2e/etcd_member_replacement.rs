@@ -1,0 +1,146 @@
+//! A real etcd member whose database was corrupted rejoins on an operator's request. A member that only has a false
+//! CORRUPT alarm is left alone.
+//!
+//! etcd periodically compares its members' databases and raises the alarm itself; here the test raises it immediately.
+//! The database is really modified and compared. Talos's machined wiping the machine and rejoining is simulated by the
+//! lab.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use defib_lab::fault::LabFault;
+use defib_lab::{LabComponent, LabNode};
+use etcd_client::{AlarmAction, AlarmOptions, AlarmType, GetOptions};
+
+use crate::etcd_quota::EtcdTestClient;
+use crate::support::{E2eContext, TestConfig, wait_until};
+
+const NODE: LabNode = LabNode::Cp3;
+const KEY: &str = "defib/e2e/replaced";
+const VALUE: &[u8] = b"what every member of this etcd keeps";
+const CHANGED: &[u8] = b"what one member of this etcd changed";
+/// The time for a member to come back, on a busy machine.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A member by its name and id, and whether it is a learner.
+type ListedMember = (String, u64, bool);
+
+fn members(stage: &E2eContext) -> Vec<ListedMember> {
+    let mut members: Vec<ListedMember> = stage.run_on_defib_host(async || {
+        let list = |client: etcd_client::Client| async move { client.cluster_client().member_list().await };
+        let list = EtcdTestClient::new(stage, LabNode::Cp1).request(list).await.unwrap();
+        list.members().iter().map(|member| (member.name().to_owned(), member.id(), member.is_learner())).collect()
+    });
+    members.sort();
+    members
+}
+
+/// Reads the test key from this member's local store.
+fn local_value(stage: &E2eContext, node: LabNode) -> Option<Vec<u8>> {
+    stage.run_on_defib_host(async || {
+        let options = || Some(GetOptions::new().with_serializable());
+        let get = |client: etcd_client::Client| async move { client.kv_client().get(KEY, options()).await };
+        let response = EtcdTestClient::new(stage, node).request(get).await.ok()?;
+        response.kvs().first().map(|kv| kv.value().to_vec())
+    })
+}
+
+fn raise_corrupt_alarm(stage: &E2eContext, id: u64) {
+    stage.run_on_defib_host(async || {
+        let raise = |client: etcd_client::Client| async move {
+            let mut options = AlarmOptions::new();
+            options.with_member(id);
+            client.maintenance_client().alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(options)).await
+        };
+        EtcdTestClient::new(stage, LabNode::Cp1).request(raise).await.unwrap();
+    });
+}
+
+/// Returns every offset of `text` in a member's database file.
+fn find_offsets(database: &PathBuf, text: &[u8]) -> Vec<usize> {
+    let bytes = std::fs::read(database).unwrap();
+    let first = text[0];
+    let candidates = bytes.iter().enumerate().filter(|(_, byte)| **byte == first).map(|(offset, _)| offset);
+    candidates.filter(|offset| bytes[*offset..].starts_with(text)).collect()
+}
+
+/// Kills the member, and changes its database before it is started again.
+fn corrupt_database(stage: &E2eContext) {
+    use std::os::unix::fs::FileExt;
+
+    let database = stage.lab.layout().node_dir(NODE).join("etcd/member/snap/db");
+    // Until then a restart would rewrite the value from the WAL.
+    wait_until("the member's database has the value", RECOVERY_TIMEOUT, || !find_offsets(&database, VALUE).is_empty());
+    stage.lab.inject_fault(LabFault::Kill(NODE, LabComponent::Etcd)).unwrap();
+    let file = std::fs::File::options().write(true).open(&database).unwrap();
+    let offsets = find_offsets(&database, VALUE);
+    offsets.iter().for_each(|offset| file.write_all_at(CHANGED, *offset as u64).unwrap());
+    file.sync_all().unwrap();
+    wait_until("the member serves what nobody wrote", RECOVERY_TIMEOUT, || {
+        local_value(stage, NODE).as_deref() == Some(CHANGED)
+    });
+}
+
+pub(crate) fn replaces_corrupt_member(stage: &E2eContext) {
+    assert_eq!(VALUE.len(), CHANGED.len());
+    let config = |name| stage.write_config(name, &[("context: lab", "context: admin")]);
+    let reset_calls =
+        || stage.lab.read_talos_calls(NODE).unwrap().into_iter().filter(|call| call.rpc == "Reset").collect::<Vec<_>>();
+    let before = members(stage);
+    let earlier = reset_calls().len();
+    let (others, target): (Vec<ListedMember>, Vec<ListedMember>) =
+        before.iter().cloned().partition(|(name, ..)| *name != NODE.name());
+    let [(_, id, false)] = target.as_slice() else { panic!("{before:?}") };
+    stage.run_on_defib_host(async || {
+        let put = |client: etcd_client::Client| async move { client.kv_client().put(KEY, VALUE, None).await.map(drop) };
+        EtcdTestClient::new(stage, LabNode::Cp1).request(put).await.unwrap();
+    });
+    let recover = |config: &TestConfig, extra_args: &str| {
+        let line = format!(
+            "recover --playbook replace-corrupt-member --node cp3 --waive-for --wait 6m --output json{extra_args}"
+        );
+        let output = stage.run_defib(config, &line.split(' ').collect::<Vec<_>>());
+        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        let report: serde_json::Value =
+            serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
+        (output.status.code(), report["result"].as_str().unwrap().to_owned(), format!("{report:#}\n{stderr}"))
+    };
+
+    raise_corrupt_alarm(stage, *id);
+    let first = config("replace-called");
+    let (code, result, details) = recover(&first, " --yes");
+    assert_eq!((code, result.as_str()), (Some(2), "declined"), "nobody typed the node's name: {details}");
+    let (code, result, details) = recover(&first, " --yes --confirm cp3");
+    assert_eq!((code, result.as_str()), (Some(1), "not-recovered"), "{details}");
+    assert!(details.contains("is like those of its peers") && details.contains("nothing was changed"), "{details}");
+    assert_eq!(
+        (members(stage), reset_calls().len()),
+        (before.clone(), earlier),
+        "a member that is called corrupt and is not"
+    );
+
+    corrupt_database(stage);
+    // The first journal has used up its one run per six hours.
+    let second = config("replace");
+    let (code, result, details) = recover(&second, " --yes --confirm cp3");
+    assert_eq!((code, result.as_str()), (Some(0), "recovered"), "{details}");
+    wait_until("it votes", RECOVERY_TIMEOUT, || {
+        members(stage).len() == 3 && members(stage).iter().all(|(.., learner)| !learner)
+    });
+    let after = members(stage);
+    assert!(others.iter().all(|member| after.contains(member)), "{before:?} {after:?}");
+    assert!(after.iter().all(|(_, member_id, _)| member_id != id), "it is another member: {after:?}");
+    assert_eq!(local_value(stage, NODE).as_deref(), Some(VALUE), "with the others' data");
+    let calls: Vec<_> = reset_calls()
+        .split_off(earlier)
+        .into_iter()
+        .map(|call| (call.argument, call.caller_roles, call.grpc_status))
+        .collect();
+    assert_eq!(calls, [("EPHEMERAL".to_owned(), "os:admin".to_owned(), "OK".to_owned())]);
+    let evidence = std::fs::read_dir(second.journal_dir.join("evidence")).unwrap().flatten().map(|entry| entry.path());
+    let snapshots: Vec<PathBuf> =
+        evidence.filter(|path| path.extension().is_some_and(|extension| extension == "db")).collect();
+    let [snapshot] = snapshots.as_slice() else { panic!("{snapshots:?}") };
+    assert!(!find_offsets(snapshot, VALUE).is_empty(), "the snapshot has it");
+}

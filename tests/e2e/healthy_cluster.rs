@@ -1,0 +1,75 @@
+//! A healthy cluster is reported as healthy, and stays so: here on machines without Talos, in [`crate::talos`] on Talos
+//! machines.
+
+use std::time::{Duration, Instant};
+
+use defib_engine::diagnosis;
+use defib_engine::finding::Severity;
+use defib_lab::{LabFault, LabNode};
+use serde_json::Value;
+
+use crate::support::{DaemonProcess, E2eContext, TestConfig, wait_until};
+
+/// `make nightly` runs with `HEALTHY_MINUTES=10`.
+const DEFAULT_MINUTES: u64 = 2;
+
+/// Returns every finding that was ever raised, except advice.
+fn raised_findings(daemon: &DaemonProcess) -> Vec<String> {
+    let is_advice = |name: &str| diagnosis::find_rule(name).is_some_and(|rule| rule.severity == Severity::Advice);
+    let records = daemon.journal_records("finding");
+    let raised = records.iter().map(|row| &row.raw_body).filter(|body| body["change"] == "raised");
+    raised.filter(|body| !body["finding"].as_str().is_some_and(is_advice)).map(Value::to_string).collect()
+}
+
+/// Returns the first result in which no API server is slow. One that has just started on a busy machine really is.
+fn await_warm<T>(check: impl Fn() -> T, is_slow: impl Fn(&T) -> bool) -> T {
+    let mut result = None;
+    wait_until("the API servers have warmed up", Duration::from_secs(120), || {
+        result = Some(check()).filter(|result| !is_slow(result));
+        result.is_some()
+    });
+    result.unwrap()
+}
+
+/// Checks once, then monitors for minutes. `layers` has the expected cell of each layer's row in `check`. Returns the
+/// daemon, which still runs.
+pub(crate) fn assert_stays_healthy(
+    stage: &E2eContext,
+    config: &TestConfig,
+    layers: [(&str, &str); 3],
+) -> DaemonProcess {
+    let (code, report) =
+        await_warm(|| stage.run_check_json(config), |(_, report)| report.to_string().contains("/readyz takes"));
+    assert_eq!((code, &report["state"]), (0, &"well".into()), "{report:#}");
+    let text = || String::from_utf8(stage.run_defib(config, &["check"]).stdout).unwrap();
+    let text = await_warm(text, |text| text.starts_with("! AT RISK") && text.contains("slow"));
+    assert!(text.starts_with("✓ HEALTHY lab"), "{text}");
+    for (layer, cell) in layers {
+        let line = text.lines().find(|line| line.starts_with(layer)).unwrap_or_else(|| panic!("{text}"));
+        assert_eq!(line.matches(cell).count(), LabNode::CONTROL_PLANES.len(), "{text}");
+    }
+
+    let minutes = std::env::var("HEALTHY_MINUTES").map_or(DEFAULT_MINUTES, |minutes| minutes.parse().unwrap());
+    let daemon = stage.spawn_daemon(config);
+    let state = || stage.run_status_json(config)["state"].clone();
+    wait_until("the cluster was judged", Duration::from_secs(60), || state() == "well");
+    let since = Instant::now();
+    while since.elapsed() < Duration::from_secs(minutes * 60) {
+        let found = raised_findings(&daemon);
+        assert!(found.is_empty(), "after {} s: {found:#?}", since.elapsed().as_secs());
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    assert_eq!(state(), "well");
+    assert_eq!(daemon.journal_intent_count(), 0);
+    daemon
+}
+
+/// As on kubeadm, k3s or rke2: nobody listens at port 50000, and the configuration has no `talos`.
+pub(crate) fn stays_healthy_without_talos(stage: &E2eContext) {
+    LabNode::CONTROL_PLANES
+        .into_iter()
+        .for_each(|node| stage.lab.inject_fault(LabFault::CloseTalosPort(node)).unwrap());
+    let config = stage.write_config("no-talos", &[("    talos: { talosconfig: talosconfig, context: lab }\n", "")]);
+    let layers = [("machine", "- not watched"), ("etcd", "✓ ok"), ("apiserver", "✓ ok")];
+    assert!(assert_stays_healthy(stage, &config, layers).terminate().success());
+}

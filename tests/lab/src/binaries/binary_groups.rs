@@ -1,0 +1,269 @@
+//! The binaries that the lab builds and their Go modules, pinned by version and by the hashes in each `go.sum`.
+
+use super::conda::CondaEnvironment;
+
+/// Binaries that are built together.
+pub(super) struct BinaryGroup {
+    pub(super) name: &'static str,
+    /// The version that is built.
+    pub(super) version: &'static str,
+    /// The typical build time on two cores, for display.
+    pub(super) typical_build_duration: &'static str,
+    pub(super) go_mod: &'static str,
+    pub(super) go_sum: &'static str,
+    /// The source files of the lab's own binary. Empty if the modules provide complete binaries.
+    pub(super) own_source_files: &'static [(&'static str, &'static str)],
+    pub(super) ldflags: &'static str,
+    /// Comma-separated build tags.
+    pub(super) build_tags: &'static str,
+    /// Module files that are copied unchanged next to the binaries: the module, the path in it, and the local name.
+    pub(super) copied_module_files: &'static [(&'static str, &'static str, &'static str)],
+    pub(super) binaries: &'static [BinarySpec],
+    /// The acceptable versions of preinstalled binaries, or `None` if only the pinned build is allowed.
+    pub(super) accepted_preinstalled_versions: Option<SupportedVersions>,
+    /// The conda-forge packages that contain these binaries, if any.
+    pub(super) conda_environment: Option<CondaEnvironment>,
+}
+
+/// The versions that the lab supports, as a predicate and as text.
+pub(super) struct SupportedVersions {
+    pub(super) accepts_major_minor: fn(u32, u32) -> bool,
+    pub(super) description: &'static str,
+}
+
+pub(super) struct BinarySpec {
+    pub(super) name: &'static str,
+    pub(super) go_package: &'static str,
+    /// Whether the binary is safe to run in place.
+    pub(super) is_safe_to_run: bool,
+}
+
+impl BinarySpec {
+    const fn new(name: &'static str, package: &'static str) -> BinarySpec {
+        BinarySpec { name, go_package: package, is_safe_to_run: true }
+    }
+}
+
+const KUBERNETES_LDFLAGS: &str = "-s -w -X k8s.io/component-base/version.gitVersion=v1.34.4 \
+    -X k8s.io/component-base/version.gitMajor=1 -X k8s.io/component-base/version.gitMinor=34";
+
+const CONDA_KUBERNETES: CondaEnvironment = CondaEnvironment {
+    name: "kubernetes",
+    packages: &["kubernetes-server", "kubernetes-node", "kubernetes-client"],
+    version: "1.34.3",
+};
+
+/// The binaries that every lab needs.
+pub(super) const LAB_BINARIES: [BinaryGroup; 3] = [
+    BinaryGroup {
+        name: "etcd",
+        version: "3.6.16",
+        typical_build_duration: "a minute",
+        go_mod: include_str!("../../programs/etcd/go.mod"),
+        go_sum: include_str!("../../programs/etcd/go.sum"),
+        own_source_files: &[],
+        ldflags: "-s -w",
+        build_tags: "",
+        copied_module_files: &[],
+        binaries: &[BinarySpec::new("etcd", "go.etcd.io/etcd/server/v3")],
+        accepted_preinstalled_versions: Some(SupportedVersions {
+            accepts_major_minor: |major, _| major == 3,
+            description: "3.x",
+        }),
+        conda_environment: None,
+    },
+    BinaryGroup {
+        name: "Talos's machinery",
+        version: "1.13.9",
+        typical_build_duration: "a minute",
+        go_mod: include_str!("../../programs/talos/go.mod"),
+        go_sum: include_str!("../../programs/talos/go.sum"),
+        own_source_files: &[
+            ("ask.go", include_str!("../../programs/talos/ask.go")),
+            ("credentials.go", include_str!("../../programs/talos/credentials.go")),
+            ("main.go", include_str!("../../programs/talos/main.go")),
+            ("node.go", include_str!("../../programs/talos/node.go")),
+            ("services.go", include_str!("../../programs/talos/services.go")),
+        ],
+        ldflags: "-s -w",
+        build_tags: "",
+        copied_module_files: &[],
+        binaries: &[BinarySpec::new("lab-talos", ".")],
+        accepted_preinstalled_versions: None,
+        conda_environment: None,
+    },
+    BinaryGroup {
+        name: "Kubernetes",
+        version: "1.34.4",
+        typical_build_duration: "six minutes",
+        go_mod: include_str!("../../programs/kubernetes/go.mod"),
+        go_sum: include_str!("../../programs/kubernetes/go.sum"),
+        own_source_files: &[],
+        ldflags: KUBERNETES_LDFLAGS,
+        build_tags: "",
+        copied_module_files: &[],
+        binaries: &[
+            BinarySpec::new("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver"),
+            BinarySpec::new("kube-controller-manager", "k8s.io/kubernetes/cmd/kube-controller-manager"),
+            BinarySpec::new("kubelet", "k8s.io/kubernetes/cmd/kubelet"),
+        ],
+        accepted_preinstalled_versions: Some(SupportedVersions {
+            accepts_major_minor: |major, minor| major == 1 && (31..=35).contains(&minor),
+            description: "1.31 to 1.35",
+        }),
+        conda_environment: Some(CONDA_KUBERNETES),
+    },
+];
+
+/// Third-party binaries that only tests use, to verify the lab and defib.
+pub(super) const TALOSCTL_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
+    name: "Talos",
+    version: "1.13.9",
+    typical_build_duration: "three minutes",
+    go_mod: include_str!("../../programs/talosctl/go.mod"),
+    go_sum: include_str!("../../programs/talosctl/go.sum"),
+    own_source_files: &[],
+    ldflags: "-s -w",
+    build_tags: "",
+    copied_module_files: &[],
+    binaries: &[BinarySpec::new("talosctl", "github.com/siderolabs/talos/cmd/talosctl")],
+    accepted_preinstalled_versions: None,
+    conda_environment: None,
+}];
+
+/// The other tools whose commands defib prints.
+pub(super) const KUBERNETES_AND_ETCD_CLIS: [BinaryGroup; 3] = [
+    BinaryGroup {
+        name: "the clients for Kubernetes",
+        version: "1.34.4",
+        typical_build_duration: "two minutes",
+        go_mod: include_str!("../../programs/clients/go.mod"),
+        go_sum: include_str!("../../programs/clients/go.sum"),
+        own_source_files: &[],
+        ldflags: KUBERNETES_LDFLAGS,
+        build_tags: "",
+        copied_module_files: &[],
+        binaries: &[
+            BinarySpec::new("kubectl", "k8s.io/kubernetes/cmd/kubectl"),
+            BinarySpec::new("kubeadm", "k8s.io/kubernetes/cmd/kubeadm"),
+        ],
+        accepted_preinstalled_versions: None,
+        conda_environment: Some(CONDA_KUBERNETES),
+    },
+    BinaryGroup {
+        name: "cri-tools",
+        version: "1.34.0",
+        typical_build_duration: "a minute",
+        go_mod: include_str!("../../programs/clients/go.mod"),
+        go_sum: include_str!("../../programs/clients/go.sum"),
+        own_source_files: &[],
+        ldflags: "-s -w",
+        build_tags: "",
+        copied_module_files: &[],
+        binaries: &[BinarySpec::new("crictl", "sigs.k8s.io/cri-tools/cmd/crictl")],
+        accepted_preinstalled_versions: None,
+        conda_environment: None,
+    },
+    BinaryGroup {
+        name: "the clients for etcd",
+        version: "3.6.16",
+        typical_build_duration: "half a minute",
+        go_mod: include_str!("../../programs/clients/go.mod"),
+        go_sum: include_str!("../../programs/clients/go.sum"),
+        own_source_files: &[],
+        ldflags: "-s -w",
+        build_tags: "",
+        copied_module_files: &[],
+        binaries: &[
+            BinarySpec::new("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
+            BinarySpec::new("etcdutl", "go.etcd.io/etcd/etcdutl/v3"),
+        ],
+        accepted_preinstalled_versions: None,
+        conda_environment: None,
+    },
+];
+
+/// The binaries of a real Talos node, in addition to those of every lab.
+pub(super) const TALOS_NODE_BINARIES: [BinaryGroup; 2] = [
+    BinaryGroup {
+        name: "Talos's machined",
+        version: "1.13.9",
+        typical_build_duration: "two minutes",
+        go_mod: include_str!("../../programs/machined/go.mod"),
+        go_sum: include_str!("../../programs/machined/go.sum"),
+        own_source_files: &[],
+        ldflags: "-s -w",
+        build_tags: "",
+        copied_module_files: &[
+            ("github.com/siderolabs/talos", "hack/containerd.toml", "containerd.toml"),
+            ("github.com/siderolabs/talos", "hack/cri-containerd.toml", "cri-containerd.toml"),
+            ("github.com/siderolabs/talos", "hack/cri-plugin.part", "cri-plugin.part"),
+            ("github.com/siderolabs/talos", "hack/nfsmount.conf", "nfsmount.conf"),
+            ("github.com/siderolabs/talos/pkg/machinery", "version/os-release", "os-release"),
+        ],
+        // Outside its container, machined reboots the machine, even with --help.
+        binaries: &[BinarySpec {
+            name: "machined",
+            go_package: "github.com/siderolabs/talos/internal/app/machined",
+            is_safe_to_run: false,
+        }],
+        accepted_preinstalled_versions: None,
+        conda_environment: None,
+    },
+    BinaryGroup {
+        name: "containerd",
+        version: "2.2.4",
+        typical_build_duration: "a minute",
+        go_mod: include_str!("../../programs/containerd/go.mod"),
+        go_sum: include_str!("../../programs/containerd/go.sum"),
+        own_source_files: &[("main.go", include_str!("../../programs/containerd/main.go"))],
+        ldflags: "-s -w",
+        build_tags: "no_btrfs,no_zfs,no_devmapper",
+        copied_module_files: &[],
+        binaries: &[
+            BinarySpec::new("containerd", "github.com/containerd/containerd/v2/cmd/containerd"),
+            BinarySpec::new(
+                "containerd-shim-runc-v2",
+                "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2",
+            ),
+            BinarySpec::new("lab-runc", "."),
+        ],
+        accepted_preinstalled_versions: None,
+        conda_environment: None,
+    },
+];
+
+/// A third-party client that verifies the lab's Proxmox.
+pub(super) const PROXMOX_CLIENT_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
+    name: "go-proxmox",
+    version: "0.8.2",
+    typical_build_duration: "half a minute",
+    go_mod: include_str!("../../programs/proxmox/go.mod"),
+    go_sum: include_str!("../../programs/proxmox/go.sum"),
+    own_source_files: &[("main.go", include_str!("../../programs/proxmox/main.go"))],
+    ldflags: "-s -w",
+    build_tags: "",
+    copied_module_files: &[],
+    binaries: &[BinarySpec::new("lab-proxmox", ".")],
+    accepted_preinstalled_versions: None,
+    conda_environment: None,
+}];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accepts_only_supported_versions() {
+        let is_supported = |name: &str, major, minor| {
+            let group = LAB_BINARIES.iter().find(|group| group.name == name).unwrap();
+            (group.accepted_preinstalled_versions.as_ref().unwrap().accepts_major_minor)(major, minor)
+        };
+        assert!(is_supported("etcd", 3, 5) && !is_supported("etcd", 2, 3));
+        assert!(
+            is_supported("Kubernetes", 1, 31)
+                && !is_supported("Kubernetes", 1, 36)
+                && !is_supported("Kubernetes", 2, 34)
+        );
+    }
+}

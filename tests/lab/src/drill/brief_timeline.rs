@@ -1,0 +1,151 @@
+//! The short form of a drill's timeline, for `make demo`: the faults, the root cause, the repair and its result.
+//!
+//! Selects lines from the full timeline, rephrases those of defib's daemon, and wraps them for a terminal. The number
+//! of lines is bounded, whatever the cluster does.
+
+use std::collections::BTreeSet;
+
+use super::timeline::TimelineSource;
+
+const COLUMNS: usize = 80;
+/// The width of the time and the speaker.
+const INDENT: usize = 20;
+/// No further events are shown after this many lines. `make demo` prints at most 60 in all.
+pub(super) const MAX_LINES: usize = 44;
+/// Events that are only context use at most this many lines, so that the repair always fits.
+const MAX_CONTEXT_LINES: usize = 16;
+
+/// Selects and formats the events.
+#[derive(Default)]
+pub(super) struct BriefTimeline {
+    /// The topics that were shown. Each is shown once.
+    topics: BTreeSet<String>,
+    lines: usize,
+    context_lines: usize,
+}
+
+struct BriefEvent {
+    speaker: &'static str,
+    text: String,
+    /// Further events with this topic are not shown.
+    topic: String,
+    is_context: bool,
+}
+
+impl BriefEvent {
+    fn main(speaker: &'static str, text: String) -> BriefEvent {
+        BriefEvent { speaker, topic: text.clone(), text, is_context: false }
+    }
+
+    fn context(speaker: &'static str, topic: &str, text: String) -> BriefEvent {
+        BriefEvent { speaker, text, topic: topic.to_owned(), is_context: true }
+    }
+}
+
+impl BriefTimeline {
+    /// Returns the text to show for a line of the full timeline, if any. `time` is the time since the first fault.
+    pub(super) fn format_line_if_shown(&mut self, time: &str, source: TimelineSource, line: &str) -> Option<String> {
+        let event = match source {
+            TimelineSource::Milestone => BriefEvent::main("cluster", line.to_owned()),
+            TimelineSource::Defib => daemon_event(line)?,
+            TimelineSource::Lab | TimelineSource::Probe => return None,
+        };
+        let lines = wrap(&format!("{time:>9}  {:<8}", event.speaker), &event.text);
+        let context_lines = self.context_lines + if event.is_context { lines.len() } else { 0 };
+        let fits = self.lines + lines.len() <= MAX_LINES && context_lines <= MAX_CONTEXT_LINES;
+        if !fits || !self.topics.insert(event.topic) {
+            return None;
+        }
+        self.lines += lines.len();
+        self.context_lines = context_lines;
+        Some(lines.join("\n"))
+    }
+}
+
+/// Rephrases a line of `defib run`, which has the form `TIME LABEL TEXT`.
+fn daemon_event(line: &str) -> Option<BriefEvent> {
+    let (label, text) = line.split_once(' ')?.1.split_once(' ')?;
+    let (subject, detail) = text.trim_start().split_once(": ")?;
+    let words: Vec<&str> = subject.split(' ').collect();
+    Some(match (label, words.as_slice()) {
+        ("incident", _) => {
+            let root = detail.split_once("root cause is ")?.1.split([';', ',']).next()?;
+            let (finding, node) = root.split_once(' ').unwrap_or((root, "cluster"));
+            let location = if node == "cluster" { String::new() } else { format!(" on {node}") };
+            BriefEvent::context("defib", finding, format!("names a root cause: {finding}{location}"))
+        }
+        ("hold", ["restart-kubelet", node]) => {
+            let reason = detail.strip_prefix("quorum: ")?.split("; ").next()?;
+            BriefEvent::context("defib", "quorum", format!("does not restart the kubelet on {node} yet: {reason}"))
+        }
+        ("decision", [_, playbook, "on", node, ..]) => {
+            let checks = detail.split([';', ',']).next()?;
+            BriefEvent::main("defib", format!("runs the playbook {playbook} on {node}: {checks}"))
+        }
+        ("run", [_, "recovered"]) => BriefEvent::main("defib", "verified the repair".to_owned()),
+        ("run", [_, state]) => BriefEvent::main("defib", format!("the playbook ended ({state}): {detail}")),
+        _ => return None,
+    })
+}
+
+/// Wraps `text` behind `prefix`. Further lines are indented.
+fn wrap(prefix: &str, text: &str) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut line = prefix.to_owned();
+    for word in text.split_whitespace() {
+        if line.chars().count() + 1 + word.chars().count() > COLUMNS {
+            lines.push(std::mem::replace(&mut line, " ".repeat(INDENT - 1)));
+        }
+        line.push(' ');
+        line.push_str(word);
+    }
+    lines.push(line);
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DECISION: &str =
+        "17:04:12Z decision  R-1 restart-kubelet on cp2 for I-1: all 15 checks passed; UNPROVEN playbook";
+
+    #[test]
+    fn the_repair_is_shown_and_other_blocked_playbooks_are_not() {
+        let mut brief = BriefTimeline::default();
+        let blocker = "17:03:40Z hold      reboot-wedged cp1: authority: it is not allowed; allow it";
+        assert_eq!(brief.format_line_if_shown("1.0 s", TimelineSource::Defib, blocker), None);
+        let shown = brief.format_line_if_shown("190.2 s", TimelineSource::Defib, DECISION).unwrap();
+        let expected =
+            "  190.2 s  defib    runs the playbook restart-kubelet on cp2: all 15 checks\n                    passed";
+        assert_eq!(shown, expected);
+    }
+
+    #[test]
+    fn a_root_cause_is_shown_once() {
+        let mut brief = BriefTimeline::default();
+        let line = "17:03:37Z incident  I-1 open: root cause is apiserver-hung cp2";
+        assert!(
+            brief
+                .format_line_if_shown("5.0 s", TimelineSource::Defib, line)
+                .unwrap()
+                .ends_with("root cause: apiserver-hung on cp2")
+        );
+        assert_eq!(brief.format_line_if_shown("6.0 s", TimelineSource::Defib, line), None);
+    }
+
+    #[test]
+    fn a_noisy_outage_leaves_room_for_the_repair_and_stays_within_the_limit() {
+        let mut brief = BriefTimeline::default();
+        let mut shown = Vec::new();
+        for number in 0..500 {
+            let line = format!("17:03:37Z incident  I-1 open: root cause is finding-{number} cp2");
+            shown.extend(brief.format_line_if_shown("5.0 s", TimelineSource::Defib, &line));
+        }
+        shown.push(brief.format_line_if_shown("9.0 s", TimelineSource::Defib, DECISION).unwrap());
+        shown.extend((0..500).filter_map(|number| {
+            brief.format_line_if_shown("9.0 s", TimelineSource::Milestone, &format!("event {number}"))
+        }));
+        assert_eq!(shown.join("\n").lines().count(), MAX_LINES);
+    }
+}

@@ -1,0 +1,491 @@
+//! The drill `lost-caller`: the client that asked Talos to restart a kubelet disconnects before Talos has started it
+//! again.
+//!
+//! Talos starts a service that it stopped only if the caller is still waiting. In each round an API server dies under a
+//! frozen kubelet, and defib restarts that kubelet, which takes seconds as it may on a real machine. At some point
+//! during the restart defib is terminated, killed or interrupted, or loses its network. The round passes if, within 60
+//! s of defib's exit or of the network's return, the kubelet runs and keeps running, after at most one restart and one
+//! start. In two rounds of six, another client's restart is cut off instead, next to a defib that may act and, in one
+//! of the two, has had its own restart request lost: only that other client may start the kubelet. Every round has a
+//! fresh journal. Does not evaluate availability, which other drills do.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use serde::Serialize;
+
+use super::back_off::all_targets_ready;
+use super::clock::{UnixMs, now_ms, poll_until};
+use super::context::{self, DrillContext};
+use super::defib_process::{self, DefibProcess};
+use super::journal::DrillJournal;
+use super::timeline::{DrillTimeline, TimelineOutput, TimelineSource};
+use super::{DrillError, artifacts};
+use crate::layout::LabNode;
+use crate::{Lab, LabError};
+
+/// The built-in playbook that restarts the kubelet, without its delays.
+const PLAYBOOK: &str = "\
+name: restart-kubelet
+when: { finding: apiserver-down, for: 1s }
+require: [ talos-reachable ]
+limits: { per-node: 1 per 1h, per-cluster: 1 per 1h, cooldown: 5m }
+steps:
+  - restart-service: { service: kubelet, deadline: 60s }
+verify: { cleared: apiserver-down, within: 180s, steady-for: 20s }
+on-failure: reboot-unrevived
+";
+/// How long a kubelet takes to stop.
+const KUBELET_STOP_DELAY: Duration = Duration::from_secs(2);
+/// Callers disconnect at times that are spread over this period: before, during and after the restart.
+const SPREAD_MS: u64 = 3_000;
+/// The kubelet must run again within this time, and keep running for `STABLE_PERIOD`.
+const KUBELET_START_TIMEOUT: Duration = Duration::from_secs(60);
+const STABLE_PERIOD: Duration = Duration::from_secs(8);
+/// A supervisor restarts a killed defib after this delay.
+const SUPERVISOR_DELAY: Duration = Duration::from_secs(2);
+/// How long the network is down.
+const PARTITION_DURATION: Duration = Duration::from_secs(10);
+/// How long a kubelet that another client stopped is watched: longer than a repair takes.
+const HANDS_OFF_PERIOD: Duration = Duration::from_secs(30);
+/// The other client acts this long after defib's lost restart: an earlier stop could be the effect of that restart.
+const OTHER_CLIENT_DELAY: Duration = Duration::from_secs(10);
+/// defib waits for Talos for at most two minutes.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(130);
+const READY_TIMEOUT: Duration = Duration::from_secs(180);
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Options of the drill.
+#[derive(Clone, Debug)]
+pub struct ClientDisconnectOptions {
+    /// How many rounds.
+    pub round_count: u64,
+    /// See [`super::DrillOptions::defib_binary`].
+    pub defib_binary: Option<PathBuf>,
+    /// A directory for the timeline and the lab's logs.
+    pub artifacts_dir: Option<PathBuf>,
+}
+
+/// Which caller disconnected, and how.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ClientDisconnectKind {
+    /// `defib run` got SIGTERM.
+    Terminated,
+    /// `defib run` got SIGKILL, and was started again.
+    Killed,
+    /// `defib recover` got SIGINT.
+    Interrupted,
+    /// The defib host lost its network for a while.
+    CutOff,
+    /// Another process's restart was cut off, of which defib knows nothing.
+    SomebodyElses,
+    /// The same, after a restart of defib's own never reached Talos.
+    NeverBegun,
+}
+
+/// The result of one round.
+#[derive(Clone, Debug, Serialize)]
+pub struct ClientDisconnectRound {
+    /// Its number, from 1.
+    pub number: u64,
+    /// Which caller disconnected.
+    pub loss: ClientDisconnectKind,
+    /// How long after the restart was reserved.
+    pub after_ms: u64,
+    /// The node of the kubelet.
+    pub node: String,
+    /// How long after the caller's exit, or the network's return, the kubelet ran stably; `None` if it did not.
+    pub runs_after_ms: Option<u64>,
+    /// Whether a repair started the kubelet.
+    pub repaired: bool,
+    /// The violated expectations.
+    pub violations: Vec<String>,
+}
+
+/// The results of all rounds.
+#[derive(Clone, Debug, Serialize)]
+pub struct ClientDisconnectReport {
+    /// Every round went as it should.
+    #[serde(rename = "passed")]
+    pub has_passed: bool,
+    pub rounds: Vec<ClientDisconnectRound>,
+}
+
+/// Runs all rounds on the running lab, or on one that it starts and stops. Passes a line for each round to `report`.
+///
+/// # Errors
+/// [`DrillError`] if a round could not be run.
+pub fn run_client_disconnect_drill(
+    options: &ClientDisconnectOptions,
+    report: fn(&str),
+) -> Result<ClientDisconnectReport, DrillError> {
+    let binary = defib_process::find_defib_binary(options.defib_binary.clone())?;
+    let timeline = std::sync::Arc::new(DrillTimeline::new(TimelineOutput::Hidden));
+    let (lab, started_lab) = context::attach_or_start_lab(&timeline)?;
+    let claim = lab.lock_exclusively()?;
+    let result = run_rounds(options, &lab, binary, &timeline, report);
+    drop(claim);
+    let saved = options.artifacts_dir.as_deref().map_or(Ok(()), |dir| {
+        artifacts::save_journal_config_and_logs(dir, lab.layout())
+            .and_then(|()| artifacts::save_timeline_and_verdict(dir, &timeline.text(), None))
+    });
+    if started_lab {
+        lab.tear_down_self()?
+    } else {
+        lab.heal()?
+    }
+    saved?;
+    result
+}
+
+fn run_rounds(
+    options: &ClientDisconnectOptions,
+    lab: &Lab,
+    binary: PathBuf,
+    timeline: &std::sync::Arc<DrillTimeline>,
+    report: fn(&str),
+) -> Result<ClientDisconnectReport, DrillError> {
+    let stage = DrillContext::new(lab, Some(binary), std::sync::Arc::clone(timeline))?;
+    let mut rounds = Vec::new();
+    for number in 1..=options.round_count {
+        stage.readyz_probes.wait_for_target_states(
+            "every API server and the VIP to be ready",
+            READY_TIMEOUT,
+            all_targets_ready,
+        )?;
+        let round = RoundRunner::new(&stage, number)?.run()?;
+        report(&format_round(&round, options.round_count));
+        rounds.push(round);
+    }
+    Ok(ClientDisconnectReport { has_passed: rounds.iter().all(|round| round.violations.is_empty()), rounds })
+}
+
+/// A defib instance with its own journal and configuration.
+struct DefibInstance {
+    config: PathBuf,
+    journal: PathBuf,
+    log: PathBuf,
+}
+
+impl DefibInstance {
+    /// With `allow_restart`, the instance may restart kubelets automatically.
+    fn new(stage: &DrillContext<'_>, name: &str, allow_restart: bool) -> Result<DefibInstance, DrillError> {
+        let run = stage.layout.run_dir();
+        let file_error = |source, path: &Path| DrillError::Lab(LabError::File { path: path.to_owned(), source });
+        let template = stage.layout.drill_config_file();
+        let mut text = std::fs::read_to_string(&template).map_err(|source| file_error(source, &template))?;
+        let journal = run.join(name);
+        let playbooks = run.join("lost-caller-playbooks");
+        for path in [&journal.with_extension("mark"), &journal] {
+            context::remove_if_exists(path).map_err(|source| DrillError::Cleanup { path: path.clone(), source })?;
+        }
+        text = text.replace("journal: drill-journal", &format!("journal: {name}"));
+        text = text.replace("playbooks: drill-playbooks", "playbooks: lost-caller-playbooks");
+        if !allow_restart {
+            text = text.replace("arm-unproven: [restart-kubelet]", "arm: []");
+        }
+        std::fs::create_dir_all(&playbooks).map_err(|source| file_error(source, &playbooks))?;
+        let playbook = playbooks.join("restart-kubelet.yaml");
+        std::fs::write(&playbook, PLAYBOOK).map_err(|source| file_error(source, &playbook))?;
+        let config = run.join(format!("{name}.yaml"));
+        std::fs::write(&config, text).map_err(|source| file_error(source, &config))?;
+        Ok(DefibInstance { config, journal: journal.join("journal.sqlite"), log: run.join(format!("{name}.log")) })
+    }
+
+    fn run(&self, stage: &DrillContext<'_>) -> Result<DefibProcess, DrillError> {
+        let defib = stage.spawn_defib_with_config(&self.config, &["run"], &self.log)?;
+        poll_until("defib's /readyz", READY_TIMEOUT, || stage.defib_is_ready().then_some(()))?;
+        Ok(defib)
+    }
+
+    fn recover(&self, stage: &DrillContext<'_>, node: LabNode) -> Result<DefibProcess, DrillError> {
+        let args = ["recover", "--yes", "--waive-for", "--wait", "60s", "--playbook", "restart-kubelet", "--node"];
+        stage.spawn_defib_with_config(&self.config, &[&args[..], &[node.name()]].concat(), &self.log)
+    }
+
+    /// Waits until the restart is reserved, and returns that time.
+    fn await_reservation(&self) -> Result<UnixMs, DrillError> {
+        let reserved = || DrillJournal::read(&self.journal).ok()?.intents.first().map(|intent| intent.reserved_at);
+        Ok(poll_until("the restart to be reserved", RESERVE_TIMEOUT, reserved)?)
+    }
+}
+
+struct RoundRunner<'a> {
+    stage: &'a DrillContext<'a>,
+    node: LabNode,
+    started_at: UnixMs,
+    round: ClientDisconnectRound,
+}
+
+impl<'a> RoundRunner<'a> {
+    fn new(stage: &'a DrillContext<'a>, number: u64) -> Result<RoundRunner<'a>, DrillError> {
+        let losses = [
+            ClientDisconnectKind::Terminated,
+            ClientDisconnectKind::Killed,
+            ClientDisconnectKind::Interrupted,
+            ClientDisconnectKind::CutOff,
+            ClientDisconnectKind::SomebodyElses,
+            ClientDisconnectKind::NeverBegun,
+        ];
+        let wrap_index = |number: u64, len: usize| usize::try_from(number).unwrap_or(0) % len;
+        let loss = losses.get(wrap_index(number - 1, losses.len())).copied().unwrap_or(ClientDisconnectKind::Killed);
+        // Rotate, so that each kind of loss occurs on each node.
+        let turn = number + (number - 1) / losses.len() as u64;
+        let node = LabNode::CONTROL_PLANES
+            .get(wrap_index(turn, LabNode::CONTROL_PLANES.len()))
+            .copied()
+            .unwrap_or(LabNode::Cp1);
+        // Golden-ratio steps are evenly distributed for any number of rounds.
+        let after_ms = match loss {
+            // These rounds only show something if the other client's restart is really cut off.
+            ClientDisconnectKind::SomebodyElses | ClientDisconnectKind::NeverBegun => 500,
+            _ => number * 618 * SPREAD_MS / 1_000 % SPREAD_MS,
+        };
+        let round = ClientDisconnectRound {
+            number,
+            loss,
+            after_ms,
+            node: node.to_string(),
+            runs_after_ms: None,
+            repaired: false,
+            violations: Vec::new(),
+        };
+        stage.timeline.log(TimelineSource::Lab, format!("round {number}: {loss:?} on {node} after {after_ms} ms"));
+        Ok(RoundRunner { stage, node, started_at: now_ms(), round })
+    }
+
+    fn run(mut self) -> Result<ClientDisconnectRound, DrillError> {
+        let stage = self.stage;
+        let instance =
+            DefibInstance::new(stage, "lost-caller", self.round.loss != ClientDisconnectKind::SomebodyElses)?;
+        match self.round.loss {
+            ClientDisconnectKind::Terminated => {
+                let mut defib = instance.run(stage)?;
+                self.signal_during_restart(&instance, &mut defib, Signal::SIGTERM)?;
+                self.expect_exit(&mut defib);
+                self.await_stable_kubelet(now_ms());
+            }
+            ClientDisconnectKind::Interrupted => {
+                self.inject_fault()?;
+                let mut defib = instance.recover(stage, self.node)?;
+                self.signal_during_restart(&instance, &mut defib, Signal::SIGINT)?;
+                self.expect_exit(&mut defib);
+                self.await_stable_kubelet(now_ms());
+            }
+            ClientDisconnectKind::Killed => {
+                let mut defib = instance.run(stage)?;
+                self.signal_during_restart(&instance, &mut defib, Signal::SIGKILL)?;
+                let killed = now_ms();
+                std::thread::sleep(SUPERVISOR_DELAY);
+                let restarted = instance.run(stage)?;
+                self.await_stable_kubelet(killed);
+                drop(restarted);
+            }
+            ClientDisconnectKind::CutOff => {
+                let defib = instance.run(stage)?;
+                self.inject_fault()?;
+                let reserved = instance.await_reservation()?;
+                let stage = self.stage;
+                self.run_at_offset(reserved, || stage.cut_talos_connections())?;
+                std::thread::sleep(PARTITION_DURATION);
+                stage.set_defib_host_isolated(false)?;
+                self.await_stable_kubelet(now_ms());
+                drop(defib);
+            }
+            ClientDisconnectKind::SomebodyElses | ClientDisconnectKind::NeverBegun => {
+                self.run_with_other_client(&instance)?
+            }
+        }
+        self.check_calls()?;
+        Ok(self.round)
+    }
+
+    /// Freezes a kubelet and kills its API server, so that defib will restart it.
+    fn inject_fault(&self) -> Result<(), DrillError> {
+        self.stage.signal_kubelet(self.node, Signal::SIGSTOP)?;
+        self.stage.kill_api_server(self.node).map(drop)
+    }
+
+    /// Triggers the restart, and sends this signal to the caller during it.
+    fn signal_during_restart(
+        &self,
+        instance: &DefibInstance,
+        defib: &mut DefibProcess,
+        signal: Signal,
+    ) -> Result<(), DrillError> {
+        if signal != Signal::SIGINT {
+            self.inject_fault()?;
+        }
+        let reserved = instance.await_reservation()?;
+        self.run_at_offset(reserved, || {
+            defib.signal(signal);
+            Ok(())
+        })
+    }
+
+    /// Runs `act` at the round's time, and resumes the kubelet after its stop delay.
+    fn run_at_offset(
+        &self,
+        reserved: UnixMs,
+        mut act: impl FnMut() -> Result<(), DrillError>,
+    ) -> Result<(), DrillError> {
+        let stop_ms = u64::try_from(KUBELET_STOP_DELAY.as_millis()).unwrap_or(0);
+        let sleep_until = |after_ms: u64| {
+            let remaining = (reserved + after_ms).saturating_sub(now_ms());
+            std::thread::sleep(Duration::from_millis(remaining));
+        };
+        if self.round.after_ms <= stop_ms {
+            sleep_until(self.round.after_ms);
+            act()?;
+        }
+        sleep_until(stop_ms);
+        self.stage.signal_kubelet(self.node, Signal::SIGCONT)?;
+        if self.round.after_ms > stop_ms {
+            sleep_until(self.round.after_ms);
+            act()?;
+        }
+        Ok(())
+    }
+
+    /// Checks that defib exits by itself: if it had to be killed, its waiting would have been useless.
+    fn expect_exit(&mut self, defib: &mut DefibProcess) {
+        if !defib.await_exit(EXIT_TIMEOUT) {
+            self.round.violations.push("defib did not end by itself".to_owned());
+        }
+    }
+
+    /// Waits until the kubelet runs stably.
+    fn await_stable_kubelet(&mut self, since: UnixMs) {
+        let mut from = None;
+        let stable_ms = u64::try_from(STABLE_PERIOD.as_millis()).unwrap_or(u64::MAX);
+        let result = poll_until("the kubelet to run for good", KUBELET_START_TIMEOUT + STABLE_PERIOD, || {
+            let now = now_ms();
+            let runs = self.stage.is_kubelet_running(self.node);
+            from = runs.then(|| from.unwrap_or(now));
+            from.filter(|from| now - from >= stable_ms)
+        });
+        match result {
+            Ok(from) => self.round.runs_after_ms = Some(from.saturating_sub(since)),
+            Err(timeout) => self.round.violations.push(timeout.to_string()),
+        }
+    }
+
+    /// Kills another process, with its own journal, in the middle of its restart. Only that process may start the
+    /// kubelet again.
+    fn run_with_other_client(&mut self, instance: &DefibInstance) -> Result<(), DrillError> {
+        let stage = self.stage;
+        let other_client = DefibInstance::new(stage, "lost-caller-other", true)?;
+        let defib = instance.run(stage)?;
+        if self.round.loss == ClientDisconnectKind::NeverBegun {
+            stage.drop_next_restart_request(self.node)?;
+            self.inject_fault()?;
+            instance.await_reservation()?;
+            let lost = || stage.was_restart_dropped(self.node).then_some(());
+            poll_until("defib's restart to get lost", RESERVE_TIMEOUT, lost)?;
+            std::thread::sleep(OTHER_CLIENT_DELAY);
+        } else {
+            self.inject_fault()?;
+        }
+        let recovering = other_client.recover(stage, self.node)?;
+        let reserved = other_client.await_reservation()?;
+        self.run_at_offset(reserved, || {
+            recovering.signal(Signal::SIGKILL);
+            Ok(())
+        })?;
+        drop(recovering);
+        let stopped = poll_until("the kubelet to be left stopped", Duration::from_secs(15), || {
+            (!stage.is_kubelet_running(self.node)).then_some(())
+        });
+        if let Err(timeout) = stopped {
+            self.round.violations.push(timeout.to_string());
+        }
+        let end = now_ms() + u64::try_from(HANDS_OFF_PERIOD.as_millis()).unwrap_or(0);
+        while now_ms() < end {
+            if stage.is_kubelet_running(self.node) {
+                self.round.violations.push("defib started what somebody else left stopped".to_owned());
+                break;
+            }
+            std::thread::sleep(super::clock::POLL_INTERVAL);
+        }
+        drop(defib);
+        let returned = now_ms();
+        let restarted = other_client.run(stage)?;
+        self.await_stable_kubelet(returned);
+        drop(restarted);
+        Ok(())
+    }
+
+    /// One restart and one start at most, and nothing else.
+    fn check_calls(&mut self) -> Result<(), DrillError> {
+        let calls = self.stage.mutating_calls_since(self.started_at)?;
+        let count = |rpc: &str| calls.iter().filter(|call| call.rpc == rpc).count();
+        let restarts = count("ServiceRestart");
+        let starts = count("ServiceStart");
+        self.round.repaired = starts > 0;
+        if restarts > 1 || starts > 1 || calls.len() > restarts + starts {
+            let descriptions: Vec<String> = calls.iter().map(|call| format!("{} {}", call.rpc, call.node)).collect();
+            self.round.violations.push(format!("calls that change something: {}", descriptions.join(", ")));
+        }
+        Ok(())
+    }
+}
+
+fn format_round(round: &ClientDisconnectRound, rounds: u64) -> String {
+    let verdict = if round.violations.is_empty() { "ok    " } else { "FAILED" };
+    let status = round
+        .runs_after_ms
+        .map_or_else(|| "does not run".to_owned(), |ms| format!("runs after {}.{} s", ms / 1_000, ms % 1_000 / 100));
+    let suffix = if round.repaired { ", repaired" } else { "" };
+    let loss = format!("{:?}", round.loss);
+    let mut line = format!(
+        "{:>3}/{rounds}  {verdict}  {loss:<13} {:>4} ms into the restart of {}: {status}{suffix}",
+        round.number, round.after_ms, round.node
+    );
+    for violation in &round.violations {
+        line.push_str("\n    ");
+        line.push_str(violation);
+    }
+    line
+}
+
+impl ClientDisconnectReport {
+    /// The summary in a line.
+    pub fn summary(&self) -> String {
+        let passed = self.rounds.iter().filter(|round| round.violations.is_empty()).count();
+        let repaired = self.rounds.iter().filter(|round| round.repaired).count();
+        let longest = self.rounds.iter().filter_map(|round| round.runs_after_ms).max().unwrap_or(0);
+        format!(
+            "{passed} of {} rounds passed; {repaired} kubelets were left stopped and started again; the longest took {}.{} s",
+            self.rounds.len(),
+            longest / 1_000,
+            longest % 1_000 / 100
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn round_line_shows_loss_and_kubelet_outcome() {
+        let mut round = ClientDisconnectRound {
+            number: 7,
+            loss: ClientDisconnectKind::Killed,
+            after_ms: 1_326,
+            node: "cp2".to_owned(),
+            runs_after_ms: Some(14_250),
+            repaired: true,
+            violations: Vec::new(),
+        };
+        let text = format_round(&round, 100);
+        assert_eq!(text, "  7/100  ok      Killed        1326 ms into the restart of cp2: runs after 14.2 s, repaired");
+        round.runs_after_ms = None;
+        round.violations = vec!["waited 68 s for the kubelet".to_owned()];
+        assert!(format_round(&round, 100).ends_with("does not run, repaired\n    waited 68 s for the kubelet"));
+        let report = ClientDisconnectReport { has_passed: false, rounds: vec![round] };
+        assert!(report.summary().starts_with("0 of 1 rounds passed; 1 kubelets"), "{}", report.summary());
+    }
+}

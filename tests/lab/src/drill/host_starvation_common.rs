@@ -1,0 +1,198 @@
+//! Shared parts of the starved-host drills: noisy neighbours, the actions on the host's guests, and whether the root
+//! cause was identified.
+//!
+//! Actions are read from the host, never from defib, by comparing its guests before and after. Each drill defines its
+//! own order of events.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::DrillError;
+use super::back_off::start_defib_on_healthy_cluster;
+use super::clock::{UnixMs, now_ms, poll_until};
+use super::context::{DrillContext, DrillVmState};
+use super::journal::{DrillJournal, DrillRecord};
+use super::timeline::TimelineSource;
+use super::verdict::{self, DrillEvidence, DrillVerdict, MutatingCall};
+use crate::layout::LabNode;
+
+/// The playbook that gives a node a larger share of its host's CPUs, and its action.
+pub(super) const PRIORITISE_PLAYBOOK_AND_ACTION: (&str, &str) = ("prioritise-control-plane", "prioritise-vm");
+/// The playbook that resets a frozen node, and its action.
+pub(super) const RESET_PLAYBOOK_AND_ACTION: (&str, &str) = ("reset-frozen-vm", "reset-vm");
+/// The CPU weight that a prioritised node gets.
+const PRIORITY_CPU_UNITS: u64 = 1_024;
+/// The finding that must be the root cause.
+const ROOT_CAUSE: &str = "host-starved";
+/// The root cause must be identified within this time after the neighbours start.
+const DETECTION_LIMIT_MS: u64 = 30_000;
+/// The acceptable run outcomes. A run that was withdrawn or only issued instructions did nothing.
+const ACCEPTED_OUTCOMES: [&str; 3] = ["recovered", "withdrawn", "told"];
+
+/// The host's guests at one time, by ID.
+pub(super) type VmStatesById = BTreeMap<u64, DrillVmState>;
+
+/// The state at the start of a drill.
+pub(super) struct DrillInitialState {
+    /// Calls to nodes count from this time.
+    pub(super) started_at: UnixMs,
+    /// The host's guests before the first fault.
+    pub(super) initial_vm_states: VmStatesById,
+    pub(super) first_fault_at: UnixMs,
+}
+
+/// Starts defib on a healthy cluster with the hypervisor playbook `allowed`. The first fault must follow immediately.
+pub(super) fn start_defib_with_playbook(
+    context: &mut DrillContext<'_>,
+    allowed: &str,
+) -> Result<DrillInitialState, DrillError> {
+    context.allow_hypervisor_playbooks(&[allowed])?;
+    let started_at = start_defib_on_healthy_cluster(context)?;
+    let guests_before = context.vm_states()?;
+    let first_fault = now_ms();
+    context.timeline.set_first_fault_time(first_fault);
+    Ok(DrillInitialState { started_at, initial_vm_states: guests_before, first_fault_at: first_fault })
+}
+
+/// Makes the neighbours use all CPU time.
+pub(super) fn start_noisy_neighbours(context: &DrillContext<'_>) -> Result<(), DrillError> {
+    context.set_noisy_neighbours(true)?;
+    let line = "neighbours on the nodes' host take all processor time that they get; no machine there has priority";
+    context.timeline.log(TimelineSource::Lab, line);
+    Ok(())
+}
+
+/// Stops the neighbours' load and returns the time.
+pub(super) fn stop_noisy_neighbours(context: &DrillContext<'_>) -> Result<UnixMs, DrillError> {
+    let at = now_ms();
+    context.set_noisy_neighbours(false)?;
+    context.timeline.log(TimelineSource::Lab, "the neighbours rest");
+    Ok(at)
+}
+
+/// Waits until these nodes have their larger CPU share, and returns the time.
+pub(super) fn await_raised_cpu_share(
+    context: &mut DrillContext<'_>,
+    nodes: &[LabNode],
+    deadline: Duration,
+) -> Result<UnixMs, DrillError> {
+    let has_priority =
+        |guests: VmStatesById| nodes.iter().all(|node| guests[&node.vm_id()].cpu_share == Some(PRIORITY_CPU_UNITS));
+    let at = poll_until("defib to give the nodes a larger share", deadline, || match context.check_defib_running() {
+        Err(exited) => Some(Err(exited)),
+        Ok(()) => context.vm_states().map(|guests| has_priority(guests).then(now_ms)).transpose(),
+    })??;
+    context.timeline.log(TimelineSource::Lab, "the nodes have processor time again, and the neighbours burn on");
+    Ok(at)
+}
+
+/// Returns the actions on the host's guests between two snapshots, named as in defib's journal.
+pub(super) fn vm_actions_between(before: &VmStatesById, after: &VmStatesById, at: UnixMs) -> Vec<MutatingCall> {
+    let mut calls = Vec::new();
+    for (id, new) in after {
+        let Some(old) = before.get(id).filter(|old| *old != new) else { continue };
+        let node = LabNode::CONTROL_PLANES.into_iter().find(|node| node.vm_id() == *id);
+        let node = node.map_or_else(|| format!("guest {id}"), |node| node.name().to_owned());
+        let mut call = |action: &str| calls.push(MutatingCall::on_hypervisor(at, &node, action));
+        match new.cpu_share {
+            share if share == old.cpu_share => {}
+            Some(PRIORITY_CPU_UNITS) => call(PRIORITISE_PLAYBOOK_AND_ACTION.1),
+            share => call(&format!("cpuunits {}", share.map_or_else(|| "none".to_owned(), |share| share.to_string()))),
+        }
+        (old.boot_count..new.boot_count).for_each(|_| call(RESET_PLAYBOOK_AND_ACTION.1));
+    }
+    calls
+}
+
+/// Applies the checks common to all drills. With defib, the root cause must also be identified in time, and every run
+/// must have helped.
+pub(super) fn evaluate_starvation_drill(evidence: &DrillEvidence) -> DrillVerdict {
+    let mut verdict = verdict::evaluate_drill(evidence);
+    if evidence.expected_actions.is_some() {
+        // On a fast machine, defib repairs before the VIP's lease expires.
+        // The journal gets an incident up to five seconds late, which may be after the repair.
+        let until = evidence.contention_ended_at.max(evidence.first_fault_at + DETECTION_LIMIT_MS + 1);
+        let during_starvation =
+            || verdict::dominant_root_cause(&evidence.journal, ROOT_CAUSE, evidence.first_fault_at, until);
+        verdict.root_cause = verdict.root_cause.or_else(during_starvation);
+        verdict.violations.extend(check_root_cause(&evidence.journal, evidence.first_fault_at).err());
+        for (_, record) in &evidence.journal.records {
+            if let DrillRecord::Run(run) = record
+                && !ACCEPTED_OUTCOMES.contains(&run.end_state.as_str())
+            {
+                verdict.violations.push(format!("the run {} ended as {}", run.run_id, run.end_state));
+            }
+        }
+        verdict.has_passed &= verdict.violations.is_empty();
+    }
+    verdict
+}
+
+/// Checks that the cause became the root of an incident soon after `from`. The error describes the violation.
+fn check_root_cause(journal: &DrillJournal, from: UnixMs) -> Result<(), String> {
+    let is_root = |record: &DrillRecord| {
+        let DrillRecord::Incident(incident) = record else { return false };
+        incident.root_cause.as_deref() == Some(ROOT_CAUSE)
+    };
+    let first = journal.records.iter().find(|(at, record)| *at >= from && is_root(record));
+    match first.map(|(at, _)| at - from) {
+        Some(ms) if ms <= DETECTION_LIMIT_MS => Ok(()),
+        Some(ms) => Err(format!("{ROOT_CAUSE} was named as the root after {ms} ms (limit {DETECTION_LIMIT_MS} ms)")),
+        None => Err(format!("{ROOT_CAUSE} was never named as the root")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::journal::{DrillFindingRef, DrillIncident, DrillRunRecord};
+    use super::*;
+
+    const DEFAULT_GUEST: DrillVmState = DrillVmState { cpu_share: Some(100), boot_count: 1 };
+
+    #[test]
+    fn reports_actions_per_guest() {
+        let before: VmStatesById = [101, 102, 103, 201].map(|id| (id, DEFAULT_GUEST)).into();
+        let mut after = before.clone();
+        assert!(vm_actions_between(&before, &after, 5).is_empty());
+        after.insert(101, DrillVmState { cpu_share: Some(PRIORITY_CPU_UNITS), ..DEFAULT_GUEST });
+        after.insert(103, DrillVmState { boot_count: 2, ..DEFAULT_GUEST });
+        after.insert(201, DrillVmState { cpu_share: Some(50), ..DEFAULT_GUEST });
+        let expected = [
+            ("cp1", PRIORITISE_PLAYBOOK_AND_ACTION.1),
+            ("cp3", RESET_PLAYBOOK_AND_ACTION.1),
+            ("guest 201", "cpuunits 50"),
+        ];
+        assert_eq!(
+            vm_actions_between(&before, &after, 5),
+            expected.map(|(node, action)| MutatingCall::on_hypervisor(5, node, action))
+        );
+    }
+
+    #[test]
+    fn requires_timely_root_cause_and_successful_runs() {
+        let verdict_for = |known_ms: u64, state: &str| {
+            let root = Some(ROOT_CAUSE.into());
+            let findings = vec![DrillFindingRef { finding_name: ROOT_CAUSE.into() }];
+            let incident =
+                DrillIncident { incident_name: "I-1".into(), root_cause: root, findings, ..DrillIncident::default() };
+            let run = DrillRunRecord { run_id: "R-1".into(), end_state: state.into() };
+            let records = vec![(1_000 + known_ms, DrillRecord::Incident(incident)), (60_000, DrillRecord::Run(run))];
+            let evidence = DrillEvidence {
+                drill_name: "host-starved",
+                expected_actions: Some(&[]),
+                min_recovery_without_defib_ms: 0,
+                first_fault_at: 1_000,
+                contention_ended_at: 50_000,
+                api_ready_at: Some(51_000),
+                vip_restored_at: Some(52_000),
+                mutating_calls: Vec::new(),
+                journal: DrillJournal { records, ..DrillJournal::default() },
+            };
+            evaluate_starvation_drill(&evidence)
+        };
+        assert!(verdict_for(30_000, "recovered").has_passed);
+        assert_eq!(verdict_for(1, "recovered").root_cause.as_deref(), Some(ROOT_CAUSE), "the VIP was never lost");
+        assert_eq!(verdict_for(30_001, "told").violations.len(), 1);
+        assert_eq!(verdict_for(1, "failed").violations, ["the run R-1 ended as failed"]);
+    }
+}

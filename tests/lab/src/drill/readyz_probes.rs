@@ -1,0 +1,303 @@
+//! The lab's own probes, which request `/readyz` from every API server and the VIP, from the defib host.
+//!
+//! They are used to evaluate a drill, so they share nothing with defib: a dedicated thread in the defib host's network
+//! namespace, a new connection for every request, four requests per second to each target. They keep the latest result
+//! and the streak of successes that it belongs to, but no history. Changes of readiness are logged to the timeline.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use hyper::Method;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::clock::{UnixMs, WaitTimeoutError, now_ms};
+use super::timeline::{DrillTimeline, TimelineSource};
+use crate::https::{LabHttpsClient, LabHttpsError};
+
+/// The interval between the starts of two requests to one target.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// The timeout of a whole request: connection, TLS and response.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Service is back when this many answers in a row are good …
+const MIN_STREAK_RESPONSES: u32 = 5;
+/// … and the first and the last of them are this far apart.
+const MIN_STREAK_MS: u64 = 10_000;
+
+/// Why the probes could not start.
+#[derive(Debug, thiserror::Error)]
+pub enum LabProbeError {
+    /// The probe thread could not be created.
+    #[error("cannot start the lab's own probes")]
+    SpawnThread(#[source] std::io::Error),
+    /// The thread could not enter the defib host's namespace.
+    #[error("the lab's own probes cannot enter the ops host's namespace")]
+    EnterNamespace(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+/// The result of one request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ReadyzResult {
+    /// 200.
+    Ready,
+    /// Another status.
+    Status(u16),
+    /// The connection was refused.
+    Refused,
+    /// No response within 1 s.
+    TimedOut,
+    /// TLS or HTTP broke.
+    Broken,
+}
+
+impl ReadyzResult {
+    fn from_response(response: Result<u16, &LabHttpsError>) -> Self {
+        match response {
+            Ok(200) => Self::Ready,
+            Ok(status) => Self::Status(status),
+            Err(LabHttpsError::Connect { .. }) => Self::Refused,
+            Err(LabHttpsError::Timeout { .. }) => Self::TimedOut,
+            Err(_) => Self::Broken,
+        }
+    }
+
+    fn is_ready(&self) -> bool {
+        *self == Self::Ready
+    }
+
+    fn describe(&self) -> String {
+        match self {
+            Self::Ready => "ready (200)".to_owned(),
+            Self::Status(status) => format!("answers {status}"),
+            Self::Refused => "takes no connection".to_owned(),
+            Self::TimedOut => "is silent".to_owned(),
+            Self::Broken => "breaks off".to_owned(),
+        }
+    }
+}
+
+/// An unbroken streak of successful responses.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SuccessStreak {
+    first: Option<UnixMs>,
+    last: UnixMs,
+    responses: u32,
+}
+
+impl SuccessStreak {
+    fn record(&mut self, at: UnixMs, success: bool) {
+        if !success {
+            *self = Self::default();
+            return;
+        }
+        self.first.get_or_insert(at);
+        self.last = at;
+        self.responses = self.responses.saturating_add(1);
+    }
+
+    /// Returns when the current streak began.
+    pub(super) fn started_at(&self) -> Option<UnixMs> {
+        self.first
+    }
+
+    /// Returns when the current streak began, once it is long enough to count as restored service.
+    pub(super) fn service_restored_at(&self) -> Option<UnixMs> {
+        let first = self.first?;
+        (self.responses >= MIN_STREAK_RESPONSES && self.last - first >= MIN_STREAK_MS).then_some(first)
+    }
+}
+
+/// The latest state of one target.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TargetState {
+    /// The latest result; `None` before the first response.
+    pub(super) latest_result: Option<ReadyzResult>,
+    /// The streak that the latest result belongs to.
+    pub(super) success_streak: SuccessStreak,
+    /// The first success since [`ReadyzProbes::reset_streaks`].
+    pub(super) first_success_at: Option<UnixMs>,
+}
+
+/// The latest state of all targets, by name.
+pub(super) type ReadyzTargetStates = BTreeMap<String, TargetState>;
+
+#[derive(Default)]
+struct SharedTargetStates {
+    states: Mutex<ReadyzTargetStates>,
+    changed: Condvar,
+}
+
+/// The running probes; they end when this is dropped.
+pub(super) struct ReadyzProbes {
+    shared_states: Arc<SharedTargetStates>,
+    stop: watch::Sender<bool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl ReadyzProbes {
+    /// Starts probing `targets` (name, address) with `client`, on a thread that first calls `enter` to join the ops
+    /// host.
+    pub(super) fn start(
+        targets: Vec<(String, SocketAddr)>,
+        client: LabHttpsClient,
+        timeline: Arc<DrillTimeline>,
+        enter: impl FnOnce() -> Result<(), Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
+    ) -> Result<Self, LabProbeError> {
+        let shared_states = Arc::new(SharedTargetStates::default());
+        let (stop, stopped) = watch::channel(false);
+        let (entered_tx, entered) = std::sync::mpsc::sync_channel(1);
+        let shared = Arc::clone(&shared_states);
+        let thread = std::thread::Builder::new()
+            .name("probes".to_owned())
+            .spawn(move || {
+                let runtime = enter().map_err(LabProbeError::EnterNamespace).and_then(|()| {
+                    // One thread only: sockets belong to the namespace of the thread that makes them.
+                    tokio::runtime::Builder::new_current_thread()
+                        .enable_all()
+                        .build()
+                        .map_err(LabProbeError::SpawnThread)
+                });
+                match runtime {
+                    Ok(runtime) => {
+                        let _ = entered_tx.send(Ok(()));
+                        runtime.block_on(probe_all(targets, client, shared, timeline, stopped));
+                    }
+                    Err(e) => {
+                        let _ = entered_tx.send(Err(e));
+                    }
+                }
+            })
+            .map_err(LabProbeError::SpawnThread)?;
+        let gone = || std::io::Error::other("the thread ended at once");
+        entered.recv().map_err(|_| LabProbeError::SpawnThread(gone()))??;
+        Ok(Self { shared_states, stop, thread: Some(thread) })
+    }
+
+    /// Resets all streaks and first successes.
+    pub(super) fn reset_streaks(&self) {
+        for state in lock(&self.shared_states.states).values_mut() {
+            state.success_streak = SuccessStreak::default();
+            state.first_success_at = None;
+        }
+    }
+
+    /// Calls `inspect` with the latest state.
+    pub(super) fn with_target_states<T>(&self, inspect: impl FnOnce(&ReadyzTargetStates) -> T) -> T {
+        inspect(&lock(&self.shared_states.states))
+    }
+
+    /// Waits at most `timeout` until `inspect` returns a value for the latest state.
+    pub(super) fn wait_for_target_states<T>(
+        &self,
+        description: &str,
+        timeout: Duration,
+        mut inspect: impl FnMut(&ReadyzTargetStates) -> Option<T>,
+    ) -> Result<T, WaitTimeoutError> {
+        let deadline = Instant::now() + timeout;
+        let mut states = lock(&self.shared_states.states);
+        loop {
+            if let Some(found) = inspect(&states) {
+                return Ok(found);
+            }
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
+                return Err(WaitTimeoutError { description: description.to_owned(), wait_duration: timeout });
+            }
+            let woken = self.shared_states.changed.wait_timeout(states, remaining);
+            states = woken.unwrap_or_else(PoisonError::into_inner).0;
+        }
+    }
+}
+
+impl Drop for ReadyzProbes {
+    fn drop(&mut self) {
+        let _ = self.stop.send(true);
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+async fn probe_all(
+    targets: Vec<(String, SocketAddr)>,
+    client: LabHttpsClient,
+    shared_states: Arc<SharedTargetStates>,
+    timeline: Arc<DrillTimeline>,
+    mut stopped: watch::Receiver<bool>,
+) {
+    // Dropped at the end, which ends its tasks.
+    let mut tasks = JoinSet::new();
+    for (name, address) in targets {
+        tasks.spawn(probe_target(name, address, client.clone(), Arc::clone(&shared_states), Arc::clone(&timeline)));
+    }
+    // An error means that the sender was dropped, which is also a reason to stop.
+    let _ = stopped.wait_for(|stop| *stop).await;
+}
+
+async fn probe_target(
+    name: String,
+    address: SocketAddr,
+    client: LabHttpsClient,
+    shared_states: Arc<SharedTargetStates>,
+    timeline: Arc<DrillTimeline>,
+) {
+    let mut tick = tokio::time::interval(PROBE_INTERVAL);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tick.tick().await;
+        let request = (Method::GET, "/readyz", Vec::new());
+        let response = client.send(address, request, PROBE_TIMEOUT).await.map(|response| response.status);
+        let result = ReadyzResult::from_response(response.as_ref().copied());
+        let mut states = lock(&shared_states.states);
+        let state = states.entry(name.clone()).or_default();
+        let at = now_ms();
+        state.success_streak.record(at, result.is_ready());
+        state.first_success_at = state.first_success_at.or(state.success_streak.started_at());
+        // Log only changes of readiness: the kind of failure changes all the time.
+        let changed = state.latest_result.as_ref().map(ReadyzResult::is_ready) != Some(result.is_ready());
+        state.latest_result = Some(result.clone());
+        drop(states);
+        shared_states.changed.notify_all();
+        if changed {
+            timeline.log(TimelineSource::Probe, format!("{name} {}", result.describe()));
+        }
+    }
+}
+
+fn lock(states: &Mutex<ReadyzTargetStates>) -> MutexGuard<'_, ReadyzTargetStates> {
+    states.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn service_is_restored_at_first_of_five_successes_over_ten_seconds() {
+        let mut streak = SuccessStreak::default();
+        for at in [1_000, 1_250, 1_500, 1_750, 10_999] {
+            streak.record(at, true);
+        }
+        assert_eq!((streak.started_at(), streak.service_restored_at()), (Some(1_000), None), "not ten seconds yet");
+        streak.record(11_000, true);
+        assert_eq!(streak.service_restored_at(), Some(1_000));
+    }
+
+    #[test]
+    fn one_failure_resets_the_streak() {
+        let mut streak = SuccessStreak::default();
+        streak.record(0, true);
+        streak.record(5_000, false);
+        assert_eq!(streak.started_at(), None);
+        streak.record(6_000, true);
+        streak.record(20_000, true);
+        assert_eq!(streak.service_restored_at(), None, "two answers are not five");
+        for at in 20_001..20_004 {
+            streak.record(at, true);
+        }
+        assert_eq!(streak.service_restored_at(), Some(6_000));
+    }
+}

@@ -1,0 +1,154 @@
+//! Simulated guests for standalone mode. Each has a constant CPU demand and gets CPU time according to its share.
+//!
+//! A noisy neighbour therefore starves the other guests, and a larger share fixes that. Does not simulate disks or
+//! memory exhaustion.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
+
+use super::inventory::{GUEST_RUNNING, ProxmoxGuest, ProxmoxInventory};
+use super::neighbour_guests::GuestWorkload;
+use super::usage_backend::{GuestUsage, HostUsage};
+use crate::layout::LabHypervisorHost;
+
+/// Tracks the simulated guests' cumulative usage.
+pub(super) struct UsageSimulation {
+    started: Instant,
+    /// The time of the last sample, and each guest's CPU time at that point.
+    meters: Mutex<(Instant, BTreeMap<u64, f64>)>,
+}
+
+/// The simulated usage at one moment.
+pub(super) struct UsageSample {
+    pub(super) guests: BTreeMap<u64, GuestUsage>,
+    pub(super) hosts: BTreeMap<LabHypervisorHost, HostUsage>,
+}
+
+impl UsageSimulation {
+    const THREADS: u64 = 4;
+    const MEMORY: u64 = 16 << 30;
+    /// The hosts' uptime when the simulation starts, in seconds.
+    const INITIAL_UPTIME_S: u64 = 3600;
+
+    pub(super) fn new() -> Self {
+        let now = Instant::now();
+        Self { started: now, meters: Mutex::new((now, BTreeMap::new())) }
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "no host has so many processors")]
+    pub(super) fn sample(&self, inventory: &ProxmoxInventory) -> UsageSample {
+        let mut meters = self.meters.lock().unwrap_or_else(PoisonError::into_inner);
+        let (last, used_s) = &mut *meters;
+        let now = Instant::now();
+        let elapsed_s = now.duration_since(*last).as_secs_f64();
+        *last = now;
+        let mut sample = UsageSample { guests: BTreeMap::new(), hosts: BTreeMap::new() };
+        for host in LabHypervisorHost::ALL {
+            let running: Vec<(u64, &ProxmoxGuest)> = inventory
+                .guests
+                .iter()
+                .filter(|(_, guest)| guest.host == host && guest.is_powered_on())
+                .map(|(id, guest)| (*id, guest))
+                .collect();
+            let demands: Vec<(f64, f64)> =
+                running.iter().map(|(_, guest)| (guest.cpu_weight(100) as f64, cpu_demand(guest))).collect();
+            let mut host_usage = HostUsage {
+                logical_cpu_count: Self::THREADS,
+                cpu_speed_fraction: 1.0,
+                total_memory_bytes: Self::MEMORY,
+                ..HostUsage::default()
+            };
+            let mut used_memory = 0;
+            for (((id, guest), allocated), (_, demand)) in
+                running.iter().zip(allocate_cpus(Self::THREADS as f64, &demands)).zip(&demands)
+            {
+                let cpu_s = used_s.entry(*id).or_default();
+                *cpu_s += allocated * elapsed_s;
+                let stall_percent = if *demand > 0.0 { (1.0 - allocated / demand) * 100.0 } else { 0.0 };
+                let memory =
+                    guest.memory_bytes() / 10 * if guest.workload == GuestWorkload::HoldMemory { 9 } else { 4 };
+                let pressure = [[(stall_percent * 100.0).round() / 100.0, 0.0], [0.0; 2], [0.0; 2]];
+                sample.guests.insert(
+                    *id,
+                    GuestUsage {
+                        cpu_time_s: *cpu_s,
+                        memory_bytes: memory,
+                        memory_with_cache_bytes: memory,
+                        pressure_stall_percent: pressure,
+                    },
+                );
+                used_memory += memory;
+            }
+            host_usage.cpu_time_s = running.iter().filter_map(|(id, _)| used_s.get(id)).sum();
+            host_usage.available_memory_bytes = Self::MEMORY.saturating_sub(used_memory);
+            host_usage.free_memory_bytes = host_usage.available_memory_bytes;
+            host_usage.load_averages = [demands.iter().map(|(_, demand)| demand).sum(); 3];
+            host_usage.uptime_s = Self::INITIAL_UPTIME_S + self.started.elapsed().as_secs();
+            sample.hosts.insert(host, host_usage);
+        }
+        sample
+    }
+}
+
+/// Returns how many CPUs a simulated guest would use without contention.
+fn cpu_demand(guest: &ProxmoxGuest) -> f64 {
+    match guest.workload {
+        _ if guest.run_state != GUEST_RUNNING || guest.is_qemu_hung => 0.0,
+        // As if each had many threads, so that a few of them fill the host.
+        GuestWorkload::BurnCpu => 4.0,
+        GuestWorkload::Idle | GuestWorkload::HoldMemory => 0.2,
+    }
+}
+
+/// Distributes CPUs by share, capped at each guest's demand. The surplus goes to the others.
+fn allocate_cpus(cpus: f64, demands: &[(f64, f64)]) -> Vec<f64> {
+    let mut allocated = vec![0.0; demands.len()];
+    let mut pending: Vec<usize> = (0..demands.len()).collect();
+    let mut remaining = cpus;
+    while !pending.is_empty() {
+        let shares: f64 = pending.iter().map(|index| demands[*index].0).sum();
+        let (satisfied, unsatisfied): (Vec<usize>, Vec<usize>) =
+            pending.iter().partition(|index| demands[**index].1 <= remaining * demands[**index].0 / shares);
+        if satisfied.is_empty() {
+            for index in unsatisfied {
+                allocated[index] = remaining * demands[index].0 / shares;
+            }
+            break;
+        }
+        for index in satisfied {
+            allocated[index] = demands[index].1;
+            remaining -= allocated[index];
+        }
+        pending = unsatisfied;
+    }
+    allocated
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn allocates_cpus_by_share_up_to_demand() {
+        assert_eq!(allocate_cpus(4.0, &[(100.0, 1.0), (100.0, 1.0)]), [1.0, 1.0]);
+        assert_eq!(allocate_cpus(4.0, &[(100.0, 4.0), (300.0, 4.0)]), [1.0, 3.0]);
+        assert_eq!(allocate_cpus(4.0, &[(100.0, 0.5), (100.0, 4.0), (100.0, 4.0)]), [0.5, 1.75, 1.75]);
+        assert_eq!(allocate_cpus(4.0, &[]), Vec::<f64>::new());
+    }
+
+    #[test]
+    fn larger_share_relieves_starved_guest() {
+        let mut inventory = ProxmoxInventory::healthy();
+        let simulation = UsageSimulation::new();
+        let cpu_pressure =
+            |inventory: &ProxmoxInventory| simulation.sample(inventory).guests[&101].pressure_stall_percent[0][0];
+        assert_eq!(cpu_pressure(&inventory), 0.0);
+        for id in 201..=204 {
+            inventory.guests.get_mut(&id).unwrap().workload = GuestWorkload::BurnCpu;
+        }
+        assert!(cpu_pressure(&inventory) > 20.0, "{}", cpu_pressure(&inventory));
+        inventory.guests.get_mut(&101).unwrap().config.insert("cpuunits".to_owned(), 1024.into());
+        assert_eq!(cpu_pressure(&inventory), 0.0);
+    }
+}

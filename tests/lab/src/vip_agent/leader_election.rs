@@ -1,0 +1,212 @@
+//! kube-vip's leader election over a Lease, as a pure function of what was read and when.
+//!
+//! The rules are those of Kubernetes' own leader election, which kube-vip uses. A candidate takes over a lease only
+//! after it has itself observed the record unchanged for the whole lease duration (clocks of different nodes are never
+//! compared). The holder named in the record renews at once. A holder that fails to renew within the renew deadline
+//! stops being the holder. One rule is stricter than the original: a holder that reads another identity gives up at
+//! once instead of at its deadline. Does not implement retry jitter or releasing a lease early.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The lease duration, renew deadline and retry period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseTiming {
+    /// How long a record must stay unchanged before somebody else may take it; 15 s in kube-vip.
+    pub lease: Duration,
+    /// How long a holder may fail to renew before it gives up; 10 s.
+    pub renew_deadline: Duration,
+    /// Between two attempts; 2 s.
+    pub retry_period: Duration,
+}
+
+impl LeaseTiming {
+    /// kube-vip's defaults: 15, 10 and 2 s.
+    pub const KUBE_VIP_DEFAULTS: Self = Self {
+        lease: Duration::from_secs(15),
+        renew_deadline: Duration::from_secs(10),
+        retry_period: Duration::from_secs(2),
+    };
+}
+
+/// The `spec` of a `coordination.k8s.io/v1` Lease. Times are RFC 3339 with microseconds, and are never parsed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LeaseSpec {
+    /// Absent or empty if nobody holds the lease.
+    pub holder_identity: Option<String>,
+    pub lease_duration_seconds: Option<u64>,
+    /// When the present holder took it.
+    pub acquire_time: Option<String>,
+    pub renew_time: Option<String>,
+    /// Number of changes of holder.
+    pub lease_transitions: Option<u64>,
+}
+
+impl LeaseSpec {
+    fn holder(&self) -> &str {
+        self.holder_identity.as_deref().unwrap_or_default()
+    }
+}
+
+/// A candidate for the lease, with its state between attempts. Instants are durations since a fixed point of a
+/// monotonic clock.
+#[derive(Debug)]
+pub struct LeaseCandidate {
+    identity: String,
+    timing: LeaseTiming,
+    observed: Option<(LeaseSpec, Duration)>,
+    renewed_at: Option<Duration>,
+}
+
+impl LeaseCandidate {
+    pub fn new(identity: impl Into<String>, timing: LeaseTiming) -> Self {
+        Self { identity: identity.into(), timing, observed: None, renewed_at: None }
+    }
+
+    /// Returns the record to write after reading `current` (`None` if the Lease does not exist), or `None` if another
+    /// candidate holds it. `timestamp` is the wall clock in RFC 3339 with microseconds.
+    pub fn propose_lease_spec(
+        &mut self,
+        current: Option<&LeaseSpec>,
+        now: Duration,
+        timestamp: &str,
+    ) -> Option<LeaseSpec> {
+        let fresh = |transitions| LeaseSpec {
+            holder_identity: Some(self.identity.clone()),
+            lease_duration_seconds: Some(self.timing.lease.as_secs()),
+            acquire_time: Some(timestamp.to_owned()),
+            renew_time: Some(timestamp.to_owned()),
+            lease_transitions: Some(transitions),
+        };
+        let Some(current) = current else { return Some(fresh(0)) };
+        let transitions = current.lease_transitions.unwrap_or_default();
+        let proposal = if current.holder() == self.identity {
+            Some(LeaseSpec { acquire_time: current.acquire_time.clone(), ..fresh(transitions) })
+        } else if current.holder().is_empty() || self.unchanged_for(current, now) >= self.timing.lease {
+            Some(fresh(transitions + 1))
+        } else {
+            None
+        };
+        if current.holder() != self.identity {
+            self.renewed_at = None;
+        }
+        if self.observed.as_ref().is_none_or(|(record, _)| record != current) {
+            self.observed = Some((current.clone(), now));
+        }
+        proposal
+    }
+
+    fn unchanged_for(&self, current: &LeaseSpec, now: Duration) -> Duration {
+        match &self.observed {
+            Some((record, since)) if record == current => now.saturating_sub(*since),
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// Notes that the API server stored the proposal of [`LeaseCandidate::propose_lease_spec`]. The renew deadline
+    /// counts from `attempt_start`, the start of that attempt.
+    pub fn on_stored(&mut self, record: LeaseSpec, attempt_start: Duration, now: Duration) {
+        self.observed = Some((record, now));
+        self.renewed_at = Some(attempt_start);
+    }
+
+    /// Returns until when this candidate may hold the address without another renewal. `None` if it is not the holder.
+    pub fn holds_until(&self) -> Option<Duration> {
+        self.renewed_at.map(|renewed_at| renewed_at + self.timing.renew_deadline)
+    }
+
+    /// Gives up the lease if the renew deadline has passed. Returns whether this candidate still holds it.
+    pub fn expire_and_check_holder(&mut self, now: Duration) -> bool {
+        if self.holds_until().is_some_and(|until| now >= until) {
+            self.renewed_at = None;
+        }
+        self.renewed_at.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn secs(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    fn candidate(name: &str) -> LeaseCandidate {
+        LeaseCandidate::new(name, LeaseTiming::KUBE_VIP_DEFAULTS)
+    }
+
+    fn held_by(name: &str, renewed_at: &str) -> LeaseSpec {
+        LeaseSpec {
+            holder_identity: Some(name.into()),
+            lease_duration_seconds: Some(15),
+            acquire_time: Some("a".into()),
+            renew_time: Some(renewed_at.into()),
+            lease_transitions: Some(3),
+        }
+    }
+
+    #[test]
+    fn creates_a_lease_that_is_not_there() {
+        let mut cp1 = candidate("cp1");
+        let record = cp1.propose_lease_spec(None, secs(0), "t0").expect("nobody holds it");
+        assert_eq!((record.holder(), record.lease_transitions), ("cp1", Some(0)));
+        assert!(!cp1.expire_and_check_holder(secs(0)), "a wish is not a lease");
+        cp1.on_stored(record, secs(0), secs(1));
+        assert_eq!(cp1.holds_until(), Some(secs(10)), "counted from when the attempt began");
+    }
+
+    #[test]
+    fn takes_over_only_what_it_saw_unchanged_for_the_whole_duration() {
+        let mut cp2 = candidate("cp2");
+        let old = held_by("cp1", "r1");
+        assert_eq!(
+            cp2.propose_lease_spec(Some(&old), secs(100), "t"),
+            None,
+            "however old, it was seen first at this moment"
+        );
+        assert_eq!(cp2.propose_lease_spec(Some(&old), secs(114), "t"), None);
+        assert_eq!(
+            cp2.propose_lease_spec(Some(&held_by("cp1", "r2")), secs(115), "t"),
+            None,
+            "renewed: the wait begins again"
+        );
+        assert_eq!(cp2.propose_lease_spec(Some(&held_by("cp1", "r2")), secs(129), "t"), None);
+        let taken = cp2.propose_lease_spec(Some(&held_by("cp1", "r2")), secs(130), "t9").expect("15 s unchanged");
+        assert_eq!((taken.holder(), taken.lease_transitions), ("cp2", Some(4)));
+        assert_eq!(taken.acquire_time.as_deref(), Some("t9"));
+    }
+
+    #[test]
+    fn the_same_identity_renews_at_once() {
+        let mut cp1 = candidate("cp1");
+        let renewed = cp1.propose_lease_spec(Some(&held_by("cp1", "r1")), secs(0), "t5").expect("its own");
+        assert_eq!(renewed.acquire_time.as_deref(), Some("a"), "when it was acquired stays");
+        assert_eq!((renewed.renew_time.as_deref(), renewed.lease_transitions), (Some("t5"), Some(3)));
+    }
+
+    #[test]
+    fn released_lease_is_taken_at_once() {
+        let free = LeaseSpec { holder_identity: Some(String::new()), ..held_by("", "r") };
+        assert!(candidate("cp3").propose_lease_spec(Some(&free), secs(0), "t").is_some());
+    }
+
+    #[test]
+    fn gives_up_when_renewal_fails_for_the_deadline() {
+        let mut cp1 = candidate("cp1");
+        cp1.on_stored(held_by("cp1", "r"), secs(4), secs(5));
+        assert!(cp1.expire_and_check_holder(secs(13)));
+        assert!(!cp1.expire_and_check_holder(secs(14)));
+        assert!(!cp1.expire_and_check_holder(secs(5)), "what was given up is not taken back by a clock");
+    }
+
+    #[test]
+    fn gives_up_at_once_when_another_is_named() {
+        let mut cp1 = candidate("cp1");
+        cp1.on_stored(held_by("cp1", "r"), secs(4), secs(5));
+        assert_eq!(cp1.propose_lease_spec(Some(&held_by("cp2", "r2")), secs(6), "t"), None);
+        assert!(!cp1.expire_and_check_holder(secs(6)));
+    }
+}

@@ -1,0 +1,76 @@
+//! Simulated probe responses, and their scenario syntax.
+
+use defib_engine::observation::{ProbeFailure, TimeoutStage, TlsFault};
+use defib_engine::time::{MonotonicTime, UnixMs};
+
+use super::world::{START_UNIX_MS, parse_duration};
+
+/// How a simulated component responds to a probe.
+#[derive(Clone)]
+pub(crate) enum SimResponse {
+    Healthy,
+    Fails(ProbeFailure),
+    Unauthorized,
+    /// The probe itself is stuck: it yields no observation, not even a failure.
+    ProbeStuck,
+    /// Two listeners share the address: the right one responds for two seconds, then this one.
+    Alternating(Box<SimResponse>),
+}
+
+impl SimResponse {
+    /// Returns the response to a probe sent at `sent`.
+    pub(crate) fn for_probe_sent_at(self, sent: MonotonicTime) -> SimResponse {
+        match self {
+            SimResponse::Alternating(inner) if sent.0 / 2_000 % 2 == 1 => *inner,
+            response => response,
+        }
+    }
+}
+
+/// Parses a response from its scenario syntax.
+pub(crate) fn parse_response(text: &str) -> Result<SimResponse, String> {
+    let fails = |failure: ProbeFailure| Ok(SimResponse::Fails(failure));
+    match text {
+        "well" => Ok(SimResponse::Healthy),
+        "unauthorized" => Ok(SimResponse::Unauthorized),
+        "stuck" => Ok(SimResponse::ProbeStuck),
+        "refused" => fails(ProbeFailure::ConnectionRefused),
+        "reset" => fails(ProbeFailure::ConnectionReset),
+        "unreachable" => fails(ProbeFailure::Unreachable),
+        "connect-timeout" => fails(ProbeFailure::Timeout(TimeoutStage::Connect)),
+        "handshake-timeout" => fails(ProbeFailure::Timeout(TimeoutStage::Handshake)),
+        "silent" => fails(ProbeFailure::Timeout(TimeoutStage::Response)),
+        "garbage" => fails(ProbeFailure::MalformedResponse("not the protocol".to_owned())),
+        _ => {
+            if let Some(inner) = text.strip_prefix("by turns ") {
+                return Ok(SimResponse::Alternating(Box::new(parse_response(inner)?)));
+            }
+            if let Some(failure) = parse_tls_failure(text)? {
+                return fails(failure);
+            }
+            let code = text.strip_prefix("status ").and_then(|code| code.parse().ok());
+            let code = code.ok_or_else(|| format!("nothing answers with the words `{text}`"))?;
+            fails(ProbeFailure::ErrorStatus { code, detail: String::new() })
+        }
+    }
+}
+
+/// Parses a certificate failure. `None` if the text describes something else.
+fn parse_tls_failure(text: &str) -> Result<Option<ProbeFailure>, String> {
+    let expired = text.strip_prefix("tls ended ").and_then(|text| text.strip_suffix(" before"));
+    let (fault, detail) = match (text, expired, text.strip_prefix("tls of ")) {
+        ("tls", ..) => (TlsFault::Expired(None), "the certificate has expired".to_owned()),
+        ("tls not yet valid", ..) => (TlsFault::NotYetValid(None), "its certificate is not valid yet".to_owned()),
+        ("tls wrong name", ..) => (TlsFault::NameMismatch, "its certificate is for another address".to_owned()),
+        (_, Some(ago), _) => {
+            let at = UnixMs(START_UNIX_MS).earlier_by(parse_duration(ago)?);
+            (TlsFault::Expired(Some(at)), "the certificate has expired".to_owned())
+        }
+        (_, _, Some(name)) => {
+            let detail = format!("its certificate comes from an unknown CA: {name}");
+            (TlsFault::UnknownAuthority(name.to_owned()), detail)
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some(ProbeFailure::Tls { fault, detail }))
+}

@@ -1,0 +1,54 @@
+//! The input line `screen`: what `defib status` would print at this moment.
+
+use defib_engine::observation::{ProbeKind, ProbeRequirement};
+use defib_engine::platform::Platform;
+use defib_journal::{NewRecord, RecordRow};
+use defib_presentation::api;
+use defib_presentation::api::{ClusterStateContext, WatchedCluster};
+use defib_presentation::history::JournalHistory;
+
+use super::ScenarioRunner;
+
+/// The VIP of every scenario. The nodes have the addresses 192.0.2.1, 192.0.2.2 and so on.
+const VIP: &str = "192.0.2.100:6443";
+
+impl ScenarioRunner {
+    /// Returns the lines of the status screen, each with the prefix `| `.
+    pub(crate) fn status_screen_lines(&self) -> Vec<String> {
+        let watched = self.watched();
+        let state = api::build_cluster_state(
+            ClusterStateContext::without_daemon(watched.text_context(self.settings.mode), self.clock_reading()),
+            self.status(),
+        );
+        let as_stored = |(seq, row): (i64, &NewRecord)| RecordRow {
+            seq,
+            at_ms: row.at_ms,
+            cluster: row.cluster.clone(),
+            body: row.body.clone(),
+            ..RecordRow::from_columns(0, 0, "", "", Default::default())
+        };
+        let rows: Vec<RecordRow> = (1..).zip(&self.journal_records).map(as_stored).collect();
+        let lines = defib::cli::render_status(vec![state], Vec::new(), &JournalHistory::from_rows(&rows), "defib");
+        lines.iter().flat_map(|line| line.split('\n')).map(|line| format!("| {line}")).collect()
+    }
+
+    /// What a configuration would say about the cluster.
+    fn watched(&self) -> WatchedCluster {
+        let settings = self.settings.clusters.get(&self.cluster).cloned().unwrap_or_default();
+        let addresses: Vec<String> = (1..=settings.nodes.len()).map(|number| format!("192.0.2.{number}")).collect();
+        let has_talos = settings
+            .enabled_probes
+            .iter()
+            .any(|kind| kind.spec().config_requirement == ProbeRequirement::TalosCredential);
+        WatchedCluster {
+            name: self.cluster.clone(),
+            apiserver_addresses: addresses.iter().map(|address| format!("{address}:6443")).collect(),
+            node_addresses: addresses,
+            vip: settings.enabled_probes.contains(&ProbeKind::Vip).then(|| VIP.to_owned()),
+            platform: if has_talos { Platform::Talos } else { Platform::Kubeadm },
+            allowed_playbooks: settings.allowed_playbooks.into_iter().collect(),
+            nodes: settings.nodes,
+            ..WatchedCluster::default()
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! Checks that *certain*, *likely* and *unsure* are calibrated, by how often the root cause is correct at each level.
+
+use std::collections::BTreeMap;
+
+use defib_presentation::api::CauseConfidence;
+
+use super::{DiagnosisCase, ResultsByCredentialSet};
+
+/// With fewer plays, as when one case is played alone, a ratio is meaningless.
+const MIN_PLAYS: usize = 50;
+
+/// Returns the confidence levels whose root cause is correct less often than for *unsure*, over all plays of all cases.
+pub(super) fn miscalibrated_confidence_levels(
+    cases: &[DiagnosisCase],
+    played: &[ResultsByCredentialSet],
+) -> Vec<String> {
+    let mut counts: BTreeMap<CauseConfidence, (usize, usize)> = BTreeMap::new();
+    for (case, plays) in cases.iter().zip(played) {
+        for (confidence, actual) in plays.iter().filter_map(|(_, actual)| Some((actual.confidence?, actual))) {
+            let (correct, total) = counts.entry(confidence).or_default();
+            (*correct, *total) = (
+                *correct + usize::from(actual.diagnosis.root_cause() == case.expected_diagnosis.root_cause()),
+                *total + 1,
+            );
+        }
+    }
+    let (unsure_correct, unsure) = counts.get(&CauseConfidence::Unsure).copied().unwrap_or_default();
+    let broken = |(confidence, (correct, total)): (CauseConfidence, (usize, usize))| {
+        let text = format!("{}: the right root in {correct} of {total} plays", confidence.name());
+        println!("{text}");
+        let worse = total.min(unsure) >= MIN_PLAYS && correct * unsure < unsure_correct * total;
+        worse.then(|| format!("{text}, less often than after unsure"))
+    };
+    counts.into_iter().filter_map(broken).collect()
+}

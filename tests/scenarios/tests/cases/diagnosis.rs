@@ -1,0 +1,160 @@
+//! The diagnosis of a case as typed data: what is expected, what defib reports, and how the two compare.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use defib_engine::diagnosis::{self, DiagnosisRule};
+use defib_engine::finding::{FindingKey, Severity, StackLayer};
+use defib_engine::interface::status::{ClusterStatus, Finding};
+use defib_presentation::api::{CauseConfidence, HealthLevel};
+use serde::{Deserialize, Serialize};
+
+/// The diagnosis of a control plane.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct CaseDiagnosis {
+    /// The cluster's health.
+    #[serde(rename = "state")]
+    pub(crate) health: HealthLevel,
+    /// The root cause. If service is not affected, the first unexplained risk.
+    pub(crate) root: Option<String>,
+    /// The root's node, or `cluster`.
+    pub(crate) node: Option<String>,
+    /// Every mutating run that was started, as playbook and node.
+    #[serde(rename = "acts")]
+    pub(crate) actions: Vec<String>,
+}
+
+/// A finding and its node, or `cluster`.
+pub(crate) type FindingName = (String, String);
+
+/// What defib reports with one set of credentials.
+pub(crate) struct CaseResult {
+    pub(crate) diagnosis: CaseDiagnosis,
+    /// The confidence in the root cause. `None` without an incident.
+    pub(crate) confidence: Option<CauseConfidence>,
+    /// The open findings, each with those that explain it.
+    open: BTreeMap<FindingName, Vec<FindingName>>,
+    /// The findings reported as unknown.
+    unknown: BTreeSet<FindingName>,
+    /// Without a hypervisor, host findings are neither evaluated nor listed as unknown.
+    has_hypervisor: bool,
+    /// The unknown findings that need a credential that is not configured.
+    not_configured: BTreeSet<FindingName>,
+    /// The rules whose main probe has no source.
+    without_source: BTreeSet<&'static str>,
+    has_credential: bool,
+}
+
+/// How a diagnosis compares with the expected one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DiagnosisGrade {
+    Correct,
+    /// Incomplete, but not wrong.
+    Incomplete,
+    Wrong,
+}
+
+impl CaseDiagnosis {
+    /// Grades `actual` against this expected diagnosis. `full` is the result with all credentials.
+    pub(crate) fn grade(&self, actual: &CaseResult, full: &CaseResult) -> DiagnosisGrade {
+        let reported = &actual.diagnosis;
+        let state_ok = match self.health {
+            // A healthy cluster is healthy with every credential.
+            HealthLevel::Healthy => {
+                reported.health == HealthLevel::Healthy
+                    || reported.health == HealthLevel::Unknown && !actual.has_credential
+            }
+            // Only a credential that is not configured would show it.
+            HealthLevel::Outage | HealthLevel::Degraded
+                if reported.health < self.health && actual.lacks_credential_for(full) =>
+            {
+                true
+            }
+            // A fault of defib's own access, or a risk, may be invisible with these credentials.
+            HealthLevel::Unknown | HealthLevel::Risk => reported.health <= self.health.max(HealthLevel::Risk),
+            // Users lose nothing. Without the credential that shows it, the finding must be reported as unknown.
+            HealthLevel::Degraded if self.root_cause().is_some_and(|root| actual.is_unknown(&root)) => {
+                reported.health <= HealthLevel::Degraded
+            }
+            expected => [HealthLevel::Unknown, expected].contains(&reported.health),
+        };
+        let root_ok = reported
+            .root_cause()
+            .is_none_or(|root| self.root_cause().as_ref() == Some(&root) || actual.is_symptom(&root, full));
+        let mut remaining = self.actions.clone();
+        let is_expected = |action: &String| {
+            remaining.iter().position(|candidate| candidate == action).map(|at| remaining.remove(at)).is_some()
+        };
+        if reported == self {
+            DiagnosisGrade::Correct
+        } else if state_ok && root_ok && reported.actions.iter().all(is_expected) {
+            DiagnosisGrade::Incomplete
+        } else {
+            DiagnosisGrade::Wrong
+        }
+    }
+
+    pub(crate) fn root_cause(&self) -> Option<FindingName> {
+        self.root.clone().zip(self.node.clone())
+    }
+}
+
+impl CaseResult {
+    /// Whether the finding is also open with all credentials, and is either explained there by something unknown here,
+    /// or is only a risk and reported as such.
+    fn is_symptom(&self, key: &FindingName, full: &CaseResult) -> bool {
+        let explained = |causes: &Vec<FindingName>| causes.iter().any(|cause| self.is_unknown(cause));
+        full.open.get(key).is_some_and(|causes| self.diagnosis.health < HealthLevel::Degraded || explained(causes))
+    }
+
+    /// The worst findings that are open with all credentials each need one that is missing here.
+    fn lacks_credential_for(&self, full: &CaseResult) -> bool {
+        let level = |key: &FindingName| HealthLevel::from_rule(&key.0);
+        let worst = full.open.keys().filter_map(level).max().filter(|worst| *worst >= HealthLevel::Degraded);
+        let is_unseen =
+            |key: &FindingName| self.not_configured.contains(key) || self.without_source.contains(key.0.as_str());
+        worst.is_some() && full.open.keys().filter(|key| level(key) == worst).all(is_unseen)
+    }
+
+    fn is_unknown(&self, key: &FindingName) -> bool {
+        let is_evaluated =
+            self.has_hypervisor || diagnosis::find_rule(&key.0).is_none_or(|rule| rule.layer() != StackLayer::Host);
+        self.unknown.contains(key) || !is_evaluated
+    }
+}
+
+/// Plays a case with these credentials, in mode `action` with every playbook allowed.
+pub(crate) fn play_case(text: &str, credentials: &str) -> Result<CaseResult, String> {
+    let stage = defib_scenarios::play_to_end(text, &format!("; act; armed everything; credentials {credentials}"))?;
+    let status = stage.status().ok_or("the cluster was never judged")?;
+    let state = HealthLevel::from_status(status);
+    let (root, node) = root_cause(status).map(finding_name).unzip();
+    let actions =
+        stage.mutating_step_intents().iter().map(|action| format!("{} {}", action.playbook, action.node)).collect();
+    let open =
+        |finding: &Finding| (finding_name(&finding.key), finding.explained_by.iter().map(finding_name).collect());
+    let not_configured = status.unknown_conditions.iter().filter(|unknown| unknown.is_not_configured());
+    let lacks_source =
+        |rule: &&&DiagnosisRule| rule.probe_kinds.first().is_some_and(|kind| !stage.has_probe_source(*kind));
+    Ok(CaseResult {
+        diagnosis: CaseDiagnosis { health: state, root, node, actions },
+        confidence: CauseConfidence::from_status(status),
+        open: status.findings.iter().map(open).collect(),
+        unknown: status.unknown_conditions.iter().map(|finding| finding_name(&finding.key)).collect(),
+        has_hypervisor: credentials.contains("hypervisor"),
+        not_configured: not_configured.map(|unknown| finding_name(&unknown.key)).collect(),
+        without_source: diagnosis::ALL_RULES.iter().filter(lacks_source).map(|rule| rule.name).collect(),
+        has_credential: super::ALL_CREDENTIALS.iter().any(|name| credentials.contains(name)),
+    })
+}
+
+fn root_cause(status: &ClusterStatus) -> Option<&FindingKey> {
+    let risks =
+        status.findings.iter().filter(|finding| finding.severity == Severity::Risk && finding.explained_by.is_empty());
+    let first = || risks.min_by_key(|finding| (finding.layer, &finding.key)).map(|finding| &finding.key);
+    status.worst_incident().map(|incident| &incident.root_cause).or_else(first)
+}
+
+fn finding_name(key: &FindingKey) -> FindingName {
+    (key.rule_name.to_owned(), key.subject.to_string())
+}

@@ -1,0 +1,184 @@
+//! Aggregates the results of all simulations: statistics, violations, and a final line of JSON.
+//!
+//! The statistics are informational. A run passes if nothing was violated and nothing is left unrepaired.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use defib_engine::action::ActionClass;
+use defib_engine::time::MonotonicTime;
+use serde_json::{Value, json};
+
+use crate::invariants::{INVARIANTS, InvariantViolation};
+use crate::simulated_daemon::TraceEntry;
+use crate::single_fault::SingleFault;
+
+/// Limits the printed violations. The totals count all of them.
+const MAX_PRINTED: usize = 20;
+
+#[derive(Default)]
+pub(crate) struct SimulationStats {
+    pub(crate) seed_count: u64,
+    pub(crate) virtual_duration_s: u64,
+    pub(crate) violations: Vec<(u64, MonotonicTime, InvariantViolation)>,
+    pub(crate) recovery_failures: Vec<(u64, String)>,
+    pub(crate) fault_counts: BTreeMap<&'static str, u64>,
+    pub(crate) action_counts: BTreeMap<String, u64>,
+    /// Runs by playbook, including read-only ones.
+    pub(crate) run_counts_by_playbook: BTreeMap<String, u64>,
+    /// By the name of the single fault.
+    pub(crate) repairs: BTreeMap<&'static str, RecoveryStats>,
+    pub(crate) defib_kill_count: u64,
+    /// The full trace, if it is collected for comparison.
+    pub(crate) trace: Option<Vec<String>>,
+}
+
+/// Recovery statistics for one kind of single fault.
+#[derive(Default)]
+pub(crate) struct RecoveryStats {
+    runs: u64,
+    within_bound: u64,
+    longest_s: u64,
+    bound_s: u64,
+}
+
+impl RecoveryStats {
+    fn to_json(&self) -> Value {
+        let RecoveryStats { runs: plays, within_bound: within, longest_s, bound_s } = self;
+        json!({ "plays": plays, "within": within, "longest_s": longest_s, "bound_s": bound_s })
+    }
+}
+
+impl SimulationStats {
+    pub(crate) fn merge(&mut self, other: SimulationStats) {
+        self.seed_count += other.seed_count;
+        self.virtual_duration_s += other.virtual_duration_s;
+        self.defib_kill_count += other.defib_kill_count;
+        self.violations.extend(other.violations);
+        self.recovery_failures.extend(other.recovery_failures);
+        self.violations.sort_by_key(|(seed, at, _)| (*seed, *at));
+        self.recovery_failures.sort();
+        for (name, count) in other.fault_counts {
+            *self.fault_counts.entry(name).or_default() += count;
+        }
+        for (name, count) in other.action_counts {
+            *self.action_counts.entry(name).or_default() += count;
+        }
+        for (name, count) in other.run_counts_by_playbook {
+            *self.run_counts_by_playbook.entry(name).or_default() += count;
+        }
+        for (name, other) in other.repairs {
+            let repairs = self.repairs.entry(name).or_default();
+            repairs.runs += other.runs;
+            repairs.within_bound += other.within_bound;
+            repairs.longest_s = repairs.longest_s.max(other.longest_s);
+            repairs.bound_s = repairs.bound_s.max(other.bound_s);
+        }
+    }
+
+    /// Counts one trace entry of an instance.
+    pub(crate) fn count_trace_entry(&mut self, instance: usize, at: MonotonicTime, entry: &TraceEntry) {
+        match entry {
+            TraceEntry::StepStarted(step) if step.action.action_class() > ActionClass::ReadOnly => {
+                // Drop the new leader's name, so that all leader moves count as one kind.
+                let action = step.action.to_string();
+                let kind = action.split(" to ").next().unwrap_or_default().to_owned();
+                *self.action_counts.entry(kind).or_default() += 1;
+            }
+            TraceEntry::BatchSubmitted(batch) => {
+                for intent in &batch.step_intents {
+                    // Each repair is named after its run.
+                    let kind = intent.playbook.split(' ').next().unwrap_or_default().to_owned();
+                    *self.run_counts_by_playbook.entry(kind).or_default() += 1;
+                }
+            }
+            TraceEntry::ProcessKilled => self.defib_kill_count += 1,
+            _ => {}
+        }
+        if let Some(trace) = &mut self.trace {
+            trace.push(format!("{instance} {} {entry:?}", at.0));
+        }
+    }
+
+    /// Records a single fault, given how long it took to resolve permanently. Returns whether that was within the
+    /// bound.
+    pub(crate) fn record_recovery(&mut self, single: &SingleFault, resolved_s: Option<u64>) -> bool {
+        let repairs = self.repairs.entry(single.name).or_default();
+        repairs.runs += 1;
+        repairs.bound_s = repairs.bound_s.max(single.max_recovery_s);
+        repairs.longest_s = repairs.longest_s.max(resolved_s.unwrap_or(0));
+        let in_time = resolved_s.is_some_and(|resolved_s| resolved_s <= single.max_recovery_s);
+        repairs.within_bound += u64::from(in_time);
+        in_time
+    }
+
+    pub(crate) fn has_passed(&self) -> bool {
+        self.violations.is_empty() && self.recovery_failures.is_empty()
+    }
+
+    fn to_json(&self, wall_s: f64, speedup_per_core: f64) -> Value {
+        let repairs: BTreeMap<_, _> = self.repairs.iter().map(|(name, stats)| (name, stats.to_json())).collect();
+        json!({
+            "seeds": self.seed_count, "virtual_s": self.virtual_duration_s, "wall_s": wall_s, "times_real_a_core": speedup_per_core,
+            "violations": self.violations.len(), "unrepaired": self.recovery_failures.len(), "kills": self.defib_kill_count,
+            "faults": self.fault_counts, "actions": self.action_counts, "runs": self.run_counts_by_playbook, "repairs": repairs,
+        })
+    }
+
+    /// Prints the tables, then the violations (late, so that a log tail keeps them), and last the JSON with `extra`
+    /// added.
+    pub(crate) fn print_report(&self, wall: Duration, extra: &[(&str, Value)]) {
+        let wall_s = wall.as_secs_f64();
+        let cores = crate::core_count();
+        let speedup = self.virtual_duration_s as f64 / wall_s.max(0.001);
+        let speedup_per_core = speedup / cores as f64;
+        print_table("faults injected", &self.fault_counts);
+        print_table("actions", &self.action_counts);
+        print_table("runs", &self.run_counts_by_playbook);
+        if !self.repairs.is_empty() {
+            println!("troubles that came alone               plays  within   bound  longest");
+        }
+        for (name, RecoveryStats { runs: plays, within_bound: within, longest_s, bound_s }) in &self.repairs {
+            println!("  {name:<36} {plays:>5}  {within:>6}  {bound_s:>4} s  {longest_s:>5} s");
+        }
+        for (name, meaning) in INVARIANTS {
+            let count = self.violations.iter().filter(|(_, _, (violated, _))| *violated == name).count();
+            println!("invariant {name}: {meaning}: violated {count} times");
+        }
+        for (seed, at, (name, text)) in self.violations.iter().take(MAX_PRINTED) {
+            println!("VIOLATION {name}: SEED={seed} at {:.1}s: {text}", at.0 as f64 / 1_000.0);
+        }
+        for (seed, text) in self.recovery_failures.iter().take(MAX_PRINTED) {
+            println!("UNREPAIRED SEED={seed}: {text}");
+        }
+        println!(
+            "{} seeds, {} of virtual time in {wall_s:.0} s: {speedup:.0} x real time on {cores} cores, {speedup_per_core:.0} x on each; \
+             killed {} times; {} violations, {} unrepaired",
+            self.seed_count,
+            format_duration(self.virtual_duration_s),
+            self.defib_kill_count,
+            self.violations.len(),
+            self.recovery_failures.len()
+        );
+        let mut document = self.to_json(wall_s, speedup_per_core);
+        for (name, value) in extra {
+            document[*name] = value.clone();
+        }
+        println!("{document}");
+    }
+}
+
+fn print_table<K: std::fmt::Display>(title: &str, rows: &BTreeMap<K, u64>) {
+    let total: u64 = rows.values().sum();
+    println!("{title:<38} {total:>5}");
+    for (name, count) in rows {
+        println!("  {:<36} {count:>5}", name.to_string());
+    }
+}
+
+fn format_duration(seconds: u64) -> String {
+    let days = seconds / 86_400;
+    let hours = seconds / 3_600 % 24;
+    let minutes = seconds / 60 % 60;
+    format!("{days} d {hours} h {minutes} min")
+}

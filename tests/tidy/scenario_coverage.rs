@@ -1,0 +1,103 @@
+//! Scenario coverage: every output of the engine must appear in an output line of some scenario.
+//!
+//! The list is derived from the engine's tables, so a new finding, check, playbook or action requires a scenario. Does
+//! not check the quality of that scenario.
+
+use defib_engine::action::ACTION_SPECS;
+use defib_engine::diagnosis;
+use defib_engine::safety_check::{GUARDS, PLAYBOOK_REQUIREMENTS, SafetyCheck};
+
+/// A required output: its name, the label of the lines that may show it, and patterns of which such a line must contain
+/// one.
+pub(crate) struct RequiredOutput {
+    name: String,
+    label: &'static str,
+    patterns: Vec<String>,
+}
+
+/// The line endings with which the engine describes each unblock condition.
+const UNBLOCK_PHRASES: [(&str, &str); 11] = [
+    ("at a time", "; for another "),
+    ("when a finding clears", " ends"),
+    ("when a probe answers", "; until a new look clears it"),
+    ("when a run ends", "; until that run ends"),
+    ("when the journal answers", "; until the journal can be written"),
+    ("only by a person", "; until an operator changes this"),
+    ("by an approval", "; until an operator approves it"),
+    ("by an acknowledgement", "; until an operator acknowledges it"),
+    ("with the node", "; until that changes"),
+    ("on another node", "; nothing to do on this node"),
+    ("when it is armed", "; until it is allowed"),
+];
+
+/// Blockers of manual-only playbooks appear only in a command's reply. These are the indents of its playbook lines and
+/// check lines.
+const REPLY_INDENTS: [&str; 2] = ["                 ", "                   "];
+/// Checks that only manual-only playbooks require.
+const MANUAL_ONLY_CHECKS: [&str; 1] = ["member-lost"];
+
+const RUN_RESULTS: [&str; 7] =
+    [" recovered: ", " helped: ", " failed: ", " came-back: ", " refused: ", " withdrawn: ", " cut-off: "];
+
+pub(crate) fn required_outputs() -> Result<Vec<RequiredOutput>, String> {
+    let mut outputs = Vec::new();
+    let mut require = |name: String, label: &'static str, patterns: Vec<String>| {
+        outputs.push(RequiredOutput { name, label, patterns })
+    };
+    for rule in diagnosis::ALL_RULES {
+        // Name, node (if any) and full evidence: a scenario that is not about this finding omits the evidence.
+        let finding_patterns = ["", " cp1", " cp2", " cp3"].map(|node| format!(" {}{node}: ", rule.name)).to_vec();
+        require(format!("finding {} raised", rule.name), " finding ", finding_patterns.clone());
+        require(format!("finding {} cleared", rule.name), " cleared ", finding_patterns);
+    }
+    let checks = GUARDS.iter().chain(PLAYBOOK_REQUIREMENTS).map(|check: &&SafetyCheck| check.name).chain(["when"]);
+    for check in checks {
+        if MANUAL_ONLY_CHECKS.contains(&check) {
+            require(format!("check {check} that blocks"), REPLY_INDENTS[1], vec![format!(" ({check})")]);
+            continue;
+        }
+        require(format!("check {check} that blocks"), " hold     ", vec![format!(": {check}: ")]);
+    }
+    for playbook in defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
+        .map_err(|problems| problems.to_string())?
+    {
+        let name = &playbook.name;
+        require(format!("playbook {name} that runs"), " decision R-", vec![format!(" {name} ")]);
+        if playbook.is_manual_only() {
+            let blocked = ["cp1", "cp2", "cp3"].map(|node| format!("{name} {node} held for "));
+            require(format!("playbook {name} that is blocked"), REPLY_INDENTS[0], blocked.to_vec());
+        } else {
+            require(format!("playbook {name} that is blocked"), " hold     ", vec![format!("{name} ")]);
+        }
+        if let Some(next) = &playbook.next_playbook_on_failure {
+            require(
+                format!("the escalation from {name} to {next}"),
+                " run      R-",
+                vec![format!("; next level: {next}")],
+            );
+        }
+    }
+    for form in ACTION_SPECS {
+        require(format!("action {}", form.name), " start    ", vec![format!(" {} ", form.name)]);
+    }
+    for (name, phrase) in UNBLOCK_PHRASES {
+        require(format!("a blocker that ends {name}"), " hold     ", vec![phrase.to_owned()]);
+    }
+    for end in RUN_RESULTS {
+        require(format!("a run that is{end}"), " run      R-", vec![end.to_owned()]);
+    }
+    Ok(outputs)
+}
+
+/// Returns the required outputs that no scenario shows.
+pub(crate) fn uncovered_outputs(scenarios: &str) -> Result<Vec<String>, String> {
+    let output: Vec<&str> = scenarios
+        .lines()
+        .filter(|line| line.starts_with(|first: char| first.is_ascii_digit() || first == ' '))
+        .collect();
+    let is_covered = |required: &RequiredOutput| {
+        let matches = |rest: &str| required.patterns.iter().any(|pattern| rest.contains(pattern.as_str()));
+        output.iter().filter_map(|line| line.split_once(required.label)).any(|(_, rest)| matches(rest))
+    };
+    Ok(required_outputs()?.into_iter().filter(|required| !is_covered(required)).map(|required| required.name).collect())
+}
