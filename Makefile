@@ -195,8 +195,8 @@ fuzz: setup ## run coverage-guided fuzzing (TARGET=recording SECONDS=600; see te
 	  --sanitizer none any target/fuzz/corpus/$(TARGET) -- -max_total_time=$(SECONDS) -max_len=65536 -rss_limit_mb=1024 -timeout=20 -artifact_prefix=target/fuzz/
 
 MUTANTS_VERSION := 27.1.0
-MUTATED = --package defib-engine --file 'src/engine/safety_check/*.rs' --file src/engine/safety/ledger.rs \
-  --file src/engine/safety/ledger/budget.rs $(if $(ONLY),--re '$(ONLY)') \
+MUTATED = --package defib-engine --file 'src/engine/safety_check/*.rs' --file src/engine/safety/action_ledger.rs \
+  --file src/engine/safety/action_ledger/budget.rs $(if $(ONLY),--re '$(ONLY)') \
   --output target/mutants --baseline skip --timeout 120 --cargo-arg=--locked
 mutants: setup ## run mutation tests on the safety checks and the ledger; takes hours (ONLY=not_isolated runs a subset)
 	@test -x "$(TOOLS)/bin/cargo-mutants" || { echo "== installing cargo-mutants $(MUTANTS_VERSION) once into $(TOOLS)"; \

@@ -10,10 +10,10 @@ use defib_engine::fleet::{FleetEngine, FleetSettings};
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::ClusterSettings;
-use defib_engine::observation::{Observation, ProbeKind, ProbePath};
+use defib_engine::observation::{Observation, ProbeAccessRoute, ProbeKind};
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_simulator::ClusterModel;
-use defib_simulator::vip::VipMode;
+use defib_simulator::vip::SimulatedVipProvider;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
 #[global_allocator]
@@ -32,12 +32,12 @@ fn probe_round(model: &mut ClusterModel, at: MonotonicTime) -> Vec<Observation> 
     let cluster = "prod".to_owned();
     let nodes = NODES.map(str::to_owned);
     let probes_of = |kind: ProbeKind| kind.targets(&cluster, &nodes).into_iter().map(move |target| (target, kind));
-    let probes = ProbeKind::standard_kinds().flat_map(probes_of);
+    let probes = ProbeKind::kinds_without_optional_features().flat_map(probes_of);
     model.advance_to(at);
     probes
         .map(|(target, kind)| {
             let outcome = model.probe(&target, kind).1;
-            Observation { target, path: ProbePath::NodeAddress, kind, sent_at: at, finished_at: at, outcome }
+            Observation { target, path: ProbeAccessRoute::NodeAddress, kind, sent_at: at, finished_at: at, outcome }
         })
         .collect()
 }
@@ -46,13 +46,13 @@ fn probe_round(model: &mut ClusterModel, at: MonotonicTime) -> Vec<Observation> 
 fn repeated_observation_does_not_allocate() {
     let cluster = ClusterSettings {
         nodes: NODES.map(str::to_owned).to_vec(),
-        enabled_probes: ProbeKind::standard_kinds().collect(),
+        enabled_probes: ProbeKind::kinds_without_optional_features().collect(),
         ..ClusterSettings::default()
     };
     let playbooks = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
     let settings =
         FleetSettings { clusters: [("prod".to_owned(), cluster)].into(), playbooks, ..FleetSettings::default() };
-    let mut model = ClusterModel::healthy(3, VipMode::Talos, 1);
+    let mut model = ClusterModel::healthy(3, SimulatedVipProvider::Talos, 1);
     let mut fleet = FleetEngine::restore(&settings, &SavedState::default(), now(MonotonicTime(0)));
     let mut last = Vec::new();
     for second in 1..=60 {

@@ -9,21 +9,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use defib::engine_driver::{EngineDriver, EnginePorts};
-use defib_engine::action::ActionClass;
+use defib::engine_driver::{EngineDriver, EngineIo};
+use defib_engine::action::ActionRiskLevel;
 use defib_engine::fleet::FleetSettings;
-use defib_engine::interface::event::{EngineEvent, StepPermit};
+use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
 use defib_engine::interface::record::{JournalBatch, JournalRecord, RunOutcome};
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
-use defib_engine::safety::ledger::{Reservation, RunEffect};
-use defib_engine::safety::limit::{DisruptionLimits, RateLimit};
-use defib_engine::state::api_route::ApiRoute;
+use defib_engine::safety::action_ledger::{RunEffectOnFinding, StepReservation};
+use defib_engine::safety::rate_limit::{DisruptionLimits, RateLimit};
+use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_simulator::fault::{Fault, FaultKind};
-use defib_simulator::vip::VipMode;
+use defib_simulator::vip::SimulatedVipProvider;
 use defib_simulator::world::{SIMULATION_START_TIME, SimulatedWorld};
 use defib_simulator::{ClusterModel, world};
 
@@ -35,10 +35,10 @@ const WEST: &str = "west";
 struct RecordingPorts {
     batches: Vec<JournalBatch>,
     probe_requests: Vec<(ProbeTarget, ProbeKind)>,
-    steps: Vec<StepPermit>,
+    steps: Vec<StepExecutionPermit>,
 }
 
-impl EnginePorts for RecordingPorts {
+impl EngineIo for RecordingPorts {
     fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.batches.push(batch);
     }
@@ -47,7 +47,7 @@ impl EnginePorts for RecordingPorts {
         self.probe_requests.push((target, kind));
     }
 
-    fn start_step(&mut self, step: StepPermit) {
+    fn start_step(&mut self, step: StepExecutionPermit) {
         self.steps.push(step);
     }
 
@@ -61,10 +61,10 @@ struct FleetFixture {
     worlds: BTreeMap<ClusterId, SimulatedWorld>,
     driver: EngineDriver<RecordingPorts>,
     now: MonotonicTime,
-    wake: Option<MonotonicTime>,
+    next_turn_at: Option<MonotonicTime>,
     written: Vec<(MonotonicTime, ClusterId, JournalRecord)>,
     /// The steps that are not harmless: when and where each started.
-    started: Vec<(MonotonicTime, ClusterId, ActionClass)>,
+    started: Vec<(MonotonicTime, ClusterId, ActionRiskLevel)>,
 }
 
 fn clock_at(mono: MonotonicTime) -> ClockReading {
@@ -80,13 +80,16 @@ impl FleetFixture {
     fn with_limit(per_fleet: RateLimit, saved: &SavedState) -> FleetFixture {
         let playbooks =
             defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
-        let mut settings = world::model_settings(3, OperatingMode::Act, playbooks);
+        let mut settings = world::simulated_fleet_settings(3, OperatingMode::Act, playbooks);
         let cluster = settings.clusters.values().next().cloned().unwrap();
         settings.disruption_limits.per_fleet = per_fleet;
         settings.clusters = [EAST, WEST].map(|id| (id.to_owned(), cluster.clone())).into();
         let world = |(seed, id): (u64, &str)| {
             let single = FleetSettings { clusters: [(id.to_owned(), cluster.clone())].into(), ..settings.clone() };
-            (id.to_owned(), SimulatedWorld::new(&single, ClusterModel::healthy(3, VipMode::KubeVip, seed), seed))
+            (
+                id.to_owned(),
+                SimulatedWorld::new(&single, ClusterModel::healthy(3, SimulatedVipProvider::KubeVip, seed), seed),
+            )
         };
         let mut worlds: BTreeMap<ClusterId, SimulatedWorld> = [(1, EAST), (2, WEST)].map(world).into();
         // The clusters start before the daemon does.
@@ -95,7 +98,7 @@ impl FleetFixture {
         let driver = EngineDriver::new(&settings, saved, clock_at(start), RecordingPorts::default());
         let written = Vec::new();
         let started = Vec::new();
-        let mut fixture = FleetFixture { worlds, driver, now: start, wake: Some(start), written, started };
+        let mut fixture = FleetFixture { worlds, driver, now: start, next_turn_at: Some(start), written, started };
         fixture.run_for(Duration::from_secs(400));
         fixture
     }
@@ -111,8 +114,13 @@ impl FleetFixture {
     fn run_for(&mut self, duration: Duration) {
         let end = self.now + duration;
         loop {
-            let next =
-                self.worlds.values().filter_map(SimulatedWorld::next_event_at).chain(self.wake).min().unwrap_or(end);
+            let next = self
+                .worlds
+                .values()
+                .filter_map(SimulatedWorld::next_event_at)
+                .chain(self.next_turn_at)
+                .min()
+                .unwrap_or(end);
             let at = next.max(self.now);
             if at > end {
                 self.now = end;
@@ -121,7 +129,8 @@ impl FleetFixture {
             self.now = at;
             let events: Vec<EngineEvent> =
                 self.worlds.values_mut().flat_map(|world| world.advance_to(at, true)).collect();
-            self.wake = self.driver.run_turn(events, clock_at(at)).map(|wake| wake.max(MonotonicTime(at.0 + 1)));
+            self.next_turn_at =
+                self.driver.run_iteration(events, clock_at(at)).map(|wake| wake.max(MonotonicTime(at.0 + 1)));
             let output = std::mem::take(&mut self.driver.ports);
             self.dispatch(output);
         }
@@ -132,7 +141,7 @@ impl FleetFixture {
             let cluster = batch.cluster.clone();
             let id = batch.id;
             self.written.extend(batch.records.into_iter().map(|record| (self.now, cluster.clone(), record)));
-            let stored = EngineEvent::BatchStored { cluster: cluster.clone(), batch_id: id, result: Ok(()) };
+            let stored = EngineEvent::JournalBatchStored { cluster: cluster.clone(), batch_id: id, result: Ok(()) };
             self.worlds.get_mut(&cluster).unwrap().schedule_event(Duration::from_millis(2), stored);
         }
         for (target, kind) in output.probe_requests {
@@ -142,8 +151,8 @@ impl FleetFixture {
         }
         for step in output.steps {
             let cluster = step.cluster().clone();
-            let class = step.action().action_class();
-            if class > ActionClass::ReadOnly {
+            let class = step.action().risk_level();
+            if class > ActionRiskLevel::ReadOnly {
                 self.started.push((self.now, cluster.clone(), class));
             }
             self.worlds.get_mut(&cluster).unwrap().start_step(&step);
@@ -166,8 +175,10 @@ fn takes_down_one_machine_at_a_time_across_clusters() {
     fixture.inject(WEST, FaultKind::HangEtcd, "cp3");
     fixture.run_for(Duration::from_secs(1_200));
 
-    let [(first, first_cluster, ActionClass::Disruptive), (second, second_cluster, ActionClass::Disruptive)] =
-        fixture.started.as_slice()
+    let [
+        (first, first_cluster, ActionRiskLevel::InterruptsMachine),
+        (second, second_cluster, ActionRiskLevel::InterruptsMachine),
+    ] = fixture.started.as_slice()
     else {
         panic!("{:?}", fixture.started)
     };
@@ -200,8 +211,10 @@ fn disruptive_limit_is_shared_by_all_clusters() {
     fixture.run_for(Duration::from_secs(600));
     fixture.inject(WEST, FaultKind::HangEtcd, "cp3");
     fixture.run_for(Duration::from_secs(4_800));
-    let [(first, first_cluster, ActionClass::Disruptive), (second, second_cluster, ActionClass::Disruptive)] =
-        fixture.started.as_slice()
+    let [
+        (first, first_cluster, ActionRiskLevel::InterruptsMachine),
+        (second, second_cluster, ActionRiskLevel::InterruptsMachine),
+    ] = fixture.started.as_slice()
     else {
         panic!("{:?}", fixture.started)
     };
@@ -221,26 +234,26 @@ fn disruptive_limit_is_shared_by_all_clusters() {
 #[test]
 fn disruptive_run_counts_after_its_cluster_is_removed() {
     let [cluster, node, playbook, run, action] = ["north", "cp1", "reboot", "R-1", "reboot-node"].map(str::to_owned);
-    let class = ActionClass::Disruptive;
+    let class = ActionRiskLevel::InterruptsMachine;
     let at = SIMULATION_START_TIME;
     let age = Some(Duration::ZERO);
-    let ended = RunEffect::EndedWithoutFollowUp;
+    let ended = RunEffectOnFinding::EndedWithoutEscalation;
     let unconfirmed = None;
     let changed_nothing = false;
-    let spent = Reservation {
+    let spent = StepReservation {
         cluster,
         node,
         playbook,
         run_id: run,
         action_class: class,
         reserved_at: at,
-        age_when_loaded: age,
+        age_at_journal_load: age,
         run_effect: ended,
         action_text: action,
-        unconfirmed_restart: unconfirmed,
+        restart_with_unknown_outcome: unconfirmed,
         changed_nothing,
     };
-    let saved = SavedState { reservations: vec![spent], ..SavedState::default() };
+    let saved = SavedState { rate_limit_reservations: vec![spent], ..SavedState::default() };
     let mut fixture = FleetFixture::with_limit(RateLimit { max_runs: 1, window: Duration::from_secs(3_600) }, &saved);
     fixture.inject(EAST, FaultKind::HangEtcd, "cp2");
     fixture.run_for(Duration::from_secs(400));
@@ -254,8 +267,10 @@ fn service_steps_in_two_clusters_run_concurrently() {
     fixture.inject(EAST, FaultKind::HangApiserver, "cp2");
     fixture.inject(WEST, FaultKind::HangApiserver, "cp3");
     fixture.run_for(Duration::from_secs(70));
-    let [(first, first_cluster, ActionClass::AffectsService), (second, second_cluster, ActionClass::AffectsService)] =
-        fixture.started.as_slice()
+    let [
+        (first, first_cluster, ActionRiskLevel::AffectsOneService),
+        (second, second_cluster, ActionRiskLevel::AffectsOneService),
+    ] = fixture.started.as_slice()
     else {
         panic!("{:?}", fixture.started)
     };

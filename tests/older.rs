@@ -6,8 +6,8 @@
 //!
 //! - `360212b`: from the lab, while an API server hung and was restarted: the journal, the flight recording, the
 //!   `defib.yaml` that it ran with, and user-written playbooks.
-//! - `bdcaaef6`: the same, plus its public surface, which `tests/cli/public_interface.rs` reads, and the start of the
-//!   recording of `rehearse incident-a`.
+//! - `bdcaaef6`: the same, plus its public surface, which `tests/cli/backward_compatibility.rs` reads, and the start of
+//!   the recording of `rehearse incident-a`.
 //! - `6ca263c`: the seconds of a rehearsal in which an operator stops a VM.
 //! - `d08f6dbb`: like `bdcaaef6`, with a hypervisor, evidence and received logs (two lines that a script sent); its
 //!   example configuration and shipped playbooks; and the start of a rehearsal's recording with workers and OOM kills.
@@ -19,15 +19,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use defib::daemon::replay;
-use defib::fleet_settings;
+use defib::engine_settings_from_config;
 use defib_config::playbook;
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{ProbeData, ProbeOutcome, VmState, VmStopInitiator};
-use defib_engine::safety::ledger::RunEffect;
+use defib_engine::safety::action_ledger::RunEffectOnFinding;
 use defib_engine::time::UnixMs;
 use defib_journal::recording::{Recording, RecordingLine};
 use defib_journal::{Journal, JournalReader, RecordBody, restore};
-use defib_presentation::report::record_line;
+use defib_presentation::report::journal_record_line;
 
 /// The expected contents of a released version's fixture.
 struct ReleaseFixture {
@@ -35,7 +35,7 @@ struct ReleaseFixture {
     /// A minute after its journal's last row.
     now: UnixMs,
     /// The node whose API server hung, and the run's result according to the journal.
-    repair: (&'static str, RunEffect),
+    repair: (&'static str, RunEffectOnFinding),
     last_run: u64,
     last_incident: u64,
 }
@@ -44,21 +44,21 @@ const RELEASES: [ReleaseFixture; 3] = [
     ReleaseFixture {
         commit: "360212b",
         now: UnixMs(1_797_543_700_000),
-        repair: ("cp2", RunEffect::EndedWithoutFollowUp),
+        repair: ("cp2", RunEffectOnFinding::EndedWithoutEscalation),
         last_run: 1,
         last_incident: 5,
     },
     ReleaseFixture {
         commit: "bdcaaef6",
         now: UnixMs(1_797_941_700_000),
-        repair: ("cp2", RunEffect::EndedWithoutFollowUp),
+        repair: ("cp2", RunEffectOnFinding::EndedWithoutEscalation),
         last_run: 1,
         last_incident: 3,
     },
     ReleaseFixture {
         commit: "d08f6dbb",
         now: UnixMs(1_798_304_750_000),
-        repair: ("cp2", RunEffect::EndedWithoutFollowUp),
+        repair: ("cp2", RunEffectOnFinding::EndedWithoutEscalation),
         last_run: 1,
         last_incident: 2,
     },
@@ -79,15 +79,18 @@ fn a_journal_keeps_its_reservations_pauses_and_runs() {
             let rows = reader.query_records(1_000, &defib_journal::RecordFilter::default()).unwrap().rows;
             // States are shown on screens, and have no line.
             let rows: Vec<_> = rows.iter().filter(|row| !matches!(row.body, RecordBody::ClusterState(_))).collect();
-            (rows.len(), rows.iter().filter(|row| record_line::render_record_line(&row.body).is_some()).count())
+            (rows.len(), rows.iter().filter(|row| journal_record_line::render_record_line(&row.body).is_some()).count())
         };
         let (rows, lines) = count_rows(&JournalReader::open(&dir).unwrap());
         assert!(rows > 20 && lines >= rows - 10, "{}: {lines} of {rows} rows can be told", release.commit);
 
         let opened = Journal::open(&dir, release.now).unwrap();
-        assert_eq!((opened.startup_state.damaged_intents.count, opened.startup_state.damaged_records.count), (0, 0));
+        assert_eq!(
+            (opened.startup_state.damaged_step_intents.count, opened.startup_state.damaged_records.count),
+            (0, 0)
+        );
         let saved = restore::load_saved_state(&opened, None);
-        let [reservation] = saved.reservations.as_slice() else { unreachable!("one restart was reserved") };
+        let [reservation] = saved.rate_limit_reservations.as_slice() else { unreachable!("one restart was reserved") };
         assert_eq!(
             (reservation.playbook.as_str(), (reservation.node.as_str(), reservation.run_effect)),
             ("restart-apiserver", release.repair)
@@ -96,7 +99,7 @@ fn a_journal_keeps_its_reservations_pauses_and_runs() {
             (saved.last_run_number["lab"], saved.last_incident_number["lab"]),
             (release.last_run, release.last_incident)
         );
-        assert_eq!(saved.pauses["lab"].value.reason, "change of disks in rack 2");
+        assert_eq!(saved.per_cluster_pauses["lab"].value.reason, "change of disks in rack 2");
         assert!(saved.unacknowledged_regressions.is_empty());
     }
 }
@@ -130,14 +133,16 @@ fn old_flight_recordings_replay() {
         let texts: Vec<_> = recording.header.playbook_sources.iter().map(|(name, text)| (&**name, &**text)).collect();
         let settings = replay::settings_from_recording(
             &recording.header,
-            playbook::load_recorded_playbooks(&texts, None).unwrap(),
+            playbook::load_playbooks_from_flight_recording(&texts, None).unwrap(),
         );
         let result = replay::replay_recording(&recording, &settings, &settings);
         assert!(
-            result.turn_count > 100 && !result.matching_actions.is_empty() && result.first_action_diff.is_none(),
+            result.engine_iteration_count > 100
+                && !result.actions_matching_recording.is_empty()
+                && result.first_action_diff.is_none(),
             "{result:?}"
         );
-        assert_eq!(result.skipped_guard, (release.commit == "360212b").then_some("identity"));
+        assert_eq!(result.skipped_safety_check, (release.commit == "360212b").then_some("identity"));
     }
 }
 
@@ -145,8 +150,10 @@ fn old_flight_recordings_replay() {
 fn old_vm_observation_keeps_who_stopped_it() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/older/6ca263c/vm-stopped-by-person.recording");
     let recording = Recording::read(&file).unwrap();
-    let turns =
-        recording.lines.iter().filter_map(|line| if let RecordingLine::Turn(turn) = line { Some(turn) } else { None });
+    let turns = recording
+        .lines
+        .iter()
+        .filter_map(|line| if let RecordingLine::EngineInput(turn) = line { Some(turn) } else { None });
     let vm = |event: &EngineEvent| match event {
         EngineEvent::ProbeCompleted(observation) => match &observation.outcome {
             ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) if vm.state == VmState::Stopped => Some((**vm).clone()),
@@ -164,13 +171,16 @@ fn old_vm_observation_keeps_who_stopped_it() {
 fn load_release_config(commit: &str) -> (Vec<String>, Vec<String>, Vec<String>) {
     let load = |dir: Option<&Path>| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, dir);
     let (config, playbooks) =
-        fleet_settings::load_config_and_playbooks(&fixture_dir(commit).join("defib.yaml"), load).unwrap();
-    let allowed = fleet_settings::allowed_playbooks(&config.clusters[0], &playbooks)
+        engine_settings_from_config::load_config_and_playbooks(&fixture_dir(commit).join("defib.yaml"), load).unwrap();
+    let allowed = engine_settings_from_config::allowed_playbooks(&config.clusters[0], &playbooks)
         .map(|playbook| playbook.name.clone())
         .collect();
-    let warnings = fleet_settings::disallowed_playbook_warnings(&config, &playbooks);
+    let warnings = engine_settings_from_config::disallowed_playbook_warnings(&config, &playbooks);
     let renamed: Vec<_> = playbooks.iter().filter_map(playbook::deprecation_warning).collect();
-    assert_eq!(fleet_settings::config_warnings(&config, &playbooks), [warnings.clone(), renamed.clone()].concat());
+    assert_eq!(
+        engine_settings_from_config::config_warnings(&config, &playbooks),
+        [warnings.clone(), renamed.clone()].concat()
+    );
     (allowed, warnings, renamed)
 }
 
@@ -204,10 +214,12 @@ fn the_example_configuration_and_the_shipped_playbooks_still_load() {
 fn a_recording_with_workers_and_oom_kills_replays_the_same() {
     let recording = Recording::read(&fixture_dir("d08f6dbb").join("rehearsal-incident-b.recording")).unwrap();
     let texts: Vec<_> = recording.header.playbook_sources.iter().map(|(name, text)| (&**name, &**text)).collect();
-    let settings =
-        replay::settings_from_recording(&recording.header, playbook::load_recorded_playbooks(&texts, None).unwrap());
+    let settings = replay::settings_from_recording(
+        &recording.header,
+        playbook::load_playbooks_from_flight_recording(&texts, None).unwrap(),
+    );
     let result = replay::replay_recording(&recording, &settings, &settings);
-    assert!(result.turn_count > 1_000 && result.first_action_diff.is_none(), "{result:?}");
+    assert!(result.engine_iteration_count > 1_000 && result.first_action_diff.is_none(), "{result:?}");
 }
 
 /// `bdcaaef6` ignored a VM's CPU pressure as soon as its guest reported any steal time, and so acted later.

@@ -4,8 +4,8 @@
 //! Prometheus's definitions are implemented here on the raw samples. `tests/quantile.rs` covers its quantiles.
 
 use defib_engine::observation::{
-    APISERVER_POD_NAME, ApiserverStatus, CpuTimes, EtcdStatus, MachineMetrics, Observation, PodContainer, ProbeData,
-    ProbeKind, ProbeOutcome, ProbePath, ProbeTarget, VipStatus,
+    APISERVER_POD_NAME, ApiserverStatus, CpuTimes, EtcdStatus, MachineMetrics, Observation, PodContainer,
+    ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, VipStatus,
 };
 use defib_engine::state::sample_windows::SampleWindows;
 use defib_engine::time::MonotonicTime;
@@ -19,7 +19,7 @@ fn observe(windows: &mut SampleWindows, at: u64, target: ProbeTarget, kind: Prob
     let at = MonotonicTime(at);
     windows.observe(&Observation {
         target,
-        path: ProbePath::NodeAddress,
+        path: ProbeAccessRoute::NodeAddress,
         kind,
         sent_at: at,
         finished_at: at,

@@ -37,7 +37,7 @@ use std::time::Duration;
 
 use defib_config::ClusterConfig;
 use defib_engine::observation::ClusterId;
-use defib_engine::state::api_route::ApiRoute;
+use defib_engine::state::apiserver_route::ApiRoute;
 pub use fallback_metrics::describe_metrics;
 use kubeconfig::KubeconfigWriter;
 use listener::{FallbackListener, FallbackListenerSettings};
@@ -46,11 +46,11 @@ use tokio::sync::watch;
 /// File descriptors that are reserved for the rest of the process.
 const RESERVED_DESCRIPTORS: usize = 256;
 /// How long new tasks wait for the tasks that they replace. An old task may be blocked on a hung disk.
-const SHUTDOWN_WAIT: Duration = Duration::from_secs(1);
+const OLD_TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The API fallbacks of all clusters. They stop when this is dropped.
 #[derive(Debug, Default)]
-pub struct ApiFallbacks {
+pub struct ApiFallbackProxies {
     clusters: BTreeMap<ClusterId, ClusterFallback>,
 }
 
@@ -58,14 +58,14 @@ pub struct ApiFallbacks {
 #[derive(Debug, Default)]
 struct ClusterFallback {
     listener: Option<FallbackTaskHandle<FallbackListenerSettings>>,
-    writer: Option<FallbackTaskHandle<KubeconfigWriter>>,
+    kubeconfig_writer: Option<FallbackTaskHandle<KubeconfigWriter>>,
 }
 
 /// A handle to a running task and its settings. The task stops when the last clone is dropped.
 #[derive(Clone, Debug)]
 struct FallbackTaskHandle<Settings> {
     settings: Settings,
-    routes: watch::Sender<ApiRoute>,
+    route_tx: watch::Sender<ApiRoute>,
     /// Closed when the task has ended.
     task_alive_rx: watch::Receiver<()>,
 }
@@ -87,14 +87,17 @@ struct FallbackTaskChanges {
 
 impl ClusterFallback {
     fn route_senders(&self) -> impl Iterator<Item = &watch::Sender<ApiRoute>> {
-        self.listener.iter().map(|listener| &listener.routes).chain(self.writer.iter().map(|writer| &writer.routes))
+        self.listener
+            .iter()
+            .map(|listener| &listener.route_tx)
+            .chain(self.kubeconfig_writer.iter().map(|writer| &writer.route_tx))
     }
 
     fn alive_receivers(&self) -> impl Iterator<Item = &watch::Receiver<()>> {
         self.listener
             .iter()
             .map(|listener| &listener.task_alive_rx)
-            .chain(self.writer.iter().map(|writer| &writer.task_alive_rx))
+            .chain(self.kubeconfig_writer.iter().map(|writer| &writer.task_alive_rx))
     }
 }
 
@@ -113,30 +116,33 @@ fn reuse_or_create<Settings: Clone + PartialEq>(
     let (routes_tx, routes_rx) = watch::channel(route.clone());
     let (alive_tx, alive_rx) = watch::channel(());
     tasks.push(PendingFallbackTask { settings: settings.clone(), route_rx: routes_rx, task_alive_tx: alive_tx });
-    FallbackTaskHandle { settings, routes: routes_tx, task_alive_rx: alive_rx }
+    FallbackTaskHandle { settings, route_tx: routes_tx, task_alive_rx: alive_rx }
 }
 
-impl ApiFallbacks {
+impl ApiFallbackProxies {
     /// Starts the thread that forwards connections, with the routes that the previous process saved. A failure to
     /// listen on an address is logged once and retried, and affects nothing else.
     ///
     /// # Errors
     /// The system cannot start a thread or an event loop.
-    pub fn start(clusters: &[ClusterConfig], saved: &BTreeMap<ClusterId, ApiRoute>) -> std::io::Result<ApiFallbacks> {
-        ApiFallbacks::default().with_new_config(clusters, saved)
+    pub fn start(
+        clusters: &[ClusterConfig],
+        saved: &BTreeMap<ClusterId, ApiRoute>,
+    ) -> std::io::Result<ApiFallbackProxies> {
+        ApiFallbackProxies::default().with_new_config(clusters, saved)
     }
 
     /// Returns the API fallbacks for these clusters. A listener whose settings and nodes are unchanged keeps running,
     /// with its connections. The others stop when `self` is dropped, and the new ones start after that.
     ///
     /// # Errors
-    /// As [`ApiFallbacks::start`].
+    /// As [`ApiFallbackProxies::start`].
     pub fn with_new_config(
         &self,
         clusters: &[ClusterConfig],
         saved: &BTreeMap<ClusterId, ApiRoute>,
-    ) -> std::io::Result<ApiFallbacks> {
-        let mut fallbacks = ApiFallbacks::default();
+    ) -> std::io::Result<ApiFallbackProxies> {
+        let mut fallbacks = ApiFallbackProxies::default();
         let mut changes = FallbackTaskChanges::default();
         let empty = ClusterFallback::default();
         for cluster in clusters.iter().filter(|cluster| cluster.api_fallback.is_some()) {
@@ -146,9 +152,10 @@ impl ApiFallbacks {
             let listener = FallbackListenerSettings::from_cluster(cluster).map(|settings| {
                 reuse_or_create(old.listener.as_ref(), settings, &route, &mut changes.listeners_to_start)
             });
-            let writer = KubeconfigWriter::new(cluster)
-                .map(|new| reuse_or_create(old.writer.as_ref(), new, &route, &mut changes.kubeconfig_writers_to_start));
-            fallbacks.clusters.insert(cluster.name.clone(), ClusterFallback { listener, writer });
+            let writer = KubeconfigWriter::new(cluster).map(|new| {
+                reuse_or_create(old.kubeconfig_writer.as_ref(), new, &route, &mut changes.kubeconfig_writers_to_start)
+            });
+            fallbacks.clusters.insert(cluster.name.clone(), ClusterFallback { listener, kubeconfig_writer: writer });
         }
         if changes.listeners_to_start.is_empty() && changes.kubeconfig_writers_to_start.is_empty() {
             return Ok(fallbacks);
@@ -222,7 +229,7 @@ async fn run_fallback_tasks(
             wait_for_senders_dropped(&mut old).await;
         }
     };
-    let _ = tokio::time::timeout(SHUTDOWN_WAIT, all_stopped).await;
+    let _ = tokio::time::timeout(OLD_TASK_SHUTDOWN_TIMEOUT, all_stopped).await;
     let mut tasks = tokio::task::JoinSet::new();
     for PendingFallbackTask { settings, route_rx: routes, task_alive_tx: alive } in listeners {
         tasks.spawn(async move {

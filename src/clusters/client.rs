@@ -5,14 +5,14 @@
 //! never through another node. Interpreting responses and scheduling probes is the job of `observe`.
 
 pub mod cluster_api;
-mod cluster_info;
 pub mod config_file_credential;
 mod connection_age;
 pub mod control_plane_endpoint;
-pub mod disconnect;
+pub mod disconnect_detection;
 pub mod etcd;
 pub mod grpc_connection;
 pub(crate) mod handshake_queue;
+mod kubeadm_cluster_info;
 mod kubeconfig;
 pub mod kubernetes;
 pub mod metrics_scrape;

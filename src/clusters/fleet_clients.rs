@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use crate::client::cluster_api::ClusterApiClient;
 use crate::client::config_file_credential::kubernetes_credential_cache;
 use crate::client::control_plane_endpoint::ControlPlaneEndpoint;
-use crate::client::disconnect::DisconnectCallback;
+use crate::client::disconnect_detection::DisconnectCallback;
 use crate::client::etcd::EtcdMemberClient;
 use crate::client::kubernetes::ApiServerClient;
 use crate::client::metrics_scrape::EtcdMetricsClient;
@@ -174,7 +174,7 @@ impl ClusterClients {
         for node in &cluster.nodes {
             let Some(driver) = clients.hypervisor.clone() else { break };
             let Some(node_clients) = clients.nodes.get_mut(&node.name) else { continue };
-            let lookup = hypervisor::VmLookup {
+            let lookup = hypervisor::NodeVmSearchCriteria {
                 cluster: cluster.name.clone(),
                 node_name: node.name.clone(),
                 vm_id: node.vm_id,

@@ -13,7 +13,7 @@ use std::time::Duration;
 use defib_engine::action::{VmLocation, VmOperation};
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::{HypervisorHost, ProbeData, ProbeKind, ProbeOutcome, VirtualMachine, WorkerVm};
-use defib_system::awake_time::AwakeInstant;
+use defib_system::stall_free_time::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use crate::client::etcd::EtcdMemberClient;
@@ -25,7 +25,7 @@ pub type DriverFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// One configured hypervisor. All clusters on it share the driver, so that one query serves all of them.
 pub trait HypervisorDriver: Debug + Send + Sync {
     /// Returns a handle for a node's VM, without sending a request.
-    fn node_vm_handle(self: Arc<Self>, node: VmLookup) -> Arc<dyn VmHandle>;
+    fn node_vm_handle(self: Arc<Self>, node: NodeVmSearchCriteria) -> Arc<dyn VmHandle>;
 
     /// Finds a worker's VM by UUID, or else by name. Costs a request only with `bypass_cache`, which reveals who
     /// stopped the VM or how long it waits for a CPU.
@@ -34,7 +34,7 @@ pub trait HypervisorDriver: Debug + Send + Sync {
         name: &'a str,
         uuid: Option<&'a str>,
         bypass_cache: bool,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> DriverFuture<'a, Option<WorkerVm>>;
 
     /// Forgets which VMs are the nodes of this cluster.
@@ -54,14 +54,14 @@ pub trait VmHandle: Debug + Send + Sync {
     fn probe_vm(
         &self,
         bypass_cache: bool,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> DriverFuture<'_, Result<VirtualMachine, ProbeError>>;
 
     /// Returns the state of the VM's hypervisor host.
     fn probe_host(
         &self,
         bypass_cache: bool,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> DriverFuture<'_, Result<HypervisorHost, ProbeError>>;
 
     /// Sends a request at most once. Without a response, the outcome is unknown.
@@ -70,7 +70,7 @@ pub trait VmHandle: Debug + Send + Sync {
 
 /// The information that a driver uses to find a node's VM.
 #[derive(Debug)]
-pub struct VmLookup {
+pub struct NodeVmSearchCriteria {
     pub cluster: String,
     /// The node's name.
     pub node_name: String,
@@ -106,7 +106,7 @@ pub async fn run_hypervisor_probe(
     bypass_cache: bool,
     timeout: Duration,
 ) -> ProbeOutcome {
-    let deadline = AwakeInstant::now() + timeout;
+    let deadline = StallExcludingInstant::now() + timeout;
     let result = match kind {
         ProbeKind::HypervisorHost => {
             vm.probe_host(bypass_cache, deadline).await.map(Box::new).map(ProbeData::HypervisorHost)

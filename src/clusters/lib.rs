@@ -2,12 +2,12 @@
 //!
 //! This crate makes no decisions, and does not depend on the journal or the user interfaces.
 
+pub mod action_execution;
 pub mod api_fallback;
 pub mod certificate_authority;
 pub mod client;
 pub mod etcd_snapshot;
-pub mod execute;
 pub mod fleet_clients;
 pub mod hypervisor;
 pub mod node_driver;
-pub mod observe;
+pub mod probing;

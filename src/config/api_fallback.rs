@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 
 use defib_formats::yaml::{SourcePosition, YamlMap, YamlNode, YamlReader};
 
-use super::field_parsers::{canonicalize_addr, parse_path, state_base_dir};
-use super::keys::{self, key_names};
+use super::field_parsers::{canonicalize_addr, parse_path, writable_files_base_dir};
+use super::key_definitions::{self, key_names};
 
 /// The default number of connections. Each takes two file descriptors, and a process usually has 1024.
 const DEFAULT_CONNECTIONS: usize = 256;
@@ -50,7 +50,7 @@ pub struct FallbackKubeconfigSettings {
 
 /// The source positions of the keys, for checks against the rest of the file.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct FallbackKeyPositions {
+pub(super) struct ApiFallbackKeyPositions {
     pub(super) listen_position: Option<SourcePosition>,
     pub(super) kubeconfig_position: Option<SourcePosition>,
 }
@@ -61,9 +61,9 @@ pub(super) fn parse_api_fallback(
     node: &YamlNode,
     base_dir: &Path,
     has_kubernetes: bool,
-) -> (Option<ApiFallbackConfig>, FallbackKeyPositions) {
-    let Some(map) = reader.read_map(node, "lifeline", &key_names(keys::API_FALLBACK_KEYS)) else {
-        return (None, FallbackKeyPositions::default());
+) -> (Option<ApiFallbackConfig>, ApiFallbackKeyPositions) {
+    let Some(map) = reader.read_map(node, "lifeline", &key_names(key_definitions::API_FALLBACK_KEYS)) else {
+        return (None, ApiFallbackKeyPositions::default());
     };
     if !has_kubernetes {
         let text = "`lifeline` requires `kubernetes` in the same cluster, to check which API server is ready";
@@ -74,7 +74,7 @@ pub(super) fn parse_api_fallback(
     if listen.is_none() && kubeconfig.is_none() {
         reader.report_error(node.position, "`lifeline` requires `listen`, `kubeconfig` or both".to_owned());
     }
-    let positions = FallbackKeyPositions {
+    let positions = ApiFallbackKeyPositions {
         listen_position: listen.map(|value| value.position),
         kubeconfig_position: kubeconfig.map(|value| value.position),
     };
@@ -112,9 +112,9 @@ fn parse_max_connections(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> usize {
 }
 
 fn parse_kubeconfig(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<FallbackKubeconfigSettings> {
-    let map = reader.read_map(node, "kubeconfig", &key_names(keys::FALLBACK_KUBECONFIG_KEYS))?;
+    let map = reader.read_map(node, "kubeconfig", &key_names(key_definitions::FALLBACK_KUBECONFIG_KEYS))?;
     let text = |key: &str| map.get(key).and_then(|node| reader.read_text(node, key)).map(str::to_owned);
-    let file = parse_path(reader, &map, "file", state_base_dir(base_dir))?;
+    let file = parse_path(reader, &map, "file", writable_files_base_dir(base_dir))?;
     let source = text("from").map(|source| base_dir.join(source));
     if source.as_ref() == Some(&file) {
         let text = "`file` and `from` must be different files, or defib would overwrite the source kubeconfig";

@@ -7,14 +7,14 @@ use defib_engine::finding::threshold::ThresholdOverrides;
 use defib_formats::yaml;
 use defib_formats::yaml::{SourcePosition, YamlMap, YamlReader};
 
-use super::api_fallback::{self, FallbackKeyPositions};
+use super::api_fallback::{self, ApiFallbackKeyPositions};
 use super::field_parsers::{parse_path, require_unicast};
 use super::hypervisors::HypervisorsByName;
-use super::keys::{self, key_names};
+use super::key_definitions::{self, key_names};
 use super::vip::{self, VipConfig};
 use super::{
     ClusterApiConfig, ClusterConfig, EtcdMetricsConfig, HypervisorConfig, KubeconfigUser, KubernetesCredential,
-    NodeConfig, NodePorts, PemFilePaths, TalosCredential, maintenance, snapshots, thresholds,
+    NodeConfig, NodePorts, PemFilePaths, TalosCredential, maintenance_windows, snapshots, thresholds,
 };
 
 /// With more voters, etcd is slower and no safer.
@@ -36,7 +36,7 @@ pub(super) struct FileWideSettings<'a> {
     pub(super) thresholds: &'a ThresholdOverrides,
     pub(super) hypervisors: &'a HypervisorsByName,
     /// The journal directory, if the log receiver is enabled.
-    pub(super) logs_parent_dir: Option<&'a Path>,
+    pub(super) node_logs_parent_dir: Option<&'a Path>,
 }
 
 /// A possibly incomplete cluster and the source positions of its parts.
@@ -51,7 +51,7 @@ pub(super) struct ParsedCluster {
     pub(super) vm_references: Vec<(String, SourcePosition)>,
     /// One for each playbook in `arm`, then one for each in `arm-unproven`.
     pub(super) allowed_playbook_positions: Vec<SourcePosition>,
-    pub(super) fallback_positions: FallbackKeyPositions,
+    pub(super) api_fallback_key_positions: ApiFallbackKeyPositions,
 }
 
 /// Parses one entry. Invalid parts are omitted and reported to `reader`.
@@ -60,9 +60,9 @@ pub(super) fn parse_cluster(
     node: &yaml::YamlNode,
     globals: &FileWideSettings<'_>,
 ) -> Option<ParsedCluster> {
-    let FileWideSettings { config_dir: base_dir, thresholds: defaults, hypervisors, logs_parent_dir: logs_dir } =
+    let FileWideSettings { config_dir: base_dir, thresholds: defaults, hypervisors, node_logs_parent_dir: logs_dir } =
         *globals;
-    let map = reader.read_map(node, "a cluster", &key_names(keys::CLUSTER_KEYS))?;
+    let map = reader.read_map(node, "a cluster", &key_names(key_definitions::CLUSTER_KEYS))?;
     let name_node = reader.required_value(&map, "name");
     let name = name_node.and_then(|node| reader.read_name(node, "cluster name"));
     let vip = vip::parse_vip(reader, &map, DEFAULT_PORTS.apiserver);
@@ -76,10 +76,12 @@ pub(super) fn parse_cluster(
         parsed_nodes.into_iter().map(|parsed| (parsed.node, parsed.address_position)).unzip();
     let playbook_list = |key: &str| map.get(key).map(|node| parse_allowed_playbooks(reader, node)).unwrap_or_default();
     let allowed = playbook_list("arm");
-    let unproven = playbook_list("arm-unproven");
-    reader.check_unique("playbook", allowed.iter().chain(&unproven).map(|(name, position)| (name, *position)));
-    let maintenance =
-        map.get("maintenance").map(|node| maintenance::parse_maintenance_windows(reader, node)).unwrap_or_default();
+    let simulation_tested = playbook_list("arm-unproven");
+    reader.check_unique("playbook", allowed.iter().chain(&simulation_tested).map(|(name, position)| (name, *position)));
+    let maintenance = map
+        .get("maintenance")
+        .map(|node| maintenance_windows::parse_maintenance_windows(reader, node))
+        .unwrap_or_default();
     let thresholds = match map.get("thresholds") {
         Some(node) => thresholds::parse_thresholds(reader, node, defaults),
         None => defaults.clone(),
@@ -88,7 +90,7 @@ pub(super) fn parse_cluster(
     let fallback =
         map.get("lifeline").map(|node| api_fallback::parse_api_fallback(reader, node, base_dir, has_kubernetes));
     let (fallback, fallback_positions) = fallback.unwrap_or_default();
-    let allowed_positions = allowed.iter().chain(&unproven).map(|(_, position)| *position).collect();
+    let allowed_positions = allowed.iter().chain(&simulation_tested).map(|(_, position)| *position).collect();
     let playbook_names = |allowed: Vec<(String, SourcePosition)>| allowed.into_iter().map(|(name, _)| name).collect();
     let snapshots = map
         .get("snapshots")
@@ -101,7 +103,7 @@ pub(super) fn parse_cluster(
         node_address_positions: address_positions,
         vm_references: vms,
         allowed_playbook_positions: allowed_positions,
-        fallback_positions,
+        api_fallback_key_positions: fallback_positions,
         config: ClusterConfig {
             cluster_api: parse_cluster_api(reader, &map, base_dir, name.as_deref()),
             name: name.unwrap_or_default(),
@@ -114,12 +116,12 @@ pub(super) fn parse_cluster(
             talos_credential: parse_talos(reader, &map, base_dir),
             hypervisor: named_hypervisor.and_then(|(_, hypervisor)| hypervisor),
             allowed_playbooks: playbook_names(allowed),
-            allowed_unproven_playbooks: playbook_names(unproven),
+            allowed_simulation_only_playbooks: playbook_names(simulation_tested),
             maintenance_windows: maintenance,
             threshold_overrides: thresholds,
             snapshot_schedule: snapshots,
             api_fallback: fallback,
-            logs_parent_dir: logs_dir.map(Path::to_owned),
+            node_logs_parent_dir: logs_dir.map(Path::to_owned),
             owner_contact: parse_single_line(reader, &map, "owner"),
             runbook: parse_single_line(reader, &map, "runbook"),
         },
@@ -191,7 +193,7 @@ fn parse_nodes(
     let mut addresses = Vec::new();
     let mut nodes = Vec::new();
     for item in items {
-        let Some(map) = reader.read_map(item, "a node", &key_names(keys::NODE_KEYS)) else { continue };
+        let Some(map) = reader.read_map(item, "a node", &key_names(key_definitions::NODE_KEYS)) else { continue };
         let name = reader
             .required_value(&map, "name")
             .and_then(|value| Some((reader.read_name(value, "node name")?, value.position)));
@@ -252,7 +254,8 @@ fn parse_allowed_playbooks(reader: &YamlReader<'_>, node: &yaml::YamlNode) -> Ve
 }
 
 fn parse_ports(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> NodePorts {
-    let Some(map) = map.get("ports").and_then(|node| reader.read_map(node, "ports", &key_names(keys::NODE_PORTS_KEYS)))
+    let Some(map) =
+        map.get("ports").and_then(|node| reader.read_map(node, "ports", &key_names(key_definitions::NODE_PORTS_KEYS)))
     else {
         return DEFAULT_PORTS;
     };
@@ -270,11 +273,11 @@ fn parse_ports(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> NodePorts {
 /// `{ ca, certificate, key }` or `{ kubeconfig, context }`.
 fn parse_kubernetes(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<KubernetesCredential> {
     let node = map.get("kubernetes")?;
-    let fields = reader.read_map(node, "a credential", &key_names(keys::KUBERNETES_CREDENTIAL_KEYS))?;
+    let fields = reader.read_map(node, "a credential", &key_names(key_definitions::KUBERNETES_CREDENTIAL_KEYS))?;
     if fields.get("kubeconfig").is_none() && fields.get("context").is_none() {
         return parse_pem_paths(reader, &fields, base_dir).map(KubernetesCredential::Pem);
     }
-    for key in key_names(keys::PEM_CREDENTIAL_KEYS) {
+    for key in key_names(key_definitions::PEM_CREDENTIAL_KEYS) {
         if let Some(node) = fields.get(key) {
             let text = format!(
                 "`{key}` cannot be used with `kubeconfig`; set either `kubeconfig`, or `ca`, `certificate` and `key`"
@@ -290,7 +293,7 @@ fn parse_kubernetes(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path)
 fn parse_credential(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, base_dir: &Path) -> Option<PemFilePaths> {
     parse_pem_paths(
         reader,
-        &reader.read_map(map.get(key)?, "a credential", &key_names(keys::PEM_CREDENTIAL_KEYS))?,
+        &reader.read_map(map.get(key)?, "a credential", &key_names(key_definitions::PEM_CREDENTIAL_KEYS))?,
         base_dir,
     )
 }
@@ -337,7 +340,7 @@ fn parse_etcd_metrics(
 }
 
 fn parse_talos(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<TalosCredential> {
-    let map = reader.read_map(map.get("talos")?, "talos", &key_names(keys::TALOS_CREDENTIAL_KEYS))?;
+    let map = reader.read_map(map.get("talos")?, "talos", &key_names(key_definitions::TALOS_CREDENTIAL_KEYS))?;
     let talosconfig = parse_path(reader, &map, "talosconfig", base_dir);
     let context = map.get("context").and_then(|node| reader.read_text(node, "context")).map(str::to_owned);
     Some(TalosCredential { talosconfig_file: talosconfig?, context })
@@ -350,7 +353,7 @@ fn parse_cluster_api(
     base_dir: &Path,
     cluster_name: Option<&str>,
 ) -> Option<ClusterApiConfig> {
-    let map = reader.read_map(map.get("cluster-api")?, "cluster-api", &key_names(keys::CLUSTER_API_KEYS))?;
+    let map = reader.read_map(map.get("cluster-api")?, "cluster-api", &key_names(key_definitions::CLUSTER_API_KEYS))?;
     let kubeconfig = parse_path(reader, &map, "kubeconfig", base_dir);
     let context = map.get("context").and_then(|node| reader.read_text(node, "context")).map(str::to_owned);
     let name_or = |key, default: Option<&str>| {

@@ -67,7 +67,7 @@ impl ClusterConfig {
     pub fn has_same_probes(&self, other: &ClusterConfig) -> bool {
         let probe_settings = |cluster: &ClusterConfig| ClusterConfig {
             allowed_playbooks: Vec::new(),
-            allowed_unproven_playbooks: Vec::new(),
+            allowed_simulation_only_playbooks: Vec::new(),
             maintenance_windows: Vec::new(),
             threshold_overrides: Default::default(),
             api_fallback: None,

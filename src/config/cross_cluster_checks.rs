@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use defib_formats::yaml::{SourcePosition, YamlReader};
 
-use super::api_fallback::{ApiFallbackConfig, FallbackKeyPositions};
+use super::api_fallback::{ApiFallbackConfig, ApiFallbackKeyPositions};
 use super::cluster::ParsedCluster;
 use super::field_parsers::listeners_conflict;
 
@@ -18,7 +18,7 @@ use super::field_parsers::listeners_conflict;
 pub(super) fn check_across_clusters(
     reader: &YamlReader<'_>,
     clusters: &[ParsedCluster],
-    network_checks: &[(SocketAddr, SourcePosition)],
+    connectivity_check_addresses: &[(SocketAddr, SourcePosition)],
     listeners: &[SocketAddr],
 ) {
     reader.check_unique(
@@ -31,8 +31,9 @@ pub(super) fn check_across_clusters(
         clusters.iter().flat_map(|parsed| parsed.vm_references.iter().map(|(vm, position)| (vm, *position))),
     );
     check_api_fallbacks(reader, clusters, listeners);
-    for (check, position) in network_checks {
-        let is_in_cluster = clusters.iter().flat_map(cluster_addresses).any(|entry| entry.address.ip() == check.ip());
+    for (check, position) in connectivity_check_addresses {
+        let is_in_cluster =
+            clusters.iter().flat_map(cluster_addresses).any(|entry| entry.apiserver_address.ip() == check.ip());
         if !is_in_cluster {
             continue;
         }
@@ -47,9 +48,9 @@ pub(super) fn check_across_clusters(
 /// An address that leads to a cluster's machines.
 struct ClusterAddress {
     /// The address with the API server's port.
-    address: SocketAddr,
+    apiserver_address: SocketAddr,
     /// The address with the port that identifies the machine or VIP.
-    identity: SocketAddr,
+    identifying_address: SocketAddr,
     /// `node cp1`, or `VIP`.
     label: String,
     position: SourcePosition,
@@ -61,12 +62,17 @@ fn cluster_addresses(parsed: &ParsedCluster) -> Vec<ClusterAddress> {
     if let Some(address) = cluster.vip.as_ref().and_then(super::VipConfig::socket_addr)
         && let Some(position) = parsed.vip_position
     {
-        addresses.push(ClusterAddress { address, identity: address, label: "VIP".to_owned(), position });
+        addresses.push(ClusterAddress {
+            apiserver_address: address,
+            identifying_address: address,
+            label: "VIP".to_owned(),
+            position,
+        });
     }
     for (node, position) in cluster.nodes.iter().zip(&parsed.node_address_positions) {
         addresses.push(ClusterAddress {
-            address: SocketAddr::new(node.address, cluster.ports.apiserver),
-            identity: SocketAddr::new(node.address, cluster.ports.talos),
+            apiserver_address: SocketAddr::new(node.address, cluster.ports.apiserver),
+            identifying_address: SocketAddr::new(node.address, cluster.ports.talos),
             label: format!("node {}", node.name),
             position: *position,
         });
@@ -78,7 +84,7 @@ fn cluster_addresses(parsed: &ParsedCluster) -> Vec<ClusterAddress> {
 fn check_unique_machines(reader: &YamlReader<'_>, clusters: &[ParsedCluster]) {
     let mut owners = BTreeMap::new();
     for (index, parsed) in clusters.iter().enumerate() {
-        for ClusterAddress { identity: address, label, position, .. } in cluster_addresses(parsed) {
+        for ClusterAddress { identifying_address: address, label, position, .. } in cluster_addresses(parsed) {
             let name = &parsed.config.name;
             let (owner, first_use) =
                 owners.entry(address).or_insert_with(|| (index, format!("{name} ({label}, line {})", position.line)));
@@ -92,12 +98,15 @@ fn check_unique_machines(reader: &YamlReader<'_>, clusters: &[ParsedCluster]) {
 }
 
 fn check_api_fallbacks(reader: &YamlReader<'_>, clusters: &[ParsedCluster], listeners: &[SocketAddr]) {
-    let fallbacks =
-        || clusters.iter().filter_map(|parsed| Some((parsed.config.api_fallback.as_ref()?, parsed.fallback_positions)));
+    let fallbacks = || {
+        clusters
+            .iter()
+            .filter_map(|parsed| Some((parsed.config.api_fallback.as_ref()?, parsed.api_fallback_key_positions)))
+    };
     let listening =
         || fallbacks().filter_map(|(fallback, positions)| Some((fallback.listen_address?, positions.listen_position?)));
     reader.check_unique("`lifeline` address", listening());
-    let file = |(fallback, positions): (&'_ ApiFallbackConfig, FallbackKeyPositions)| {
+    let file = |(fallback, positions): (&'_ ApiFallbackConfig, ApiFallbackKeyPositions)| {
         Some((fallback.kubeconfig.as_ref()?.output_file.display().to_string(), positions.kubeconfig_position?))
     };
     reader.check_unique("kubeconfig file", fallbacks().filter_map(file));
@@ -110,7 +119,7 @@ fn check_api_fallbacks(reader: &YamlReader<'_>, clusters: &[ParsedCluster], list
         }
         // Include the addresses of other clusters, because two API fallbacks that forward to each other also form a
         // loop.
-        let is_same_address = |entry: &ClusterAddress| entry.address == address;
+        let is_same_address = |entry: &ClusterAddress| entry.apiserver_address == address;
         for parsed in clusters {
             if let Some(ClusterAddress { label, position: conflict, .. }) =
                 cluster_addresses(parsed).into_iter().find(is_same_address)

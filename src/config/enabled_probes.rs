@@ -1,6 +1,6 @@
 //! Which kinds of probe a cluster's configuration allows. The engine's settings and the observer both use this.
 
-use defib_engine::observation::{PROBES, ProbeRequirement, ProbeScope, ProbeSpec};
+use defib_engine::observation::{PROBES, ProbeConfigPrerequisite, ProbeScope, ProbeSpec};
 use defib_engine::platform::Platform;
 
 use super::ClusterConfig;
@@ -10,8 +10,8 @@ impl ClusterConfig {
     pub fn enabled_probes(&self) -> impl Iterator<Item = &'static ProbeSpec> {
         PROBES.iter().filter(|spec| match spec.scope {
             ProbeScope::Vip => self.vip.is_some() && self.meets_probe_requirement(spec.config_requirement),
-            ProbeScope::Observer => false,
-            ProbeScope::Node | ProbeScope::NodesOfHost | ProbeScope::Cluster => {
+            ProbeScope::DefibNetwork => false,
+            ProbeScope::Node | ProbeScope::AllNodesOnHypervisorHost | ProbeScope::Cluster => {
                 self.meets_probe_requirement(spec.config_requirement)
             }
         })
@@ -31,28 +31,30 @@ impl ClusterConfig {
     }
 
     /// Whether the configuration has what a probe needs.
-    pub fn meets_probe_requirement(&self, requirement: ProbeRequirement) -> bool {
+    pub fn meets_probe_requirement(&self, requirement: ProbeConfigPrerequisite) -> bool {
         match requirement {
-            ProbeRequirement::AddressOnly | ProbeRequirement::RunningDaemon => true,
-            ProbeRequirement::AnyCredential => {
+            ProbeConfigPrerequisite::AddressOnly | ProbeConfigPrerequisite::DefibDaemonRunning => true,
+            ProbeConfigPrerequisite::AnyCredential => {
                 self.kubernetes_credential.is_some()
                     || self.etcd_credential.is_some()
                     || self.talos_credential.is_some()
             }
-            ProbeRequirement::KubernetesCredential => self.kubernetes_credential.is_some(),
-            ProbeRequirement::TalosCredential => self.talos_credential.is_some(),
-            ProbeRequirement::EtcdCredential => self.etcd_credential.is_some(),
-            ProbeRequirement::EtcdOrTalosCredential => {
+            ProbeConfigPrerequisite::KubernetesCredential => self.kubernetes_credential.is_some(),
+            ProbeConfigPrerequisite::TalosCredential => self.talos_credential.is_some(),
+            ProbeConfigPrerequisite::EtcdCredential => self.etcd_credential.is_some(),
+            ProbeConfigPrerequisite::EtcdOrTalosCredential => {
                 self.etcd_credential.is_some() || self.talos_credential.is_some()
             }
-            ProbeRequirement::KubernetesOrEtcdCredential => {
+            ProbeConfigPrerequisite::KubernetesOrEtcdCredential => {
                 self.kubernetes_credential.is_some() || self.etcd_credential.is_some()
             }
-            ProbeRequirement::EtcdMetricsPort => self.etcd_metrics.is_some(),
-            ProbeRequirement::SnapshotSchedule => self.snapshot_schedule.is_some(),
-            ProbeRequirement::Hypervisor => self.hypervisor.is_some(),
-            ProbeRequirement::LogReceiver => self.logs_parent_dir.is_some() && self.talos_credential.is_some(),
-            ProbeRequirement::ClusterApi => self.cluster_api.is_some(),
+            ProbeConfigPrerequisite::EtcdMetricsPort => self.etcd_metrics.is_some(),
+            ProbeConfigPrerequisite::SnapshotSchedule => self.snapshot_schedule.is_some(),
+            ProbeConfigPrerequisite::Hypervisor => self.hypervisor.is_some(),
+            ProbeConfigPrerequisite::LogReceiver => {
+                self.node_logs_parent_dir.is_some() && self.talos_credential.is_some()
+            }
+            ProbeConfigPrerequisite::ClusterApiManagementCluster => self.cluster_api.is_some(),
         }
     }
 }

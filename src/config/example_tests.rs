@@ -13,7 +13,7 @@ fn example_documents_every_key() {
     let file = Path::new("defib.example.yaml");
     let draft = UnvalidatedConfig::new(file, EXAMPLE);
     assert!(draft.config.is_some());
-    let maps = draft.reader.seen_keys.take();
+    let maps = draft.reader.allowed_and_present_keys.take();
     assert!(maps.len() > 10, "only these were read: {:?}", maps.keys());
     for (section, [known, written]) in maps.iter().filter(|(section, _)| !LISTED_ELSEWHERE.contains(section)) {
         assert_eq!(written, known, "{section}");

@@ -12,7 +12,7 @@ pub(super) fn parse_path(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, 
 
 /// Returns the base directory for relative paths of files that defib writes: the configuration's directory, or
 /// `/var/lib/defib` if that is `/etc/defib`, where a service may not write. CLI commands use the same directory.
-pub(super) fn state_base_dir(base_dir: &Path) -> &Path {
+pub(super) fn writable_files_base_dir(base_dir: &Path) -> &Path {
     let absolute = std::path::absolute(base_dir.join("."));
     if absolute.is_ok_and(|absolute| absolute == Path::new("/etc/defib")) {
         Path::new("/var/lib/defib")

@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use defib_formats::yaml::{SourcePosition, YamlEntry, YamlMap, YamlNode, YamlReader, YamlValue, quote_value};
 use rustls::pki_types::ServerName;
 
-use super::keys::{self, key_names};
+use super::key_definitions::{self, key_names};
 use super::notify::parse_credential_path;
 
 pub(super) const MAX_HYPERVISORS: usize = 64;
@@ -116,7 +116,7 @@ fn parse_hypervisor(reader: &YamlReader<'_>, entry: &YamlEntry, base_dir: &Path)
     }
     let key = YamlNode { position: entry.position, value: YamlValue::Scalar(entry.key.clone()) };
     let name = reader.read_name(&key, "hypervisor name");
-    let map = reader.read_map(&entry.value, "a hypervisor", &key_names(keys::HYPERVISOR_KEYS))?;
+    let map = reader.read_map(&entry.value, "a hypervisor", &key_names(key_definitions::HYPERVISOR_KEYS))?;
     let proxmox = reader.required_value(&map, "proxmox").and_then(|node| parse_proxmox(reader, node, base_dir));
     Some(HypervisorConfig { name: name?, proxmox: proxmox? })
 }
@@ -140,14 +140,14 @@ pub fn is_uuid(text: &str) -> bool {
 }
 
 fn parse_proxmox(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<ProxmoxConfig> {
-    let map = reader.read_map(node, "proxmox", &key_names(keys::PROXMOX_KEYS))?;
+    let map = reader.read_map(node, "proxmox", &key_names(key_definitions::PROXMOX_KEYS))?;
     let endpoints = reader.required_value(&map, "endpoints").and_then(|node| parse_endpoints(reader, node));
     let read_token = parse_token(reader, &map, base_dir);
     let trust = parse_trust(reader, node, &map, base_dir);
     let write_token = match map.get("act") {
         Some(node) => {
-            let act = reader.read_map(node, "act", &key_names(keys::WRITE_TOKEN_KEYS))?;
-            Some(parse_token(reader, &act, base_dir)?)
+            let write_token_map = reader.read_map(node, "act", &key_names(key_definitions::WRITE_TOKEN_KEYS))?;
+            Some(parse_token(reader, &write_token_map, base_dir)?)
         }
         None => None,
     };

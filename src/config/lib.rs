@@ -11,9 +11,9 @@ mod cross_cluster_checks;
 mod enabled_probes;
 mod field_parsers;
 mod hypervisors;
-mod keys;
+mod key_definitions;
 mod log_receiver;
-mod maintenance;
+mod maintenance_windows;
 mod metrics;
 mod notify;
 mod parse;
@@ -36,21 +36,23 @@ use std::path::PathBuf;
 pub use api_fallback::{ApiFallbackConfig, FallbackKubeconfigSettings};
 use defib_engine::finding::threshold::ThresholdOverrides;
 use defib_engine::interface::settings::OperatingMode;
-use defib_engine::safety::limit::DisruptionLimits;
-use defib_engine::safety::maintenance::MaintenanceWindow;
+use defib_engine::safety::maintenance_window::MaintenanceWindow;
+use defib_engine::safety::rate_limit::DisruptionLimits;
 pub use hypervisors::{
     HypervisorConfig, ProxmoxCertificateTrust, ProxmoxConfig, ProxmoxEndpointConfig, ProxmoxTokenConfig, is_uuid,
 };
 pub use log_receiver::LogReceiverConfig;
 pub use metrics::MetricsListenerConfig;
-pub use notify::{CREDENTIALS_DIR_VAR, CommandInputFormat, NotificationReceiverConfig, NotificationReceiverKind};
+pub use notify::{
+    CommandInputFormat, NotificationReceiverConfig, NotificationReceiverKind, SYSTEMD_CREDENTIALS_DIR_VAR,
+};
 pub use parse::{
     AllowedPlaybook, UnvalidatedConfig, load_config, load_config_lenient, load_config_without_clusters,
-    override_disruptive_limit, read_config_text,
+    override_disruptive_run_limit, read_config_text,
 };
 pub use schema::config_schema;
 pub use snapshots::SnapshotSchedule;
-pub use thresholds::override_threshold as set_threshold;
+pub use thresholds::override_threshold;
 pub use vip::{VipAddress, VipConfig};
 
 /// A complete, validated `defib.yaml`.
@@ -112,7 +114,7 @@ pub struct ClusterConfig {
     /// The playbooks that may run here in modes `ask` and `act`, and that were tested on real components.
     pub allowed_playbooks: Vec<String>,
     /// The same for playbooks that were not tested on real components.
-    pub allowed_unproven_playbooks: Vec<String>,
+    pub allowed_simulation_only_playbooks: Vec<String>,
     /// Windows in which no playbook, or no disruptive playbook, starts automatically; at most 16.
     pub maintenance_windows: Vec<MaintenanceWindow>,
     /// Overridden thresholds and delays of findings. Per-cluster values take precedence over file-wide ones.
@@ -122,7 +124,7 @@ pub struct ClusterConfig {
     /// The API fallback, if enabled.
     pub api_fallback: Option<ApiFallbackConfig>,
     /// The journal directory, in which defib stores the machines' logs. `None` if the log receiver is disabled.
-    pub logs_parent_dir: Option<PathBuf>,
+    pub node_logs_parent_dir: Option<PathBuf>,
     /// `None` if Cluster API does not manage the cluster.
     pub cluster_api: Option<ClusterApiConfig>,
     /// Whom to call when the cluster fails.

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use defib_formats::yaml::{YamlNode, YamlReader};
 
 use super::field_parsers::{canonicalize_addr, listeners_conflict};
-use super::keys::{self, key_names};
+use super::key_definitions::{self, key_names};
 
 const DEFAULT_MEBIBYTES: usize = 64;
 /// More than this is a job for a log store.
@@ -32,7 +32,7 @@ pub(super) fn parse_log_receiver(
     node: &YamlNode,
     listeners: &[SocketAddr],
 ) -> Option<LogReceiverConfig> {
-    let map = reader.read_map(node, "logs", &key_names(keys::LOG_RECEIVER_KEYS))?;
+    let map = reader.read_map(node, "logs", &key_names(key_definitions::LOG_RECEIVER_KEYS))?;
     let listen = reader.required_value(&map, "listen").and_then(|node| parse_listen_addr(reader, node, listeners));
     let mebibytes = map
         .get("mebibytes")

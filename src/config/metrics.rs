@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use defib_formats::yaml::{YamlNode, YamlReader, YamlValue};
 
 use super::field_parsers::{canonicalize_addr, listeners_conflict, parse_keyword};
-use super::keys::{self, key_names};
+use super::key_definitions::{self, key_names};
 use super::notify::parse_credential_path;
 
 /// A metrics-only listener, on one address of this host or on all.
@@ -50,7 +50,7 @@ pub(super) fn parse_metrics_listener(
             token_file: None,
         });
     }
-    let map = reader.read_map(node, "metrics-listen", &key_names(keys::METRICS_LISTENER_KEYS))?;
+    let map = reader.read_map(node, "metrics-listen", &key_names(key_definitions::METRICS_LISTENER_KEYS))?;
     let address = reader.required_value(&map, "address").and_then(|node| parse_listen_addr(reader, node, listen));
     if map.get("certificate").is_some() || map.get("key").is_some() {
         reader.required_value(&map, "certificate");

@@ -18,16 +18,16 @@
 
 use std::path::{Path, PathBuf};
 
-use defib_engine::safety::maintenance::MaintenanceWindow;
+use defib_engine::safety::maintenance_window::MaintenanceWindow;
 use defib_formats::yaml::{YamlMap, YamlNode, YamlReader};
 
 use super::field_parsers::parse_keyword;
-use super::keys::{self, key_names};
-use super::maintenance;
+use super::key_definitions::{self, key_names};
+use super::maintenance_windows;
 
 pub(super) const MAX_RECEIVERS: usize = 16;
 /// The directory in which systemd stores a service's credentials. Only the service knows its path.
-pub const CREDENTIALS_DIR_VAR: &str = "$CREDENTIALS_DIRECTORY";
+pub const SYSTEMD_CREDENTIALS_DIR_VAR: &str = "$CREDENTIALS_DIRECTORY";
 pub(super) const RECEIVER_KINDS: [(&str, NotificationReceiverKind); 10] = [
     ("webhook", NotificationReceiverKind::Webhook),
     ("ntfy", NotificationReceiverKind::Ntfy),
@@ -95,7 +95,7 @@ pub struct NotificationReceiverConfig {
     /// For ntfy: the file whose first line is the URL of the topic to which the button "I have seen it" writes.
     pub ack_topic_url_file: Option<PathBuf>,
     /// For ntfy: the people who each get their own button.
-    pub ack_button_people: Vec<String>,
+    pub ack_button_user_names: Vec<String>,
     /// For Telegram: the chat's id, or `@` and a channel's name.
     pub telegram_chat: String,
     /// For a command: the executable and its arguments.
@@ -109,7 +109,7 @@ pub struct NotificationReceiverConfig {
 impl NotificationReceiverConfig {
     /// Returns the receiver for use in a rehearsal, or `None` if it is only for real clusters. A rehearsal is not
     /// reachable through the proxy.
-    pub fn for_rehearsal(&self) -> Option<NotificationReceiverConfig> {
+    pub fn for_outage_simulation(&self) -> Option<NotificationReceiverConfig> {
         if matches!(self.kind, NotificationReceiverKind::Alertmanager | NotificationReceiverKind::Heartbeat) {
             return None;
         }
@@ -167,7 +167,7 @@ pub(super) fn parse_notification_receivers(
     reader: &YamlReader<'_>,
     node: &YamlNode,
     base_dir: &Path,
-    proxy_host: Option<&String>,
+    dashboard_proxy_host: Option<&String>,
 ) -> Vec<NotificationReceiverConfig> {
     let items = reader.read_bounded_list(node, "notify", MAX_RECEIVERS).unwrap_or_default();
     let receivers = items.iter().filter_map(|item| Some((parse_receiver(reader, item, base_dir)?, item.position)));
@@ -175,12 +175,12 @@ pub(super) fn parse_notification_receivers(
     reader.check_unique("receiver", receivers.iter().map(|(receiver, position)| (&receiver.name, *position)));
     receivers
         .into_iter()
-        .map(|(receiver, _)| NotificationReceiverConfig { ack_link_host: proxy_host.cloned(), ..receiver })
+        .map(|(receiver, _)| NotificationReceiverConfig { ack_link_host: dashboard_proxy_host.cloned(), ..receiver })
         .collect()
 }
 
 fn parse_receiver(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<NotificationReceiverConfig> {
-    let map = reader.read_map(node, "a receiver", &key_names(keys::NOTIFICATION_RECEIVER_KEYS))?;
+    let map = reader.read_map(node, "a receiver", &key_names(key_definitions::NOTIFICATION_RECEIVER_KEYS))?;
     let name = reader.required_value(&map, "name").and_then(|node| reader.read_name(node, "name"));
     let kind = reader.required_value(&map, "to").and_then(|node| parse_keyword(reader, node, "to", &RECEIVER_KINDS));
     let required_keys: &[&str] = match kind {
@@ -200,9 +200,9 @@ fn parse_receiver(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> 
         token_file: parse_credential_path(reader, &map, "token-file", base_dir),
         signing_secret_file: parse_credential_path(reader, &map, "secret-file", base_dir),
         ca_file: parse_credential_path(reader, &map, "ca", base_dir),
-        quiet_hours: map.get("quiet").and_then(|node| maintenance::parse_quiet_hours(reader, node)),
+        quiet_hours: map.get("quiet").and_then(|node| maintenance_windows::parse_quiet_hours(reader, node)),
         ack_topic_url_file: parse_credential_path(reader, &map, "seen-url-file", base_dir),
-        ack_button_people: map
+        ack_button_user_names: map
             .get("people")
             .map_or_else(Vec::new, |node| parse_string_list(reader, node, "people", MAX_NTFY_BUTTONS)),
         telegram_chat: map.get("chat").and_then(|node| parse_chat_id(reader, node)).unwrap_or_default(),
@@ -314,8 +314,8 @@ pub(super) fn parse_credential_path(
         ));
         return None;
     }
-    let credential = text.strip_prefix(CREDENTIALS_DIR_VAR).and_then(|text| text.strip_prefix('/'));
-    let credentials_dir = std::env::var_os(CREDENTIALS_DIR_VAR.trim_start_matches('$'));
+    let credential = text.strip_prefix(SYSTEMD_CREDENTIALS_DIR_VAR).and_then(|text| text.strip_prefix('/'));
+    let credentials_dir = std::env::var_os(SYSTEMD_CREDENTIALS_DIR_VAR.trim_start_matches('$'));
     Some(match (credential, credentials_dir) {
         (None, _) => base_dir.join(text),
         (Some(name), Some(credentials_dir)) => Path::new(&credentials_dir).join(name),

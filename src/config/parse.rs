@@ -1,29 +1,30 @@
 //! Parses `defib.yaml` into a [`Config`]. All errors are found in one pass.
 //!
-//! [`keys`] lists every key with its meaning.
+//! [`key_definitions`] lists every key with its meaning.
 //!
-//! Relative paths are resolved against the file's directory, or against [`state_base_dir`] for files that defib writes.
+//! Relative paths are resolved against the file's directory, or against [`writable_files_base_dir`] for files that
+//! defib writes.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use defib_engine::finding::threshold::ThresholdOverrides;
 use defib_engine::interface::settings::OperatingMode;
-use defib_engine::safety::limit::DisruptionLimits;
+use defib_engine::safety::rate_limit::DisruptionLimits;
 use defib_formats::yaml;
 use defib_formats::yaml::{SourcePosition, YamlErrors, YamlMap, YamlNode, YamlReader};
 
 use super::cluster::{self, FileWideSettings, ParsedCluster};
 use super::cross_cluster_checks::check_across_clusters;
-use super::field_parsers::{canonicalize_addr, parse_keyword, parse_socket_addr, state_base_dir};
-use super::keys::{self, key_names};
+use super::field_parsers::{canonicalize_addr, parse_keyword, parse_socket_addr, writable_files_base_dir};
+use super::key_definitions::{self, key_names};
 use super::{ClusterConfig, Config, hypervisors, log_receiver, metrics, notify, thresholds};
 
 /// The maximum size of the file.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 pub(super) const MAX_CLUSTERS: usize = 500;
 /// Network check addresses are probed all the time. More of them would show nothing more.
-pub(super) const MAX_NETWORK_CHECKS: usize = 16;
+pub(super) const MAX_CONNECTIVITY_CHECK_ADDRESSES: usize = 16;
 pub(super) const MAX_DASHBOARD_HOST_NAMES: usize = 16;
 /// The modes by name.
 pub(super) const OPERATING_MODE_KEYWORDS: [(&str, OperatingMode); 3] =
@@ -132,7 +133,7 @@ fn parse_document(
     require_clusters: bool,
 ) -> Option<(Config, Vec<AllowedPlaybook>, Option<SourcePosition>)> {
     let root = yaml::parse_yaml(reader)?;
-    let map = reader.read_map(&root, "the configuration", &key_names(keys::TOP_LEVEL_KEYS))?;
+    let map = reader.read_map(&root, "the configuration", &key_names(key_definitions::TOP_LEVEL_KEYS))?;
     let base_dir = file.parent().unwrap_or(Path::new(""));
     let text = |key: &str| map.get(key).and_then(|node| reader.read_text(node, key));
     let mode = parse_mode(reader, &map);
@@ -149,7 +150,7 @@ fn parse_document(
     let receivers = map
         .get("notify")
         .map_or_else(Vec::new, |node| notify::parse_notification_receivers(reader, node, base_dir, host_names.first()));
-    let journal_dir = state_base_dir(base_dir).join(text("journal").unwrap_or("journal"));
+    let journal_dir = writable_files_base_dir(base_dir).join(text("journal").unwrap_or("journal"));
     let playbooks_dir = text("playbooks").map(|text| base_dir.join(text));
     let hypervisors =
         map.get("hypervisors").map_or_else(Vec::new, |node| hypervisors::parse_hypervisors(reader, node, base_dir));
@@ -162,7 +163,7 @@ fn parse_document(
         config_dir: base_dir,
         thresholds: &defaults,
         hypervisors: &hypervisors,
-        logs_parent_dir: logs.map(|_| &*journal_dir),
+        node_logs_parent_dir: logs.map(|_| &*journal_dir),
     };
     let clusters_node = if require_clusters { reader.required_value(&map, "clusters") } else { map.get("clusters") };
     let parsed_clusters = clusters_node.map_or_else(Vec::new, |node| parse_clusters(reader, node, &globals));
@@ -199,7 +200,7 @@ fn split_clusters(parsed_clusters: Vec<ParsedCluster>) -> (Vec<ClusterConfig>, V
     let mut allowed = Vec::new();
     for parsed in parsed_clusters {
         let cluster = parsed.config;
-        let names = cluster.allowed_playbooks.iter().chain(&cluster.allowed_unproven_playbooks);
+        let names = cluster.allowed_playbooks.iter().chain(&cluster.allowed_simulation_only_playbooks);
         for (name, position) in names.zip(parsed.allowed_playbook_positions) {
             allowed.push(AllowedPlaybook {
                 name: name.clone(),
@@ -220,7 +221,7 @@ fn parse_mode(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<OperatingMod
 /// Parses the reboot limits. Missing keys get their defaults.
 fn parse_disruptive_limits(reader: &YamlReader<'_>, node: &YamlNode) -> DisruptionLimits {
     let defaults = DisruptionLimits::default();
-    let Some(map) = reader.read_map(node, "disruptive", &key_names(keys::DISRUPTION_LIMIT_KEYS)) else {
+    let Some(map) = reader.read_map(node, "disruptive", &key_names(key_definitions::DISRUPTION_LIMIT_KEYS)) else {
         return defaults;
     };
     let limit = |key: &str, default| map.get(key).and_then(|node| reader.read_rate_limit(node, key)).unwrap_or(default);
@@ -234,7 +235,11 @@ fn parse_disruptive_limits(reader: &YamlReader<'_>, node: &YamlNode) -> Disrupti
 ///
 /// # Errors
 /// The key or the value is invalid.
-pub fn override_disruptive_limit(disruptive: &mut DisruptionLimits, key: &str, value: &str) -> Result<(), YamlErrors> {
+pub fn override_disruptive_run_limit(
+    disruptive: &mut DisruptionLimits,
+    key: &str,
+    value: &str,
+) -> Result<(), YamlErrors> {
     let file = format!("disruptive.{key}");
     let reader = YamlReader::new(Path::new(&file), value);
     let result = yaml::parse_yaml(&reader).and_then(|node| {
@@ -245,7 +250,7 @@ pub fn override_disruptive_limit(disruptive: &mut DisruptionLimits, key: &str, v
                 node.position,
                 format!(
                     "unknown setting `{key}`; expected one of {}",
-                    key_names(keys::DISRUPTION_LIMIT_KEYS).join(", ")
+                    key_names(key_definitions::DISRUPTION_LIMIT_KEYS).join(", ")
                 ),
             ),
         }
@@ -286,7 +291,7 @@ fn parse_host_names(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<String> {
 }
 
 fn parse_network_checks(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<(SocketAddr, SourcePosition)> {
-    let items = reader.read_bounded_list(node, "canaries", MAX_NETWORK_CHECKS).unwrap_or_default();
+    let items = reader.read_bounded_list(node, "canaries", MAX_CONNECTIVITY_CHECK_ADDRESSES).unwrap_or_default();
     let parse_item =
         |node| parse_socket_addr(reader, node, "network check address", None).map(|address| (address, node.position));
     let network_checks: Vec<_> = items.iter().filter_map(parse_item).collect();

@@ -7,8 +7,8 @@
 
 mod cross_playbook_lint;
 mod parse;
-mod proofs;
 mod schema;
+mod test_evidence;
 
 #[cfg(test)]
 mod tests;
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 pub use cross_playbook_lint::find_superseding_playbook;
-use defib_engine::action::ActionClass;
+use defib_engine::action::ActionRiskLevel;
 use defib_engine::finding::{Severity, StackLayer};
 use defib_engine::playbook::Playbook;
 use defib_formats::yaml;
@@ -76,7 +76,7 @@ pub struct PlaybookWithSource {
     /// The source file. For a built-in playbook, which is embedded in the binary, this is `shipped/NAME.yaml`.
     pub file: PathBuf,
     /// The position of the key `when`.
-    when_key_position: SourcePosition,
+    trigger_key_position: SourcePosition,
     /// The position of the key `on-failure`.
     on_failure_key_position: SourcePosition,
 }
@@ -111,7 +111,10 @@ pub fn load_playbooks(builtin: &[(&str, &str)], dir: Option<&Path>) -> Result<Ve
 ///
 /// # Errors
 /// As [`load_playbooks`].
-pub fn load_recorded_playbooks(recorded: &[(&str, &str)], dir: Option<&Path>) -> Result<Vec<Playbook>, YamlErrors> {
+pub fn load_playbooks_from_flight_recording(
+    recorded: &[(&str, &str)],
+    dir: Option<&Path>,
+) -> Result<Vec<Playbook>, YamlErrors> {
     load_with_dir(recorded, true, dir)
 }
 
@@ -193,7 +196,7 @@ fn parse_sources(
 /// The order if several playbooks could run. The less disruptive action comes first. Findings that affect service come
 /// before risks. Then the lower layer comes first, because its repair also helps the layers above. Read-only playbooks
 /// come last, so that they never delay a repair.
-fn priority_key(playbook: &Playbook) -> (bool, ActionClass, u8, StackLayer) {
+fn priority_key(playbook: &Playbook) -> (bool, ActionRiskLevel, u8, StackLayer) {
     let finding = playbook.trigger.rule;
     let severity = match finding.severity {
         Severity::Outage | Severity::Degraded(_) => 0,

@@ -8,12 +8,12 @@ use defib_engine::finding::threshold::ThresholdUnit;
 use defib_formats::yaml::{DURATION_PATTERN, NAME_PATTERN, RATE_LIMIT_PATTERN};
 use serde_json::{Map, Value, json};
 
-use super::keys::{self, ConfigKeySpec, ConfigValueType};
+use super::key_definitions::{self, ConfigKeySpec, ConfigValueType};
 use super::thresholds;
 
 /// The schema, as JSON Schema 2020-12.
 pub fn config_schema() -> Value {
-    let mut schema = object_schema(keys::TOP_LEVEL_KEYS);
+    let mut schema = object_schema(key_definitions::TOP_LEVEL_KEYS);
     if let Value::Object(schema) = &mut schema {
         schema.insert("$schema".to_owned(), json!("https://json-schema.org/draft/2020-12/schema"));
         schema.insert("title".to_owned(), json!("defib configuration"));

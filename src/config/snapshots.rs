@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use defib_formats::yaml::{YamlNode, YamlReader, quote_value};
 
-use super::field_parsers::{parse_path, state_base_dir};
-use super::keys::{self, key_names};
+use super::field_parsers::{parse_path, writable_files_base_dir};
+use super::key_definitions::{self, key_names};
 
 /// Shorter intervals would be replication, which etcd does itself.
 const MIN_INTERVAL: Duration = Duration::from_secs(60);
@@ -36,7 +36,7 @@ pub(super) fn parse_snapshot_schedule(
     base_dir: &Path,
     has_etcd: bool,
 ) -> Option<SnapshotSchedule> {
-    let map = reader.read_map(node, "snapshots", &key_names(keys::SNAPSHOT_SCHEDULE_KEYS))?;
+    let map = reader.read_map(node, "snapshots", &key_names(key_definitions::SNAPSHOT_SCHEDULE_KEYS))?;
     if !has_etcd {
         reader.report_error(
             node.position,
@@ -47,7 +47,7 @@ pub(super) fn parse_snapshot_schedule(
     let keep = map
         .get("keep")
         .map_or(Some(DEFAULT_KEEP), |node| reader.read_positive_integer(node, "keep", MAX_RETAINED_SNAPSHOTS));
-    let dir = parse_path(reader, &map, "folder", state_base_dir(base_dir));
+    let dir = parse_path(reader, &map, "folder", writable_files_base_dir(base_dir));
     Some(SnapshotSchedule { interval: interval?, retention_count: keep?, dir: dir? })
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use defib_engine::safety::limit::RateLimit;
+use defib_engine::safety::rate_limit::RateLimit;
 use defib_formats::yaml::YamlErrors;
 use proptest::prelude::*;
 
@@ -441,7 +441,7 @@ fn maintenance_windows_are_read() {
     let lengths: Vec<_> = windows.iter().map(|window| window.duration.as_secs() / 60).collect();
     assert_eq!(lengths, [150, 180, 1_440]);
     assert_eq!((windows[0].utc_offset_minutes, windows[1].utc_offset_minutes), (60, 0));
-    assert!(windows[0].min_blocked_class < windows[1].min_blocked_class);
+    assert!(windows[0].min_blocked_action_class < windows[1].min_blocked_action_class);
 }
 
 #[test]

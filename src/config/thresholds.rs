@@ -36,7 +36,7 @@ pub(super) fn parse_thresholds(
                 reader.report_error(node.position, problem);
             }
         }
-        for conflict in thresholds.order_violations(rule.thresholds) {
+        for conflict in thresholds.threshold_order_violations(rule.thresholds) {
             reader.report_error(node.position, format!("{}: {conflict}", rule.name));
         }
     }

@@ -8,14 +8,14 @@ use tz::TimeZone;
 
 /// The tzdata directory, unless `TZDIR` names another.
 const ZONEINFO_DIR: &str = "/usr/share/zoneinfo";
-const VARIABLE: &str = "TZDIR";
+const TZDIR_ENV_VAR: &str = "TZDIR";
 /// The largest file of tzdata has 4 KiB.
 const MAX_FILE_BYTES: u64 = 64 * 1024;
 /// Transitions from 2025 to 2100 are listed; the bounds are Unix seconds. Fixed dates give the same list on every load.
-const FROM_S: i64 = 1_735_689_600;
-const UNTIL_S: i64 = 4_102_444_800;
+const TRANSITIONS_FROM_UNIX_S: i64 = 1_735_689_600;
+const TRANSITIONS_UNTIL_UNIX_S: i64 = 4_102_444_800;
 /// No zone has two transitions within this time.
-const STEP_S: i64 = 6 * 24 * 3_600;
+const TRANSITION_SEARCH_STEP_S: i64 = 6 * 24 * 3_600;
 
 /// A UTC offset and its transitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(super) struct TimeZoneOffsets {
 pub(super) enum TimeZoneError {
     #[error("expected a UTC offset such as +01:00 or a time zone such as Europe/Berlin")]
     Unknown,
-    #[error("it is not a UTC offset, and {} contains no time zone data. Install tzdata or set {VARIABLE} to its \
+    #[error("it is not a UTC offset, and {} contains no time zone data. Install tzdata or set {TZDIR_ENV_VAR} to its \
              directory", .0.display())]
     NoTzdata(PathBuf),
 }
@@ -43,7 +43,7 @@ pub(super) fn load_time_zone(name: &str) -> Result<TimeZoneOffsets, TimeZoneErro
     if !name.starts_with(|first: char| first.is_ascii_alphabetic()) || !name.chars().all(is_allowed) {
         return Err(TimeZoneError::Unknown);
     }
-    let dir = match std::env::var_os(VARIABLE) {
+    let dir = match std::env::var_os(TZDIR_ENV_VAR) {
         Some(dir) if !dir.is_empty() => PathBuf::from(dir),
         _ => PathBuf::from(ZONEINFO_DIR),
     };
@@ -55,11 +55,12 @@ pub(super) fn load_time_zone(name: &str) -> Result<TimeZoneOffsets, TimeZoneErro
 
 fn list_transitions(rules: &TimeZone) -> Option<TimeZoneOffsets> {
     let offset_at = |at_s: i64| Some(rules.find_local_time_type(at_s).ok()?.ut_offset() / 60);
-    let mut zone = TimeZoneOffsets { initial_offset_minutes: offset_at(FROM_S)?, transitions: Vec::new() };
-    let mut at_s = FROM_S;
+    let mut zone =
+        TimeZoneOffsets { initial_offset_minutes: offset_at(TRANSITIONS_FROM_UNIX_S)?, transitions: Vec::new() };
+    let mut at_s = TRANSITIONS_FROM_UNIX_S;
     let mut offset = zone.initial_offset_minutes;
-    while at_s < UNTIL_S {
-        let mut next_s = at_s + STEP_S;
+    while at_s < TRANSITIONS_UNTIL_UNIX_S {
+        let mut next_s = at_s + TRANSITION_SEARCH_STEP_S;
         // A file without a rule for later years ends early.
         let Some(next) = offset_at(next_s) else { break };
         if next != offset {

@@ -19,7 +19,7 @@ impl Config {
             }
         }
         messages.extend(shared_server_warnings(&self.clusters));
-        messages.extend(defib_formats::yaml::commented_value_warnings(&self.file, &self.source_text));
+        messages.extend(defib_formats::yaml::value_parsed_as_comment_warnings(&self.file, &self.source_text));
         messages
     }
 }

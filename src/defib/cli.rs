@@ -39,7 +39,7 @@ pub use exit_code::CliExit;
 use output::{print_error, print_line, print_styled_line, print_wrapped_text};
 pub use status::render_status;
 
-use crate::fleet_settings;
+use crate::engine_settings_from_config;
 
 const DEFAULT_CONFIG_FILE: &str = "defib.yaml";
 /// The service's configuration, used if the current directory has none.
@@ -228,11 +228,15 @@ fn dispatch(cli: CliArgs) -> CliExit {
     let Some(command) = command else { return help::print_getting_started(file) };
     match command {
         CliCommand::Completions { shell } => help::print_completions(CliArgs::command(), shell),
-        CliCommand::Check(args) => with_checked_config(file, |config, playbooks| check::main(&args, config, playbooks)),
-        CliCommand::Audit(args) => with_checked_config(file, |config, playbooks| audit::main(&args, config, playbooks)),
+        CliCommand::Check(args) => {
+            run_with_config_and_warnings(file, |config, playbooks| check::main(&args, config, playbooks))
+        }
+        CliCommand::Audit(args) => {
+            run_with_config_and_warnings(file, |config, playbooks| audit::main(&args, config, playbooks))
+        }
         CliCommand::Config(args) => config::main(&args, file),
         CliCommand::Reload(args) => {
-            let exit = with_checked_config(file, |config, _| daemon_commands::run_reload(&args, &config));
+            let exit = run_with_config_and_warnings(file, |config, _| daemon_commands::run_reload(&args, &config));
             if exit == CliExit::UsageError {
                 print_error(
                     "defib: the configuration was not reloaded; a running daemon keeps its current configuration",
@@ -247,9 +251,9 @@ fn dispatch(cli: CliArgs) -> CliExit {
         CliCommand::Replay(args) => replay::main(&args),
         CliCommand::Run => run_with_config(file, run::main),
         CliCommand::Recover(args) => {
-            with_checked_config(file, |config, playbooks| recover::main(args, config, playbooks))
+            run_with_config_and_warnings(file, |config, playbooks| recover::main(args, config, playbooks))
         }
-        CliCommand::Snapshot(args) => with_checked_config(file, |config, _| snapshot::main(&args, &config)),
+        CliCommand::Snapshot(args) => run_with_config_and_warnings(file, |config, _| snapshot::main(&args, &config)),
         CliCommand::Explain(args) => {
             with_lenient_config(file, |config, playbooks| explain::main(&args, config, playbooks))
         }
@@ -313,7 +317,7 @@ fn with_lenient_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) 
 
 fn load_config(file: &Path) -> Result<(Config, Vec<Playbook>), YamlErrors> {
     let watchdog = warn_if_slow(file);
-    let result = fleet_settings::load_config_and_playbooks(file, |dir| {
+    let result = engine_settings_from_config::load_config_and_playbooks(file, |dir| {
         playbooks::load_playbooks(playbooks::BUILTIN_PLAYBOOKS, dir)
     });
     drop(watchdog);
@@ -352,14 +356,14 @@ fn warn_if_slow(file: &Path) -> std::sync::mpsc::Sender<()> {
 
 /// Like [`run_with_config`], for commands that contact the clusters. Also warns about problems in the files that the
 /// configuration names, but still runs the command.
-fn with_checked_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> CliExit) -> CliExit {
+fn run_with_config_and_warnings(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> CliExit) -> CliExit {
     run_with_config(file, |config, playbooks| {
         let watchdog = warn_if_slow(file);
         credentials::report_credential_faults(&config);
         drop(watchdog);
-        let warnings = fleet_settings::config_warnings(&config, &playbooks);
+        let warnings = engine_settings_from_config::config_warnings(&config, &playbooks);
         // The configuration of a rehearsal is generated, so the reader cannot correct it.
-        if !warnings.is_empty() && !has_rehearsal_journal(&config) {
+        if !warnings.is_empty() && !has_simulation_journal(&config) {
             warnings.iter().for_each(|text| print_error(&format!("defib: {text}")));
         }
         command(config, playbooks)
@@ -408,9 +412,9 @@ fn require_configured_cluster(name: &str, config: &Config) -> Result<(), CliExit
 }
 
 /// The name under which the journal is read for `--cluster`. The cluster may have been renamed or removed since.
-fn cluster_name_in_journal(name: &str, config: &Config) -> Result<String, CliExit> {
+fn resolve_journal_cluster_name(name: &str, config: &Config) -> Result<String, CliExit> {
     let is_former = !name.is_empty() && config.clusters.iter().all(|cluster| cluster.name != name);
-    if is_former && let Some(recorded) = name_in_journal(name, config) {
+    if is_former && let Some(recorded) = find_recorded_or_renamed_cluster(name, config) {
         return Ok(recorded);
     }
     require_configured_cluster(name, config)?;
@@ -418,21 +422,21 @@ fn cluster_name_in_journal(name: &str, config: &Config) -> Result<String, CliExi
 }
 
 /// Returns `name` if the journal has rows under it, or else the name to which that cluster was renamed.
-fn name_in_journal(name: &str, config: &Config) -> Option<String> {
+fn find_recorded_or_renamed_cluster(name: &str, config: &Config) -> Option<String> {
     let reader = JournalReader::open(&config.journal_dir).ok()?;
     let has_rows = !reader.recent_records(1, Some(name), &[]).ok()?.rows.is_empty();
     if has_rows { Some(name.to_owned()) } else { reader.cluster_renames().ok()?.renamed_to(name).map(str::to_owned) }
 }
 
 /// Whether the journal belongs to a rehearsal.
-fn has_rehearsal_journal(config: &Config) -> bool {
+fn has_simulation_journal(config: &Config) -> bool {
     JournalReader::open(&config.journal_dir).is_ok_and(|reader| reader.is_simulated())
 }
 
 /// Rejects a configuration whose journal belongs to a rehearsal. Its addresses are fictitious, and a response from one
 /// of them would be mistaken for the simulation's.
-fn reject_rehearsal_journal(config: &Config) -> Result<(), CliExit> {
-    if !has_rehearsal_journal(config) {
+fn reject_simulation_journal(config: &Config) -> Result<(), CliExit> {
+    if !has_simulation_journal(config) {
         return Ok(());
     }
     let file = config.file.display();
@@ -483,11 +487,11 @@ fn report_journal_error(error: &JournalError) -> CliExit {
     match error {
         JournalError::Missing(_) => {
             print_error(&format!("defib: {error}; `defib run` may never have been started with this configuration"));
-            CliExit::Unknown
+            CliExit::StateUnknown
         }
         JournalError::Lost { .. } => {
             print_error_chain(error);
-            CliExit::Unknown
+            CliExit::StateUnknown
         }
         _ => {
             print_error_chain(error);
@@ -519,7 +523,7 @@ fn init_logging(default_filter: &str) {
 fn build_tokio_runtime() -> Result<tokio::runtime::Runtime, CliExit> {
     tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
         print_error_chain(&error);
-        CliExit::Unknown
+        CliExit::StateUnknown
     })
 }
 

@@ -11,8 +11,8 @@ use defib_clusters::api_fallback::kubeconfig::FallbackKubeconfigError;
 use defib_clusters::client::config_file_credential::{ConfigFileCredential, CredentialError};
 use defib_clusters::hypervisor::proxmox::api as proxmox;
 use defib_config::{
-    CREDENTIALS_DIR_VAR, ClusterConfig, Config, HypervisorConfig, KubernetesCredential, NotificationReceiverConfig,
-    ProxmoxCertificateTrust, ProxmoxTokenConfig,
+    ClusterConfig, Config, HypervisorConfig, KubernetesCredential, NotificationReceiverConfig, ProxmoxCertificateTrust,
+    ProxmoxTokenConfig, SYSTEMD_CREDENTIALS_DIR_VAR,
 };
 use defib_formats::sanitize::format_error_chain;
 use defib_presentation::notify;
@@ -32,7 +32,7 @@ pub struct ConfigFileProblem {
     purpose: String,
     message: String,
     /// The cluster that is only observed because of this problem. `None`: it is a warning, or it has another effect.
-    pub cluster_limited_to_observing: Option<String>,
+    pub cluster_with_repairs_disabled: Option<String>,
     /// The configuration may be right: a certificate has expired or is not valid yet, a file may be the wrong one, or
     /// a file cannot be written now.
     pub is_warning: bool,
@@ -60,7 +60,7 @@ pub fn check_referenced_files(config: &Config) -> Vec<ConfigFileProblem> {
             position: position_or_config_file(config, path),
             purpose: format!("{purpose} for cluster {}", cluster.name),
             message: format_error_chain(error),
-            cluster_limited_to_observing: None,
+            cluster_with_repairs_disabled: None,
             is_warning: false,
         };
     let mut problems: Vec<ConfigFileProblem> = check_metrics_listener(config).into_iter().collect();
@@ -74,7 +74,7 @@ pub fn check_referenced_files(config: &Config) -> Vec<ConfigFileProblem> {
             let problem = to_problem(cluster, purpose, &error_file(&error).unwrap_or(path), &error);
             problems.push(ConfigFileProblem {
                 is_warning,
-                cluster_limited_to_observing: observe_only_cluster,
+                cluster_with_repairs_disabled: observe_only_cluster,
                 ..problem
             });
         }
@@ -85,7 +85,7 @@ pub fn check_referenced_files(config: &Config) -> Vec<ConfigFileProblem> {
                 problems.push(ConfigFileProblem { is_warning: is_validity_error(&error), ..problem });
             }
         }
-        if let Some(error) = &kubeconfig::destination_file_error(cluster)
+        if let Some(error) = &kubeconfig::kubeconfig_destination_error(cluster)
             && let FallbackKubeconfigError::NotWrittenByDefib(file)
             | FallbackKubeconfigError::WriteDestination { file, .. } = error
         {
@@ -128,7 +128,7 @@ fn check_metrics_listener(config: &Config) -> Option<ConfigFileProblem> {
         position,
         purpose: "metrics-listen cannot serve any client".to_owned(),
         message,
-        cluster_limited_to_observing: None,
+        cluster_with_repairs_disabled: None,
         is_warning,
     })
 }
@@ -150,7 +150,8 @@ pub(crate) fn check_receiver_files(config: &Config, receiver: &NotificationRecei
     let to_result = |error: Option<NotificationSendError>| error.map_or(Ok(()), |error| Err(error.to_string()));
     let address =
         |path: &Path| to_result(notify::find_url_error(receiver, &read_secret(path, SecretKind::UnicodeText)?));
-    let topic = |path: &Path| to_result(notify::find_ack_topic_error(&read_secret(path, SecretKind::UnicodeText)?));
+    let topic =
+        |path: &Path| to_result(notify::find_ntfy_ack_topic_error(&read_secret(path, SecretKind::UnicodeText)?));
     let ca = |path: &Path| {
         input_file::read_with_size_limit(path, 0).map_err(|error| unusable(error.into()))?;
         to_result(notify::find_ca_file_error(path))
@@ -194,7 +195,7 @@ fn check_receiver_file(
     check: &FileCheck<'_>,
 ) -> Option<ConfigFileProblem> {
     // Only the service itself can read systemd's credentials.
-    if path.starts_with(CREDENTIALS_DIR_VAR) {
+    if path.starts_with(SYSTEMD_CREDENTIALS_DIR_VAR) {
         return None;
     }
     let message = check(path).err()?;
@@ -203,7 +204,7 @@ fn check_receiver_file(
         position,
         purpose: format!("receiver {}", receiver.name),
         message,
-        cluster_limited_to_observing: None,
+        cluster_with_repairs_disabled: None,
         is_warning: false,
     })
 }
@@ -217,7 +218,7 @@ fn check_hypervisor(config: &Config, HypervisorConfig { name, proxmox }: &Hyperv
         position: position_or_config_file(config, path),
         purpose: format!("hypervisor {name}"),
         message,
-        cluster_limited_to_observing: None,
+        cluster_with_repairs_disabled: None,
         is_warning: false,
     };
     let mut problems = Vec::new();
@@ -239,7 +240,7 @@ fn check_hypervisor(config: &Config, HypervisorConfig { name, proxmox }: &Hyperv
     };
     // Only the service itself can read systemd's credentials.
     let tokens = std::iter::once(&proxmox.read_token).chain(&proxmox.write_token);
-    let tokens = tokens.filter(|token| !token.secret_file.starts_with(CREDENTIALS_DIR_VAR));
+    let tokens = tokens.filter(|token| !token.secret_file.starts_with(SYSTEMD_CREDENTIALS_DIR_VAR));
     problems.extend(tokens.filter_map(check_token));
     problems
 }
@@ -275,7 +276,7 @@ fn check_credentials(cluster: &ClusterConfig) -> Vec<(&'static str, PathBuf, Cre
 /// Returns the file that caused the error. `None` means the file that the configuration names.
 fn error_file(error: &CredentialError) -> Option<PathBuf> {
     match error {
-        CredentialError::InvalidContent(_) | CredentialError::Tls(TlsCredentialError::CryptoProvider) => None,
+        CredentialError::InvalidContent(_) | CredentialError::Tls(TlsCredentialError::NoCryptoProvider) => None,
         CredentialError::Read { file, .. } => Some(file.clone()),
         CredentialError::Tls(error) => match error {
             TlsCredentialError::Read { file, .. }
@@ -290,7 +291,7 @@ fn error_file(error: &CredentialError) -> Option<PathBuf> {
             | TlsCredentialError::Expired { file, .. }
             | TlsCredentialError::NotYetValid { file, .. }
             | TlsCredentialError::KeyMismatch { key_file: file, .. } => Some(file.clone()),
-            TlsCredentialError::CryptoProvider => None,
+            TlsCredentialError::NoCryptoProvider => None,
         },
     }
 }

@@ -39,23 +39,23 @@ use std::time::Duration;
 
 use assembly::{AssembledDaemon, DaemonInputs};
 pub use constraints::map_host_names_to_nodes;
-use defib_clusters::api_fallback::ApiFallbacks;
+use defib_clusters::api_fallback::ApiFallbackProxies;
 use defib_config::Config;
 use defib_engine::fleet::FleetSettings;
-use defib_engine::interface::event::{EngineEvent, StepPermit};
+use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
-use defib_engine::state::api_route::ApiRoute;
+use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_formats::sanitize::format_error_chain;
-use defib_journal::body::{ProcessStartBody, TextBody};
-use defib_journal::{JournalError, NewRecord, RecordBody, WriteBatch};
-use defib_node_logs::LogDirectory;
+use defib_journal::record_body::{ProcessStartBody, TextBody};
+use defib_journal::{JournalError, RecordBody, UnsavedRecord, WriteBatch};
+use defib_node_logs::ReceivedLogsRoot;
 use defib_presentation::status_hub::{QueuedCommand, StatusHub};
-use defib_presentation::web::WebListener;
+use defib_presentation::web::WebServerSetup;
 use defib_presentation::{metrics, web};
 use defib_system::clock::Clock;
-use engine_ports::{DaemonPorts, spawn_printer_thread};
+use engine_ports::{DaemonEngineIo, spawn_printer_thread};
 use hub_settings::{describe_cluster, start_record_body, status_hub_settings};
 use real_backend::RealClusterBackend;
 use reload::{ConfigManager, ConfigWithPlaybooks, NotifierThread, ReloadAttempt};
@@ -67,14 +67,14 @@ use thiserror::Error;
 use tokio::sync::mpsc;
 
 use crate::engine_driver::EngineDriver;
-use crate::fleet_settings;
+use crate::engine_settings_from_config;
 
 /// Capacity of the queue of observations and outcomes. When it is full, the observers wait.
 const EVENT_QUEUE_CAPACITY: usize = 1024;
 /// Capacity of the queue of journal acknowledgements. Larger than the journal's own queue, so that an acknowledgement
 /// always fits.
 const JOURNAL_ACK_QUEUE_CAPACITY: usize = 1024;
-const MAX_EVENTS_PER_TURN: usize = 256;
+const MAX_EVENTS_PER_ITERATION: usize = 256;
 /// How often to check that the journal still exists, even without writes.
 const JOURNAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -128,7 +128,7 @@ pub enum DaemonExit {
     Signal,
     /// The journal became usable again, or was removed or replaced. Only a restart reads its contents, and defib must
     /// not act without them.
-    JournalChanged,
+    JournalMustBeReopened,
 }
 
 /// Runs until a signal arrives. `print` prints one record; it may block, because it has its own thread.
@@ -138,7 +138,7 @@ pub enum DaemonExit {
 pub async fn run(
     config: Config,
     playbooks: Vec<Playbook>,
-    print: impl FnMut(&NewRecord) + Send + 'static,
+    print: impl FnMut(&UnsavedRecord) + Send + 'static,
 ) -> Result<DaemonExit, DaemonError> {
     let clock = Clock::start();
     let signals = listen_for_signals()?;
@@ -146,12 +146,12 @@ pub async fn run(
     let recorder = metrics::install_prometheus_recorder()?;
     defib_clusters::api_fallback::describe_metrics();
     // Start these first, so that clients that reconnect after a crash get the same route as before.
-    let routes = &startup.constraints.saved_state_at(clock.now()).api_routes;
-    let fallbacks = ApiFallbacks::start(&config.clusters, routes).map_err(DaemonError::ApiFallback)?;
+    let routes = &startup.pauses_and_limits.saved_state_at(clock.now()).api_routes;
+    let fallbacks = ApiFallbackProxies::start(&config.clusters, routes).map_err(DaemonError::ApiFallback)?;
     let listener = web::bind(config.dashboard_address)
         .await
         .map_err(|source| DaemonError::BindListener { address: config.dashboard_address, source })?;
-    let mut listening = WebListener::new(listener, recorder, &config.dashboard_host_names)
+    let mut listening = WebServerSetup::new(listener, recorder, &config.dashboard_host_names)
         .map_err(DaemonError::CreateDashboardToken)?;
     listening.metrics_listener_config.clone_from(&config.metrics_listener);
     run_loop(config, playbooks, print, startup, (fallbacks, Some(listening)), signals).await
@@ -166,7 +166,7 @@ pub async fn run_for_recover_command(
     mut config: Config,
     cluster: &str,
     playbooks: Vec<Playbook>,
-    print: impl FnMut(&NewRecord) + Send + 'static,
+    print: impl FnMut(&UnsavedRecord) + Send + 'static,
     signals: SignalReceiver,
 ) -> Result<(), DaemonError> {
     let clock = Clock::start();
@@ -176,38 +176,38 @@ pub async fn run_for_recover_command(
     }
     // Filter only after opening the journal, which must still see the other clusters as configured.
     config.clusters.retain(|entry| entry.name == cluster);
-    run_loop(config, playbooks, print, startup, (ApiFallbacks::default(), None), signals).await.map(drop)
+    run_loop(config, playbooks, print, startup, (ApiFallbackProxies::default(), None), signals).await.map(drop)
 }
 
 /// Starts everything around the loop, and runs the loop.
 async fn run_loop(
     config: Config,
     playbooks: Vec<Playbook>,
-    print: impl FnMut(&NewRecord) + Send + 'static,
+    print: impl FnMut(&UnsavedRecord) + Send + 'static,
     mut startup: DaemonStartupState,
-    (fallbacks, listening): (ApiFallbacks, Option<WebListener>),
+    (fallbacks, listening): (ApiFallbackProxies, Option<WebServerSetup>),
     mut signals: SignalReceiver,
 ) -> Result<DaemonExit, DaemonError> {
     let clock = startup.clock;
-    let without_journal = startup.journal.as_ref().err().map(|error| format_error_chain(error));
-    if let Some(reason) = &without_journal {
+    let no_journal_reason = startup.journal.as_ref().err().map(|error| format_error_chain(error));
+    if let Some(reason) = &no_journal_reason {
         tracing::error!("observing only, so no playbook will run: {reason}");
     }
-    let settings = fleet_settings::engine_settings(&config, playbooks.clone());
+    let settings = engine_settings_from_config::engine_settings(&config, playbooks.clone());
     let is_daemon = listening.is_some();
-    let is_daemon_with_journal = is_daemon && without_journal.is_none();
+    let is_daemon_with_journal = is_daemon && no_journal_reason.is_none();
     let journal_restored =
-        self_monitor::wait_until_journal_usable(without_journal.as_ref().map(|_| config.journal_dir.clone()), clock);
-    let start_record = build_start_record(&config, &settings, &startup, without_journal.clone());
+        self_monitor::wait_until_journal_usable(no_journal_reason.as_ref().map(|_| config.journal_dir.clone()), clock);
+    let start_record = build_start_record(&config, &settings, &startup, no_journal_reason.clone());
     let (events, mut incoming) = mpsc::channel(EVENT_QUEUE_CAPACITY);
     let journal = startup.journal.map(Arc::new).map_err(|error| format_error_chain(&error));
     let weak_journal = journal.as_ref().map(Arc::downgrade).unwrap_or_default();
-    let saved = startup.constraints.saved_state_at(clock.now()).clone();
+    let saved = startup.pauses_and_limits.saved_state_at(clock.now()).clone();
     let parts = DaemonInputs {
         clock,
         settings: &settings,
-        hub_settings: status_hub_settings(&config, &settings, without_journal.clone()),
-        constraints: startup.constraints,
+        hub_settings: status_hub_settings(&config, &settings, no_journal_reason.clone()),
+        constraints: startup.pauses_and_limits,
         journal,
         journal_dir: &config.journal_dir,
         dashboard_listener: listening,
@@ -227,15 +227,15 @@ async fn run_loop(
         _servers,
     } = AssembledDaemon::new(parts, make_backend)?;
     driver.ports.append_to_journal(startup.configured_machines_batch);
-    log_receiver::move_renamed_log_dirs(&LogDirectory::in_journal_dir(&config.journal_dir), &startup.renames);
-    if without_journal.is_none() {
+    log_receiver::move_renamed_log_dirs(&ReceivedLogsRoot::in_journal_dir(&config.journal_dir), &startup.renames);
+    if no_journal_reason.is_none() {
         tokio::spawn(self_monitor::keep_heartbeat_file_updated(config.journal_dir.clone()));
     }
     driver.ports.systemd_notifier = if is_daemon { SystemdNotifier::from_env() } else { SystemdNotifier::default() };
     let in_flight = driver.ports.cluster_backend.pending_talos_calls().clone();
     let notifier = NotifierThread::new(&hub, weak_journal, is_daemon);
     let loaded = ConfigWithPlaybooks { config, playbooks };
-    let mut config_manager = ConfigManager::start(loaded, (saved, started_at), without_journal, notifier)?;
+    let mut config_manager = ConfigManager::start(loaded, (saved, started_at), no_journal_reason, notifier)?;
     let _logs = if is_daemon_with_journal {
         log_receiver::spawn_log_receiver_thread(config_manager.subscribe_to_config(), &hub)?
     } else {
@@ -248,7 +248,7 @@ async fn run_loop(
         reloads: &mut reloads,
         journal_acks: &mut journal_acks,
         commands: &mut commands,
-        incoming: &mut incoming,
+        observations_and_outcomes: &mut incoming,
     };
     let (reason, exit) =
         run_until_exit(&mut driver, &mut config_manager, inputs, &mut journal_restored, is_daemon, clock).await;
@@ -266,19 +266,19 @@ fn build_start_record(
     config: &Config,
     settings: &FleetSettings,
     startup: &DaemonStartupState,
-    without_journal: Option<String>,
+    no_journal_reason: Option<String>,
 ) -> ProcessStartBody {
-    let unproven = settings.playbooks.iter().filter(|playbook| !playbook.proof.is_sufficient_to_arm());
+    let unproven = settings.playbooks.iter().filter(|playbook| !playbook.test_evidence.is_tested_or_harmless());
     ProcessStartBody {
         cluster_descriptions: config.clusters.iter().map(describe_cluster).collect(),
         journal_dir: Some(config.journal_dir.display().to_string()),
         dashboard_address: Some(config.dashboard_address.to_string()),
-        unproven_playbooks: unproven.map(|playbook| playbook.name.clone()).collect(),
+        simulation_tested_playbooks: unproven.map(|playbook| playbook.name.clone()).collect(),
         last_heartbeat_at_ms: startup.last_heartbeat_at_ms,
         interrupted_steps: startup.interrupted_steps.clone(),
         unfinished_runs: startup.unfinished_runs.clone(),
         damage_description: startup.journal_damage_summary.clone(),
-        no_journal_reason: without_journal,
+        no_journal_reason,
         ..start_record_body(settings)
     }
 }
@@ -304,30 +304,32 @@ struct LoopInputs<'a> {
     journal_acks: &'a mut mpsc::Receiver<EngineEvent>,
     commands: &'a mut mpsc::Receiver<QueuedCommand>,
     /// Observations and step outcomes.
-    incoming: &'a mut mpsc::Receiver<EngineEvent>,
+    observations_and_outcomes: &'a mut mpsc::Receiver<EngineEvent>,
 }
 
 /// Feeds events to the engine until a signal arrives or the journal changes. Returns what ended the loop.
 async fn run_until_exit(
-    driver: &mut EngineDriver<DaemonPorts<RealClusterBackend>>,
+    driver: &mut EngineDriver<DaemonEngineIo<RealClusterBackend>>,
     config_manager: &mut ConfigManager,
     inputs: LoopInputs<'_>,
     mut journal_restored: impl Future<Output = ()> + Unpin,
     is_daemon: bool,
     clock: Clock,
 ) -> (&'static str, DaemonExit) {
-    let LoopInputs { signals, reloads, journal_acks, commands, incoming } = inputs;
+    let LoopInputs { signals, reloads, journal_acks, commands, observations_and_outcomes: incoming } = inputs;
     let terminal = ControllingTerminal::detect();
     let journal_replaced = Arc::clone(&driver.ports.journal_replaced_signal);
     let mut pending: VecDeque<EngineEvent> = VecDeque::new();
     let mut last_journal_check = clock.monotonic_now();
     loop {
-        let wake = run_turn(driver, pending.drain(..), clock.now());
+        let wake = run_loop_iteration(driver, pending.drain(..), clock.now());
         if clock.monotonic_now().duration_since(last_journal_check) >= JOURNAL_CHECK_INTERVAL {
             // The batch is usually empty, and writes nothing. It fails if the journal was removed or replaced.
             last_journal_check = clock.monotonic_now();
-            let watched = driver.ports.constraints.take_unsaved_machines();
-            driver.ports.append_to_journal(WriteBatch { watched_machines_since: watched, ..WriteBatch::default() });
+            let watched = driver.ports.action_constraints.take_unsaved_machines();
+            driver
+                .ports
+                .append_to_journal(WriteBatch { start_time_and_watched_machines: watched, ..WriteBatch::default() });
         }
         let wake = clock.to_instant(wake.unwrap_or_else(|| clock.monotonic_now()).max(clock.monotonic_now()));
         tokio::select! {
@@ -340,15 +342,15 @@ async fn run_until_exit(
                 let hub = Arc::clone(&driver.ports.status_hub);
                 tokio::spawn(async move { hub.request_reload(reason.to_owned()).await });
             }
-            () = &mut journal_restored => break ("the journal is usable again", DaemonExit::JournalChanged),
-            () = journal_replaced.notified(), if is_daemon => break ("the journal was removed or replaced", DaemonExit::JournalChanged),
+            () = &mut journal_restored => break ("the journal is usable again", DaemonExit::JournalMustBeReopened),
+            () = journal_replaced.notified(), if is_daemon => break ("the journal was removed or replaced", DaemonExit::JournalMustBeReopened),
             Some(reloaded) = reloads.recv() => config_manager.finish_reload(reloaded, driver, clock),
             Some(ack) = journal_acks.recv() => pending.push_back(ack),
             Some(command) = commands.recv() => pending.push_back(driver.ports.register_operator_command(command)),
             Some(event) = incoming.recv() => pending.push_back(event),
             () = tokio::time::sleep_until(wake.into()) => {}
         }
-        while pending.len() < MAX_EVENTS_PER_TURN {
+        while pending.len() < MAX_EVENTS_PER_ITERATION {
             let Ok(event) = journal_acks.try_recv().or_else(|_| incoming.try_recv()) else { break };
             pending.push_back(event);
         }
@@ -360,15 +362,15 @@ async fn run_until_exit(
 }
 
 /// Runs one loop iteration and updates the liveness indicators.
-fn run_turn<O: ClusterBackend>(
-    driver: &mut EngineDriver<DaemonPorts<O>>,
+fn run_loop_iteration<O: ClusterBackend>(
+    driver: &mut EngineDriver<DaemonEngineIo<O>>,
     events: impl IntoIterator<Item = EngineEvent>,
     now: ClockReading,
 ) -> Option<MonotonicTime> {
-    let wake = driver.run_turn(events, now);
-    let DaemonPorts { status_hub: hub, systemd_notifier: systemd, .. } = &mut driver.ports;
+    let wake = driver.run_iteration(events, now);
+    let DaemonEngineIo { status_hub: hub, systemd_notifier: systemd, .. } = &mut driver.ports;
     hub.record_loop_iteration();
-    systemd.notify_after_turn(now.monotonic, || hub.all_states_known(), || hub.worst_state_line());
+    systemd.notify_after_loop_iteration(now.monotonic, || hub.all_states_known(), || hub.worst_state_line());
     driver.ports.write_changed_cluster_states(now);
     driver.ports.write_changed_layer_states(now);
     driver.ports.flush_uptime_if_due(now);
@@ -381,7 +383,7 @@ trait ClusterBackend {
     /// Probes a target immediately.
     fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind);
     /// Starts a step. `first_reported_host_name` is the one that the target machine first reported.
-    fn start_step(&mut self, step: StepPermit, host_name: Option<&str>);
+    fn start_step(&mut self, step: StepExecutionPermit, host_name: Option<&str>);
     /// Sets the route for clients of the cluster's API servers.
     fn set_api_route(&mut self, cluster: &ClusterId, route: ApiRoute);
 }

@@ -1,28 +1,28 @@
 //! Drives the engine: feeds it events and dispatches its requests.
 //!
-//! `run`, `check` and the tests all use [`EngineDriver::run_turn`], and differ only in their [`EnginePorts`]. Time is
+//! `run`, `check` and the tests all use [`EngineDriver::run_iteration`], and differ only in their [`EngineIo`]. Time is
 //! an argument, so a turn can be replayed. Waiting between turns is the caller's job.
 
 use std::collections::BTreeSet;
 
 use defib_engine::fleet::{FleetEngine, FleetSettings};
 use defib_engine::interface::command::CommandReply;
-use defib_engine::interface::event::{EngineEvent, PollOutput, StepPermit};
+use defib_engine::interface::event::{EngineEvent, PollOutput, StepExecutionPermit};
 use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
-use defib_engine::state::api_route::ApiRoute;
+use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime};
 
 /// The engine's interface to its environment. No method may block.
-pub trait EnginePorts {
-    /// Writes a batch in one transaction, and answers with [`EngineEvent::BatchStored`].
+pub trait EngineIo {
+    /// Writes a batch in one transaction, and answers with [`EngineEvent::JournalBatchStored`].
     fn write_journal_batch(&mut self, batch: JournalBatch);
     /// Probes a target at once; the answer is an [`EngineEvent::ProbeCompleted`].
     fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind);
     /// Starts a step unless its deadline has passed, and answers with [`EngineEvent::StepEnded`].
-    fn start_step(&mut self, step: StepPermit);
+    fn start_step(&mut self, step: StepExecutionPermit);
     /// Sets the route for clients of the cluster's API servers.
     fn set_api_route(&mut self, cluster: &ClusterId, route: ApiRoute);
     /// Shows the new status of a cluster; called when it changed.
@@ -48,7 +48,7 @@ pub struct EngineDriver<P> {
     pub ports: P,
 }
 
-impl<P: EnginePorts> EngineDriver<P> {
+impl<P: EngineIo> EngineDriver<P> {
     /// Starts from the settings and from the state that an earlier process left.
     pub fn new(settings: &FleetSettings, saved: &SavedState, now: ClockReading, ports: P) -> EngineDriver<P> {
         EngineDriver { fleet: FleetEngine::restore(settings, saved, now), ports }
@@ -60,16 +60,16 @@ impl<P: EnginePorts> EngineDriver<P> {
         &mut self,
         settings: &FleetSettings,
         saved: &SavedState,
-        (moved, successors): (&BTreeSet<ClusterId>, &BTreeSet<ClusterId>),
+        (readdressed_clusters, clusters_inheriting_state): (&BTreeSet<ClusterId>, &BTreeSet<ClusterId>),
         now: ClockReading,
     ) {
-        self.fleet.inherit_safety_state(settings, saved, successors, now);
-        self.fleet.reconfigure(settings, (saved, now), moved, now);
+        self.fleet.inherit_safety_state(settings, saved, clusters_inheriting_state, now);
+        self.fleet.reconfigure(settings, (saved, now), readdressed_clusters, now);
     }
 
     /// Feeds the events to the engine and dispatches its output. Returns when the next turn is due if no event arrives
     /// first.
-    pub fn run_turn(
+    pub fn run_iteration(
         &mut self,
         events: impl IntoIterator<Item = EngineEvent>,
         now: ClockReading,
@@ -92,7 +92,7 @@ impl<P: EnginePorts> EngineDriver<P> {
             probes_to_send: probes,
             steps_to_start: steps,
             command_replies: replies,
-            changed_route: route,
+            changed_api_route: route,
             has_status_changed: status_changed,
         } = output;
         if let Some(batch) = batch {

@@ -7,5 +7,5 @@ pub mod cli;
 pub mod config_file_checks;
 pub mod daemon;
 pub mod engine_driver;
-pub mod fleet_settings;
-mod wording;
+pub mod engine_settings_from_config;
+mod text_helpers;

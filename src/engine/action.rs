@@ -4,13 +4,13 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::observation::{NodeAccess, NodeName};
+use crate::observation::{NodeAccessLevel, NodeName};
 
 /// The operation that one playbook step performs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Saves evidence about the node. Read-only.
-    CollectEvidence,
+    CollectDiagnostics,
     /// Restarts a system service on the node.
     RestartService {
         service: RestartableService,
@@ -98,7 +98,7 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         name: "collect-evidence",
         description: "saves the node's service list, container list and logs in the journal directory (10 s \
                       timeout); the next step does not wait for it",
-        syntax: ActionSyntax::NoArgs(Action::CollectEvidence),
+        syntax: ActionSyntax::NoArgs(Action::CollectDiagnostics),
     },
     ActionSpec {
         name: "restart-service",
@@ -325,46 +325,46 @@ impl RestartableContainer {
 
 /// The risk level of an action, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ActionClass {
+pub enum ActionRiskLevel {
     /// Read-only. No limits or guards apply.
     ReadOnly,
     /// Affects one service on which no etcd member depends.
-    AffectsService,
+    AffectsOneService,
     /// Changes etcd's data or its on-disk layout. Each member pauses briefly, one at a time.
     ModifiesEtcdData,
     /// Interrupts a whole machine and its etcd member.
-    Disruptive,
+    InterruptsMachine,
     /// Interrupts a machine and erases its data. Never automatic: an operator must name the playbook.
     ErasesMachine,
 }
 
-impl ActionClass {
+impl ActionRiskLevel {
     /// Every class, the least harmful first.
-    const ALL: [ActionClass; 5] = [
-        ActionClass::ReadOnly,
-        ActionClass::AffectsService,
-        ActionClass::ModifiesEtcdData,
-        ActionClass::Disruptive,
-        ActionClass::ErasesMachine,
+    const ALL: [ActionRiskLevel; 5] = [
+        ActionRiskLevel::ReadOnly,
+        ActionRiskLevel::AffectsOneService,
+        ActionRiskLevel::ModifiesEtcdData,
+        ActionRiskLevel::InterruptsMachine,
+        ActionRiskLevel::ErasesMachine,
     ];
 
     /// Returns the public name.
     pub fn name(self) -> &'static str {
         match self {
-            ActionClass::ReadOnly => "harmless",
-            ActionClass::AffectsService => "service",
-            ActionClass::ModifiesEtcdData => "data",
-            ActionClass::Disruptive => "disruptive",
-            ActionClass::ErasesMachine => "erasing",
+            ActionRiskLevel::ReadOnly => "harmless",
+            ActionRiskLevel::AffectsOneService => "service",
+            ActionRiskLevel::ModifiesEtcdData => "data",
+            ActionRiskLevel::InterruptsMachine => "disruptive",
+            ActionRiskLevel::ErasesMachine => "erasing",
         }
     }
 
-    pub fn from_name(name: &str) -> Option<ActionClass> {
-        ActionClass::ALL.into_iter().find(|class| class.name() == name)
+    pub fn from_name(name: &str) -> Option<ActionRiskLevel> {
+        ActionRiskLevel::ALL.into_iter().find(|class| class.name() == name)
     }
 }
 
-impl fmt::Display for ActionClass {
+impl fmt::Display for ActionRiskLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
@@ -374,17 +374,17 @@ impl fmt::Display for ActionClass {
 pub const MIN_RESTART_RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Action {
-    pub fn action_class(&self) -> ActionClass {
+    pub fn risk_level(&self) -> ActionRiskLevel {
         match self {
-            Action::CollectEvidence => ActionClass::ReadOnly,
+            Action::CollectDiagnostics => ActionRiskLevel::ReadOnly,
             Action::RestartService { .. }
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
-            | Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. } => ActionClass::AffectsService,
-            Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } => ActionClass::ModifiesEtcdData,
+            | Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. } => ActionRiskLevel::AffectsOneService,
+            Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } => ActionRiskLevel::ModifiesEtcdData,
             // Starting or resuming a machine is announced and counted like a reboot.
-            Action::OperateVm { .. } | Action::RebootNode { .. } => ActionClass::Disruptive,
-            Action::ReplaceEtcdMember { .. } => ActionClass::ErasesMachine,
+            Action::OperateVm { .. } | Action::RebootNode { .. } => ActionRiskLevel::InterruptsMachine,
+            Action::ReplaceEtcdMember { .. } => ActionRiskLevel::ErasesMachine,
         }
     }
 
@@ -412,14 +412,14 @@ impl Action {
     }
 
     /// Returns the access to the node that the action needs. `None` if it only reads, or does not use the node driver.
-    pub fn required_node_access(&self) -> Option<NodeAccess> {
+    pub fn required_node_access(&self) -> Option<NodeAccessLevel> {
         match self {
-            Action::ReplaceEtcdMember { .. } => Some(NodeAccess::Admin),
+            Action::ReplaceEtcdMember { .. } => Some(NodeAccessLevel::Admin),
             Action::RestartService { .. }
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
-            | Action::RebootNode { .. } => Some(NodeAccess::Operate),
-            Action::CollectEvidence
+            | Action::RebootNode { .. } => Some(NodeAccessLevel::RestartAndReboot),
+            Action::CollectDiagnostics
             | Action::ReclaimEtcdSpace { .. }
             | Action::MoveEtcdLeader { .. }
             | Action::OperateVm { .. } => None,
@@ -428,7 +428,7 @@ impl Action {
 
     pub fn configured_timeout(&self) -> Duration {
         match self {
-            Action::CollectEvidence => Duration::from_secs(10),
+            Action::CollectDiagnostics => Duration::from_secs(10),
             Action::RestartService { timeout: deadline, .. }
             | Action::StartService { timeout: deadline, .. }
             | Action::RestartContainer { timeout: deadline, .. }
@@ -455,7 +455,7 @@ impl Action {
     /// always fails.
     pub fn min_time_to_effect(&self) -> Duration {
         match self {
-            Action::CollectEvidence => Duration::ZERO,
+            Action::CollectDiagnostics => Duration::ZERO,
             // Measured on real components: 3.7 s, and up to 35 s if the runtime's network is not ready.
             Action::RestartService { .. } | Action::StartService { .. } => Duration::from_secs(35),
             // The kubelet checks its containers every second and starts the API server within 20 s. kube-vip's lease
@@ -481,7 +481,7 @@ impl Action {
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Action::CollectEvidence => f.write_str("collect-evidence"),
+            Action::CollectDiagnostics => f.write_str("collect-evidence"),
             Action::RestartService { service, .. } => write!(f, "restart-service {}", service.talos_service_id()),
             Action::StartService { service, .. } => write!(f, "start-service {}", service.talos_service_id()),
             Action::RestartContainer { container, .. } => write!(f, "restart-container {}", container.name()),

@@ -44,27 +44,29 @@ use probe_burst::{BurstScheduler, ProbeRateLimiter};
 use run_proposals::ProposalState;
 use tracked_finding::{FindingTable, TrackedFinding};
 
-use crate::action::{Action, ActionClass};
-use crate::diagnosis::observer::isolated;
+use crate::action::{Action, ActionRiskLevel};
+use crate::diagnosis::defib_self::network_isolated;
 use crate::diagnosis::{self, DiagnosisRule, RuleTag};
 use crate::finding::{FindingKey, StackLayer};
 use crate::incident::{FindingGraph, IncidentTracker, etcd_restore_plan};
 use crate::interface::event::{EngineEvent, PollOutput};
-use crate::interface::record::{IncidentState, JournalBatch, JournalRecord, RunOutcome, StepId, UnresolvedFindings};
+use crate::interface::record::{
+    FindingsLeftOpenByPlaybook, IncidentState, JournalBatch, JournalRecord, PlaybookStepId, RunOutcome,
+};
 use crate::interface::saved_state::OpenIncident;
 use crate::interface::settings::{ClusterSettings, OperatingMode};
 use crate::interface::status;
 use crate::interface::status::ClusterStatus;
 use crate::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
 use crate::playbook::Playbook;
+use crate::safety::action_ledger::{ActionLedger, RateLimitUsage, TimestampedRow};
 use crate::safety::blocker::UnblockCondition;
-use crate::safety::ledger::{ActionLedger, LimitUsage, TimestampedRow};
 use crate::safety::pause::ClusterPause;
-use crate::safety::regression::Regression;
-use crate::safety_check::GuardSet;
-use crate::state::api_route::ApiRoute;
+use crate::safety::post_repair_regression::PostRepairRegression;
+use crate::safety_check::EnabledSafetyGuards;
+use crate::state::apiserver_route::ApiRoute;
 use crate::state::store::ObservationStore;
-use crate::state::view::{ClusterView, FleetContext};
+use crate::state::view::{ClusterView, CrossClusterContext};
 use crate::time::debounce::DebounceTiming;
 use crate::time::{ClockReading, MonotonicTime};
 
@@ -96,7 +98,7 @@ struct ActionPolicy {
     mode: OperatingMode,
     /// One-shot mode: no debouncing and no actions.
     is_one_shot_check: bool,
-    guards: GuardSet,
+    guards: EnabledSafetyGuards,
     playbooks: Arc<[Arc<Playbook>]>,
 }
 
@@ -118,7 +120,7 @@ struct RunState {
     /// The number of the newest run.
     last_run_number: u64,
     /// The names of the dispatched actions that have not finished.
-    in_flight_steps: BTreeMap<StepId, String>,
+    in_flight_steps: BTreeMap<PlaybookStepId, String>,
     next_run_not_before: MonotonicTime,
     blocker_log: BlockerLog,
     proposals: ProposalState,
@@ -132,7 +134,7 @@ struct PastRunState {
     recent_repairs: RecentRepairs,
     /// When `vip-on-sick-node` opened, if a run has helped since but left it open. It is the same outage, so the repair
     /// of the next holder does not wait again.
-    unhealthy_vip_since: Option<MonotonicTime>,
+    partly_repaired_vip_fault_since: Option<MonotonicTime>,
 }
 
 /// Determines when the cluster is polled next.
@@ -142,7 +144,7 @@ struct PollSchedule {
     has_new_event: bool,
     /// No outage is pending and nothing is in progress, so an insignificant observation waits for the next regular
     /// poll.
-    is_idle: bool,
+    can_defer_minor_observations: bool,
     wake_at: MonotonicTime,
 }
 
@@ -150,7 +152,7 @@ struct PollSchedule {
 struct PollContext {
     now: ClockReading,
     /// What the network checks and the other clusters show about defib itself.
-    fleet: FleetContext,
+    fleet: CrossClusterContext,
     /// The records to write to the journal.
     journal_batch: JournalBatch,
     /// The probes, steps and replies for the caller to carry out.
@@ -163,13 +165,13 @@ pub(crate) struct RestoredClusterState {
     pub(crate) settings: ClusterSettings,
     pub(crate) mode: OperatingMode,
     pub(crate) is_one_shot_check: bool,
-    pub(crate) guards: GuardSet,
+    pub(crate) guards: EnabledSafetyGuards,
     pub(crate) playbooks: Arc<[Arc<Playbook>]>,
     pub(crate) action_ledger: ActionLedger,
     pub(crate) last_incident_number: u64,
     pub(crate) open_incidents: Vec<OpenIncident>,
-    pub(crate) unresolved_findings: Vec<UnresolvedFindings>,
-    pub(crate) unacknowledged_regression: Option<Regression>,
+    pub(crate) unresolved_findings: Vec<FindingsLeftOpenByPlaybook>,
+    pub(crate) unacknowledged_regression: Option<PostRepairRegression>,
     pub(crate) last_run_number: u64,
     pub(crate) pause: Option<TimestampedRow<ClusterPause>>,
     pub(crate) api_route: ApiRoute,
@@ -177,32 +179,32 @@ pub(crate) struct RestoredClusterState {
 }
 
 impl ClusterEngine {
-    pub(crate) fn new(seed: RestoredClusterState) -> ClusterEngine {
-        let tracked = reconfigure::possible_findings(&seed.settings)
+    pub(crate) fn new(restored: RestoredClusterState) -> ClusterEngine {
+        let tracked = reconfigure::possible_findings(&restored.settings)
             .into_iter()
             .map(|(key, rule)| (key, TrackedFinding::new(rule)));
         ClusterEngine {
             tracked_findings: FindingTable::new(tracked.collect()),
-            route_selector: RouteSelector::from_saved_route(&seed.api_route, &seed.settings.nodes),
-            id: seed.id,
-            settings: seed.settings,
+            route_selector: RouteSelector::from_saved_route(&restored.api_route, &restored.settings.nodes),
+            id: restored.id,
+            settings: restored.settings,
             action_policy: ActionPolicy {
-                mode: seed.mode,
-                is_one_shot_check: seed.is_one_shot_check,
-                guards: seed.guards,
-                playbooks: seed.playbooks,
+                mode: restored.mode,
+                is_one_shot_check: restored.is_one_shot_check,
+                guards: restored.guards,
+                playbooks: restored.playbooks,
             },
             observation_state: ObservationState::default(),
-            incidents: IncidentTracker::restore(seed.last_incident_number, seed.open_incidents),
-            run_state: RunState { last_run_number: seed.last_run_number, ..RunState::default() },
+            incidents: IncidentTracker::restore(restored.last_incident_number, restored.open_incidents),
+            run_state: RunState { last_run_number: restored.last_run_number, ..RunState::default() },
             past_runs: PastRunState {
-                action_ledger: seed.action_ledger,
-                circuit_breaker: CircuitBreaker::from_saved_regression(seed.unacknowledged_regression),
-                escalations: EscalationTracker::from_saved_failures(seed.unresolved_findings),
+                action_ledger: restored.action_ledger,
+                circuit_breaker: CircuitBreaker::from_saved_regression(restored.unacknowledged_regression),
+                escalations: EscalationTracker::from_unresolved_findings(restored.unresolved_findings),
                 recent_repairs: RecentRepairs::default(),
-                unhealthy_vip_since: None,
+                partly_repaired_vip_fault_since: None,
             },
-            operator_commands: CommandQueue::from_saved_pause(seed.pause.as_ref(), seed.now),
+            operator_commands: CommandQueue::from_saved_pause(restored.pause.as_ref(), restored.now),
             journal_outbox: JournalOutbox::default(),
             poll_schedule: PollSchedule { has_new_event: true, ..PollSchedule::default() },
             outages: OutageTracker::default(),
@@ -223,8 +225,8 @@ impl ClusterEngine {
     }
 
     /// Whether a probe just failed here and a wide burst is active.
-    pub(crate) fn has_wide_probe_burst(&self) -> bool {
-        self.observation_state.probe_bursts.has_wide_burst()
+    pub(crate) fn has_cluster_wide_probe_burst(&self) -> bool {
+        self.observation_state.probe_bursts.has_burst_after_failure()
     }
 
     pub(crate) fn handle_event(&mut self, event: EngineEvent, now: ClockReading) {
@@ -233,17 +235,17 @@ impl ClusterEngine {
             EngineEvent::ProbeCompleted(observation) => {
                 self.poll_schedule.has_new_event = self.observe(observation, now) || dirty
             }
-            EngineEvent::BatchStored { batch_id: batch, result, .. } => self.on_batch_stored(batch, result, now),
+            EngineEvent::JournalBatchStored { batch_id: batch, result, .. } => self.on_batch_stored(batch, result, now),
             EngineEvent::StepEnded { step_id: step, outcome, .. } => self.on_step_ended(step, outcome, now),
             // A dropped connection is not an observation; it only triggers a probe.
             EngineEvent::ConnectionLost { target, probe_kind: kind } => {
                 self.observation_state.probe_bursts.on_connection_lost(target, kind, now.monotonic)
             }
-            EngineEvent::ObserverHealth(health) => {
-                if health.pause_file_reason.is_some() {
+            EngineEvent::DefibProcessHealth(health) => {
+                if health.pause_reason_from_file.is_some() {
                     self.past_runs.action_ledger.record_pause();
                 }
-                self.operator_commands.update_pause_file(health.pause_file_reason, now);
+                self.operator_commands.update_pause_file(health.pause_reason_from_file, now);
             }
             EngineEvent::CommandReceived(command) => self.operator_commands.enqueue(command),
         }
@@ -261,7 +263,7 @@ impl ClusterEngine {
         }
         self.observation_state.store.local_clock_jump_detector.observe(now);
         self.observation_state.store.observe(observation);
-        significant || !self.poll_schedule.is_idle
+        significant || !self.poll_schedule.can_defer_minor_observations
     }
 
     fn on_batch_stored(&mut self, batch: u64, result: Result<(), String>, now: ClockReading) {
@@ -276,7 +278,7 @@ impl ClusterEngine {
             now.monotonic,
         );
         let Some(run) = &mut self.run_state.active_run else { return };
-        if !matches!(run.phase, RunPhase::Reserving { batch_id: reserved_in } if reserved_in == batch) {
+        if !matches!(run.phase, RunPhase::AwaitingReservationWrite { batch_id: reserved_in } if reserved_in == batch) {
             return;
         }
         match result {
@@ -285,7 +287,7 @@ impl ClusterEngine {
                 let text = format!("not started because the run could not be recorded in the journal ({reason})");
                 self.journal_outbox.pending_records.push(JournalRecord::RunEnded {
                     run_id: run.id.clone(),
-                    outcome: RunOutcome::Withdrawn,
+                    outcome: RunOutcome::CancelledBeforeStart,
                     text,
                     unresolved_findings: None,
                 });
@@ -297,12 +299,12 @@ impl ClusterEngine {
     /// Withdraws an operator's run whose command was not saved, because the reply said that nothing was started.
     fn withdraw_unsaved_run(&mut self) {
         if let Some(run) =
-            self.run_state.active_run.take_if(|run| run.operator_request.is_some() && !run.has_reservation())
+            self.run_state.active_run.take_if(|run| run.operator_request.is_some() && !run.has_reserved_rate_limit())
         {
             let text = "not started because the command could not be recorded in the journal".to_owned();
             self.journal_outbox.pending_records.push(JournalRecord::RunEnded {
                 run_id: run.id,
-                outcome: RunOutcome::Withdrawn,
+                outcome: RunOutcome::CancelledBeforeStart,
                 text,
                 unresolved_findings: None,
             });
@@ -313,7 +315,7 @@ impl ClusterEngine {
     pub(crate) fn poll(
         &mut self,
         now: ClockReading,
-        fleet: FleetContext,
+        fleet: CrossClusterContext,
         rate_limiter: &mut ProbeRateLimiter,
     ) -> Option<PollOutput> {
         if !self.poll_schedule.has_new_event && now.monotonic < self.poll_schedule.wake_at {
@@ -331,11 +333,11 @@ impl ClusterEngine {
         let recovery_commands = self.apply_commands(&mut poll);
         self.diagnose(&mut poll);
         let open_findings = self.collect_open_findings(&poll);
-        self.detect_recurrences_and_harm(&mut poll);
+        self.detect_recurrences_and_regressions(&mut poll);
         let is_open = |key: &FindingKey| {
             self.tracked_findings.get(key).is_some_and(|tracked| tracked.debouncer.open_since().is_some())
         };
-        self.past_runs.escalations.retain_open_failures(is_open, |key| {
+        self.past_runs.escalations.retain_unresolved_runs(is_open, |key| {
             self.tracked_findings.get(key).is_some_and(TrackedFinding::may_be_active)
         });
         let evaluations = self.evaluate_playbooks(&poll);
@@ -384,7 +386,7 @@ impl ClusterEngine {
         output.has_status_changed = status != self.status;
         self.status = status;
         output.journal_batch = self.journal_outbox.mark_sent_unless_empty(batch, now.monotonic);
-        self.poll_schedule.is_idle &= self.run_state.active_run.is_none()
+        self.poll_schedule.can_defer_minor_observations &= self.run_state.active_run.is_none()
             && self.observation_state.probe_bursts.next_round_at().is_none()
             && !self.action_policy.is_one_shot_check;
         self.poll_schedule.wake_at = self.next_wake_time(unblock_at, now.monotonic);
@@ -420,14 +422,14 @@ impl ClusterEngine {
         ClusterView {
             cluster: &self.id,
             settings: &self.settings,
-            store: &self.observation_state.store,
-            ledger: &self.past_runs.action_ledger,
+            observations: &self.observation_state.store,
+            action_ledger: &self.past_runs.action_ledger,
             fleet: poll.fleet,
             now: poll.now.monotonic,
             wall_clock_now: poll.now.wall,
-            is_one_shot: self.action_policy.is_one_shot_check,
+            is_one_shot_check: self.action_policy.is_one_shot_check,
             enforce_freshness: self.action_policy.guards.requires_fresh_data(),
-            unverified_kernel_log: None,
+            unauthenticated_kernel_log: None,
         }
     }
 
@@ -455,12 +457,12 @@ impl ClusterEngine {
         };
         let state = |id: &str, findings: &BTreeSet<FindingKey>| match run {
             Some(run) if belongs_to(run, id, findings) => match run.phase {
-                RunPhase::Announced { .. } | RunPhase::Preflight { .. } => IncidentState::Open,
+                RunPhase::InVetoWindow { .. } | RunPhase::Preflight { .. } => IncidentState::Open,
                 RunPhase::Verifying { .. } => IncidentState::Verifying,
                 _ => IncidentState::Recovering,
             },
             _ if findings.iter().any(|key| exhausted.contains(key)) => IncidentState::PlaybookExhausted,
-            _ if !findings.is_empty() && findings.iter().all(unverifiable) => IncidentState::Unverifiable,
+            _ if !findings.is_empty() && findings.iter().all(unverifiable) => IncidentState::ResolutionUnknown,
             _ => IncidentState::Open,
         };
         let may_be_active = |key: &FindingKey| tracked.get(key).is_some_and(TrackedFinding::may_be_active);
@@ -479,7 +481,7 @@ impl ClusterEngine {
         for (key, tracked) in
             self.tracked_findings.iter().filter(|(_, tracked)| tracked.debouncer.open_since().is_some())
         {
-            vip_lost |= tracked.rule.has_tag(RuleTag::BypassVip);
+            vip_lost |= tracked.rule.has_tag(RuleTag::RoutesAroundVip);
             if tracked.rule.severity.is_failure()
                 && matches!(tracked.rule.layer(), StackLayer::Machine | StackLayer::Apiserver)
             {
@@ -494,7 +496,7 @@ impl ClusterEngine {
         if let Some(text) = message {
             poll.journal_batch.records.push(JournalRecord::RouteChanged { route: route.clone(), text });
         }
-        poll.output.changed_route = if route == before { None } else { Some(route) };
+        poll.output.changed_api_route = if route == before { None } else { Some(route) };
     }
 
     fn build_status(
@@ -515,16 +517,16 @@ impl ClusterEngine {
         let status = ClusterStatus {
             evaluated_at: now,
             findings,
-            absent_flapping_findings: flapping_absent,
-            shared_fault: None,
-            is_defib_isolated: poll.fleet.network_check_count > 0
-                && open.keys().any(|key| key.rule_name == isolated::RULE.name),
-            unknown_conditions: self.unknown_conditions(open),
+            currently_clear_flapping_findings: flapping_absent,
+            fault_on_node_majority: None,
+            is_own_network_down: poll.fleet.network_check_address_count > 0
+                && open.keys().any(|key| key.rule_name == network_isolated::RULE.name),
+            findings_with_unknown_state: self.findings_with_unknown_state(open),
             open_incidents: self.incidents.open_incidents(),
             recent_outage_count: self.incidents.recent_outage_count(poll.now.monotonic),
             latest_outage: None,
             pending_findings: self.tracked_findings.keys_where(TrackedFinding::is_pending).collect(),
-            unverified_findings: self
+            findings_from_unverified_logs: self
                 .tracked_findings
                 .keys_where(TrackedFinding::has_only_unverified_evidence)
                 .collect(),
@@ -535,10 +537,10 @@ impl ClusterEngine {
                     trigger_finding: evaluation.playbook.trigger.rule.finding_key(&evaluation.node),
                     node: evaluation.node,
                     check_results: evaluation.check_results,
-                    proof: evaluation.playbook.proof,
+                    test_evidence: evaluation.playbook.test_evidence,
                 })
                 .collect(),
-            limit_usage: self.limit_usage(now),
+            rate_limit_usage: self.limit_usage(now),
             active_run: self.run_state.active_run.as_ref().map(|run| status::RunStatus {
                 id: run.id.clone(),
                 playbook: run.playbook.name.clone(),
@@ -546,8 +548,8 @@ impl ClusterEngine {
                 phase_description: run.phase.description(),
                 effect_description: run.playbook.mutating_step().and_then(Action::effect_description),
                 starts_at: run.phase.starts_at(),
-                modifies_node: run.playbook.action_class() != ActionClass::ReadOnly
-                    && !run.playbook.only_raises_cpu_share(),
+                modifies_node: run.playbook.action_class() != ActionRiskLevel::ReadOnly
+                    && !run.playbook.only_raises_cpu_weight(),
             }),
             proposed_run: self.proposal_status(now),
             etcd_restore_plan: if quorum_lost {
@@ -555,7 +557,7 @@ impl ClusterEngine {
             } else {
                 None
             },
-            unacknowledged_regression: self.past_runs.circuit_breaker.unacknowledged_regression().cloned(),
+            unacknowledged_repair_regression: self.past_runs.circuit_breaker.unacknowledged_regression().cloned(),
             active_pauses: self.operator_commands.pauses_since(None).map(|(pause, _)| pause.clone()).collect(),
             vip_holder: self.cluster_view(poll).vip_holder().cloned(),
             load_balancer_port: self.cluster_view(poll).load_balancer_port(),
@@ -567,19 +569,19 @@ impl ClusterEngine {
             recent_changes: self.observation_state.store.change_tracker.history(),
         };
         ClusterStatus {
-            shared_fault: status.root_cause().and_then(|root| self.find_shared_fault(root, open)),
+            fault_on_node_majority: status.root_cause().and_then(|root| self.find_shared_fault(root, open)),
             ..status
         }
     }
 
     /// Returns the findings whose state is unknown. An open finding is not listed a second time as unknown.
-    fn unknown_conditions(&self, open: &FindingGraph) -> Vec<status::UnknownCondition> {
+    fn findings_with_unknown_state(&self, open: &FindingGraph) -> Vec<status::UnevaluableRule> {
         let mut conditions = Vec::new();
         for (key, tracked) in self.tracked_findings.iter() {
             if let Some(reason) = tracked.reportable_unknown_reason()
                 && !open.contains_key(key)
             {
-                conditions.push(status::UnknownCondition {
+                conditions.push(status::UnevaluableRule {
                     key: key.clone(),
                     layer: tracked.rule.layer(),
                     severity: tracked.rule.severity,
@@ -590,10 +592,10 @@ impl ClusterEngine {
         conditions
     }
 
-    fn limit_usage(&self, now: ClockReading) -> Arc<[LimitUsage]> {
+    fn limit_usage(&self, now: ClockReading) -> Arc<[RateLimitUsage]> {
         // Without a reservation, the use of the limits does not change.
-        if self.past_runs.action_ledger.is_empty() && !self.status.limit_usage.is_empty() {
-            return Arc::clone(&self.status.limit_usage);
+        if self.past_runs.action_ledger.is_empty() && !self.status.rate_limit_usage.is_empty() {
+            return Arc::clone(&self.status.rate_limit_usage);
         }
         let limited = self.action_policy.playbooks.iter().filter(|playbook| !playbook.is_read_only());
         let id = &self.id;

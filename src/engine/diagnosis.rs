@@ -5,12 +5,12 @@
 
 pub(crate) mod apiserver;
 pub mod causal_map;
+pub(crate) mod defib_self;
 pub(crate) mod etcd;
 pub(crate) mod host;
 mod kubeadm_steps;
 pub(crate) mod machine;
 pub mod memory;
-pub(crate) mod observer;
 pub(crate) mod placeholders;
 mod rule;
 pub(crate) mod tls_endpoints;
@@ -20,29 +20,29 @@ mod workers;
 pub use causal_map::{Component, FailureMode};
 pub use placeholders::TemplateVars;
 pub use rule::{DiagnosisRule, OutageImpact, RuleTag};
-pub use workers::worker_placeholder_values as of_workers;
+pub use workers::worker_placeholder_values;
 
 /// Every rule, from the lowest layer up. Within one [`Component`], a finding can explain those listed after it.
 pub static ALL_RULES: &[&DiagnosisRule] = &[
-    &observer::isolated::RULE,
-    &observer::overloaded::RULE,
-    &observer::credential_expiring::RULE,
-    &observer::credentials_refused::RULE,
-    &observer::trust_mismatch::RULE,
-    &observer::hypervisor_unusable::RULE,
-    &observer::cluster_api_unusable::RULE,
-    &observer::role_too_weak::RULE,
-    &observer::role_too_strong::RULE,
-    &observer::talosconfig_uses_vip::RULE,
-    &observer::backup_stale::RULE,
-    &observer::backup_failed::RULE,
-    &observer::safety_net_broken::RULE,
-    &observer::playbook_not_allowed::RULE,
+    &defib_self::network_isolated::RULE,
+    &defib_self::overloaded::RULE,
+    &defib_self::credential_expiring::RULE,
+    &defib_self::credentials_refused::RULE,
+    &defib_self::server_certificate_untrusted::RULE,
+    &defib_self::hypervisor_unusable::RULE,
+    &defib_self::cluster_api_unusable::RULE,
+    &defib_self::talos_role_too_weak::RULE,
+    &defib_self::credential_overprivileged::RULE,
+    &defib_self::talosconfig_uses_vip::RULE,
+    &defib_self::etcd_snapshot_stale::RULE,
+    &defib_self::etcd_snapshot_failed::RULE,
+    &defib_self::alerting_or_fallback_broken::RULE,
+    &defib_self::listed_playbook_not_automatic::RULE,
     &host::unreachable::RULE,
-    &host::no_quorum::RULE,
+    &host::hypervisor_quorum_lost::RULE,
     &host::overcommitted::RULE,
-    &host::busy::RULE,
-    &host::headroom_low::RULE,
+    &host::high_resource_usage::RULE,
+    &host::memory_headroom_low::RULE,
     &host::vm_ha_error::RULE,
     &host::vm_destroyed::RULE,
     &host::vm_stopped::RULE,
@@ -50,26 +50,26 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &host::vm_paused::RULE,
     &host::vm_hung::RULE,
     &host::vm_network_down::RULE,
-    &host::vm_busy::RULE,
+    &host::vm_under_maintenance::RULE,
     &host::vm_memory_reclaimed::RULE,
-    &host::vm_ballooning::RULE,
+    &host::vm_ballooning_enabled::RULE,
     &host::vm_memory_small::RULE,
-    &host::vm_unprioritised::RULE,
-    &host::voters_share::RULE,
+    &host::vm_lacks_cpu_priority::RULE,
+    &host::voters_share_host::RULE,
     &host::runs_defib::RULE,
-    &machine::host_starved::RULE,
-    &machine::leaving::RULE,
-    &machine::flapping::RULE,
+    &machine::cpu_starved_by_host::RULE,
+    &machine::being_removed::RULE,
+    &machine::reboot_loop::RULE,
     &machine::unreachable::RULE,
     &machine::frozen::RULE,
-    &machine::unconfigured::RULE,
-    &machine::starting::RULE,
-    &machine::boot_unfinished::RULE,
+    &machine::talos_maintenance_mode::RULE,
+    &machine::slow_to_start::RULE,
+    &machine::serving_but_boot_unfinished::RULE,
     &machine::rebooted::RULE,
-    &machine::talos_hung::RULE,
+    &machine::talos_api_unresponsive::RULE,
     &machine::talos_certificate_expiring::RULE,
     &machine::memory_short::RULE,
-    &machine::disk_low::RULE,
+    &machine::disk_space_low::RULE,
     &machine::disk_full::RULE,
     &machine::disk_failing::RULE,
     &machine::kernel_stalled::RULE,
@@ -78,42 +78,42 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &machine::large_packets_lost::RULE,
     &machine::clock_source_unstable::RULE,
     &machine::clock_skewed::RULE,
-    &machine::runtime_unhealthy::RULE,
+    &machine::container_runtime_unhealthy::RULE,
     &machine::kubelet_left_stopped::RULE,
     &machine::kubelet_down::RULE,
-    &machine::pods_not_written::RULE,
-    &machine::kubelet_wedged::RULE,
+    &machine::static_pods_not_written::RULE,
+    &machine::kubelet_not_starting_apiserver::RULE,
     &machine::kubelet_unhealthy::RULE,
     &machine::node_not_ready::RULE,
     &machine::watchdog_off::RULE,
-    &machine::back_off_uncapped::RULE,
+    &machine::crash_loop_backoff_uncapped::RULE,
     &machine::logs_not_shipped::RULE,
     &etcd::oom_killed::RULE,
     &etcd::slow_disk::RULE,
-    &etcd::starved::RULE,
+    &etcd::cpu_or_disk_starved::RULE,
     &etcd::member_removed::RULE,
     &etcd::member_down::RULE,
     &etcd::member_hung::RULE,
-    &etcd::member_waiting::RULE,
-    &etcd::member_cut_off::RULE,
-    &etcd::members_disagree::RULE,
-    &etcd::peers_moved::RULE,
+    &etcd::member_unresponsive_since_start::RULE,
+    &etcd::member_partitioned::RULE,
+    &etcd::membership_views_conflict::RULE,
+    &etcd::peer_urls_outdated::RULE,
     &etcd::voter_never_started::RULE,
     &etcd::corrupt::RULE,
     &etcd::no_leader::RULE,
     &etcd::quorum_lost::RULE,
     &etcd::leader_flapping::RULE,
-    &etcd::quorum_thin::RULE,
-    &etcd::last_copy::RULE,
+    &etcd::no_failure_tolerance::RULE,
+    &etcd::single_voter_left::RULE,
     &etcd::learner_stuck::RULE,
     &etcd::no_space::RULE,
     &etcd::near_quota::RULE,
     &etcd::fragmented::RULE,
-    &etcd::even_voters::RULE,
-    &etcd::metrics_closed::RULE,
+    &etcd::even_voter_count::RULE,
+    &etcd::metrics_unreadable::RULE,
     &etcd::certificate_expired::RULE,
     &etcd::certificate_refused::RULE,
-    &apiserver::followed_node::RULE,
+    &apiserver::all_failed_after_node_loss::RULE,
     &apiserver::none_ready::RULE,
     &apiserver::oom_killed::RULE,
     &apiserver::slow::RULE,
@@ -123,33 +123,33 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &apiserver::down::RULE,
     &apiserver::hung::RULE,
     &apiserver::not_ready::RULE,
-    &apiserver::refuses::RULE,
-    &apiserver::older_than_etcd::RULE,
+    &apiserver::rejects_requests::RULE,
+    &apiserver::stale_after_etcd_restore::RULE,
     &apiserver::node_leases_stopped::RULE,
-    &workers::vm_ended::RULE,
-    &workers::starved::RULE,
+    &workers::vm_exited_unexpectedly::RULE,
+    &workers::cpu_starved::RULE,
     &workers::memory_short::RULE,
-    &workers::lost::RULE,
+    &workers::many_not_reporting::RULE,
     &workers::flapping::RULE,
     &apiserver::certificate_expiring::RULE,
     &apiserver::certificate_expired::RULE,
-    &apiserver::own_certificate_expired::RULE,
+    &apiserver::single_node_certificate_expired::RULE,
     &apiserver::certificate_not_yet_valid::RULE,
     &apiserver::controller_manager_crash_looping::RULE,
     &apiserver::controller_manager_down::RULE,
     &apiserver::scheduler_crash_looping::RULE,
     &apiserver::scheduler_down::RULE,
-    &vip::split::RULE,
+    &vip::multiple_holders::RULE,
     &vip::load_balancer_down::RULE,
     &vip::lost::RULE,
-    &vip::hidden::RULE,
-    &vip::refuses::RULE,
-    &vip::on_sick_node::RULE,
+    &vip::holder_unreachable_from_defib::RULE,
+    &vip::backend_rejects_requests::RULE,
+    &vip::holder_apiserver_not_ready::RULE,
     &vip::flapping::RULE,
 ];
 
 /// The finding that only the daemon can open. A one-shot check gets it from the daemon.
-pub const SAFETY_NET_BROKEN_FINDING: &str = observer::safety_net_broken::RULE.name;
+pub const ALERTING_OR_FALLBACK_BROKEN_FINDING: &str = defib_self::alerting_or_fallback_broken::RULE.name;
 
 /// While this finding is open, no etcd member serves reads, and defib works out which snapshot a restore would use.
 pub const ETCD_QUORUM_LOST_FINDING: &str = etcd::quorum_lost::RULE.name;
@@ -163,7 +163,7 @@ pub fn find_rule(name: &str) -> Option<&'static DiagnosisRule> {
     ALL_RULES.iter().copied().find(|rule| rule.name == name)
 }
 
-/// Whether the finding with this public name has [`RuleTag::HidesClusterState`].
+/// Whether the finding with this public name has [`RuleTag::PreventsObservingCluster`].
 pub fn finding_hides_cluster_state(name: &str) -> bool {
-    find_rule(name).is_some_and(|rule| rule.has_tag(RuleTag::HidesClusterState))
+    find_rule(name).is_some_and(|rule| rule.has_tag(RuleTag::PreventsObservingCluster))
 }

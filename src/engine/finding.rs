@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::observation::{NodeName, ProbeKind};
-use crate::reason::UnknownReason;
+use crate::reason::UnknownVerdictReason;
 
 /// How serious a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub enum NodeImpact {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StackLayer {
     /// defib itself.
-    Observer,
+    Defib,
     /// The machine's hypervisor host. Evaluated only if a hypervisor is configured.
     Host,
     /// The machine of the node.
@@ -73,9 +73,9 @@ impl StackLayer {
 
     /// Returns the probe that shows whether the layer works. Without it the layer is not monitored. Other probes may be
     /// missing from a healthy layer: on kubeadm nothing reports containers, and a ready API server works.
-    pub fn primary_probe(self) -> ProbeKind {
+    pub fn layer_health_probe(self) -> ProbeKind {
         match self {
-            StackLayer::Observer => ProbeKind::Credentials,
+            StackLayer::Defib => ProbeKind::Credentials,
             StackLayer::Host => ProbeKind::HypervisorVm,
             StackLayer::Machine => ProbeKind::NodeServices,
             StackLayer::Etcd => ProbeKind::EtcdStatus,
@@ -87,7 +87,7 @@ impl StackLayer {
     /// The public name.
     pub fn name(self) -> &'static str {
         match self {
-            StackLayer::Observer => "observer",
+            StackLayer::Defib => "observer",
             StackLayer::Host => "host",
             StackLayer::Machine => "machine",
             StackLayer::Etcd => "etcd",
@@ -156,9 +156,9 @@ pub enum RuleVerdict {
     /// The condition is present.
     Raised(Evidence),
     /// The condition is absent.
-    Clear,
+    ConditionAbsent,
     /// The condition is unknown, and why.
-    Unknown(UnknownReason),
+    Unknown(UnknownVerdictReason),
 }
 
 /// What shows that a condition is present.
@@ -171,16 +171,16 @@ pub struct Evidence {
     /// How long ago a warning was last severe, or last occurred; `None` if it is mild.
     pub last_severe_age: Option<Duration>,
     /// Adjustments to the finding's links in the causal map.
-    pub causal_flags: CausalFlags,
+    pub causal_flags: CausalLinkModifiers,
 }
 
 /// How a finding's evidence narrows or widens its links in the causal map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CausalFlags {
+pub struct CausalLinkModifiers {
     /// The finding is too minor to explain another.
-    pub is_too_minor_to_explain: bool,
+    pub is_too_minor_for_cause: bool,
     /// The finding names its own reason, so no warning explains it.
-    pub is_self_explained: bool,
+    pub states_own_cause: bool,
     /// The finding is a fault of the etcd leader, which handles every write, so it affects etcd's clients on all nodes.
     pub is_etcd_leader_fault: bool,
 }
@@ -192,7 +192,7 @@ impl RuleVerdict {
     }
 
     /// Sets how long ago the condition began.
-    pub fn with_onset_age(self, age: Duration) -> RuleVerdict {
+    pub fn with_time_since_onset(self, age: Duration) -> RuleVerdict {
         self.map_evidence(|evidence| evidence.onset_age = age)
     }
 
@@ -205,22 +205,22 @@ impl RuleVerdict {
     }
 
     /// Marks a warning as severe: it explains new faults, however long it has lasted.
-    pub fn mark_severe_if(self, value: bool) -> RuleVerdict {
+    pub fn mark_explains_new_faults_if(self, value: bool) -> RuleVerdict {
         if value { self.map_evidence(|evidence| evidence.last_severe_age = Some(Duration::ZERO)) } else { self }
     }
 
-    /// See [`CausalFlags::is_too_minor_to_explain`].
-    pub fn mark_minor_if(self, value: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_flags.is_too_minor_to_explain = value)
+    /// See [`CausalLinkModifiers::is_too_minor_for_cause`].
+    pub fn mark_not_a_cause_if(self, value: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_flags.is_too_minor_for_cause = value)
     }
 
-    /// See [`CausalFlags::is_self_explained`].
-    pub fn mark_self_explained_if(self, value: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_flags.is_self_explained = value)
+    /// See [`CausalLinkModifiers::states_own_cause`].
+    pub fn mark_cause_known_if(self, value: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_flags.states_own_cause = value)
     }
 
-    /// See [`CausalFlags::is_etcd_leader_fault`].
-    pub fn mark_leader_fault_if(self, value: bool) -> RuleVerdict {
+    /// See [`CausalLinkModifiers::is_etcd_leader_fault`].
+    pub fn mark_etcd_leader_fault_if(self, value: bool) -> RuleVerdict {
         self.map_evidence(|evidence| evidence.causal_flags.is_etcd_leader_fault = value)
     }
 

@@ -1,8 +1,8 @@
 //! The engine's interface to all clusters: feed events in, then poll until there is no more output.
 //!
 //! After [`FleetEngine::handle_event`], call [`FleetEngine::poll`] until it returns `None`. Carry out each
-//! [`PollOutput`]. Report [`EngineEvent::BatchStored`] for every batch, in order, and [`EngineEvent::StepEnded`] for
-//! every step. Call again at [`FleetEngine::next_poll_at`]. Deterministic: uses no clocks, sockets, files or
+//! [`PollOutput`]. Report [`EngineEvent::JournalBatchStored`] for every batch, in order, and [`EngineEvent::StepEnded`]
+//! for every step. Call again at [`FleetEngine::next_poll_at`]. Deterministic: uses no clocks, sockets, files or
 //! randomness.
 
 mod settings;
@@ -14,33 +14,33 @@ use std::time::Duration;
 
 pub use settings::FleetSettings;
 
-use crate::action::ActionClass;
+use crate::action::ActionRiskLevel;
 use crate::cluster::probe_burst::ProbeRateLimiter;
 use crate::cluster::{ClusterEngine, RestoredClusterState};
 use crate::interface::command::{CommandReply, OperatorCommand};
-use crate::interface::event::{EngineEvent, ObserverHealth, PollOutput};
+use crate::interface::event::{DefibProcessHealth, EngineEvent, PollOutput};
 use crate::interface::saved_state::SavedState;
 use crate::interface::settings::ClusterSettings;
 use crate::interface::status::ClusterStatus;
 use crate::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
 use crate::playbook::Playbook;
-use crate::safety::ledger::{ActionLedger, WindowUsage};
-use crate::safety::limit::DisruptionLimits;
-use crate::state::view::FleetContext;
+use crate::safety::action_ledger::{ActionLedger, RateLimitWindowUsage};
+use crate::safety::rate_limit::DisruptionLimits;
+use crate::state::view::CrossClusterContext;
 use crate::time::{ClockReading, MonotonicTime};
 
 /// The engines of all clusters, and the state of defib itself.
 pub struct FleetEngine {
-    slots: ClusterSlots,
+    engines: IndexedClusterEngines,
     /// Clusters that were removed from the settings. Their observations are dropped, but past actions there still count
     /// toward the limits.
     retired: BTreeMap<ClusterId, ClusterEngine>,
-    last_responses: LastResponses,
-    network_checks: BTreeMap<String, Option<Observation>>,
+    last_responses: LastClusterResponseTimes,
+    defib_connectivity_checks: BTreeMap<String, Option<Observation>>,
     /// The recent lag of defib's own timers. Every evaluation reads it, so it never counts against a single cluster.
     timer_lag: Duration,
     /// The reason in the pause file; `None` if there is no such file. Every cluster has been notified of it.
-    pause_file: Option<String>,
+    pause_file_reason: Option<String>,
     replies: ReplyAggregator,
     /// How many extra probes all clusters together may still request.
     probe_budget: ProbeRateLimiter,
@@ -52,20 +52,27 @@ impl FleetEngine {
     /// Starts from the settings and from what an earlier process left in the journal.
     pub fn restore(settings: &FleetSettings, saved: &SavedState, now: ClockReading) -> FleetEngine {
         let playbooks = shared_playbooks(settings);
-        let new_cluster = |id: &ClusterId| ClusterEngine::new(cluster_seed(id, settings, &playbooks, saved, now));
-        let disruptive =
-            saved.reservations.iter().filter(|reservation| reservation.action_class >= ActionClass::Disruptive);
+        let new_cluster =
+            |id: &ClusterId| ClusterEngine::new(restore_cluster_state(id, settings, &playbooks, saved, now));
+        let disruptive = saved
+            .rate_limit_reservations
+            .iter()
+            .filter(|reservation| reservation.action_class >= ActionRiskLevel::InterruptsMachine);
         let retired: BTreeSet<_> = disruptive
             .map(|reservation| &reservation.cluster)
             .filter(|id| !settings.clusters.contains_key(*id))
             .collect();
         FleetEngine {
-            slots: ClusterSlots::new(settings.clusters.keys().map(new_cluster)),
+            engines: IndexedClusterEngines::new(settings.clusters.keys().map(new_cluster)),
             retired: retired.into_iter().map(|id| (id.clone(), new_cluster(id))).collect(),
-            last_responses: LastResponses::default(),
-            network_checks: settings.network_check_addresses.iter().map(|address| (address.clone(), None)).collect(),
+            last_responses: LastClusterResponseTimes::default(),
+            defib_connectivity_checks: settings
+                .network_check_addresses
+                .iter()
+                .map(|address| (address.clone(), None))
+                .collect(),
             timer_lag: Duration::ZERO,
-            pause_file: None,
+            pause_file_reason: None,
             replies: ReplyAggregator::default(),
             probe_budget: ProbeRateLimiter::default(),
             disruption_limits: settings.disruption_limits,
@@ -83,21 +90,25 @@ impl FleetEngine {
         now: ClockReading,
     ) {
         let playbooks = shared_playbooks(settings);
-        let ClusterSlots { names, clusters, .. } =
-            std::mem::replace(&mut self.slots, ClusterSlots::new(std::iter::empty()));
+        let IndexedClusterEngines { names, clusters, .. } =
+            std::mem::replace(&mut self.engines, IndexedClusterEngines::new(std::iter::empty()));
         let mut previous: BTreeMap<_, _> = names.into_iter().zip(clusters).collect();
         let mut configured = Vec::new();
         for (id, config) in &settings.clusters {
             let existing = previous.remove(id);
             let is_added = existing.is_none();
             let cluster = existing.or_else(|| self.retired.remove(id));
-            let mut cluster =
-                cluster.unwrap_or_else(|| ClusterEngine::new(cluster_seed(id, settings, &playbooks, saved, saved_at)));
+            let mut cluster = cluster.unwrap_or_else(|| {
+                ClusterEngine::new(restore_cluster_state(id, settings, &playbooks, saved, saved_at))
+            });
             let moved_at = if is_added || moved.contains(id) { Some(now.monotonic) } else { None };
             cluster.reconfigure(config.clone(), settings.mode, Arc::clone(&playbooks), moved_at);
             if is_added {
-                let health = ObserverHealth { timer_lag: self.timer_lag, pause_file_reason: self.pause_file.clone() };
-                cluster.handle_event(EngineEvent::ObserverHealth(health), now);
+                let health = DefibProcessHealth {
+                    timer_lag: self.timer_lag,
+                    pause_reason_from_file: self.pause_file_reason.clone(),
+                };
+                cluster.handle_event(EngineEvent::DefibProcessHealth(health), now);
             }
             configured.push(cluster);
         }
@@ -105,11 +116,11 @@ impl FleetEngine {
             cluster.reconfigure(ClusterSettings::default(), settings.mode, Arc::clone(&playbooks), Some(now.monotonic));
             self.retired.insert(id, cluster);
         }
-        self.slots = ClusterSlots::new(configured.into_iter());
+        self.engines = IndexedClusterEngines::new(configured.into_iter());
         // The tracker identifies clusters by index, and the indexes have changed.
-        self.last_responses = LastResponses::default();
-        let carry_over = |address: &String| (address.clone(), self.network_checks.remove(address).flatten());
-        self.network_checks = settings.network_check_addresses.iter().map(carry_over).collect();
+        self.last_responses = LastClusterResponseTimes::default();
+        let carry_over = |address: &String| (address.clone(), self.defib_connectivity_checks.remove(address).flatten());
+        self.defib_connectivity_checks = settings.network_check_addresses.iter().map(carry_over).collect();
         self.disruption_limits = settings.disruption_limits;
     }
 
@@ -126,10 +137,10 @@ impl FleetEngine {
         let playbooks = shared_playbooks(settings);
         for id in clusters {
             let inherit = |cluster: &mut ClusterEngine| {
-                cluster.inherit_safety_state(cluster_seed(id, settings, &playbooks, saved, now))
+                cluster.inherit_safety_state(restore_cluster_state(id, settings, &playbooks, saved, now))
             };
-            match (self.slots.find(id), self.retired.get_mut(id)) {
-                (Some(index), _) => self.slots.update(index, inherit),
+            match (self.engines.find(id), self.retired.get_mut(id)) {
+                (Some(index), _) => self.engines.update(index, inherit),
                 (None, Some(cluster)) => inherit(cluster),
                 (None, None) => {}
             }
@@ -146,38 +157,38 @@ impl FleetEngine {
                 };
                 cluster
             }
-            EngineEvent::BatchStored { cluster, .. } | EngineEvent::StepEnded { cluster, .. } => cluster,
+            EngineEvent::JournalBatchStored { cluster, .. } | EngineEvent::StepEnded { cluster, .. } => cluster,
             EngineEvent::ConnectionLost { target, .. } => {
                 let Some(cluster) = target.cluster() else { return };
                 cluster
             }
-            EngineEvent::ObserverHealth(health) => {
+            EngineEvent::DefibProcessHealth(health) => {
                 self.timer_lag = health.timer_lag;
-                if self.pause_file != health.pause_file_reason {
-                    self.pause_file.clone_from(&health.pause_file_reason);
-                    for index in self.slots.indexes() {
-                        self.slots.update(index, |cluster| cluster.handle_event(event.clone(), now));
+                if self.pause_file_reason != health.pause_reason_from_file {
+                    self.pause_file_reason.clone_from(&health.pause_reason_from_file);
+                    for index in self.engines.indexes() {
+                        self.engines.update(index, |cluster| cluster.handle_event(event.clone(), now));
                     }
                 }
                 return;
             }
             EngineEvent::CommandReceived(command) => return self.dispatch_command(command, now),
         };
-        let Some(index) = self.slots.find(cluster) else { return };
+        let Some(index) = self.engines.find(cluster) else { return };
         if let EngineEvent::ProbeCompleted(observation) = &event
             && observation.outcome.has_responded()
-            && !matches!(observation.target, ProbeTarget::LocalCredentials(_))
+            && !matches!(observation.target, ProbeTarget::WholeCluster(_))
         {
             self.last_responses.record(index, observation.finished_at);
         }
-        self.slots.update(index, |cluster| cluster.handle_event(event, now));
+        self.engines.update(index, |cluster| cluster.handle_event(event, now));
     }
 
     /// Passes a command to its cluster, or to all clusters.
     fn dispatch_command(&mut self, command: &OperatorCommand, now: ClockReading) {
         let targets = match command.action.cluster() {
-            None => self.slots.indexes(),
-            Some(cluster) => match self.slots.find(cluster) {
+            None => self.engines.indexes(),
+            Some(cluster) => match self.engines.find(cluster) {
                 Some(index) => index..index + 1,
                 None => {
                     self.replies.refuse(command.request_id, format!("there is no cluster named {cluster}"));
@@ -187,14 +198,14 @@ impl FleetEngine {
         };
         self.replies.expect(command.request_id, targets.len());
         for index in targets {
-            self.slots
+            self.engines
                 .update(index, |cluster| cluster.handle_event(EngineEvent::CommandReceived(command.clone()), now));
         }
     }
 
     fn record_network_check(&mut self, observation: &Observation) {
         if let ProbeTarget::NetworkCheck(address) = &observation.target
-            && let Some(latest) = self.network_checks.get_mut(address)
+            && let Some(latest) = self.defib_connectivity_checks.get_mut(address)
         {
             *latest = Some(observation.clone());
         }
@@ -202,7 +213,7 @@ impl FleetEngine {
 
     /// Returns the clusters that [`FleetEngine::poll`] evaluates at this time, in order.
     pub fn due_clusters(&self, now: ClockReading) -> impl Iterator<Item = &ClusterId> {
-        self.slots.due(now.monotonic).into_iter().map(|index| &self.slots.names[index])
+        self.engines.due(now.monotonic).into_iter().map(|index| &self.engines.names[index])
     }
 
     /// Returns the output of the next cluster that has work to do, or `None` if none has.
@@ -210,12 +221,12 @@ impl FleetEngine {
         if let Some(replies) = self.replies.take() {
             return Some(PollOutput { command_replies: replies, ..PollOutput::default() });
         }
-        for index in self.slots.due(now.monotonic) {
+        for index in self.engines.due(now.monotonic) {
             let fleet_context = self.fleet_context(index, now);
             let budget = &mut self.probe_budget;
-            let polled = self.slots.update(index, |cluster| cluster.poll(now, fleet_context, budget));
+            let polled = self.engines.update(index, |cluster| cluster.poll(now, fleet_context, budget));
             let Some(mut output) = polled else { continue };
-            if self.slots.clusters[index].has_wide_probe_burst() {
+            if self.engines.clusters[index].has_cluster_wide_probe_burst() {
                 output.probes_to_send.extend(self.due_network_checks(now));
             }
             output.command_replies = self.replies.aggregate(std::mem::take(&mut output.command_replies));
@@ -230,7 +241,7 @@ impl FleetEngine {
     /// may be down.
     fn due_network_checks(&mut self, now: ClockReading) -> Vec<(ProbeTarget, ProbeKind)> {
         let mut due = Vec::new();
-        for (address, latest) in &self.network_checks {
+        for (address, latest) in &self.defib_connectivity_checks {
             let last_sent_at = latest.as_ref().map(|observation| observation.sent_at);
             if self.probe_budget.try_acquire_if_stale(last_sent_at, now.monotonic) {
                 due.push((ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary));
@@ -240,24 +251,26 @@ impl FleetEngine {
     }
 
     /// Returns what the evaluation of one cluster needs to know about all the others.
-    fn fleet_context(&self, index: usize, now: ClockReading) -> FleetContext {
+    fn fleet_context(&self, index: usize, now: ClockReading) -> CrossClusterContext {
         let max_age = ProbeKind::Canary.max_age();
         let is_fresh = |time: MonotonicTime| now.monotonic.duration_since(time) <= max_age;
-        let recent_checks = || self.network_checks.values().flatten().filter(|check| is_fresh(check.finished_at));
+        let recent_checks =
+            || self.defib_connectivity_checks.values().flatten().filter(|check| is_fresh(check.finished_at));
         let check_responded = recent_checks().any(|check| check.outcome.has_responded());
         let retired = || self.retired.values().map(|cluster| (None, cluster));
-        let with_actions =
-            || self.slots.with_actions.iter().map(|&slot| (Some(slot), &self.slots.clusters[slot])).chain(retired());
-        FleetContext {
-            network_check_count: self.network_checks.len(),
+        let with_actions = || {
+            self.engines.with_actions.iter().map(|&slot| (Some(slot), &self.engines.clusters[slot])).chain(retired())
+        };
+        CrossClusterContext {
+            network_check_address_count: self.defib_connectivity_checks.len(),
             failed_network_check_count: recent_checks().filter(|check| !check.outcome.has_responded()).count(),
             has_response_outside_cluster: check_responded
                 || self.last_responses.last_except(index).is_some_and(is_fresh),
             timer_lag: self.timer_lag,
-            is_other_cluster_disrupted: with_actions()
-                .any(|(slot, cluster)| slot != Some(index) && cluster.has_unverified_disruption(now)),
+            has_disruptive_run_elsewhere: with_actions()
+                .any(|(slot, cluster)| slot != Some(index) && cluster.has_unverified_disruptive_step(now)),
             disruption_limits: self.disruption_limits,
-            disruption_usage: WindowUsage::from_run_ages(
+            disruption_limit_usage: RateLimitWindowUsage::from_run_ages(
                 with_actions().flat_map(|(_, cluster)| cluster.disruption_ages(now)),
                 self.disruption_limits.per_fleet,
             ),
@@ -267,7 +280,7 @@ impl FleetEngine {
     /// When to call again if nothing happens before.
     pub fn next_poll_at(&self) -> Option<MonotonicTime> {
         if self.replies.is_empty() {
-            self.slots.wake_queue.first().map(|(wake_at, _)| *wake_at)
+            self.engines.wake_queue.first().map(|(wake_at, _)| *wake_at)
         } else {
             Some(MonotonicTime(0))
         }
@@ -275,12 +288,12 @@ impl FleetEngine {
 
     /// Returns the status of one cluster, or `None` if it is not configured.
     pub fn cluster_status(&self, id: &ClusterId) -> Option<&ClusterStatus> {
-        self.slots.find(id).map(|index| self.slots.clusters[index].status())
+        self.engines.find(id).map(|index| self.engines.clusters[index].status())
     }
 
     /// The clusters' names, in order.
     pub fn cluster_ids(&self) -> impl Iterator<Item = &ClusterId> {
-        self.slots.names.iter()
+        self.engines.names.iter()
     }
 }
 
@@ -290,29 +303,29 @@ fn shared_playbooks(settings: &FleetSettings) -> Arc<[Arc<Playbook>]> {
 }
 
 /// Builds a cluster's initial state from the settings and the journal.
-fn cluster_seed(
+fn restore_cluster_state(
     id: &ClusterId,
     settings: &FleetSettings,
     playbooks: &Arc<[Arc<Playbook>]>,
     saved: &SavedState,
     now: ClockReading,
 ) -> RestoredClusterState {
-    let reservations = saved.reservations.iter().filter(|row| row.cluster == *id).cloned().collect();
-    let acks: Vec<_> = saved.playbook_acks.iter().filter(|ack| ack.value.cluster == *id).cloned().collect();
+    let reservations = saved.rate_limit_reservations.iter().filter(|row| row.cluster == *id).cloned().collect();
+    let acks: Vec<_> = saved.exhausted_playbook_acks.iter().filter(|ack| ack.value.cluster == *id).cloned().collect();
     RestoredClusterState {
         id: id.clone(),
         settings: settings.clusters.get(id).cloned().unwrap_or_default(),
         mode: settings.mode,
-        is_one_shot_check: settings.is_one_shot,
-        guards: settings.guards,
+        is_one_shot_check: settings.is_single_check,
+        guards: settings.enabled_safety_guards,
         playbooks: Arc::clone(playbooks),
         action_ledger: ActionLedger::from_saved_reservations(reservations, &acks, now),
         last_incident_number: saved.last_incident_number.get(id).copied().unwrap_or(0),
         open_incidents: saved.open_incidents.get(id).cloned().unwrap_or_default(),
-        unresolved_findings: saved.unresolved_findings.get(id).cloned().unwrap_or_default(),
+        unresolved_findings: saved.findings_unresolved_by_runs.get(id).cloned().unwrap_or_default(),
         unacknowledged_regression: saved.unacknowledged_regressions.get(id).cloned(),
         last_run_number: saved.last_run_number.get(id).copied().unwrap_or(0),
-        pause: saved.pauses.get(id).cloned(),
+        pause: saved.per_cluster_pauses.get(id).cloned(),
         api_route: saved.api_routes.get(id).cloned().unwrap_or_default(),
         now,
     }
@@ -320,7 +333,7 @@ fn cluster_seed(
 
 /// The clusters, sorted by name, with indexes for what every poll needs. With hundreds of clusters, a poll must not
 /// visit each.
-struct ClusterSlots {
+struct IndexedClusterEngines {
     names: Vec<ClusterId>,
     clusters: Vec<ClusterEngine>,
     /// When each cluster is evaluated next ([`ClusterEngine::next_poll_at`]). `wake_queue` has the same times, earliest
@@ -332,12 +345,12 @@ struct ClusterSlots {
     with_actions: BTreeSet<usize>,
 }
 
-impl ClusterSlots {
+impl IndexedClusterEngines {
     /// `clusters` must be sorted by name.
-    fn new(clusters: impl Iterator<Item = ClusterEngine>) -> ClusterSlots {
+    fn new(clusters: impl Iterator<Item = ClusterEngine>) -> IndexedClusterEngines {
         let clusters: Vec<ClusterEngine> = clusters.collect();
         let wake_at: Vec<MonotonicTime> = clusters.iter().map(ClusterEngine::next_poll_at).collect();
-        ClusterSlots {
+        IndexedClusterEngines {
             names: clusters.iter().map(|cluster| cluster.id().clone()).collect(),
             wake_queue: wake_at.iter().copied().zip(0..).collect(),
             with_actions: (0..clusters.len()).filter(|&index| clusters[index].has_run_or_reservation()).collect(),
@@ -384,12 +397,12 @@ impl ClusterSlots {
 /// The cluster that responded last, and when another cluster last responded. That is enough to know for each cluster
 /// whether any *other* cluster responds.
 #[derive(Default)]
-struct LastResponses {
+struct LastClusterResponseTimes {
     last: Option<(usize, MonotonicTime)>,
     last_other_at: Option<MonotonicTime>,
 }
 
-impl LastResponses {
+impl LastClusterResponseTimes {
     fn record(&mut self, cluster: usize, at: MonotonicTime) {
         if let Some((last, previous_at)) = self.last
             && last != cluster
@@ -486,7 +499,7 @@ mod tests {
 
     #[test]
     fn last_response_of_other_clusters_matches_a_full_scan() {
-        let mut responses = LastResponses::default();
+        let mut responses = LastClusterResponseTimes::default();
         let mut by_cluster = BTreeMap::new();
         let mut rng_state = 1_u64;
         for now in 1..2_000 {

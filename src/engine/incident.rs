@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use self::graph::FindingGraph;
-pub(crate) use self::graph::{CausalNode, ClusterTopology};
+pub(crate) use self::graph::{CausalGraphNode, ClusterTopology};
 use self::messages::{UNVERIFIABLE_MESSAGE, describe_changes, incident_record};
 use crate::diagnosis::{self, Component, causal_map};
 use crate::finding::{FindingKey, Severity, StackLayer};
@@ -78,13 +78,13 @@ pub struct IncidentTracker {
     /// When findings were last grouped.
     grouped_at: MonotonicTime,
     /// Incidents that an earlier process left open and that this process has not seen yet.
-    inherited: Vec<OpenIncident>,
+    inherited_incidents: Vec<OpenIncident>,
     /// The IDs of inherited incidents that the journal already records as unverifiable.
-    unverifiable: BTreeSet<String>,
+    journaled_unverifiable_ids: BTreeSet<String>,
     /// The number of the newest incident.
     last_number: u64,
     /// Records of incidents that became part of another one, still to be written.
-    merged: Vec<JournalRecord>,
+    pending_merge_records: Vec<JournalRecord>,
     /// The input of the last grouping: the open findings, and the run that may be to blame, with its time.
     last_input: Option<(FindingGraph, Option<(String, MonotonicTime)>)>,
 }
@@ -99,9 +99,9 @@ struct TrackedIncident {
     /// Since when the current state differs from the written one.
     dirty_since: Option<MonotonicTime>,
     /// defib acts on the incident, so it is written immediately.
-    urgent: bool,
+    is_write_urgent: bool,
     /// The run after whose step it appeared.
-    preceding_run_id: Option<String>,
+    preceding_playbook_run_id: Option<String>,
     /// An earlier process opened it, so its duration is not known here.
     is_from_earlier_process: bool,
     /// All its findings, including closed ones. Bounded by the cluster's rules and nodes.
@@ -119,7 +119,7 @@ struct FindingHistory {
 
 /// A step of defib that may be to blame for new findings.
 #[derive(Clone, Copy, Debug)]
-pub struct SuspectStep<'a> {
+pub struct UnverifiedRiskyStep<'a> {
     pub run_id: &'a str,
     /// Findings that began before this time are not caused by the step.
     pub suspect_since: MonotonicTime,
@@ -128,20 +128,20 @@ pub struct SuspectStep<'a> {
 impl IncidentTracker {
     /// Starts with the number after the last one that was ever used, and with the incidents that were open.
     pub fn restore(last_number: u64, inherited: Vec<OpenIncident>) -> IncidentTracker {
-        IncidentTracker { inherited, last_number, ..IncidentTracker::default() }
+        IncidentTracker { inherited_incidents: inherited, last_number, ..IncidentTracker::default() }
     }
 
     /// Continues the numbers of a renamed cluster. If it has no incidents of its own, it takes the open ones, too.
     pub fn inherit_from_renamed_cluster(&mut self, last_number: u64, inherited: Vec<OpenIncident>) {
         self.last_number = self.last_number.max(last_number);
         if self.tracked.is_empty() {
-            self.inherited = inherited;
+            self.inherited_incidents = inherited;
         }
     }
 
     /// Forgets all observations. The open incidents are kept as after a restart of defib.
     pub fn forget_observations(&mut self) {
-        let mut inherited = std::mem::take(&mut self.inherited);
+        let mut inherited = std::mem::take(&mut self.inherited_incidents);
         for tracked in &self.tracked {
             if tracked.is_open() && tracked.last_journaled_state.is_some() {
                 let Incident { id, root_cause: root, open_findings: findings, .. } = &tracked.current;
@@ -182,19 +182,19 @@ impl IncidentTracker {
     /// Marks a finding's incident to be written immediately, because defib acts on it. Returns the incident's ID.
     pub fn mark_for_immediate_write(&mut self, key: &FindingKey) -> Option<String> {
         let tracked = self.tracked.iter_mut().find(|tracked| tracked.current.open_findings.contains(key))?;
-        tracked.urgent = true;
+        tracked.is_write_urgent = true;
         Some(tracked.current.id.clone())
     }
 
     /// Groups the open findings into incidents. `step` is the step that is running or being verified.
-    pub fn group_findings(&mut self, graph: &FindingGraph, step: Option<SuspectStep<'_>>, now: MonotonicTime) {
+    pub fn group_findings(&mut self, graph: &FindingGraph, step: Option<UnverifiedRiskyStep<'_>>, now: MonotonicTime) {
         let suspect = step.map(|step| (step.run_id, step.suspect_since));
         let is_unchanged = |(last_graph, last_step): &(FindingGraph, Option<(String, MonotonicTime)>)| {
             last_graph == graph && last_step.as_ref().map(|(run, since)| (run.as_str(), *since)) == suspect
         };
         // Most polls change nothing. But a closed root may expire after a while, which requires regrouping.
         if self.last_input.as_ref().is_some_and(is_unchanged)
-            && self.tracked.iter().all(TrackedIncident::is_root_current)
+            && self.tracked.iter().all(TrackedIncident::is_root_open_or_resolved)
         {
             return self.refresh_timestamps(now);
         }
@@ -247,12 +247,12 @@ impl IncidentTracker {
     fn findings_after_step(
         &self,
         graph: &FindingGraph,
-        step: Option<SuspectStep<'_>>,
+        step: Option<UnverifiedRiskyStep<'_>>,
         previous: MonotonicTime,
     ) -> BTreeSet<FindingKey> {
         let is_after_step =
-            |key: &&FindingKey| match self.tracked.iter().find(|tracked| tracked.had_recently(key, previous)) {
-                Some(tracked) => tracked.preceding_run_id.is_some(),
+            |key: &&FindingKey| match self.tracked.iter().find(|tracked| tracked.had_finding_recently(key, previous)) {
+                Some(tracked) => tracked.preceding_playbook_run_id.is_some(),
                 None => {
                     step.is_some_and(|step| graph.onset_at(key) >= Some(SignedMonotonicTime::from(step.suspect_since)))
                 }
@@ -275,8 +275,8 @@ impl IncidentTracker {
                 .duration_since(tracked.current.last_opened_at)
                 .max(tracked.current.last_opened_at.duration_since(since));
             let spreads = tracked.current.root_cause.rule_name == root.rule_name && gap <= RECURRENCE_WINDOW;
-            tracked.preceding_run_id.is_some() == after.is_some()
-                && (spreads || group.iter().any(|key| tracked.had_recently(key, previous)))
+            tracked.preceding_playbook_run_id.is_some() == after.is_some()
+                && (spreads || group.iter().any(|key| tracked.had_finding_recently(key, previous)))
         };
         let (mut matching, others): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.tracked).into_iter().partition(matches_group);
@@ -289,7 +289,7 @@ impl IncidentTracker {
             TrackedIncident::new(format!("I-{}", self.last_number), root, after, now)
         });
         for duplicate in matching {
-            self.merged.extend(duplicate.merged_into_record(&tracked.current.id, now));
+            self.pending_merge_records.extend(duplicate.merged_into_record(&tracked.current.id, now));
             tracked.merge(duplicate);
         }
         tracked.current.open_findings.extend(group);
@@ -307,17 +307,18 @@ impl IncidentTracker {
         self.tracked.sort_by_key(|tracked| tracked.current.first_opened_at);
     }
 
-    /// Returns the records to write. `state_of` returns an incident's repair state. `may_persist` tells whether a
-    /// finding that is not open may still be present. `one_shot` is set for a one-shot check, which writes at once.
+    /// Returns the records to write. `state_of` returns an incident's repair state. `may_still_be_present` tells
+    /// whether a finding that is not open may still be present. `one_shot` is set for a one-shot check, which writes at
+    /// once.
     pub fn take_records(
         &mut self,
         now: MonotonicTime,
         one_shot: bool,
         state_of: impl Fn(&str, &BTreeSet<FindingKey>) -> IncidentState,
-        may_persist: impl Fn(&FindingKey) -> bool,
+        may_still_be_present: impl Fn(&FindingKey) -> bool,
     ) -> Vec<JournalRecord> {
-        let mut records = std::mem::take(&mut self.merged);
-        self.write_inherited(&state_of, may_persist, &mut records);
+        let mut records = std::mem::take(&mut self.pending_merge_records);
+        self.write_inherited(&state_of, may_still_be_present, &mut records);
         for tracked in self.tracked.iter_mut().filter(|tracked| tracked.current.state != IncidentState::Closed) {
             if tracked.current.open_findings.is_empty() {
                 tracked.close(now, &mut records);
@@ -337,7 +338,7 @@ impl IncidentTracker {
                 records.push(incident_record(&tracked.current, text));
                 tracked.last_journaled_state = Some(tracked.current.clone());
                 tracked.dirty_since = None;
-                tracked.urgent = false;
+                tracked.is_write_urgent = false;
             }
         }
         records
@@ -347,8 +348,8 @@ impl IncidentTracker {
     fn resume_inherited(&mut self, graph: &FindingGraph, now: MonotonicTime) {
         let is_open_again = |incident: &OpenIncident| incident.findings.iter().any(|key| graph.contains_key(key));
         let (reopened, unseen): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.inherited).into_iter().partition(is_open_again);
-        self.inherited = unseen;
+            std::mem::take(&mut self.inherited_incidents).into_iter().partition(is_open_again);
+        self.inherited_incidents = unseen;
         for OpenIncident { id, root_cause: root, findings } in reopened {
             let mut tracked = TrackedIncident::new(id, root, None, now);
             tracked.history =
@@ -366,12 +367,12 @@ impl IncidentTracker {
     fn write_inherited(
         &mut self,
         state_of: &impl Fn(&str, &BTreeSet<FindingKey>) -> IncidentState,
-        may_persist: impl Fn(&FindingKey) -> bool,
+        may_still_be_present: impl Fn(&FindingKey) -> bool,
         records: &mut Vec<JournalRecord>,
     ) {
-        self.inherited.retain(|open| {
-            let persists = open.findings.iter().any(&may_persist);
-            let unverifiable = IncidentState::Unverifiable;
+        self.inherited_incidents.retain(|open| {
+            let persists = open.findings.iter().any(&may_still_be_present);
+            let unverifiable = IncidentState::ResolutionUnknown;
             if !persists {
                 let state = IncidentState::Closed;
                 let findings = Vec::new();
@@ -383,7 +384,9 @@ impl IncidentTracker {
                     open_findings: findings,
                     text,
                 });
-            } else if state_of(&open.id, &open.findings) == unverifiable && self.unverifiable.insert(open.id.clone()) {
+            } else if state_of(&open.id, &open.findings) == unverifiable
+                && self.journaled_unverifiable_ids.insert(open.id.clone())
+            {
                 let incident = open.id.clone();
                 let findings = open.findings.iter().cloned().collect();
                 let root = Some(open.root_cause.clone());
@@ -418,8 +421,8 @@ impl TrackedIncident {
             last_journaled_state: None,
             dirty_since: None,
             // The findings are not grouped with others, so nothing waits.
-            urgent: after.is_some(),
-            preceding_run_id: after.map(str::to_owned),
+            is_write_urgent: after.is_some(),
+            preceding_playbook_run_id: after.map(str::to_owned),
             is_from_earlier_process: false,
             history: BTreeMap::new(),
         }
@@ -438,7 +441,7 @@ impl TrackedIncident {
         self.current.state = IncidentState::Closed;
         records.push(incident_record(&self.current, format!("resolved after {}", self.describe_duration(now))));
         self.dirty_since = None;
-        self.urgent = false;
+        self.is_write_urgent = false;
     }
 
     /// Whether the unwritten change must not wait for [`WRITE_DELAY`].
@@ -452,23 +455,23 @@ impl TrackedIncident {
         let is_repairing = matches!(self.current.state, IncidentState::Recovering | IncidentState::Verifying);
         let root_changed =
             self.last_journaled_state.as_ref().is_some_and(|written| written.root_cause != self.current.root_cause);
-        self.urgent || written_state != self.current.state || (is_repairing && root_changed)
+        self.is_write_urgent || written_state != self.current.state || (is_repairing && root_changed)
     }
 
     /// Whether the incident is over, or its root is open.
-    fn is_root_current(&self) -> bool {
+    fn is_root_open_or_resolved(&self) -> bool {
         self.current.open_findings.is_empty() || self.current.open_findings.contains(&self.current.root_cause)
     }
 
     /// Whether the finding was part of the incident at `previous`, or shortly before.
-    fn had_recently(&self, key: &FindingKey, previous: MonotonicTime) -> bool {
+    fn had_finding_recently(&self, key: &FindingKey, previous: MonotonicTime) -> bool {
         self.history.get(key).is_some_and(|history| previous.duration_since(history.last_seen) <= RECURRENCE_WINDOW)
     }
 
     /// Merges another incident into this one.
     fn merge(&mut self, duplicate: TrackedIncident) {
         self.current.open_findings.extend(duplicate.current.open_findings);
-        self.urgent |= duplicate.urgent;
+        self.is_write_urgent |= duplicate.is_write_urgent;
         for (key, history) in duplicate.history {
             let merged = self.history.entry(key).or_default();
             *merged = FindingHistory {
@@ -628,9 +631,10 @@ mod tests {
                     self.since.entry(key.clone()).or_insert(now);
                 }
                 let graph = FindingGraph::from_journal(&self.since, 3);
-                let step = self
-                    .step_since_s
-                    .map(|since_s| SuspectStep { run_id: "R-1", suspect_since: MonotonicTime(since_s * 1_000) });
+                let step = self.step_since_s.map(|since_s| UnverifiedRiskyStep {
+                    run_id: "R-1",
+                    suspect_since: MonotonicTime(since_s * 1_000),
+                });
                 self.incidents.group_findings(&graph, step, now);
                 written.extend(self.incidents.take_records(now, false, |_, _| IncidentState::Open, |_| false));
             }

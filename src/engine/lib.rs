@@ -7,11 +7,11 @@
 //! - A [`time::debounce::Debouncer`] decides when a finding opens and closes.
 //! - Open findings are grouped into [`incident`]s with a root cause.
 //! - Every [`safety_check`] is evaluated for every [`playbook`] that a finding triggers.
-//! - If no check blocks it, a run requests fresh probes, makes a reservation in the [`safety::ledger`], waits until
-//!   that is durable, and is evaluated again. Then it returns an [`interface::event::StepPermit`]: a one-time permit
-//!   for one action.
+//! - If no check blocks it, a run requests fresh probes, makes a reservation in the [`safety::action_ledger`], waits
+//!   until that is durable, and is evaluated again. Then it returns an [`interface::event::StepExecutionPermit`]: a
+//!   one-time permit for one action.
 //!
-//! [`state::api_route`] selects the API server to use while the VIP is down.
+//! [`state::apiserver_route`] selects the API server to use while the VIP is down.
 //!
 //! The engine uses no clock, I/O or randomness, and never panics on input. It is deterministic, its memory is bounded
 //! by the configuration, and it depends on no other crate.

@@ -21,31 +21,31 @@ mod node;
 mod node_leases;
 mod oom_kills;
 mod probe_kind;
-mod samples;
+mod probe_samples;
 mod tls;
 mod workers;
 
-pub use certificate::{ServerCertificate, TlsServer, renewal_margin};
+pub use certificate::{ServerCertificate, TlsServer, certificate_renewal_margin};
 pub use cluster_api::{ClusterApiState, MachineReplacement};
-pub use cluster_change::{ChangeKind, ClusterChange, NewWorkloads, StartedHostTask};
+pub use cluster_change::{ClusterChange, ClusterChangeKind, NewWorkloads, StartedHostTask};
 pub use container_exit::{ContainerExit, ExitCause};
 pub use hypervisor::{
     DefibLocation, GuestUsage, HA_STATE_ERROR, HostTask, HypervisorHost, VirtualMachine, VmActivity, VmPermissions,
     VmState, VmStopInitiator,
 };
 pub use leader_election_leases::LeaderElectionLeases;
-pub use log_faults::{DiskError, KernelStall, PodStartFailure, PodStartProblem, StallKind};
+pub use log_faults::{DiskError, KernelLogFault, KernelLogFaultKind, PodStartFailure, PodStartFailureKind};
 pub use machine_identity::MachineIdentity;
-pub use node::{BootStage, NodeAccess, NodeService, NodeServices, ServiceRole, ServiceState};
+pub use node::{BootStage, NodeAccessLevel, NodeService, NodeServices, ServiceRole, ServiceState};
 pub use node_leases::NodeLeases;
 pub use oom_kills::{MemoryConsumer, OomKill, OomReport, OomScope};
-pub use probe_kind::{FromProbeData, PROBES, ProbeData, ProbeKind, ProbeRequirement, ProbeScope, ProbeSpec};
-pub use samples::{
-    CpuTimes, CredentialInfo, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics, FilesystemUsage, HistogramSample,
-    MachineMetrics, ShippedLogs, SnapshotInfo, SnapshotStatus, SubsystemHealth,
+pub use probe_kind::{FromProbeData, PROBES, ProbeConfigPrerequisite, ProbeData, ProbeKind, ProbeScope, ProbeSpec};
+pub use probe_samples::{
+    CpuTimes, CredentialInfo, DefibSubsystemHealth, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics, FilesystemUsage,
+    HistogramSample, MachineMetrics, ShippedLogs, SnapshotInfo, SnapshotStatus,
 };
 pub use tls::TlsFault;
-pub use workers::{WorkerMachine, WorkerNode, WorkerPool, WorkerVm};
+pub use workers::{WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm};
 
 /// A cluster's name, as configured.
 pub type ClusterId = String;
@@ -61,7 +61,7 @@ pub enum ProbeTarget {
     /// A cluster's VIP.
     Vip(ClusterId),
     /// defib's own credentials for a cluster.
-    LocalCredentials(ClusterId),
+    WholeCluster(ClusterId),
     /// A network check address outside every cluster. It shows only whether defib's own network works.
     NetworkCheck(String),
 }
@@ -70,7 +70,7 @@ impl ProbeTarget {
     /// The cluster to which this target belongs; `None` for a network check address, which concerns all clusters.
     pub fn cluster(&self) -> Option<&ClusterId> {
         match self {
-            ProbeTarget::Node(cluster, _) | ProbeTarget::Vip(cluster) | ProbeTarget::LocalCredentials(cluster) => {
+            ProbeTarget::Node(cluster, _) | ProbeTarget::Vip(cluster) | ProbeTarget::WholeCluster(cluster) => {
                 Some(cluster)
             }
             ProbeTarget::NetworkCheck(_) => None,
@@ -81,7 +81,7 @@ impl ProbeTarget {
     pub fn node(&self) -> Option<&NodeName> {
         match self {
             ProbeTarget::Node(_, node) => Some(node),
-            ProbeTarget::Vip(_) | ProbeTarget::LocalCredentials(_) | ProbeTarget::NetworkCheck(_) => None,
+            ProbeTarget::Vip(_) | ProbeTarget::WholeCluster(_) | ProbeTarget::NetworkCheck(_) => None,
         }
     }
 }
@@ -91,7 +91,7 @@ impl fmt::Display for ProbeTarget {
         match self {
             ProbeTarget::Node(_, node) => f.write_str(node),
             ProbeTarget::Vip(_) => f.write_str("vip"),
-            ProbeTarget::LocalCredentials(_) => f.write_str("own"),
+            ProbeTarget::WholeCluster(_) => f.write_str("own"),
             ProbeTarget::NetworkCheck(address) => write!(f, "canary {address}"),
         }
     }
@@ -99,7 +99,7 @@ impl fmt::Display for ProbeTarget {
 
 /// How defib reaches a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum ProbePath {
+pub enum ProbeAccessRoute {
     /// At the node's own address.
     NodeAddress,
     /// At the cluster's VIP.
@@ -115,7 +115,7 @@ pub enum ProbePath {
     /// To an address outside the clusters.
     ExternalAddress,
     /// No request was sent: Talos's watches report no change since the response to the request at `sent_at`.
-    TalosWatch,
+    CachedByTalosWatch,
 }
 
 /// The result of one probe at one time.
@@ -123,7 +123,7 @@ pub enum ProbePath {
 pub struct Observation {
     pub target: ProbeTarget,
     /// How it was reached.
-    pub path: ProbePath,
+    pub path: ProbeAccessRoute,
     pub kind: ProbeKind,
     /// When the request was sent.
     pub sent_at: MonotonicTime,
@@ -140,7 +140,7 @@ pub enum ProbeOutcome {
     /// The target failed in a known way.
     Unhealthy(ProbeFailure),
     /// The state of the target is unknown, and why.
-    Unknown(UnknownCause),
+    Unknown(UnknownStateCause),
 }
 
 impl ProbeOutcome {
@@ -149,17 +149,19 @@ impl ProbeOutcome {
         match self {
             ProbeOutcome::Healthy(_)
             | ProbeOutcome::Unknown(
-                UnknownCause::Unauthorized(_) | UnknownCause::NoCredential | UnknownCause::UnreadableData(_),
+                UnknownStateCause::Unauthorized(_)
+                | UnknownStateCause::NoCredential
+                | UnknownStateCause::UnreadableData(_),
             ) => true,
             ProbeOutcome::Unhealthy(failure) => failure.proves_machine_up(),
-            ProbeOutcome::Unknown(UnknownCause::LocalError(_)) => false,
+            ProbeOutcome::Unknown(UnknownStateCause::LocalError(_)) => false,
         }
     }
 }
 
 /// Why the state of a target is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum UnknownCause {
+pub enum UnknownStateCause {
     /// The target refused defib's credential. It runs, but its state is unknown.
     Unauthorized(String),
     /// defib itself failed before it sent the request (an unreadable certificate, no free file descriptor).
@@ -170,13 +172,13 @@ pub enum UnknownCause {
     UnreadableData(String),
 }
 
-impl fmt::Display for UnknownCause {
+impl fmt::Display for UnknownStateCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            UnknownCause::Unauthorized(detail) => write!(f, "defib's credential was rejected ({detail})"),
-            UnknownCause::LocalError(detail) => write!(f, "the probe failed on defib's host ({detail})"),
-            UnknownCause::NoCredential => f.write_str("no credential is configured (the port is open)"),
-            UnknownCause::UnreadableData(detail) => f.write_str(detail),
+            UnknownStateCause::Unauthorized(detail) => write!(f, "defib's credential was rejected ({detail})"),
+            UnknownStateCause::LocalError(detail) => write!(f, "the probe failed on defib's host ({detail})"),
+            UnknownStateCause::NoCredential => f.write_str("no credential is configured (the port is open)"),
+            UnknownStateCause::UnreadableData(detail) => f.write_str(detail),
         }
     }
 }
@@ -323,7 +325,7 @@ pub fn is_apiserver_running(containers: &[PodContainer]) -> bool {
 
 /// Whether the API server runs, and no container of another API server pod has exited. While an old pod holds the port,
 /// the new one exits at every start.
-pub fn is_apiserver_running_without_conflict(containers: &[PodContainer]) -> bool {
+pub fn apiserver_runs_without_port_conflict(containers: &[PodContainer]) -> bool {
     let apiservers = || containers.iter().filter(|container| container.name == APISERVER_POD_NAME);
     apiservers()
         .find(|entry| entry.is_running)
@@ -335,7 +337,7 @@ pub fn is_apiserver_running_without_conflict(containers: &[PodContainer]) -> boo
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KubeletLog {
     /// The newest line about a back-off of the API server's container; `None`: the part that was read has no such line.
-    pub back_off: Option<CrashLoopBackOff>,
+    pub apiserver_back_off: Option<CrashLoopBackOff>,
     /// Why the kubelet does not run that pod; `None`: its log does not say, or the kubelet has made progress since.
     pub pod_start_failure: Option<PodStartFailure>,
     /// Why the newest dead container exited; `None` if its log cannot be read.
@@ -363,7 +365,7 @@ pub struct KernelLog {
     /// The failing disks and filesystems, each once.
     pub disk_errors: Vec<DiskError>,
     /// The newest stall of each kind.
-    pub stalls: Vec<KernelStall>,
+    pub stalls: Vec<KernelLogFault>,
     /// When Talos last got a machine configuration, by the machine's clock; `None`: the log does not say.
     pub machine_config_applied_at: Option<UnixMs>,
 }

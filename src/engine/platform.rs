@@ -37,7 +37,9 @@ impl Platform {
     /// Returns what an action takes down on its target node.
     pub fn disruption_caused_by(self, action: &Action) -> Disruption {
         match action {
-            Action::CollectEvidence | Action::StartService { .. } | Action::MoveEtcdLeader { .. } => Disruption::NONE,
+            Action::CollectDiagnostics | Action::StartService { .. } | Action::MoveEtcdLeader { .. } => {
+                Disruption::NONE
+            }
             Action::RebootNode { .. } | Action::ReplaceEtcdMember { .. } => Disruption::WHOLE_NODE,
             Action::OperateVm { operation, .. } => match operation {
                 VmOperation::Reset => Disruption::WHOLE_NODE,

@@ -3,16 +3,16 @@
 //! The binary's `playbook` module handles the YAML, its errors and its lint.
 
 pub(crate) mod finish_interrupted_restart;
-pub mod outcome;
+pub mod verification_wording;
 
 use std::time::Duration;
 
-use crate::action::{Action, ActionClass, VmOperation};
+use crate::action::{Action, ActionRiskLevel, VmOperation};
 use crate::diagnosis::DiagnosisRule;
 use crate::finding::FindingKey;
 use crate::observation::NodeName;
-use crate::safety::limit::PlaybookLimits;
-use crate::safety::proof::PlaybookProof;
+use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
+use crate::safety::rate_limit::PlaybookLimits;
 use crate::safety_check::SafetyCheck;
 
 /// One recovery: when it applies, what it requires, what it does, and how defib verifies it.
@@ -27,7 +27,7 @@ pub struct Playbook {
     /// How often it may run. Not used if no step changes anything.
     pub limits: PlaybookLimits,
     /// A run that defib starts by itself is announced this long before its start, so that somebody can pause it.
-    pub veto_window: Duration,
+    pub announcement_lead_time: Duration,
     /// Its steps, in order: at least one, and at most one that may cause harm.
     pub steps: Vec<Action>,
     /// How defib verifies success. Empty if no step changes anything.
@@ -35,7 +35,7 @@ pub struct Playbook {
     /// The next level of its escalation: the playbook that follows if the verification of this one fails.
     pub next_playbook_on_failure: Option<String>,
     /// The evidence that it works.
-    pub proof: PlaybookProof,
+    pub test_evidence: PlaybookTestEvidence,
     /// Its YAML text, for recordings. No decision reads it.
     pub source_yaml: String,
     /// The run whose interrupted restart it completes. Only defib itself makes such playbooks; no file can.
@@ -44,19 +44,19 @@ pub struct Playbook {
 
 impl Playbook {
     /// Returns the risk class of the riskiest step.
-    pub fn action_class(&self) -> ActionClass {
-        self.steps.iter().map(Action::action_class).max().unwrap_or(ActionClass::ReadOnly)
+    pub fn action_class(&self) -> ActionRiskLevel {
+        self.steps.iter().map(Action::risk_level).max().unwrap_or(ActionRiskLevel::ReadOnly)
     }
 
     /// Returns the one step that may cause harm; `None` if no step changes anything.
     pub fn mutating_step(&self) -> Option<&Action> {
-        self.steps.iter().find(|step| step.action_class() > ActionClass::ReadOnly)
+        self.steps.iter().find(|step| step.risk_level() > ActionRiskLevel::ReadOnly)
     }
 
     /// Whether no step changes anything. Then it has no limits, there is nothing to verify, and it runs once on a node
     /// while its finding is open.
     pub fn is_read_only(&self) -> bool {
-        self.action_class() == ActionClass::ReadOnly
+        self.action_class() == ActionRiskLevel::ReadOnly
     }
 
     /// Whether it changes a virtual machine through the hypervisor.
@@ -65,7 +65,7 @@ impl Playbook {
     }
 
     /// Whether it changes only a VM's CPU share. Then it interrupts nothing, and no other run waits for it.
-    pub fn only_raises_cpu_share(&self) -> bool {
+    pub fn only_raises_cpu_weight(&self) -> bool {
         matches!(self.mutating_step(), Some(Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. }))
     }
 
@@ -77,7 +77,7 @@ impl Playbook {
     /// Whether it erases a machine's data. Then only an operator can start it, and must name the playbook and the node.
     /// It can never be allowed to run by itself, and belongs to no escalation.
     pub fn is_manual_only(&self) -> bool {
-        self.action_class() >= ActionClass::ErasesMachine
+        self.action_class() >= ActionRiskLevel::ErasesMachine
     }
 }
 
@@ -87,7 +87,7 @@ pub struct PlaybookTrigger {
     /// An open finding of this rule. Its scope decides on which node the playbook runs.
     pub rule: &'static DiagnosisRule,
     /// The finding must have been open for this long.
-    pub min_open_duration: Duration,
+    pub min_finding_open_duration: Duration,
 }
 
 /// A check that a playbook requires, with its duration if it takes one.
@@ -127,7 +127,7 @@ impl Verification {
     }
 
     /// Describes the state that a successful run reaches, such as `cp1 now has CPU priority`.
-    pub fn quoted_finding_titles(&self, node: &NodeName) -> String {
-        outcome::describe_resolved(&self.rules_to_clear, node)
+    pub fn describe_resolved_state(&self, node: &NodeName) -> String {
+        verification_wording::describe_resolved(&self.rules_to_clear, node)
     }
 }

@@ -1,22 +1,22 @@
 //! Reasons as data: why something is unknown, and why a check passes or blocks.
 //!
-//! An [`UnknownReason`] says why a condition is unknown, and decisions match on it. A [`ReasonMessage`] is a message
-//! whose values are stored separately from its template. Both become text only in their `Display`, when they are shown
-//! or written to the journal. No decision reads that text, so rewording a message never changes behaviour.
+//! An [`UnknownVerdictReason`] says why a condition is unknown, and decisions match on it. A [`ReasonMessage`] is a
+//! message whose values are stored separately from its template. Both become text only in their `Display`, when they
+//! are shown or written to the journal. No decision reads that text, so rewording a message never changes behaviour.
 
 use std::fmt;
 use std::time::Duration;
 
-use crate::observation::{BootStage, NodeName, ProbeFailure, ProbeKind, UnknownCause};
+use crate::observation::{BootStage, NodeName, ProbeFailure, ProbeKind, UnknownStateCause};
 use crate::time::HumanDuration;
 
 /// Why something is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum UnknownReason {
+pub enum UnknownVerdictReason {
     /// No source is configured for this probe.
     NotConfigured(ProbeKind),
     /// The probe is configured, but has no result yet.
-    NotObserved(ProbeKind),
+    NoResultYet(ProbeKind),
     /// The newest result is older than the probe's `max_age`.
     Stale {
         probe: ProbeKind,
@@ -27,7 +27,7 @@ pub enum UnknownReason {
     DefibSideFailure {
         probe: ProbeKind,
         /// What failed.
-        cause: UnknownCause,
+        cause: UnknownStateCause,
     },
     /// The target failed, so it reported nothing.
     TargetFailed {
@@ -42,65 +42,76 @@ pub enum UnknownReason {
     /// The probe succeeded, but its result lacks the required data.
     MissingData(ProbeKind, ReasonMessage),
     /// The reason applies to this node.
-    OnNode(NodeName, Box<UnknownReason>),
+    OnNode(NodeName, Box<UnknownVerdictReason>),
     /// The results of all probes together are inconclusive.
     Inconclusive(ReasonMessage),
 }
 
-impl UnknownReason {
+impl UnknownVerdictReason {
     /// Attributes the reason to a node.
-    pub fn on_node(self, node: &NodeName) -> UnknownReason {
-        UnknownReason::OnNode(node.clone(), Box::new(self))
+    pub fn on_node(self, node: &NodeName) -> UnknownVerdictReason {
+        UnknownVerdictReason::OnNode(node.clone(), Box::new(self))
     }
 
     /// Returns the probe for which no source is configured. The state stays unknown until an operator configures one.
     pub fn unconfigured_probe(&self) -> Option<ProbeKind> {
         match self {
-            UnknownReason::NotConfigured(probe)
-            | UnknownReason::DefibSideFailure { probe, cause: UnknownCause::UnreadableData(_) } => Some(*probe),
-            UnknownReason::OnNode(_, cause) => cause.unconfigured_probe(),
+            UnknownVerdictReason::NotConfigured(probe)
+            | UnknownVerdictReason::DefibSideFailure { probe, cause: UnknownStateCause::UnreadableData(_) } => {
+                Some(*probe)
+            }
+            UnknownVerdictReason::OnNode(_, cause) => cause.unconfigured_probe(),
             _ => None,
         }
     }
 }
 
-impl fmt::Display for UnknownReason {
+impl fmt::Display for UnknownVerdictReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            UnknownReason::NotConfigured(probe) => match probe.enabling_config_keys() {
+            UnknownVerdictReason::NotConfigured(probe) => match probe.enabling_config_keys() {
                 Some(key) => write!(f, "defib.yaml is missing {key}"),
-                None => write!(f, "defib does not monitor {}", probe.subject_text()),
+                None => write!(f, "defib does not monitor {}", probe.probed_subject_text()),
             },
-            UnknownReason::NotObserved(probe) => write!(f, "defib has not checked {} yet", probe.subject_text()),
-            UnknownReason::Stale { probe, age } => {
+            UnknownVerdictReason::NoResultYet(probe) => {
+                write!(f, "defib has not checked {} yet", probe.probed_subject_text())
+            }
+            UnknownVerdictReason::Stale { probe, age } => {
                 let limit = HumanDuration(probe.max_age());
-                write!(f, "defib last checked {} {} ago (limit {limit})", probe.subject_text(), HumanDuration(*age))
+                write!(
+                    f,
+                    "defib last checked {} {} ago (limit {limit})",
+                    probe.probed_subject_text(),
+                    HumanDuration(*age)
+                )
             }
-            UnknownReason::DefibSideFailure { probe, cause } => {
-                write!(f, "cannot check {} because {cause}", probe.subject_text())
+            UnknownVerdictReason::DefibSideFailure { probe, cause } => {
+                write!(f, "cannot check {} because {cause}", probe.probed_subject_text())
             }
-            UnknownReason::TargetFailed { probe, failure } => {
-                write!(f, "{failure} while checking {}", probe.subject_text())
+            UnknownVerdictReason::TargetFailed { probe, failure } => {
+                write!(f, "{failure} while checking {}", probe.probed_subject_text())
             }
-            UnknownReason::SingleSample(probe) => write!(f, "defib needs a second sample of {}", probe.subject_text()),
-            UnknownReason::PendingDebounce(evidence) => write!(f, "not confirmed yet ({evidence})"),
-            UnknownReason::OnNode(node, cause) => match **cause {
-                UnknownReason::TargetFailed { .. } => write!(f, "{cause} on {node}"),
+            UnknownVerdictReason::SingleSample(probe) => {
+                write!(f, "defib needs a second sample of {}", probe.probed_subject_text())
+            }
+            UnknownVerdictReason::PendingDebounce(evidence) => write!(f, "not confirmed yet ({evidence})"),
+            UnknownVerdictReason::OnNode(node, cause) => match **cause {
+                UnknownVerdictReason::TargetFailed { .. } => write!(f, "{cause} on {node}"),
                 _ => write!(f, "on {node}, {cause}"),
             },
-            UnknownReason::MissingData(_, reason) | UnknownReason::Inconclusive(reason) => reason.fmt(f),
+            UnknownVerdictReason::MissingData(_, reason) | UnknownVerdictReason::Inconclusive(reason) => reason.fmt(f),
         }
     }
 }
 
-impl From<ReasonMessage> for UnknownReason {
-    fn from(reason: ReasonMessage) -> UnknownReason {
-        UnknownReason::Inconclusive(reason)
+impl From<ReasonMessage> for UnknownVerdictReason {
+    fn from(reason: ReasonMessage) -> UnknownVerdictReason {
+        UnknownVerdictReason::Inconclusive(reason)
     }
 }
 
-impl From<UnknownReason> for ReasonMessage {
-    fn from(cause: UnknownReason) -> ReasonMessage {
+impl From<UnknownVerdictReason> for ReasonMessage {
+    fn from(cause: UnknownVerdictReason) -> ReasonMessage {
         reason!("{why}", why = cause)
     }
 }
@@ -123,7 +134,7 @@ pub enum MessageValue {
     /// An age or a duration.
     Duration(Duration),
     /// Why a part of the reason is unknown.
-    Unknown(UnknownReason),
+    Unknown(UnknownVerdictReason),
     /// Several reasons, and the separator between them.
     JoinedReasons(&'static str, Vec<ReasonMessage>),
 }
@@ -221,7 +232,7 @@ impl ToMessageValue for Duration {
     }
 }
 
-impl ToMessageValue for UnknownReason {
+impl ToMessageValue for UnknownVerdictReason {
     fn to_value(&self) -> MessageValue {
         MessageValue::Unknown(self.clone())
     }
@@ -304,7 +315,7 @@ mod tests {
     fn values_stay_separate_until_the_message_is_rendered() {
         let node = "cp1";
         let age = Duration::from_secs(160);
-        let cause = UnknownReason::NotConfigured(ProbeKind::EtcdStatus).on_node(&"cp2".to_owned());
+        let cause = UnknownVerdictReason::NotConfigured(ProbeKind::EtcdStatus).on_node(&"cp2".to_owned());
         let reason =
             reason!("{node} booted {age} ago ({why}), {left} left", node, age, left = 3_usize, why = cause.clone());
         assert_eq!(
@@ -322,13 +333,14 @@ mod tests {
     fn decisions_read_the_variant_and_not_the_text() {
         let node = "cp1".to_owned();
         assert_eq!(
-            UnknownReason::NotConfigured(ProbeKind::Vip).on_node(&node).unconfigured_probe(),
+            UnknownVerdictReason::NotConfigured(ProbeKind::Vip).on_node(&node).unconfigured_probe(),
             Some(ProbeKind::Vip)
         );
-        let unconfigured_for =
-            |cause| UnknownReason::DefibSideFailure { probe: ProbeKind::EtcdLeaders, cause }.unconfigured_probe();
-        assert_eq!(unconfigured_for(UnknownCause::UnreadableData(String::new())), Some(ProbeKind::EtcdLeaders));
-        assert_eq!(unconfigured_for(UnknownCause::LocalError(String::new())), None);
-        assert_eq!(UnknownReason::from(reason!("it was not asked")).on_node(&node).unconfigured_probe(), None);
+        let unconfigured_for = |cause| {
+            UnknownVerdictReason::DefibSideFailure { probe: ProbeKind::EtcdLeaders, cause }.unconfigured_probe()
+        };
+        assert_eq!(unconfigured_for(UnknownStateCause::UnreadableData(String::new())), Some(ProbeKind::EtcdLeaders));
+        assert_eq!(unconfigured_for(UnknownStateCause::LocalError(String::new())), None);
+        assert_eq!(UnknownVerdictReason::from(reason!("it was not asked")).on_node(&node).unconfigured_probe(), None);
     }
 }

@@ -4,13 +4,12 @@
 //! A check returns a short reason for passing, or a [`Blocker`]. A decision not to act is therefore data too, with its
 //! values and its unblock condition. `cluster` decides when and in which order checks are evaluated.
 
-pub(crate) mod action_budget;
 mod another_apiserver_ready;
+pub(crate) mod another_voter_can_lead;
+mod api_availability_preserved;
+mod apiserver_pod_unchanged;
 mod apiserver_ready;
-mod authority;
-pub(crate) mod curable_fault;
 mod defib_not_isolated;
-mod etcd_data_sound;
 mod etcd_member_lost;
 mod etcd_member_serving;
 mod etcd_not_corrupt;
@@ -19,76 +18,81 @@ mod holds_vip;
 mod hypervisor_reachable;
 mod kube_vip;
 mod kubelet_back_off_remaining;
-mod machine_identity;
-mod memory_suffices;
-pub(crate) mod next_etcd_leader;
-mod no_harm;
+mod machine_identity_matches;
+mod no_corruption_or_full_storage;
+pub(crate) mod no_maintenance_in_progress;
 mod no_ready_apiserver;
+mod no_regression_after_repair;
+mod no_repeated_oom_kills;
+pub(crate) mod no_unfixable_fault;
+mod no_vm_maintenance;
 mod not_cpu_starved;
 mod one_run_at_a_time;
-mod pod_settled;
+mod playbook_permitted;
 mod quorum_preserved;
-mod service_preserved;
 mod talos_reachable;
-mod two_views_agree;
-pub(crate) mod undisturbed;
-mod vip_settled;
+mod two_sources_confirm_fault;
+mod vip_not_flapping;
 mod vm_cpu_starved;
 mod vm_hangs;
-mod vm_undisturbed;
+pub(crate) mod within_rate_limits;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::interface::command::OperatorRequest;
+use crate::interface::command::ManualRunOptions;
 use crate::interface::settings::OperatingMode;
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
 use crate::platform::Disruption;
 use crate::playbook::Playbook;
 use crate::reason::ReasonMessage;
-use crate::safety::blocker::{Blocker, CheckResults, UnblockCondition};
-use crate::safety::ledger::ActionLedger;
+use crate::safety::action_ledger::ActionLedger;
+use crate::safety::blocker::{Blocker, SafetyCheckResults, UnblockCondition};
 use crate::safety::pause::ClusterPause;
-use crate::safety::regression::Regression;
+use crate::safety::post_repair_regression::PostRepairRegression;
 use crate::state::view::ClusterView;
 use crate::time::ClockReading;
 
 /// The guards, in evaluation and display order.
-pub static GUARDS: &[&SafetyCheck] = &[
+pub static MANDATORY_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &fresh_observations::CHECK,
     &defib_not_isolated::CHECK,
-    &machine_identity::CHECK,
-    &undisturbed::CHECK,
+    &machine_identity_matches::CHECK,
+    &no_maintenance_in_progress::CHECK,
     &quorum_preserved::CHECK,
-    &service_preserved::CHECK,
-    &curable_fault::CHECK,
-    &two_views_agree::CHECK,
+    &api_availability_preserved::CHECK,
+    &no_unfixable_fault::CHECK,
+    &two_sources_confirm_fault::CHECK,
     &one_run_at_a_time::CHECK,
-    &no_harm::CHECK,
-    &action_budget::CHECK,
-    &authority::CHECK,
+    &no_regression_after_repair::CHECK,
+    &within_rate_limits::CHECK,
+    &playbook_permitted::CHECK,
 ];
 
 /// The enabled guards, normally all. One is disabled only by the test that proves each guard necessary
 /// (`tests/simulation`) and when replaying an old recording. `tests/tidy` checks that code that can act never disables
 /// one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GuardSet {
+pub struct EnabledSafetyGuards {
     disabled: Option<&'static str>,
 }
 
-impl GuardSet {
+impl EnabledSafetyGuards {
     /// Returns all guards except the named one, or `None` if there is no such guard.
-    pub fn all_except(name: &str) -> Option<GuardSet> {
-        let disabled = GUARDS.iter().find(|guard| guard.name == name)?.name;
-        Some(GuardSet { disabled: Some(disabled) })
+    pub fn all_except(name: &str) -> Option<EnabledSafetyGuards> {
+        let disabled = MANDATORY_SAFETY_CHECKS.iter().find(|guard| guard.name == name)?.name;
+        Some(EnabledSafetyGuards { disabled: Some(disabled) })
     }
 
     /// Returns the guards for replaying a recording with these sources. Talos probes without the identity probe occur
     /// only in recordings from a version that had neither that probe nor its guard.
-    pub fn for_recording(sources: &BTreeSet<ProbeKind>) -> GuardSet {
+    pub fn for_recording(sources: &BTreeSet<ProbeKind>) -> EnabledSafetyGuards {
         let is_legacy = sources.contains(&ProbeKind::NodeServices) && !sources.contains(&ProbeKind::MachineIdentity);
-        if is_legacy { GuardSet { disabled: Some(machine_identity::CHECK.name) } } else { GuardSet::default() }
+        if is_legacy {
+            EnabledSafetyGuards { disabled: Some(machine_identity_matches::CHECK.name) }
+        } else {
+            EnabledSafetyGuards::default()
+        }
     }
 
     pub fn disabled_guard(self) -> Option<&'static str> {
@@ -96,7 +100,7 @@ impl GuardSet {
     }
 
     pub(crate) fn enabled_guards(self) -> impl Iterator<Item = &'static SafetyCheck> {
-        GUARDS.iter().copied().filter(move |guard| self.disabled != Some(guard.name))
+        MANDATORY_SAFETY_CHECKS.iter().copied().filter(move |guard| self.disabled != Some(guard.name))
     }
 
     /// Whether stale observations count as stale and the preflight probes again. The `fresh` guard controls both, in
@@ -107,15 +111,15 @@ impl GuardSet {
 }
 
 /// The requirements that playbooks may name.
-pub static PLAYBOOK_REQUIREMENTS: &[&SafetyCheck] = &[
+pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &talos_reachable::CHECK,
     &etcd_member_serving::CHECK,
     &no_ready_apiserver::CHECK,
-    &pod_settled::CHECK,
+    &apiserver_pod_unchanged::CHECK,
     &kubelet_back_off_remaining::CHECK,
-    &etcd_data_sound::CHECK,
+    &no_corruption_or_full_storage::CHECK,
     &etcd_not_corrupt::CHECK,
-    &next_etcd_leader::CHECK,
+    &another_voter_can_lead::CHECK,
     &etcd_member_lost::CHECK,
     &not_cpu_starved::CHECK,
     &apiserver_ready::CHECK,
@@ -123,15 +127,15 @@ pub static PLAYBOOK_REQUIREMENTS: &[&SafetyCheck] = &[
     &holds_vip::CHECK,
     &kube_vip::KUBE_VIP_RUNNING_CHECK,
     &kube_vip::KUBE_VIP_ABSENT_CHECK,
-    &vip_settled::CHECK,
-    &memory_suffices::CHECK,
+    &vip_not_flapping::CHECK,
+    &no_repeated_oom_kills::CHECK,
     &hypervisor_reachable::CHECK,
     &vm_hangs::CHECK,
     &vm_cpu_starved::CHECK,
 ];
 
 pub fn find_requirement(name: &str) -> Option<&'static SafetyCheck> {
-    PLAYBOOK_REQUIREMENTS.iter().copied().find(|check| check.name == name)
+    OPT_IN_SAFETY_CHECKS.iter().copied().find(|check| check.name == name)
 }
 
 /// A named precondition: a guard or a requirement.
@@ -173,25 +177,25 @@ pub struct SafetyCheckContext<'a> {
     pub target_node: &'a NodeName,
     /// The other nodes on which the playbook's finding began at about the same time and is still open: within one
     /// minute, or within five if that covers most nodes.
-    pub nodes_with_same_finding: &'a [NodeName],
-    pub enabled_guards: GuardSet,
+    pub peers_with_simultaneous_finding: &'a [NodeName],
+    pub enabled_guards: EnabledSafetyGuards,
     /// The history of earlier runs.
-    pub action_ledger: &'a ActionLedger,
+    pub run_history: &'a ActionLedger,
     /// Whether defib may act.
     pub operating_mode: OperatingMode,
     /// The operator's request. `None` for an automatic run.
-    pub operator_request: Option<&'a OperatorRequest>,
+    pub operator_request: Option<&'a ManualRunOptions>,
     /// The active pauses, each with its unblock condition.
     pub active_pauses: &'a [(&'a ClusterPause, UnblockCondition)],
     /// Whether the journal responds. Nothing can be reserved without it.
     pub is_journal_available: bool,
     /// A regression after an earlier step that no operator has acknowledged yet.
-    pub unacknowledged_regression: Option<&'a Regression>,
+    pub unacknowledged_harmful_repair: Option<&'a PostRepairRegression>,
     /// Another run that is still in progress.
     pub other_active_run: Option<OtherActiveRun<'a>>,
     pub now: ClockReading,
     /// The check's duration argument, if it takes one.
-    pub duration_argument: Duration,
+    pub check_duration_argument: Duration,
     /// The probes that must be fresh ([`SafetyCheckContext::collect_required_probes`]).
     pub required_probes: &'a [(ProbeTarget, ProbeKind)],
 }
@@ -219,18 +223,18 @@ impl SafetyCheckContext<'_> {
 
     /// Returns the target node as a probe target.
     pub fn target_node_probe_target(&self) -> ProbeTarget {
-        self.view.node_target(self.target_node)
+        self.view.node_probe_target(self.target_node)
     }
 
     pub fn probes_on_all_nodes(&self, kind: ProbeKind) -> impl Iterator<Item = (ProbeTarget, ProbeKind)> + use<'_> {
-        self.view.nodes().iter().map(move |node| (self.view.node_target(node), kind))
+        self.view.nodes().iter().map(move |node| (self.view.node_probe_target(node), kind))
     }
 
     /// Returns the unblock condition for a check that waits on this probe: a fresh result, or a configured source if
     /// there is none.
     pub fn unblock_condition_for_probe(&self, kind: ProbeKind) -> UnblockCondition {
         if self.view.settings.enabled_probes.contains(&kind) {
-            UnblockCondition::FreshProbe(kind)
+            UnblockCondition::ProbeReturnsResult(kind)
         } else {
             UnblockCondition::ProbeConfigured(kind)
         }
@@ -254,12 +258,16 @@ impl SafetyCheckContext<'_> {
     }
 
     /// Evaluates every check and collects the passes and blockers.
-    pub fn evaluate_all_checks(&self) -> CheckResults {
-        let mut results = CheckResults::default();
+    pub fn evaluate_all_checks(&self) -> SafetyCheckResults {
+        let mut results = SafetyCheckResults::default();
         for (check, duration) in self.checks() {
-            match (check.evaluate)(&SafetyCheckContext { duration_argument: duration, ..*self }) {
+            match (check.evaluate)(&SafetyCheckContext { check_duration_argument: duration, ..*self }) {
                 Ok(reason) => results.passed_checks.push((check.name, reason)),
-                Err(Blocker { unblock_condition: UnblockCondition::FreshProbe(kind), check_name: check, reason }) => {
+                Err(Blocker {
+                    unblock_condition: UnblockCondition::ProbeReturnsResult(kind),
+                    check_name: check,
+                    reason,
+                }) => {
                     results.blockers.push(Blocker {
                         check_name: check,
                         reason,

@@ -1,9 +1,9 @@
 //! What the engine knows about a cluster: the latest observations, their recent history, and queries over both.
 
-pub mod api_route;
+pub mod apiserver_etcd_access_failures;
 pub mod apiserver_exits;
 pub(crate) mod apiserver_failures;
-pub mod etcd_access_failures;
+pub mod apiserver_route;
 pub(crate) mod etcd_member_liveness;
 pub mod etcd_membership;
 pub mod pod_start_failures;

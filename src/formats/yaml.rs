@@ -5,21 +5,21 @@
 //! Anchors, aliases, tags and multiple documents are deliberately unsupported: these files do not need them, and they
 //! make a file hard to read.
 
-mod commented_values;
+mod durations_and_rate_limits;
 mod error;
-mod quantities;
 mod reader;
 mod suggest;
 mod tree;
+mod values_parsed_as_comments;
 
 use std::path::Path;
 
-pub use commented_values::commented_value_warnings;
+pub use durations_and_rate_limits::{DURATION_PATTERN, NAME_PATTERN, RATE_LIMIT_PATTERN};
 pub use error::{YamlError, YamlErrors};
-pub use quantities::{DURATION_PATTERN, NAME_PATTERN, RATE_LIMIT_PATTERN};
 pub use reader::{YamlMap, YamlReader, quote_value};
 pub use suggest::{did_you_mean, suggest_or_list_candidates, unknown_value_message};
 pub use tree::{SourcePosition, YamlEntry, YamlNode, YamlValue, parse_yaml};
+pub use values_parsed_as_comments::value_parsed_as_comment_warnings;
 
 /// Reads a whole file as text, at most `max_bytes` bytes.
 ///

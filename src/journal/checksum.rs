@@ -53,15 +53,15 @@ pub(super) fn has_valid_checksum(row: &Row<'_>, columns: usize) -> rusqlite::Res
 pub(super) struct ChecksumWriter<'c> {
     select: Statement<'c>,
     update: Statement<'c>,
-    columns: usize,
+    hashed_column_count: usize,
 }
 
 impl<'c> ChecksumWriter<'c> {
-    pub(super) fn for_intents(connection: &'c Connection) -> rusqlite::Result<ChecksumWriter<'c>> {
+    pub(super) fn for_intent_table(connection: &'c Connection) -> rusqlite::Result<ChecksumWriter<'c>> {
         ChecksumWriter::for_table(connection, "intent", INTENT_READ_COLUMNS)
     }
 
-    pub(super) fn for_records(connection: &'c Connection) -> rusqlite::Result<ChecksumWriter<'c>> {
+    pub(super) fn for_record_table(connection: &'c Connection) -> rusqlite::Result<ChecksumWriter<'c>> {
         ChecksumWriter::for_table(connection, "record", RECORD_READ_COLUMNS)
     }
 
@@ -70,18 +70,18 @@ impl<'c> ChecksumWriter<'c> {
         let update = connection.prepare(&format!("UPDATE {table} SET sum = ?2 WHERE rowid = ?1"))?;
         // The last two columns are the checksum and the rowid.
         let columns = select.column_count().saturating_sub(2);
-        Ok(ChecksumWriter { select, update, columns })
+        Ok(ChecksumWriter { select, update, hashed_column_count: columns })
     }
 
     /// Returns whether the row matches its checksum.
     pub(super) fn has_valid_checksum(&mut self, rowid: i64) -> rusqlite::Result<bool> {
-        let columns = self.columns;
+        let columns = self.hashed_column_count;
         self.select.query_row([rowid], |row| has_valid_checksum(row, columns))
     }
 
     /// Recomputes and stores the row's checksum.
     pub(super) fn update_checksum(&mut self, rowid: i64) -> rusqlite::Result<()> {
-        let columns = self.columns;
+        let columns = self.hashed_column_count;
         let checksum = self.select.query_row([rowid], |row| row_checksum(row, columns))?;
         self.update.execute([rowid, checksum]).map(drop)
     }

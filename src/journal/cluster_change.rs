@@ -1,6 +1,6 @@
 //! The journal row for a change in a cluster. An older version reads it as an unknown kind and shows its `text`.
 
-use defib_engine::observation::{self, ChangeKind};
+use defib_engine::observation::{self, ClusterChangeKind};
 use defib_engine::time::UnixMs;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalChanged")]
-pub struct ClusterChangeBody {
+pub struct ClusterChangeRecordBody {
     /// `workloads`, `member`, `configuration`, `version` or `task`.
     #[serde(rename = "sort")]
     pub kind: String,
@@ -25,19 +25,25 @@ pub struct ClusterChangeBody {
     pub text: String,
 }
 
-impl From<&observation::ClusterChange> for ClusterChangeBody {
-    fn from(change: &observation::ClusterChange) -> ClusterChangeBody {
+impl From<&observation::ClusterChange> for ClusterChangeRecordBody {
+    fn from(change: &observation::ClusterChange) -> ClusterChangeRecordBody {
         let kind = change.kind.name().to_owned();
         let node = change.node.clone();
         let text = change.description.clone();
-        ClusterChangeBody { kind, node, earliest_at_ms: change.earliest_at.0, latest_at_ms: change.latest_at.0, text }
+        ClusterChangeRecordBody {
+            kind,
+            node,
+            earliest_at_ms: change.earliest_at.0,
+            latest_at_ms: change.latest_at.0,
+            text,
+        }
     }
 }
 
-impl ClusterChangeBody {
+impl ClusterChangeRecordBody {
     /// Converts to the engine's type; `None` if this version does not know the kind.
     pub fn to_cluster_change(&self) -> Option<observation::ClusterChange> {
-        let kind = ChangeKind::from_name(&self.kind)?;
+        let kind = ClusterChangeKind::from_name(&self.kind)?;
         let node = self.node.clone();
         let text = self.text.clone();
         Some(observation::ClusterChange {

@@ -1,8 +1,8 @@
 //! The renames of clusters. Rows keep the name that their cluster had at the time, so readers translate it.
 
-use super::body::RecordBody;
-use super::rename_inheritance::RenamesBody;
+use super::record_body::RecordBody;
 use super::row::RecordRow;
+use super::state_transfer_on_rename::RenamesRecordBody;
 
 /// All renames in a journal, the oldest first.
 #[derive(Clone, Debug, Default)]
@@ -12,7 +12,7 @@ pub struct ClusterRenames(Vec<RenameRow>);
 struct RenameRow {
     seq: i64,
     at_ms: i64,
-    successors: RenamesBody,
+    renames: RenamesRecordBody,
 }
 
 /// A name under which the rows of a cluster are stored, between two row numbers.
@@ -26,11 +26,11 @@ pub struct StoredClusterName {
 }
 
 impl ClusterRenames {
-    /// Takes the renames from [`RecordBody::Renames`] rows, the oldest first.
+    /// Takes the renames from [`RecordBody::ClusterOrNodeRenames`] rows, the oldest first.
     pub(super) fn new(rows: impl Iterator<Item = RecordRow>) -> ClusterRenames {
         let rename = |row: RecordRow| match row.body {
-            RecordBody::Renames(successors) if !successors.new_cluster_names.is_empty() => {
-                Some(RenameRow { seq: row.seq, at_ms: row.at_ms, successors })
+            RecordBody::ClusterOrNodeRenames(successors) if !successors.new_cluster_names.is_empty() => {
+                Some(RenameRow { seq: row.seq, at_ms: row.at_ms, renames: successors })
             }
             _ => None,
         };
@@ -39,7 +39,7 @@ impl ClusterRenames {
 
     /// The current name of the cluster that had this name last; `None` if no cluster was renamed from it.
     pub fn renamed_to<'a>(&'a self, name: &'a str) -> Option<&'a str> {
-        let last = self.0.iter().rposition(|rename| rename.successors.new_cluster_names.contains_key(name))?;
+        let last = self.0.iter().rposition(|rename| rename.renames.new_cluster_names.contains_key(name))?;
         Some(apply_renames(name, self.0.iter().skip(last)))
     }
 
@@ -56,7 +56,7 @@ impl ClusterRenames {
         update(&mut row.cluster);
         match &mut row.body {
             RecordBody::ConfigReload(reload) => reload.watched_clusters.iter_mut().for_each(update),
-            RecordBody::Renames(successors) => successors.new_cluster_names.values_mut().for_each(update),
+            RecordBody::ClusterOrNodeRenames(successors) => successors.new_cluster_names.values_mut().for_each(update),
             _ => {}
         }
     }
@@ -66,7 +66,7 @@ impl ClusterRenames {
         let mut names = Vec::new();
         let mut name = cluster;
         let mut before_seq = i64::MAX;
-        for RenameRow { seq, successors, .. } in self.0.iter().rev() {
+        for RenameRow { seq, renames: successors, .. } in self.0.iter().rev() {
             let earlier = successors.new_cluster_names.iter().find(|(_, to)| *to == name).map(|(from, _)| from);
             if earlier.is_some() || successors.new_cluster_names.contains_key(name) {
                 names.push(StoredClusterName { name: name.to_owned(), after_seq: *seq, before_seq });
@@ -82,5 +82,5 @@ impl ClusterRenames {
 }
 
 fn apply_renames<'a>(name: &'a str, renames: impl Iterator<Item = &'a RenameRow>) -> &'a str {
-    renames.fold(name, |name, rename| rename.successors.new_cluster_names.get(name).map_or(name, String::as_str))
+    renames.fold(name, |name, rename| rename.renames.new_cluster_names.get(name).map_or(name, String::as_str))
 }

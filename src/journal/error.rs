@@ -114,7 +114,7 @@ pub enum JournalError {
     },
     /// An outcome came for a step that has no open intent.
     #[error("step {0} is not recorded as in progress")]
-    NoOpenIntent(String),
+    StepNotInProgress(String),
 }
 
 /// What a journal has lost, according to its high-water mark.

@@ -20,27 +20,29 @@ use super::JOURNAL_FILE;
 use super::error::{JournalError, JournalLoss};
 
 /// The mark's file name inside the journal's directory.
-const INSIDE_FILE: &str = "journal.mark";
+const FALLBACK_MARK_FILE_NAME: &str = "journal.mark";
 /// The base directory of a relative `journal` in `/etc/defib/defib.yaml`: now, and in the first version.
-const BASE_DIRS: (&str, &str) = ("/var/lib/defib", "/etc/defib");
+const CURRENT_AND_LEGACY_BASE_DIRS: (&str, &str) = ("/var/lib/defib", "/etc/defib");
 
 /// The journal's id, and how many binding entries it has had.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct JournalPosition {
+pub(super) struct JournalIdAndWriteCount {
     journal_id: String,
-    writes: i64,
+    safety_entry_count: i64,
 }
 
-impl JournalPosition {
-    pub(super) fn load(connection: &Connection) -> rusqlite::Result<JournalPosition> {
-        let from_row = |row: &rusqlite::Row<'_>| Ok(JournalPosition { journal_id: row.get(0)?, writes: row.get(1)? });
+impl JournalIdAndWriteCount {
+    pub(super) fn load(connection: &Connection) -> rusqlite::Result<JournalIdAndWriteCount> {
+        let from_row = |row: &rusqlite::Row<'_>| {
+            Ok(JournalIdAndWriteCount { journal_id: row.get(0)?, safety_entry_count: row.get(1)? })
+        };
         connection.query_row("SELECT journal, writes FROM stand", [], from_row)
     }
 
     /// Parses the contents of a mark file.
-    fn parse(text: &str) -> Option<JournalPosition> {
+    fn parse(text: &str) -> Option<JournalIdAndWriteCount> {
         let (journal_id, writes) = text.trim_end().split_once(' ')?;
-        Some(JournalPosition { journal_id: journal_id.to_owned(), writes: writes.parse().ok()? })
+        Some(JournalIdAndWriteCount { journal_id: journal_id.to_owned(), safety_entry_count: writes.parse().ok()? })
     }
 
     /// Gives the journal a new id, so that no copy of it is accepted in its place.
@@ -49,33 +51,44 @@ impl JournalPosition {
     }
 
     /// Counts a binding entry.
-    pub(super) fn increment_entry_count(connection: &Connection) -> rusqlite::Result<()> {
+    pub(super) fn increment_restricting_write_count(connection: &Connection) -> rusqlite::Result<()> {
         connection.execute("UPDATE stand SET writes = writes + 1", []).map(drop)
     }
 }
 
 /// The file that holds the mark of one journal directory.
 #[derive(Clone, Debug)]
-pub(super) struct HighWaterMark {
-    file: PathBuf,
+pub(super) struct HighWaterMarkFile {
+    path_beside_dir: PathBuf,
     /// The fallback path inside the directory, used if nothing can be written beside it.
-    inside: PathBuf,
+    fallback_path_inside_dir: PathBuf,
     /// The directory in which an older version kept this journal, if it differs.
     legacy_dir: Option<PathBuf>,
 }
 
-impl HighWaterMark {
+impl HighWaterMarkFile {
     /// The mark of the journal in this directory: `journal.mark` beside `journal`.
-    pub(super) fn for_journal_dir(dir: &Path) -> HighWaterMark {
+    pub(super) fn for_journal_dir(dir: &Path) -> HighWaterMarkFile {
         let mut name = dir.file_name().unwrap_or("journal".as_ref()).to_owned();
         name.push(".mark");
-        let legacy_dir = dir.strip_prefix(BASE_DIRS.0).ok().map(|relative| Path::new(BASE_DIRS.1).join(relative));
-        HighWaterMark { file: dir.with_file_name(name), inside: dir.join(INSIDE_FILE), legacy_dir }
+        let legacy_dir = dir
+            .strip_prefix(CURRENT_AND_LEGACY_BASE_DIRS.0)
+            .ok()
+            .map(|relative| Path::new(CURRENT_AND_LEGACY_BASE_DIRS.1).join(relative));
+        HighWaterMarkFile {
+            path_beside_dir: dir.with_file_name(name),
+            fallback_path_inside_dir: dir.join(FALLBACK_MARK_FILE_NAME),
+            legacy_dir,
+        }
     }
 
     /// Returns the mark's path. A mark inside the directory stays there, even for root, who could write beside it.
     fn path(&self) -> &PathBuf {
-        if !self.file.exists() && self.inside.exists() { &self.inside } else { &self.file }
+        if !self.path_beside_dir.exists() && self.fallback_path_inside_dir.exists() {
+            &self.fallback_path_inside_dir
+        } else {
+            &self.path_beside_dir
+        }
     }
 
     /// Returns the legacy directory if it has a journal, or may have one that this user cannot see.
@@ -103,7 +116,10 @@ impl HighWaterMark {
 
     /// Returns what the journal has lost according to the mark; `None` if nothing is missing. `found` is the position
     /// of the existing journal, if there is one.
-    pub(super) fn detect_loss(&self, found: Option<&JournalPosition>) -> Result<Option<JournalLoss>, JournalError> {
+    pub(super) fn detect_loss(
+        &self,
+        found: Option<&JournalIdAndWriteCount>,
+    ) -> Result<Option<JournalLoss>, JournalError> {
         let file = self.path();
         let text = match fs::read_to_string(file) {
             Ok(text) => text,
@@ -115,30 +131,31 @@ impl HighWaterMark {
             }
             Err(error) => return Err(JournalError::io("read", file)(error)),
         };
-        let Some(marked) = JournalPosition::parse(&text) else {
+        let Some(marked) = JournalIdAndWriteCount::parse(&text) else {
             return Ok(Some(JournalLoss::HighWaterMarkDamaged(file.clone())));
         };
         Ok(match found {
             // The journal never had a binding entry, so nothing is lost.
-            _ if marked.writes == 0 => None,
-            None => Some(JournalLoss::JournalMissing { expected_entries: marked.writes }),
+            _ if marked.safety_entry_count == 0 => None,
+            None => Some(JournalLoss::JournalMissing { expected_entries: marked.safety_entry_count }),
             Some(found) if found.journal_id != marked.journal_id => Some(JournalLoss::WrongJournal),
-            Some(found) if found.writes < marked.writes => {
-                Some(JournalLoss::OutdatedCopy { found_entries: found.writes, expected_entries: marked.writes })
-            }
+            Some(found) if found.safety_entry_count < marked.safety_entry_count => Some(JournalLoss::OutdatedCopy {
+                found_entries: found.safety_entry_count,
+                expected_entries: marked.safety_entry_count,
+            }),
             Some(_) => None,
         })
     }
 
     /// Writes the id and the count to the mark. They are on the disk when this returns.
-    pub(super) fn advance_to(&self, position: &JournalPosition) -> Result<(), JournalError> {
+    pub(super) fn advance_to(&self, position: &JournalIdAndWriteCount) -> Result<(), JournalError> {
         use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
-        let text = format!("{} {}\n", position.journal_id, position.writes);
+        let text = format!("{} {}\n", position.journal_id, position.safety_entry_count);
         let path = self.path();
         let (mark, written) = match write_atomically(path, &text) {
             // A mark beside the directory takes precedence, so it must never fall behind.
             Err(error) if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem) && !path.exists() => {
-                (&self.inside, write_atomically(&self.inside, &text))
+                (&self.fallback_path_inside_dir, write_atomically(&self.fallback_path_inside_dir, &text))
             }
             written => (path, written),
         };
@@ -149,7 +166,7 @@ impl HighWaterMark {
 
 /// Returns a warning if there is a journal in this directory and another one where an older version kept it.
 pub fn duplicate_journal_warning(dir: &Path) -> Option<String> {
-    HighWaterMark::for_journal_dir(dir).duplicate_warning(dir)
+    HighWaterMarkFile::for_journal_dir(dir).duplicate_warning(dir)
 }
 
 fn write_atomically(file: &Path, text: &str) -> io::Result<()> {
@@ -168,7 +185,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let [old, new, link] = ["old", "new", "link"].map(|name| temp.path().join(name));
         let duplicate_warning = |old: &Path| {
-            HighWaterMark { legacy_dir: Some(old.to_owned()), ..HighWaterMark::for_journal_dir(&new) }
+            HighWaterMarkFile { legacy_dir: Some(old.to_owned()), ..HighWaterMarkFile::for_journal_dir(&new) }
                 .duplicate_warning(&new)
         };
         for dir in [&new, &old] {
@@ -183,21 +200,25 @@ mod tests {
 
     #[test]
     fn journal_in_legacy_dir_is_not_replaced_by_a_new_one() {
-        let legacy_dir = |dir: &str| HighWaterMark::for_journal_dir(Path::new(dir)).legacy_dir;
+        let legacy_dir = |dir: &str| HighWaterMarkFile::for_journal_dir(Path::new(dir)).legacy_dir;
         assert_eq!(legacy_dir("/var/lib/defib/journal"), Some("/etc/defib/journal".into()));
         assert_eq!(legacy_dir("/srv/journal"), None);
 
         let temp = tempfile::tempdir().unwrap();
         let old = temp.path().join("old");
-        let mark = HighWaterMark {
+        let mark = HighWaterMarkFile {
             legacy_dir: Some(old.clone()),
-            ..HighWaterMark::for_journal_dir(&temp.path().join("journal"))
+            ..HighWaterMarkFile::for_journal_dir(&temp.path().join("journal"))
         };
         fs::create_dir(&old).unwrap();
         assert_eq!(mark.detect_loss(None).unwrap(), None);
         fs::write(old.join(JOURNAL_FILE), "").unwrap();
         assert_eq!(mark.detect_loss(None).unwrap(), Some(JournalLoss::InLegacyDir(old)));
         // The journal was copied, or an operator continued without it.
-        assert_eq!(mark.detect_loss(Some(&JournalPosition { journal_id: String::new(), writes: 0 })).unwrap(), None);
+        assert_eq!(
+            mark.detect_loss(Some(&JournalIdAndWriteCount { journal_id: String::new(), safety_entry_count: 0 }))
+                .unwrap(),
+            None
+        );
     }
 }

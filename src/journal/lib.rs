@@ -8,52 +8,52 @@
 //! Guarantees:
 //!
 //! - A batch that was answered with `Ok` is on the disk (WAL, `synchronous=FULL`), under the names that the next
-//!   process opens (`open_files`, `mark`).
+//!   process opens (`open_file_identity_check`, `mark`).
 //! - A caller never waits for the disk.
 //! - Nothing is deleted because it cannot be read, or because a clock says that it is old (`prune`).
 //!
 //! The journal does not interpret records and reads no clock: every timestamp comes from the caller.
 
-pub mod body;
 mod checksum;
 mod cluster_change;
 mod cluster_renames;
+mod daily_cluster_uptime;
+pub mod engine_output_to_rows;
 mod error;
 pub mod heartbeat;
 mod high_water_mark;
 mod lock;
-mod notice;
-mod open_files;
+mod notification;
+mod open_file_identity_check;
 mod permissions;
 mod prune;
 mod reader;
+pub mod record_body;
 pub mod recording;
-pub mod records;
-pub mod rename_inheritance;
 pub mod restore;
 mod row;
 mod schema;
 mod startup_state;
+pub mod state_transfer_on_rename;
 mod store;
-mod uptime;
 pub mod vm_metrics;
 mod writer;
 
 #[cfg(test)]
 mod tests;
 
-pub use body::RecordBody;
-pub use cluster_change::ClusterChangeBody;
+pub use cluster_change::ClusterChangeRecordBody;
 pub use cluster_renames::{ClusterRenames, StoredClusterName};
+pub use daily_cluster_uptime::DailyClusterAvailability;
 pub use error::{JournalError, JournalLoss};
 pub use high_water_mark::duplicate_journal_warning;
 pub use lock::writer_pid;
-pub use notice::{NoticeAck, NoticeBody, NoticeDeliveredBody, NoticeEvent};
+pub use notification::{NotificationAck, NotificationBody, NotificationDeliveredBody, NotificationEvent};
 pub use reader::{JournalReader, RecordFilter, RowPage, UnreadableRows};
-pub use row::{IntentOutcome, IntentRow, NewRecord, OutcomeRow, RECORD_VERSION, RecordRow, WriteBatch};
-pub use startup_state::LoadedJournal;
+pub use record_body::RecordBody;
+pub use row::{RECORD_VERSION, RecordRow, StepIntentOutcome, StepIntentRow, StepOutcomeRow, UnsavedRecord, WriteBatch};
+pub use startup_state::JournalStartupState;
 pub use store::{Journal, OpenedJournal};
-pub use uptime::DailyUptime;
 
 /// The journal's file name.
 const JOURNAL_FILE: &str = "journal.sqlite";

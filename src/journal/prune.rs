@@ -20,9 +20,9 @@ pub(super) struct RetentionLimits {
     /// The number of records, without commands, harms and successors.
     pub(super) max_records: i64,
     /// The number of commands and harms, and separately that of successors rows.
-    pub(super) max_commands: i64,
+    pub(super) max_operator_commands: i64,
     /// The number of intents. It is enough for every limit of five hundred clusters that each use seven intents a day.
-    pub(super) max_intents: i64,
+    pub(super) max_step_intents: i64,
     /// The number of daily uptime rows: more than a year for five hundred clusters.
     pub(super) max_uptime_rows: i64,
 }
@@ -33,8 +33,8 @@ impl Default for RetentionLimits {
         RetentionLimits {
             max_pages: 131_072,
             max_records: 200_000,
-            max_commands: 10_000,
-            max_intents: 100_000,
+            max_operator_commands: 10_000,
+            max_step_intents: 100_000,
             max_uptime_rows: 200_000,
         }
     }
@@ -57,17 +57,17 @@ pub(super) fn prune(connection: &mut Connection, limits: &RetentionLimits) -> ru
              WHERE ?2 OR seq <= (SELECT max(seq) FROM record) - ?3)",
         params![MAX_ROWS_PER_PRUNE, nearly_full, limits.max_records],
     )?;
-    prune_commands(&transaction, limits.max_commands)?;
+    prune_commands(&transaction, limits.max_operator_commands)?;
     transaction.execute(
         "DELETE FROM record WHERE seq IN (
              SELECT seq FROM record WHERE kind = 'heirs' ORDER BY seq DESC LIMIT ?1 OFFSET ?2)",
-        params![MAX_ROWS_PER_PRUNE, limits.max_commands],
+        params![MAX_ROWS_PER_PRUNE, limits.max_operator_commands],
     )?;
     transaction.execute(
         "DELETE FROM intent WHERE outcome IS NOT NULL AND rowid IN (
              SELECT rowid FROM intent WHERE rowid <= (SELECT max(rowid) FROM intent) - ?2 ORDER BY rowid LIMIT ?1)
              AND rowid NOT IN (SELECT max(rowid) FROM intent GROUP BY cluster)",
-        params![MAX_ROWS_PER_PRUNE, limits.max_intents],
+        params![MAX_ROWS_PER_PRUNE, limits.max_step_intents],
     )?;
     transaction.commit()
 }

@@ -12,11 +12,11 @@ use rusqlite::types::Value;
 use rusqlite::{Connection, ErrorCode, OpenFlags, params_from_iter};
 
 use super::cluster_renames::{ClusterRenames, StoredClusterName};
+use super::daily_cluster_uptime::{self, DailyClusterAvailability};
 use super::error::JournalError;
-use super::high_water_mark::HighWaterMark;
-use super::rename_inheritance::{KnownMachine, machine_table};
-use super::row::{self, INTENT_READ_COLUMNS, IntentRow, RECORD_READ_COLUMNS, RecordRow};
-use super::uptime::{self, DailyUptime};
+use super::high_water_mark::HighWaterMarkFile;
+use super::row::{self, INTENT_READ_COLUMNS, RECORD_READ_COLUMNS, RecordRow, StepIntentRow};
+use super::state_transfer_on_rename::{EverMonitoredNode, machine_table};
 use super::{JOURNAL_FILE, schema};
 
 /// The most rows of a page, even if the caller asks for more.
@@ -81,13 +81,13 @@ pub struct RecordFilter<'a> {
     /// `None` selects all clusters, with their stored names.
     pub cluster: Option<&'a str>,
     /// Also select the records of the process itself, which belong to no cluster.
-    pub include_process_records: bool,
+    pub include_clusterless_records: bool,
     /// Only these kinds; all kinds if empty.
     pub kinds: &'a [&'a str],
     pub excluded_kinds: &'a [&'a str],
     /// Only since this time, Unix milliseconds. The last record of these kinds before that time is added, because it
     /// shows the state at that time.
-    pub since_with_state_kinds: Option<(i64, &'a [&'a str])>,
+    pub since_ms_and_lookback_kinds: Option<(i64, &'a [&'a str])>,
     /// Only until this time, Unix milliseconds. `None`: until now.
     pub until_ms: Option<i64>,
 }
@@ -96,7 +96,7 @@ impl RecordFilter<'_> {
     /// Builds the SQL condition and its parameters.
     fn to_sql(&self, renames: &ClusterRenames) -> (String, Vec<Value>) {
         let (mut filter, mut values) = self.kinds_to_sql(self.kinds, renames);
-        if let Some((since_ms, states)) = self.since_with_state_kinds {
+        if let Some((since_ms, states)) = self.since_ms_and_lookback_kinds {
             let (state_filter, state_values) = self.kinds_to_sql(states, renames);
             let last = format!("SELECT seq FROM record WHERE {state_filter} AND at_ms < ? ORDER BY seq DESC LIMIT 1");
             filter.push_str(&format!(" AND seq >= coalesce(({last}), 0)"));
@@ -111,7 +111,7 @@ impl RecordFilter<'_> {
         let mut filter = String::from("1");
         let mut values: Vec<Value> = Vec::new();
         if let Some(cluster) = self.cluster {
-            filter.push_str(if self.include_process_records { " AND (cluster = ''" } else { " AND (0" });
+            filter.push_str(if self.include_clusterless_records { " AND (cluster = ''" } else { " AND (0" });
             let stored_names = renames.stored_names(cluster).into_iter().take(MAX_STORED_NAMES);
             for StoredClusterName { name, after_seq, before_seq } in stored_names {
                 filter.push_str(" OR (cluster = ? AND seq > ? AND seq < ?)");
@@ -244,7 +244,7 @@ impl JournalReader {
     ///
     /// # Errors
     /// Fails if SQLite does.
-    pub fn recent_intents(&self, limit: usize) -> Result<RowPage<IntentRow>, JournalError> {
+    pub fn recent_step_intents(&self, limit: usize) -> Result<RowPage<StepIntentRow>, JournalError> {
         let limit = limit.min(MAX_PAGE_ROWS);
         let query =
             format!("SELECT {} FROM intent ORDER BY rowid DESC LIMIT {limit}", self.columns(INTENT_READ_COLUMNS));
@@ -255,23 +255,24 @@ impl JournalReader {
     ///
     /// # Errors
     /// Fails if SQLite does.
-    pub fn known_machines(&self) -> Result<Vec<KnownMachine>, JournalError> {
-        if self.version < schema::FIRST_VERSION_WITH_MACHINES {
+    pub fn known_machines(&self) -> Result<Vec<EverMonitoredNode>, JournalError> {
+        if self.version < schema::FIRST_VERSION_WITH_MACHINE_TABLE {
             return Ok(Vec::new());
         }
         machine_table::load_machines(&self.connection).map_err(JournalError::sqlite("read", &self.file))
     }
 
-    /// The days of a cluster, the oldest first, from the day `since` on (see [`DailyUptime::days_since_epoch`]). A day
-    /// on which defib never knew the cluster's state has no row. The daemon adds to the current day once a minute.
+    /// The days of a cluster, the oldest first, from the day `since` on (see
+    /// [`DailyClusterAvailability::days_since_epoch`]). A day on which defib never knew the cluster's state has no row.
+    /// The daemon adds to the current day once a minute.
     ///
     /// # Errors
     /// Fails if SQLite does.
-    pub fn daily_uptime_since(&self, cluster: &str, since: i64) -> Result<Vec<DailyUptime>, JournalError> {
-        if self.version < schema::FIRST_VERSION_WITH_MACHINES {
+    pub fn daily_uptime_since(&self, cluster: &str, since: i64) -> Result<Vec<DailyClusterAvailability>, JournalError> {
+        if self.version < schema::FIRST_VERSION_WITH_MACHINE_TABLE {
             return Ok(Vec::new());
         }
-        uptime::load_daily_uptime_since(&self.connection, cluster, since)
+        daily_cluster_uptime::load_daily_uptime_since(&self.connection, cluster, since)
             .map_err(JournalError::sqlite("read", &self.file))
     }
 
@@ -292,7 +293,11 @@ impl JournalReader {
     #[cfg(test)]
     pub(super) fn open_immutable_for_test(dir: &Path) -> rusqlite::Result<JournalReader> {
         let file = dir.join(JOURNAL_FILE);
-        Ok(JournalReader { connection: open_immutable(&file)?, file, version: schema::FIRST_VERSION_WITH_MACHINES })
+        Ok(JournalReader {
+            connection: open_immutable(&file)?,
+            file,
+            version: schema::FIRST_VERSION_WITH_MACHINE_TABLE,
+        })
     }
 
     fn query_record_page(&self, query: &str, values: Vec<Value>) -> Result<RowPage<RecordRow>, JournalError> {
@@ -324,7 +329,7 @@ impl JournalReader {
 
 /// The error if there is no journal: it never existed, or it is lost.
 fn missing_error(dir: &Path, file: PathBuf) -> JournalError {
-    match HighWaterMark::for_journal_dir(dir).detect_loss(None) {
+    match HighWaterMarkFile::for_journal_dir(dir).detect_loss(None) {
         Ok(Some(loss)) => JournalError::Lost { dir: dir.to_owned(), loss },
         _ => JournalError::Missing(file),
     }

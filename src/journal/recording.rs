@@ -16,7 +16,7 @@
 //! ```
 
 mod codec;
-mod codecs;
+mod custom_codecs;
 mod enum_keys;
 mod read;
 mod recorder;
@@ -32,7 +32,7 @@ use codec::{DecodeError, RecordingCodec, decode_field, fields};
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
-use defib_engine::safety::limit::DisruptionLimits;
+use defib_engine::safety::rate_limit::DisruptionLimits;
 use defib_engine::time::ClockReading;
 pub use read::Recording;
 pub use recorder::{FlightRecorder, find_recording};
@@ -41,7 +41,7 @@ use serde_json::{Map, Value};
 use thiserror::Error;
 pub use writer::RecordingWriter;
 
-use super::body::RecordBody;
+use super::record_body::RecordBody;
 
 /// The format that this version writes, and the newest that it reads.
 pub const FORMAT_VERSION: u64 = 1;
@@ -95,7 +95,7 @@ pub struct RecordingHeader {
     /// When the incident opened.
     pub incident_opened_at: ClockReading,
     /// The time of the first turn.
-    pub first_turn_at: ClockReading,
+    pub first_iteration_at: ClockReading,
     /// The process started at that time too, so nothing is missing before it.
     pub begins_at_process_start: bool,
     /// The mode: whether defib may act.
@@ -136,7 +136,7 @@ impl PartialEq for RecordedState {
 
 /// The engine's input in one turn.
 #[derive(Clone, Debug, PartialEq)]
-pub struct RecordedTurn {
+pub struct RecordedEngineInput {
     /// The monotonic and the wall-clock time.
     pub now: ClockReading,
     /// The events, in order.
@@ -153,7 +153,7 @@ pub struct RecordedBatch {
     /// Its records, as the journal stores them.
     pub records: Vec<RecordedRow>,
     /// Its intents.
-    pub intents: Vec<RecordedIntent>,
+    pub intents: Vec<RecordedAction>,
 }
 
 /// One record as the journal stores it, including keys that this version does not know.
@@ -172,9 +172,9 @@ impl From<&RecordBody> for RecordedRow {
 
 /// One step that was reserved.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RecordedIntent {
-    pub step: String,
-    pub run: String,
+pub struct RecordedAction {
+    pub step_id: String,
+    pub run_id: String,
     pub playbook: String,
     pub node: String,
     /// A description of the action.
@@ -187,7 +187,7 @@ pub enum RecordingLine {
     /// The first line.
     Header(Box<RecordingHeader>),
     /// The engine's input.
-    Turn(RecordedTurn),
+    EngineInput(RecordedEngineInput),
     /// The engine's output.
     Batch(RecordedBatch),
     /// The last line: why the recording ends.
@@ -195,12 +195,12 @@ pub enum RecordingLine {
 }
 
 fields! {
-    RecordedTurn { now: "now", events: "events" }
+    RecordedEngineInput { now: "now", events: "events" }
     RecordedBatch { now: "now", batch_number: "batch", records: "records", intents: "steps" }
     RecordedRow { kind: "kind", body: "body" }
-    RecordedIntent {
-        step: "step",
-        run: "run",
+    RecordedAction {
+        step_id: "step",
+        run_id: "run",
         playbook: "playbook",
         node: "node",
         action: "action",
@@ -252,7 +252,7 @@ fields! {
         cluster: "cluster",
         incident: "incident",
         incident_opened_at: "opened",
-        first_turn_at: "begins",
+        first_iteration_at: "begins",
         begins_at_process_start: "from_start",
         mode: "mode",
         settings: "settings",
@@ -277,7 +277,7 @@ impl RecordingLine {
                 }
                 value
             }
-            RecordingLine::Turn(turn) => single_key_object("turn", turn.encode()),
+            RecordingLine::EngineInput(turn) => single_key_object("turn", turn.encode()),
             RecordingLine::Batch(batch) => single_key_object("wrote", batch.encode()),
             RecordingLine::End(reason) => single_key_object("end", reason.encode()),
         }
@@ -288,7 +288,7 @@ impl RecordingLine {
         let value = parse_checksummed_line(line)?;
         let Value::Object(map) = &value else { return Err("expected an object".to_owned()) };
         let line = match map.iter().next().map(|(name, body)| (name.as_str(), body)) {
-            Some(("turn", body)) => RecordedTurn::decode(body).map(RecordingLine::Turn),
+            Some(("turn", body)) => RecordedEngineInput::decode(body).map(RecordingLine::EngineInput),
             Some(("wrote", body)) => RecordedBatch::decode(body).map(RecordingLine::Batch),
             Some(("end", body)) => String::decode(body).map(RecordingLine::End),
             _ => Err(DecodeError::new("expected `turn`, `wrote` or `end`")),

@@ -6,26 +6,29 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use defib_engine::action::{Action, ActionClass, RestartableService};
+use defib_engine::action::{Action, ActionRiskLevel, RestartableService};
 use defib_engine::diagnosis;
 use defib_engine::finding::FindingKey;
-use defib_engine::interface::record::{JournalBatch, JournalRecord, StepIntent, StepOutcome, UnresolvedFindings};
+use defib_engine::interface::record::{
+    FindingsLeftOpenByPlaybook, JournalBatch, JournalRecord, StepIntent, StepOutcome,
+};
 use defib_engine::interface::saved_state::{OpenIncident, SavedState};
 use defib_engine::observation::ClusterId;
-use defib_engine::safety::ledger;
-use defib_engine::safety::ledger::{
-    MAX_LIMIT_WINDOW, PlaybookAck, Reservation, RunEffect, TimestampedRow, UnconfirmedRestart,
+use defib_engine::safety::action_ledger;
+use defib_engine::safety::action_ledger::{
+    ExhaustedPlaybookAck, MAX_RATE_LIMIT_WINDOW, RunEffectOnFinding, StepReservation, TimestampedRow,
+    UnconfirmedRestart,
 };
 use defib_engine::safety::pause::{ClusterPause, PauseKind};
-use defib_engine::safety::regression::{Regression, RegressionKind};
-use defib_engine::state::api_route::ApiRoute;
+use defib_engine::safety::post_repair_regression::{PostRepairRegression, RegressionKind};
+use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::UnixMs;
 use defib_system::clock::BootRelativeTime;
 
-use super::body::{self, ConditionChange, FindingRef, OperatorCommandKind, RecordBody};
-use super::row::{IntentOutcome, IntentRow, NewRecord};
+use super::record_body::{self, ConditionChange, FindingRef, OperatorCommandKind, RecordBody};
+use super::row::{StepIntentOutcome, StepIntentRow, UnsavedRecord};
 use super::store::OpenedJournal;
-use super::{records, rename_inheritance};
+use super::{engine_output_to_rows, state_transfer_on_rename};
 
 /// Builds the state that the engine needs from earlier processes: every reservation that may count against a limit, the
 /// IDs in use, and the commands that may be in force. `boot` is the machine's current uptime.
@@ -34,18 +37,18 @@ pub fn load_saved_state(opened: &OpenedJournal, boot: Option<&BootRelativeTime>)
     // Without an uptime, a reservation's age comes from the wall clock. It is compared with the newest reservation,
     // too, so that a clock that is ahead does not hide any.
     let newest = loaded.intents.iter().map(|intent| UnixMs(intent.reserved_at_ms)).max();
-    let oldest = newest.map_or(*at, |newest| newest.min(*at)).earlier_by(MAX_LIMIT_WINDOW);
-    let still_counts = |intent: &&IntentRow| {
+    let oldest = newest.map_or(*at, |newest| newest.min(*at)).earlier_by(MAX_RATE_LIMIT_WINDOW);
+    let still_counts = |intent: &&StepIntentRow| {
         let age = age_between(intent.reserved_at_uptime.as_ref(), boot);
-        let is_recent = age.map_or(UnixMs(intent.reserved_at_ms) >= oldest, |age| age <= MAX_LIMIT_WINDOW);
-        intent.action_class != "harmless" && (is_recent || ledger::has_permanent_reservation(&intent.action))
+        let is_recent = age.map_or(UnixMs(intent.reserved_at_ms) >= oldest, |age| age <= MAX_RATE_LIMIT_WINDOW);
+        intent.action_class != "harmless" && (is_recent || action_ledger::is_reservation_never_pruned(&intent.action))
     };
-    let restore = |intent: &IntentRow| {
-        let run_finished = loaded.finished_runs.contains(&(intent.cluster.clone(), intent.run.clone()));
+    let restore = |intent: &StepIntentRow| {
+        let run_finished = loaded.finished_runs.contains(&(intent.cluster.clone(), intent.run_id.clone()));
         restore_reservation(intent, run_finished, boot)
     };
     let mut saved = SavedState {
-        reservations: loaded.intents.iter().filter(still_counts).map(restore).collect(),
+        rate_limit_reservations: loaded.intents.iter().filter(still_counts).map(restore).collect(),
         last_incident_number: loaded.last_incident_numbers.clone(),
         last_run_number: loaded.last_run_numbers.clone(),
         api_routes: loaded
@@ -62,43 +65,47 @@ pub fn load_saved_state(opened: &OpenedJournal, boot: Option<&BootRelativeTime>)
 }
 
 /// Rebuilds a reservation from its row. `run_finished` is whether the journal has the end of its run.
-fn restore_reservation(intent: &IntentRow, run_finished: bool, boot: Option<&BootRelativeTime>) -> Reservation {
+fn restore_reservation(intent: &StepIntentRow, run_finished: bool, boot: Option<&BootRelativeTime>) -> StepReservation {
     let unconfirmed_restart = match intent.outcome {
-        None | Some(IntentOutcome::Unknown) => parse_restart(&intent.action),
+        None | Some(StepIntentOutcome::Unknown) => parse_restart(&intent.action),
         Some(_) => None,
     };
-    Reservation {
+    StepReservation {
         cluster: intent.cluster.clone(),
         node: intent.node.clone(),
         playbook: intent.playbook.clone(),
-        run_id: intent.run.clone(),
+        run_id: intent.run_id.clone(),
         // An unknown class counts as the most severe one.
-        action_class: ActionClass::from_name(&intent.action_class).unwrap_or(ActionClass::Disruptive),
+        action_class: ActionRiskLevel::from_name(&intent.action_class).unwrap_or(ActionRiskLevel::InterruptsMachine),
         reserved_at: UnixMs(intent.reserved_at_ms),
-        age_when_loaded: age_between(intent.reserved_at_uptime.as_ref(), boot),
-        run_effect: if run_finished { RunEffect::EndedWithoutFollowUp } else { RunEffect::Unverified },
+        age_at_journal_load: age_between(intent.reserved_at_uptime.as_ref(), boot),
+        run_effect: if run_finished {
+            RunEffectOnFinding::EndedWithoutEscalation
+        } else {
+            RunEffectOnFinding::Unverified
+        },
         action_text: intent.action.clone(),
-        unconfirmed_restart,
+        restart_with_unknown_outcome: unconfirmed_restart,
         changed_nothing: matches!(
             intent.outcome,
-            Some(IntentOutcome::Failed | IntentOutcome::Refused | IntentOutcome::Withdrawn)
+            Some(StepIntentOutcome::Failed | StepIntentOutcome::Refused | StepIntentOutcome::CancelledBeforeStart)
         ),
     }
 }
 
 /// An intent as a reservation with this age.
-pub fn to_reservation(intent: &StepIntent, age: Option<Duration>) -> Reservation {
-    Reservation {
+pub fn to_reservation(intent: &StepIntent, age: Option<Duration>) -> StepReservation {
+    StepReservation {
         cluster: intent.cluster.clone(),
         node: intent.node.clone(),
         playbook: intent.playbook.clone(),
         run_id: intent.run_id.clone(),
         action_class: intent.action_class,
-        reserved_at: intent.reserved_at,
-        age_when_loaded: age,
-        run_effect: RunEffect::Unverified,
+        reserved_at: intent.rate_limit_reserved_at,
+        age_at_journal_load: age,
+        run_effect: RunEffectOnFinding::Unverified,
         action_text: intent.action.to_string(),
-        unconfirmed_restart: UnconfirmedRestart::from_action(&intent.action),
+        restart_with_unknown_outcome: UnconfirmedRestart::from_action(&intent.action),
         changed_nothing: false,
     }
 }
@@ -109,7 +116,7 @@ fn parse_restart(action: &str) -> Option<UnconfirmedRestart> {
         let restart = Action::RestartService { service: *service, timeout: Duration::ZERO };
         restart.to_string() == action
     })?;
-    Some(UnconfirmedRestart { service, is_outcome_awaited: false, was_paused_since: false })
+    Some(UnconfirmedRestart { service, is_outcome_awaited: false, was_cluster_paused_since: false })
 }
 
 /// Applies a written batch, so that `saved` is what a start right now would read. `elapsed` is the time since `saved`
@@ -128,26 +135,26 @@ pub fn apply_batch(saved: &mut SavedState, batch: &JournalBatch, elapsed: Durati
                 note_id(&mut saved.last_incident_number, incident)
             }
             JournalRecord::RunAnnounced { run_id: run, .. }
-            | JournalRecord::RunDecision { run_id: run, .. }
+            | JournalRecord::RunSelected { run_id: run, .. }
             | JournalRecord::RunEnded { run_id: run, .. } => {
                 note_id(&mut saved.last_run_number, run);
             }
             _ => {}
         }
     }
-    for intent in batch.step_intents.iter().filter(|intent| intent.action_class > ActionClass::ReadOnly) {
+    for intent in batch.step_intents.iter().filter(|intent| intent.action_class > ActionRiskLevel::ReadOnly) {
         note_id(&mut saved.last_run_number, &intent.run_id);
-        saved.reservations.push(to_reservation(intent, Some(Duration::ZERO)));
+        saved.rate_limit_reservations.push(to_reservation(intent, Some(Duration::ZERO)));
     }
     apply_outcomes(saved, batch);
-    saved.reservations.retain(|reservation| {
-        reservation.age_when_loaded.is_none_or(|age| age <= MAX_LIMIT_WINDOW)
-            || ledger::has_permanent_reservation(&reservation.action_text)
+    saved.rate_limit_reservations.retain(|reservation| {
+        reservation.age_at_journal_load.is_none_or(|age| age <= MAX_RATE_LIMIT_WINDOW)
+            || action_ledger::is_reservation_never_pruned(&reservation.action_text)
     });
     // The record was written just now, so its age is zero. The boot's name does not matter.
     let boot = BootRelativeTime { boot_id: String::new(), uptime: Duration::ZERO };
     for record in &batch.records {
-        apply_record(saved, &records::to_row(record, cluster, batch.timestamp, Some(&boot)), Some(&boot));
+        apply_record(saved, &engine_output_to_rows::to_row(record, cluster, batch.timestamp, Some(&boot)), Some(&boot));
         if let JournalRecord::RouteChanged { route, .. } = record {
             saved.api_routes.insert(cluster.clone(), route.clone());
         }
@@ -159,10 +166,11 @@ pub fn apply_outcomes(saved: &mut SavedState, batch: &JournalBatch) {
     for (step, outcome) in batch.step_outcomes.iter().filter(|(_, outcome)| !matches!(outcome, StepOutcome::Unknown(_)))
     {
         let run = step.0.rsplit('/').nth(1);
-        let of_run =
-            |reservation: &&mut Reservation| reservation.cluster == batch.cluster && run == Some(&*reservation.run_id);
-        for reservation in saved.reservations.iter_mut().filter(of_run) {
-            reservation.unconfirmed_restart = None;
+        let of_run = |reservation: &&mut StepReservation| {
+            reservation.cluster == batch.cluster && run == Some(&*reservation.run_id)
+        };
+        for reservation in saved.rate_limit_reservations.iter_mut().filter(of_run) {
+            reservation.restart_with_unknown_outcome = None;
             reservation.changed_nothing = outcome.changed_nothing();
         }
     }
@@ -170,32 +178,32 @@ pub fn apply_outcomes(saved: &mut SavedState, batch: &JournalBatch) {
 
 /// Applies one row, in journal order: which incidents are open, how runs ended, which findings they left open, and
 /// operator commands. `now` is the machine's current uptime.
-pub fn apply_record(saved: &mut SavedState, record: &NewRecord, now: Option<&BootRelativeTime>) {
+pub fn apply_record(saved: &mut SavedState, record: &UnsavedRecord, now: Option<&BootRelativeTime>) {
     let cluster = &record.cluster;
     match &record.body {
         RecordBody::Incident(incident) => apply_incident(saved, cluster, incident),
         RecordBody::RunEnd(run) => apply_run(saved, cluster, run),
         RecordBody::Finding(finding) if finding.change == ConditionChange::Cleared => {
-            let cleared = parse_finding_key(&finding.finding, &finding.scope);
-            let unresolved = saved.unresolved_findings.get_mut(cluster);
+            let cleared = parse_finding_key(&finding.finding, &finding.node_or_cluster);
+            let unresolved = saved.findings_unresolved_by_runs.get_mut(cluster);
             let (Some(cleared), Some(unresolved)) = (cleared, unresolved) else { return };
             for entry in unresolved.iter_mut() {
                 entry.findings.remove(&cleared);
             }
             unresolved.retain(|entry| !entry.findings.is_empty());
         }
-        RecordBody::HarmfulRepair(body) => {
-            if let Some(harm) = parse_harm(body) {
+        RecordBody::PostStepRegression(body) => {
+            if let Some(harm) = parse_regression(body) {
                 saved.unacknowledged_regressions.insert(cluster.clone(), harm);
             }
         }
         RecordBody::OperatorCommand(command) => apply_command(saved, cluster, UnixMs(record.at_ms), command, now),
-        RecordBody::Renames(row) => rename_inheritance::transfer_saved_state(saved, row),
+        RecordBody::ClusterOrNodeRenames(row) => state_transfer_on_rename::transfer_state_to_successors(saved, row),
         _ => {}
     }
 }
 
-fn apply_incident(saved: &mut SavedState, cluster: &str, incident: &body::IncidentBody) {
+fn apply_incident(saved: &mut SavedState, cluster: &str, incident: &record_body::IncidentRecordBody) {
     let id = &incident.incident;
     if id.is_empty() {
         return;
@@ -213,7 +221,7 @@ fn apply_incident(saved: &mut SavedState, cluster: &str, incident: &body::Incide
 }
 
 /// Parses an incident; `None` if it is closed, or if this version does not know its root or any of its findings.
-fn parse_open_incident(incident: &body::IncidentBody) -> Option<OpenIncident> {
+fn parse_open_incident(incident: &record_body::IncidentRecordBody) -> Option<OpenIncident> {
     let root = parse_finding_key(incident.root_finding.as_deref()?, incident.root_scope.as_deref()?)?;
     let findings = parse_finding_keys(&incident.open_findings);
     if findings.is_empty() {
@@ -222,21 +230,23 @@ fn parse_open_incident(incident: &body::IncidentBody) -> Option<OpenIncident> {
     Some(OpenIncident { id: incident.incident.clone(), root_cause: root, findings })
 }
 
-fn apply_run(saved: &mut SavedState, cluster: &str, run: &body::RunEndBody) {
-    let of_run = |reservation: &&mut Reservation| reservation.cluster == cluster && reservation.run_id == run.run;
-    for reservation in saved.reservations.iter_mut().filter(of_run) {
+fn apply_run(saved: &mut SavedState, cluster: &str, run: &record_body::RunEndBody) {
+    let of_run = |reservation: &&mut StepReservation| reservation.cluster == cluster && reservation.run_id == run.run;
+    for reservation in saved.rate_limit_reservations.iter_mut().filter(of_run) {
         reservation.run_effect = match run.outcome() {
-            Some(outcome) => RunEffect::from_run_end(outcome, run.unresolved_findings.is_some()),
-            None => RunEffect::EndedWithoutFollowUp,
+            Some(outcome) => RunEffectOnFinding::from_run_end(outcome, run.unresolved_findings.is_some()),
+            None => RunEffectOnFinding::EndedWithoutEscalation,
         };
     }
-    let Some(body::UnresolvedFindingsEntry { playbook, node, findings }) = &run.unresolved_findings else { return };
+    let Some(record_body::UnresolvedFindingsEntry { playbook, node, findings }) = &run.unresolved_findings else {
+        return;
+    };
     if playbook.is_empty() || node.is_empty() {
         return;
     }
-    let unresolved = saved.unresolved_findings.entry(cluster.to_owned()).or_default();
+    let unresolved = saved.findings_unresolved_by_runs.entry(cluster.to_owned()).or_default();
     unresolved.retain(|entry| entry.playbook != *playbook || entry.node != *node);
-    unresolved.push(UnresolvedFindings {
+    unresolved.push(FindingsLeftOpenByPlaybook {
         playbook: playbook.clone(),
         node: node.clone(),
         findings: parse_finding_keys(findings),
@@ -247,7 +257,7 @@ fn apply_command(
     saved: &mut SavedState,
     cluster: &str,
     at: UnixMs,
-    command: &body::OperatorCommandBody,
+    command: &record_body::OperatorCommandRecordBody,
     now: Option<&BootRelativeTime>,
 ) {
     let age = age_between(command.issued_at_uptime().as_ref(), now);
@@ -257,37 +267,38 @@ fn apply_command(
             let by = command.operator.clone();
             let reason = command.reason.clone().unwrap_or_default();
             let kind = PauseKind::OperatorCommand;
-            let blocks_from = ActionClass::ReadOnly;
+            let blocks_from = ActionRiskLevel::ReadOnly;
             let value = ClusterPause {
                 kind,
                 paused_by: by,
                 reason,
                 started_at: at,
                 expires_at: until,
-                min_blocked_class: blocks_from,
+                min_blocked_action_class: blocks_from,
             };
             let pause = TimestampedRow { value, written_at: at, age };
             if command.applies_to_all_clusters != Some(false) {
                 saved.global_pauses.insert(cluster.to_owned(), pause.clone());
             }
-            saved.pauses.insert(cluster.to_owned(), pause);
-            for reservation in &mut saved.reservations {
+            saved.per_cluster_pauses.insert(cluster.to_owned(), pause);
+            for reservation in &mut saved.rate_limit_reservations {
                 if reservation.cluster == cluster
                     && reservation.reserved_at <= at
-                    && let Some(restart) = &mut reservation.unconfirmed_restart
+                    && let Some(restart) = &mut reservation.restart_with_unknown_outcome
                 {
-                    restart.was_paused_since = true;
+                    restart.was_cluster_paused_since = true;
                 }
             }
         }
         (OperatorCommandKind::Resume, ..) => {
-            saved.pauses.remove(cluster);
+            saved.per_cluster_pauses.remove(cluster);
             saved.global_pauses.remove(cluster);
         }
         (OperatorCommandKind::Ack, Some(playbook), Some(node)) => {
-            let value = PlaybookAck { cluster: cluster.to_owned(), playbook: playbook.clone(), node: node.clone() };
-            saved.playbook_acks.retain(|ack| ack.value != value);
-            saved.playbook_acks.push(TimestampedRow { value, written_at: at, age });
+            let value =
+                ExhaustedPlaybookAck { cluster: cluster.to_owned(), playbook: playbook.clone(), node: node.clone() };
+            saved.exhausted_playbook_acks.retain(|ack| ack.value != value);
+            saved.exhausted_playbook_acks.push(TimestampedRow { value, written_at: at, age });
             if saved
                 .unacknowledged_regressions
                 .get(cluster)
@@ -295,8 +306,9 @@ fn apply_command(
             {
                 saved.unacknowledged_regressions.remove(cluster);
             }
-            let Some(unresolved) = saved.unresolved_findings.get_mut(cluster) else { return };
-            let is_acknowledged = |entry: &&UnresolvedFindings| entry.playbook == *playbook && entry.node == *node;
+            let Some(unresolved) = saved.findings_unresolved_by_runs.get_mut(cluster) else { return };
+            let is_acknowledged =
+                |entry: &&FindingsLeftOpenByPlaybook| entry.playbook == *playbook && entry.node == *node;
             let acknowledged: BTreeSet<FindingKey> =
                 unresolved.iter().filter(is_acknowledged).flat_map(|entry| entry.findings.clone()).collect();
             unresolved.retain(|entry| entry.node != *node || entry.findings.is_disjoint(&acknowledged));
@@ -314,11 +326,13 @@ pub fn advance_ages(saved: &mut SavedState, elapsed: Duration) {
 
 /// Iterates over every age in `saved`, each with its wall clock time.
 pub fn ages_mut(saved: &mut SavedState) -> impl Iterator<Item = (&mut Option<Duration>, UnixMs)> {
-    let pauses = saved.pauses.values_mut().chain(saved.global_pauses.values_mut());
-    let ages =
-        saved.reservations.iter_mut().map(|reservation| (&mut reservation.age_when_loaded, reservation.reserved_at));
+    let pauses = saved.per_cluster_pauses.values_mut().chain(saved.global_pauses.values_mut());
+    let ages = saved
+        .rate_limit_reservations
+        .iter_mut()
+        .map(|reservation| (&mut reservation.age_at_journal_load, reservation.reserved_at));
     let ages = ages.chain(pauses.map(|pause| (&mut pause.age, pause.written_at)));
-    ages.chain(saved.playbook_acks.iter_mut().map(|ack| (&mut ack.age, ack.written_at)))
+    ages.chain(saved.exhausted_playbook_acks.iter_mut().map(|ack| (&mut ack.age, ack.written_at)))
 }
 
 fn age_between(then: Option<&BootRelativeTime>, now: Option<&BootRelativeTime>) -> Option<Duration> {
@@ -336,8 +350,8 @@ fn parse_finding_keys(list: &[FindingRef]) -> BTreeSet<FindingKey> {
 }
 
 /// Parses a harm from a row. An unknown kind of loss still counts as a loss.
-fn parse_harm(harm: &body::HarmfulRepairBody) -> Option<Regression> {
-    let body::HarmfulRepairBody { run, playbook, node, .. } = harm;
+fn parse_regression(harm: &record_body::PostStepRegressionBody) -> Option<PostRepairRegression> {
+    let record_body::PostStepRegressionBody { run, playbook, node, .. } = harm;
     let loss = match (harm.voters_before, harm.voters_after) {
         (Some(before), Some(remaining)) => {
             RegressionKind::EtcdVotersLost { serving_before: before, serving_now: remaining }
@@ -347,14 +361,14 @@ fn parse_harm(harm: &body::HarmfulRepairBody) -> Option<Regression> {
     if run.is_empty() || playbook.is_empty() || node.is_empty() {
         return None;
     }
-    Some(Regression { run_id: run.clone(), playbook: playbook.clone(), node: node.clone(), kind: loss })
+    Some(PostRepairRegression { run_id: run.clone(), playbook: playbook.clone(), node: node.clone(), kind: loss })
 }
 
-fn parse_route(route: &body::ApiRouteBody) -> ApiRoute {
+fn parse_route(route: &record_body::ApiRouteRecordBody) -> ApiRoute {
     ApiRoute {
         bypasses_vip: route.bypasses_vip,
         bypasses_vip_since: route.vip_bypassed_since_ms.map(UnixMs),
-        ready_nodes: route.ready_apiservers.clone(),
-        suspect_nodes: Vec::new(),
+        ready_apiserver_nodes: route.ready_apiservers.clone(),
+        nodes_failing_last_probe: Vec::new(),
     }
 }

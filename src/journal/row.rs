@@ -8,17 +8,17 @@ use rusqlite::types::ValueRef;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::body::RecordBody;
 use super::checksum;
-use super::rename_inheritance::KnownMachine;
-use super::uptime::DailyUptime;
+use super::daily_cluster_uptime::DailyClusterAvailability;
+use super::record_body::RecordBody;
+use super::state_transfer_on_rename::EverMonitoredNode;
 
 /// The newest version of a record's body that this build reads; versions count from 1.
 pub const RECORD_VERSION: u32 = 1;
 
 /// The outcome of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum IntentOutcome {
+pub enum StepIntentOutcome {
     /// The step succeeded.
     Done,
     /// The step failed with an error.
@@ -28,28 +28,28 @@ pub enum IntentOutcome {
     /// It is unknown whether the step was executed.
     Unknown,
     /// The step was reserved but not started.
-    Withdrawn,
+    CancelledBeforeStart,
 }
 
-impl IntentOutcome {
+impl StepIntentOutcome {
     /// The value stored in the row.
     pub fn name(self) -> &'static str {
         match self {
-            IntentOutcome::Done => "done",
-            IntentOutcome::Failed => "failed",
-            IntentOutcome::Refused => "refused",
-            IntentOutcome::Unknown => "unknown",
-            IntentOutcome::Withdrawn => "withdrawn",
+            StepIntentOutcome::Done => "done",
+            StepIntentOutcome::Failed => "failed",
+            StepIntentOutcome::Refused => "refused",
+            StepIntentOutcome::Unknown => "unknown",
+            StepIntentOutcome::CancelledBeforeStart => "withdrawn",
         }
     }
 
-    pub fn from_name(name: &str) -> Option<IntentOutcome> {
+    pub fn from_name(name: &str) -> Option<StepIntentOutcome> {
         let outcomes = [
-            IntentOutcome::Done,
-            IntentOutcome::Failed,
-            IntentOutcome::Refused,
-            IntentOutcome::Unknown,
-            IntentOutcome::Withdrawn,
+            StepIntentOutcome::Done,
+            StepIntentOutcome::Failed,
+            StepIntentOutcome::Refused,
+            StepIntentOutcome::Unknown,
+            StepIntentOutcome::CancelledBeforeStart,
         ];
         outcomes.into_iter().find(|outcome| outcome.name() == name)
     }
@@ -57,12 +57,12 @@ impl IntentOutcome {
 
 /// One step: intent and reservation in one row. It counts against its limits, whatever its outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct IntentRow {
+pub struct StepIntentRow {
     /// The step's ID, never reused.
-    pub step: String,
-    pub run: String,
+    pub step_id: String,
+    pub run_id: String,
     /// The incident that the step addresses.
-    pub incident: Option<String>,
+    pub incident_id: Option<String>,
     pub cluster: String,
     pub playbook: String,
     /// A description of the action.
@@ -74,7 +74,7 @@ pub struct IntentRow {
     /// The same time as the machine's uptime, if that was known.
     pub reserved_at_uptime: Option<BootRelativeTime>,
     /// The outcome; `None` while the step is open.
-    pub outcome: Option<IntentOutcome>,
+    pub outcome: Option<StepIntentOutcome>,
     /// A description of the outcome.
     pub outcome_detail: Option<String>,
     /// When it ended, Unix milliseconds.
@@ -83,9 +83,9 @@ pub struct IntentRow {
 
 /// The outcome of a step whose intent is open.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OutcomeRow {
-    pub step: String,
-    pub outcome: IntentOutcome,
+pub struct StepOutcomeRow {
+    pub step_id: String,
+    pub outcome: StepIntentOutcome,
     /// A description of the outcome, truncated to 4 KiB.
     pub detail: String,
     /// When it ended, Unix milliseconds.
@@ -94,7 +94,7 @@ pub struct OutcomeRow {
 
 /// A record without the number that the journal gives it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct NewRecord {
+pub struct UnsavedRecord {
     /// When it happened, Unix milliseconds.
     pub at_ms: i64,
     /// The cluster that it is about; empty if it concerns all of them.
@@ -138,24 +138,24 @@ impl RecordRow {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WriteBatch {
     /// Steps that are reserved. A batch with an intent is committed at once.
-    pub intents: Vec<IntentRow>,
+    pub action_intents: Vec<StepIntentRow>,
     /// Outcomes of open intents.
-    pub outcomes: Vec<OutcomeRow>,
-    pub records: Vec<NewRecord>,
+    pub outcomes: Vec<StepOutcomeRow>,
+    pub records: Vec<UnsavedRecord>,
     /// The machines monitored from this time on (Unix milliseconds). The journal adds the row with their successors.
-    pub watched_machines_since: Option<(i64, Vec<KnownMachine>)>,
+    pub start_time_and_watched_machines: Option<(i64, Vec<EverMonitoredNode>)>,
     /// Minutes to add to these days.
-    pub uptime_increments: Vec<DailyUptime>,
+    pub cluster_availability_increments: Vec<DailyClusterAvailability>,
 }
 
 impl WriteBatch {
     /// Whether the batch has an entry that binds every later process: an intent, a command or a harm.
-    pub fn affects_later_processes(&self) -> bool {
-        !self.intents.is_empty()
+    pub fn restricts_later_actions(&self) -> bool {
+        !self.action_intents.is_empty()
             || self
                 .records
                 .iter()
-                .any(|record| matches!(record.body, RecordBody::OperatorCommand(_) | RecordBody::HarmfulRepair(_)))
+                .any(|record| matches!(record.body, RecordBody::OperatorCommand(_) | RecordBody::PostStepRegression(_)))
     }
 }
 
@@ -182,14 +182,14 @@ pub(super) fn column_text(row: &Row<'_>, column: usize) -> rusqlite::Result<Stri
 
 /// Reads one intent, and whether it is intact. The readable part of a damaged row is used, and an unrecognised outcome
 /// is read as *unknown*, so every row counts against its limits even if it cannot be understood.
-pub(super) fn read_intent(row: &Row<'_>) -> rusqlite::Result<(IntentRow, bool)> {
+pub(super) fn read_intent(row: &Row<'_>) -> rusqlite::Result<(StepIntentRow, bool)> {
     let name: Option<String> = row.get(9)?;
-    let outcome = name.as_deref().map(|name| IntentOutcome::from_name(name).ok_or(name));
+    let outcome = name.as_deref().map(|name| StepIntentOutcome::from_name(name).ok_or(name));
     let intact = !matches!(outcome, Some(Err(_))) && checksum::has_valid_checksum(row, INTENT_CHECKSUM_COLUMNS)?;
-    let intent = IntentRow {
-        step: column_text(row, 0)?,
-        run: column_text(row, 1)?,
-        incident: row.get(2)?,
+    let intent = StepIntentRow {
+        step_id: column_text(row, 0)?,
+        run_id: column_text(row, 1)?,
+        incident_id: row.get(2)?,
         cluster: column_text(row, 3)?,
         playbook: column_text(row, 4)?,
         action: column_text(row, 5)?,
@@ -197,7 +197,7 @@ pub(super) fn read_intent(row: &Row<'_>) -> rusqlite::Result<(IntentRow, bool)> 
         action_class: column_text(row, 7)?,
         reserved_at_ms: row.get(8)?,
         reserved_at_uptime: parse_boot(row.get(12)?, row.get(13)?),
-        outcome: outcome.map(|outcome| outcome.unwrap_or(IntentOutcome::Unknown)),
+        outcome: outcome.map(|outcome| outcome.unwrap_or(StepIntentOutcome::Unknown)),
         outcome_detail: row.get(10)?,
         ended_at_ms: row.get(11)?,
     };

@@ -74,7 +74,7 @@ const SCHEMA_VERSION: i64 = MIGRATIONS.len() as i64;
 /// The first schema version in which every row has a checksum.
 pub(super) const FIRST_VERSION_WITH_CHECKSUMS: usize = 3;
 /// The first schema version with the tables `machine` and `day`.
-pub(super) const FIRST_VERSION_WITH_MACHINES: usize = 4;
+pub(super) const FIRST_VERSION_WITH_MACHINE_TABLE: usize = 4;
 
 /// Returns the schema version of the file, or 0 if the file is empty.
 ///
@@ -110,19 +110,19 @@ pub(super) fn migrate(connection: &mut Connection, file: &Path) -> Result<(), Jo
         };
         apply_migration(connection).map_err(JournalError::sqlite("migrate", file))?;
     }
-    add_uuids_column(connection).map_err(JournalError::sqlite("migrate", file))?;
-    create_successors_index(connection).map_err(JournalError::sqlite("migrate", file))
+    add_machine_uuids_column(connection).map_err(JournalError::sqlite("migrate", file))?;
+    create_rename_records_index(connection).map_err(JournalError::sqlite("migrate", file))
 }
 
 /// Indexes the rename records, which every reader of a cluster's rows needs. The index also stays up to date under
 /// older binaries.
-fn create_successors_index(connection: &Connection) -> rusqlite::Result<()> {
+fn create_rename_records_index(connection: &Connection) -> rusqlite::Result<()> {
     connection.execute_batch("CREATE INDEX IF NOT EXISTS record_heirs ON record (seq) WHERE kind = 'heirs'")
 }
 
 /// Adds the column `uuids`, which is optional in schema version 4. No version bump is needed: a binary that does not
 /// know the column can still read and write the table.
-fn add_uuids_column(connection: &Connection) -> rusqlite::Result<()> {
+fn add_machine_uuids_column(connection: &Connection) -> rusqlite::Result<()> {
     if connection.prepare("SELECT 1 FROM pragma_table_info('machine') WHERE name = 'uuids'")?.exists([])? {
         return Ok(());
     }

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rusqlite::{Connection, Row};
 
-use super::body::{ApiRouteBody, RecordBody};
 use super::reader::UnreadableRows;
-use super::rename_inheritance::{self, KnownMachine};
-use super::row::{self, INTENT_READ_COLUMNS, IntentRow, NewRecord, RECORD_READ_COLUMNS};
+use super::record_body::{ApiRouteRecordBody, RecordBody};
+use super::row::{self, INTENT_READ_COLUMNS, RECORD_READ_COLUMNS, StepIntentRow, UnsavedRecord};
+use super::state_transfer_on_rename::{self, EverMonitoredNode};
 
 /// The most rows that are read of each kind, except binding ones.
 const MAX_ROWS: u32 = 10_000;
@@ -26,12 +26,12 @@ pub(super) const INTERRUPTED_OUTCOME_DETAIL: &str = "the program ended before th
 
 /// The state of earlier processes, as loaded from the journal.
 #[derive(Debug)]
-pub struct LoadedJournal {
+pub struct JournalStartupState {
     /// Every intent in the journal, in the order of their reservation.
-    pub intents: Vec<IntentRow>,
+    pub intents: Vec<StepIntentRow>,
     /// The intents that an earlier process left open and that have not been reported yet. They were marked *unknown*
     /// just now, or by an earlier open that wrote no `start` row.
-    pub interrupted_intents: Vec<IntentRow>,
+    pub interrupted_step_intents: Vec<StepIntentRow>,
     /// The runs that the previous process began without recording their end, with their cluster: at most 10,000.
     pub unfinished_runs: Vec<(String, String)>,
     /// The highest run number that each cluster ever used, whatever its age. So no step's id is used twice.
@@ -41,22 +41,22 @@ pub struct LoadedJournal {
     /// The highest incident number in each cluster's records.
     pub last_incident_numbers: BTreeMap<String, u64>,
     /// The newest route of each cluster.
-    pub latest_api_routes: BTreeMap<String, ApiRouteBody>,
+    pub latest_api_routes: BTreeMap<String, ApiRouteRecordBody>,
     /// The machines that are watched, or were.
-    pub known_machines: Vec<KnownMachine>,
+    pub known_machines: Vec<EverMonitoredNode>,
     /// Every harm, command and successors row, and the newest 10,000 other rows that show which incidents are open and
     /// how far escalations have progressed. Oldest first.
-    pub records_to_replay: Vec<NewRecord>,
+    pub records_to_replay: Vec<UnsavedRecord>,
     /// Intents that are damaged or have an unrecognised outcome. They still count against their limits.
-    pub damaged_intents: UnreadableRows,
+    pub damaged_step_intents: UnreadableRows,
     /// Damaged records. If a command or a harm is damaged, its readable part is in force.
     pub damaged_records: UnreadableRows,
 }
 
-impl LoadedJournal {
+impl JournalStartupState {
     /// Describes the damaged rows, by table and number; `None` if there are none.
     pub fn describe_damage(&self) -> Option<String> {
-        let intents = self.damaged_intents.describe("intent", "rowid");
+        let intents = self.damaged_step_intents.describe("intent", "rowid");
         let records = self.damaged_records.describe("record", "seq");
         match (intents, records) {
             (Some(first), Some(second)) => Some(format!("{first}, {second}")),
@@ -65,38 +65,41 @@ impl LoadedJournal {
     }
 
     /// Loads the state. `just_closed` are the intents that were open until now.
-    pub(super) fn load(connection: &Connection, just_closed: Vec<IntentRow>) -> rusqlite::Result<LoadedJournal> {
+    pub(super) fn load(
+        connection: &Connection,
+        just_closed: Vec<StepIntentRow>,
+    ) -> rusqlite::Result<JournalStartupState> {
         let finished_runs = load_finished_runs(connection)?;
         let unfinished_runs = load_unfinished_runs(connection, &finished_runs)?;
         let (intents, damaged_intents) = load_intents(connection)?;
-        Ok(LoadedJournal {
-            interrupted_intents: with_unreported(just_closed, &intents, &unfinished_runs),
+        Ok(JournalStartupState {
+            interrupted_step_intents: add_unreported_interrupted_intents(just_closed, &intents, &unfinished_runs),
             intents,
             unfinished_runs,
             last_run_numbers: highest_ids(connection, RUN_IDS_QUERY)?,
             finished_runs,
             last_incident_numbers: highest_ids(connection, INCIDENT_IDS_QUERY)?,
             latest_api_routes: load_routes(connection)?,
-            known_machines: rename_inheritance::machine_table::load_machines(connection)?,
+            known_machines: state_transfer_on_rename::machine_table::load_machines(connection)?,
             records_to_replay: load_history(connection)?,
-            damaged_intents,
+            damaged_step_intents: damaged_intents,
             damaged_records: find_damaged_records(connection)?,
         })
     }
 }
 
 /// Returns the steps that were closed just now, and those that an earlier open closed without a later `start` row.
-fn with_unreported(
-    just_closed: Vec<IntentRow>,
-    recent: &[IntentRow],
+fn add_unreported_interrupted_intents(
+    just_closed: Vec<StepIntentRow>,
+    recent: &[StepIntentRow],
     unfinished_runs: &[(String, String)],
-) -> Vec<IntentRow> {
-    let known: BTreeSet<&str> = just_closed.iter().map(|intent| intent.step.as_str()).collect();
-    let is_unreported = |intent: &&IntentRow| {
+) -> Vec<StepIntentRow> {
+    let known: BTreeSet<&str> = just_closed.iter().map(|intent| intent.step_id.as_str()).collect();
+    let is_unreported = |intent: &&StepIntentRow| {
         let was_started =
-            || unfinished_runs.iter().any(|(cluster, run)| (cluster, run) == (&intent.cluster, &intent.run));
+            || unfinished_runs.iter().any(|(cluster, run)| (cluster, run) == (&intent.cluster, &intent.run_id));
         intent.outcome_detail.as_deref() == Some(INTERRUPTED_OUTCOME_DETAIL)
-            && !known.contains(intent.step.as_str())
+            && !known.contains(intent.step_id.as_str())
             && was_started()
     };
     let unreported: Vec<_> = recent.iter().filter(is_unreported).cloned().collect();
@@ -110,7 +113,7 @@ fn highest_ids(connection: &Connection, query: &str) -> rusqlite::Result<BTreeMa
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let id: Option<String> = row.get(1)?;
-        let number = id.as_deref().map_or(0, rename_inheritance::numeric_suffix);
+        let number = id.as_deref().map_or(0, state_transfer_on_rename::numeric_suffix);
         let known: &mut u64 = highest.entry(row::column_text(row, 0)?).or_default();
         *known = number.max(*known);
     }
@@ -150,7 +153,7 @@ fn query_runs(connection: &Connection, query: &str) -> rusqlite::Result<Vec<(Str
 
 /// Loads the newest rows about incidents, runs and findings, and every harm, command and successors row. Skips bodies
 /// that are not JSON. Harms have no limit here, because a harm stops all actions until an operator acknowledges it.
-fn load_history(connection: &Connection) -> rusqlite::Result<Vec<NewRecord>> {
+fn load_history(connection: &Connection) -> rusqlite::Result<Vec<UnsavedRecord>> {
     let query = "SELECT cluster, at_ms, kind, body FROM (
             SELECT * FROM (SELECT seq, cluster, at_ms, kind, body FROM record
                            WHERE kind IN ('incident', 'run', 'finding') ORDER BY seq DESC LIMIT ?1)
@@ -163,13 +166,13 @@ fn load_history(connection: &Connection) -> rusqlite::Result<Vec<NewRecord>> {
 }
 
 /// The newest route of each cluster. Bodies that are not JSON are skipped.
-fn load_routes(connection: &Connection) -> rusqlite::Result<BTreeMap<String, ApiRouteBody>> {
+fn load_routes(connection: &Connection) -> rusqlite::Result<BTreeMap<String, ApiRouteRecordBody>> {
     let query = "SELECT cluster, at_ms, kind, body, max(seq) FROM record WHERE kind = 'route' AND json_valid(body) \
                  GROUP BY cluster";
     let mut statement = connection.prepare(query)?;
     let mut routes = BTreeMap::new();
     for row in statement.query_map([], parse_record)? {
-        if let Some(NewRecord { cluster, body: RecordBody::ApiRoute(route), .. }) = row? {
+        if let Some(UnsavedRecord { cluster, body: RecordBody::ApiRoute(route), .. }) = row? {
             routes.insert(cluster, route);
         }
     }
@@ -177,17 +180,17 @@ fn load_routes(connection: &Connection) -> rusqlite::Result<BTreeMap<String, Api
 }
 
 /// One record: cluster, time, kind and body. If damaged bytes are not valid text, the readable part counts.
-fn parse_record(row: &Row<'_>) -> rusqlite::Result<Option<NewRecord>> {
+fn parse_record(row: &Row<'_>) -> rusqlite::Result<Option<UnsavedRecord>> {
     let cluster = row::column_text(row, 0)?;
     let at_ms = row.get(1)?;
     let kind = row::column_text(row, 2)?;
     let json = serde_json::from_str(&row::column_text(row, 3)?).ok();
-    Ok(json.map(|json| NewRecord { cluster, at_ms, body: RecordBody::from_columns(&kind, &json) }))
+    Ok(json.map(|json| UnsavedRecord { cluster, at_ms, body: RecordBody::from_columns(&kind, &json) }))
 }
 
 /// Every intent in the journal, the oldest first, and the damaged ones. Which of them still count depends on the time,
 /// and is not decided here.
-fn load_intents(connection: &Connection) -> rusqlite::Result<(Vec<IntentRow>, UnreadableRows)> {
+fn load_intents(connection: &Connection) -> rusqlite::Result<(Vec<StepIntentRow>, UnreadableRows)> {
     let mut statement = connection.prepare(&format!("SELECT {INTENT_READ_COLUMNS} FROM intent ORDER BY rowid DESC"))?;
     let mut intents = Vec::new();
     let mut damaged = UnreadableRows::default();

@@ -9,17 +9,17 @@ use std::thread::JoinHandle;
 use defib_engine::time::UnixMs;
 use rusqlite::{Connection, OpenFlags, TransactionBehavior};
 
-use super::body::{JournalLossAckBody, RecordBody};
 use super::checksum::ChecksumWriter;
 use super::error::{JournalError, JournalLoss};
-use super::high_water_mark::{HighWaterMark, JournalPosition};
+use super::high_water_mark::{HighWaterMarkFile, JournalIdAndWriteCount};
 use super::lock::WriterLock;
-use super::open_files::OpenJournalFiles;
+use super::open_file_identity_check::OpenJournalFileIdentities;
 use super::prune::{self, RetentionLimits};
-use super::row::{self, INTENT_READ_COLUMNS, IntentOutcome, IntentRow, OutcomeRow, WriteBatch};
-use super::startup_state::{INTERRUPTED_OUTCOME_DETAIL, LoadedJournal};
+use super::record_body::{JournalLossAckBody, RecordBody};
+use super::row::{self, INTENT_READ_COLUMNS, StepIntentOutcome, StepIntentRow, StepOutcomeRow, WriteBatch};
+use super::startup_state::{INTERRUPTED_OUTCOME_DETAIL, JournalStartupState};
 use super::writer::{self, BUSY_TIMEOUT, JournalWriter, WriteJob};
-use super::{JOURNAL_FILE, permissions, records, schema};
+use super::{JOURNAL_FILE, engine_output_to_rows, permissions, schema};
 
 /// The maximum number of batches queued for the writer. Further batches are rejected.
 const QUEUE_CAPACITY: usize = 256;
@@ -41,7 +41,7 @@ pub struct Journal {
 #[derive(Debug)]
 pub struct OpenedJournal {
     pub journal: Journal,
-    pub startup_state: LoadedJournal,
+    pub startup_state: JournalStartupState,
     /// The time at which the journal was opened.
     pub opened_at: UnixMs,
 }
@@ -74,7 +74,7 @@ impl Journal {
     ///
     /// # Errors
     /// As for [`Journal::open`], except [`JournalError::Lost`].
-    pub fn open_simulated(dir: &Path, now: UnixMs) -> Result<OpenedJournal, JournalError> {
+    pub fn open_for_simulation(dir: &Path, now: UnixMs) -> Result<OpenedJournal, JournalError> {
         Journal::open_with(dir, now, JournalOpenOptions { simulated: true, ..JournalOpenOptions::default() })
     }
 
@@ -94,7 +94,7 @@ impl Journal {
         let text = format!("the journal {loss}; acknowledged by {operator}");
         let body = RecordBody::JournalLossAcknowledged(JournalLossAckBody { operator: operator.to_owned(), text });
         let (done, written) = std::sync::mpsc::channel();
-        let records = vec![records::new_process_record(body, now)];
+        let records = vec![engine_output_to_rows::new_daemon_wide_record(body, now)];
         journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| drop(done.send(result)));
         written.recv().unwrap_or(Err(JournalError::WriterExited)).map(|()| Some(loss))
     }
@@ -105,8 +105,8 @@ impl Journal {
         options: JournalOpenOptions,
     ) -> Result<OpenedJournal, JournalError> {
         let JournalOpenOptions { retention_limits: limits, simulated, loss_acknowledged } = options;
-        let marker = if simulated { None } else { Some(HighWaterMark::for_journal_dir(dir)) };
-        let check_loss = |found: Option<&JournalPosition>| -> Result<(), JournalError> {
+        let marker = if simulated { None } else { Some(HighWaterMarkFile::for_journal_dir(dir)) };
+        let check_loss = |found: Option<&JournalIdAndWriteCount>| -> Result<(), JournalError> {
             if !loss_acknowledged
                 && let Some(marker) = &marker
                 && let Some(loss) = marker.detect_loss(found)?
@@ -129,19 +129,19 @@ impl Journal {
         schema::migrate(&mut connection, &file)?;
         let read_error = JournalError::sqlite("read", &file);
         if loss_acknowledged {
-            JournalPosition::regenerate_id(&connection).map_err(JournalError::sqlite("write to", &file))?;
+            JournalIdAndWriteCount::regenerate_id(&connection).map_err(JournalError::sqlite("write to", &file))?;
         }
-        let position = JournalPosition::load(&connection).map_err(&read_error)?;
+        let position = JournalIdAndWriteCount::load(&connection).map_err(&read_error)?;
         check_loss(Some(&position))?;
         let interrupted = close_interrupted_intents(&mut connection, now)
             .map_err(JournalError::sqlite("close interrupted steps in", &file))?;
-        let loaded = LoadedJournal::load(&connection, interrupted).map_err(&read_error)?;
+        let loaded = JournalStartupState::load(&connection, interrupted).map_err(&read_error)?;
         prune::prune(&mut connection, &limits).map_err(JournalError::sqlite("prune", &file))?;
         writer::checkpoint_wal(&connection).map_err(JournalError::sqlite("write to", &file))?;
         if let Some(marker) = &marker {
             marker.advance_to(&position)?;
         }
-        let in_use = OpenJournalFiles::capture(FILES_IN_USE.iter().map(|name| dir.join(name)))?;
+        let in_use = OpenJournalFileIdentities::capture(FILES_IN_USE.iter().map(|name| dir.join(name)))?;
 
         let (sender, jobs) = sync_channel(QUEUE_CAPACITY);
         let writer = JournalWriter {
@@ -225,17 +225,17 @@ fn connect(file: &Path, max_pages: u32) -> Result<Connection, JournalError> {
 }
 
 /// Marks every open intent as *unknown* in one transaction, and returns those intents.
-fn close_interrupted_intents(connection: &mut Connection, now: UnixMs) -> rusqlite::Result<Vec<IntentRow>> {
+fn close_interrupted_intents(connection: &mut Connection, now: UnixMs) -> rusqlite::Result<Vec<StepIntentRow>> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let mut open_intents = transaction
         .prepare(&format!("SELECT {INTENT_READ_COLUMNS} FROM intent WHERE outcome IS NULL ORDER BY rowid"))?
         .query_map([], |row| Ok((row.get("rowid")?, row::read_intent(row)?.0)))?
-        .collect::<rusqlite::Result<Vec<(i64, IntentRow)>>>()?;
-    let mut checksums = ChecksumWriter::for_intents(&transaction)?;
+        .collect::<rusqlite::Result<Vec<(i64, StepIntentRow)>>>()?;
+    let mut checksums = ChecksumWriter::for_intent_table(&transaction)?;
     for (rowid, intent) in &mut open_intents {
-        let outcome = IntentOutcome::Unknown;
+        let outcome = StepIntentOutcome::Unknown;
         let detail = INTERRUPTED_OUTCOME_DETAIL.to_owned();
-        let ended = OutcomeRow { step: intent.step.clone(), outcome, detail, ended_at_ms: now.0 };
+        let ended = StepOutcomeRow { step_id: intent.step_id.clone(), outcome, detail, ended_at_ms: now.0 };
         writer::write_outcome(&transaction, *rowid, &ended, &mut checksums)?;
         intent.outcome = Some(ended.outcome);
         intent.outcome_detail = Some(ended.detail);

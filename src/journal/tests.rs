@@ -1,12 +1,12 @@
 //! Tests the journal against crashes, a full disk, corruption, a second writer and concurrent readers.
 
-mod bodies;
+mod cluster_and_node_renames;
 mod corruption;
 mod data_loss;
 mod pruning;
 mod reading;
+mod record_body_round_trips;
 mod recovery;
-mod renames;
 mod writing;
 
 use std::fs;
@@ -24,33 +24,37 @@ use super::*;
 const NOW: UnixMs = UnixMs(1_800_000_000_000);
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
-fn intent_row(step: &str, reserved_at_ms: i64) -> IntentRow {
-    IntentRow {
-        step: step.to_owned(),
-        run: "run-1".to_owned(),
-        incident: Some("incident-1".to_owned()),
+fn step_intent_row(step: &str, reserved_at_ms: i64) -> StepIntentRow {
+    StepIntentRow {
+        step_id: step.to_owned(),
+        run_id: "run-1".to_owned(),
+        incident_id: Some("incident-1".to_owned()),
         cluster: "lab".to_owned(),
         playbook: "restart-kubelet".to_owned(),
         action: "restart-service kubelet".to_owned(),
         node: "cp1".to_owned(),
         action_class: "service".to_owned(),
         reserved_at_ms,
-        ..IntentRow::default()
+        ..StepIntentRow::default()
     }
 }
 
-fn intent_batch(rows: Vec<IntentRow>) -> WriteBatch {
-    WriteBatch { intents: rows, ..WriteBatch::default() }
+fn step_intent_batch(rows: Vec<StepIntentRow>) -> WriteBatch {
+    WriteBatch { action_intents: rows, ..WriteBatch::default() }
 }
 
-fn outcome_batch(step: &str) -> WriteBatch {
-    let ended =
-        OutcomeRow { step: step.to_owned(), outcome: IntentOutcome::Done, detail: "ok".to_owned(), ended_at_ms: NOW.0 };
+fn step_outcome_batch(step: &str) -> WriteBatch {
+    let ended = StepOutcomeRow {
+        step_id: step.to_owned(),
+        outcome: StepIntentOutcome::Done,
+        detail: "ok".to_owned(),
+        ended_at_ms: NOW.0,
+    };
     WriteBatch { outcomes: vec![ended], ..WriteBatch::default() }
 }
 
-fn test_record(number: usize, at_ms: i64) -> NewRecord {
-    NewRecord {
+fn test_record(number: usize, at_ms: i64) -> UnsavedRecord {
+    UnsavedRecord {
         at_ms,
         cluster: if number.is_multiple_of(2) { "lab" } else { "home" }.to_owned(),
         body: raw_body(if number.is_multiple_of(3) { "finding" } else { "decision" }, json!({ "number": number })),
@@ -62,7 +66,7 @@ fn raw_body(kind: &str, body: Value) -> RecordBody {
     RecordBody::Unrecognized { kind: kind.to_owned(), body }
 }
 
-fn record_batch(rows: Vec<NewRecord>) -> WriteBatch {
+fn record_batch(rows: Vec<UnsavedRecord>) -> WriteBatch {
     WriteBatch { records: rows, ..WriteBatch::default() }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use defib_engine::interface::status::NodeMetrics;
 use defib_engine::observation::NodeName;
 
-use super::body::{ConditionChange, RecordBody};
+use super::record_body::{ConditionChange, RecordBody};
 
 /// Returns, by node: its VM ID, the guest on the same host that uses the most CPU, and whether defib gave the VM
 /// priority.
@@ -18,12 +18,12 @@ pub fn vm_metrics_by_node<'a>(rows: impl Iterator<Item = &'a RecordBody>) -> BTr
                 if finding.vm_id.is_none() && finding.template_vars.is_empty() {
                     continue;
                 }
-                let entry = metrics.entry(finding.scope.clone()).or_default();
+                let entry = metrics.entry(finding.node_or_cluster.clone()).or_default();
                 entry.vm_id = finding.vm_id.or(entry.vm_id);
                 entry.busiest_guest_id = finding.busiest_guest_id.or(entry.busiest_guest_id);
-                entry.placeholder_values.extend(finding.template_vars.clone());
+                entry.next_step_placeholder_values.extend(finding.template_vars.clone());
             }
-            RecordBody::RunDecision(run) => {
+            RecordBody::RunSelected(run) => {
                 run_targets.insert(&run.run, &run.node);
             }
             RecordBody::StepOutcome(step) if step.has_raised_vm_priority() => {

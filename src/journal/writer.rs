@@ -10,11 +10,11 @@ use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, 
 
 use super::checksum::ChecksumWriter;
 use super::error::JournalError;
-use super::high_water_mark::{HighWaterMark, JournalPosition};
-use super::open_files::OpenJournalFiles;
+use super::high_water_mark::{HighWaterMarkFile, JournalIdAndWriteCount};
+use super::open_file_identity_check::OpenJournalFileIdentities;
 use super::prune::{self, RetentionLimits};
-use super::row::{INTENT_COLUMNS, IntentRow, NewRecord, OutcomeRow, RECORD_VERSION, WriteBatch};
-use super::{RecordBody, records, rename_inheritance, uptime};
+use super::row::{INTENT_COLUMNS, RECORD_VERSION, StepIntentRow, StepOutcomeRow, UnsavedRecord, WriteBatch};
+use super::{RecordBody, daily_cluster_uptime, engine_output_to_rows, state_transfer_on_rename};
 
 /// The maximum number of batches per commit. Bounds the latency of the first batch.
 const MAX_BATCHES_PER_COMMIT: usize = 64;
@@ -46,9 +46,9 @@ pub(super) struct JournalWriter {
     pub(super) database_path: PathBuf,
     pub(super) retention_limits: RetentionLimits,
     pub(super) jobs: Receiver<WriteJob>,
-    pub(super) open_files: OpenJournalFiles,
+    pub(super) open_files: OpenJournalFileIdentities,
     /// `None` for a simulation's journal, which needs no marker file.
-    pub(super) high_water_mark: Option<HighWaterMark>,
+    pub(super) high_water_mark: Option<HighWaterMarkFile>,
 }
 
 impl JournalWriter {
@@ -76,7 +76,9 @@ impl JournalWriter {
     /// Returns `first` and the batches queued behind it. An intent ends the group, so that nothing delays it further.
     fn collect_group(&self, first: WriteJob) -> Vec<WriteJob> {
         let mut group = vec![first];
-        while group.len() < MAX_BATCHES_PER_COMMIT && group.last().is_some_and(|job| job.batch.intents.is_empty()) {
+        while group.len() < MAX_BATCHES_PER_COMMIT
+            && group.last().is_some_and(|job| job.batch.action_intents.is_empty())
+        {
             match self.jobs.try_recv() {
                 Ok(job) => group.push(job),
                 Err(_) => break,
@@ -131,20 +133,24 @@ impl JournalWriter {
 
     /// Commits the batches in one transaction. If any of them restricts later actions, returns the journal's new write
     /// count.
-    fn commit_all(&mut self, batches: &[&WriteBatch]) -> Result<Option<JournalPosition>, JournalError> {
+    fn commit_all(&mut self, batches: &[&WriteBatch]) -> Result<Option<JournalIdAndWriteCount>, JournalError> {
         let to_error = JournalError::sqlite("write to", &self.database_path);
         let transaction =
             self.connection.transaction_with_behavior(TransactionBehavior::Immediate).map_err(&to_error)?;
         for batch in batches {
-            if !batch.uptime_increments.is_empty() {
-                uptime::add_daily_uptime(&transaction, &batch.uptime_increments, self.retention_limits.max_uptime_rows)
-                    .map_err(&to_error)?;
+            if !batch.cluster_availability_increments.is_empty() {
+                daily_cluster_uptime::add_daily_uptime(
+                    &transaction,
+                    &batch.cluster_availability_increments,
+                    self.retention_limits.max_uptime_rows,
+                )
+                .map_err(&to_error)?;
             }
             insert_batch(&transaction, batch, &to_error)?;
         }
-        let position = if batches.iter().any(|batch| batch.affects_later_processes()) {
-            JournalPosition::increment_entry_count(&transaction).map_err(&to_error)?;
-            Some(JournalPosition::load(&transaction).map_err(&to_error)?)
+        let position = if batches.iter().any(|batch| batch.restricts_later_actions()) {
+            JournalIdAndWriteCount::increment_restricting_write_count(&transaction).map_err(&to_error)?;
+            Some(JournalIdAndWriteCount::load(&transaction).map_err(&to_error)?)
         } else {
             None
         };
@@ -154,13 +160,13 @@ impl JournalWriter {
 
     /// Ensures that the next process finds the commit before any caller is told that it is durable. Entries that
     /// restrict later actions are also checkpointed, so that they survive the loss of the write-ahead log.
-    fn make_durable(&mut self, committed: Option<JournalPosition>) -> Result<(), JournalError> {
+    fn make_durable(&mut self, committed: Option<JournalIdAndWriteCount>) -> Result<(), JournalError> {
         self.open_files.check_not_replaced()?;
         let Some(position) = committed else { return Ok(()) };
         if let Err(error) = checkpoint_wal(&self.connection) {
             tracing::warn!(file = %self.database_path.display(), %error, "cannot checkpoint the journal's write-ahead log");
         }
-        self.open_files.allow_shrink();
+        self.open_files.reset_expected_file_lengths();
         if let Some(marker) = &self.high_water_mark {
             marker.advance_to(&position)?;
         }
@@ -197,38 +203,43 @@ fn insert_batch(
     batch: &WriteBatch,
     to_error: &SqliteErrorMapper<'_>,
 ) -> Result<(), JournalError> {
-    if let Some((at_ms, watched)) = &batch.watched_machines_since {
-        for successors in rename_inheritance::machine_table::update_machines(transaction, watched).map_err(to_error)? {
-            uptime::transfer_daily_uptime(transaction, &successors).map_err(to_error)?;
-            let record = records::new_process_record(RecordBody::Renames(successors), UnixMs(*at_ms));
+    if let Some((at_ms, watched)) = &batch.start_time_and_watched_machines {
+        for successors in
+            state_transfer_on_rename::machine_table::update_machines(transaction, watched).map_err(to_error)?
+        {
+            daily_cluster_uptime::transfer_daily_uptime(transaction, &successors).map_err(to_error)?;
+            let record = engine_output_to_rows::new_daemon_wide_record(
+                RecordBody::ClusterOrNodeRenames(successors),
+                UnixMs(*at_ms),
+            );
             insert_records(transaction, &[record], to_error)?;
         }
     }
-    if !batch.intents.is_empty() {
-        insert_intents(transaction, &batch.intents).map_err(to_error)?;
+    if !batch.action_intents.is_empty() {
+        insert_intents(transaction, &batch.action_intents).map_err(to_error)?;
     }
     if !batch.outcomes.is_empty() {
-        let mut checksums = ChecksumWriter::for_intents(transaction).map_err(to_error)?;
+        let mut checksums = ChecksumWriter::for_intent_table(transaction).map_err(to_error)?;
         for ended in &batch.outcomes {
             let sql = "SELECT rowid FROM intent WHERE step = ?1 AND outcome IS NULL";
-            let rowid = transaction.query_row(sql, [&ended.step], |row| row.get(0)).optional().map_err(to_error)?;
-            let Some(rowid) = rowid else { return Err(JournalError::NoOpenIntent(ended.step.clone())) };
+            let rowid = transaction.query_row(sql, [&ended.step_id], |row| row.get(0)).optional().map_err(to_error)?;
+            let Some(rowid) = rowid else { return Err(JournalError::StepNotInProgress(ended.step_id.clone())) };
             write_outcome(transaction, rowid, ended, &mut checksums).map_err(to_error)?;
         }
     }
     if batch.records.is_empty() { Ok(()) } else { insert_records(transaction, &batch.records, to_error) }
 }
 
-fn insert_intents(transaction: &Transaction<'_>, intents: &[IntentRow]) -> rusqlite::Result<()> {
-    let mut checksums = ChecksumWriter::for_intents(transaction)?;
+fn insert_intents(transaction: &Transaction<'_>, intents: &[StepIntentRow]) -> rusqlite::Result<()> {
+    let mut checksums = ChecksumWriter::for_intent_table(transaction)?;
     let mut statement = transaction.prepare(&format!(
         "INSERT INTO intent ({INTENT_COLUMNS}) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14)"
     ))?;
     for intent in intents {
         statement.execute(params![
-            intent.step,
-            intent.run,
-            intent.incident,
+            intent.step_id,
+            intent.run_id,
+            intent.incident_id,
             intent.cluster,
             intent.playbook,
             intent.action,
@@ -248,10 +259,10 @@ fn insert_intents(transaction: &Transaction<'_>, intents: &[IntentRow]) -> rusql
 
 fn insert_records(
     transaction: &Transaction<'_>,
-    records: &[NewRecord],
+    records: &[UnsavedRecord],
     to_error: &SqliteErrorMapper<'_>,
 ) -> Result<(), JournalError> {
-    let mut checksums = ChecksumWriter::for_records(transaction).map_err(to_error)?;
+    let mut checksums = ChecksumWriter::for_record_table(transaction).map_err(to_error)?;
     let mut statement = transaction
         .prepare("INSERT INTO record (at_ms, cluster, kind, version, body) VALUES (?1, ?2, ?3, ?4, ?5)")
         .map_err(to_error)?;
@@ -260,7 +271,7 @@ fn insert_records(
         let (kind, body) = columns.map_err(to_error)?;
         let body = body.to_string();
         // The size of the configuration bounds the successor record, and no successor may be omitted.
-        if body.len() > MAX_BODY_BYTES && !matches!(record.body, RecordBody::Renames(_)) {
+        if body.len() > MAX_BODY_BYTES && !matches!(record.body, RecordBody::ClusterOrNodeRenames(_)) {
             return Err(JournalError::RecordTooLarge { kind, bytes: body.len(), limit: MAX_BODY_BYTES });
         }
         statement.execute(params![record.at_ms, record.cluster, kind, RECORD_VERSION, body]).map_err(to_error)?;
@@ -273,11 +284,11 @@ fn insert_records(
 pub(super) fn write_outcome(
     connection: &Connection,
     rowid: i64,
-    ended: &OutcomeRow,
+    ended: &StepOutcomeRow,
     checksums: &mut ChecksumWriter<'_>,
 ) -> rusqlite::Result<()> {
     let was_valid = checksums.has_valid_checksum(rowid)?;
-    let OutcomeRow { outcome, detail, ended_at_ms, .. } = ended;
+    let StepOutcomeRow { outcome, detail, ended_at_ms, .. } = ended;
     connection.execute(
         "UPDATE intent SET outcome = ?2, detail = ?3, ended_at_ms = ?4 WHERE rowid = ?1",
         params![rowid, outcome.name(), truncate_detail(detail), ended_at_ms],

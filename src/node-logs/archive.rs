@@ -10,12 +10,12 @@ use std::path::Path;
 
 use crate::store::append_to_file;
 use crate::{
-    LogDirectory, LogLine, LogReader, LogStream, NodeLog, encode_file_name, ignore_not_found, list_dir, modified_at_ms,
-    round_up_to_blocks, second_level_dirs,
+    LogLine, LogReader, LogStream, NodeLogDirectory, ReceivedLogsRoot, encode_file_name, ignore_not_found, list_dir,
+    modified_at_ms, round_up_to_blocks, second_level_dirs,
 };
 
 /// Archives get the disk limit divided by this number.
-pub(super) const ARCHIVE_QUOTA_DIVISOR: u64 = 4;
+pub(super) const INCIDENT_ARCHIVE_QUOTA_DIVISOR: u64 = 4;
 /// Number of maximum-size archives that fit in the archive quota.
 const FULL_ARCHIVE_COUNT: u64 = 4;
 /// How long before its incident an archive starts.
@@ -23,7 +23,7 @@ const LOOKBACK_MS: i64 = 10 * 60_000;
 
 /// An open incident whose logs are archived.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ArchivedIncident {
+pub struct IncidentToArchive {
     pub cluster: String,
     /// The incident ID, such as `I-7`.
     pub id: String,
@@ -33,25 +33,29 @@ pub struct ArchivedIncident {
 /// Writes the incident archives. Performs blocking disk I/O.
 #[derive(Debug)]
 pub struct IncidentLogArchiver {
-    log_dir: LogDirectory,
+    log_dir: ReceivedLogsRoot,
     /// The quota of all archives together.
-    bytes_max: u64,
-    open_archives: BTreeMap<ArchivedIncident, Vec<StreamArchive>>,
+    total_archive_quota_bytes: u64,
+    open_archives: BTreeMap<IncidentToArchive, Vec<StreamArchive>>,
 }
 
 /// The archive of one log stream of one node.
 #[derive(Debug)]
 struct StreamArchive {
     source: LogReader,
-    destination: NodeLog,
+    destination: NodeLogDirectory,
     stream: LogStream,
     remaining_bytes: u64,
 }
 
 impl IncidentLogArchiver {
     /// `bytes_max` is the limit of the whole log directory.
-    pub fn new(log_dir: LogDirectory, bytes_max: u64) -> IncidentLogArchiver {
-        IncidentLogArchiver { log_dir, bytes_max: bytes_max / ARCHIVE_QUOTA_DIVISOR, open_archives: BTreeMap::new() }
+    pub fn new(log_dir: ReceivedLogsRoot, bytes_max: u64) -> IncidentLogArchiver {
+        IncidentLogArchiver {
+            log_dir,
+            total_archive_quota_bytes: bytes_max / INCIDENT_ARCHIVE_QUOTA_DIVISOR,
+            open_archives: BTreeMap::new(),
+        }
     }
 
     /// Archives the lines received since the last call, for the open incidents and one final time for those that
@@ -59,7 +63,7 @@ impl IncidentLogArchiver {
     ///
     /// # Errors
     /// The directory cannot be read or written. The next call resumes.
-    pub fn archive_new_lines(&mut self, open_incidents: &[ArchivedIncident], now_ms: i64) -> io::Result<()> {
+    pub fn archive_new_lines(&mut self, open_incidents: &[IncidentToArchive], now_ms: i64) -> io::Result<()> {
         let closed: Vec<_> =
             self.open_archives.extract_if(.., |incident, _| !open_incidents.contains(incident)).collect();
         let mut grown = false;
@@ -84,21 +88,21 @@ impl IncidentLogArchiver {
 
     fn start_archive(
         &self,
-        ArchivedIncident { cluster, id, control_plane_nodes: nodes }: &ArchivedIncident,
+        IncidentToArchive { cluster, id, control_plane_nodes: nodes }: &IncidentToArchive,
         now_ms: i64,
     ) -> io::Result<Vec<StreamArchive>> {
         let control_planes: Vec<String> = nodes.iter().map(|node| encode_file_name(node)).collect();
         let mut workers: Vec<String> =
             self.log_dir.list_node_logs(cluster)?.into_iter().map(|(name, _)| name).collect();
         workers.retain(|name| !control_planes.contains(name));
-        let quota = self.bytes_max / FULL_ARCHIVE_COUNT;
+        let quota = self.total_archive_quota_bytes / FULL_ARCHIVE_COUNT;
         let mut stream_archives = Vec::new();
         let groups = [(control_planes, &LogStream::ALL[..], quota / 4 * 3), (workers, &[LogStream::Kernel], quota / 4)];
         for (names, streams, quota) in groups {
             let quota = quota / (names.len() * streams.len()).max(1) as u64;
             for (name, &stream) in names.iter().flat_map(|name| streams.iter().map(move |stream| (name, stream))) {
-                let source = NodeLog(self.log_dir.nodes_dir().join(encode_file_name(cluster)).join(name));
-                let destination = NodeLog(self.log_dir.incident_dir(cluster, id).join(name));
+                let source = NodeLogDirectory(self.log_dir.nodes_dir().join(encode_file_name(cluster)).join(name));
+                let destination = NodeLogDirectory(self.log_dir.incident_dir(cluster, id).join(name));
                 // The archive may already exist: the incident may have reopened, or defib may have restarted.
                 let last_ms = destination
                     .read_since(&[stream], i64::MIN)
@@ -124,7 +128,7 @@ impl IncidentLogArchiver {
         archives.sort();
         let mut total: u64 = archives.iter().map(|(_, bytes, _)| bytes).sum();
         for (_, bytes, archive_dir) in archives {
-            if total > self.bytes_max {
+            if total > self.total_archive_quota_bytes {
                 ignore_not_found(std::fs::remove_dir_all(archive_dir))?;
                 total -= bytes;
             }
@@ -135,10 +139,10 @@ impl IncidentLogArchiver {
 
 impl StreamArchive {
     /// Copies the newest existing lines, using at most half of the quota.
-    fn copy_backlog(&mut self, log_dir: &LogDirectory) -> io::Result<()> {
+    fn copy_backlog(&mut self, log_dir: &ReceivedLogsRoot) -> io::Result<()> {
         let mut newest = VecDeque::new();
         let mut bytes = 0;
-        for line in self.source.by_ref().filter(is_evidence) {
+        for line in self.source.by_ref().filter(should_archive_line) {
             let encoded = line?.to_json_line();
             bytes += encoded.len() as u64;
             newest.push_back(encoded);
@@ -151,10 +155,10 @@ impl StreamArchive {
     }
 
     /// Copies newly received lines until the quota is used up. Returns whether any were copied.
-    fn copy_new_lines(&mut self, log_dir: &LogDirectory) -> io::Result<bool> {
+    fn copy_new_lines(&mut self, log_dir: &ReceivedLogsRoot) -> io::Result<bool> {
         let mut bytes = Vec::new();
         while self.remaining_bytes > 0
-            && let Some(line) = self.source.find(is_evidence)
+            && let Some(line) = self.source.find(should_archive_line)
         {
             let encoded = line?.to_json_line();
             let encoded_len = encoded.len() as u64;
@@ -166,7 +170,7 @@ impl StreamArchive {
         self.write(log_dir, &bytes)
     }
 
-    fn write(&self, log_dir: &LogDirectory, bytes: &[u8]) -> io::Result<bool> {
+    fn write(&self, log_dir: &ReceivedLogsRoot, bytes: &[u8]) -> io::Result<bool> {
         if bytes.is_empty() {
             return Ok(false);
         }
@@ -175,7 +179,7 @@ impl StreamArchive {
 }
 
 /// Filters out API request logs. Talos logs four lines per API call, and in an outage most calls are defib's own.
-fn is_evidence(line: &io::Result<LogLine>) -> bool {
+fn should_archive_line(line: &io::Result<LogLine>) -> bool {
     !line.as_ref().is_ok_and(|line| matches!(line.service.as_str(), "machined" | "apid") && line.level == "info")
 }
 

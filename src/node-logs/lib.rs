@@ -12,7 +12,7 @@
 //!
 //! Each of these directories contains the files `kernel.NUMBER.jsonl` and `services.NUMBER.jsonl`, with one [`LogLine`]
 //! per line. Any host on the network can send a line, so only the source address identifies the node. Lines are
-//! interpreted in `observe::poll::received_logs`.
+//! interpreted in `probing::poll::received_logs`.
 
 mod archive;
 mod line;
@@ -30,40 +30,40 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-pub use archive::{ArchivedIncident, IncidentLogArchiver};
+pub use archive::{IncidentLogArchiver, IncidentToArchive};
 pub use line::{KernelLogFields, LogLine, LogStream};
 pub use read::LogReader;
 pub use receive::LogReceiver;
-pub use senders::SenderRegistry;
+pub use senders::SenderAddressMap;
 
 /// The root directory of all received logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogDirectory(PathBuf);
+pub struct ReceivedLogsRoot(PathBuf);
 
 /// The log directory of one node, or of all unknown senders.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct NodeLog(PathBuf);
+pub struct NodeLogDirectory(PathBuf);
 
-impl LogDirectory {
+impl ReceivedLogsRoot {
     /// Returns the log directory inside the journal directory.
-    pub fn in_journal_dir(journal: &Path) -> LogDirectory {
-        LogDirectory(journal.join("logs"))
+    pub fn in_journal_dir(journal: &Path) -> ReceivedLogsRoot {
+        ReceivedLogsRoot(journal.join("logs"))
     }
 
-    pub fn node_log(&self, cluster: &str, node: &str) -> NodeLog {
-        NodeLog(self.nodes_dir().join(encode_file_name(cluster)).join(encode_file_name(node)))
+    pub fn node_log(&self, cluster: &str, node: &str) -> NodeLogDirectory {
+        NodeLogDirectory(self.nodes_dir().join(encode_file_name(cluster)).join(encode_file_name(node)))
     }
 
     /// Returns the log for addresses that belong to no node.
-    pub fn unknown_senders_log(&self) -> NodeLog {
-        NodeLog(self.0.join("unknown"))
+    pub fn unknown_senders_log(&self) -> NodeLogDirectory {
+        NodeLogDirectory(self.0.join("unknown"))
     }
 
     /// Lists the node logs of a cluster, sorted by node name.
     ///
     /// # Errors
     /// The directory cannot be read.
-    pub fn list_node_logs(&self, cluster: &str) -> io::Result<Vec<(String, NodeLog)>> {
+    pub fn list_node_logs(&self, cluster: &str) -> io::Result<Vec<(String, NodeLogDirectory)>> {
         list_log_dirs(&self.nodes_dir().join(encode_file_name(cluster)))
     }
 
@@ -71,7 +71,7 @@ impl LogDirectory {
     ///
     /// # Errors
     /// The directory cannot be read.
-    pub fn list_incident_logs(&self, cluster: &str, incident: &str) -> io::Result<Vec<(String, NodeLog)>> {
+    pub fn list_incident_logs(&self, cluster: &str, incident: &str) -> io::Result<Vec<(String, NodeLogDirectory)>> {
         list_log_dirs(&self.incident_dir(cluster, incident))
     }
 
@@ -112,19 +112,19 @@ impl LogDirectory {
     }
 }
 
-impl AsRef<Path> for LogDirectory {
+impl AsRef<Path> for ReceivedLogsRoot {
     fn as_ref(&self) -> &Path {
         &self.0
     }
 }
 
-impl AsRef<Path> for NodeLog {
+impl AsRef<Path> for NodeLogDirectory {
     fn as_ref(&self) -> &Path {
         &self.0
     }
 }
 
-impl NodeLog {
+impl NodeLogDirectory {
     /// Returns when the last line arrived, in Unix milliseconds, or `None` if the log is empty.
     ///
     /// # Errors
@@ -177,8 +177,8 @@ fn encode_file_name(name: &str) -> String {
     encoded
 }
 
-fn list_log_dirs(dir: &Path) -> io::Result<Vec<(String, NodeLog)>> {
-    let with_name = |path: PathBuf| Some((path.file_name()?.to_str()?.to_owned(), NodeLog(path)));
+fn list_log_dirs(dir: &Path) -> io::Result<Vec<(String, NodeLogDirectory)>> {
+    let with_name = |path: PathBuf| Some((path.file_name()?.to_str()?.to_owned(), NodeLogDirectory(path)));
     Ok(list_dir(dir)?.into_iter().filter(|path| path.is_dir()).filter_map(with_name).collect())
 }
 

@@ -1,14 +1,14 @@
 //! Parsers that extract evidence from the logs of the kernel, the kubelet, containers and Talos.
 
-pub mod config_apply;
+pub mod apiserver_exit_reason;
+mod apiserver_pod_errors;
 pub mod disk_errors;
 pub mod dmesg;
-pub mod exit_logs;
 pub mod image_pull;
 pub mod kernel_stalls;
 pub mod klog;
 mod log_time;
-mod pod_errors;
+pub mod talos_config_apply;
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -1,4 +1,4 @@
-//! Reads the lines of a [`NodeLog`] while the receiver appends to its files and deletes the old ones.
+//! Reads the lines of a [`NodeLogDirectory`] while the receiver appends to its files and deletes the old ones.
 //!
 //! Only complete lines are read. A line truncated by a crash is skipped.
 
@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 
-use crate::{LogLine, LogStream, NodeLog, ignore_not_found, modified_at_ms};
+use crate::{LogLine, LogStream, NodeLogDirectory, ignore_not_found, modified_at_ms};
 
 /// Maximum size of one read. Many times the size of the longest line.
 const MAX_READ_BYTES: u64 = 128 * 1_024;
@@ -20,7 +20,7 @@ pub struct LogReader(Vec<StreamCursor>);
 /// The read position in one stream.
 #[derive(Debug)]
 struct StreamCursor {
-    log: NodeLog,
+    log: NodeLogDirectory,
     stream: LogStream,
     since_ms: i64,
     segment_number: u64,
@@ -30,7 +30,7 @@ struct StreamCursor {
     at_end: bool,
 }
 
-impl NodeLog {
+impl NodeLogDirectory {
     /// Returns a reader for the lines of `streams` that arrived at or after `since_ms`.
     pub fn read_since(&self, streams: &[LogStream], since_ms: i64) -> LogReader {
         let new_cursor = |&stream: &LogStream| StreamCursor {

@@ -25,7 +25,7 @@ use tokio::time::sleep;
 
 use crate::senders::ClusterAndNodeName;
 use crate::store::LogStore;
-use crate::{LogDirectory, LogLine, SenderRegistry, ignore_not_found};
+use crate::{LogLine, ReceivedLogsRoot, SenderAddressMap, ignore_not_found};
 
 /// Longer lines are dropped. Talos applies the same limit when it reads from a service.
 pub(super) const MAX_LINE_BYTES: usize = 64 * 1_024;
@@ -75,10 +75,10 @@ impl SenderLimits {
 #[derive(Debug)]
 pub struct LogReceiver {
     listen: SocketAddr,
-    bytes_max: u64,
+    max_storage_bytes: u64,
     pub(super) max_connections: usize,
-    log_dir: LogDirectory,
-    senders: SenderRegistry,
+    log_dir: ReceivedLogsRoot,
+    senders: SenderAddressMap,
     clock: Clock,
     health: SubsystemHealthReporter,
     state: Mutex<ReceiverState>,
@@ -126,13 +126,18 @@ impl LeakyBucket {
 
 impl LogReceiver {
     /// Creates a receiver. Does not bind any socket.
-    pub fn new(logs: LogReceiverConfig, log_dir: LogDirectory, senders: SenderRegistry, clock: Clock) -> LogReceiver {
+    pub fn new(
+        logs: LogReceiverConfig,
+        log_dir: ReceivedLogsRoot,
+        senders: SenderAddressMap,
+        clock: Clock,
+    ) -> LogReceiver {
         let LogReceiverConfig { listen_address: listen, max_storage_bytes: bytes_max } = logs;
         let health = SubsystemHealthReporter::new(SubsystemKind::LogReceiver, &listen.to_string());
         let connections_max = MAX_CONNECTIONS;
         LogReceiver {
             listen,
-            bytes_max,
+            max_storage_bytes: bytes_max,
             max_connections: connections_max,
             log_dir,
             senders,
@@ -197,7 +202,7 @@ impl LogReceiver {
     fn prepare_store(&self, state: &mut ReceiverState, now_ms: i64) -> io::Result<()> {
         let store = match &mut state.store {
             Some(store) => store,
-            none => none.insert(LogStore::open(&self.log_dir, self.bytes_max)?),
+            none => none.insert(LogStore::open(&self.log_dir, self.max_storage_bytes)?),
         };
         store.delete_expired_segments(now_ms)?;
         let path = self.log_dir.lock_path();
@@ -274,7 +279,7 @@ impl LogReceiver {
         let mut splitter = LineSplitter::default();
         let mut cost = 0;
         loop {
-            let wait = self.charge(from, cost, |sender| &mut sender.tcp);
+            let wait = self.charge_rate_limit(from, cost, |sender| &mut sender.tcp);
             if !wait.is_zero() {
                 sleep(wait).await;
             }
@@ -285,7 +290,7 @@ impl LogReceiver {
             cost = batch.cost;
             self.store_batch(batch);
             if len == 0 {
-                self.charge(from, cost, |sender| &mut sender.tcp);
+                self.charge_rate_limit(from, cost, |sender| &mut sender.tcp);
                 return;
             }
             // Yield so that a fast sender cannot starve the others.
@@ -302,9 +307,9 @@ impl LogReceiver {
             };
             let from = from.ip().to_canonical();
             let mut batch = self.new_batch(from);
-            if self.charge(from, 0, |sender| &mut sender.udp).is_zero() {
+            if self.charge_rate_limit(from, 0, |sender| &mut sender.udp).is_zero() {
                 batch.push_line(&bytes[..len]);
-                self.charge(from, batch.cost, |sender| &mut sender.udp);
+                self.charge_rate_limit(from, batch.cost, |sender| &mut sender.udp);
             } else {
                 batch.dropped += 1;
             }
@@ -317,7 +322,12 @@ impl LogReceiver {
     }
 
     /// Counts bytes against a sender's rate limit. Returns how long the sender must wait.
-    fn charge(&self, from: IpAddr, bytes: u64, bucket: fn(&mut SenderState) -> &mut LeakyBucket) -> Duration {
+    fn charge_rate_limit(
+        &self,
+        from: IpAddr,
+        bytes: u64,
+        bucket: fn(&mut SenderState) -> &mut LeakyBucket,
+    ) -> Duration {
         let node = self.senders.resolve_sender(from).0;
         let limits = SenderLimits::for_node(node.as_ref());
         bucket(self.lock_state().sender_states.entry(node).or_default()).add(bytes, limits, self.clock.monotonic_now())

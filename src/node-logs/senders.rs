@@ -25,7 +25,7 @@ pub(super) enum SenderPriority {
 ///
 /// Each setter takes `(cluster, node, address)` tuples and replaces all addresses of its kind.
 #[derive(Clone, Debug, Default)]
-pub struct SenderRegistry(Arc<Mutex<SenderAddresses>>);
+pub struct SenderAddressMap(Arc<Mutex<SenderAddresses>>);
 
 #[derive(Debug, Default)]
 struct SenderAddresses {
@@ -34,7 +34,7 @@ struct SenderAddresses {
     discovered: AddressOwners,
 }
 
-impl SenderRegistry {
+impl SenderAddressMap {
     /// Sets the addresses of the configured nodes.
     pub fn set_configured_nodes(&self, nodes: impl IntoIterator<Item = (String, String, IpAddr)>) {
         self.lock_addresses().configured = index_by_address(nodes);

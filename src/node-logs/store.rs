@@ -10,13 +10,14 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use crate::archive::ARCHIVE_QUOTA_DIVISOR;
+use crate::archive::INCIDENT_ARCHIVE_QUOTA_DIVISOR;
 use crate::{
-    LogDirectory, LogLine, LogStream, NodeLog, ignore_not_found, modified_at_ms, round_up_to_blocks, second_level_dirs,
+    LogLine, LogStream, NodeLogDirectory, ReceivedLogsRoot, ignore_not_found, modified_at_ms, round_up_to_blocks,
+    second_level_dirs,
 };
 
 /// Unknown senders get the disk limit divided by this number.
-const UNKNOWN_QUOTA_DIVISOR: u64 = 16;
+const UNKNOWN_SENDER_QUOTA_DIVISOR: u64 = 16;
 /// Approximate size of one write, and the minimum target size of a segment.
 const CHUNK_BYTES: usize = 8 * 1_024;
 /// Segments are deleted after a week, so that removed nodes do not use disk space forever.
@@ -25,10 +26,10 @@ const RETENTION_MS: i64 = 7 * 24 * 3_600_000;
 /// The log segments of all senders.
 #[derive(Debug)]
 pub(super) struct LogStore {
-    log_dir: LogDirectory,
+    log_dir: ReceivedLogsRoot,
     /// The limit of the whole log directory.
     bytes_max: u64,
-    streams: BTreeMap<(NodeLog, LogStream), StreamSegments>,
+    streams: BTreeMap<(NodeLogDirectory, LogStream), StreamSegments>,
 }
 
 /// The segments of one stream.
@@ -46,21 +47,26 @@ struct StreamSegments {
 struct LogSegment {
     number: u64,
     bytes: u64,
-    last_ms: i64,
+    last_written_at_ms: i64,
 }
 
 impl LogStore {
     /// Scans the existing segments and deletes those that exceed the limit.
-    pub(super) fn open(log_dir: &LogDirectory, bytes_max: u64) -> io::Result<LogStore> {
+    pub(super) fn open(log_dir: &ReceivedLogsRoot, bytes_max: u64) -> io::Result<LogStore> {
         let mut store = LogStore { log_dir: log_dir.clone(), bytes_max, streams: BTreeMap::new() };
-        let mut logs: Vec<NodeLog> = second_level_dirs(&log_dir.nodes_dir())?.into_iter().map(NodeLog).collect();
+        let mut logs: Vec<NodeLogDirectory> =
+            second_level_dirs(&log_dir.nodes_dir())?.into_iter().map(NodeLogDirectory).collect();
         logs.push(log_dir.unknown_senders_log());
         for log in logs {
             for stream in LogStream::ALL {
                 for number in log.segment_numbers(stream)? {
                     let Some(file) = ignore_not_found(log.segment_path(stream, number).metadata())? else { continue };
                     let files = store.streams.entry((log.clone(), stream)).or_default();
-                    files.segments.push_back(LogSegment { number, bytes: file.len(), last_ms: modified_at_ms(&file) });
+                    files.segments.push_back(LogSegment {
+                        number,
+                        bytes: file.len(),
+                        last_written_at_ms: modified_at_ms(&file),
+                    });
                     files.disk_bytes += round_up_to_blocks(file.len());
                 }
             }
@@ -70,7 +76,7 @@ impl LogStore {
     }
 
     /// Appends lines of one sender.
-    pub(super) fn append(&mut self, log: &NodeLog, lines: &[LogLine]) -> io::Result<()> {
+    pub(super) fn append(&mut self, log: &NodeLogDirectory, lines: &[LogLine]) -> io::Result<()> {
         for stream in LogStream::ALL {
             let mut chunk = Vec::new();
             let mut lines = lines.iter().filter(|line| line.stream() == stream).peekable();
@@ -84,7 +90,7 @@ impl LogStore {
         Ok(())
     }
 
-    fn write_chunk(&mut self, log: &NodeLog, stream: LogStream, chunk: &[u8], now_ms: i64) -> io::Result<()> {
+    fn write_chunk(&mut self, log: &NodeLogDirectory, stream: LogStream, chunk: &[u8], now_ms: i64) -> io::Result<()> {
         // Split a stream's share into several segments, so that it never loses all its lines at once.
         let max_segment_bytes = (self.bytes_max / (8 * self.streams.len().max(32) as u64)).max(CHUNK_BYTES as u64);
         let files = self.streams.entry((log.clone(), stream)).or_default();
@@ -106,7 +112,7 @@ impl LogStore {
         if bytes == 0 {
             let _ = std::fs::remove_file(log.segment_path(stream, number));
         } else {
-            files.segments.push_back(LogSegment { number, bytes, last_ms: now_ms });
+            files.segments.push_back(LogSegment { number, bytes, last_written_at_ms: now_ms });
         }
         files.disk_bytes = files.disk_bytes - round_up_to_blocks(previous_bytes) + round_up_to_blocks(bytes);
         written?;
@@ -116,8 +122,8 @@ impl LogStore {
     fn enforce_quota(&mut self) -> io::Result<()> {
         let unknown = self.log_dir.unknown_senders_log();
         let limits = [
-            (Some(&unknown), self.bytes_max / UNKNOWN_QUOTA_DIVISOR),
-            (None, self.bytes_max - self.bytes_max / ARCHIVE_QUOTA_DIVISOR),
+            (Some(&unknown), self.bytes_max / UNKNOWN_SENDER_QUOTA_DIVISOR),
+            (None, self.bytes_max - self.bytes_max / INCIDENT_ARCHIVE_QUOTA_DIVISOR),
         ];
         for (only_log, limit) in limits {
             loop {
@@ -136,7 +142,7 @@ impl LogStore {
     /// Deletes the files whose last line is older than a week.
     pub(super) fn delete_expired_segments(&mut self, now_ms: i64) -> io::Result<()> {
         let is_expired = |files: &StreamSegments| {
-            files.segments.front().is_none_or(|file| now_ms.saturating_sub(file.last_ms) > RETENTION_MS)
+            files.segments.front().is_none_or(|file| now_ms.saturating_sub(file.last_written_at_ms) > RETENTION_MS)
         };
         while let Some((key, _)) = self.streams.iter().find(|(_, files)| is_expired(files)) {
             self.delete_oldest(&key.clone())?;
@@ -144,7 +150,7 @@ impl LogStore {
         Ok(())
     }
 
-    fn delete_oldest(&mut self, key: &(NodeLog, LogStream)) -> io::Result<()> {
+    fn delete_oldest(&mut self, key: &(NodeLogDirectory, LogStream)) -> io::Result<()> {
         let (log, stream) = key;
         let Some(files) = self.streams.get_mut(key) else { return Ok(()) };
         if let Some(oldest) = files.segments.front() {
@@ -162,7 +168,7 @@ impl LogStore {
 }
 
 /// Appends to a file in the log directory and returns its size. Closes the file, because there may be thousands.
-pub(super) fn append_to_file(log_dir: &LogDirectory, file: &Path, bytes: &[u8]) -> io::Result<u64> {
+pub(super) fn append_to_file(log_dir: &ReceivedLogsRoot, file: &Path, bytes: &[u8]) -> io::Result<u64> {
     let open = || OpenOptions::new().append(true).create(true).mode(0o600).open(file);
     let mut file = match ignore_not_found(open())? {
         Some(file) => file,

@@ -29,7 +29,7 @@ fn loopback_address(last_octet: u8) -> IpAddr {
     Ipv4Addr::new(127, 0, 0, last_octet).into()
 }
 
-fn node_entry(name: &str, last_octet: u8) -> (String, String, IpAddr) {
+fn cluster_node_and_address(name: &str, last_octet: u8) -> (String, String, IpAddr) {
     ("prod".to_owned(), name.to_owned(), loopback_address(last_octet))
 }
 
@@ -67,9 +67,9 @@ fn total_disk_usage(path: &Path) -> u64 {
 
 /// A running receiver with the nodes cp1 and cp2. Stops when dropped.
 struct ReceiverFixture {
-    log_dir: LogDirectory,
+    log_dir: ReceivedLogsRoot,
     listen: SocketAddr,
-    senders: SenderRegistry,
+    senders: SenderAddressMap,
     _shutdown: oneshot::Sender<()>,
     _journal: tempfile::TempDir,
 }
@@ -88,9 +88,9 @@ impl ReceiverFixture {
 
     fn start_with(listen: SocketAddr, bytes_max: u64, adjust: impl FnOnce(&mut LogReceiver)) -> ReceiverFixture {
         let journal = tempfile::tempdir().unwrap();
-        let senders = SenderRegistry::default();
-        let log_dir = LogDirectory::in_journal_dir(journal.path());
-        senders.set_configured_nodes([node_entry("cp1", CP1), node_entry("cp2", CP2)]);
+        let senders = SenderAddressMap::default();
+        let log_dir = ReceivedLogsRoot::in_journal_dir(journal.path());
+        senders.set_configured_nodes([cluster_node_and_address("cp1", CP1), cluster_node_and_address("cp2", CP2)]);
         let mut receiver = LogReceiver::new(
             LogReceiverConfig { listen_address: listen, max_storage_bytes: bytes_max },
             log_dir.clone(),
@@ -112,12 +112,12 @@ impl ReceiverFixture {
         socket.into()
     }
 
-    fn node_log(&self, node: &str) -> NodeLog {
+    fn node_log(&self, node: &str) -> NodeLogDirectory {
         self.log_dir.node_log("prod", node)
     }
 
     /// Sends a line over a new connection and returns it as stored in `log`.
-    fn send_and_wait(&self, from: u8, text: &str, log: &NodeLog) -> LogLine {
+    fn send_and_wait(&self, from: u8, text: &str, log: &NodeLogDirectory) -> LogLine {
         self.connect(from).write_all(talos_json(text).as_bytes()).unwrap();
         wait_for_line(log, text)
     }
@@ -130,7 +130,7 @@ impl ReceiverFixture {
     }
 }
 
-fn wait_for_line(log: &NodeLog, text: &str) -> LogLine {
+fn wait_for_line(log: &NodeLogDirectory, text: &str) -> LogLine {
     let mut lines = log.read_all();
     let mut found = None;
     wait_until(text, || {
@@ -176,13 +176,13 @@ fn attributes_lines_by_source_address_only() {
     assert_eq!(fixture.node_log("cp1").last_received_at_ms().unwrap(), None);
 
     // A worker cannot claim a configured address or the VIP, and its name cannot traverse paths.
-    fixture.senders.set_vip_holders([node_entry("cp2", 100)]);
+    fixture.senders.set_vip_holders([cluster_node_and_address("cp2", 100)]);
     fixture.senders.set_discovered_nodes([
-        node_entry("w1", CP1),
-        node_entry("w1", 100),
-        node_entry("../w2", 22),
-        node_entry("w3", 23),
-        node_entry("w4", 23),
+        cluster_node_and_address("w1", CP1),
+        cluster_node_and_address("w1", 100),
+        cluster_node_and_address("../w2", 22),
+        cluster_node_and_address("w3", 23),
+        cluster_node_and_address("w4", 23),
     ]);
     assert!(!fixture.send_and_wait(CP1, "own", &fixture.node_log("cp1")).is_from_vip);
     assert!(fixture.send_and_wait(100, "at the VIP", &fixture.node_log("cp2")).is_from_vip);
@@ -311,8 +311,12 @@ fn full_receiver_evicts_connections_for_control_plane_nodes() {
     let fixture =
         ReceiverFixture::start_with(defib_harness::reserve_address(), MIB, |receiver| receiver.max_connections = 3);
     wait_until("it listens", || fixture.log_dir.receiver_started_at_ms().unwrap().is_some());
-    fixture.senders.set_discovered_nodes([node_entry("w1", 21), node_entry("w2", 22), node_entry("w3", 23)]);
-    let accepted = |from: u8, log: NodeLog| {
+    fixture.senders.set_discovered_nodes([
+        cluster_node_and_address("w1", 21),
+        cluster_node_and_address("w2", 22),
+        cluster_node_and_address("w3", 23),
+    ]);
+    let accepted = |from: u8, log: NodeLogDirectory| {
         let mut stream = fixture.connect(from);
         stream.write_all(talos_json("accepted").as_bytes()).unwrap();
         wait_for_line(&log, "accepted");
@@ -361,7 +365,7 @@ fn reports_bind_and_write_errors_until_resolved() {
 #[test]
 fn reader_follows_rotation_restarts_and_truncated_lines() {
     let journal = tempfile::tempdir().unwrap();
-    let log_dir = LogDirectory::in_journal_dir(journal.path());
+    let log_dir = ReceivedLogsRoot::in_journal_dir(journal.path());
     let now = now_ms();
     let log = log_dir.node_log("prod", "cp1");
     let mut store = LogStore::open(&log_dir, MIB).unwrap();
@@ -397,12 +401,12 @@ fn reader_follows_rotation_restarts_and_truncated_lines() {
 #[test]
 fn incident_archive_survives_flood_and_restart() {
     let journal = tempfile::tempdir().unwrap();
-    let log_dir = LogDirectory::in_journal_dir(journal.path());
+    let log_dir = ReceivedLogsRoot::in_journal_dir(journal.path());
     let now = now_ms();
     let log = log_dir.node_log("prod", "cp1");
     let mut store = LogStore::open(&log_dir, MIB).unwrap();
     let incident = |id: &str| {
-        [ArchivedIncident {
+        [IncidentToArchive {
             cluster: "prod".to_owned(),
             id: id.to_owned(),
             control_plane_nodes: vec!["cp1".to_owned()],

@@ -9,7 +9,7 @@ use defib_engine::interface::status::PlaybookDecision;
 use defib_engine::reason as engine;
 use defib_engine::safety::blocker::{Blocker, UnblockCondition};
 use defib_engine::time::MonotonicTime;
-use defib_journal::body;
+use defib_journal::record_body;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -34,13 +34,15 @@ mod workers;
 pub use audit::{AdviceJson, IacSnippet, add_log_shipping_advice};
 pub use blockers::{count_blockers_by_category, distinct_blockers, is_inapplicable, main_blocker_per_playbook};
 pub use check_report::{CheckReport, ProbeResultJson, build_check_report};
-pub use command_request::{API_PATH_PREFIX, CONFIG_MISMATCH_HINT, OperatorCommandRequest, control_socket_path};
-pub use command_response::{CommandOutcome, CommandResponse, OfferedPlanJson, recovery_preview_to_json};
+pub use command_request::{API_PATH_PREFIX, OperatorCommandRequest, RELOAD_CONFIG_HINT, control_socket_path};
+pub use command_response::{CommandOutcome, CommandResponse, OnDemandPlanJson, recovery_preview_to_json};
 pub(crate) use headline::{
-    CAUSE_HINT_SEPARATOR, CAUSE_NOT_IDENTIFIED, UNKNOWN_IMPACT_TEXT, is_awaiting_confirmation, is_only_symptom,
+    CAUSE_HINT_SEPARATOR, CAUSE_NOT_IDENTIFIED, UNKNOWN_IMPACT_TEXT, is_within_debounce_delay,
+    only_restates_cluster_state,
 };
 pub use headline::{
-    CauseConfidence, ClusterHeadline, OutagePeriodJson, RECOVER_STEP_PREFIX, build_headline, next_steps_for_finding,
+    CauseConfidence, ClusterHeadline, OutagePeriodJson, RECOVER_SUGGESTION_PREFIX, build_headline,
+    next_steps_for_finding,
 };
 pub use health_level::HealthLevel;
 pub use missing_credentials::{MissingCredential, missing_credentials};
@@ -54,9 +56,9 @@ pub use state::{
     HarmfulRepairJson, IncidentJson, OpenFindingJson, ProposedRunJson, RunLimitJson, build_cluster_state,
     record_to_json,
 };
-pub(crate) use status_cell::{StatusCell, is_layer_fault};
-pub(crate) use text_context::ClusterTextContext;
-pub use text_context::WatchedCluster;
+pub(crate) use status_cell::{StatusCell, is_finding_in_layer};
+pub(crate) use text_context::ClusterWithOperatingMode;
+pub use text_context::MonitoredClusterInfo;
 pub use workers::WorkersJson;
 
 /// The API version. Within a version, fields may be added, but never renamed or removed.
@@ -81,8 +83,8 @@ impl From<&FindingKey> for FindingKeyJson {
     }
 }
 
-impl From<&body::FindingRef> for FindingKeyJson {
-    fn from(key: &body::FindingRef) -> FindingKeyJson {
+impl From<&record_body::FindingRef> for FindingKeyJson {
+    fn from(key: &record_body::FindingRef) -> FindingKeyJson {
         FindingKeyJson { finding: key.finding.clone(), scope: key.scope.clone() }
     }
 }
@@ -90,7 +92,7 @@ impl From<&body::FindingRef> for FindingKeyJson {
 /// A condition whose state is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Unknown")]
-pub struct UnknownFindingJson {
+pub struct UnevaluatedFindingJson {
     /// Its name and scope.
     #[serde(flatten)]
     pub key: FindingKeyJson,
@@ -108,7 +110,7 @@ pub struct UnknownFindingJson {
     pub reason: UnknownReasonJson,
 }
 
-impl UnknownFindingJson {
+impl UnevaluatedFindingJson {
     /// Returns whether the condition would be degraded or an outage, not only a risk.
     pub(crate) fn is_degraded_or_worse(&self) -> bool {
         is_degraded_or_worse(&self.severity)
@@ -123,22 +125,22 @@ fn is_degraded_or_worse(class: &str) -> bool {
 /// The evaluation of a playbook for one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Plan")]
-pub struct PlaybookPlanJson {
+pub struct PlaybookDecisionJson {
     /// The playbook.
     pub playbook: String,
     /// The node.
     pub node: String,
     /// Only an operator's permission is missing.
     #[serde(rename = "would")]
-    pub lacks_only_permission: bool,
+    pub lacks_only_operator_permission: bool,
     /// The playbook is not expected to run because it is not allowed, is read-only, or does not apply to this node.
     #[serde(default)]
     #[serde(rename = "aside")]
-    pub is_inapplicable: bool,
+    pub is_inapplicable_or_read_only: bool,
     /// The playbook has never been tested on real components.
     #[serde(default)]
     #[serde(rename = "unproven")]
-    pub is_playbook_unproven: bool,
+    pub is_only_tested_in_simulation: bool,
     /// The checks that passed.
     #[serde(rename = "passed")]
     pub passed_checks: Vec<PassedCheckJson>,
@@ -158,7 +160,7 @@ pub struct PassedCheckJson {
     /// The machine-readable values, by name. Values whose name ends in `_ms` are milliseconds.
     #[serde(default)]
     #[serde(rename = "figures")]
-    pub values: Value,
+    pub message_values: Value,
 }
 
 /// A blocker: a check that did not pass.
@@ -166,7 +168,8 @@ pub struct PassedCheckJson {
 #[serde(rename = "HoldText")]
 pub struct BlockerJson {
     /// The check.
-    pub check: String,
+    #[serde(rename = "check")]
+    pub safety_check_name: String,
     /// Why it did not pass, with the measured values.
     pub text: String,
     /// The machine-readable values, by name. Values whose name ends in `_ms` are milliseconds.
@@ -205,14 +208,14 @@ impl From<&UnblockCondition> for UnblockCategory {
     fn from(condition: &UnblockCondition) -> UnblockCategory {
         match condition {
             UnblockCondition::AtTime(_) => UnblockCategory::TimePasses,
-            UnblockCondition::FindingCloses(_)
-            | UnblockCondition::FreshProbe(_)
+            UnblockCondition::WhenFindingResolves(_)
+            | UnblockCondition::ProbeReturnsResult(_)
             | UnblockCondition::RunEnds
             | UnblockCondition::JournalWritable
-            | UnblockCondition::NodeStateChange
-            | UnblockCondition::NotApplicable => UnblockCategory::StateChanges,
-            UnblockCondition::OperatorChange
-            | UnblockCondition::LeavesObserveMode
+            | UnblockCondition::TargetNodeStateChange
+            | UnblockCondition::NeverOnThisNode => UnblockCategory::StateChanges,
+            UnblockCondition::OperatorIntervention
+            | UnblockCondition::ObserveModeDisabled
             | UnblockCondition::OperatorApproval
             | UnblockCondition::OperatorAck
             | UnblockCondition::ProbeConfigured(_)
@@ -221,8 +224,8 @@ impl From<&UnblockCondition> for UnblockCategory {
     }
 }
 
-fn unknown_finding_to_json(unknown: &defib_engine::interface::status::UnknownCondition) -> UnknownFindingJson {
-    UnknownFindingJson {
+fn unknown_finding_to_json(unknown: &defib_engine::interface::status::UnevaluableRule) -> UnevaluatedFindingJson {
+    UnevaluatedFindingJson {
         key: FindingKeyJson::from(&unknown.key),
         layer: unknown.layer.name().to_owned(),
         severity: unknown.severity.name().to_owned(),
@@ -231,14 +234,14 @@ fn unknown_finding_to_json(unknown: &defib_engine::interface::status::UnknownCon
     }
 }
 
-fn decision_to_json(decision: &PlaybookDecision, now: MonotonicTime) -> PlaybookPlanJson {
+fn decision_to_json(decision: &PlaybookDecision, now: MonotonicTime) -> PlaybookDecisionJson {
     let passed = decision.check_results.passed_checks.iter();
-    PlaybookPlanJson {
+    PlaybookDecisionJson {
         playbook: decision.playbook.clone(),
         node: decision.node.clone(),
-        lacks_only_permission: decision.would_run_if_permitted(),
-        is_inapplicable: false,
-        is_playbook_unproven: !decision.proof.is_sufficient_to_arm(),
+        lacks_only_operator_permission: decision.would_run_if_permitted(),
+        is_inapplicable_or_read_only: false,
+        is_only_tested_in_simulation: !decision.test_evidence.is_tested_or_harmless(),
         passed_checks: passed.map(passed_check_to_json).collect(),
         blockers: decision.check_results.blockers.iter().map(|blocker| blocker_to_json(blocker, now)).collect(),
     }
@@ -248,13 +251,13 @@ fn passed_check_to_json((check, message): &(&'static str, engine::ReasonMessage)
     PassedCheckJson {
         check: (*check).to_owned(),
         text: message.to_string(),
-        values: reason::message_values_to_json(message),
+        message_values: reason::message_values_to_json(message),
     }
 }
 
 fn blocker_to_json(blocker: &Blocker, now: MonotonicTime) -> BlockerJson {
     BlockerJson {
-        check: blocker.check_name.to_owned(),
+        safety_check_name: blocker.check_name.to_owned(),
         text: blocker.reason.to_string(),
         message_values: reason::message_values_to_json(&blocker.reason),
         unblock_text: blocker.unblock_condition.describe(now),

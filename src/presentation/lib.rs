@@ -4,10 +4,10 @@
 
 #[warn(missing_docs)]
 pub mod api;
-pub mod history;
+mod changes_before_fault;
+pub mod journal_replay;
 pub mod metrics;
 pub mod notify;
-mod recent_changes;
 pub mod report;
 pub mod status_hub;
 pub mod web;

@@ -14,9 +14,10 @@ use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::record::{JournalBatch, JournalRecord, RunOutcome};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{
-    ClusterId, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbePath, ProbeScope, ProbeTarget, SnapshotStatus,
+    ClusterId, Observation, ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome, ProbeScope, ProbeTarget,
+    SnapshotStatus,
 };
-use defib_engine::safety::ledger::LimitUsage;
+use defib_engine::safety::action_ledger::RateLimitUsage;
 use metrics::{counter, describe_counter, describe_gauge, gauge};
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
 
@@ -26,17 +27,17 @@ const PROBE_DURATION: &str = "defib_probe_duration_seconds";
 const DURATION_BUCKET: &str = "defib_probe_duration_seconds_bucket";
 const DURATION_SUM: &str = "defib_probe_duration_seconds_sum";
 const DURATION_COUNT: &str = "defib_probe_duration_seconds_count";
-const BLOCKER: &str = "defib_hold";
+const PLAYBOOK_BLOCKED_METRIC: &str = "defib_hold";
 const PROBE_OUTCOME: &str = "defib_probe_outcome_total";
-const SUSPICIONS: &str = "defib_suspicions_total";
+const LOST_CONNECTIONS_METRIC: &str = "defib_suspicions_total";
 const CLUSTER_STATE: &str = "defib_cluster_state";
 pub(crate) const FINDING_METRIC: &str = "defib_finding";
 pub(crate) const INCIDENT_METRIC: &str = "defib_incident";
-const BUDGET_REMAINING: &str = "defib_budget_remaining";
+const REMAINING_RUNS_METRIC: &str = "defib_budget_remaining";
 const RUNS: &str = "defib_runs_total";
 const JOURNAL_UP: &str = "defib_journal_up";
-const ROUTE_DIRECT: &str = "defib_route_direct";
-const ROUTE_READY: &str = "defib_route_ready_apiservers";
+const VIP_BYPASSED_METRIC: &str = "defib_route_direct";
+const READY_APISERVERS_METRIC: &str = "defib_route_ready_apiservers";
 const SNAPSHOT_TIMESTAMP: &str = "defib_snapshot_timestamp_seconds";
 const SNAPSHOT_BYTES: &str = "defib_snapshot_bytes";
 const HOST_MEMORY: &str = "defib_host_memory_percent";
@@ -62,7 +63,7 @@ const DURATION_BUCKETS: [(f64, &str); 12] = [
 ];
 
 /// See [`enable_high_cardinality_metrics`]. Process-wide, like the recorder.
-static FULL_METRICS: AtomicBool = AtomicBool::new(false);
+static HIGH_CARDINALITY_ENABLED: AtomicBool = AtomicBool::new(false);
 
 /// Enables the high-cardinality series for the rest of the process: a latency histogram per probe, outcomes by probe
 /// kind, every limit, and every blocker.
@@ -70,12 +71,12 @@ pub fn enable_high_cardinality_metrics() {
     describe_counter!(DURATION_BUCKET, "Number of probes by duration in seconds, including connection setup.");
     describe_gauge!(DURATION_SUM, "Total duration of all timed probes in seconds.");
     describe_counter!(DURATION_COUNT, "Number of timed probes.");
-    describe_gauge!(BLOCKER, "1 while this check blocks the playbook on the node.");
-    FULL_METRICS.store(true, Ordering::Relaxed);
+    describe_gauge!(PLAYBOOK_BLOCKED_METRIC, "1 while this check blocks the playbook on the node.");
+    HIGH_CARDINALITY_ENABLED.store(true, Ordering::Relaxed);
 }
 
-fn is_full() -> bool {
-    FULL_METRICS.load(Ordering::Relaxed)
+fn is_high_cardinality_enabled() -> bool {
+    HIGH_CARDINALITY_ENABLED.load(Ordering::Relaxed)
 }
 
 /// Installs the recorder for this process.
@@ -90,7 +91,7 @@ pub fn install_prometheus_recorder() -> Result<PrometheusHandle, BuildError> {
     );
     describe_counter!(PROBE_OUTCOME, "Number of probes by outcome (healthy, unknown, or the type of failure).");
     describe_counter!(
-        SUSPICIONS,
+        LOST_CONNECTIONS_METRIC,
         "Number of persistent connections that closed unexpectedly. Each triggers immediate probes."
     );
     describe_gauge!(
@@ -100,14 +101,14 @@ pub fn install_prometheus_recorder() -> Result<PrometheusHandle, BuildError> {
     describe_gauge!(FINDING_METRIC, "1 while the finding is open.");
     describe_gauge!(INCIDENT_METRIC, "1 while an incident with this root cause is open.");
     describe_gauge!(
-        BUDGET_REMAINING,
+        REMAINING_RUNS_METRIC,
         "Runs left within the playbook's rate limit, for each scope where it has run. NaN while the journal is \
          unavailable."
     );
     describe_counter!(RUNS, "Number of playbook runs by result.");
     describe_gauge!(JOURNAL_UP, "1 while the journal is writable.");
-    describe_gauge!(ROUTE_DIRECT, "1 while clients are routed directly to a node because the VIP is down.");
-    describe_gauge!(ROUTE_READY, "Number of ready API servers.");
+    describe_gauge!(VIP_BYPASSED_METRIC, "1 while clients are routed directly to a node because the VIP is down.");
+    describe_gauge!(READY_APISERVERS_METRIC, "Number of ready API servers.");
     describe_gauge!(
         SNAPSHOT_TIMESTAMP,
         "Unix time of the newest retained etcd snapshot. Only present if a snapshot schedule is configured."
@@ -136,14 +137,15 @@ pub fn record_engine_event(event: &EngineEvent) {
         // This probe only reads defib's own memory, so it has no duration and never fails.
         EngineEvent::ProbeCompleted(observation) if observation.kind == ProbeKind::SafetyNets => {}
         EngineEvent::ProbeCompleted(observation) => record_observation(observation),
-        EngineEvent::ConnectionLost { target, probe_kind: kind } => record_suspicion(target, *kind),
+        EngineEvent::ConnectionLost { target, probe_kind: kind } => record_lost_connection(target, *kind),
         _ => {}
     }
 }
 
-fn record_suspicion(target: &ProbeTarget, kind: ProbeKind) {
+fn record_lost_connection(target: &ProbeTarget, kind: ProbeKind) {
     let cluster = target.cluster().cloned().unwrap_or_default();
-    counter!(SUSPICIONS, "cluster" => cluster, "target" => target.to_string(), "kind" => kind.name()).increment(1);
+    counter!(LOST_CONNECTIONS_METRIC, "cluster" => cluster, "target" => target.to_string(), "kind" => kind.name())
+        .increment(1);
 }
 
 fn record_observation(observation: &Observation) {
@@ -168,17 +170,19 @@ fn record_observation(observation: &Observation) {
         }
     }
     let seconds = observation.finished_at.duration_since(observation.sent_at).as_secs_f64();
-    if is_full() && observation.path != ProbePath::TalosWatch {
+    if is_high_cardinality_enabled() && observation.path != ProbeAccessRoute::CachedByTalosWatch {
         record_latency(&[("cluster", cluster.clone()), ("target", target.clone()), ("kind", kind.to_owned())], seconds);
     }
     // A refused connection is fast, but not healthy.
     let seconds = if matches!(observation.outcome, ProbeOutcome::Healthy(_)) { seconds } else { f64::NAN };
     // A hypervisor host is probed once for all its nodes, and a cached response has no latency.
-    if observation.kind.spec().scope != ProbeScope::NodesOfHost && observation.path != ProbePath::TalosWatch {
+    if observation.kind.spec().scope != ProbeScope::AllNodesOnHypervisorHost
+        && observation.path != ProbeAccessRoute::CachedByTalosWatch
+    {
         gauge!(PROBE_DURATION, "cluster" => cluster.clone(), "target" => target.clone(), "kind" => kind).set(seconds);
     }
     // Never both: a sum would count each probe twice.
-    if is_full() {
+    if is_high_cardinality_enabled() {
         counter!(PROBE_OUTCOME, "cluster" => cluster, "target" => target, "kind" => kind, "outcome" => outcome)
             .increment(1);
     } else {
@@ -224,11 +228,11 @@ struct PublishedGauges {
     findings: BTreeSet<GaugeLabels>,
     blockers: BTreeSet<GaugeLabels>,
     /// The roots of the open incidents.
-    roots: BTreeSet<&'static str>,
+    root_causes: BTreeSet<&'static str>,
     /// The last published limit usage, and whether the journal was available. Without the journal the usage is unknown.
-    limits: Option<(Arc<[LimitUsage]>, bool)>,
+    limits: Option<(Arc<[RateLimitUsage]>, bool)>,
     /// The playbooks that ran, each with its node or cluster.
-    used_budgets: BTreeSet<(String, FindingSubject)>,
+    used_rate_limits: BTreeSet<(String, FindingSubject)>,
 }
 
 impl ClusterGauges {
@@ -261,15 +265,19 @@ impl ClusterGauges {
             }
         }
         gauge!(JOURNAL_UP, "cluster" => cluster.clone()).set(if status.is_journal_available { 1.0 } else { 0.0 });
-        gauge!(ROUTE_DIRECT, "cluster" => cluster.clone()).set(if status.api_route.bypasses_vip { 1.0 } else { 0.0 });
-        let ready = u32::try_from(status.api_route.ready_nodes.len()).unwrap_or(u32::MAX);
-        gauge!(ROUTE_READY, "cluster" => cluster.clone()).set(f64::from(ready));
-        let is_unchanged = |(limits, known): &(Arc<[LimitUsage]>, bool)| {
-            Arc::ptr_eq(limits, &status.limit_usage) && *known == status.is_journal_available
+        gauge!(VIP_BYPASSED_METRIC, "cluster" => cluster.clone()).set(if status.api_route.bypasses_vip {
+            1.0
+        } else {
+            0.0
+        });
+        let ready = u32::try_from(status.api_route.ready_apiserver_nodes.len()).unwrap_or(u32::MAX);
+        gauge!(READY_APISERVERS_METRIC, "cluster" => cluster.clone()).set(f64::from(ready));
+        let is_unchanged = |(limits, known): &(Arc<[RateLimitUsage]>, bool)| {
+            Arc::ptr_eq(limits, &status.rate_limit_usage) && *known == status.is_journal_available
         };
         if !published.limits.as_ref().is_some_and(is_unchanged) {
-            update_budgets(cluster, status, &mut published.used_budgets);
-            published.limits = Some((Arc::clone(&status.limit_usage), status.is_journal_available));
+            update_remaining_run_gauges(cluster, status, &mut published.used_rate_limits);
+            published.limits = Some((Arc::clone(&status.rate_limit_usage), status.is_journal_available));
         }
         let findings = status.findings.iter().map(|finding| {
             (finding.key.rule_name.to_owned(), finding.key.subject.to_string(), finding.severity.name().to_owned())
@@ -280,10 +288,10 @@ impl ClusterGauges {
                 .set(value);
         });
         let roots = status.open_incidents.iter().map(|incident| incident.root_cause.rule_name).collect();
-        sync_gauges(&mut published.roots, roots, |root, value| {
+        sync_gauges(&mut published.root_causes, roots, |root, value| {
             gauge!(INCIDENT_METRIC, "cluster" => cluster.clone(), "root" => *root).set(value);
         });
-        if is_full() {
+        if is_high_cardinality_enabled() {
             update_blockers(cluster, status, &mut published.blockers);
         }
         changed
@@ -301,18 +309,24 @@ fn update_blockers(cluster: &ClusterId, status: &ClusterStatus, published: &mut 
     });
     sync_gauges(published, blockers.collect(), |(playbook, node, check), value| {
         let [playbook, node, check] = [playbook, node, check].map(String::clone);
-        gauge!(BLOCKER, "cluster" => cluster.clone(), "playbook" => playbook, "node" => node, "check" => check)
+        gauge!(PLAYBOOK_BLOCKED_METRIC, "cluster" => cluster.clone(), "playbook" => playbook, "node" => node, "check" => check)
             .set(value);
     });
 }
 
 /// Publishes the remaining budget wherever a playbook ran. The untouched budgets are published only with
 /// [`enable_high_cardinality_metrics`].
-fn update_budgets(cluster: &ClusterId, status: &ClusterStatus, used_budgets: &mut BTreeSet<(String, FindingSubject)>) {
-    let used =
-        status.limit_usage.iter().filter(|limit| limit.run_count > 0 || limit.is_playbook_exhausted || is_full());
+fn update_remaining_run_gauges(
+    cluster: &ClusterId,
+    status: &ClusterStatus,
+    used_budgets: &mut BTreeSet<(String, FindingSubject)>,
+) {
+    let used = status
+        .rate_limit_usage
+        .iter()
+        .filter(|limit| limit.run_count > 0 || limit.needs_ack_after_repeated_runs || is_high_cardinality_enabled());
     used_budgets.extend(used.map(|limit| (limit.playbook.clone(), limit.subject.clone())));
-    for limit in status.limit_usage.iter() {
+    for limit in status.rate_limit_usage.iter() {
         if !used_budgets.contains(&(limit.playbook.clone(), limit.subject.clone())) {
             continue;
         }
@@ -320,7 +334,7 @@ fn update_budgets(cluster: &ClusterId, status: &ClusterStatus, used_budgets: &mu
             [("cluster", cluster.clone()), ("playbook", limit.playbook.clone()), ("scope", limit.subject.to_string())];
         // Without a journal, the use is unknown, so there is no value.
         let remaining = if status.is_journal_available { f64::from(limit.remaining_runs()) } else { f64::NAN };
-        gauge!(BUDGET_REMAINING, &labels).set(remaining);
+        gauge!(REMAINING_RUNS_METRIC, &labels).set(remaining);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Sends notifications about events that operators should know of, and a heartbeat otherwise.
 //!
-//! - Every message is a [`NoticeBody`]. Its title has the root cause, and its text one next step (`text`).
+//! - Every message is a [`NotificationBody`]. Its title has the root cause, and its text one next step (`text`).
 //! - The last message of an outage names its cause and its fix (`recovery`).
 //! - No message that is sent has more than 500 characters (`length`).
 //! - `thread` decides which message is due, as a pure function of the earlier messages, the state, and the time.
@@ -20,19 +20,19 @@
 pub mod acknowledge;
 mod alertmanager;
 mod connect;
+mod delivery_confirmation;
 mod discord;
 mod external_command;
 mod grouping;
 mod heartbeat;
 mod http;
-mod length;
+mod length_limit;
 pub mod notification_thread;
 mod ntfy;
 mod outbox;
 mod pagerduty;
 mod receiver;
-mod recovery;
-mod response;
+mod recovery_summary;
 mod slack;
 mod teams;
 mod telegram;
@@ -46,19 +46,19 @@ use std::time::Duration;
 
 use defib_config::{NotificationReceiverConfig, NotificationReceiverKind};
 use defib_engine::time::ClockReading;
-use defib_journal::{Journal, JournalReader, NoticeBody, NoticeEvent, RecordBody, RecordRow};
-use notification_thread::{NotificationThread, to_monotonic};
+use defib_journal::{Journal, JournalReader, NotificationBody, NotificationEvent, RecordBody, RecordRow};
+pub use delivery_confirmation::DeliveryConfirmationError;
+use notification_thread::{ClusterNotificationState, to_monotonic};
 use outbox::{NotificationOutbox, append_records};
 pub use receiver::{
-    NotificationSendError, find_ack_topic_error, find_ca_file_error, find_program_error, find_proxy_error,
+    NotificationSendError, find_ca_file_error, find_ntfy_ack_topic_error, find_program_error, find_proxy_error,
     find_url_error, send_notification,
 };
-pub use response::DeliveryConfirmationError;
-pub(crate) use text::activity_sentence;
+pub(crate) use text::defib_activity_sentence;
 use tokio::sync::watch;
 
-use crate::api::{HealthLevel, WatchedCluster};
-use crate::history::{JournalHistory, RecordSeqAndTime};
+use crate::api::{HealthLevel, MonitoredClusterInfo};
+use crate::journal_replay::{JournalHistory, RecordSeqAndTime};
 use crate::status_hub::StatusHub;
 
 /// How often the clusters' states are checked.
@@ -100,7 +100,7 @@ async fn send_notifications(
     journal_dir: &Path,
 ) {
     // Everything up to now is read from the journal, together with the messages about it.
-    let mut last_revision = hub.latest_revision("");
+    let mut last_revision = hub.latest_status_revision("");
     let journal_rows = load_rows(journal, journal_dir).await;
     let now = hub.clock().now();
     let mut threads = NotificationThreads::default();
@@ -112,7 +112,7 @@ async fn send_notifications(
         // A reload publishes its renames before it changes the receivers, so the records below include them.
         let changed = journal_rows.is_some() || receivers.has_changed().unwrap_or(false);
         let now = hub.clock().now();
-        for (revision, record) in hub.records_after(last_revision) {
+        for (revision, record) in hub.records_after_revision(last_revision) {
             last_revision = revision;
             threads.apply_row(RecordSeqAndTime { seq: 0, at_ms: record.at_ms }, &record.cluster, &record.body, now);
             if let RecordBody::ConfigReload(reload) = &record.body {
@@ -142,8 +142,8 @@ async fn send_notifications(
         }
         due.extend(due_notices(hub, threads, now, &[]));
         if !due.is_empty() {
-            let merge_events: Vec<NoticeEvent> = due.iter().map(|notice| notice.event).collect();
-            due.extend(due_notices(hub, threads, now, &merge_events));
+            let events_to_send_early: Vec<NotificationEvent> = due.iter().map(|notice| notice.event).collect();
+            due.extend(due_notices(hub, threads, now, &events_to_send_early));
             hub.set_open_outages(&open_notices(hub, threads));
         }
         outbox.enqueue(std::mem::take(&mut due)).await;
@@ -154,14 +154,14 @@ async fn send_notifications(
 /// The thread of each cluster, by its current name.
 #[derive(Default)]
 struct NotificationThreads {
-    by_cluster: BTreeMap<String, NotificationThread>,
+    by_cluster: BTreeMap<String, ClusterNotificationState>,
     history: JournalHistory,
 }
 
 impl NotificationThreads {
     /// Applies the next row of the journal.
     fn apply_row(&mut self, row: RecordSeqAndTime, cluster: &str, body: &RecordBody, now: ClockReading) {
-        if let RecordBody::Renames(successors) = body {
+        if let RecordBody::ClusterOrNodeRenames(successors) = body {
             successors.rename_cluster_keys(&mut self.history.clusters);
             successors.rename_cluster_keys(&mut self.by_cluster);
             for name in successors.new_cluster_names.values() {
@@ -169,13 +169,13 @@ impl NotificationThreads {
             }
             return;
         }
-        let event = self.history.apply_and_prune(row, cluster, body);
+        let event = self.history.apply_and_prune_finished(row, cluster, body);
         let thread = self.by_cluster.entry(cluster.to_owned()).or_default();
         thread.apply_record(body, event, to_monotonic(row.at_ms, now), to_monotonic(now.wall.0, now));
     }
 
     /// Ends the open threads of all clusters that are not `watched`, and returns their last messages.
-    fn close_unwatched(&mut self, watched: &[String], now: ClockReading) -> Vec<NoticeBody> {
+    fn close_unwatched(&mut self, watched: &[String], now: ClockReading) -> Vec<NotificationBody> {
         let unwatched = self.by_cluster.iter_mut().filter(|(name, _)| !watched.contains(name));
         unwatched.filter_map(|(_, thread)| thread.close_with_final_notice(now)).collect()
     }
@@ -186,7 +186,7 @@ fn watched_names(hub: &StatusHub) -> Vec<String> {
 }
 
 /// Returns the latest notice of each watched cluster with an open outage.
-fn open_notices(hub: &StatusHub, threads: &BTreeMap<String, NotificationThread>) -> Vec<NoticeBody> {
+fn open_notices(hub: &StatusHub, threads: &BTreeMap<String, ClusterNotificationState>) -> Vec<NotificationBody> {
     hub.settings()
         .clusters
         .iter()
@@ -194,19 +194,23 @@ fn open_notices(hub: &StatusHub, threads: &BTreeMap<String, NotificationThread>)
         .collect()
 }
 
-/// Returns the notices that are due now, and those that are due soon for one of the events in `merge_events`.
+/// Returns the notices that are due now, and those that are due soon for one of the events in `events_to_send_early`.
 fn due_notices(
     hub: &StatusHub,
-    threads: &mut BTreeMap<String, NotificationThread>,
+    threads: &mut BTreeMap<String, ClusterNotificationState>,
     now: ClockReading,
-    merge_events: &[NoticeEvent],
-) -> Vec<NoticeBody> {
-    let due = |cluster: &WatchedCluster| {
+    events_to_send_early: &[NotificationEvent],
+) -> Vec<NotificationBody> {
+    let due = |cluster: &MonitoredClusterInfo| {
         let thread = threads.entry(cluster.name.clone()).or_default();
         let level =
             hub.latest_status(&cluster.name).1.map_or(HealthLevel::Unknown, |status| HealthLevel::from_status(&status));
-        let is_idle = thread.is_idle(level) && hub.loop_iteration_age() <= POLL_INTERVAL * 10;
-        if is_idle { None } else { thread.take_due_notice(&hub.cluster_state(cluster), now, merge_events) }
+        let is_idle = thread.is_idle(level) && hub.time_since_main_loop_ran() <= POLL_INTERVAL * 10;
+        if is_idle {
+            None
+        } else {
+            thread.take_due_notification(&hub.cluster_state(cluster), now, events_to_send_early)
+        }
     };
     hub.settings().clusters.iter().filter_map(due).collect()
 }

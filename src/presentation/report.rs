@@ -4,11 +4,11 @@
 //! `check` use the same wording. The CLI does the printing.
 
 pub mod blocked_playbooks;
+pub mod cluster_state_recorder;
 pub mod incidents;
-pub mod layer_levels;
+pub mod journal_record_line;
+pub mod layer_health_levels;
 pub mod postmortem;
-pub mod record_line;
-pub mod state_recorder;
 pub mod status_screen;
 mod terminal_page;
 pub mod timeline;
@@ -26,7 +26,11 @@ use crate::api::{self, HealthLevel};
 
 /// Words the root finding's `title` as a cause. A symptom is not a cause.
 fn cause_text(finding: &str, title: String) -> String {
-    if api::is_only_symptom(finding) { format!("not identified (the symptom was that {title})") } else { title }
+    if api::only_restates_cluster_state(finding) {
+        format!("not identified (the symptom was that {title})")
+    } else {
+        title
+    }
 }
 
 /// Returns who was affected longest while the cluster was at its worst, and the first record that says so. `rows`
@@ -56,6 +60,6 @@ pub fn is_underlying_cause(finding: &str, symptom: &str) -> bool {
     let (Some(cause), Some(effect)) = (diagnosis::find_rule(finding), diagnosis::find_rule(symptom)) else {
         return false;
     };
-    let lost = matches!(cause.severity, Severity::Degraded(_)) && cause.layer() != StackLayer::Observer;
+    let lost = matches!(cause.severity, Severity::Degraded(_)) && cause.layer() != StackLayer::Defib;
     lost && effect.severity == Severity::Outage && cause.layer() < effect.layer()
 }

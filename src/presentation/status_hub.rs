@@ -3,31 +3,31 @@
 //! The loop publishes without waiting. Old records are dropped, even if unread. Readers connect through the TCP
 //! listener and the Unix socket, which share their handlers. A command gets one reply, after its change is durable.
 //!
-//! Limits: [`MAX_RECORDS`] records and [`MAX_QUEUED_COMMANDS`] queued commands. At most [`MAX_QUEUED_PREVIEWS`] of
-//! those are previews, so that many readers cannot block a pause. Authorization is in the listeners, command semantics
-//! in the engine, and configuration loading in the daemon.
+//! Limits: [`MAX_RECORDS`] records and [`MAX_QUEUED_COMMANDS`] queued commands. At most
+//! [`MAX_QUEUED_RECOVERY_PREVIEWS`] of those are previews, so that many readers cannot block a pause. Authorization is
+//! in the listeners, command semantics in the engine, and configuration loading in the daemon.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use defib_engine::interface::command::{CommandReply, OperatorAction, OperatorCommand};
+use defib_engine::interface::command::{CommandReply, OperatorCommand, OperatorCommandPayload};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
-use defib_journal::{NewRecord, NoticeAck, NoticeBody};
+use defib_journal::{NotificationAck, NotificationBody, UnsavedRecord};
 use defib_system::clock::Clock;
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
-use crate::api::{self, ClusterStateJson, HealthLevel, WatchedCluster};
+use crate::api::{self, ClusterStateJson, HealthLevel, MonitoredClusterInfo};
 
 /// Number of records buffered for followers. Older ones are in the journal.
 const MAX_RECORDS: usize = 500;
 /// Capacity of the command queue.
 const MAX_QUEUED_COMMANDS: usize = 64;
 /// Maximum number of queued previews. Further ones wait outside the queue.
-const MAX_QUEUED_PREVIEWS: usize = 2;
+const MAX_QUEUED_RECOVERY_PREVIEWS: usize = 2;
 /// How long a command waits for its reply. Longer than the engine waits for the journal before it reports a failure.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -53,7 +53,7 @@ pub enum CommandReplyError {
 pub struct StatusHubSettings {
     /// Whether defib may act.
     pub mode: OperatingMode,
-    pub clusters: Vec<WatchedCluster>,
+    pub clusters: Vec<MonitoredClusterInfo>,
     /// Why there is no journal, in which case defib never acts. `None`: there is one.
     pub no_journal_reason: Option<String>,
     /// Whether the clusters are simulated. Every reader is informed of this.
@@ -87,7 +87,7 @@ pub struct ReloadRequest {
 #[derive(Debug)]
 pub struct StatusHub {
     /// A unique name of this process: its id and its start time.
-    process: String,
+    process_instance_id: String,
     clock: Clock,
     settings: Mutex<Arc<StatusHubSettings>>,
     published: Mutex<PublishedState>,
@@ -105,7 +105,7 @@ pub struct StatusHub {
 #[derive(Debug, Default)]
 struct PublishedState {
     statuses: BTreeMap<String, (u64, Arc<ClusterStatus>)>,
-    records: VecDeque<(u64, Arc<NewRecord>)>,
+    records: VecDeque<(u64, Arc<UnsavedRecord>)>,
     /// The outages for which notifications were sent, by cluster.
     notified: BTreeMap<String, NotifiedOutage>,
 }
@@ -113,15 +113,15 @@ struct PublishedState {
 /// An outage that an operator can acknowledge (`notify::acknowledge`).
 #[derive(Debug)]
 struct NotifiedOutage {
-    ticket: String,
-    acknowledgement: Option<NoticeAck>,
+    ack_token: String,
+    acknowledgement: Option<NotificationAck>,
 }
 
 impl NotifiedOutage {
     /// Returns whether `tickets` contains this outage's ticket. Compares in constant time.
-    fn matches_ticket(&self, tickets: &str) -> bool {
-        let differs = |ticket: &str| ticket.bytes().zip(self.ticket.bytes()).fold(0, |diff, (a, b)| diff | (a ^ b));
-        tickets.split('-').any(|ticket| ticket.len() == self.ticket.len() && differs(ticket) == 0)
+    fn matches_any_ack_token(&self, tickets: &str) -> bool {
+        let differs = |ticket: &str| ticket.bytes().zip(self.ack_token.bytes()).fold(0, |diff, (a, b)| diff | (a ^ b));
+        tickets.split('-').any(|ticket| ticket.len() == self.ack_token.len() && differs(ticket) == 0)
     }
 }
 
@@ -131,7 +131,7 @@ impl StatusHub {
         let (commands_tx, commands_rx) = mpsc::channel(MAX_QUEUED_COMMANDS);
         let (reloads_tx, reloads_rx) = mpsc::channel(1);
         let hub = StatusHub {
-            process: format!("{}-{}", std::process::id(), clock.now().wall.0),
+            process_instance_id: format!("{}-{}", std::process::id(), clock.now().wall.0),
             clock,
             settings: Mutex::new(Arc::new(settings)),
             published: Mutex::default(),
@@ -139,7 +139,7 @@ impl StatusHub {
             commands_tx,
             reloads_tx,
             reloads_rx: Mutex::new(Some(reloads_rx)),
-            preview_permits: Arc::new(Semaphore::new(MAX_QUEUED_PREVIEWS)),
+            preview_permits: Arc::new(Semaphore::new(MAX_QUEUED_RECOVERY_PREVIEWS)),
             last_command_id: AtomicU64::new(0),
             last_iteration_ms: AtomicU64::new(clock.monotonic_now().0),
         };
@@ -147,8 +147,8 @@ impl StatusHub {
     }
 
     /// The unique name of this process. A client that asks twice can see whether the same process answered.
-    pub fn process(&self) -> &str {
-        &self.process
+    pub fn process_instance_id(&self) -> &str {
+        &self.process_instance_id
     }
 
     /// The program's current settings.
@@ -201,7 +201,7 @@ impl StatusHub {
     }
 
     /// Returns the time since the loop's last iteration.
-    pub fn loop_iteration_age(&self) -> Duration {
+    pub fn time_since_main_loop_ran(&self) -> Duration {
         let last_ms = self.last_iteration_ms.load(Ordering::Relaxed);
         Duration::from_millis(self.clock.monotonic_now().0.saturating_sub(last_ms))
     }
@@ -214,7 +214,7 @@ impl StatusHub {
     }
 
     /// Publishes a record that was written to the journal, or would be if there were one.
-    pub fn publish_record(&self, record: &NewRecord) {
+    pub fn publish_record(&self, record: &UnsavedRecord) {
         self.update(|published, revision| {
             published.records.push_back((revision, Arc::new(record.clone())));
             if published.records.len() > MAX_RECORDS {
@@ -237,13 +237,13 @@ impl StatusHub {
     }
 
     /// The state of a watched cluster, in the form that readers get.
-    pub fn cluster_state(&self, cluster: &WatchedCluster) -> ClusterStateJson {
+    pub fn cluster_state(&self, cluster: &MonitoredClusterInfo) -> ClusterStateJson {
         let now = self.clock.now();
-        let loop_lag = self.loop_iteration_age();
+        let loop_lag = self.time_since_main_loop_ran();
         let settings = self.settings();
         let age_ms = u64::try_from(loop_lag.as_millis()).unwrap_or(u64::MAX);
         let state_context = api::ClusterStateContext {
-            process_id: self.process.clone(),
+            process_id: self.process_instance_id.clone(),
             cluster: cluster.clone(),
             simulated: settings.simulated,
             mode: settings.mode,
@@ -261,13 +261,13 @@ impl StatusHub {
     }
 
     /// Registers the latest notice of every open outage. The tickets of all other outages expire.
-    pub(crate) fn set_open_outages(&self, open: &[NoticeBody]) {
+    pub(crate) fn set_open_outages(&self, open: &[NotificationBody]) {
         let mut published = self.lock_published();
         let mut previous = std::mem::take(&mut published.notified);
         for notice in open.iter().filter(|notice| !notice.ack_token.is_empty()) {
             let outage = match previous.remove(&notice.cluster) {
-                Some(existing) if existing.ticket == notice.ack_token => existing,
-                _ => NotifiedOutage { ticket: notice.ack_token.clone(), acknowledgement: notice.ack.clone() },
+                Some(existing) if existing.ack_token == notice.ack_token => existing,
+                _ => NotifiedOutage { ack_token: notice.ack_token.clone(), acknowledgement: notice.ack.clone() },
             };
             published.notified.insert(notice.cluster.clone(), outage);
         }
@@ -279,9 +279,9 @@ impl StatusHub {
     }
 
     /// Returns the cluster and acknowledgement of each outage whose ticket is in the hyphen-separated `tickets`.
-    pub(crate) fn outages_for_ack_tokens(&self, tickets: &str) -> Vec<(String, Option<NoticeAck>)> {
+    pub(crate) fn outages_for_ack_tokens(&self, tickets: &str) -> Vec<(String, Option<NotificationAck>)> {
         let published = self.lock_published();
-        let matching = published.notified.iter().filter(|(_, outage)| outage.matches_ticket(tickets));
+        let matching = published.notified.iter().filter(|(_, outage)| outage.matches_any_ack_token(tickets));
         matching.map(|(cluster, outage)| (cluster.clone(), outage.acknowledgement.clone())).collect()
     }
 
@@ -290,10 +290,10 @@ impl StatusHub {
         if self.outages_for_ack_tokens(tickets).iter().all(|(_, acknowledgement)| acknowledgement.is_some()) {
             return;
         }
-        let acknowledgement = NoticeAck { operator_name: by.to_owned(), at_ms: self.clock.now().wall.0 };
+        let acknowledgement = NotificationAck { operator_name: by.to_owned(), at_ms: self.clock.now().wall.0 };
         self.update(|published, revision| {
             for (cluster, outage) in &mut published.notified {
-                if !outage.matches_ticket(tickets) {
+                if !outage.matches_any_ack_token(tickets) {
                     continue;
                 }
                 outage.acknowledgement.get_or_insert_with(|| acknowledgement.clone());
@@ -325,17 +325,17 @@ impl StatusHub {
         };
         let worst = latest.rev().max_by_key(|(_, status)| level(status).urgency_rank());
         let Some((cluster, status)) = worst else { return String::new() };
-        let headline = api::build_headline(cluster.text_context(settings.mode), status.as_deref());
+        let headline = api::build_headline(cluster.context_for_output_text(settings.mode), status.as_deref());
         format!("{} ({}): {}", cluster.name, headline.health_level.display_name(), headline.state_description)
     }
 
     /// The newest revision of a cluster's status, or of everything if `cluster` is empty.
-    pub fn latest_revision(&self, cluster: &str) -> u64 {
+    pub fn latest_status_revision(&self, cluster: &str) -> u64 {
         if cluster.is_empty() { *self.changes.borrow() } else { self.latest_status(cluster).0 }
     }
 
     /// The records after this revision, each with its own revision, the oldest first.
-    pub fn records_after(&self, revision: u64) -> Vec<(u64, Arc<NewRecord>)> {
+    pub fn records_after_revision(&self, revision: u64) -> Vec<(u64, Arc<UnsavedRecord>)> {
         let published = self.lock_published();
         published.records.iter().filter(|(record_revision, _)| *record_revision > revision).cloned().collect()
     }
@@ -349,9 +349,13 @@ impl StatusHub {
     ///
     /// # Errors
     /// [`CommandReplyError`]. After a timeout, the command may still have been executed.
-    pub async fn send_command(&self, by: String, request: OperatorAction) -> Result<CommandReply, CommandReplyError> {
+    pub async fn send_command(
+        &self,
+        by: String,
+        request: OperatorCommandPayload,
+    ) -> Result<CommandReply, CommandReplyError> {
         let preview_permit = match request {
-            OperatorAction::Preview(_) => Arc::clone(&self.preview_permits).acquire_owned().await.ok(),
+            OperatorCommandPayload::Preview(_) => Arc::clone(&self.preview_permits).acquire_owned().await.ok(),
             _ => None,
         };
         let id = self.last_command_id.fetch_add(1, Ordering::Relaxed) + 1;
@@ -396,8 +400,8 @@ impl PendingReplies {
 
 #[cfg(test)]
 mod tests {
-    use defib_journal::body::{RecordBody, TextBody};
-    use defib_journal::records;
+    use defib_journal::engine_output_to_rows;
+    use defib_journal::record_body::{RecordBody, TextBody};
 
     use super::*;
 
@@ -406,39 +410,39 @@ mod tests {
         StatusHub::new(Clock::start(), settings)
     }
 
-    fn resume() -> OperatorAction {
-        OperatorAction::Resume { cluster: None }
+    fn resume() -> OperatorCommandPayload {
+        OperatorCommandPayload::Resume { cluster: None }
     }
 
     #[test]
     fn readers_get_latest_status_and_resume_from_revision() {
         let (hub, _commands_rx) = test_hub();
-        assert_eq!((hub.latest_revision(""), hub.latest_status("prod").0), (0, 0));
+        assert_eq!((hub.latest_status_revision(""), hub.latest_status("prod").0), (0, 0));
         hub.publish_status("prod", &ClusterStatus::default());
-        let revision = hub.latest_revision("");
+        let revision = hub.latest_status_revision("");
         for number in 0..MAX_RECORDS + 5 {
-            hub.publish_record(&records::new_process_record(
+            hub.publish_record(&engine_output_to_rows::new_daemon_wide_record(
                 RecordBody::ShuttingDown(TextBody { text: number.to_string() }),
                 defib_engine::time::UnixMs(1),
             ));
         }
-        let followed = hub.records_after(revision);
+        let followed = hub.records_after_revision(revision);
         assert_eq!(followed.len(), MAX_RECORDS, "what nobody reads is forgotten");
         assert_eq!(
             followed.last().unwrap().1.body,
             RecordBody::ShuttingDown(TextBody { text: (MAX_RECORDS + 4).to_string() })
         );
-        assert!(hub.records_after(followed.last().unwrap().0).is_empty());
+        assert!(hub.records_after_revision(followed.last().unwrap().0).is_empty());
         assert_eq!(hub.latest_status("prod").0, revision, "a record is no change of a status");
     }
 
     #[test]
     fn ticket_acknowledges_only_its_own_outage_once() {
         let (hub, _commands_rx) = test_hub();
-        let notice = |cluster: &str, ticket: &str| NoticeBody {
+        let notice = |cluster: &str, ticket: &str| NotificationBody {
             cluster: cluster.into(),
             ack_token: ticket.into(),
-            ..NoticeBody::default()
+            ..NotificationBody::default()
         };
         let by = |ticket: &str| {
             Vec::from_iter(
@@ -483,16 +487,16 @@ mod tests {
         let mut readers = tokio::task::JoinSet::new();
         for _ in 0..2 * MAX_QUEUED_COMMANDS {
             let hub = Arc::clone(&hub);
-            let request = OperatorAction::Preview(defib_engine::interface::command::RecoveryRequest::default());
+            let request = OperatorCommandPayload::Preview(defib_engine::interface::command::RecoveryRequest::default());
             let reader = readers.spawn(async move { hub.send_command("a".into(), request).await });
             tokio::task::yield_now().await;
             // A client that disconnects does not release its permit.
             reader.abort();
         }
-        assert_eq!(commands_rx.len(), MAX_QUEUED_PREVIEWS);
+        assert_eq!(commands_rx.len(), MAX_QUEUED_RECOVERY_PREVIEWS);
         let replying = async {
-            for _ in 0..MAX_QUEUED_PREVIEWS {
-                assert!(matches!(commands_rx.recv().await.unwrap().command.action, OperatorAction::Preview(_)));
+            for _ in 0..MAX_QUEUED_RECOVERY_PREVIEWS {
+                assert!(matches!(commands_rx.recv().await.unwrap().command.action, OperatorCommandPayload::Preview(_)));
             }
             let pause = commands_rx.recv().await.unwrap();
             let _ = pause.reply_tx.send(CommandReply::Done("paused".into()));

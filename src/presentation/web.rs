@@ -14,7 +14,7 @@ mod connection_limit;
 pub mod control_socket;
 mod dashboard;
 mod forms;
-mod layer_history;
+mod layer_health_history;
 mod login;
 mod long_term_history;
 mod metrics_listener;
@@ -42,7 +42,7 @@ pub use login::LoginTokens;
 use metrics_exporter_prometheus::PrometheusHandle;
 pub use metrics_listener::serve_metrics;
 pub use monitoring::MonitoringEndpoints;
-pub use page::render_state_only_page as page_of_state;
+pub use page::render_state_only_page;
 pub use request_guard::RequestGuard;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -55,7 +55,7 @@ const MAX_CONNECTION_AGE: Duration = Duration::from_secs(10 * 60);
 
 /// Everything that the dashboard and the metrics need.
 #[derive(Debug)]
-pub struct WebListener {
+pub struct WebServerSetup {
     /// The bound socket. It belongs to no runtime yet, because the serving thread has its own.
     pub listener: std::net::TcpListener,
     pub prometheus_handle: PrometheusHandle,
@@ -67,17 +67,17 @@ pub struct WebListener {
     pub metrics_listener_config: Option<MetricsListenerConfig>,
 }
 
-impl WebListener {
+impl WebServerSetup {
     /// Generates a new CSRF token. `names` are the dashboard's host names besides the loopback ones.
     ///
     /// # Errors
     /// The listener's address is unavailable, or the system RNG fails.
-    pub fn new(listener: TcpListener, metrics: PrometheusHandle, names: &[String]) -> std::io::Result<WebListener> {
+    pub fn new(listener: TcpListener, metrics: PrometheusHandle, names: &[String]) -> std::io::Result<WebServerSetup> {
         let address = listener.local_addr()?;
         let guard = RequestGuard::new(address.ip(), names);
         let guard = guard.ok_or_else(|| std::io::Error::other("the system's random number generator failed"))?;
         let logins = Arc::new(LoginTokens::new(address));
-        Ok(WebListener {
+        Ok(WebServerSetup {
             listener: listener.into_std()?,
             prometheus_handle: metrics,
             request_guard: guard,

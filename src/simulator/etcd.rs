@@ -28,7 +28,7 @@ pub struct SimulatedEtcd {
     /// The members that reach each other and form a majority.
     pub quorum_members: BTreeSet<NodeName>,
     election_deadline: Option<MonotonicTime>,
-    next_flap: MonotonicTime,
+    next_slow_leader_loss_at: MonotonicTime,
 }
 
 impl SimulatedEtcd {
@@ -42,7 +42,7 @@ impl SimulatedEtcd {
             closed_peer_port_members: BTreeSet::new(),
             quorum_members: BTreeSet::new(),
             election_deadline: None,
-            next_flap: MonotonicTime(0),
+            next_slow_leader_loss_at: MonotonicTime(0),
         }
     }
 
@@ -74,10 +74,10 @@ impl SimulatedEtcd {
     ) {
         // A member that misses every heartbeat cannot lead or follow.
         let is_alive = |node: &SimulatedNode| {
-            node.is_up()
+            node.is_userspace_running()
                 && node.etcd.is_running()
                 && !node.faults.is_host_overcommitted
-                && !node.faults.is_starved_by_host
+                && !node.faults.is_fully_starved_by_host
         };
         let connected = |a: &NodeName, b: &NodeName| {
             let pair = |(from, to): &(NodeName, NodeName)| (from, to) == (a, b) || (from, to) == (b, a);
@@ -96,10 +96,10 @@ impl SimulatedEtcd {
         // A leader whose disk or CPU is too slow loses its followers every few seconds.
         let is_slow =
             |name: &NodeName| nodes.get(name).is_some_and(|node| node.faults.is_cpu_starved || node.faults.slow_disk);
-        let flaps = self.leader.as_ref().is_some_and(is_slow) && now >= self.next_flap;
+        let flaps = self.leader.as_ref().is_some_and(is_slow) && now >= self.next_slow_leader_loss_at;
         if self.leader.as_ref().is_some_and(|leader| !may_lead(leader)) || flaps {
             self.leader = None;
-            self.next_flap = now + Duration::from_millis(rng.next_in_range(4_000, 9_000));
+            self.next_slow_leader_loss_at = now + Duration::from_millis(rng.next_in_range(4_000, 9_000));
         }
         if let Some(leader) = &self.leader {
             if !reachable_members(nodes, leader, is_alive, connected).eq(&self.quorum_members) {

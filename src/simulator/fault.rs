@@ -33,11 +33,11 @@ pub enum FaultKind {
     /// An operator stops a kubelet.
     StopKubelet,
     /// A kubelet runs and reports that it is healthy, but does nothing.
-    StallKubelet,
+    StallKubeletReportingHealthy,
     /// An API server exits, and the kubelet does not restart it until the machine reboots.
     StaticPodsNotRestarted,
     /// A container runtime hangs.
-    HangRuntime,
+    HangContainerRuntime,
     /// An API server exits, and its image cannot be pulled again. The kubelet logs the error.
     ImageUnavailable,
     /// A machine hangs, including its kernel.
@@ -65,7 +65,7 @@ pub enum FaultKind {
     /// The other nodes cannot reach a node.
     PartitionPeers,
     /// The VIP's agent on a node hangs.
-    KillVipAgent,
+    HangVipAgent,
     /// A node refuses defib's credentials.
     RejectCredentials,
     /// An operator upgrades a machine: its services stop, and it reboots.
@@ -73,9 +73,9 @@ pub enum FaultKind {
     /// Something between defib and a node accepts connections to its API server, but does not forward them.
     BlackholeApiserver,
     /// defib reaches only this machine.
-    OthersUnreachableFromDefib,
+    OtherNodesUnreachableFromDefib,
     /// defib's own probes of a node's etcd and API server hang: they neither complete nor fail.
-    StallProbes,
+    HangDefibProbes,
     /// The machine's VM stops by itself.
     VmStopped,
     /// An operator stops the machine's VM.
@@ -89,7 +89,7 @@ pub enum FaultKind {
     /// An operator shuts the machine down from inside.
     GuestShutdown,
     /// The machine's VM is in an endless loop and does not respond.
-    VmFrozen,
+    GuestBusyLoop,
     /// The QEMU process of the machine's VM waits for its storage, and so everything in the VM hangs.
     QemuHung,
     /// A backup holds a lock on the machine's VM.
@@ -119,7 +119,7 @@ pub enum FaultKind {
 }
 
 /// Every kind of fault that needs no hypervisor, with its name.
-pub const BASIC_FAULTS: [(FaultKind, &str); 31] = [
+pub const NON_HYPERVISOR_FAULTS: [(FaultKind, &str); 31] = [
     (FaultKind::KillEtcd, "kill-etcd"),
     (FaultKind::EtcdCannotStart, "etcd-cannot-start"),
     (FaultKind::HangEtcd, "hang-etcd"),
@@ -130,7 +130,7 @@ pub const BASIC_FAULTS: [(FaultKind, &str); 31] = [
     (FaultKind::HangApiserver, "hang-apiserver"),
     (FaultKind::KillKubelet, "kill-kubelet"),
     (FaultKind::StopKubelet, "stop-kubelet"),
-    (FaultKind::StallKubelet, "wedge-kubelet"),
+    (FaultKind::StallKubeletReportingHealthy, "wedge-kubelet"),
     (FaultKind::FreezeKernel, "freeze-machine"),
     (FaultKind::HangUserspace, "hang-machine"),
     (FaultKind::PowerOff, "power-off"),
@@ -143,14 +143,14 @@ pub const BASIC_FAULTS: [(FaultKind, &str); 31] = [
     (FaultKind::NodeUnreachableFromDefib, "hide-node"),
     (FaultKind::IsolateDefib, "isolate"),
     (FaultKind::PartitionPeers, "cut-peers"),
-    (FaultKind::KillVipAgent, "kill-vip-agent"),
+    (FaultKind::HangVipAgent, "kill-vip-agent"),
     (FaultKind::RejectCredentials, "refuse-us"),
     (FaultKind::MachineUpgrade, "upgrade"),
     (FaultKind::BlackholeApiserver, "swallow-apiserver"),
-    (FaultKind::OthersUnreachableFromDefib, "hide-others"),
-    (FaultKind::StallProbes, "stall-probes"),
+    (FaultKind::OtherNodesUnreachableFromDefib, "hide-others"),
+    (FaultKind::HangDefibProbes, "stall-probes"),
     (FaultKind::StaticPodsNotRestarted, "lose-pods"),
-    (FaultKind::HangRuntime, "hang-runtime"),
+    (FaultKind::HangContainerRuntime, "hang-runtime"),
 ];
 
 /// Faults that no playbook repairs, with their names. The simulation draws them separately.
@@ -162,7 +162,7 @@ pub const HYPERVISOR_FAULTS: [(FaultKind, &str); 14] = [
     (FaultKind::VmStoppedByOperator, "vm-stopped-by-person"),
     (FaultKind::VmPaused, "vm-paused"),
     (FaultKind::VmDiskFailed, "vm-disk-failed"),
-    (FaultKind::VmFrozen, "vm-frozen"),
+    (FaultKind::GuestBusyLoop, "vm-frozen"),
     (FaultKind::VmLockedByBackup, "vm-backup"),
     (FaultKind::HostDown, "host-down"),
     (FaultKind::HostCpuSaturated, "host-busy"),
@@ -193,7 +193,7 @@ pub const CONFIG_FAULTS: [(FaultKind, &str); 1] = [(FaultKind::SwapNodeAddresses
 impl FaultKind {
     /// Every kind with its name.
     pub fn all_with_names() -> impl Iterator<Item = (FaultKind, &'static str)> {
-        BASIC_FAULTS
+        NON_HYPERVISOR_FAULTS
             .into_iter()
             .chain(UNREPAIRABLE_FAULTS)
             .chain(HYPERVISOR_FAULTS)
@@ -225,12 +225,12 @@ impl FaultKind {
             FaultKind::HangApiserver => "the API server hangs",
             FaultKind::KillKubelet => "the kubelet crashes once",
             FaultKind::StopKubelet => "an operator stops the kubelet",
-            FaultKind::StallKubelet => "the kubelet hangs but still reports healthy",
+            FaultKind::StallKubeletReportingHealthy => "the kubelet hangs but still reports healthy",
             FaultKind::StaticPodsNotRestarted => {
                 "the API server crashes and the kubelet does not restart it until the node reboots"
             }
             FaultKind::ImageUnavailable => "the API server crashes and its image cannot be pulled",
-            FaultKind::HangRuntime => "the container runtime hangs, so pods cannot start or stop",
+            FaultKind::HangContainerRuntime => "the container runtime hangs, so pods cannot start or stop",
             FaultKind::FreezeKernel => "the node freezes completely, including the kernel",
             FaultKind::HangUserspace => "all processes on the node hang; only the kernel responds",
             FaultKind::PowerOff => "the node is powered off",
@@ -245,16 +245,16 @@ impl FaultKind {
             FaultKind::NodeUnreachableFromDefib => "the node is healthy but unreachable from defib",
             FaultKind::IsolateDefib => "defib loses all network connectivity",
             FaultKind::PartitionPeers => "the node is partitioned from its peers",
-            FaultKind::KillVipAgent => "the VIP agent hangs",
+            FaultKind::HangVipAgent => "the VIP agent hangs",
             FaultKind::RejectCredentials => "the node rejects defib's credentials",
             FaultKind::MachineUpgrade => "an operator upgrades the node, which stops its services and reboots it",
             FaultKind::BlackholeApiserver => {
                 "a middlebox accepts defib's connections to the API server but drops the traffic"
             }
-            FaultKind::OthersUnreachableFromDefib => {
+            FaultKind::OtherNodesUnreachableFromDefib => {
                 "defib can reach only this node, although the other nodes are healthy"
             }
-            FaultKind::StallProbes => "defib's own etcd and API server probes hang",
+            FaultKind::HangDefibProbes => "defib's own etcd and API server probes hang",
             FaultKind::VmStopped => "the VM stops unexpectedly",
             FaultKind::VmStoppedByOperator => "an operator stops the VM",
             FaultKind::VmPaused => "the VM is left paused",
@@ -266,7 +266,7 @@ impl FaultKind {
                 "other VMs use almost all of the host's CPU, and the node's VM has no CPU priority"
             }
             FaultKind::HostWithoutMetrics => "the host reports no metrics for itself or the VM",
-            FaultKind::VmFrozen => "the VM freezes; it accepts connections but no process responds",
+            FaultKind::GuestBusyLoop => "the VM freezes; it accepts connections but no process responds",
             FaultKind::VmLockedByBackup => "a backup locks the VM",
             FaultKind::HostDown => "the host goes down with all of its VMs",
             FaultKind::HostCpuSaturated => "other VMs saturate the host's CPU, and the node's VM has no CPU priority",
@@ -286,7 +286,7 @@ impl FaultKind {
     /// kubelet or a runtime.
     pub fn fault_that_exposes_it(self) -> Option<FaultKind> {
         match self {
-            FaultKind::StallKubelet | FaultKind::HangRuntime => Some(FaultKind::KillApiserver),
+            FaultKind::StallKubeletReportingHealthy | FaultKind::HangContainerRuntime => Some(FaultKind::KillApiserver),
             _ => None,
         }
     }
@@ -332,9 +332,9 @@ impl ClusterModel {
         if next == *node {
             return;
         }
-        self.misrouted_nodes.clear();
+        self.nodes_with_misrouted_address.clear();
         if active {
-            self.misrouted_nodes.extend([(node.clone(), next.clone()), (next, node.clone())]);
+            self.nodes_with_misrouted_address.extend([(node.clone(), next.clone()), (next, node.clone())]);
         }
     }
 
@@ -357,7 +357,7 @@ impl ClusterModel {
     fn set_network_fault(&mut self, fault: &Fault, active: bool) -> bool {
         let other_nodes = self.nodes.keys().filter(|name| **name != fault.node).cloned();
         match fault.kind {
-            FaultKind::IsolateDefib => self.is_defib_isolated = active,
+            FaultKind::IsolateDefib => self.is_defib_network_isolated = active,
             FaultKind::PartitionPeers => {
                 for peer in other_nodes {
                     set_membership(&mut self.partitioned_node_pairs, (fault.node.clone(), peer), active);
@@ -365,15 +365,15 @@ impl ClusterModel {
             }
             FaultKind::RefuseKubeletWrites => self.refuses_kubelet_writes = active,
             FaultKind::SwapNodeAddresses => self.swap_addresses(&fault.node, active),
-            FaultKind::OthersUnreachableFromDefib if active => self.unreachable_from_defib = other_nodes.collect(),
-            FaultKind::OthersUnreachableFromDefib => self.unreachable_from_defib.clear(),
+            FaultKind::OtherNodesUnreachableFromDefib if active => self.unreachable_from_defib = other_nodes.collect(),
+            FaultKind::OtherNodesUnreachableFromDefib => self.unreachable_from_defib.clear(),
             FaultKind::NodeUnreachableFromDefib => {
                 set_membership(&mut self.unreachable_from_defib, fault.node.clone(), active)
             }
             FaultKind::BlackholeApiserver => {
                 set_membership(&mut self.blackholed_apiservers, fault.node.clone(), active)
             }
-            FaultKind::StallProbes => set_membership(&mut self.nodes_with_hung_probes, fault.node.clone(), active),
+            FaultKind::HangDefibProbes => set_membership(&mut self.nodes_with_hung_probes, fault.node.clone(), active),
             FaultKind::CloseEtcdPeerPort => {
                 set_membership(&mut self.etcd.closed_peer_port_members, fault.node.clone(), active)
             }
@@ -425,15 +425,17 @@ fn set_process_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, no
                 node.kill_kubelet(now);
             }
         }
-        FaultKind::StallKubelet if active && node.kubelet.is_running() => node.kubelet = ProcessState::Hung,
-        FaultKind::StallKubelet if node.kubelet == ProcessState::Hung => node.kubelet = running,
+        FaultKind::StallKubeletReportingHealthy if active && node.kubelet.is_running() => {
+            node.kubelet = ProcessState::Hung
+        }
+        FaultKind::StallKubeletReportingHealthy if node.kubelet == ProcessState::Hung => node.kubelet = running,
         FaultKind::StaticPodsNotRestarted => {
             node.faults.static_pods_not_restarted = active;
             if active {
                 node.kill_apiserver(now);
             }
         }
-        FaultKind::HangRuntime => node.faults.runtime_hangs = active,
+        FaultKind::HangContainerRuntime => node.faults.runtime_hangs = active,
         FaultKind::ImageUnavailable => {
             node.faults.image_unavailable = active;
             if active {
@@ -468,8 +470,8 @@ fn set_machine_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, no
         FaultKind::UndersizedMemory => node.set_memory_undersized(active, now),
         FaultKind::LowMemory => node.faults.low_memory = active,
         FaultKind::ClockSkew => node.faults.clock_offset_ms = if active { 10_000 } else { 0 },
-        FaultKind::KillVipAgent if active && node.vip_agent.is_running() => node.vip_agent = ProcessState::Hung,
-        FaultKind::KillVipAgent if !active && node.vip_agent == ProcessState::Hung => node.vip_agent = running,
+        FaultKind::HangVipAgent if active && node.vip_agent.is_running() => node.vip_agent = ProcessState::Hung,
+        FaultKind::HangVipAgent if !active && node.vip_agent == ProcessState::Hung => node.vip_agent = running,
         FaultKind::RejectCredentials => node.faults.rejects_credentials = active,
         FaultKind::ApiserverCertExpired => node.faults.apiserver_cert_expired = active,
         FaultKind::ApiserverOverloaded => node.faults.apiserver_overloaded = active,
@@ -497,7 +499,7 @@ fn hypervisor_effect(kind: FaultKind, has_hypervisor: bool) -> Option<VmFault> {
         FaultKind::VmDiskFailed => VmFault::Paused(MachineState::PausedOnDiskError),
         FaultKind::VmPrelaunch => VmFault::PausedAndReset,
         FaultKind::GuestShutdown => VmFault::GuestShutdown,
-        FaultKind::VmFrozen => VmFault::GuestBusyLoop,
+        FaultKind::GuestBusyLoop => VmFault::GuestBusyLoop,
         FaultKind::QemuHung => VmFault::QemuHung,
         FaultKind::VmLockedByBackup => VmFault::LockedByBackup,
         FaultKind::HostDown => VmFault::Host(HostFault::Down),
@@ -512,11 +514,11 @@ fn hypervisor_effect(kind: FaultKind, has_hypervisor: bool) -> Option<VmFault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vip::VipMode;
+    use crate::vip::SimulatedVipProvider;
 
     #[test]
     fn recovers_within_minutes_after_any_fault_is_cleared() {
-        for vip_mode in [VipMode::KubeVip, VipMode::Talos] {
+        for vip_mode in [SimulatedVipProvider::KubeVip, SimulatedVipProvider::Talos] {
             for (kind, name) in FaultKind::all_with_names() {
                 let mut model = ClusterModel::healthy(3, vip_mode, 3).with_hypervisor(1);
                 model.advance_to(MonotonicTime(20_000));

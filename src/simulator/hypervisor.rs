@@ -29,10 +29,10 @@ const DEFAULT_CPU_UNITS: u64 = 100;
 const HOST_THREADS: u64 = 16;
 const HOST_MEMORY_BYTES: u64 = 64 << 30;
 /// The vCPUs and the memory of each guest, and of all other guests of a host together.
-const GUEST_THREADS: u64 = 4;
-const GUEST_BYTES: u64 = crate::memory::DEFAULT_MEMORY_BYTES;
-const OTHERS_THREADS: u64 = 8;
-const OTHERS_BYTES: u64 = 16 << 30;
+const GUEST_VCPUS: u64 = 4;
+const GUEST_MEMORY_BYTES: u64 = crate::memory::DEFAULT_MEMORY_BYTES;
+const OTHER_GUESTS_VCPUS: u64 = 8;
+const OTHER_GUESTS_MEMORY_BYTES: u64 = 16 << 30;
 /// A node's VM ID is this value plus the node's number.
 const VM_ID_BASE: u64 = 100;
 /// How long a connection attempt waits for an unresponsive host.
@@ -55,7 +55,7 @@ pub struct SimulatedHost {
     /// The host's kernel responds, but its API does not.
     pub api_hung: bool,
     /// Other guests use all free CPU time.
-    pub busy: bool,
+    pub is_cpu_saturated: bool,
     /// Other guests use so much CPU that a guest without a larger share gets almost none.
     pub starves_guests: bool,
     /// The host reports states but no metrics.
@@ -79,7 +79,7 @@ pub struct SimulatedGuest {
     /// The VM's QEMU process does not respond.
     pub qemu_hung: bool,
     /// The VM was reset while it was paused.
-    pub was_reset: bool,
+    pub was_reset_while_paused: bool,
 }
 
 /// The hosts and their guests.
@@ -106,7 +106,7 @@ impl SimulatedHypervisor {
                 cpu_units: CONTROL_PLANE_CPU_WEIGHT,
                 spinning: false,
                 qemu_hung: false,
-                was_reset: false,
+                was_reset_while_paused: false,
             };
             hypervisor.guests.insert(node.clone(), guest);
         }
@@ -120,7 +120,7 @@ impl SimulatedHypervisor {
     /// Whether the node's host is busy and the VM's share is no larger than that of other guests.
     fn is_cpu_contended(&self, node: &NodeName) -> bool {
         let share = self.guests.get(node).map_or(0, |guest| guest.cpu_units);
-        share <= DEFAULT_CPU_UNITS && self.host(node).is_some_and(|host| host.busy)
+        share <= DEFAULT_CPU_UNITS && self.host(node).is_some_and(|host| host.is_cpu_saturated)
     }
 }
 
@@ -182,9 +182,9 @@ impl ClusterModel {
         let Some(host) = hypervisor.hosts.get_mut(&host_name) else { return };
         match fault {
             HostFault::Down => host.down = active,
-            HostFault::CpuSaturated => host.busy = active,
+            HostFault::CpuSaturated => host.is_cpu_saturated = active,
             HostFault::StarvesGuests => {
-                host.busy = active;
+                host.is_cpu_saturated = active;
                 host.starves_guests = active;
             }
             HostFault::ApiHung => host.api_hung = active,
@@ -210,7 +210,7 @@ impl ClusterModel {
         for (name, node) in &mut self.nodes {
             let host = hypervisor.host(name);
             node.faults.is_host_cpu_saturated = hypervisor.is_cpu_contended(name);
-            node.faults.is_starved_by_host =
+            node.faults.is_fully_starved_by_host =
                 node.faults.is_host_cpu_saturated && host.is_some_and(|host| host.starves_guests);
             if host.is_some_and(|host| host.down) && node.machine_state != MachineState::Off {
                 node.power_off(self.now);
@@ -267,8 +267,8 @@ impl ClusterModel {
         let nodes: Vec<&SimulatedNode> = guests_on_host().filter_map(|(node, _)| self.nodes.get(node)).collect();
         let running =
             u64::try_from(nodes.iter().filter(|node| node.machine_state != MachineState::Off).count()).unwrap_or(0);
-        let busy = host.busy || nodes.iter().any(|node| node.faults.lacks_cpu());
-        let allocated_bytes = OTHERS_BYTES + running * GUEST_BYTES;
+        let busy = host.is_cpu_saturated || nodes.iter().any(|node| node.faults.lacks_cpu());
+        let allocated_bytes = OTHER_GUESTS_MEMORY_BYTES + running * GUEST_MEMORY_BYTES;
         let neighbour = |id: u64, cpus_used| GuestUsage {
             id: 200 + id,
             name: format!("worker{id}"),
@@ -284,11 +284,11 @@ impl ClusterModel {
         HypervisorHost {
             cpu_percent: Some(if busy { 99.0 } else { 30.0 }),
             cpu_thread_count: Some(HOST_THREADS),
-            allocated_vcpus: Some(OTHERS_THREADS + running * GUEST_THREADS + if busy { 4 * HOST_THREADS } else { 0 }),
+            allocated_vcpus: Some(OTHER_GUESTS_VCPUS + running * GUEST_VCPUS + if busy { 4 * HOST_THREADS } else { 0 }),
             memory_total_bytes: Some(HOST_MEMORY_BYTES),
             memory_used_bytes: Some(allocated_bytes),
             memory_allocated_bytes: Some(allocated_bytes),
-            busiest_guests: if host.busy { vec![neighbour(1, 9.5), neighbour(2, 5.0)] } else { Vec::new() },
+            busiest_guests: if host.is_cpu_saturated { vec![neighbour(1, 9.5), neighbour(2, 5.0)] } else { Vec::new() },
             running_tasks: guests_on_host().filter(|(_, guest)| guest.config_lock.is_some()).map(backup).collect(),
             other_online_hosts: hypervisor
                 .hosts
@@ -312,7 +312,7 @@ impl ClusterModel {
         let (Some(node), Some(guest)) = (self.nodes.get_mut(name), hypervisor.guests.get_mut(name)) else {
             return failed(1, format!("unknown node {name}"));
         };
-        if self.is_defib_isolated || host.down {
+        if self.is_defib_network_isolated || host.down {
             return failed(1_000, format!("cannot connect to {} (connect-timeout)", guest.host));
         }
         if host.api_hung {
@@ -334,7 +334,7 @@ fn inject_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: 
             guest.stopped_by_operator = on_purpose;
             guest.stopped_from_guest_os = false;
         }
-        VmFault::GuestShutdown if node.is_up() => {
+        VmFault::GuestShutdown if node.is_userspace_running() => {
             node.faults.shuts_down_at = Some(now + SHUTDOWN_DURATION);
             guest.stopped_by_operator = true;
             guest.stopped_from_guest_os = true;
@@ -343,7 +343,7 @@ fn inject_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: 
         // A machine that is off cannot be paused, and a paused machine cannot hang.
         VmFault::Paused(state) if node.machine_state != MachineState::Off => {
             node.machine_state = state;
-            guest.was_reset = false;
+            guest.was_reset_while_paused = false;
         }
         VmFault::PausedAndReset if node.machine_state != MachineState::Off => reset_paused(node, guest, now),
         VmFault::GuestBusyLoop if node.machine_state == MachineState::Up => {
@@ -385,12 +385,16 @@ fn clear_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: V
 fn reset_paused(node: &mut SimulatedNode, guest: &mut SimulatedGuest, now: MonotonicTime) {
     node.reboot(now);
     node.machine_state = MachineState::Paused;
-    guest.was_reset = true;
+    guest.was_reset_while_paused = true;
 }
 
 /// Resumes a machine. It continues where it was paused; after a reset it boots.
 fn resume(node: &mut SimulatedNode, guest: &mut SimulatedGuest, now: MonotonicTime) {
-    if std::mem::take(&mut guest.was_reset) { node.reboot(now) } else { node.machine_state = MachineState::Up }
+    if std::mem::take(&mut guest.was_reset_while_paused) {
+        node.reboot(now)
+    } else {
+        node.machine_state = MachineState::Up
+    }
 }
 
 /// Applies an operation on a responsive host. Returns its duration and outcome.
@@ -426,7 +430,7 @@ fn apply_vm_operation(
         (VmOperation::Start, MachineState::Off) => {
             guest.stopped_by_operator = false;
             guest.stopped_from_guest_os = false;
-            guest.was_reset = false;
+            guest.was_reset_while_paused = false;
             node.reboot(now);
             done("started")
         }
@@ -454,7 +458,7 @@ fn apply_vm_operation(
 fn vm_facts(guest: &SimulatedGuest, node: &SimulatedNode) -> VirtualMachine {
     let state = match node.machine_state {
         MachineState::Off => VmState::Stopped,
-        MachineState::Paused if guest.was_reset => VmState::Prelaunch,
+        MachineState::Paused if guest.was_reset_while_paused => VmState::Prelaunch,
         MachineState::Paused => VmState::Paused,
         MachineState::PausedOnDiskError => VmState::IoError,
         MachineState::Up | MachineState::KernelFrozen | MachineState::UserspaceHung | MachineState::BootingUntil(_) => {
@@ -496,10 +500,10 @@ fn vm_facts(guest: &SimulatedGuest, node: &SimulatedNode) -> VirtualMachine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vip::VipMode;
+    use crate::vip::SimulatedVipProvider;
 
     fn new_model(colocated: usize) -> ClusterModel {
-        let mut model = ClusterModel::healthy(3, VipMode::KubeVip, 5).with_hypervisor(colocated);
+        let mut model = ClusterModel::healthy(3, SimulatedVipProvider::KubeVip, 5).with_hypervisor(colocated);
         model.advance_to(MonotonicTime(10_000));
         model
     }
@@ -556,7 +560,7 @@ mod tests {
         hung.set_vm_fault(&cp1, VmFault::QemuHung, true);
         assert!(vm(&hung, "cp1").qmp_responds == Some(false) && hung.nodes["cp1"].is_kernel_responsive());
         assert!(hung.probe_hypervisor(&cp1, ProbeKind::HypervisorVm).0 > Duration::from_secs(3));
-        assert!(!succeeds(&mut hung, VmOperation::Reset) && !hung.nodes["cp1"].is_up());
+        assert!(!succeeds(&mut hung, VmOperation::Reset) && !hung.nodes["cp1"].is_userspace_running());
     }
 
     #[test]
@@ -575,12 +579,12 @@ mod tests {
         model.set_vm_fault(&"cp1".to_owned(), VmFault::Host(HostFault::Down), true);
         model.apply_host_states();
         assert!(["cp1", "cp2"].iter().all(|name| model.nodes[*name].machine_state == MachineState::Off));
-        assert!(model.nodes["cp3"].is_up() && !succeeds(&mut model, VmOperation::Start));
+        assert!(model.nodes["cp3"].is_userspace_running() && !succeeds(&mut model, VmOperation::Start));
         let (_, outcome) = model.probe_hypervisor(&"cp1".to_owned(), ProbeKind::HypervisorHost);
         assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect)));
         model.set_vm_fault(&"cp1".to_owned(), VmFault::Host(HostFault::Down), false);
         model.advance_to(MonotonicTime(200_000));
-        assert!(model.nodes["cp1"].is_up() && model.nodes["cp2"].machine_state == MachineState::Off);
+        assert!(model.nodes["cp1"].is_userspace_running() && model.nodes["cp2"].machine_state == MachineState::Off);
         assert_eq!(vm(&model, "cp2").stopped_by, Some(VmStopInitiator::User(OPERATOR_USER.to_owned())));
     }
 }

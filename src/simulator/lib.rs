@@ -27,7 +27,7 @@ use etcd::SimulatedEtcd;
 use hypervisor::SimulatedHypervisor;
 use node::{ProcessState, SimulatedNode};
 use rng::SplitMix64;
-use vip::{SimulatedVip, VipMode};
+use vip::{SimulatedVip, SimulatedVipProvider};
 
 /// The model moves in steps of this length.
 pub const MODEL_TIME_STEP: Duration = Duration::from_millis(100);
@@ -53,14 +53,14 @@ pub struct ClusterModel {
     /// Pairs of nodes that cannot reach each other.
     pub partitioned_node_pairs: BTreeSet<(NodeName, NodeName)>,
     /// Nodes whose address leads to another node's machine.
-    pub misrouted_nodes: BTreeMap<NodeName, NodeName>,
+    pub nodes_with_misrouted_address: BTreeMap<NodeName, NodeName>,
     /// The API servers report that they are ready, but refuse the writes of kubelets.
     pub refuses_kubelet_writes: bool,
     /// When each node last renewed its lease, workers included.
-    leases: BTreeMap<NodeName, MonotonicTime>,
+    node_lease_renewed_at: BTreeMap<NodeName, MonotonicTime>,
     flapping_worker: workers::FlappingWorker,
     /// defib reaches nothing at all, not even a network check address.
-    pub is_defib_isolated: bool,
+    pub is_defib_network_isolated: bool,
     /// Kubelets probe their API servers, as kubeadm's and Talos 1.14's do.
     pub has_liveness_probes: bool,
     /// Randomness of events.
@@ -72,7 +72,7 @@ pub struct ClusterModel {
 
 impl ClusterModel {
     /// A cluster of `nodes` nodes, all healthy.
-    pub fn healthy(nodes: u64, vip_mode: VipMode, seed: u64) -> ClusterModel {
+    pub fn healthy(nodes: u64, vip_mode: SimulatedVipProvider, seed: u64) -> ClusterModel {
         let new_node = |number| (format!("cp{number}"), SimulatedNode::healthy(number, MonotonicTime(0)));
         ClusterModel {
             nodes: (1..=nodes.max(1)).map(new_node).collect(),
@@ -83,11 +83,11 @@ impl ClusterModel {
             blackholed_apiservers: BTreeSet::new(),
             nodes_with_hung_probes: BTreeSet::new(),
             partitioned_node_pairs: BTreeSet::new(),
-            misrouted_nodes: BTreeMap::new(),
+            nodes_with_misrouted_address: BTreeMap::new(),
             refuses_kubelet_writes: false,
-            leases: BTreeMap::new(),
+            node_lease_renewed_at: BTreeMap::new(),
             flapping_worker: workers::FlappingWorker::default(),
-            is_defib_isolated: false,
+            is_defib_network_isolated: false,
             has_liveness_probes: true,
             rng: SplitMix64::new(seed),
             latency_rng: SplitMix64::new(!seed),
@@ -108,7 +108,7 @@ impl ClusterModel {
 
     /// Returns the node whose machine responds at `name`'s address.
     pub fn node_at_address_of<'a>(&'a self, name: &'a NodeName) -> &'a NodeName {
-        self.misrouted_nodes.get(name).unwrap_or(name)
+        self.nodes_with_misrouted_address.get(name).unwrap_or(name)
     }
 
     /// Advances the time.
@@ -139,23 +139,24 @@ impl ClusterModel {
         if self.refuses_kubelet_writes || !self.nodes.keys().any(|name| self.is_apiserver_ready(name)) {
             return;
         }
-        let kubelet_runs = |node: &SimulatedNode| node.is_up() && !matches!(node.kubelet, ProcessState::ExitedAt(_));
+        let kubelet_runs =
+            |node: &SimulatedNode| node.is_userspace_running() && !matches!(node.kubelet, ProcessState::ExitedAt(_));
         let control_planes = self.nodes.iter().filter(|(_, node)| kubelet_runs(node)).map(|(name, _)| name.clone());
         let workers = (1..=WORKER_COUNT).map(|number| format!("worker{number}"));
-        self.leases.extend(control_planes.chain(workers).map(|name| (name, self.now)));
+        self.node_lease_renewed_at.extend(control_planes.chain(workers).map(|name| (name, self.now)));
     }
 
     /// Which node leases are renewed, as etcd has them.
     pub(crate) fn node_leases(&self) -> NodeLeases {
         NodeLeases::from_renewal_ages(
-            self.leases.iter().map(|(name, renewed)| (self.now.duration_since(*renewed), name.as_str())),
+            self.node_lease_renewed_at.iter().map(|(name, renewed)| (self.now.duration_since(*renewed), name.as_str())),
         )
     }
 
     /// The leases of the scheduler and the controller manager. In the model these never fail by themselves. They renew
     /// their leases while the API servers accept writes.
     pub(crate) fn leader_election_leases(&self) -> LeaderElectionLeases {
-        let ago = self.leases.get("worker1").map(|renewed| self.now.duration_since(*renewed));
+        let ago = self.node_lease_renewed_at.get("worker1").map(|renewed| self.now.duration_since(*renewed));
         LeaderElectionLeases { scheduler_renewal_age: ago, controller_manager_renewal_age: ago }
     }
 
@@ -193,7 +194,7 @@ mod tests {
 
     #[test]
     fn stays_healthy_without_faults() {
-        for vip_mode in [VipMode::KubeVip, VipMode::Talos] {
+        for vip_mode in [SimulatedVipProvider::KubeVip, SimulatedVipProvider::Talos] {
             let mut model = ClusterModel::healthy(3, vip_mode, 7);
             for second in 1..600 {
                 model.advance_to(MonotonicTime(second * 1_000));
@@ -204,8 +205,8 @@ mod tests {
     }
 
     #[test]
-    fn incident_a_recovers_slowly_without_repair() {
-        let mut model = ClusterModel::healthy(3, VipMode::KubeVip, 1);
+    fn quorum_loss_recovers_slowly_unaided() {
+        let mut model = ClusterModel::healthy(3, SimulatedVipProvider::KubeVip, 1);
         model.advance_to(MonotonicTime(10_000));
         let freeze = |model: &mut ClusterModel, name: &str, machine| {
             if let Some(node) = model.nodes.get_mut(name) {

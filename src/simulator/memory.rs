@@ -15,11 +15,11 @@ const GIB: u64 = 1 << 30;
 /// A machine's memory: by default, when too small, and after an operator enlarged it.
 pub(super) const DEFAULT_MEMORY_BYTES: u64 = 8 * GIB;
 pub(super) const UNDERSIZED_MEMORY_BYTES: u64 = 3 * GIB;
-pub(super) const ENLARGED_BYTES: u64 = 5 * GIB;
+pub(super) const ENLARGED_MEMORY_BYTES: u64 = 5 * GIB;
 /// The free memory of a small machine before its API server grows.
-const SMALL_FREE_BYTES: u64 = GIB;
+const UNDERSIZED_INITIAL_FREE_BYTES: u64 = GIB;
 /// What a larger machine uses.
-const USED_BYTES: u64 = 3 * GIB;
+const NORMAL_USED_MEMORY_BYTES: u64 = 3 * GIB;
 /// The kernel's log has room for this many kills.
 const MAX_OOM_KILLS: usize = 32;
 
@@ -41,19 +41,19 @@ impl SimulatedNode {
     /// Makes the machine too small for its workload, or enlarges it as an operator would.
     pub(super) fn set_memory_undersized(&mut self, small: bool, now: MonotonicTime) {
         self.faults.memory_undersized_since = if small { Some(now) } else { None };
-        self.memory_bytes = if small { UNDERSIZED_MEMORY_BYTES } else { self.memory_bytes.max(ENLARGED_BYTES) };
+        self.memory_bytes = if small { UNDERSIZED_MEMORY_BYTES } else { self.memory_bytes.max(ENLARGED_MEMORY_BYTES) };
     }
 
     pub(super) fn memory_available_bytes(&self, now: MonotonicTime) -> u64 {
         match self.next_oom_kill_at() {
             _ if self.faults.low_memory => GIB / 10,
-            None => self.memory_bytes.saturating_sub(USED_BYTES).max(SMALL_FREE_BYTES),
+            None => self.memory_bytes.saturating_sub(NORMAL_USED_MEMORY_BYTES).max(UNDERSIZED_INITIAL_FREE_BYTES),
             Some(at) => {
                 // The free memory falls evenly to zero. Then the kernel kills the largest process.
                 let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).max(1);
                 let remaining = millis(at.duration_since(now));
                 let total = millis(self.time_to_oom());
-                SMALL_FREE_BYTES / total * remaining.min(total)
+                UNDERSIZED_INITIAL_FREE_BYTES / total * remaining.min(total)
             }
         }
     }
@@ -86,7 +86,7 @@ fn oom_report() -> OomReport {
     });
     OomReport {
         scope: OomScope::Machine,
-        limit_bytes: Some(UNDERSIZED_MEMORY_BYTES),
+        exhausted_memory_size_bytes: Some(UNDERSIZED_MEMORY_BYTES),
         used_bytes: TASKS_MIB * MIB,
         kill_order: FIRST_VICTIMS.map(|row| consumers[row].clone()).into(),
         top_consumers: consumers.into(),

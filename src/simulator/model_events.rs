@@ -20,7 +20,7 @@ pub enum ModelEvent {
     /// etcd has regained quorum with this leader; `None` if it has lost quorum.
     QuorumChanged(Option<NodeName>),
     /// A ready API server responds at the VIP again, on this node; `None` if none responds any more.
-    VipServiceChanged(Option<NodeName>),
+    VipApiAvailabilityChanged(Option<NodeName>),
     /// The node's kubelet backs off for this long before it restarts the API server.
     ApiserverBackOff(NodeName, Duration),
 }
@@ -30,10 +30,10 @@ impl fmt::Display for ModelEvent {
         match self {
             ModelEvent::QuorumChanged(Some(leader)) => write!(f, "etcd has quorum again; {leader} is the leader"),
             ModelEvent::QuorumChanged(None) => f.write_str("etcd has no leader, so writes fail"),
-            ModelEvent::VipServiceChanged(Some(holder)) => {
+            ModelEvent::VipApiAvailabilityChanged(Some(holder)) => {
                 write!(f, "the API is up at the VIP again, served by {holder}")
             }
-            ModelEvent::VipServiceChanged(None) => f.write_str("the API is down at the VIP"),
+            ModelEvent::VipApiAvailabilityChanged(None) => f.write_str("the API is down at the VIP"),
             ModelEvent::ApiserverBackOff(node, wait) => {
                 write!(f, "the API server on {node} is in CrashLoopBackOff (next restart in {})", HumanDuration(*wait))
             }
@@ -43,18 +43,18 @@ impl fmt::Display for ModelEvent {
 
 /// Watches the model and reports what changes.
 #[derive(Clone, Debug, Default)]
-pub struct ModelObserver {
-    quorum: Option<bool>,
-    served: Option<bool>,
-    back_offs: BTreeMap<NodeName, Duration>,
+pub struct ModelChangeDetector {
+    had_quorum: Option<bool>,
+    was_api_served_at_vip: Option<bool>,
+    reported_apiserver_back_offs: BTreeMap<NodeName, Duration>,
 }
 
-impl ModelObserver {
+impl ModelChangeDetector {
     /// Returns what changed since the last call. The first call reports nothing.
     pub fn poll_events(&mut self, model: &ClusterModel) -> Vec<ModelEvent> {
         let mut events = Vec::new();
         let quorum = model.nodes.keys().any(|name| model.etcd.serves_linearizable_reads(name));
-        if self.quorum.replace(quorum).is_some_and(|was| was != quorum) {
+        if self.had_quorum.replace(quorum).is_some_and(|was| was != quorum) {
             let leader = if quorum { model.etcd.leader.clone() } else { None };
             events.push(ModelEvent::QuorumChanged(leader));
         }
@@ -62,18 +62,18 @@ impl ModelObserver {
             let length = match node.apiserver_back_off {
                 Some((length, _)) if length >= MIN_REPORTED_BACK_OFF => length,
                 _ => {
-                    self.back_offs.remove(name);
+                    self.reported_apiserver_back_offs.remove(name);
                     continue;
                 }
             };
-            if self.back_offs.insert(name.clone(), length) != Some(length) {
+            if self.reported_apiserver_back_offs.insert(name.clone(), length) != Some(length) {
                 events.push(ModelEvent::ApiserverBackOff(name.clone(), length));
             }
         }
         let served = model.accepts_writes();
-        if self.served.replace(served).is_some_and(|was| was != served) {
+        if self.was_api_served_at_vip.replace(served).is_some_and(|was| was != served) {
             let holder = if served { model.vip.holder.clone() } else { None };
-            events.push(ModelEvent::VipServiceChanged(holder));
+            events.push(ModelEvent::VipApiAvailabilityChanged(holder));
         }
         events
     }
@@ -85,12 +85,12 @@ mod tests {
 
     use super::*;
     use crate::fault::{Fault, FaultKind};
-    use crate::vip::VipMode;
+    use crate::vip::SimulatedVipProvider;
 
     #[test]
     fn reports_each_change_once() {
-        let mut model = ClusterModel::healthy(3, VipMode::KubeVip, 1);
-        let mut observer = ModelObserver::default();
+        let mut model = ClusterModel::healthy(3, SimulatedVipProvider::KubeVip, 1);
+        let mut observer = ModelChangeDetector::default();
         model.advance_to(MonotonicTime(20_000));
         assert!(observer.poll_events(&model).is_empty() && observer.poll_events(&model).is_empty());
         for number in 1..=2 {
@@ -98,7 +98,7 @@ mod tests {
         }
         model.advance_to(MonotonicTime(21_000));
         let events = observer.poll_events(&model);
-        assert_eq!(events, [ModelEvent::QuorumChanged(None), ModelEvent::VipServiceChanged(None)]);
+        assert_eq!(events, [ModelEvent::QuorumChanged(None), ModelEvent::VipApiAvailabilityChanged(None)]);
         assert!(observer.poll_events(&model).is_empty());
     }
 }

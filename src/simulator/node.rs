@@ -16,8 +16,8 @@ use defib_engine::time::MonotonicTime;
 use crate::metrics::NodeCounters;
 
 /// The time from an API server's start until it responds, and until it is ready.
-const LISTENS_AFTER: Duration = Duration::from_millis(1_500);
-const READY_AFTER: Duration = Duration::from_secs(3);
+const APISERVER_LISTENS_AFTER: Duration = Duration::from_millis(1_500);
+const APISERVER_READY_AFTER: Duration = Duration::from_secs(3);
 /// An API server that cannot reach etcd at its start exits after this long.
 const ETCD_CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The kubelet kills an API server whose liveness probe has failed for this long.
@@ -87,7 +87,7 @@ pub struct NodeFaults {
     /// The host has no free CPU time, and the node's share is no larger than that of other guests.
     pub is_host_cpu_saturated: bool,
     /// Like `is_host_cpu_saturated`, and the node gets almost no CPU time. etcd misses every heartbeat.
-    pub is_starved_by_host: bool,
+    pub is_fully_starved_by_host: bool,
     /// An operator is shutting the node down from inside. It is off at this time.
     pub shuts_down_at: Option<MonotonicTime>,
     /// The node has had 3 GiB since this time. The kernel kills its API server whenever that has grown too large.
@@ -128,7 +128,7 @@ pub struct SimulatedNode {
     /// The node's number, starting at one. Also its etcd member ID.
     pub number: u64,
     /// Whether one process is the kubelet, the API server and etcd, as on k3s.
-    pub is_single_process: bool,
+    pub runs_single_process_kubernetes: bool,
     pub machine_state: MachineState,
     /// When it last booted.
     pub booted_at: MonotonicTime,
@@ -165,7 +165,7 @@ impl SimulatedNode {
     pub fn healthy(number: u64, now: MonotonicTime) -> SimulatedNode {
         SimulatedNode {
             number,
-            is_single_process: false,
+            runs_single_process_kubernetes: false,
             machine_state: MachineState::Up,
             booted_at: now,
             etcd: ProcessState::RunningSince(now),
@@ -187,7 +187,7 @@ impl SimulatedNode {
     }
 
     /// Whether the node's processes run.
-    pub fn is_up(&self) -> bool {
+    pub fn is_userspace_running(&self) -> bool {
         self.machine_state == MachineState::Up
     }
 
@@ -199,7 +199,7 @@ impl SimulatedNode {
     /// Whether the API server accepts connections.
     pub fn is_apiserver_listening(&self, now: MonotonicTime) -> bool {
         match self.apiserver {
-            ProcessState::RunningSince(since) => now.duration_since(since) >= LISTENS_AFTER,
+            ProcessState::RunningSince(since) => now.duration_since(since) >= APISERVER_LISTENS_AFTER,
             ProcessState::Hung => true,
             ProcessState::ExitedAt(_) => false,
         }
@@ -210,7 +210,7 @@ impl SimulatedNode {
         let ProcessState::RunningSince(since) = self.apiserver else { return false };
         // An API server that connected to etcd before the certificate expired stays connected.
         let connected = self.faults.etcd_cert_expired_at.is_none_or(|expiry| since < expiry);
-        self.is_up() && now.duration_since(since) >= READY_AFTER && connected && etcd_serving
+        self.is_userspace_running() && now.duration_since(since) >= APISERVER_READY_AFTER && connected && etcd_serving
     }
 
     /// How long an API server can grow on a machine that is too small. It differs by node, so that the API servers do
@@ -243,7 +243,7 @@ impl SimulatedNode {
 
     /// Kills the kubelet. Talos restarts it, unless an operator stopped it.
     pub fn kill_kubelet(&mut self, now: MonotonicTime) {
-        if self.is_single_process {
+        if self.runs_single_process_kubernetes {
             self.kill_etcd(now);
             self.kill_apiserver(now);
         }
@@ -305,7 +305,7 @@ impl SimulatedNode {
             // A boot starts every service, even one that an operator stopped.
             self.faults.is_kubelet_stopped = false;
         }
-        if !self.is_up() {
+        if !self.is_userspace_running() {
             return;
         }
         self.counters.advance_one_step(self.faults.slow_disk, self.faults.lacks_cpu());
@@ -318,7 +318,8 @@ impl SimulatedNode {
         if let ProcessState::ExitedAt(at) = self.etcd
             && now.duration_since(at) >= SERVICE_RESTART_DELAY
         {
-            let is_process_down = self.is_single_process && matches!(self.kubelet, ProcessState::ExitedAt(_));
+            let is_process_down =
+                self.runs_single_process_kubernetes && matches!(self.kubelet, ProcessState::ExitedAt(_));
             let stays_down = self.faults.etcd_cannot_start || is_process_down;
             self.etcd = if stays_down { ProcessState::ExitedAt(now) } else { ProcessState::RunningSince(now) };
         }
@@ -382,7 +383,7 @@ impl SimulatedNode {
 
     /// The kubelet's liveness probe, if there is one.
     pub fn run_liveness_probe(&mut self, healthy: bool, now: MonotonicTime) {
-        if !self.is_up()
+        if !self.is_userspace_running()
             || !self.kubelet.is_running()
             || self.faults.runtime_hangs
             || matches!(self.apiserver, ProcessState::ExitedAt(_))
@@ -390,7 +391,7 @@ impl SimulatedNode {
             return;
         }
         if healthy
-            || matches!(self.apiserver, ProcessState::RunningSince(since) if now.duration_since(since) < READY_AFTER)
+            || matches!(self.apiserver, ProcessState::RunningSince(since) if now.duration_since(since) < APISERVER_READY_AFTER)
         {
             self.liveness_failing_since = None;
             return;

@@ -5,16 +5,16 @@ use std::time::Duration;
 use defib_engine::action::RestartableContainer;
 use defib_engine::observation::{
     APISERVER_POD_NAME, ApiserverStatus, BootStage, ContainerExit, CrashLoopBackOff, EtcdStatus, KubeletLog,
-    MachineIdentity, NodeName, NodeService, NodeServices, PodContainer, PodStartFailure, PodStartProblem, ProbeData,
-    ProbeFailure, ProbeKind, ProbeOutcome, ProbeRequirement, ProbeTarget, ServiceRole, TimeoutStage, TlsFault,
-    UnknownCause, VipStatus,
+    MachineIdentity, NodeName, NodeService, NodeServices, PodContainer, PodStartFailure, PodStartFailureKind,
+    ProbeConfigPrerequisite, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, ServiceRole, TimeoutStage,
+    TlsFault, UnknownStateCause, VipStatus,
 };
 use defib_engine::platform::talos;
 use defib_engine::time::{MonotonicTime, UnixMs};
 
 use crate::ClusterModel;
 use crate::node::{ProcessState, SimulatedNode};
-use crate::vip::VipMode;
+use crate::vip::SimulatedVipProvider;
 use crate::world::SIMULATION_START_TIME;
 
 /// The interval at which the kubelet repeats its back-off log line.
@@ -29,14 +29,14 @@ const SLOW_DISK_DELAY: Duration = Duration::from_millis(600);
 /// Whether this kind was added after the first seeds were stored. This kind and all later ones draw no random numbers
 /// and have their own rounds, so stored seeds still give the same result. A new kind is the last row of the table, so
 /// it is one of them.
-pub(super) fn postdates_stored_seeds(kind: ProbeKind) -> bool {
+pub(super) fn is_newer_than_regression_seeds(kind: ProbeKind) -> bool {
     kind >= ProbeKind::BootStage
 }
 
 impl ClusterModel {
     /// Returns the latency and the outcome of a probe that is sent now.
     pub fn probe(&mut self, target: &ProbeTarget, kind: ProbeKind) -> (Duration, ProbeOutcome) {
-        let latency = if postdates_stored_seeds(kind) { 2 } else { self.latency_rng.next_in_range(1, 5) };
+        let latency = if is_newer_than_regression_seeds(kind) { 2 } else { self.latency_rng.next_in_range(1, 5) };
         let latency = Duration::from_millis(latency);
         let (delay, outcome) = self.probe_outcome(target, kind);
         (latency + delay, outcome)
@@ -48,7 +48,7 @@ impl ClusterModel {
                 if stage == TimeoutStage::Connect { CONNECT_TIMEOUT.min(kind.timeout()) } else { kind.timeout() };
             (delay, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(stage)))
         };
-        if self.is_defib_isolated {
+        if self.is_defib_network_isolated {
             return timeout(TimeoutStage::Connect);
         }
         match target {
@@ -60,31 +60,31 @@ impl ClusterModel {
                     _ => timeout(TimeoutStage::Connect),
                 }
             }
-            ProbeTarget::Node(_, name) if kind.spec().config_requirement == ProbeRequirement::Hypervisor => {
+            ProbeTarget::Node(_, name) if kind.spec().config_requirement == ProbeConfigPrerequisite::Hypervisor => {
                 self.probe_hypervisor(name, kind)
             }
             ProbeTarget::Node(_, name) => match self.nodes.get_key_value(self.node_at_address_of(name)) {
                 Some((name, node)) if node.is_kernel_responsive() && !self.unreachable_from_defib.contains(name) => {
-                    if !node.is_up() {
+                    if !node.is_userspace_running() {
                         return timeout(TimeoutStage::Response);
                     }
                     self.probe_node(name, node, kind)
                 }
                 _ => timeout(TimeoutStage::Connect),
             },
-            ProbeTarget::LocalCredentials(_) if kind == ProbeKind::Workers => {
+            ProbeTarget::WholeCluster(_) if kind == ProbeKind::Workers => {
                 (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::Workers(self.worker_pool())))
             }
-            ProbeTarget::LocalCredentials(_) if kind == ProbeKind::EtcdWorkloads => {
+            ProbeTarget::WholeCluster(_) if kind == ProbeKind::EtcdWorkloads => {
                 (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::EtcdWorkloads(self.new_workloads())))
             }
-            ProbeTarget::LocalCredentials(_) => (Duration::ZERO, ProbeOutcome::Healthy(kind.empty_probe_data())),
+            ProbeTarget::WholeCluster(_) => (Duration::ZERO, ProbeOutcome::Healthy(kind.empty_probe_data())),
         }
     }
 
     fn probe_node(&self, name: &NodeName, node: &SimulatedNode, kind: ProbeKind) -> (Duration, ProbeOutcome) {
         if node.faults.rejects_credentials {
-            return (Duration::ZERO, ProbeOutcome::Unknown(UnknownCause::Unauthorized("status 401".to_owned())));
+            return (Duration::ZERO, ProbeOutcome::Unknown(UnknownStateCause::Unauthorized("status 401".to_owned())));
         }
         let delay = if node.faults.lacks_cpu() { Duration::from_millis(400) } else { Duration::ZERO };
         match kind {
@@ -131,7 +131,7 @@ impl ClusterModel {
                 (delay, ProbeOutcome::Healthy(ProbeData::MachineIdentity(machine_identity(name, node))))
             }
             // An API server responds to every other request as it does to `/readyz`.
-            _ if kind.spec().config_requirement == ProbeRequirement::KubernetesCredential => {
+            _ if kind.spec().config_requirement == ProbeConfigPrerequisite::KubernetesCredential => {
                 match self.probe_apiserver(name, node, kind) {
                     (_, ProbeOutcome::Healthy(_)) => (delay, ProbeOutcome::Healthy(kind.empty_probe_data())),
                     failed => failed,
@@ -196,9 +196,12 @@ impl ClusterModel {
 
     fn probe_apiserver(&self, name: &NodeName, node: &SimulatedNode, kind: ProbeKind) -> (Duration, ProbeOutcome) {
         if node.faults.rejects_credentials {
-            return (Duration::ZERO, ProbeOutcome::Unknown(UnknownCause::Unauthorized("status 401".to_owned())));
+            return (Duration::ZERO, ProbeOutcome::Unknown(UnknownStateCause::Unauthorized("status 401".to_owned())));
         }
-        if !node.is_up() || node.apiserver == ProcessState::Hung || self.blackholed_apiservers.contains(name) {
+        if !node.is_userspace_running()
+            || node.apiserver == ProcessState::Hung
+            || self.blackholed_apiservers.contains(name)
+        {
             return (kind.timeout(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
         }
         if !node.is_apiserver_listening(self.now) {
@@ -262,7 +265,7 @@ impl ClusterModel {
             && matches!(node.apiserver, ProcessState::ExitedAt(_));
         let pod_failure = if pull_fails {
             Some(PodStartFailure {
-                kind: PodStartProblem::ImageUnavailable,
+                kind: PodStartFailureKind::ImageUnavailable,
                 message: "Back-off pulling image \"registry.k8s.io/kube-apiserver:v1.34.4\"".to_owned(),
                 age: Duration::ZERO,
             })
@@ -277,7 +280,7 @@ impl ClusterModel {
             }),
             _ => None,
         };
-        KubeletLog { back_off, pod_start_failure: pod_failure, last_container_exit: last_exit }
+        KubeletLog { apiserver_back_off: back_off, pod_start_failure: pod_failure, last_container_exit: last_exit }
     }
 }
 
@@ -295,7 +298,7 @@ fn machine_identity(name: &NodeName, node: &SimulatedNode) -> MachineIdentity {
     let member_id = if node.etcd.is_running() { Some(node.number) } else { None };
     MachineIdentity {
         host_name: name.clone(),
-        certificate_name: name.clone(),
+        certificate_common_name: name.clone(),
         etcd_member_id: member_id,
         ..MachineIdentity::default()
     }
@@ -307,7 +310,7 @@ fn expired_certificate() -> ProbeFailure {
 
 fn services(node: &SimulatedNode) -> NodeServices {
     let service = |id: &str, process: ProcessState, healthy: bool| {
-        talos::with_role_and_state(NodeService {
+        talos::with_derived_role_and_state(NodeService {
             id: id.to_owned(),
             state_name: if matches!(process, ProcessState::ExitedAt(_)) { "Finished" } else { "Running" }.to_owned(),
             is_healthy: Some(healthy),
@@ -326,7 +329,7 @@ fn services(node: &SimulatedNode) -> NodeServices {
     );
     let mut services = vec![
         if node.faults.upgrading {
-            talos::with_role_and_state(NodeService {
+            talos::with_derived_role_and_state(NodeService {
                 id: "kubelet".to_owned(),
                 state_name: "Stopping".to_owned(),
                 started_or_exited_at: ran_at,
@@ -342,7 +345,7 @@ fn services(node: &SimulatedNode) -> NodeServices {
         service("etcd", node.etcd, node.etcd.is_running()),
         service("cri", ProcessState::RunningSince(node.booted_at), !node.faults.runtime_hangs),
     ];
-    if node.is_single_process {
+    if node.runs_single_process_kubernetes {
         services.retain(|service| service.role != ServiceRole::Etcd);
         services[0] = NodeService { id: "k3s".to_owned(), role: ServiceRole::AllInOne, ..services[0].clone() };
     }
@@ -350,7 +353,7 @@ fn services(node: &SimulatedNode) -> NodeServices {
 }
 
 /// The containers of the static pods. A VIP agent that hangs still has a running container. Talos's own agent has none.
-fn containers(name: &NodeName, node: &SimulatedNode, vip_mode: VipMode) -> Vec<PodContainer> {
+fn containers(name: &NodeName, node: &SimulatedNode, vip_mode: SimulatedVipProvider) -> Vec<PodContainer> {
     let container = |component: &str, pod_uid: String, number: u64, process: ProcessState| PodContainer {
         name: component.to_owned(),
         pod: format!("kube-system/{component}-{name}"),
@@ -360,7 +363,7 @@ fn containers(name: &NodeName, node: &SimulatedNode, vip_mode: VipMode) -> Vec<P
     };
     let apiserver =
         container(APISERVER_POD_NAME, format!("uid-{}", node.number), node.apiserver_container_count, node.apiserver);
-    if vip_mode != VipMode::KubeVip {
+    if vip_mode != SimulatedVipProvider::KubeVip {
         return vec![apiserver];
     }
     let name = RestartableContainer::KubeVip.name();

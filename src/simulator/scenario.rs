@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::ClusterModel;
 use crate::fault::{Fault, FaultKind};
 use crate::memory::UNDERSIZED_MEMORY_BYTES;
-use crate::vip::VipMode;
+use crate::vip::SimulatedVipProvider;
 
 /// A single fault is cleared after this long. Faults that clear by themselves do so sooner.
 const DEFAULT_FAULT_DURATION: Duration = Duration::from_secs(120);
@@ -45,9 +45,9 @@ pub struct Scenario {
     /// A one-line description.
     pub description: String,
     /// How the VIP is held.
-    pub vip_mode: VipMode,
+    pub vip_mode: SimulatedVipProvider,
     /// How many nodes share the first host; `None` if there is no hypervisor that defib probes.
-    pub colocated_node_count: Option<usize>,
+    pub nodes_on_first_host: Option<usize>,
     /// The events, in order. The first is at time zero.
     pub events: Vec<ScenarioEvent>,
     /// The index of the event from which the recovery time is measured. From then on, nothing prevents recovery.
@@ -70,7 +70,7 @@ impl Scenario {
                 node.memory_bytes = UNDERSIZED_MEMORY_BYTES;
             }
         }
-        match self.colocated_node_count {
+        match self.nodes_on_first_host {
             Some(colocated) => model.with_hypervisor(colocated),
             None => model,
         }
@@ -90,7 +90,10 @@ impl Scenario {
 /// Returns all scenarios: first the four with several events, then the single faults.
 pub fn all_scenarios() -> Vec<Scenario> {
     let faults = FaultKind::all_with_names().map(|(kind, name)| single_fault(kind, name));
-    [incident_a(), incident_b(), back_off(), vip_lost()].into_iter().chain(faults).collect()
+    [cpu_starvation_and_frozen_machine(), memory_exhaustion(), crash_loop_back_off(), vip_lost()]
+        .into_iter()
+        .chain(faults)
+        .collect()
 }
 
 pub fn find_scenario(name: &str) -> Option<Scenario> {
@@ -109,15 +112,15 @@ fn event(at_s: u64, injects: bool, kind: FaultKind, nodes: &[&str], text: &str) 
 
 const ALL_NODES: &[&str] = &["cp1", "cp2", "cp3"];
 
-fn incident_a() -> Scenario {
+fn cpu_starvation_and_frozen_machine() -> Scenario {
     Scenario {
         name: "incident-a".to_owned(),
         description:
             "worker VMs on an overcommitted host starve the control plane of CPU; etcd loses quorum, the VIP goes \
              down and one node freezes (based on a real outage on 2026-02-17)"
                 .to_owned(),
-        vip_mode: VipMode::KubeVip,
-        colocated_node_count: Some(ALL_NODES.len()),
+        vip_mode: SimulatedVipProvider::KubeVip,
+        nodes_on_first_host: Some(ALL_NODES.len()),
         events: vec![
             event(
                 0,
@@ -126,9 +129,9 @@ fn incident_a() -> Scenario {
                 ALL_NODES,
                 "worker VMs saturate the host's CPU, starving cp1, cp2 and cp3",
             ),
-            event(10, true, FaultKind::VmFrozen, &["cp3"], "cp3 freezes; only its kernel still responds"),
+            event(10, true, FaultKind::GuestBusyLoop, &["cp3"], "cp3 freezes; only its kernel still responds"),
             event(420, false, FaultKind::HostStarvesGuest, ALL_NODES, "the worker load drops, but cp3 stays frozen"),
-            event(900, false, FaultKind::VmFrozen, &["cp3"], "end of the scenario"),
+            event(900, false, FaultKind::GuestBusyLoop, &["cp3"], "end of the scenario"),
         ],
         recovery_start_event_index: 0,
         expected_findings: &["host-starved", "etcd-quorum-lost", "vip-lost"],
@@ -136,15 +139,15 @@ fn incident_a() -> Scenario {
     }
 }
 
-fn incident_b() -> Scenario {
+fn memory_exhaustion() -> Scenario {
     let small = FaultKind::UndersizedMemory;
     Scenario {
         name: "incident-b".to_owned(),
         description: "3 GiB nodes run out of memory, so the API servers are repeatedly OOM-killed; the API flaps \
                       until an operator adds memory (based on a real outage on 2025-04-22)"
             .to_owned(),
-        vip_mode: VipMode::KubeVip,
-        colocated_node_count: Some(1),
+        vip_mode: SimulatedVipProvider::KubeVip,
+        nodes_on_first_host: Some(1),
         events: vec![
             event(
                 0,
@@ -167,14 +170,14 @@ fn incident_b() -> Scenario {
     }
 }
 
-fn back_off() -> Scenario {
+fn crash_loop_back_off() -> Scenario {
     Scenario {
         name: "back-off".to_owned(),
         description:
             "etcd loses quorum for so long that the API servers are stuck in CrashLoopBackOff (based on a lab drill)"
                 .to_owned(),
-        vip_mode: VipMode::KubeVip,
-        colocated_node_count: None,
+        vip_mode: SimulatedVipProvider::KubeVip,
+        nodes_on_first_host: None,
         events: vec![
             event(0, true, FaultKind::FreezeKernel, &["cp3"], "cp3 freezes completely, including the kernel"),
             event(5, true, FaultKind::HangEtcd, &["cp2"], "etcd on cp2 hangs, so quorum is lost"),
@@ -187,14 +190,14 @@ fn back_off() -> Scenario {
 }
 
 fn vip_lost() -> Scenario {
-    let dead = FaultKind::KillVipAgent;
+    let dead = FaultKind::HangVipAgent;
     Scenario {
         name: "vip-lost".to_owned(),
         description: "kube-vip hangs on every node, so no node holds the VIP although all API servers are ready; \
                       clients must bypass the VIP until kube-vip is restarted"
             .to_owned(),
-        vip_mode: VipMode::KubeVip,
-        colocated_node_count: None,
+        vip_mode: SimulatedVipProvider::KubeVip,
+        nodes_on_first_host: None,
         events: vec![
             event(0, true, dead, ALL_NODES, "kube-vip hangs on cp1, cp2 and cp3"),
             event(300, false, dead, ALL_NODES, "kube-vip recovers on any node where defib has not restarted it"),
@@ -209,10 +212,10 @@ fn vip_lost() -> Scenario {
 /// it. It also waits a long time if the failed component reports that it is healthy.
 fn fault_duration(kind: FaultKind) -> Duration {
     match kind {
-        FaultKind::VmStopped | FaultKind::VmPaused | FaultKind::VmPrelaunch | FaultKind::VmFrozen => {
+        FaultKind::VmStopped | FaultKind::VmPaused | FaultKind::VmPrelaunch | FaultKind::GuestBusyLoop => {
             SLOW_REPAIR_DURATION
         }
-        FaultKind::StallKubelet | FaultKind::HangRuntime => SLOW_REPAIR_DURATION,
+        FaultKind::StallKubeletReportingHealthy | FaultKind::HangContainerRuntime => SLOW_REPAIR_DURATION,
         FaultKind::StaticPodsNotRestarted => ESCALATION_DURATION,
         _ => DEFAULT_FAULT_DURATION,
     }
@@ -222,11 +225,11 @@ fn fault_duration(kind: FaultKind) -> Duration {
 /// those that only the hypervisor can show.
 fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
     match kind {
-        FaultKind::StallKubelet | FaultKind::StaticPodsNotRestarted => &["kubelet-wedged"],
-        FaultKind::HangRuntime => &["runtime-unhealthy"],
+        FaultKind::StallKubeletReportingHealthy | FaultKind::StaticPodsNotRestarted => &["kubelet-wedged"],
+        FaultKind::HangContainerRuntime => &["runtime-unhealthy"],
         FaultKind::VmStopped | FaultKind::VmStoppedByOperator | FaultKind::GuestShutdown => &["vm-stopped"],
         FaultKind::VmPaused | FaultKind::VmPrelaunch | FaultKind::VmDiskFailed => &["vm-paused"],
-        FaultKind::VmFrozen => &["machine-frozen"],
+        FaultKind::GuestBusyLoop => &["machine-frozen"],
         FaultKind::QemuHung => &["vm-hung"],
         FaultKind::VmLockedByBackup => &["vm-busy"],
         FaultKind::HostDown => &["host-unreachable"],
@@ -239,7 +242,7 @@ fn single_fault(kind: FaultKind, name: &str) -> Scenario {
     let duration_s = fault_duration(kind).as_secs();
     // defib does not reboot a machine whose member leads etcd.
     let (node, role) = match kind {
-        FaultKind::StaticPodsNotRestarted | FaultKind::HangRuntime => ("cp2", "an etcd follower"),
+        FaultKind::StaticPodsNotRestarted | FaultKind::HangContainerRuntime => ("cp2", "an etcd follower"),
         _ => ("cp1", "the VIP holder and etcd leader"),
     };
     let revealing = kind.fault_that_exposes_it().map(|kind| Fault { kind, node: node.to_owned() });
@@ -249,8 +252,8 @@ fn single_fault(kind: FaultKind, name: &str) -> Scenario {
     Scenario {
         name: name.to_owned(),
         description: format!("{}{suffix} (on {node}, {role})", kind.description()),
-        vip_mode: VipMode::KubeVip,
-        colocated_node_count: if kind.is_hypervisor_fault() { Some(1) } else { None },
+        vip_mode: SimulatedVipProvider::KubeVip,
+        nodes_on_first_host: if kind.is_hypervisor_fault() { Some(1) } else { None },
         events: vec![
             injection,
             event(duration_s, false, kind, &[node], &format!("the simulation removes the fault {name} from {node}")),

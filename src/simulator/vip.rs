@@ -18,7 +18,7 @@ use crate::rng::SplitMix64;
 
 /// How the VIP is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum VipMode {
+pub enum SimulatedVipProvider {
     /// kube-vip's Lease.
     KubeVip,
     /// Talos's own VIP.
@@ -32,11 +32,11 @@ const SESSION_TTL: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
 pub struct SimulatedVip {
-    pub mode: VipMode,
+    pub mode: SimulatedVipProvider,
     /// The node on which it is configured now.
     pub holder: Option<NodeName>,
     /// The node that has the lease, or that won the election.
-    owner: NodeName,
+    election_winner: NodeName,
     renewed_at: MonotonicTime,
     /// Other nodes try to take it after this time.
     takeover_at: MonotonicTime,
@@ -44,11 +44,11 @@ pub struct SimulatedVip {
 
 impl SimulatedVip {
     /// Held by this node.
-    pub fn held_by(node: NodeName, mode: VipMode) -> SimulatedVip {
+    pub fn held_by(node: NodeName, mode: SimulatedVipProvider) -> SimulatedVip {
         SimulatedVip {
             mode,
             holder: Some(node.clone()),
-            owner: node,
+            election_winner: node,
             renewed_at: MonotonicTime(0),
             takeover_at: MonotonicTime(0),
         }
@@ -65,30 +65,35 @@ impl SimulatedVip {
         let can_hold = |name: &NodeName| {
             nodes.get(name).is_some_and(|node| can_hold_vip(self.mode, node, etcd.serves_linearizable_reads(name), now))
         };
-        let agent_runs =
-            |name: &NodeName| nodes.get(name).is_some_and(|node| node.is_up() && node.vip_agent.is_running());
-        if can_hold(&self.owner) {
+        let agent_runs = |name: &NodeName| {
+            nodes.get(name).is_some_and(|node| node.is_userspace_running() && node.vip_agent.is_running())
+        };
+        if can_hold(&self.election_winner) {
             self.renewed_at = now;
-            self.holder = Some(self.owner.clone());
+            self.holder = Some(self.election_winner.clone());
             self.takeover_at = now + self.takeover_delay() + Duration::from_millis(rng.next_in_range(0, 2_000));
             return;
         }
         // A running agent gives the VIP up by itself. An agent that does not run leaves the VIP on its node.
-        let agent_dead = nodes.get(&self.owner).is_some_and(|node| node.is_up() && !node.vip_agent.is_running());
+        let agent_dead = nodes
+            .get(&self.election_winner)
+            .is_some_and(|node| node.is_userspace_running() && !node.vip_agent.is_running());
         let releases = match self.mode {
-            VipMode::KubeVip => now.duration_since(self.renewed_at) >= RENEW_DEADLINE && agent_runs(&self.owner),
-            VipMode::Talos => agent_runs(&self.owner),
+            SimulatedVipProvider::KubeVip => {
+                now.duration_since(self.renewed_at) >= RENEW_DEADLINE && agent_runs(&self.election_winner)
+            }
+            SimulatedVipProvider::Talos => agent_runs(&self.election_winner),
         };
         if releases || agent_dead {
             self.holder = None;
-            if self.mode == VipMode::Talos && releases {
+            if self.mode == SimulatedVipProvider::Talos && releases {
                 self.takeover_at = self.takeover_at.min(now + Duration::from_millis(rng.next_in_range(1_000, 2_000)));
             }
         }
         if now >= self.takeover_at {
             let candidates: Vec<NodeName> = nodes.keys().filter(|name| can_hold(name)).cloned().collect();
             if let Some(successor) = rng.choose(&candidates) {
-                self.owner = successor.clone();
+                self.election_winner = successor.clone();
                 self.holder = Some(successor.clone());
                 self.renewed_at = now;
             }
@@ -97,18 +102,18 @@ impl SimulatedVip {
 
     fn takeover_delay(&self) -> Duration {
         match self.mode {
-            VipMode::KubeVip => KUBE_VIP_LEASE_DURATION,
-            VipMode::Talos => SESSION_TTL,
+            SimulatedVipProvider::KubeVip => KUBE_VIP_LEASE_DURATION,
+            SimulatedVipProvider::Talos => SESSION_TTL,
         }
     }
 }
 
 /// Whether this node may hold the VIP.
-fn can_hold_vip(mode: VipMode, node: &SimulatedNode, etcd_serving: bool, now: MonotonicTime) -> bool {
-    let agent_runs = node.is_up() && node.vip_agent.is_running();
+fn can_hold_vip(mode: SimulatedVipProvider, node: &SimulatedNode, etcd_serving: bool, now: MonotonicTime) -> bool {
+    let agent_runs = node.is_userspace_running() && node.vip_agent.is_running();
     match mode {
-        VipMode::KubeVip => agent_runs && node.is_apiserver_ready(etcd_serving, now),
-        VipMode::Talos => {
+        SimulatedVipProvider::KubeVip => agent_runs && node.is_apiserver_ready(etcd_serving, now),
+        SimulatedVipProvider::Talos => {
             agent_runs
                 && etcd_serving
                 && node.kubelet.is_running()

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{NewWorkloads, OomKill, ProbeKind, WorkerMachine, WorkerNode, WorkerPool};
+use defib_engine::observation::{NewWorkloads, OomKill, ProbeKind, WorkerNode, WorkerPool, WorkerTalosReport};
 use defib_engine::time::MonotonicTime;
 
 use crate::{ClusterModel, WORKER_COUNT};
@@ -14,15 +14,15 @@ use crate::{ClusterModel, WORKER_COUNT};
 const GIB: u64 = 1 << 30;
 /// The first worker reports for this long, and then is lost for as long.
 const FLAP_HALF_PERIOD: Duration = Duration::from_secs(75);
-const STATUS_VERSION: u64 = 170;
+const INITIAL_NODE_STATUS_VERSION: u64 = 170;
 
 impl ClusterModel {
     /// Counts the state changes of the first worker.
     pub(super) fn advance_workers(&mut self) {
-        let small = self.small_since();
+        let small = self.memory_undersized_since();
         let lost =
             small.is_some_and(|since| self.now.duration_since(since).as_secs() / FLAP_HALF_PERIOD.as_secs() % 2 == 1);
-        self.flapping_worker.small = small.is_some();
+        self.flapping_worker.is_memory_undersized = small.is_some();
         if lost != self.flapping_worker.is_lost() {
             self.flapping_worker.changes += 1;
             self.flapping_worker.changed_at = self.now;
@@ -32,27 +32,30 @@ impl ClusterModel {
     /// Returns incident B's monitoring stack, in the one probe result after it was installed.
     pub(crate) fn new_workloads(&self) -> NewWorkloads {
         let within = ProbeKind::EtcdWorkloads.interval();
-        let is_new = self.small_since().is_some_and(|since| self.now.duration_since(since) < within);
+        let is_new = self.memory_undersized_since().is_some_and(|since| self.now.duration_since(since) < within);
         let names = if is_new { vec!["Helm release monitoring/stack".to_owned()] } else { Vec::new() };
-        NewWorkloads { names, unnamed_count: 0, max_age: within }
+        NewWorkloads { names, omitted_name_count: 0, created_within: within }
     }
 
-    fn small_since(&self) -> Option<MonotonicTime> {
+    fn memory_undersized_since(&self) -> Option<MonotonicTime> {
         self.nodes.values().filter_map(|node| node.faults.memory_undersized_since).min()
     }
 
     pub(crate) fn worker_pool(&self) -> WorkerPool {
-        let FlappingWorker { changes, changed_at, small } = self.flapping_worker;
+        let FlappingWorker { changes, changed_at, is_memory_undersized: small } = self.flapping_worker;
         let lost = self.flapping_worker.is_lost();
         let changed_ago = self.now.duration_since(changed_at);
         let ago = if lost { changed_ago } else { changed_ago + FLAP_HALF_PERIOD };
         let kill = OomKill { process_name: "kubelet".to_owned(), age: ago, ..OomKill::default() };
-        let machine = WorkerMachine {
+        let machine = WorkerTalosReport {
             memory_total_bytes: if small { 2 * GIB } else { 4 * GIB },
             memory_available_bytes: if small { GIB / 4 } else { 2 * GIB },
-            uptime: WorkerPool::HISTORY_WINDOW,
+            uptime: WorkerPool::READINESS_HISTORY_WINDOW,
             oom_kills: if small { vec![kill] } else { Vec::new() },
-            first_and_latest_status_versions: Some((STATUS_VERSION, STATUS_VERSION + changes)),
+            node_status_resource_version_range: Some((
+                INITIAL_NODE_STATUS_VERSION,
+                INITIAL_NODE_STATUS_VERSION + changes,
+            )),
         };
         let name = "worker1".to_owned();
         let address = Some("192.0.2.21".to_owned());
@@ -61,11 +64,11 @@ impl ClusterModel {
             address,
             is_lost: lost,
             readiness_change_count: changes,
-            last_change_age: changed_ago,
-            machine: Some(machine),
+            last_readiness_change_age: changed_ago,
+            talos_report: Some(machine),
             ..WorkerNode::default()
         };
-        let changed_recently = changes > 0 && changed_ago < WorkerPool::HISTORY_WINDOW;
+        let changed_recently = changes > 0 && changed_ago < WorkerPool::READINESS_HISTORY_WINDOW;
         WorkerPool {
             total_count: Some(WORKER_COUNT),
             lost_count: lost.into(),
@@ -80,7 +83,7 @@ impl ClusterModel {
 pub(super) struct FlappingWorker {
     changes: u64,
     changed_at: MonotonicTime,
-    small: bool,
+    is_memory_undersized: bool,
 }
 
 impl FlappingWorker {

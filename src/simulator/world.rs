@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use defib_engine::action::{Action, RestartableContainer, RestartableService, VmOperation};
 use defib_engine::fleet::FleetSettings;
-use defib_engine::interface::event::{EngineEvent, StepPermit};
-use defib_engine::interface::record::{StepId, StepOutcome};
+use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
+use defib_engine::interface::record::{PlaybookStepId, StepOutcome};
 use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
 use defib_engine::observation::{
-    ClusterId, NodeName, Observation, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, ProbeRequirement, ProbeTarget,
-    TimeoutStage, UnknownCause,
+    ClusterId, NodeName, Observation, ProbeAccessRoute, ProbeConfigPrerequisite, ProbeFailure, ProbeKind, ProbeOutcome,
+    ProbeTarget, TimeoutStage, UnknownStateCause,
 };
 use defib_engine::platform::Platform;
 use defib_engine::playbook::Playbook;
@@ -24,11 +24,11 @@ use defib_engine::time::{MonotonicTime, UnixMs};
 
 use crate::ClusterModel;
 use crate::node::{ProcessState, SimulatedNode};
-use crate::probes::postdates_stored_seeds;
-use crate::vip::VipMode;
+use crate::probes::is_newer_than_regression_seeds;
+use crate::vip::SimulatedVipProvider;
 
 /// The name of the modelled cluster.
-pub const MODEL_CLUSTER_NAME: &str = "model";
+pub const SIMULATED_CLUSTER_NAME: &str = "model";
 /// The wall clock at tick 0: 2026-02-17, the day of incident A.
 pub const SIMULATION_START_TIME: UnixMs = UnixMs(1_771_286_400_000);
 /// Always responds, unless defib is isolated.
@@ -43,10 +43,10 @@ const STALL_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A step that the simulation executes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SimulatedStep {
-    pub id: StepId,
+    pub id: PlaybookStepId,
     pub node: NodeName,
     pub action: Action,
-    /// See [`SimulatedNode::is_single_process`].
+    /// See [`SimulatedNode::runs_single_process_kubernetes`].
     pub on_single_process_node: bool,
 }
 
@@ -77,20 +77,20 @@ impl SimulatedStep {
 pub struct SimulatedWorld {
     pub model: ClusterModel,
     now: MonotonicTime,
-    /// The kinds that were added later are last and have their own rounds; see [`postdates_stored_seeds`].
+    /// The kinds that were added later are last and have their own rounds; see [`is_newer_than_regression_seeds`].
     probes: Vec<(ProbeTarget, ProbeKind)>,
     /// The probes in flight, by index. `true` if requested again since.
     in_flight: BTreeMap<usize, bool>,
     schedule: ProbeSchedule,
-    newer_schedule: ProbeSchedule,
+    later_added_probes_schedule: ProbeSchedule,
     /// The index of the first kind that was added later.
-    first_newer: usize,
+    first_later_added_probe_index: usize,
     queue: BTreeMap<(MonotonicTime, u64), QueuedEvent>,
     sequence: u64,
     /// Kubelet restarts in progress, and when each ends. Without its caller, Talos does not start what it has stopped.
     restarts: Vec<(NodeName, MonotonicTime)>,
     /// The next restart loses its connection.
-    pub disconnect_next_restart: bool,
+    pub disconnect_next_service_restart: bool,
     /// See [`restrict_to_talos_probes`].
     talos_only: bool,
 }
@@ -103,9 +103,9 @@ enum QueuedEvent {
 
 /// Settings with one modelled cluster of this many nodes. Every common probe is configured, and every playbook that can
 /// be allowed is allowed.
-pub fn model_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>) -> FleetSettings {
+pub fn simulated_fleet_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>) -> FleetSettings {
     // Not every model has a hypervisor; see `enable_hypervisor_probes`.
-    let probes = ProbeKind::standard_kinds().filter(|kind| *kind != ProbeKind::Canary);
+    let probes = ProbeKind::kinds_without_optional_features().filter(|kind| *kind != ProbeKind::Canary);
     let cluster = ClusterSettings {
         platform: Platform::Talos,
         nodes: (1..=nodes).map(|number| format!("cp{number}")).collect(),
@@ -119,7 +119,7 @@ pub fn model_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>)
     };
     FleetSettings {
         mode,
-        clusters: BTreeMap::from([(MODEL_CLUSTER_NAME.to_owned(), cluster)]),
+        clusters: BTreeMap::from([(SIMULATED_CLUSTER_NAME.to_owned(), cluster)]),
         network_check_addresses: vec![NETWORK_CHECK_ADDRESS.to_owned()],
         playbooks,
         ..FleetSettings::default()
@@ -129,14 +129,17 @@ pub fn model_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>)
 /// Adds the probes of the hypervisor to these clusters. Only for models that have one.
 pub fn enable_hypervisor_probes(settings: &mut FleetSettings) {
     for cluster in settings.clusters.values_mut() {
-        cluster.enabled_probes.extend(ProbeKind::with_requirement(ProbeRequirement::Hypervisor));
+        cluster.enabled_probes.extend(ProbeKind::with_requirement(ProbeConfigPrerequisite::Hypervisor));
     }
 }
 
 /// Keeps only the probes that a talosconfig alone enables. defib then queries etcd through Talos.
 pub fn restrict_to_talos_probes(settings: &mut FleetSettings) {
     let needs_etcd_credential = |kind: &ProbeKind| {
-        matches!(kind.spec().config_requirement, ProbeRequirement::EtcdCredential | ProbeRequirement::EtcdMetricsPort)
+        matches!(
+            kind.spec().config_requirement,
+            ProbeConfigPrerequisite::EtcdCredential | ProbeConfigPrerequisite::EtcdMetricsPort
+        )
     };
     for cluster in settings.clusters.values_mut() {
         cluster.enabled_probes.retain(|kind| !needs_etcd_credential(kind));
@@ -148,7 +151,7 @@ impl SimulatedWorld {
     pub fn new(settings: &FleetSettings, model: ClusterModel, seed: u64) -> SimulatedWorld {
         let cluster = settings.clusters.keys().next().cloned().unwrap_or_default();
         let (newer, mut probes): (Vec<_>, Vec<_>) =
-            enabled_probes(&cluster, settings).into_iter().partition(|(_, kind)| postdates_stored_seeds(*kind));
+            enabled_probes(&cluster, settings).into_iter().partition(|(_, kind)| is_newer_than_regression_seeds(*kind));
         let intervals = |probes: &[(ProbeTarget, ProbeKind)]| probes.iter().map(|(_, kind)| kind.interval()).collect();
         let newer_intervals = intervals(&newer);
         let first_newer = probes.len();
@@ -159,14 +162,14 @@ impl SimulatedWorld {
             model,
             now: MonotonicTime(0),
             schedule,
-            newer_schedule: ProbeSchedule::new(newer_intervals, seed, MonotonicTime(0)),
-            first_newer,
+            later_added_probes_schedule: ProbeSchedule::new(newer_intervals, seed, MonotonicTime(0)),
+            first_later_added_probe_index: first_newer,
             probes,
             in_flight: BTreeMap::new(),
             queue: BTreeMap::new(),
             sequence: 0,
             restarts: Vec::new(),
-            disconnect_next_restart: false,
+            disconnect_next_service_restart: false,
             talos_only,
         }
     }
@@ -174,7 +177,10 @@ impl SimulatedWorld {
     /// The time of the next event if the daemon does nothing.
     pub fn next_event_at(&self) -> Option<MonotonicTime> {
         let queued = self.queue.keys().next().map(|(at, _)| *at);
-        [queued, self.schedule.next_due_at(), self.newer_schedule.next_due_at()].into_iter().flatten().min()
+        [queued, self.schedule.next_due_at(), self.later_added_probes_schedule.next_due_at()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Advances the time and returns the events for the daemon. Sends no probes unless `listening` is set.
@@ -216,8 +222,9 @@ impl SimulatedWorld {
     }
 
     /// Executes a step. Its outcome follows later as an event.
-    pub fn start_step(&mut self, step: &StepPermit) -> SimulatedStep {
-        let on_single_process_node = self.model.nodes.get(step.node()).is_some_and(|node| node.is_single_process);
+    pub fn start_step(&mut self, step: &StepExecutionPermit) -> SimulatedStep {
+        let on_single_process_node =
+            self.model.nodes.get(step.node()).is_some_and(|node| node.runs_single_process_kubernetes);
         let simulated = SimulatedStep {
             id: step.id().clone(),
             node: step.node().clone(),
@@ -249,10 +256,10 @@ impl SimulatedWorld {
     }
 
     fn take_due(&mut self) -> Option<usize> {
-        let to_index = |due: usize| self.first_newer + due;
+        let to_index = |due: usize| self.first_later_added_probe_index + due;
         self.schedule
             .take_due_probe_index(self.now)
-            .or_else(|| self.newer_schedule.take_due_probe_index(self.now).map(to_index))
+            .or_else(|| self.later_added_probes_schedule.take_due_probe_index(self.now).map(to_index))
     }
 
     fn send(&mut self, index: usize) {
@@ -260,11 +267,12 @@ impl SimulatedWorld {
         self.in_flight.insert(index, false);
         let sent_at = self.now;
         let (mut delay, mut outcome) = self.model.probe(&target, kind);
-        let relayed = self.talos_only && kind.spec().config_requirement == ProbeRequirement::EtcdOrTalosCredential;
+        let relayed =
+            self.talos_only && kind.spec().config_requirement == ProbeConfigPrerequisite::EtcdOrTalosCredential;
         if relayed {
             (delay, outcome) = self.relay_through_talos(&target, kind, delay, outcome);
         }
-        let path = if relayed { ProbePath::TalosApi } else { kind.spec().path };
+        let path = if relayed { ProbeAccessRoute::TalosApi } else { kind.spec().path };
         let finished_at = sent_at + delay;
         let observation = Observation { target, path, kind, sent_at, finished_at, outcome };
         self.enqueue(finished_at, QueuedEvent::ProbeResult(index, observation));
@@ -281,7 +289,7 @@ impl SimulatedWorld {
     ) -> (Duration, ProbeOutcome) {
         let name = target.node().map(|node| self.model.node_at_address_of(node).clone()).unwrap_or_default();
         if self.model.nodes.get(&name).is_some_and(|node| node.faults.rejects_credentials) {
-            return (delay, ProbeOutcome::Unknown(UnknownCause::Unauthorized("not authorized".to_owned())));
+            return (delay, ProbeOutcome::Unknown(UnknownStateCause::Unauthorized("not authorized".to_owned())));
         }
         let leaderless = kind == ProbeKind::EtcdMembers && !self.model.etcd.serves_linearizable_reads(&name);
         match outcome {
@@ -295,19 +303,19 @@ impl SimulatedWorld {
 
     /// Whether the response has arrived but defib's own side does not receive it.
     fn is_stalled(&self, observation: &Observation) -> bool {
-        let exempt = matches!(observation.kind.spec().path, ProbePath::TalosApi | ProbePath::Hypervisor);
+        let exempt = matches!(observation.kind.spec().path, ProbeAccessRoute::TalosApi | ProbeAccessRoute::Hypervisor);
         !exempt && observation.target.node().is_some_and(|node| self.model.nodes_with_hung_probes.contains(node))
     }
 
     fn perform(&mut self, step: &SimulatedStep) -> (Duration, StepOutcome) {
         let now = self.now;
-        let hidden = self.model.is_defib_isolated || self.model.unreachable_from_defib.contains(&step.node);
+        let hidden = self.model.is_defib_network_isolated || self.model.unreachable_from_defib.contains(&step.node);
         if let Action::OperateVm { operation, .. } = &step.action {
             return self.model.run_vm_operation(&step.node, *operation);
         }
         let step = &SimulatedStep { node: self.model.node_at_address_of(&step.node).clone(), ..step.clone() };
         let node = match self.model.nodes.get_mut(&step.node) {
-            Some(node) if node.is_up() && !hidden => node,
+            Some(node) if node.is_userspace_running() && !hidden => node,
             _ => {
                 let reason = format!("cannot connect to {} (connect-timeout)", step.node);
                 return (Duration::from_secs(1), StepOutcome::Failed(reason));
@@ -317,7 +325,7 @@ impl SimulatedWorld {
         let refused =
             || (Duration::from_millis(5), StepOutcome::Refused("PermissionDenied: not authorized".to_owned()));
         match &step.action {
-            Action::CollectEvidence => (Duration::from_millis(200), StepOutcome::Done("collected".to_owned())),
+            Action::CollectDiagnostics => (Duration::from_millis(200), StepOutcome::Done("collected".to_owned())),
             Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } if self.talos_only => (
                 Duration::ZERO,
                 StepOutcome::Failed("no etcd credential is configured; add `etcd` to the cluster".to_owned()),
@@ -336,7 +344,7 @@ impl SimulatedWorld {
             {
                 (Duration::from_secs(15), StepOutcome::Failed("the container runtime is not responding".to_owned()))
             }
-            Action::RestartService { .. } if std::mem::take(&mut self.disconnect_next_restart) => {
+            Action::RestartService { .. } if std::mem::take(&mut self.disconnect_next_service_restart) => {
                 node.leave_kubelet_stopped(now);
                 (RESTART_LATENCY / 2, StepOutcome::Unknown("no definite response: connection reset".to_owned()))
             }
@@ -386,13 +394,13 @@ impl SimulatedWorld {
 fn stop_container(
     node: &mut SimulatedNode,
     container: &RestartableContainer,
-    vip_mode: VipMode,
+    vip_mode: SimulatedVipProvider,
     now: MonotonicTime,
 ) -> (Duration, StepOutcome) {
     let (process, listed) = match container {
         RestartableContainer::KubeApiserver => (node.apiserver, true),
         // No container holds Talos's own VIP.
-        RestartableContainer::KubeVip => (node.vip_agent, vip_mode == VipMode::KubeVip),
+        RestartableContainer::KubeVip => (node.vip_agent, vip_mode == SimulatedVipProvider::KubeVip),
     };
     if !listed || matches!(process, ProcessState::ExitedAt(_)) {
         let reason = format!("container {} is not running", container.name());

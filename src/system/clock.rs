@@ -28,7 +28,7 @@ impl BootRelativeTime {
 
 /// The machine's boot id and uptime, including sleep. They show how much time passed between two processes, even if the
 /// wall clock was changed. `None` if the kernel does not report them.
-pub fn boot_relative_now() -> Option<BootRelativeTime> {
+pub fn boot_id_and_uptime() -> Option<BootRelativeTime> {
     static ID: OnceLock<Option<String>> = OnceLock::new();
     let read_id = || Some(std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned());
     let id = ID.get_or_init(read_id).clone()?;
@@ -99,8 +99,8 @@ mod tests {
 
     #[test]
     fn boot_time_is_readable_here_and_in_the_systemd_unit() {
-        let first = boot_relative_now().unwrap();
-        let second = boot_relative_now().unwrap();
+        let first = boot_id_and_uptime().unwrap();
+        let second = boot_id_and_uptime().unwrap();
         assert!(
             !first.boot_id.is_empty()
                 && second.duration_since(&first).is_some_and(|passed| passed < Duration::from_secs(60))

@@ -178,7 +178,7 @@ mod tests {
         writer.join().unwrap();
         let start = Instant::now();
         assert_eq!(read_with_size_limit(&pipe, 100).unwrap_err().kind(), ErrorKind::TimedOut);
-        defib_harness::assert_nightly_time_limit(start.elapsed(), PIPE_TIMEOUT * 2);
+        defib_harness::assert_time_limit_if_enabled(start.elapsed(), PIPE_TIMEOUT * 2);
     }
 
     #[test]

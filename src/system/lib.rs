@@ -1,11 +1,11 @@
 //! Access to the machine that defib runs on: clocks, files, secrets, users and listening sockets.
 
-pub mod awake_time;
 pub mod clock;
 pub mod input_file;
 pub mod listener;
 pub mod operator_name;
 pub mod private_files;
 pub mod secret;
+pub mod stall_free_time;
 pub mod subsystem_health;
 pub mod wall_clock;

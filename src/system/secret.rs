@@ -38,13 +38,13 @@ pub enum SecretError {
     Quoted,
     /// The line is an HTTP header, or the value of one.
     #[error("the first line starts with `{0}`; keep only the token (defib adds the prefix)")]
-    Header(&'static str),
+    HasHeaderPrefix(&'static str),
     /// The line is from an environment file.
     #[error("the first line has the form NAME=VALUE; keep only the value")]
     Assignment,
     /// The line has an invisible character, or one that a header cannot carry.
     #[error("invalid character U+{:04X} in column {column} of the first line; remove it", u32::from(*.character))]
-    Character {
+    InvalidCharacter {
         /// The 1-based position in the value.
         column: usize,
         character: char,
@@ -56,7 +56,7 @@ const HEADER_PREFIXES: [&str; 4] = ["Authorization:", "Bearer ", "Basic ", "PVEA
 /// A lowercase name counts as a variable name only if it contains one of these words.
 const VARIABLE_KEYWORDS: [&str; 5] = ["token", "secret", "key", "password", "url"];
 /// A random secret may begin with a capital or two and an equals sign.
-const MIN_VARIABLE_BYTES: usize = 3;
+const MIN_VARIABLE_NAME_BYTES: usize = 3;
 
 /// Returns the trimmed first line of the file.
 ///
@@ -87,12 +87,12 @@ fn find_error(line: &str, kind: SecretKind) -> Option<SecretError> {
     } else if quotes.iter().any(|(open, close)| line.strip_prefix(*open).is_some_and(|rest| rest.ends_with(*close))) {
         Some(SecretError::Quoted)
     } else if let Some(prefix) = HEADER_PREFIXES.into_iter().find(has_prefix) {
-        Some(SecretError::Header(prefix.trim_end()))
+        Some(SecretError::HasHeaderPrefix(prefix.trim_end()))
     } else if is_assignment(line) {
         Some(SecretError::Assignment)
     } else {
         let (index, character) = line.chars().enumerate().find(|(_, c)| is_invalid(*c))?;
-        Some(SecretError::Character { column: index + 1, character })
+        Some(SecretError::InvalidCharacter { column: index + 1, character })
     }
 }
 
@@ -102,7 +102,8 @@ fn is_assignment(line: &str) -> bool {
     let Some((name, _)) = line.trim_end_matches('=').split_once('=') else { return false };
     let name = name.trim_end();
     let lowercase = name.to_ascii_lowercase();
-    let is_identifier = name.len() >= MIN_VARIABLE_BYTES && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    let is_identifier =
+        name.len() >= MIN_VARIABLE_NAME_BYTES && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     let is_uppercase = name.chars().all(|c| c.is_ascii_uppercase() || c == '_');
     is_identifier && (is_uppercase || VARIABLE_KEYWORDS.iter().any(|keyword| lowercase.contains(keyword)))
 }

@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use defib_engine::observation::SubsystemHealth;
+use defib_engine::observation::DefibSubsystemHealth;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubsystemKind {
@@ -70,8 +70,8 @@ fn lock_failures() -> MutexGuard<'static, BTreeMap<u64, SubsystemFailure>> {
 }
 
 /// Returns the failed subsystems of this process that affect `cluster`.
-pub fn failed_subsystems_for_cluster(cluster: &str) -> SubsystemHealth {
-    SubsystemHealth {
+pub fn failed_subsystems_for_cluster(cluster: &str) -> DefibSubsystemHealth {
+    DefibSubsystemHealth {
         problems: lock_failures()
             .values()
             .filter(|failure| failure.affects(cluster))

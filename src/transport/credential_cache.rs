@@ -11,9 +11,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use defib_engine::observation::UnknownCause;
-use defib_system::awake_time;
-use defib_system::awake_time::timeout_at;
+use defib_engine::observation::UnknownStateCause;
+use defib_system::stall_free_time;
+use defib_system::stall_free_time::timeout_at;
 use hyper::header::HeaderValue;
 use rustls::ClientConfig;
 use tokio::sync::watch;
@@ -38,7 +38,7 @@ pub trait CredentialSource: Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// [`ProbeError::ServerStateUnknown`] for a local problem.
-    fn read(&self) -> Result<ClientAuth, ProbeError>;
+    fn read(&self) -> Result<TlsConfigAndAuthHeader, ProbeError>;
 
     /// Returns the metadata of the most recently read credential, even if it has expired.
     fn metadata(&self) -> CredentialMetadata;
@@ -46,22 +46,22 @@ pub trait CredentialSource: Debug + Send + Sync + 'static {
 
 /// The TLS configuration and authorization header that a connection needs.
 #[derive(Clone, Debug)]
-pub struct ClientAuth {
+pub struct TlsConfigAndAuthHeader {
     /// The client certificate, if any, and the trusted CAs.
     pub tls_config: Arc<ClientConfig>,
     /// The `Authorization` header of every HTTP request, if the credential is a token.
     pub authorization_header: Option<HeaderValue>,
 }
 
-impl From<Arc<ClientConfig>> for ClientAuth {
-    fn from(tls: Arc<ClientConfig>) -> ClientAuth {
-        ClientAuth { tls_config: tls, authorization_header: None }
+impl From<Arc<ClientConfig>> for TlsConfigAndAuthHeader {
+    fn from(tls: Arc<ClientConfig>) -> TlsConfigAndAuthHeader {
+        TlsConfigAndAuthHeader { tls_config: tls, authorization_header: None }
     }
 }
 
-impl ClientAuth {
+impl TlsConfigAndAuthHeader {
     /// Returns whether the credential is unchanged since `other` was read.
-    pub fn is_same_as(&self, other: &ClientAuth) -> bool {
+    pub fn is_same_as(&self, other: &TlsConfigAndAuthHeader) -> bool {
         Arc::ptr_eq(&self.tls_config, &other.tls_config) && self.authorization_header == other.authorization_header
     }
 }
@@ -95,7 +95,7 @@ pub struct CredentialCache {
 struct CredentialCacheState {
     last_read: Option<CredentialRead>,
     /// The last usable credential and its metadata.
-    last_good: Option<(ClientAuth, CredentialMetadata)>,
+    last_good: Option<(TlsConfigAndAuthHeader, CredentialMetadata)>,
     /// When the reader thread started. `None` if no read is in progress.
     reading_since: Option<Instant>,
 }
@@ -104,7 +104,7 @@ struct CredentialCacheState {
 #[derive(Clone, Debug)]
 struct CredentialRead {
     finished_at: Instant,
-    auth: Result<ClientAuth, ProbeError>,
+    auth: Result<TlsConfigAndAuthHeader, ProbeError>,
     /// Why the current files are unusable, while the previous credential stays in use.
     reload_error: Option<ProbeError>,
     metadata: CredentialMetadata,
@@ -130,7 +130,10 @@ impl CredentialCache {
     ///
     /// # Errors
     /// As [`CredentialCache::client_auth`].
-    pub async fn client_config(&self, deadline: awake_time::AwakeInstant) -> Result<Arc<ClientConfig>, ProbeError> {
+    pub async fn client_config(
+        &self,
+        deadline: stall_free_time::StallExcludingInstant,
+    ) -> Result<Arc<ClientConfig>, ProbeError> {
         Ok(self.client_auth(deadline).await?.tls_config)
     }
 
@@ -139,7 +142,10 @@ impl CredentialCache {
     /// # Errors
     /// [`ProbeError::ServerStateUnknown`] if the credential is unusable, or the first read did not finish by
     /// `deadline`.
-    pub async fn client_auth(&self, deadline: awake_time::AwakeInstant) -> Result<ClientAuth, ProbeError> {
+    pub async fn client_auth(
+        &self,
+        deadline: stall_free_time::StallExcludingInstant,
+    ) -> Result<TlsConfigAndAuthHeader, ProbeError> {
         let now = Instant::now();
         let (last, started_at) = {
             let state = self.state.borrow();
@@ -155,19 +161,22 @@ impl CredentialCache {
             None => self.start_read(now)?,
         };
         let remaining = RELOAD_WAIT.saturating_sub(started_at.elapsed());
-        let wait_until =
-            if last.is_some() { deadline.min(awake_time::AwakeInstant::now() + remaining) } else { deadline };
+        let wait_until = if last.is_some() {
+            deadline.min(stall_free_time::StallExcludingInstant::now() + remaining)
+        } else {
+            deadline
+        };
         match (self.wait_for_read(wait_until).await, last) {
             (Some(read), _) | (None, Some(read)) => read.auth,
             (None, None) => {
-                Err(ProbeError::ServerStateUnknown(UnknownCause::LocalError(hung_read_message(started_at))))
+                Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(hung_read_message(started_at))))
             }
         }
     }
 
     /// Reloads the credential and returns its status. A read that does not finish by `deadline` is reported as a
     /// problem.
-    pub async fn reload_and_get_status(&self, deadline: awake_time::AwakeInstant) -> CredentialStatus {
+    pub async fn reload_and_get_status(&self, deadline: stall_free_time::StallExcludingInstant) -> CredentialStatus {
         let now = Instant::now();
         let reading_since = self.state.borrow().reading_since;
         let started = match reading_since {
@@ -219,7 +228,7 @@ impl CredentialCache {
         });
         if let Err(error) = spawned {
             self.state.send_modify(|state| state.reading_since = None);
-            return Err(ProbeError::ServerStateUnknown(UnknownCause::LocalError(format!(
+            return Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(format!(
                 "cannot start a thread to read the credential: {error}"
             ))));
         }
@@ -227,7 +236,7 @@ impl CredentialCache {
     }
 
     /// Waits for the current read. Returns `None` if it does not finish by `deadline`.
-    async fn wait_for_read(&self, deadline: awake_time::AwakeInstant) -> Option<CredentialRead> {
+    async fn wait_for_read(&self, deadline: stall_free_time::StallExcludingInstant) -> Option<CredentialRead> {
         let mut state = self.state.subscribe();
         let finished = timeout_at(deadline, state.wait_for(|state| state.reading_since.is_none())).await;
         finished.ok()?.ok()?.last_read.clone()
@@ -236,7 +245,7 @@ impl CredentialCache {
 
 impl CredentialCacheState {
     /// Records the result of a read. Logs a fallback to the previous credential once.
-    fn record_read(&mut self, auth: Result<ClientAuth, ProbeError>, metadata: CredentialMetadata) {
+    fn record_read(&mut self, auth: Result<TlsConfigAndAuthHeader, ProbeError>, metadata: CredentialMetadata) {
         let finished_at = Instant::now();
         self.reading_since = None;
         let is_unexpired =
@@ -271,7 +280,7 @@ fn hung_read_message(started_at: Instant) -> String {
 
 fn error_message(error: &ProbeError) -> String {
     match error {
-        ProbeError::ServerStateUnknown(UnknownCause::LocalError(text)) => text.clone(),
+        ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(text)) => text.clone(),
         error => error.to_string(),
     }
 }
@@ -290,11 +299,11 @@ mod tests {
     }
 
     impl CredentialSource for BlockingSource {
-        fn read(&self) -> Result<ClientAuth, ProbeError> {
+        fn read(&self) -> Result<TlsConfigAndAuthHeader, ProbeError> {
             let result = self.results.lock().unwrap().recv();
             result
-                .unwrap_or(Err(ProbeError::ServerStateUnknown(UnknownCause::LocalError("gone".to_owned()))))
-                .map(ClientAuth::from)
+                .unwrap_or(Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError("gone".to_owned()))))
+                .map(TlsConfigAndAuthHeader::from)
         }
 
         fn metadata(&self) -> CredentialMetadata {
@@ -326,12 +335,12 @@ mod tests {
         Arc::new(builder.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth())
     }
 
-    fn short_deadline() -> awake_time::AwakeInstant {
-        awake_time::AwakeInstant::now() + Duration::from_millis(50)
+    fn short_deadline() -> stall_free_time::StallExcludingInstant {
+        stall_free_time::StallExcludingInstant::now() + Duration::from_millis(50)
     }
 
     fn local_error(text: &str) -> ProbeError {
-        ProbeError::ServerStateUnknown(UnknownCause::LocalError(text.to_owned()))
+        ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(text.to_owned()))
     }
 
     #[tokio::test]
@@ -339,22 +348,23 @@ mod tests {
         let (cache, sender) = blocking_cache();
         for _ in 0..3 {
             let deadline = short_deadline();
-            let Err(ProbeError::ServerStateUnknown(UnknownCause::LocalError(reason))) =
+            let Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(reason))) =
                 cache.client_config(deadline).await
             else {
                 unreachable!()
             };
             assert!(reason.contains("does not answer"), "{reason}");
-            assert!(awake_time::AwakeInstant::now() >= deadline);
+            assert!(stall_free_time::StallExcludingInstant::now() >= deadline);
         }
         let status = cache.reload_and_get_status(short_deadline()).await;
         assert!(status.load_error.unwrap().contains("does not answer"));
         assert_eq!(status.metadata.not_after, None);
         sender.send(Ok(empty_tls_config())).unwrap();
-        cache.client_config(awake_time::AwakeInstant::now() + Duration::from_secs(10)).await.unwrap();
+        cache.client_config(stall_free_time::StallExcludingInstant::now() + Duration::from_secs(10)).await.unwrap();
         // Only one thread reads, however many callers wait, so no second result is consumed.
         drop(sender);
-        let status = cache.reload_and_get_status(awake_time::AwakeInstant::now() + Duration::from_secs(10)).await;
+        let status =
+            cache.reload_and_get_status(stall_free_time::StallExcludingInstant::now() + Duration::from_secs(10)).await;
         assert_eq!(status.load_error.as_deref(), Some("gone; the one that was read before still serves"));
     }
 
@@ -363,10 +373,13 @@ mod tests {
         let (cache, sender) = blocking_cache();
         let first = empty_tls_config();
         sender.send(Ok(Arc::clone(&first))).unwrap();
-        cache.client_config(awake_time::AwakeInstant::now() + Duration::from_secs(10)).await.unwrap();
+        cache.client_config(stall_free_time::StallExcludingInstant::now() + Duration::from_secs(10)).await.unwrap();
         // The disk now hangs and the deadline is far away: callers get the previous credential.
         for _ in 0..3 {
-            let again = cache.client_config(awake_time::AwakeInstant::now() + Duration::from_secs(600)).await.unwrap();
+            let again = cache
+                .client_config(stall_free_time::StallExcludingInstant::now() + Duration::from_secs(600))
+                .await
+                .unwrap();
             assert!(Arc::ptr_eq(&first, &again));
         }
         let status = cache.reload_and_get_status(short_deadline()).await;
@@ -387,7 +400,7 @@ mod tests {
     #[tokio::test]
     async fn picks_up_rotation_and_retries_failed_read_soon() {
         let (cache, sender) = blocking_cache();
-        let long_deadline = || awake_time::AwakeInstant::now() + Duration::from_secs(10);
+        let long_deadline = || stall_free_time::StallExcludingInstant::now() + Duration::from_secs(10);
         sender.send(Err(local_error("half rotated"))).unwrap();
         assert_eq!(cache.client_config(long_deadline()).await.unwrap_err(), local_error("half rotated"));
         let fixed = empty_tls_config();

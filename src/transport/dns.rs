@@ -5,8 +5,8 @@ use std::io::{Error, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use defib_engine::observation::{ProbeFailure, UnknownCause};
-use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_engine::observation::{ProbeFailure, UnknownStateCause};
+use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, JoinSet};
@@ -39,7 +39,10 @@ pub async fn resolve_host(host: &str, port: u16) -> Result<Vec<SocketAddr>, Erro
 ///
 /// # Errors
 /// [`ProbeError`] with the address that failed last.
-pub async fn dial_first_reachable(addresses: &[SocketAddr], deadline: AwakeInstant) -> Result<TcpStream, ProbeError> {
+pub async fn dial_first_reachable(
+    addresses: &[SocketAddr],
+    deadline: StallExcludingInstant,
+) -> Result<TcpStream, ProbeError> {
     if let [address] = addresses {
         return dial(*address, deadline).await;
     }
@@ -50,8 +53,11 @@ pub async fn dial_first_reachable(addresses: &[SocketAddr], deadline: AwakeInsta
         if let Some(address) = untried.next() {
             attempts.spawn(dial(*address, deadline));
         }
-        let next_at =
-            if untried.len() == 0 { deadline + NEXT_ADDRESS_AFTER } else { AwakeInstant::now() + NEXT_ADDRESS_AFTER };
+        let next_at = if untried.len() == 0 {
+            deadline + NEXT_ADDRESS_AFTER
+        } else {
+            StallExcludingInstant::now() + NEXT_ADDRESS_AFTER
+        };
         match timeout_at(next_at, attempts.join_next()).await {
             Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
             Ok(Some(Ok(Err(error)))) => last_error = error,
@@ -72,19 +78,19 @@ type LookupResult = Result<Vec<SocketAddr>, ProbeError>;
 struct DnsCacheState {
     running: Option<JoinHandle<Result<Vec<SocketAddr>, Error>>>,
     /// The most recent result and its expiry time.
-    newest: Option<(LookupResult, AwakeInstant)>,
+    newest: Option<(LookupResult, StallExcludingInstant)>,
 }
 
 impl DnsCache {
     /// Resolves `name`, with port 0. A failed lookup is a local error, because the cluster's clients may use a
     /// different resolver.
-    pub async fn resolve(&self, name: &str, deadline: AwakeInstant) -> LookupResult {
+    pub async fn resolve(&self, name: &str, deadline: StallExcludingInstant) -> LookupResult {
         let resolve_error = |reason: &dyn Display| {
-            ProbeError::ServerStateUnknown(UnknownCause::LocalError(format!("cannot resolve {name} ({reason})")))
+            ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(format!("cannot resolve {name} ({reason})")))
         };
         let DnsCacheState { running, newest } = &mut *self.0.lock().await;
         if let Some((result, valid_until)) = newest.as_ref()
-            && AwakeInstant::now() < *valid_until
+            && StallExcludingInstant::now() < *valid_until
         {
             return result.clone();
         }
@@ -103,7 +109,7 @@ impl DnsCache {
         };
         let valid_for = if result.is_ok() { LOOKUP_TTL } else { FAILED_LOOKUP_TTL };
         *running = None;
-        *newest = Some((result.clone(), AwakeInstant::now() + valid_for));
+        *newest = Some((result.clone(), StallExcludingInstant::now() + valid_for));
         result
     }
 }

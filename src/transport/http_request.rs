@@ -6,7 +6,7 @@
 
 use std::error::Error as _;
 
-use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
+use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_formats::sanitize::sanitize_server_text;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
@@ -55,7 +55,7 @@ pub fn classify_hyper_error(error: &hyper::Error) -> ProbeError {
     while let Some(inner) = cause {
         if let Some(io) = inner.downcast_ref::<std::io::Error>() {
             if let Some(reason) = tls::as_rustls_error(io).and_then(tls::client_cert_rejection_reason) {
-                return ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(reason.to_owned()));
+                return ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(reason.to_owned()));
             }
             return classify_io_error(io, TimeoutStage::Response).into();
         }

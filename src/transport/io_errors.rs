@@ -7,9 +7,9 @@
 use std::io::{Error, ErrorKind};
 use std::net::SocketAddr;
 
-use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
+use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
 use tokio::net::TcpStream;
 
 use crate::{CONNECT_TIMEOUT, ProbeError, tls};
@@ -41,7 +41,7 @@ pub fn classify_io_error(error: &Error, stage: TimeoutStage) -> ProbeFailure {
 /// server's rejection of defib's certificate.
 pub fn probe_error_from_io(error: &Error, stage: TimeoutStage) -> ProbeError {
     if let Some(reason) = tls::as_rustls_error(error).and_then(tls::client_cert_rejection_reason) {
-        return ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(reason.to_owned()));
+        return ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(reason.to_owned()));
     }
     // Linux: EPERM, EMFILE, ENFILE, ENOMEM, ENOBUFS, EACCES, EADDRINUSE, EADDRNOTAVAIL come before any packet leaves.
     match error.raw_os_error() {
@@ -54,8 +54,8 @@ pub fn probe_error_from_io(error: &Error, stage: TimeoutStage) -> ProbeError {
 ///
 /// # Errors
 /// A failure in [`TimeoutStage::Connect`], or a local error.
-pub async fn dial(address: SocketAddr, deadline: AwakeInstant) -> Result<TcpStream, ProbeError> {
-    let until = deadline.min(AwakeInstant::now() + CONNECT_TIMEOUT);
+pub async fn dial(address: SocketAddr, deadline: StallExcludingInstant) -> Result<TcpStream, ProbeError> {
+    let until = deadline.min(StallExcludingInstant::now() + CONNECT_TIMEOUT);
     match timeout_at(until, TcpStream::connect(address)).await {
         Err(_) => Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()),
         Ok(Err(error)) => Err(probe_error_from_io(&error, TimeoutStage::Connect)),

@@ -13,7 +13,7 @@ pub mod tls;
 
 use std::time::Duration;
 
-use defib_engine::observation::{ProbeFailure, ProbeOutcome, UnknownCause};
+use defib_engine::observation::{ProbeFailure, ProbeOutcome, UnknownStateCause};
 
 /// The timeout of a TCP connection attempt, even if the overall deadline is longer. A machine that is up answers a SYN
 /// much sooner, and a lost SYN is retransmitted after 1 s.
@@ -27,7 +27,7 @@ pub enum ProbeError {
     ServerFailed(ProbeFailure),
     /// The state of the server is unknown.
     #[error("{0}")]
-    ServerStateUnknown(UnknownCause),
+    ServerStateUnknown(UnknownStateCause),
 }
 
 impl ProbeError {
@@ -40,7 +40,7 @@ impl ProbeError {
             message = format!("{message}: {error}");
             source = error.source();
         }
-        ProbeError::ServerStateUnknown(UnknownCause::LocalError(message))
+        ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(message))
     }
 }
 

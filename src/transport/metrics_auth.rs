@@ -95,7 +95,7 @@ fn server_config(certificate: PemSource, key: PemSource) -> Result<Arc<ServerCon
     let pair = load_certified_key(certificate, key)?;
     let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
-        .map_err(|_| TlsCredentialError::CryptoProvider)?
+        .map_err(|_| TlsCredentialError::NoCryptoProvider)?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
     Ok(Arc::new(config))

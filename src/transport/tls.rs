@@ -21,7 +21,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore};
 
-use crate::credential_cache::{ClientAuth, CredentialMetadata, CredentialSource};
+use crate::credential_cache::{CredentialMetadata, CredentialSource, TlsConfigAndAuthHeader};
 use crate::{ProbeError, certificate};
 
 pub mod custom_verifier;
@@ -111,7 +111,7 @@ pub enum TlsCredentialError {
     },
     /// ring does not offer what rustls needs. This cannot happen with the features that defib builds with.
     #[error("no usable cryptography provider")]
-    CryptoProvider,
+    NoCryptoProvider,
 }
 
 /// A client certificate, its key and the server's CA, from files that may change or from memory.
@@ -122,8 +122,8 @@ pub struct PemCredentialLoader {
 }
 
 impl CredentialSource for PemCredentialLoader {
-    fn read(&self) -> Result<ClientAuth, ProbeError> {
-        self.client_config().map(ClientAuth::from).map_err(ProbeError::from_local_error)
+    fn read(&self) -> Result<TlsConfigAndAuthHeader, ProbeError> {
+        self.client_config().map(TlsConfigAndAuthHeader::from).map_err(ProbeError::from_local_error)
     }
 
     fn metadata(&self) -> CredentialMetadata {
@@ -132,17 +132,17 @@ impl CredentialSource for PemCredentialLoader {
 }
 
 struct LoadedCredential {
-    stamps: FileStamps,
+    mtimes_and_sizes: FileMtimesAndSizes,
     config: Arc<ClientConfig>,
     validity: Option<(SystemTime, SystemTime)>,
-    groups: Vec<String>,
+    subject_organizations: Vec<String>,
     /// The latest expiry time among the CAs.
     ca_not_after: Option<SystemTime>,
 }
 
 /// The modification time and length of each file; `None` for an in-memory source. If any of them changes, all files are
 /// reloaded.
-type FileStamps = [Option<defib_system::input_file::FileMtimeAndSize>; 3];
+type FileMtimesAndSizes = [Option<defib_system::input_file::FileMtimeAndSize>; 3];
 
 /// Loads a certificate and its key, such as those of a signing CA.
 ///
@@ -205,7 +205,7 @@ fn check_validity_period(leaf: &CertificateDer<'_>, now: UnixTime) -> Result<(),
 /// Builds a configuration without a client certificate that accepts the servers which `verifier` accepts.
 ///
 /// # Errors
-/// [`TlsCredentialError::CryptoProvider`].
+/// [`TlsCredentialError::NoCryptoProvider`].
 pub fn anonymous_client_config(verifier: Arc<dyn ServerCertVerifier>) -> Result<Arc<ClientConfig>, TlsCredentialError> {
     let mut config = config_builder(verifier)?.with_no_client_auth();
     config.resumption = Resumption::disabled();
@@ -217,7 +217,10 @@ fn config_builder(
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsCredentialError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    Ok(builder.map_err(|_| TlsCredentialError::CryptoProvider)?.dangerous().with_custom_certificate_verifier(verifier))
+    Ok(builder
+        .map_err(|_| TlsCredentialError::NoCryptoProvider)?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier))
 }
 
 /// Matches the key with its certificate, and moves that certificate to the front of the chain.
@@ -276,9 +279,9 @@ impl PemCredentialLoader {
     /// # Errors
     /// [`TlsCredentialError`] on every call until the local problem is fixed.
     pub fn client_config(&self) -> Result<Arc<ClientConfig>, TlsCredentialError> {
-        let stamps = self.stamps()?;
+        let stamps = self.source_mtimes_and_sizes()?;
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        if loaded.as_ref().is_none_or(|loaded| loaded.stamps != stamps) {
+        if loaded.as_ref().is_none_or(|loaded| loaded.mtimes_and_sizes != stamps) {
             *loaded = None;
             *loaded = Some(self.load(stamps)?);
         }
@@ -299,7 +302,7 @@ impl PemCredentialLoader {
         CredentialMetadata {
             not_after: validity.map(|(_, not_after)| not_after),
             lifetime: validity.and_then(|(not_before, not_after)| not_after.duration_since(not_before).ok()),
-            roles_or_groups: loaded.map(|loaded| loaded.groups.clone()).unwrap_or_default(),
+            roles_or_groups: loaded.map(|loaded| loaded.subject_organizations.clone()).unwrap_or_default(),
             endpoints: Vec::new(),
             certificate_and_ca_paths: Some((self.source_path(1), self.source_path(0))),
             ca_not_after: loaded.and_then(|loaded| loaded.ca_not_after),
@@ -349,12 +352,12 @@ impl PemCredentialLoader {
         self.sources[index].path().clone()
     }
 
-    fn stamps(&self) -> Result<FileStamps, TlsCredentialError> {
+    fn source_mtimes_and_sizes(&self) -> Result<FileMtimesAndSizes, TlsCredentialError> {
         let [ca, certificate, key] = &self.sources;
         Ok([ca.mtime_and_size()?, certificate.mtime_and_size()?, key.mtime_and_size()?])
     }
 
-    fn load(&self, stamps: FileStamps) -> Result<LoadedCredential, TlsCredentialError> {
+    fn load(&self, stamps: FileMtimesAndSizes) -> Result<LoadedCredential, TlsCredentialError> {
         let [ca, certificate, key] = &self.sources;
         let (verifier, ca_not_after) = load_ca_verifier(ca)?;
         let certified_key =
@@ -365,7 +368,13 @@ impl PemCredentialLoader {
         let resolver = Arc::new(SingleCertAndKey::from(certified_key));
         let mut config = config_builder(verifier)?.with_client_cert_resolver(resolver);
         config.resumption = Resumption::disabled();
-        Ok(LoadedCredential { stamps, config: Arc::new(config), validity, groups, ca_not_after })
+        Ok(LoadedCredential {
+            mtimes_and_sizes: stamps,
+            config: Arc::new(config),
+            validity,
+            subject_organizations: groups,
+            ca_not_after,
+        })
     }
 }
 

@@ -30,7 +30,7 @@ fn lock_allocator() -> MutexGuard<'static, ()> {
 /// The default seed. It is fixed, so that one commit always gives one result.
 const SEED: u64 = 1_798_301_346;
 /// The number of mutations per kind of input.
-const ROUNDS: u64 = 150;
+const MUTATIONS_PER_TARGET: u64 = 150;
 /// The maximum length of a mutated input.
 const MAX_INPUT_BYTES: usize = 64 * 1024;
 
@@ -41,7 +41,7 @@ const MAX_ALLOCATION_FACTOR: usize = 48;
 const MAX_FIXED_ALLOCATION: usize = 1024 * 1024;
 
 /// Tokens that commonly break parsers.
-const TOKENS: [&str; 24] = [
+const PARSER_BREAKING_TOKENS: [&str; 24] = [
     "\0",
     "\u{1b}[2J",
     "\u{feff}",
@@ -88,7 +88,7 @@ fn mutate(rng: &mut SplitMix64, seeds: &[Vec<u8>]) -> Vec<u8> {
                 bytes.splice(from..from, piece);
             }
             2 => {
-                let token = rng.choose(&TOKENS).copied().unwrap_or_default();
+                let token = rng.choose(&PARSER_BREAKING_TOKENS).copied().unwrap_or_default();
                 bytes.splice(from..from, token.bytes());
             }
             3 => {
@@ -102,7 +102,7 @@ fn mutate(rng: &mut SplitMix64, seeds: &[Vec<u8>]) -> Vec<u8> {
                 bytes.splice(from..to, donor[cut..].iter().copied().take(256));
             }
             _ => {
-                let token = rng.choose(&TOKENS).copied().unwrap_or_default();
+                let token = rng.choose(&PARSER_BREAKING_TOKENS).copied().unwrap_or_default();
                 bytes.splice(from..to, token.repeat(40).bytes());
             }
         }
@@ -124,7 +124,7 @@ fn no_input_panics_and_every_error_has_a_location() {
     let _guard = lock_allocator();
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let seed = number("SEED").unwrap_or(SEED);
-    let rounds = number("ROUNDS").unwrap_or(ROUNDS);
+    let rounds = number("ROUNDS").unwrap_or(MUTATIONS_PER_TARGET);
     eprintln!("SEED={seed}");
     for (name, target) in FUZZ_TARGETS {
         let seeds = valid_inputs::seed_inputs(name);

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use defib::daemon::replay;
-use defib::fleet_settings;
+use defib::engine_settings_from_config;
 use defib_clusters::client::talos;
 use defib_clusters::client::talos::CredentialError;
 use defib_clusters::hypervisor::proxmox::api::{
@@ -17,7 +17,7 @@ use defib_clusters::hypervisor::proxmox::api::{
     ProxmoxVmStatus, Upid,
 };
 use defib_config::playbook;
-use defib_engine::action::ActionClass;
+use defib_engine::action::ActionRiskLevel;
 use defib_engine::time::UnixMs;
 use defib_formats::prometheus_text::MetricsScanner;
 use defib_formats::yaml;
@@ -25,7 +25,7 @@ use defib_formats::yaml::{YamlErrors, YamlNode, YamlReader, YamlValue};
 use defib_journal::recording::{Recording, RecordingError};
 use defib_journal::{Journal, JournalError, JournalReader, UnreadableRows, restore};
 use defib_node_logs::parsers::klog;
-use defib_presentation::report::record_line;
+use defib_presentation::report::journal_record_line;
 use defib_presentation::web::api_routes;
 use defib_transport::certificate;
 use defib_transport::tls::PemCredentialLoader;
@@ -52,22 +52,23 @@ pub(crate) const FUZZ_TARGETS: [(&str, FuzzTarget); 12] = [
 ];
 
 /// Fifty problems are kept, and one line counts the others.
-const MAX_PROBLEMS: usize = 51;
+const MAX_YAML_ERRORS: usize = 51;
 /// The maximum length of one rendered problem, including its source line.
-const MAX_PROBLEM_BYTES: usize = 8 * 1024;
+const MAX_YAML_ERROR_BYTES: usize = 8 * 1024;
 /// The maximum nesting depth: the limit in `src/formats/yaml/tree.rs`, plus the root.
 const MAX_DEPTH: usize = 17;
 const NOW: UnixMs = UnixMs(1_771_286_400_000);
 /// The record kinds whose bodies are read at startup.
-const STARTUP_KINDS: [&str; 7] = ["start", "command", "announced", "incident", "route", "run", "finding"];
+const RECORD_KINDS_READ_AT_STARTUP: [&str; 7] =
+    ["start", "command", "announced", "incident", "route", "run", "finding"];
 
 /// Asserts that all problems are located within the text and contain no control characters.
-fn assert_located(problems: &YamlErrors, text: &str) {
-    assert!((1..=MAX_PROBLEMS).contains(&problems.0.len()), "{} mistakes", problems.0.len());
+fn assert_errors_have_valid_positions(problems: &YamlErrors, text: &str) {
+    assert!((1..=MAX_YAML_ERRORS).contains(&problems.0.len()), "{} mistakes", problems.0.len());
     for problem in &problems.0 {
         assert_eq!(problem.line == 0, problem.column == 0, "{problem}");
         assert!(!problem.message.is_empty());
-        assert!(problem.to_string().len() <= MAX_PROBLEM_BYTES, "{} bytes", problem.to_string().len());
+        assert!(problem.to_string().len() <= MAX_YAML_ERROR_BYTES, "{} bytes", problem.to_string().len());
         if problem.line > 0 {
             // The end of the text is a valid location, on its own line if the last line is terminated.
             let line = text.split('\n').nth(problem.line - 1);
@@ -87,7 +88,7 @@ fn fuzz_playbook(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     match playbook::parse_playbook(Path::new("p.yaml"), &text) {
         Ok(playbook) => assert!(!playbook.steps.is_empty() && !playbook.name.is_empty()),
-        Err(problems) => assert_located(&problems, &text),
+        Err(problems) => assert_errors_have_valid_positions(&problems, &text),
     }
 }
 
@@ -96,14 +97,14 @@ fn fuzz_config(bytes: &[u8]) {
     let file = dir.path().join("defib.yaml");
     std::fs::write(&file, bytes).unwrap();
     let text = String::from_utf8_lossy(bytes);
-    match fleet_settings::load_config_and_playbooks(&file, |_| {
+    match engine_settings_from_config::load_config_and_playbooks(&file, |_| {
         playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None)
     }) {
         Ok((config, _)) => assert!(!config.clusters.is_empty()),
         Err(problems) => {
             let in_file = problems.0.into_iter().filter(|problem| problem.file == file).collect::<Vec<_>>();
             if !in_file.is_empty() {
-                assert_located(&YamlErrors(in_file), &text);
+                assert_errors_have_valid_positions(&YamlErrors(in_file), &text);
             }
         }
     }
@@ -137,31 +138,34 @@ fn fuzz_proxmox(bytes: &[u8]) {
 
 fn fuzz_scenario(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    if let Err(message) = defib_scenarios::play("finding-apiserver-down", &text) {
+    if let Err(message) = defib_scenarios::run_scenario_file("finding-apiserver-down", &text) {
         let line_number = message.strip_prefix("line ").and_then(|rest| rest.split_once(':')?.0.parse::<usize>().ok());
         let lines = text.lines().count().max(1);
         assert!(line_number.is_some_and(|line| (1..=lines).contains(&line)), "{lines} lines: {message}");
     } else {
         // It must also play with fewer credentials, and only mutating actions are counted.
-        let stage = defib_scenarios::play_to_end(&text, "; credentials kubernetes").unwrap();
+        let runner = defib_scenarios::run_scenario_with_cluster_clauses(&text, "; credentials kubernetes").unwrap();
         assert!(
-            stage.status().is_some()
-                && stage.mutating_step_intents().iter().all(|action| action.action_class != ActionClass::ReadOnly)
+            runner.status().is_some()
+                && runner
+                    .started_mutating_steps()
+                    .iter()
+                    .all(|action| action.action_class != ActionRiskLevel::ReadOnly)
         );
     }
 }
 
 /// Also tries the input with valid checksums, to reach the parser behind them. Replays whatever parses.
 fn fuzz_recording(bytes: &[u8]) {
-    let mut sealed = Vec::new();
+    let mut with_checksums = Vec::new();
     for line in bytes.split(|byte| *byte == b'\n') {
         let text = line.splitn(2, |byte| *byte == b' ').nth(1).unwrap_or(line);
-        digest(&SHA256, text).as_ref().iter().take(8).for_each(|byte| write!(sealed, "{byte:02x}").unwrap());
-        sealed.push(b' ');
-        sealed.extend_from_slice(text);
-        sealed.push(b'\n');
+        digest(&SHA256, text).as_ref().iter().take(8).for_each(|byte| write!(with_checksums, "{byte:02x}").unwrap());
+        with_checksums.push(b' ');
+        with_checksums.extend_from_slice(text);
+        with_checksums.push(b'\n');
     }
-    for bytes in [bytes, &sealed] {
+    for bytes in [bytes, &with_checksums] {
         match Recording::from_reader(BufReader::new(bytes), Path::new("r.recording")) {
             Err(error) => {
                 assert_printable(&error.to_string());
@@ -170,7 +174,7 @@ fn fuzz_recording(bytes: &[u8]) {
             Ok(recording) => {
                 let texts: Vec<_> =
                     recording.header.playbook_sources.iter().map(|(name, text)| (&**name, &**text)).collect();
-                if let Ok(playbooks) = playbook::load_recorded_playbooks(&texts, None) {
+                if let Ok(playbooks) = playbook::load_playbooks_from_flight_recording(&texts, None) {
                     let settings = replay::settings_from_recording(&recording.header, playbooks);
                     let _ = replay::replay_recording(&recording, &settings, &settings);
                 }
@@ -221,7 +225,7 @@ fn check_journal_file(bytes: &[u8]) {
     std::fs::write(&file, bytes).unwrap();
     read_journal(dir.path());
     assert_eq!(std::fs::read(&file).unwrap(), bytes, "reading changed it");
-    match Journal::open_simulated(dir.path(), NOW) {
+    match Journal::open_for_simulation(dir.path(), NOW) {
         Ok(opened) => drop(restore::load_saved_state(&opened, None)),
         Err(JournalError::Corrupt { .. } | JournalError::NewerFormat { .. }) => {
             assert_eq!(std::fs::read(&file).unwrap(), bytes, "what was refused was changed");
@@ -234,7 +238,7 @@ fn check_journal_file(bytes: &[u8]) {
 fn valid_journal() -> &'static [u8] {
     static VALID: LazyLock<Vec<u8>> = LazyLock::new(|| {
         let dir = tempfile::tempdir().unwrap();
-        drop(Journal::open_simulated(dir.path(), NOW).unwrap());
+        drop(Journal::open_for_simulation(dir.path(), NOW).unwrap());
         let connection = Connection::open(dir.path().join("journal.sqlite")).unwrap();
         write_row(&connection, "incident", 0, r#"{"incident":"I-1","run":"R-1"}"#);
         drop(connection);
@@ -260,10 +264,10 @@ fn read_journal(dir: &Path) {
         if let Ok(records) = reader.recent_records(100, None, &[]) {
             assert_bad_rows_listed(&records.unreadable_rows);
             for row in &records.rows {
-                let _ = record_line::render_record_line(&row.body);
+                let _ = journal_record_line::render_record_line(&row.body);
             }
         }
-        if let Ok(intents) = reader.recent_intents(100) {
+        if let Ok(intents) = reader.recent_step_intents(100) {
             assert_bad_rows_listed(&intents.unreadable_rows);
         }
     }
@@ -286,13 +290,13 @@ fn fuzz_journal_rows(bytes: &[u8]) {
         connection.execute_batch("PRAGMA synchronous = OFF; BEGIN").unwrap();
         for (number, line) in (0..32).zip(String::from_utf8_lossy(bytes).lines()) {
             let (kind, body) = line.split_once(' ').unwrap_or((line, ""));
-            STARTUP_KINDS.iter().for_each(|known| write_row(&connection, known, number, body));
+            RECORD_KINDS_READ_AT_STARTUP.iter().for_each(|known| write_row(&connection, known, number, body));
             write_row(&connection, kind, number, body);
         }
         connection.execute_batch("COMMIT").unwrap();
     }
     read_journal(dir.path());
-    let opened = Journal::open_simulated(dir.path(), UnixMs(NOW.0 + 100_000)).unwrap();
+    let opened = Journal::open_for_simulation(dir.path(), UnixMs(NOW.0 + 100_000)).unwrap();
     let _ = restore::load_saved_state(&opened, None);
 }
 
@@ -336,13 +340,13 @@ fn fuzz_kubelet_log(bytes: &[u8]) {
 
 fn fuzz_yaml(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let walk = YamlReader::new(Path::new("any.yaml"), &text);
-    let root = yaml::parse_yaml(&walk);
+    let yaml_reader = YamlReader::new(Path::new("any.yaml"), &text);
+    let root = yaml::parse_yaml(&yaml_reader);
     if let Some(root) = &root {
         assert_within_bounds(root, text.split('\n').count(), 1);
     }
-    if let Err(problems) = walk.into_result(root) {
-        assert_located(&problems, &text);
+    if let Err(problems) = yaml_reader.into_result(root) {
+        assert_errors_have_valid_positions(&problems, &text);
     }
 }
 

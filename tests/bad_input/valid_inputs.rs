@@ -9,9 +9,9 @@ use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_journal::recording::{FlightRecorder, RecordingWriter};
-use defib_journal::{Journal, NewRecord, RecordBody, WriteBatch};
-use defib_simulator::vip::VipMode;
-use defib_simulator::world::{MODEL_CLUSTER_NAME, SimulatedWorld};
+use defib_journal::{Journal, RecordBody, UnsavedRecord, WriteBatch};
+use defib_simulator::vip::SimulatedVipProvider;
+use defib_simulator::world::{SIMULATED_CLUSTER_NAME, SimulatedWorld};
 use defib_simulator::{ClusterModel, world};
 
 const CONFIGURATION: &str = "mode: ask\njournal: journal\nlisten: 127.0.0.1:9870\ncanaries: [\"192.0.2.254:53\"]\nclusters:\n  \
@@ -32,7 +32,7 @@ const KUBELET_LOG: &str = "I0217 00:05:30.123456    1234 kubelet.go:1] \"SyncLoo
     \\\"kube-apiserver\\\" with CrashLoopBackOff: \\\"back-off 2m40s restarting failed container=kube-apiserver \
     pod=kube-apiserver-cp1_kube-system(abc)\\\"\" pod=\"kube-system/kube-apiserver-cp1\" podUID=\"abc\"\n";
 
-const ROWS: &str = "finding {\"finding\":\"apiserver-down\",\"scope\":\"cp1\",\"change\":\"raised\",\"text\":\"its port is closed\"}\n\
+const JOURNAL_ROWS: &str = "finding {\"finding\":\"apiserver-down\",\"scope\":\"cp1\",\"change\":\"raised\",\"text\":\"its port is closed\"}\n\
     command {\"command\":\"pause\",\"by\":\"me\",\"reason\":\"work\",\"until_ms\":1771286500000,\"boot\":\"a\",\"boot_ms\":7}\n\
     route {\"direct\":true,\"direct_since_ms\":1,\"ready\":[\"cp1\"],\"text\":\"lost\"}\n\
     decision {\"run\":\"R-1\",\"playbook\":\"restart-kubelet\",\"node\":\"cp1\",\"passed\":[{\"check\":\"fresh\",\"text\":\"yes\"}]}\n\
@@ -46,7 +46,7 @@ pub(crate) fn seed_inputs(name: &str) -> Vec<Vec<u8>> {
         "scenario" => shortest_scenarios(),
         "recording" => vec![sample_recording()],
         "journal" => vec![sample_journal()],
-        "rows" => vec![ROWS.into()],
+        "rows" => vec![JOURNAL_ROWS.into()],
         "figures" => vec![METRICS.into()],
         "credentials" => vec![TALOSCONFIG.into(), sample_certificate()],
         "proxmox" => proxmox_responses(),
@@ -88,8 +88,8 @@ fn sample_recording() -> Vec<u8> {
     let dir = tempfile::tempdir().unwrap();
     let playbooks =
         playbook::load_playbooks(&[("start-kubelet", builtin_playbook_yaml("start-kubelet").unwrap())], None).unwrap();
-    let settings = world::model_settings(1, OperatingMode::Act, playbooks);
-    let mut world = SimulatedWorld::new(&settings, ClusterModel::healthy(1, VipMode::KubeVip, 7), 7);
+    let settings = world::simulated_fleet_settings(1, OperatingMode::Act, playbooks);
+    let mut world = SimulatedWorld::new(&settings, ClusterModel::healthy(1, SimulatedVipProvider::KubeVip, 7), 7);
     let now = |tick: u64| ClockReading {
         monotonic: MonotonicTime(tick),
         wall: UnixMs(1_771_286_400_000 + i64::try_from(tick).unwrap()),
@@ -101,10 +101,10 @@ fn sample_recording() -> Vec<u8> {
         true,
         RecordingWriter::start(dir.path()).unwrap(),
     );
-    let cluster = MODEL_CLUSTER_NAME.to_owned();
+    let cluster = SIMULATED_CLUSTER_NAME.to_owned();
     for second in 1..10 {
         world.advance_to(MonotonicTime(second * 1_000), true).iter().for_each(|event| recorder.record_event(event));
-        recorder.record_turn(now(second * 1_000), std::iter::once(&cluster));
+        recorder.record_loop_iteration(now(second * 1_000), std::iter::once(&cluster));
         if second == 3 {
             let incident = "I-1".to_owned();
             let text = String::new();
@@ -130,9 +130,10 @@ fn sample_recording() -> Vec<u8> {
 
 fn sample_journal() -> Vec<u8> {
     let dir = tempfile::tempdir().unwrap();
-    let journal = Journal::open_simulated(dir.path(), UnixMs(1_771_286_400_000)).unwrap().journal;
+    let journal = Journal::open_for_simulation(dir.path(), UnixMs(1_771_286_400_000)).unwrap().journal;
     let body = serde_json::json!({"finding": "apiserver-down", "scope": "cp1", "change": "raised", "text": "closed"});
-    let record = NewRecord { at_ms: 1, cluster: "prod".to_owned(), body: RecordBody::from_columns("finding", &body) };
+    let record =
+        UnsavedRecord { at_ms: 1, cluster: "prod".to_owned(), body: RecordBody::from_columns("finding", &body) };
     journal.append(WriteBatch { records: vec![record], ..WriteBatch::default() }, |result| result.unwrap());
     drop(journal);
     std::fs::read(dir.path().join("journal.sqlite")).unwrap()

@@ -47,9 +47,9 @@ fn responses_during_an_outage_match_the_openapi_document() {
     wait_until("it listens", || get(port, "/api/v1/status").is_some());
     let mut responses = Vec::new();
     let mut states = Vec::new();
-    let mut fetch = |documented: &str, query: &str| {
-        let (status, response) = get(port, &(documented.replace("{cluster}", "model") + query)).unwrap();
-        responses.push(json!([documented, status, response]));
+    let mut fetch = |path_template: &str, query: &str| {
+        let (status, response) = get(port, &(path_template.replace("{cluster}", "model") + query)).unwrap();
+        responses.push(json!([path_template, status, response]));
         response
     };
     // The rehearsal sets the pace, so a short state may pass between two requests.
@@ -79,9 +79,9 @@ fn responses_during_an_outage_match_the_openapi_document() {
     wait_until("there is an outage", || {
         get(outage.daemon_port, "/api/v1/status").is_some_and(|(_, status)| status[0]["state"] == "outage")
     });
-    for documented in ["/api/v1/status", "/api/v1/clusters/{cluster}/plans"] {
-        let (status, response) = get(outage.daemon_port, &documented.replace("{cluster}", "prod")).unwrap();
-        responses.push(json!([documented, status, response]));
+    for path_template in ["/api/v1/status", "/api/v1/clusters/{cluster}/plans"] {
+        let (status, response) = get(outage.daemon_port, &path_template.replace("{cluster}", "prod")).unwrap();
+        responses.push(json!([path_template, status, response]));
     }
 
     let Some(python) = defib_harness::find_python_or_skip("jsonschema") else { return };

@@ -190,7 +190,7 @@ fn init_writes_or_names_every_machine_of_a_talosconfig() {
 }
 
 #[test]
-fn ineffective_arm_entry_fails_the_check_with_a_fix() {
+fn ineffective_playbook_allowlist_suggests_fix() {
     let env = CliTestEnv::new();
     let text = read_file(&env.path_in_temp_dir("defib.yaml"));
     let check = |lines: &str| {
@@ -205,7 +205,7 @@ fn ineffective_arm_entry_fails_the_check_with_a_fix() {
 }
 
 #[test]
-fn a_pipe_gets_one_line_for_each_story() {
+fn piped_rehearsal_list_is_unwrapped() {
     let env = CliTestEnv::new();
     let (_, listed) = env.run_defib_json(&["rehearse", "--list", "--output", "json"]);
     let names: Vec<&str> =

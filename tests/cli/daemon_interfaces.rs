@@ -37,7 +37,7 @@ fn monitoring_endpoints_respond_despite_many_open_connections() {
             let response = send_raw_http(&env, &format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"));
             assert!(response.starts_with("HTTP/1.1 "), "{request:?} {path}: {response}");
             // The other connections time out after five seconds.
-            defib_harness::assert_nightly_time_limit(began.elapsed(), Duration::from_secs(3));
+            defib_harness::assert_time_limit_if_enabled(began.elapsed(), Duration::from_secs(3));
         }
         drop(connections);
     }
@@ -58,7 +58,7 @@ fn pause_succeeds_despite_many_socket_connections() {
     let began = Instant::now();
     let (code, _, stderr) = env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]);
     assert_eq!(code, 0, "{stderr}");
-    defib_harness::assert_nightly_time_limit(began.elapsed(), Duration::from_secs(4));
+    defib_harness::assert_time_limit_if_enabled(began.elapsed(), Duration::from_secs(4));
     drop(connections);
 }
 

@@ -31,7 +31,7 @@ fn help_is_a_command_and_lists_every_command_in_a_group() {
 }
 
 #[test]
-fn bash_completes_the_stories() {
+fn bash_completes_rehearsal_scenario_names() {
     let script = "source <(\"$0\" completions bash); COMP_WORDS=(defib rehearse inc); COMP_CWORD=2; \
         _defib defib inc rehearse; echo \"${COMPREPLY[@]}\"";
     let (_, offered, stderr) =

@@ -58,7 +58,7 @@ fn edit_config(env: &CliTestEnv, from: &str, to: &str) {
 }
 
 /// Returns the reason of a cluster's pause and how often the playbook has run on a node.
-fn pause_and_usage(env: &CliTestEnv, cluster: &str, (playbook, node): (&str, &str)) -> (Value, Value) {
+fn pause_reason_and_run_count(env: &CliTestEnv, cluster: &str, (playbook, node): (&str, &str)) -> (Value, Value) {
     let mut state = Value::Null;
     wait_until("the cluster is judged", || {
         let (_, status) = env.run_defib_json(&["status", "--output", "json"]);
@@ -101,7 +101,7 @@ fn pause_and_limits_of_released_versions_apply_with_or_without_renames() {
             // The second start reads what the first one wrote.
             for _ in 0..2 {
                 let daemon = env.start_daemon();
-                let restored = pause_and_usage(&env, cluster, ("restart-apiserver", node));
+                let restored = pause_reason_and_run_count(&env, cluster, ("restart-apiserver", node));
                 assert_eq!(restored, ("change of disks in rack 2".into(), 1.into()), "{commit} {cluster} {node}");
                 assert_eq!(daemon.terminate().1, 0);
             }
@@ -118,7 +118,7 @@ fn a_name_that_is_reused_during_an_upgrade_takes_nothing_from_the_renamed_cluste
     env.append_config("  - { name: lab, nodes: [{ name: new, address: 127.0.0.2 }] }\n");
     for _ in 0..2 {
         let daemon = env.start_daemon();
-        let restored = pause_and_usage(&env, "lab-old", ("restart-apiserver", "cp2"));
+        let restored = pause_reason_and_run_count(&env, "lab-old", ("restart-apiserver", "cp2"));
         assert_eq!(restored, ("change of disks in rack 2".into(), 1.into()));
         assert_eq!(
             env.run_defib_json(&["report", "I-1", "--cluster", "lab-old", "--output", "json"]).1["incident"],
@@ -135,7 +135,7 @@ fn reload_and_restart_keep_pauses_and_limits_across_renames() {
     edit_config(&env, "name: prod", "name: lab");
     edit_config(&env, "name: cp1", "name: cp2");
     let daemon = env.start_daemon();
-    let state_of = |cluster: &str, node: &str| pause_and_usage(&env, cluster, ("restart-apiserver", node));
+    let state_of = |cluster: &str, node: &str| pause_reason_and_run_count(&env, cluster, ("restart-apiserver", node));
     let reload = |from: &str, to: &str| {
         edit_config(&env, from, to);
         assert_eq!(env.run_defib(&["reload"]).0, 0);

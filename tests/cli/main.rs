@@ -10,12 +10,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use defib_harness::{assert_nightly_time_limit, has_root_or_skip, reserve_port};
+use defib_harness::{assert_time_limit_if_enabled, has_root_or_skip, reserve_port};
 use serde_json::Value;
 
 mod api;
+mod backward_compatibility;
+mod broken_subsystem_reporting;
 mod certificates;
-mod command_responder;
+mod command_routing;
 mod config;
 mod daemon_interfaces;
 mod fake_apiserver;
@@ -26,13 +28,11 @@ mod notify;
 mod outage;
 mod prometheus;
 mod proxmox;
-mod public_interface;
 mod recover;
 mod rehearse;
 mod reload;
 mod replay;
 mod report;
-mod self_check;
 mod top;
 mod watch_and_wait;
 
@@ -47,7 +47,7 @@ impl CliTestEnv {
     fn new() -> CliTestEnv {
         let dir = tempfile::tempdir().unwrap();
         let port = reserve_port();
-        let [apiserver, etcd, talos] = [(); 3].map(|()| spawn_listener());
+        let [apiserver, etcd, talos] = [(); 3].map(|()| spawn_accept_only_server());
         let text = format!(
             "mode: act\njournal: journal\nlisten: 127.0.0.1:{port}\nclusters:\n  - name: prod\n    arm: [restart-kubelet]\n    \
              nodes: [{{ name: cp1, address: 127.0.0.1 }}]\n    ports: {{ apiserver: {apiserver}, etcd: {etcd}, talos: {talos} }}\n"
@@ -133,7 +133,7 @@ impl CliTestEnv {
 
 /// Starts a server that only accepts connections, and returns its port. Without a credential, defib learns nothing more
 /// about it.
-fn spawn_listener() -> u16 {
+fn spawn_accept_only_server() -> u16 {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || listener.incoming().for_each(drop));
@@ -293,7 +293,7 @@ fn sigterm_exits_promptly_and_a_stale_socket_is_replaced() {
     let daemon = env.start_daemon();
     let (took, code) = daemon.terminate();
     assert_eq!(code, 0);
-    assert_nightly_time_limit(took, Duration::from_secs(2));
+    assert_time_limit_if_enabled(took, Duration::from_secs(2));
     assert!(!env.journal_dir().join("defib.sock").exists());
 }
 
@@ -381,7 +381,7 @@ fn a_second_daemon_is_refused_and_the_first_is_named() {
 }
 
 #[test]
-fn recover_without_observations_cannot_tell_with_or_without_a_daemon() {
+fn recover_without_observations_is_inconclusive() {
     let env = CliTestEnv::new();
     let (code, result) = env.run_defib_json(&["recover", "--dry-run", "--wait", "1s", "--output", "json"]);
     assert_eq!((code, result["result"].as_str()), (4, Some("cannot-tell")), "{result}");
@@ -416,8 +416,8 @@ fn all_flag_lists_every_playbook() {
         let playbooks = list["playbooks"].as_array().unwrap().iter();
         playbooks.map(|playbook| playbook["name"].as_str().unwrap().to_owned()).collect()
     };
-    let shipped = names(&env.run_defib_json(&["playbook", "list", "--output", "json"]).1);
-    assert!(shipped.len() > 5, "{shipped:?}");
+    let builtin_playbooks = names(&env.run_defib_json(&["playbook", "list", "--output", "json"]).1);
+    assert!(builtin_playbooks.len() > 5, "{builtin_playbooks:?}");
     for (extra_args, hint) in [(&[][..], "--dry-run"), (&["--yes"], "--yes")] {
         let (code, stdout, stderr) = env.run_defib(&[&["recover", "--all"], extra_args].concat());
         assert!(code == 2 && stdout.is_empty() && stderr.contains(hint), "{stderr}");
@@ -428,7 +428,7 @@ fn all_flag_lists_every_playbook() {
         let (_, stdout, _) = env.run_defib(&with_args(&["--all"]));
         let (_, document) = env.run_defib_json(&with_args(&["--all", "--output", "json"]));
         let plans = document.get("plans").unwrap_or(&document[0]["plans"]).as_array().unwrap();
-        for name in &shipped {
+        for name in &builtin_playbooks {
             let stdout = stdout.split_whitespace().collect::<Vec<_>>().join(" ");
             let line = stdout.split_once(&format!("{name} on cp1: "));
             let line = line.map(|(_, line)| line.chars().take(70).collect::<String>());
@@ -437,7 +437,7 @@ fn all_flag_lists_every_playbook() {
             assert!(plan.is_some_and(|plan| plan["holds"][0]["check"] == "when"), "{command:?} {name}: {document:#}");
         }
         let (_, stdout, _) = env.run_defib(&with_args(&[]));
-        let hidden_note = format!("{} other playbooks and nodes are hidden: --all", shipped.len());
+        let hidden_note = format!("{} other playbooks and nodes are hidden: --all", builtin_playbooks.len());
         assert!(stdout.contains(&hidden_note) && !stdout.contains("restart-kubelet on cp1"), "{command:?}: {stdout}");
         let (_, stdout, _) = env.run_defib(&with_args(&["--playbook", "restart-kubelet"]));
         assert!(

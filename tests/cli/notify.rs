@@ -20,7 +20,8 @@ use std::time::{Duration, Instant};
 use defib_config::{NotificationReceiverConfig, NotificationReceiverKind};
 use defib_engine::time::UnixMs;
 use defib_journal::{
-    Journal, JournalReader, NewRecord, NoticeBody, NoticeDeliveredBody, NoticeEvent, RecordBody, WriteBatch,
+    Journal, JournalReader, NotificationBody, NotificationDeliveredBody, NotificationEvent, RecordBody, UnsavedRecord,
+    WriteBatch,
 };
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -144,15 +145,18 @@ fn outage_notice_matches_status_and_notify_test_reports_each_response() {
     let daemon = env.start_daemon();
     wait_until("both are told", || !inbox.requests_to("/hook").is_empty() && !inbox.requests_to("/topic").is_empty());
     let hook = &inbox.requests_to("/hook")[0];
-    let phone = &inbox.requests_to("/topic")[0];
+    let ntfy_request = &inbox.requests_to("/topic")[0];
     let notice: Value = serde_json::from_str(&hook.body).unwrap();
     assert_eq!((&notice["event"], &notice["state"]), (&"outage".into(), &"outage".into()), "{notice:#}");
-    assert_eq!((phone.headers["title"].as_str(), phone.headers["priority"].as_str()), ("prod: Outage", "5"));
-    assert_eq!(phone.body, notice["text"]);
+    assert_eq!(
+        (ntfy_request.headers["title"].as_str(), ntfy_request.headers["priority"].as_str()),
+        ("prod: Outage", "5")
+    );
+    assert_eq!(ntfy_request.body, notice["text"]);
     let (_, status) = env.run_defib_json(&["status", "--output", "json"]);
     let status = &status["clusters"][0];
     for expected in [&status["sentence"], &status["next"][0]] {
-        assert!(phone.body.contains(expected.as_str().unwrap()), "{expected}: {}", phone.body);
+        assert!(ntfy_request.body.contains(expected.as_str().unwrap()), "{expected}: {}", ntfy_request.body);
     }
     let start = &inbox.requests_to("/uuid/start")[0];
     assert!(start.body.starts_with("prod: "), "{start:?}");
@@ -214,9 +218,12 @@ fn simultaneous_outages_are_one_message_except_for_alertmanager() {
     std::fs::write(file, format!("{clusters}  - name: edge{edge}notify:{receivers}")).unwrap();
     let _daemon = env.start_daemon();
     wait_until("people are told", || !inbox.requests_to("/topic").is_empty());
-    let phone = &inbox.requests_to("/topic")[0];
+    let ntfy_request = &inbox.requests_to("/topic")[0];
     // In the order in which they failed.
-    assert!(["prod, edge: Outage", "edge, prod: Outage"].contains(&phone.headers["title"].as_str()), "{phone:?}");
+    assert!(
+        ["prod, edge: Outage", "edge, prod: Outage"].contains(&ntfy_request.headers["title"].as_str()),
+        "{ntfy_request:?}"
+    );
     let alerts = || inbox.requests_to("/team/api/v2/alerts").into_iter().map(|sent| sent.body).collect::<String>();
     wait_until("there is an alert for each", || {
         ["prod", "edge"].iter().all(|name| alerts().contains(&format!("\"summary\":\"{name}: Outage\"")))
@@ -279,15 +286,19 @@ fn every_message_arrives_through_every_kill_in_order() {
     let notice = |number: i64| {
         let cluster = "prod".to_owned();
         let at_ms = began.0 - count + number;
-        let notice =
-            NoticeBody { idempotency_key: key(number), cluster: cluster.clone(), at_ms, ..NoticeBody::default() };
-        NewRecord { at_ms, cluster, body: RecordBody::Notification(notice) }
+        let notice = NotificationBody {
+            idempotency_key: key(number),
+            cluster: cluster.clone(),
+            at_ms,
+            ..NotificationBody::default()
+        };
+        UnsavedRecord { at_ms, cluster, body: RecordBody::Notification(notice) }
     };
-    let delivered = RecordBody::NotificationDelivered(NoticeDeliveredBody {
+    let delivered = RecordBody::NotificationDelivered(NotificationDeliveredBody {
         receiver: "webhook".to_owned(),
         idempotency_key: String::new(),
     });
-    let delivered = NewRecord { at_ms: began.0 - count, cluster: String::new(), body: delivered };
+    let delivered = UnsavedRecord { at_ms: began.0 - count, cluster: String::new(), body: delivered };
     let records = [delivered].into_iter().chain((0..count).map(notice)).collect();
     let journal = Journal::open(&env.journal_dir(), began).unwrap().journal;
     let (sender, receiver) = channel();
@@ -418,16 +429,16 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let began = wall_clock_now();
-    let deliver = |event: NoticeEvent, state: &str| {
-        let notice = NoticeBody {
+    let deliver = |event: NotificationEvent, state: &str| {
+        let notice = NotificationBody {
             event,
             cluster: "prod".to_owned(),
-            thread_id: "I-1".to_owned(),
-            thread_started_at_ms: began.0,
+            outage_id: "I-1".to_owned(),
+            outage_started_at_ms: began.0,
             health_level: state.to_owned(),
             title: format!("prod: {state}"),
-            is_critical: event != NoticeEvent::Degraded,
-            ..NoticeBody::default()
+            is_critical: event != NotificationEvent::Degraded,
+            ..NotificationBody::default()
         };
         runtime.block_on(defib_presentation::notify::send_notification(&to, &notice, wall_clock_now())).unwrap();
     };
@@ -442,12 +453,12 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
         };
         inbox.requests_to("/told").into_iter().flat_map(alerts).any(|alert| alert == wanted)
     };
-    deliver(NoticeEvent::Degraded, "degraded");
+    deliver(NotificationEvent::Degraded, "degraded");
     wait_until("the warning fires", || has_alert("warning firing"));
     assert!(!has_alert("critical firing"));
-    deliver(NoticeEvent::Outage, "outage");
+    deliver(NotificationEvent::Outage, "outage");
     wait_until("it is more severe", || has_alert("warning resolved") && has_alert("critical firing"));
-    deliver(NoticeEvent::Recovered, "well");
+    deliver(NotificationEvent::Recovered, "well");
     let is_resolved =
         |sent: &ReceivedRequest| serde_json::from_str::<Value>(&sent.body).unwrap()["status"] == "resolved";
     wait_until("it is over", || inbox.requests_to("/told").last().is_some_and(is_resolved));

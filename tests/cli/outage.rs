@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{DEFIB_BIN, exit_code_stdout_stderr};
 
-fn rehearse(journal: &Path, arguments: &[&str]) {
+fn run_simulated_outage(journal: &Path, arguments: &[&str]) {
     let mut command = Command::new(DEFIB_BIN);
     command.arg("rehearse").args(arguments).args(["--speed", "max", "--journal"]).arg(journal);
     let (_, output, errors) = exit_code_stdout_stderr(command.stdin(Stdio::null()).output().unwrap());
@@ -29,7 +29,7 @@ fn texts(statements: &Value) -> Vec<&str> {
 fn the_report_separates_what_would_have_run_from_what_a_safety_check_blocked() {
     let dir = tempfile::tempdir().unwrap();
     let journal = dir.path().join("journal");
-    rehearse(&journal, &["incident-a", "--mode", "observe"]);
+    run_simulated_outage(&journal, &["incident-a", "--mode", "observe"]);
     let report = run_json(&journal, &["report", "I-1"]);
     let would_have_run = texts(&report["would_have_run"]);
     let blocked = texts(&report["not_done"]).join("\n");
@@ -45,7 +45,7 @@ fn the_report_separates_what_would_have_run_from_what_a_safety_check_blocked() {
 fn an_outage_has_the_same_start_and_end_in_status_and_in_the_report() {
     let dir = tempfile::tempdir().unwrap();
     let journal = dir.path().join("journal");
-    rehearse(&journal, &["incident-a"]);
+    run_simulated_outage(&journal, &["incident-a"]);
     let history = run_json(&journal, &["history", "--limit", "100000"]);
     let states = history["records"].as_array().unwrap().iter().filter(|record| record["kind"] == "state");
     let mut states = states.skip_while(|record| record["body"]["state"] != "outage");

@@ -40,24 +40,24 @@ fn promtool_accepts_the_alert_rules_and_their_tests_pass() {
 }
 
 /// A rehearsal that keeps running after its story ends.
-struct ScrapedRehearsal {
+struct ScrapedOutageSimulation {
     port: u16,
     lines: std::io::Lines<BufReader<std::process::ChildStdout>>,
     _daemon: ChildGuard,
 }
 
-impl ScrapedRehearsal {
-    fn start(story: &str) -> ScrapedRehearsal {
+impl ScrapedOutageSimulation {
+    fn start(scenario_name: &str) -> ScrapedOutageSimulation {
         let port = reserve_port();
         let mut command = Command::new(DEFIB_BIN);
-        command.args(["rehearse", story, "--speed", "40", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
+        command.args(["rehearse", scenario_name, "--speed", "40", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
         let mut daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
         let lines = BufReader::new(daemon.0.stdout.take().unwrap()).lines();
-        ScrapedRehearsal { port, lines, _daemon: daemon }
+        ScrapedOutageSimulation { port, lines, _daemon: daemon }
     }
 
     /// Waits until the story ends.
-    fn await_story_end(&mut self) {
+    fn await_scenario_end(&mut self) {
         assert!(self.lines.any(|line| line.unwrap().contains("it goes on")));
     }
 }
@@ -152,32 +152,31 @@ fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
     {
         return;
     }
-    let stage = CliTestEnv::with_outage();
+    let env = CliTestEnv::with_outage();
     let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -keyout metrics.key -out metrics.crt \
                    -subj /CN=defib -addext subjectAltName=IP:127.0.0.1";
-    let generated =
-        Command::new("openssl").args(request.split_whitespace()).current_dir(stage.temp_dir.path()).output();
+    let generated = Command::new("openssl").args(request.split_whitespace()).current_dir(env.temp_dir.path()).output();
     assert!(generated.unwrap().status.success());
-    std::fs::write(stage.path_in_temp_dir("token"), "a-token\n").unwrap();
+    std::fs::write(env.path_in_temp_dir("token"), "a-token\n").unwrap();
     let port = reserve_port();
     let files = "certificate: metrics.crt, key: metrics.key, token-file: token";
-    stage.append_config(&format!("metrics-listen: {{ address: 127.0.0.1:{port}, {files} }}\n"));
-    let _daemon = stage.start_daemon();
+    env.append_config(&format!("metrics-listen: {{ address: 127.0.0.1:{port}, {files} }}\n"));
+    let _daemon = env.start_daemon();
 
     let start = unix_now();
-    let mut rehearsal = ScrapedRehearsal::start("incident-a");
+    let mut rehearsal = ScrapedOutageSimulation::start("incident-a");
     let scrape_configs = format!(
         "  - job_name: rehearsal\n    static_configs: [{{ targets: ['127.0.0.1:{}'] }}]\n  \
          - job_name: defib\n    scheme: https\n    tls_config: {{ ca_file: metrics.crt }}\n    \
          authorization: {{ credentials_file: token }}\n    static_configs: [{{ targets: ['127.0.0.1:{port}'] }}]\n",
         rehearsal.port
     );
-    let prometheus = PrometheusServer::start(stage.temp_dir.path(), &scrape_configs);
+    let prometheus = PrometheusServer::start(env.temp_dir.path(), &scrape_configs);
 
     wait_until("the outage fires", || !prometheus.firing_alerts().is_empty());
-    let status = &stage.run_defib_json(&["status", "--output", "json"]).1["clusters"][0];
+    let status = &env.run_defib_json(&["status", "--output", "json"]).1["clusters"][0];
     let root = status["root"]["finding"].as_str().unwrap();
-    rehearsal.await_story_end();
+    rehearsal.await_scenario_end();
     let alerts = prometheus.firing_alerts();
     let [alert] = alerts.as_slice() else { panic!("one outage and one rehearsal are one alert: {alerts:#?}") };
     let labels = &alert["labels"];
@@ -189,7 +188,7 @@ fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
     let summary = annotations["summary"].as_str().unwrap();
     assert!(summary.starts_with("prod: ") && summary.contains("cp1") && !summary.contains("error"), "{summary}");
     let runbook = annotations["runbook_url"].as_str().unwrap().strip_prefix("http://127.0.0.1:9870/findings").unwrap();
-    let page = send_raw_http_to_port(stage.daemon_port, "GET /findings HTTP/1.0\r\nHost: localhost\r\n\r\n");
+    let page = send_raw_http_to_port(env.daemon_port, "GET /findings HTTP/1.0\r\nHost: localhost\r\n\r\n");
     assert!(page.contains(&format!("id=\"{}\"", runbook.trim_start_matches('#'))), "{runbook}");
 
     assert_dashboard_has_data(&prometheus, start);
@@ -205,14 +204,13 @@ fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
 
 #[test]
 fn the_full_metrics_have_the_series_of_every_released_version() {
-    let stage = CliTestEnv::with_outage();
-    let text =
-        read_file(&stage.path_in_temp_dir("defib.yaml")).replace("arm: [restart-kubelet]", "arm-unproven: [mine]");
+    let env = CliTestEnv::with_outage();
+    let text = read_file(&env.path_in_temp_dir("defib.yaml")).replace("arm: [restart-kubelet]", "arm-unproven: [mine]");
     let playbook = "{ name: mine, when: { finding: apiserver-down, for: 1h }, steps: [collect-evidence] }";
-    std::fs::create_dir(stage.path_in_temp_dir("mine")).unwrap();
-    std::fs::write(stage.path_in_temp_dir("mine/mine.yaml"), playbook).unwrap();
-    std::fs::write(stage.path_in_temp_dir("defib.yaml"), text + "metrics: full\nplaybooks: mine\n").unwrap();
-    let _daemon = stage.start_daemon();
+    std::fs::create_dir(env.path_in_temp_dir("mine")).unwrap();
+    std::fs::write(env.path_in_temp_dir("mine/mine.yaml"), playbook).unwrap();
+    std::fs::write(env.path_in_temp_dir("defib.yaml"), text + "metrics: full\nplaybooks: mine\n").unwrap();
+    let _daemon = env.start_daemon();
     let probe = "cluster=\"prod\",target=\"cp1\",kind=\"apiserver\"";
     for series in [
         format!("defib_probe_duration_seconds{{{probe}}}"),
@@ -225,7 +223,7 @@ fn the_full_metrics_have_the_series_of_every_released_version() {
         "defib_hold{cluster=\"prod\",playbook=\"mine\",node=\"cp1\",check=\"when\"} 1".to_owned(),
     ] {
         wait_until(&series, || {
-            send_raw_http_to_port(stage.daemon_port, "GET /metrics HTTP/1.0\r\n\r\n").contains(&series)
+            send_raw_http_to_port(env.daemon_port, "GET /metrics HTTP/1.0\r\n\r\n").contains(&series)
         });
     }
 }

@@ -16,25 +16,25 @@ const HYPERVISORS: &str = "hypervisors:
 
 /// A cluster on a hypervisor, with a VM for its first node and none for its second.
 fn proxmox_fixture() -> CliTestEnv {
-    let stage = CliTestEnv::new();
-    let text = read_file(&stage.path_in_temp_dir("defib.yaml"));
+    let env = CliTestEnv::new();
+    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
     let nodes = "address: 127.0.0.1, vm: 101 }, { name: cp2, address: 127.0.0.2 }]\n    hypervisor: rack1";
     let text = text.replace("address: 127.0.0.1 }]", nodes) + HYPERVISORS;
-    std::fs::write(stage.path_in_temp_dir("defib.yaml"), text).unwrap();
-    stage
+    std::fs::write(env.path_in_temp_dir("defib.yaml"), text).unwrap();
+    env
 }
 
 #[test]
 fn each_unusable_file_is_reported_with_its_location() {
-    let stage = proxmox_fixture();
+    let env = proxmox_fixture();
     let write = |name: &str, text: &str, mode: u32| {
-        std::fs::write(stage.path_in_temp_dir(name), text).unwrap();
-        std::fs::set_permissions(stage.path_in_temp_dir(name), std::fs::Permissions::from_mode(mode)).unwrap();
+        std::fs::write(env.path_in_temp_dir(name), text).unwrap();
+        std::fs::set_permissions(env.path_in_temp_dir(name), std::fs::Permissions::from_mode(mode)).unwrap();
     };
     write("ca.pem", "not PEM at all", 0o644);
     write("watch", "\n", 0o600);
     write("act", "11111111-2222-3333-4444-555555555555\n", 0o644);
-    let (code, stdout, stderr) = stage.run_defib(&["config", "check"]);
+    let (code, stdout, stderr) = env.run_defib(&["config", "check"]);
     assert_eq!((code, stdout.as_str()), (2, ""), "{stderr}");
     for part in [
         "defib.yaml:16:16: hypervisor rack1: ",
@@ -45,22 +45,22 @@ fn each_unusable_file_is_reported_with_its_location() {
         assert!(stderr.contains(part), "{part}: {stderr}");
     }
     assert!(!stderr.contains("11111111"), "{stderr}");
-    assert_eq!(stage.run_defib(&["config", "check", "--without-credentials"]).0, 0);
+    assert_eq!(env.run_defib(&["config", "check", "--without-credentials"]).0, 0);
 
     let key = rcgen::KeyPair::generate().unwrap();
     let ca = rcgen::CertificateParams::new(Vec::new()).unwrap().self_signed(&key).unwrap();
     write("ca.pem", &ca.pem(), 0o644);
     write("watch", "11111111-2222-3333-4444-555555555555\n", 0o600);
     write("act", "11111111-2222-3333-4444-555555555555\n", 0o640);
-    let (code, _, stderr) = stage.run_defib(&["config", "check"]);
+    let (code, _, stderr) = env.run_defib(&["config", "check"]);
     assert_eq!((code, stderr.as_str()), (0, ""));
 }
 
 #[test]
 fn token_commands_grant_only_the_required_privileges() {
-    let stage = proxmox_fixture();
+    let env = proxmox_fixture();
     // The secrets come from these commands, so they need none.
-    let (code, stdout, stderr) = stage.run_defib(&["credentials", "proxmox"]);
+    let (code, stdout, stderr) = env.run_defib(&["credentials", "proxmox"]);
     assert_eq!((code, stderr.as_str()), (0, ""));
     let commands: Vec<&str> = stdout.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
     assert_eq!(

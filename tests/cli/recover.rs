@@ -24,16 +24,26 @@ fn placebo_playbook(steady_s: u32) -> String {
 
 const RECOVER_PLACEBO: &str = "recover --playbook placebo --waive-for";
 
-struct RecoverRehearsal {
+struct SimulatedOutageDaemon {
     _daemon: ChildGuard,
     dir: tempfile::TempDir,
 }
 
-impl RecoverRehearsal {
-    fn start(story: &str, speed: &str, playbook: Option<&str>) -> RecoverRehearsal {
+impl SimulatedOutageDaemon {
+    fn start(outage_scenario: &str, speed: &str, playbook: Option<&str>) -> SimulatedOutageDaemon {
         let dir = tempfile::tempdir().unwrap();
         let mut command = Command::new(DEFIB_BIN);
-        command.args(["rehearse", story, "--mode", "observe", "--keep", "--speed", speed, "--journal", "kept"]);
+        command.args([
+            "rehearse",
+            outage_scenario,
+            "--mode",
+            "observe",
+            "--keep",
+            "--speed",
+            speed,
+            "--journal",
+            "kept",
+        ]);
         if let Some(text) = playbook {
             std::fs::create_dir(dir.path().join("own")).unwrap();
             std::fs::write(dir.path().join("own/placebo.yaml"), text).unwrap();
@@ -44,7 +54,7 @@ impl RecoverRehearsal {
         let mut lines = BufReader::new(daemon.0.stdout.take().unwrap()).lines();
         assert!(lines.any(|line| line.unwrap().contains("BREAK")), "the story did not begin");
         std::thread::spawn(move || lines.count());
-        RecoverRehearsal { _daemon: daemon, dir }
+        SimulatedOutageDaemon { _daemon: daemon, dir }
     }
 
     fn command(&self, binary: impl AsRef<Path>) -> Command {
@@ -111,7 +121,7 @@ fn collapse_whitespace(text: &str) -> String {
 
 #[test]
 fn one_confirmation_restores_the_cluster() {
-    let rehearsal = RecoverRehearsal::start("vip-lost", "4", None);
+    let rehearsal = SimulatedOutageDaemon::start("vip-lost", "4", None);
     rehearsal.await_plans("recover --waive-for", 2);
     let (code, output) = rehearsal.confirm("recover --waive-for", || {});
     assert_eq!((code, output.matches("[y/N]").count()), (0, 1), "{output}");
@@ -121,7 +131,7 @@ fn one_confirmation_restores_the_cluster() {
 
 #[test]
 fn one_confirmation_covers_three_nodes_and_exit_code_reflects_the_cluster() {
-    let rehearsal = RecoverRehearsal::start("incident-a", "4", None);
+    let rehearsal = SimulatedOutageDaemon::start("incident-a", "4", None);
     wait_until("cp3 is frozen", || rehearsal.cluster_status()["findings"].to_string().contains("machine-frozen"));
     rehearsal.await_plans("recover", 3);
     let (code, output) = rehearsal.confirm("recover --playbook prioritise-control-plane --wait 10s", || {});
@@ -137,7 +147,7 @@ fn one_confirmation_covers_three_nodes_and_exit_code_reflects_the_cluster() {
 
 #[test]
 fn yes_flag_runs_one_action_and_skips_nodes_not_in_the_plan() {
-    let rehearsal = RecoverRehearsal::start("vip-lost", "4", Some(&placebo_playbook(1)));
+    let rehearsal = SimulatedOutageDaemon::start("vip-lost", "4", Some(&placebo_playbook(1)));
     rehearsal.await_plans(RECOVER_PLACEBO, 3);
     let (code, result) = rehearsal.json(&format!("{RECOVER_PLACEBO} --yes"));
     assert_eq!(
@@ -156,7 +166,7 @@ fn yes_flag_runs_one_action_and_skips_nodes_not_in_the_plan() {
 
 #[test]
 fn pause_revokes_the_confirmation() {
-    let rehearsal = RecoverRehearsal::start("vip-lost", "4", Some(&placebo_playbook(40)));
+    let rehearsal = SimulatedOutageDaemon::start("vip-lost", "4", Some(&placebo_playbook(40)));
     rehearsal.await_plans(RECOVER_PLACEBO, 3);
     let recovering = rehearsal.spawn(&format!("{RECOVER_PLACEBO} --yes --until-well"));
     wait_until("the first action is done", || {
@@ -177,7 +187,7 @@ fn pause_revokes_the_confirmation() {
 fn new_root_cause_revokes_the_confirmation() {
     // cp3 freezes, and five seconds later etcd hangs on cp2.
     let logs = "name: placebo\nwhen: { finding: machine-unreachable, for: 60s }\nsteps:\n  - collect-evidence\n";
-    let rehearsal = RecoverRehearsal::start("back-off", "0.4", Some(logs));
+    let rehearsal = SimulatedOutageDaemon::start("back-off", "0.4", Some(logs));
     rehearsal.await_plans(RECOVER_PLACEBO, 1);
     let await_hang = || {
         wait_until("etcd hangs", || rehearsal.cluster_status()["incidents"].to_string().contains("etcd-member-hung"))
@@ -209,7 +219,7 @@ fn relay(mut client: UnixStream, daemon: &Path, regressed: &mut bool) {
 /// command must stop by itself.
 #[test]
 fn regression_revokes_the_confirmation() {
-    let rehearsal = RecoverRehearsal::start("vip-lost", "4", Some(&placebo_playbook(1)));
+    let rehearsal = SimulatedOutageDaemon::start("vip-lost", "4", Some(&placebo_playbook(1)));
     rehearsal.await_plans(RECOVER_PLACEBO, 3);
     let journal_dir = rehearsal.dir.path().join("kept");
     let relayed = rehearsal.dir.path().join("kept/relayed");

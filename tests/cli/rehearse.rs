@@ -37,7 +37,7 @@ fn incident_a_is_traced_to_its_host_and_repaired_through_the_hypervisor() {
 }
 
 #[test]
-fn back_off_story_restarts_one_kubelet() {
+fn back_off_scenario_restarts_kubelet() {
     let (code, report) = rehearse(&["back-off"]);
     let verdict = &report["verdict"];
     assert_eq!((code, &report["model"], &verdict["ok"]), (0, &Value::Bool(true), &Value::Bool(true)), "{verdict:#}");
@@ -159,7 +159,7 @@ fn rehearsal_journal_is_marked_as_a_model_and_refuses_probes_and_actions() {
 }
 
 #[test]
-fn story_list_is_marked_as_a_model() {
+fn scenario_list_is_marked_simulated() {
     let (code, text, _) =
         exit_code_stdout_stderr(Command::new(DEFIB_BIN).args(["rehearse", "--list"]).output().unwrap());
     assert!(code == 0 && text.starts_with("MODEL: ") && text.contains("\nincident-a "), "{text}");
@@ -325,7 +325,7 @@ fn halted_vms_are_repaired_through_the_hypervisor() {
 }
 
 #[test]
-fn every_story_completes_with_the_expected_repairs() {
+fn every_scenario_gets_expected_repairs() {
     let listed = rehearse(&["--list"]).1;
     let stories: Vec<String> =
         listed["stories"].as_array().unwrap().iter().map(|story| story["story"].as_str().unwrap().to_owned()).collect();
@@ -364,7 +364,7 @@ fn every_story_completes_with_the_expected_repairs() {
 }
 
 #[test]
-fn an_open_page_follows_an_outage() {
+fn dashboard_streams_updates_during_outage() {
     let listen = format!("127.0.0.1:{}", crate::reserve_port());
     // At 40x speed, more changes between two heartbeats than in a real outage.
     let mut command = Command::new(DEFIB_BIN);
@@ -431,7 +431,7 @@ fn printed_approve_command_works_verbatim() {
 }
 
 #[test]
-fn stories_are_grouped_by_symptom() {
+fn scenarios_are_grouped_by_symptom() {
     let listed = rehearse(&["--list"]).1;
     let stories = listed["stories"].as_array().unwrap();
     let mut groups: Vec<&str> = stories.iter().map(|entry| entry["looks"].as_str().unwrap()).collect();

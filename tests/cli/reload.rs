@@ -3,35 +3,35 @@
 use std::process::{Command, Stdio};
 
 use defib_engine::time::UnixMs;
-use defib_journal::{IntentOutcome, IntentRow, Journal, WriteBatch};
+use defib_journal::{Journal, StepIntentOutcome, StepIntentRow, WriteBatch};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::{ChildGuard, CliTestEnv, DEFIB_BIN, read_file, wait_until};
 
 /// Replaces the first occurrence of `from` in the configuration.
-fn edit_config(stage: &CliTestEnv, from: &str, to: &str) {
-    let file = stage.path_in_temp_dir("defib.yaml");
+fn edit_config(env: &CliTestEnv, from: &str, to: &str) {
+    let file = env.path_in_temp_dir("defib.yaml");
     let text = read_file(&file);
     assert!(text.contains(from), "{from}: {text}");
     std::fs::write(file, text.replacen(from, to, 1)).unwrap();
 }
 
 /// A cluster whose only API server has a closed port, where a kubelet was restarted a moment ago.
-fn outage_after_restart() -> CliTestEnv {
-    let stage = CliTestEnv::new();
+fn outage_after_kubelet_restart() -> CliTestEnv {
+    let env = CliTestEnv::new();
     let closed = crate::reserve_port();
-    let text = read_file(&stage.path_in_temp_dir("defib.yaml"));
+    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
     let port = text.split_once("apiserver: ").unwrap().1.split_once(',').unwrap().0;
-    edit_config(&stage, &format!("apiserver: {port}"), &format!("apiserver: {closed}"));
+    edit_config(&env, &format!("apiserver: {port}"), &format!("apiserver: {closed}"));
     let now = defib_system::clock::Clock::start().now().wall;
     let fields = ["prod/R-1/2", "R-1", "prod", "restart-kubelet", "restart-service kubelet", "cp1", "service"];
     let [step, run, cluster, playbook, action, node, class] = fields.map(str::to_owned);
-    let outcome = Some(IntentOutcome::Done);
+    let outcome = Some(StepIntentOutcome::Done);
     let at = now.0 - 60_000;
-    let intent = IntentRow {
-        step,
-        run,
+    let intent = StepIntentRow {
+        step_id: step,
+        run_id: run,
         cluster,
         playbook,
         action,
@@ -39,19 +39,19 @@ fn outage_after_restart() -> CliTestEnv {
         action_class: class,
         reserved_at_ms: at,
         outcome,
-        ..IntentRow::default()
+        ..StepIntentRow::default()
     };
-    let journal = Journal::open(&stage.journal_dir(), UnixMs(now.0)).unwrap().journal;
+    let journal = Journal::open(&env.journal_dir(), UnixMs(now.0)).unwrap().journal;
     let (sender, receiver) = std::sync::mpsc::channel();
-    let batch = WriteBatch { intents: vec![intent], ..WriteBatch::default() };
+    let batch = WriteBatch { action_intents: vec![intent], ..WriteBatch::default() };
     journal.append(batch, move |result| sender.send(result).unwrap());
     receiver.recv().unwrap().unwrap();
-    stage
+    env
 }
 
 /// Returns what a reload must preserve: the findings' start times, the limit usage, and the pauses.
-fn preserved_state(stage: &CliTestEnv) -> (Vec<Value>, Value, Value) {
-    let (_, status) = stage.run_defib_json(&["status", "--output", "json"]);
+fn preserved_state(env: &CliTestEnv) -> (Vec<Value>, Value, Value) {
+    let (_, status) = env.run_defib_json(&["status", "--output", "json"]);
     let prod = status["clusters"].as_array().unwrap().iter().find(|entry| entry["cluster"] == "prod").unwrap().clone();
     let ages = prod["findings"].as_array().unwrap().iter().map(|entry| entry["since_ms"].clone()).collect();
     let used = prod["limits"]
@@ -62,75 +62,75 @@ fn preserved_state(stage: &CliTestEnv) -> (Vec<Value>, Value, Value) {
     (ages, used.map_or(Value::Null, |entry| entry["used"].clone()), prod["pauses"].clone())
 }
 
-fn count_in_history(stage: &CliTestEnv, text: &str) -> usize {
-    stage.run_defib(&["history", "--limit", "1000"]).1.matches(text).count()
+fn count_in_history(env: &CliTestEnv, text: &str) -> usize {
+    env.run_defib(&["history", "--limit", "1000"]).1.matches(text).count()
 }
 
 #[test]
 fn reload_applies_all_changes_and_preserves_ages_limits_and_pauses() {
-    let stage = outage_after_restart();
-    let daemon = stage.start_daemon();
-    wait_until("the outage is known", || !preserved_state(&stage).0.is_empty());
-    assert_eq!(stage.run_defib(&["pause", "--reason", "moving racks", "--for", "1h"]).0, 0);
-    let before = preserved_state(&stage);
+    let env = outage_after_kubelet_restart();
+    let daemon = env.start_daemon();
+    wait_until("the outage is known", || !preserved_state(&env).0.is_empty());
+    assert_eq!(env.run_defib(&["pause", "--reason", "moving racks", "--for", "1h"]).0, 0);
+    let before = preserved_state(&env);
     assert_eq!(before.1, 1, "{before:?}");
 
-    edit_config(&stage, "mode: act", "mode: observe\ncanaries: [\"127.0.0.9:9\"]");
+    edit_config(&env, "mode: act", "mode: observe\ncanaries: [\"127.0.0.9:9\"]");
     let staging = "  - name: staging\n    nodes: [{ name: st1, address: 127.0.0.2 }]\n";
-    std::fs::write(stage.path_in_temp_dir("defib.yaml"), read_file(&stage.path_in_temp_dir("defib.yaml")) + staging)
+    std::fs::write(env.path_in_temp_dir("defib.yaml"), read_file(&env.path_in_temp_dir("defib.yaml")) + staging)
         .unwrap();
-    let (code, stdout, stderr) = stage.run_defib(&["reload"]);
+    let (code, stdout, stderr) = env.run_defib(&["reload"]);
     assert_eq!(code, 0, "{stdout}{stderr}");
     for change in ["mode: act → observe", "canaries: not set → [127.0.0.9:9]", "clusters.staging: not set → "] {
         assert!(stdout.contains(change), "{change}: {stdout}");
     }
-    let (_, status) = stage.run_defib_json(&["status", "--output", "json"]);
+    let (_, status) = env.run_defib_json(&["status", "--output", "json"]);
     assert_eq!((status["clusters"].as_array().unwrap().len(), &status["clusters"][0]["mode"]), (2, &"observe".into()));
-    assert_eq!(preserved_state(&stage), before);
-    assert_eq!(count_in_history(&stage, "reload    "), 1);
-    assert!(stage.run_defib(&["reload"]).1.contains("nothing has changed"));
+    assert_eq!(preserved_state(&env), before);
+    assert_eq!(count_in_history(&env, "reload    "), 1);
+    assert!(env.run_defib(&["reload"]).1.contains("nothing has changed"));
 
     // Removes the cluster with SIGHUP, then adds it again.
-    let original = read_file(&stage.path_in_temp_dir("defib.yaml"));
+    let original = read_file(&env.path_in_temp_dir("defib.yaml"));
     let (head, _) = original.split_once("  - name: prod").unwrap();
-    std::fs::write(stage.path_in_temp_dir("defib.yaml"), format!("{head}{staging}")).unwrap();
+    std::fs::write(env.path_in_temp_dir("defib.yaml"), format!("{head}{staging}")).unwrap();
     daemon.signal(Signal::SIGHUP);
     wait_until("only staging is watched", || {
-        stage.run_defib_json(&["status", "--output", "json"]).1["clusters"]
+        env.run_defib_json(&["status", "--output", "json"]).1["clusters"]
             .as_array()
             .is_some_and(|clusters| clusters.len() == 1)
     });
-    std::fs::write(stage.path_in_temp_dir("defib.yaml"), original).unwrap();
-    assert_eq!(stage.run_defib(&["reload"]).0, 0);
-    wait_until("the outage is known again", || !preserved_state(&stage).0.is_empty());
-    let after = preserved_state(&stage);
+    std::fs::write(env.path_in_temp_dir("defib.yaml"), original).unwrap();
+    assert_eq!(env.run_defib(&["reload"]).0, 0);
+    wait_until("the outage is known again", || !preserved_state(&env).0.is_empty());
+    let after = preserved_state(&env);
     assert_eq!((after.1, after.2), (before.1, before.2));
     assert_eq!(daemon.terminate().1, 0);
 }
 
 #[test]
 fn invalid_file_changes_nothing_and_every_error_has_its_line() {
-    let stage = CliTestEnv::new();
-    let daemon = stage.start_daemon();
-    let is_unchanged = || stage.run_defib_json(&["status", "--output", "json"]).1["clusters"][0]["mode"] == "act";
-    let valid = read_file(&stage.path_in_temp_dir("defib.yaml"));
-    edit_config(&stage, "mode: act", "mode: observ\ncanaries: [nonsense]");
-    let (code, stdout, stderr) = stage.run_defib(&["reload"]);
+    let env = CliTestEnv::new();
+    let daemon = env.start_daemon();
+    let is_unchanged = || env.run_defib_json(&["status", "--output", "json"]).1["clusters"][0]["mode"] == "act";
+    let valid = read_file(&env.path_in_temp_dir("defib.yaml"));
+    edit_config(&env, "mode: act", "mode: observ\ncanaries: [nonsense]");
+    let (code, stdout, stderr) = env.run_defib(&["reload"]);
     assert_eq!((code, stdout.as_str()), (2, ""), "{stderr}");
     for part in ["defib.yaml:1:7: mode \"observ\"", "defib.yaml:2:12: canary \"nonsense\"", "goes on as it was"] {
         assert!(stderr.contains(part), "{part}: {stderr}");
     }
     daemon.signal(Signal::SIGHUP);
-    wait_until("the signal is answered in the story", || count_in_history(&stage, "SIGHUP could not load") == 1);
-    assert_eq!(count_in_history(&stage, "defib.yaml:2:12: canary"), 1);
+    wait_until("the signal is answered in the story", || count_in_history(&env, "SIGHUP could not load") == 1);
+    assert_eq!(count_in_history(&env, "defib.yaml:2:12: canary"), 1);
     // The daemon can still be paused while the file is being edited, even if it is not valid YAML.
-    for broken in [read_file(&stage.path_in_temp_dir("defib.yaml")), valid.replace("nodes:", "nodes: [")] {
-        std::fs::write(stage.path_in_temp_dir("defib.yaml"), broken).unwrap();
-        let (code, stdout, stderr) = stage.run_defib(&["pause", "--reason", "editing", "--for", "1m"]);
+    for broken in [read_file(&env.path_in_temp_dir("defib.yaml")), valid.replace("nodes:", "nodes: [")] {
+        std::fs::write(env.path_in_temp_dir("defib.yaml"), broken).unwrap();
+        let (code, stdout, stderr) = env.run_defib(&["pause", "--reason", "editing", "--for", "1m"]);
         assert!(code == 0 && stderr.contains("defib.yaml has mistakes. A daemon"), "{stdout}{stderr}");
-        assert!(stage.run_defib(&["status"]).1.contains("PAUSED") && stage.run_defib(&["resume"]).0 == 0);
+        assert!(env.run_defib(&["status"]).1.contains("PAUSED") && env.run_defib(&["resume"]).0 == 0);
     }
-    std::fs::write(stage.path_in_temp_dir("defib.yaml"), &valid).unwrap();
+    std::fs::write(env.path_in_temp_dir("defib.yaml"), &valid).unwrap();
     assert!(is_unchanged());
 
     // A setting that requires a restart, and a credential that the daemon cannot read.
@@ -142,9 +142,9 @@ fn invalid_file_changes_nothing_and_every_error_has_its_line() {
         ),
         ("    arm:", "    talos: { talosconfig: gone }\n    arm:", "defib.yaml:6:27: talos of prod: cannot read"),
     ] {
-        std::fs::write(stage.path_in_temp_dir("defib.yaml"), &valid).unwrap();
-        edit_config(&stage, from, to);
-        let (code, _, stderr) = stage.run_defib(&["reload"]);
+        std::fs::write(env.path_in_temp_dir("defib.yaml"), &valid).unwrap();
+        edit_config(&env, from, to);
+        let (code, _, stderr) = env.run_defib(&["reload"]);
         assert!(code == 3 && stderr.contains(part), "{code}: {stderr}");
         assert!(stderr.contains("nothing has changed") && is_unchanged(), "{stderr}");
     }
@@ -153,8 +153,8 @@ fn invalid_file_changes_nothing_and_every_error_has_its_line() {
 
 #[test]
 fn without_a_daemon_nothing_is_reloaded() {
-    let stage = CliTestEnv::new();
-    let (code, _, stderr) = stage.run_defib(&["reload"]);
+    let env = CliTestEnv::new();
+    let (code, _, stderr) = env.run_defib(&["reload"]);
     assert!(code == 4 && stderr.contains("defib run"), "{code}: {stderr}");
 }
 
@@ -163,8 +163,8 @@ fn daemon_exits_with_its_terminal() {
     if !defib_harness::has_program_or_skip("script") {
         return;
     }
-    let stage = CliTestEnv::new();
-    let run = format!("exec {DEFIB_BIN} --config {} run", stage.path_in_temp_dir("defib.yaml").display());
+    let env = CliTestEnv::new();
+    let run = format!("exec {DEFIB_BIN} --config {} run", env.path_in_temp_dir("defib.yaml").display());
     // The test runner may ignore SIGHUP.
     let mut terminal = Command::new("env");
     terminal
@@ -172,8 +172,8 @@ fn daemon_exits_with_its_terminal() {
         .stdin(Stdio::piped())
         .stdout(Stdio::null());
     let terminal = ChildGuard(terminal.spawn().unwrap());
-    wait_until("it runs", || stage.run_defib(&["status"]).1.contains("defib runs"));
+    wait_until("it runs", || env.run_defib(&["status"]).1.contains("defib runs"));
     terminal.signal(Signal::SIGKILL);
-    wait_until("it has ended", || defib_journal::writer_pid(&stage.journal_dir()).is_none());
-    assert_eq!(count_in_history(&stage, "ended by SIGHUP"), 1);
+    wait_until("it has ended", || defib_journal::writer_pid(&env.journal_dir()).is_none());
+    assert_eq!(count_in_history(&env, "ended by SIGHUP"), 1);
 }

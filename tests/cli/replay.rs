@@ -85,8 +85,8 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
     // The journal says nothing about a playbook while its finding is young, but the replay still reports what blocked
     // it. The preflight completes at the next recorded run of its slowest probe, because a recording holds no other
     // results.
-    let eager = ["--set", "restart-apiserver.for=1s"];
-    let (code, report) = replay(&file, &eager);
+    let short_wait_args = ["--set", "restart-apiserver.for=1s"];
+    let (code, report) = replay(&file, &short_wait_args);
     let Value::Object(differs) = &report["differs"] else { panic!("{report:#}") };
     assert_eq!((code, &differs["now"]["act"]["playbook"]), (1, &Value::from("restart-apiserver")), "{report:#}");
     assert!(differs["now"]["passed"].as_array().is_some_and(|passed| passed.len() > 5), "{report:#}");
@@ -102,7 +102,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
     );
     assert_eq!(blocker.unwrap()["check"], "when");
     let blocker = format!("then held when: {text}; {unblock} now ");
-    let (_, text, _) = run(&[&["replay", &file.display().to_string()], &eager[..]].concat());
+    let (_, text, _) = run(&[&["replay", &file.display().to_string()], &short_wait_args[..]].concat());
     assert!(text.split_whitespace().collect::<Vec<_>>().join(" ").contains(&blocker), "{text}");
 
     // A run in its veto window already counts as a run.

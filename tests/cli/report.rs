@@ -6,13 +6,13 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc;
 
 use defib_engine::time::UnixMs;
-use defib_journal::{Journal, NewRecord, RecordBody, WriteBatch};
+use defib_journal::{Journal, RecordBody, UnsavedRecord, WriteBatch};
 use serde_json::{Value, json};
 
 use super::{DEFIB_BIN, exit_code_stdout_stderr};
 
 /// Runs a rehearsal, and returns its journal in a new directory.
-fn rehearsal_journal(dir: &Path, arguments: &[&str]) -> PathBuf {
+fn journal_of_simulated_outage(dir: &Path, arguments: &[&str]) -> PathBuf {
     let journal = dir.join(arguments.join(""));
     let mut command = Command::new(DEFIB_BIN);
     command.arg("rehearse").args(arguments).args(["--speed", "max", "--journal"]).arg(&journal);
@@ -53,8 +53,8 @@ fn report_summarizes_the_outage() {
         "- defib ran restart-kubelet on cp2, and it worked.",
         "- Not well yet when the journal ends, at 00:17:15 UTC. People can use the cluster.",
     ];
-    for (story, summary) in [("incident-a", starved), ("back-off", waiting)] {
-        let journal = rehearsal_journal(dir.path(), &[story]);
+    for (scenario, summary) in [("incident-a", starved), ("back-off", waiting)] {
+        let journal = journal_of_simulated_outage(dir.path(), &[scenario]);
         let (code, stdout, stderr) = defib(&journal, &["report", "I-1"]);
         assert_eq!((code, stderr.as_str()), (0, ""));
         let first = stdout.split("\n## ").next().unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
@@ -69,7 +69,7 @@ fn report_summarizes_the_outage() {
 #[test]
 fn a_slow_disk_is_the_cause_and_its_failed_requests_are_not_denied() {
     let dir = tempfile::tempdir().unwrap();
-    let journal = rehearsal_journal(dir.path(), &["slow-disk"]);
+    let journal = journal_of_simulated_outage(dir.path(), &["slow-disk"]);
     let stdout = defib(&journal, &["report"]).1.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(stdout.contains("- Cause: the disk of etcd on cp1 is slow."), "{stdout}");
     assert!(stdout.contains("requests failed again and again") && !stdout.contains("all the time"), "{stdout}");
@@ -78,8 +78,8 @@ fn a_slow_disk_is_the_cause_and_its_failed_requests_are_not_denied() {
 #[test]
 fn every_statement_cites_existing_rows() {
     let dir = tempfile::tempdir().unwrap();
-    for story in [&["incident-a", "--mode", "observe"][..], &["vip-lost"], &["kill-kubelet"]] {
-        let journal = rehearsal_journal(dir.path(), story);
+    for scenario in [&["incident-a", "--mode", "observe"][..], &["vip-lost"], &["kill-kubelet"]] {
+        let journal = journal_of_simulated_outage(dir.path(), scenario);
         let history = run_json(&journal, &["history", "--limit", "100000"]);
         let rows: Vec<i64> =
             history["records"].as_array().unwrap().iter().map(|row| row["seq"].as_i64().unwrap()).collect();
@@ -87,18 +87,18 @@ fn every_statement_cites_existing_rows() {
         assert_eq!(report["model"], true);
         let lists = report.as_object().unwrap().values().filter_map(Value::as_array);
         let statements: Vec<&Value> = lists.flatten().collect();
-        assert!(statements.len() > 10, "{story:?}: {report:#}");
+        assert!(statements.len() > 10, "{scenario:?}: {report:#}");
         for statement in statements {
             let cited: Vec<i64> =
                 statement["rows"].as_array().unwrap().iter().map(|row| row.as_i64().unwrap()).collect();
-            assert!(!cited.is_empty() && cited.iter().all(|row| rows.contains(row)), "{story:?}: {statement}");
+            assert!(!cited.is_empty() && cited.iter().all(|row| rows.contains(row)), "{scenario:?}: {statement}");
         }
         let (_, stdout, _) = defib(&journal, &["report"]);
         assert!(stdout.lines().all(|line| line.chars().count() <= 80), "{stdout}");
         let body = stdout.split("\n---\n").next().unwrap();
         let sentences = body.split("\n\n").filter(|part| part.starts_with("- ")).flat_map(|part| part.split("\n- "));
         for sentence in sentences {
-            assert!(sentence.trim_end().ends_with(']') && sentence.contains("[#"), "{story:?}: {sentence}");
+            assert!(sentence.trim_end().ends_with(']') && sentence.contains("[#"), "{scenario:?}: {sentence}");
         }
     }
     let journal = dir.path().join("vip-lost");
@@ -129,12 +129,12 @@ fn write_journal(dir: &Path, clusters: &[&str]) {
     std::fs::write(dir.join("defib.yaml"), format!("journal: journal\nclusters:\n{nodes}")).unwrap();
     let journal = Journal::open(&dir.join("journal"), UnixMs(0)).unwrap().journal;
     let body = json!({"incident": "I-1", "state": "open", "root": "vip-lost", "root_scope": "cluster", "text": "new"});
-    let record = |(at, cluster): (usize, &&str)| NewRecord {
+    let record = |(at, cluster): (usize, &&str)| UnsavedRecord {
         at_ms: 1_000 * i64::try_from(at).unwrap(),
         cluster: (*cluster).to_owned(),
         body: RecordBody::from_columns("incident", &body),
     };
-    let start = NewRecord {
+    let start = UnsavedRecord {
         at_ms: 0,
         cluster: String::new(),
         body: RecordBody::from_columns("start", &json!({"mode": "act"})),
@@ -178,7 +178,7 @@ fn missing_incident_error_lists_the_available_ones() {
 #[test]
 fn history_shows_undo_commands_hides_blockers_and_notes_truncation() {
     let dir = tempfile::tempdir().unwrap();
-    let journal = rehearsal_journal(dir.path(), &["incident-a"]);
+    let journal = journal_of_simulated_outage(dir.path(), &["incident-a"]);
     let history = |flags: &[&str]| {
         let (code, text, notes) = defib(&journal, &[&["history"], flags].concat());
         assert_eq!(code, 0, "{notes}");
@@ -196,9 +196,9 @@ fn history_shows_undo_commands_hides_blockers_and_notes_truncation() {
 
     let (labels, undo, _) = history(&["--actions"]);
     assert!(undo == 3 && labels.iter().all(|label| ["decision", "acted", "run"].contains(&&**label)), "{labels:?}");
-    let has_blocks = |flags: &[&str]| {
+    let has_blocker_rows = |flags: &[&str]| {
         let history = run_json(&journal, &[&["history"], flags].concat());
         history["records"].as_array().unwrap().iter().any(|row| row["kind"] == "hold")
     };
-    assert!(has_blocks(&[]) && !has_blocks(&["--actions"]));
+    assert!(has_blocker_rows(&[]) && !has_blocker_rows(&["--actions"]));
 }

@@ -14,7 +14,7 @@ const SESSION: &str = "stty cols 80 rows 24; tty > tty; stty -g > before; \
     sh -c 'echo $$ > pid; exec \"$DEFIB\" top'; echo $? > code; stty -g > after";
 
 struct Pty<'a> {
-    stage: &'a CliTestEnv,
+    env: &'a CliTestEnv,
     script: ChildGuard,
     received: Arc<Mutex<Vec<u8>>>,
 }
@@ -36,7 +36,7 @@ impl Pty<'_> {
                 buffer.lock().unwrap().extend(&bytes[..count]);
             }
         });
-        Pty { stage, script, received }
+        Pty { env: stage, script, received }
     }
 
     fn received(&self) -> String {
@@ -79,7 +79,7 @@ impl Pty<'_> {
     /// Asserts exit code 0 and restored terminal settings. Returns all output.
     fn assert_clean_exit(mut self) -> String {
         wait_until("it ends", || self.script.0.try_wait().unwrap().is_some());
-        let file = |name: &str| read_file(&self.stage.path_in_temp_dir(name));
+        let file = |name: &str| read_file(&self.env.path_in_temp_dir(name));
         assert_eq!((file("code").trim(), file("after")), ("0", file("before")));
         wait_until("the cursor and the first screen are back", || self.received().ends_with("\x1b[?25h\x1b[?1049l"));
         self.received()

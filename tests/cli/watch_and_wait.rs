@@ -10,43 +10,43 @@ use super::{ChildGuard, CliTestEnv, read_file};
 
 #[test]
 fn watch_prints_a_line_per_change_until_the_pipe_closes() {
-    let stage = CliTestEnv::with_outage();
-    let daemon = stage.start_daemon();
+    let env = CliTestEnv::with_outage();
+    let daemon = env.start_daemon();
     let mut watch =
-        ChildGuard(stage.defib_command(&["status", "--watch", "-o", "json"]).stdout(Stdio::piped()).spawn().unwrap());
+        ChildGuard(env.defib_command(&["status", "--watch", "-o", "json"]).stdout(Stdio::piped()).spawn().unwrap());
     let lines = BufReader::new(watch.0.stdout.take().unwrap()).lines();
     let mut changes = lines.map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap());
     assert!(changes.any(|status| status["clusters"][0]["state"] == "outage"));
-    assert_eq!(stage.run_defib(&["pause", "--reason", "racks"]).0, 0);
+    assert_eq!(env.run_defib(&["pause", "--reason", "racks"]).0, 0);
     assert!(changes.any(|status| status["clusters"][0]["pauses"][0]["reason"] == "racks"));
     daemon.terminate();
     assert!(changes.any(|status| status["clusters"].is_null()));
     drop(changes);
-    let _daemon = stage.start_daemon();
+    let _daemon = env.start_daemon();
     super::wait_until("it ends", || watch.0.try_wait().unwrap().is_some());
 }
 
 #[test]
 fn timed_out_wait_exits_with_the_code_of_its_last_check() {
-    let stage = CliTestEnv::with_outage();
-    let (code, stdout, stderr) = stage.run_defib(&["check", "--wait", "healthy", "--timeout", "1s"]);
+    let env = CliTestEnv::with_outage();
+    let (code, stdout, stderr) = env.run_defib(&["check", "--wait", "healthy", "--timeout", "1s"]);
     assert_eq!((code, stdout.matches("✗ OUTAGE prod").count()), (1, 1), "{stdout}");
     assert!(stderr.contains("timeout: prod is still not"), "{stderr}");
-    assert_eq!(stage.run_defib(&["check", "--timeout", "1s"]).0, 2);
+    assert_eq!(env.run_defib(&["check", "--timeout", "1s"]).0, 2);
 }
 
 #[test]
 fn wait_detects_recovery_and_does_not_treat_unknown_as_healthy() {
-    let stage = CliTestEnv::with_outage();
+    let env = CliTestEnv::with_outage();
     let cert = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    std::fs::write(stage.path_in_temp_dir("own.crt"), cert.cert.pem()).unwrap();
-    std::fs::write(stage.path_in_temp_dir("own.key"), cert.signing_key.serialize_pem()).unwrap();
-    stage.append_config("    kubernetes: { ca: own.crt, certificate: own.crt, key: own.key }\n");
-    let mut command = stage.defib_command(&["check", "--wait", "healthy", "--timeout", "60s"]);
+    std::fs::write(env.path_in_temp_dir("own.crt"), cert.cert.pem()).unwrap();
+    std::fs::write(env.path_in_temp_dir("own.key"), cert.signing_key.serialize_pem()).unwrap();
+    env.append_config("    kubernetes: { ca: own.crt, certificate: own.crt, key: own.key }\n");
+    let mut command = env.defib_command(&["check", "--wait", "healthy", "--timeout", "60s"]);
     let mut check = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
     let mut stderr_lines = BufReader::new(check.0.stderr.take().unwrap()).lines().map(Result::unwrap);
     assert!(stderr_lines.any(|line| line.contains("waiting up to ") && line.contains("prod: Outage")));
-    let text = read_file(&stage.path_in_temp_dir("defib.yaml"));
+    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
     let port = text.split("apiserver: ").nth(1).unwrap().split(',').next().unwrap().parse().unwrap();
     let server = FakeApiServer::start(port, &cert, 401);
     assert!(stderr_lines.any(|line| line.contains("waiting up to ") && line.contains("prod: Unknown")));

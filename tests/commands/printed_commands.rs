@@ -35,7 +35,7 @@ pub(crate) const RECOGNIZED_PROGRAMS: [&str; 25] = [
 ];
 
 /// Texts that only name a command, are the beginning of one, or are a message.
-const MENTIONS: [&str; 6] = [
+const IGNORED_NON_COMMANDS: [&str; 6] = [
     "defib cannot tell which VM cp1 is",
     "talosctl gen",
     "talosctl config new",
@@ -45,7 +45,7 @@ const MENTIONS: [&str; 6] = [
 ];
 
 /// Sample values for uppercase words and for names in braces. `@` stands for an address.
-const SAMPLE_VALUES: [(&str, &str); 10] = [
+const PLACEHOLDER_SAMPLE_VALUES: [(&str, &str); 10] = [
     ("@", "ADDRESS-OF-{node} ADDRESS OTHER HOLDER {address} {source_address} {node_list}"),
     ("https://127.0.0.1:6443", "'{server}' {server}"),
     ("101", "VMID {vm} {id}"),
@@ -64,7 +64,8 @@ pub(crate) fn command_lines_with_origin() -> BTreeMap<String, String> {
     let mut add = |text: &str, address: &str, origin: &str| {
         let line = fill_placeholders(text.trim(), address);
         let (program, rest) = line.trim_start_matches("sudo ").split_once([' ', '(']).unwrap_or_default();
-        if RECOGNIZED_PROGRAMS.contains(&program) && !rest.is_empty() && !MENTIONS.contains(&line.as_str()) {
+        if RECOGNIZED_PROGRAMS.contains(&program) && !rest.is_empty() && !IGNORED_NON_COMMANDS.contains(&line.as_str())
+        {
             commands.insert(line, origin.to_owned());
         }
     };
@@ -81,7 +82,7 @@ pub(crate) fn command_lines_with_origin() -> BTreeMap<String, String> {
             ..TemplateVars::default()
         };
         for rule in diagnosis::ALL_RULES {
-            for step in rule.next_steps.iter().chain(rule.kubeadm_steps) {
+            for step in rule.troubleshooting_steps.iter().chain(rule.kubeadm_next_steps) {
                 quoted_spans(&vars.render(step), '`').for_each(|text| add(text, address, rule.name));
             }
         }
@@ -136,7 +137,7 @@ fn fill_placeholders(text: &str, address: &str) -> String {
     // A user knows that a URL needs brackets. One command creates a file that others need, and the sandbox already has
     // it.
     let text = text.replace("//ADDRESS", "//127.0.0.1").replace("new defib-talosconfig", "new another");
-    let placeholders = SAMPLE_VALUES
+    let placeholders = PLACEHOLDER_SAMPLE_VALUES
         .iter()
         .flat_map(|(value, placeholders)| placeholders.split(' ').map(move |placeholder| (placeholder, value)));
     placeholders.fold(text, |text, (placeholder, value)| text.replace(placeholder, &value.replace('@', address)))

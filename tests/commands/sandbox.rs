@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 /// Binaries that run until they are killed, and what they print once they have accepted their arguments.
-const LONG_RUNNING: [(&str, &str); 5] = [
+const LONG_RUNNING_PROGRAM_MARKERS: [(&str, &str); 5] = [
     ("ping", "bytes from"),
     ("iostat", "avg-cpu"),
     ("tcpdump", "listening on"),
@@ -25,8 +25,11 @@ impl CommandSandbox {
         for dir in ["programs", "files", "root"] {
             std::fs::create_dir(sandbox.0.path().join(dir)).unwrap();
         }
-        let built =
-            [defib_lab::provide_talosctl, defib_lab::provide_kubernetes_and_etcd_clis, defib_lab::provide_programs];
+        let built = [
+            defib_lab::ensure_talosctl_installed,
+            defib_lab::provide_kubernetes_and_etcd_clis,
+            defib_lab::provide_lab_binaries,
+        ];
         let built =
             built.into_iter().flat_map(|provide| provide(&|_| {}).unwrap()).map(|binary| (binary.name, binary.path));
         for (name, path) in built.chain([("defib".to_owned(), env!("CARGO_BIN_EXE_defib").into())]) {
@@ -53,7 +56,8 @@ impl CommandSandbox {
             "kubeadm" => args.push("--v=9"),
             _ => {}
         }
-        let accept_marker = LONG_RUNNING.iter().find(|(program, _)| *program == args[0]).map(|(_, marker)| *marker);
+        let accept_marker =
+            LONG_RUNNING_PROGRAM_MARKERS.iter().find(|(program, _)| *program == args[0]).map(|(_, marker)| *marker);
         let (code, output) = self.run_in_namespaces("copy", &args, accept_marker);
         // Some binaries print their help for an unknown command, and exit with 0.
         (if code == 0 && args[0] != "defib" && output.contains("Usage:") { 2 } else { code }, output)

@@ -4,13 +4,14 @@
 use std::process::Command;
 
 /// Stands in for every binary. Its output passes for a container ID, a revision and a key.
-const RECORDER: &str = r#"command_not_found_handle() { local IFS=$'\x1f'; printf '%s\n' "$*" >&2; printf '%064d' 1; }"#;
+const INVOCATION_RECORDER_SCRIPT: &str =
+    r#"command_not_found_handle() { local IFS=$'\x1f'; printf '%s\n' "$*" >&2; printf '%064d' 1; }"#;
 
 pub(crate) fn parse_program_invocations(line: &str) -> Vec<Vec<String>> {
     // A restricted shell writes no file.
     let line = line.split(" > ").next().unwrap_or_default();
     let invocation = if line.starts_with("etcdctl()") { "etcdctl member list" } else { "" };
-    let script = format!("{RECORDER}\n{line}\n{invocation}");
+    let script = format!("{INVOCATION_RECORDER_SCRIPT}\n{line}\n{invocation}");
     let mut shell = Command::new("/bin/bash");
     let result = shell
         .args(["--norc", "-r", "-O", "failglob", "-c", &script])

@@ -46,16 +46,19 @@ const SYNOPSES: [(&str, &[&str]); 24] = [
 ];
 
 pub(crate) fn validate_against_synopsis(args: &[String]) -> Result<(), String> {
-    let found = SYNOPSES.iter().find_map(|(command, flags)| Some((strip_form(command, args)?, flags)));
+    let found = SYNOPSES.iter().find_map(|(command, flags)| Some((strip_synopsis_prefix(command, args)?, flags)));
     let (mut rest, flags) = found.ok_or("no such command")?;
     while !rest.is_empty() {
-        rest = flags.iter().find_map(|flag| strip_form(flag, rest)).ok_or(format!("it does not take {rest:?}"))?;
+        rest = flags
+            .iter()
+            .find_map(|flag| strip_synopsis_prefix(flag, rest))
+            .ok_or(format!("it does not take {rest:?}"))?;
     }
     Ok(())
 }
 
 /// If the arguments begin with `form`, returns the rest.
-fn strip_form<'a>(form: &str, args: &'a [String]) -> Option<&'a [String]> {
+fn strip_synopsis_prefix<'a>(form: &str, args: &'a [String]) -> Option<&'a [String]> {
     let (head, rest) = args.split_at_checked(form.split(' ').count())?;
     let matches = |(form, arg): (&str, &String)| match form.split_once("..") {
         Some((min, max)) => {

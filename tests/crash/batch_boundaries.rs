@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use defib_engine::time::UnixMs;
-use defib_journal::body::{RecordBody, TextBody};
-use defib_journal::{IntentOutcome as Row, Journal, JournalReader, WriteBatch, records};
+use defib_journal::record_body::{RecordBody, TextBody};
+use defib_journal::{Journal, JournalReader, StepIntentOutcome, WriteBatch, engine_output_to_rows};
 
 use super::{
     FIRST_PROCESS_DURATION_S, KILLED_BY_SIGKILL, SECOND_PROCESS_DURATION_S, START_UNIX_MS, executed_step_count,
-    run_child, run_child_with_pause, step_outcomes,
+    run_daemon_process, run_daemon_with_operator_pause, step_outcomes,
 };
 
 /// A frame of the write-ahead log: its own header and one page. The log begins with a header of its own.
@@ -27,7 +27,7 @@ fn kill_at_every_batch_repeats_nothing_and_keeps_limits() {
         for moment in ["before", "after"] {
             let dir = tempfile::tempdir().unwrap();
             let crash = format!("{moment}:{batch}");
-            if run_child(dir.path(), &crash, 0, FIRST_PROCESS_DURATION_S).is_none() {
+            if run_daemon_process(dir.path(), &crash, 0, FIRST_PROCESS_DURATION_S).is_none() {
                 survived += 1;
                 continue;
             }
@@ -35,13 +35,13 @@ fn kill_at_every_batch_repeats_nothing_and_keeps_limits() {
             assert_invariants(dir.path(), &crash);
             // Killed again right after its start, while it writes the recovered state.
             assert_eq!(
-                run_child(dir.path(), "after:1", FIRST_PROCESS_DURATION_S, FIRST_PROCESS_DURATION_S),
+                run_daemon_process(dir.path(), "after:1", FIRST_PROCESS_DURATION_S, FIRST_PROCESS_DURATION_S),
                 KILLED_BY_SIGKILL,
                 "{crash}"
             );
             assert_invariants(dir.path(), &crash);
             assert_eq!(
-                run_child(dir.path(), "nowhere", 2 * FIRST_PROCESS_DURATION_S, SECOND_PROCESS_DURATION_S),
+                run_daemon_process(dir.path(), "nowhere", 2 * FIRST_PROCESS_DURATION_S, SECOND_PROCESS_DURATION_S),
                 None,
                 "{crash}"
             );
@@ -58,10 +58,10 @@ fn kill_at_every_batch_repeats_nothing_and_keeps_limits() {
 
 /// Asserts the invariants: the journal is readable; every call was reserved first, once; at most two per hour.
 fn assert_invariants(dir: &Path, crash: &str) {
-    let intents = JournalReader::open(&dir.join("journal")).unwrap().recent_intents(100).unwrap();
+    let intents = JournalReader::open(&dir.join("journal")).unwrap().recent_step_intents(100).unwrap();
     assert_eq!(intents.unreadable_rows.count, 0, "{crash}");
     assert!(intents.rows.len() <= 2, "{crash}: {} reservations within an hour", intents.rows.len());
-    let reserved: BTreeSet<String> = intents.rows.iter().map(|intent| intent.step.clone()).collect();
+    let reserved: BTreeSet<String> = intents.rows.iter().map(|intent| intent.step_id.clone()).collect();
     let called = std::fs::read_to_string(dir.join("calls")).unwrap_or_default();
     let steps: Vec<String> = called.lines().map(|line| line.split(' ').next().unwrap_or_default().to_owned()).collect();
     let distinct: BTreeSet<String> = steps.iter().cloned().collect();
@@ -75,10 +75,15 @@ fn a_pause_that_was_confirmed_outlives_every_crash() {
     for batch in 1..=MAX_BATCHES {
         let dir = tempfile::tempdir().unwrap();
         // Paused while the cluster is healthy; the fault begins at 311 s.
-        let killed =
-            run_child_with_pause(dir.path(), &format!("after:{batch}"), 0, FIRST_PROCESS_DURATION_S, Some(200));
+        let killed = run_daemon_with_operator_pause(
+            dir.path(),
+            &format!("after:{batch}"),
+            0,
+            FIRST_PROCESS_DURATION_S,
+            Some(200),
+        );
         let acknowledged = dir.path().join("reply").exists();
-        assert_eq!(run_child(dir.path(), "nowhere", FIRST_PROCESS_DURATION_S, FIRST_PROCESS_DURATION_S), None);
+        assert_eq!(run_daemon_process(dir.path(), "nowhere", FIRST_PROCESS_DURATION_S, FIRST_PROCESS_DURATION_S), None);
         if acknowledged {
             confirmed += 1;
             assert_eq!(executed_step_count(dir.path()), 0, "killed after batch {batch}: paused until 3,800 s");
@@ -95,10 +100,10 @@ fn a_pause_that_was_confirmed_outlives_every_crash() {
 fn truncated_wal_opens_with_its_complete_transactions() {
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path().join("journal");
-    assert_eq!(run_child(temp.path(), "started", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
+    assert_eq!(run_daemon_process(temp.path(), "started", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
     let opened = Journal::open(&dir, UnixMs(START_UNIX_MS)).unwrap();
     for number in 0..20 {
-        let record = records::new_process_record(
+        let record = engine_output_to_rows::new_daemon_wide_record(
             RecordBody::ShuttingDown(TextBody { text: number.to_string() }),
             UnixMs(START_UNIX_MS),
         );
@@ -126,7 +131,7 @@ fn truncated_wal_opens_with_its_complete_transactions() {
             });
             // A reservation is never in the log alone, and a longer log never shows fewer records.
             let steps: Vec<_> = opened.startup_state.intents.iter().map(|intent| intent.outcome).collect();
-            assert_eq!(steps, [Some(Row::Unknown)], "frame {frame}");
+            assert_eq!(steps, [Some(StepIntentOutcome::Unknown)], "frame {frame}");
             drop(opened);
             let count = JournalReader::open(&copy).unwrap().recent_records(100, None, &["ending"]).unwrap().rows.len();
             assert!(count >= previous, "frame {frame}: {count} after {previous}");

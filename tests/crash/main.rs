@@ -18,23 +18,23 @@ use std::process::Command;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use defib::engine_driver::{EngineDriver, EnginePorts};
-use defib_engine::action::ActionClass;
+use defib::engine_driver::{EngineDriver, EngineIo};
+use defib_engine::action::ActionRiskLevel;
 use defib_engine::fleet::FleetSettings;
-use defib_engine::interface::command::{CommandReply, OperatorAction, OperatorCommand as Asked};
-use defib_engine::interface::event::{EngineEvent, StepPermit};
+use defib_engine::interface::command::{CommandReply, OperatorCommand, OperatorCommandPayload};
+use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
 use defib_engine::interface::record::{JournalBatch, StepOutcome};
 use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{
     ApiserverStatus, BootStage, ClusterId, ContainerExit, CrashLoopBackOff, EtcdStatus, ExitCause, KubeletLog,
-    MachineIdentity, NodeService, NodeServices, Observation, PodContainer, ProbeData, ProbeFailure, ProbeKind,
-    ProbeOutcome, ProbePath as Way, ProbeTarget,
+    MachineIdentity, NodeService, NodeServices, Observation, PodContainer, ProbeAccessRoute, ProbeData, ProbeFailure,
+    ProbeKind, ProbeOutcome, ProbeTarget,
 };
 use defib_engine::platform::talos;
-use defib_engine::state::api_route::ApiRoute;
+use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
-use defib_journal::{IntentOutcome as Row, Journal, JournalReader, records, restore};
+use defib_journal::{Journal, JournalReader, StepIntentOutcome, engine_output_to_rows, restore};
 
 const CLUSTER: &str = "prod";
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
@@ -71,7 +71,7 @@ struct ChildConfig {
     dir: PathBuf,
     crash: CrashPoint,
     starts_at_s: u64,
-    runs_s: u64,
+    run_duration_s: u64,
     /// When an operator pauses the cluster for an hour.
     pauses_at_s: Option<u64>,
 }
@@ -82,7 +82,7 @@ fn child_config() -> Option<ChildConfig> {
         dir: text("CRASH_FOLDER")?.into(),
         crash: CrashPoint::parse(&text("CRASH_AT")?),
         starts_at_s: text("CRASH_START_S")?.parse().unwrap(),
-        runs_s: text("CRASH_RUN_S")?.parse().unwrap(),
+        run_duration_s: text("CRASH_RUN_S")?.parse().unwrap(),
         pauses_at_s: text("CRASH_PAUSE_S").map(|text| text.parse().unwrap()),
     })
 }
@@ -97,12 +97,12 @@ struct CrashingPorts {
     crash: CrashPoint,
     dir: PathBuf,
     batches: u64,
-    calls: std::fs::File,
-    stored: (Sender<EngineEvent>, Receiver<EngineEvent>),
+    executed_steps_file: std::fs::File,
+    batch_stored_channel: (Sender<EngineEvent>, Receiver<EngineEvent>),
     pending_events: Vec<EngineEvent>,
 }
 
-impl EnginePorts for CrashingPorts {
+impl EngineIo for CrashingPorts {
     fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.batches += 1;
         if self.crash == CrashPoint::Before(self.batches) {
@@ -111,27 +111,27 @@ impl EnginePorts for CrashingPorts {
         let last = self.crash == CrashPoint::After(self.batches);
         let crash = self.crash;
         let intents = !batch.step_intents.is_empty();
-        let sender = self.stored.0.clone();
+        let sender = self.batch_stored_channel.0.clone();
         let cluster = batch.cluster.clone();
         let id = batch.id;
-        self.journal.append(records::to_write_batch(&batch, None), move |result| {
+        self.journal.append(engine_output_to_rows::to_write_batch(&batch, None), move |result| {
             if (last || crash == CrashPoint::Durable && intents) && result.is_ok() {
                 die();
             }
             let result = result.map_err(|error| error.to_string());
-            sender.send(EngineEvent::BatchStored { cluster, batch_id: id, result }).unwrap();
+            sender.send(EngineEvent::JournalBatchStored { cluster, batch_id: id, result }).unwrap();
         });
         // Waits for the journal's thread, so that virtual time stands still during disk writes.
-        let answer = self.stored.1.recv().unwrap();
+        let answer = self.batch_stored_channel.1.recv().unwrap();
         self.pending_events.push(answer);
     }
 
     fn request_probe(&mut self, _: ProbeTarget, _: ProbeKind) {}
 
-    fn start_step(&mut self, step: StepPermit) {
-        if step.action().action_class() > ActionClass::ReadOnly {
-            writeln!(self.calls, "{} {}", step.id(), step.action()).unwrap();
-            self.calls.sync_all().unwrap();
+    fn start_step(&mut self, step: StepExecutionPermit) {
+        if step.action().risk_level() > ActionRiskLevel::ReadOnly {
+            writeln!(self.executed_steps_file, "{} {}", step.id(), step.action()).unwrap();
+            self.executed_steps_file.sync_all().unwrap();
             if self.crash == CrashPoint::Started {
                 die();
             }
@@ -160,7 +160,7 @@ fn probe_outcome(node: &str, kind: ProbeKind, faulty: bool) -> ProbeOutcome {
             os_version: "v1.13.0".to_owned(),
             services: ["kubelet", "etcd"]
                 .map(|id| {
-                    talos::with_role_and_state(NodeService {
+                    talos::with_derived_role_and_state(NodeService {
                         id: id.to_owned(),
                         state_name: "Running".to_owned(),
                         is_healthy: Some(true),
@@ -190,7 +190,7 @@ fn probe_outcome(node: &str, kind: ProbeKind, faulty: bool) -> ProbeOutcome {
                 age: Duration::from_secs(1),
             };
             ProbeData::KubeletLog(KubeletLog {
-                back_off: dead.then_some(back_off),
+                apiserver_back_off: dead.then_some(back_off),
                 pod_start_failure: None,
                 last_container_exit: dead.then_some(ended),
             })
@@ -240,19 +240,19 @@ fn run_driver(config: &ChildConfig) {
         crash: config.crash,
         dir: config.dir.clone(),
         batches: 0,
-        calls,
-        stored: channel(),
+        executed_steps_file: calls,
+        batch_stored_channel: channel(),
         pending_events: Vec::new(),
     };
     let mut driver = EngineDriver::new(&settings, &saved, now(config.starts_at_s), ports);
-    for s in config.starts_at_s..config.starts_at_s + config.runs_s {
+    for s in config.starts_at_s..config.starts_at_s + config.run_duration_s {
         let faulty = s - config.starts_at_s > 310;
         let mut events = std::mem::take(&mut driver.ports.pending_events);
         for node in NODES {
             for &kind in &kinds {
                 events.push(EngineEvent::ProbeCompleted(Observation {
                     target: ProbeTarget::Node(CLUSTER.to_owned(), node.to_owned()),
-                    path: Way::NodeAddress,
+                    path: ProbeAccessRoute::NodeAddress,
                     kind,
                     sent_at: now(s).monotonic,
                     finished_at: now(s).monotonic,
@@ -263,14 +263,14 @@ fn run_driver(config: &ChildConfig) {
         if config.pauses_at_s == Some(s) {
             let cluster = Some(CLUSTER.to_owned());
             let reason = "maintenance".to_owned();
-            let request = OperatorAction::Pause { cluster, reason, duration: Duration::from_secs(3_600) };
-            events.push(EngineEvent::CommandReceived(Asked {
+            let request = OperatorCommandPayload::Pause { cluster, reason, duration: Duration::from_secs(3_600) };
+            events.push(EngineEvent::CommandReceived(OperatorCommand {
                 request_id: 1,
                 requested_by: "somebody@here".to_owned(),
                 action: request,
             }));
         }
-        driver.run_turn(events, now(s));
+        driver.run_iteration(events, now(s));
     }
 }
 
@@ -281,12 +281,18 @@ fn as_child() {
     }
 }
 
-fn run_child(dir: &Path, crash: &str, start_s: u64, run_s: u64) -> Option<i32> {
-    run_child_with_pause(dir, crash, start_s, run_s, None)
+fn run_daemon_process(dir: &Path, crash: &str, start_s: u64, run_s: u64) -> Option<i32> {
+    run_daemon_with_operator_pause(dir, crash, start_s, run_s, None)
 }
 
-/// Like [`run_child`], with an operator who pauses the cluster at `pause_s`.
-fn run_child_with_pause(dir: &Path, crash: &str, start_s: u64, run_s: u64, pause_s: Option<u64>) -> Option<i32> {
+/// Like [`run_daemon_process`], with an operator who pauses the cluster at `pause_s`.
+fn run_daemon_with_operator_pause(
+    dir: &Path,
+    crash: &str,
+    start_s: u64,
+    run_s: u64,
+    pause_s: Option<u64>,
+) -> Option<i32> {
     let status = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "as_child", "--nocapture"])
         .env("CRASH_FOLDER", dir)
@@ -305,8 +311,8 @@ fn executed_step_count(dir: &Path) -> usize {
     std::fs::read_to_string(dir.join("calls")).map_or(0, |text| text.lines().count())
 }
 
-fn step_outcomes(dir: &Path) -> Vec<Option<Row>> {
-    let intents = JournalReader::open(&dir.join("journal")).unwrap().recent_intents(100).unwrap();
+fn step_outcomes(dir: &Path) -> Vec<Option<StepIntentOutcome>> {
+    let intents = JournalReader::open(&dir.join("journal")).unwrap().recent_step_intents(100).unwrap();
     intents.rows.into_iter().rev().map(|intent| intent.outcome).collect()
 }
 
@@ -319,45 +325,45 @@ const SECOND_PROCESS_DURATION_S: u64 = 2_400;
 #[test]
 fn without_a_crash_acts_exactly_twice_per_hour() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(run_child(dir.path(), "nowhere", 0, 3_500), None);
+    assert_eq!(run_daemon_process(dir.path(), "nowhere", 0, 3_500), None);
     assert_eq!(executed_step_count(dir.path()), 2);
-    assert_eq!(step_outcomes(dir.path()), [Some(Row::Done), Some(Row::Done)]);
+    assert_eq!(step_outcomes(dir.path()), [Some(StepIntentOutcome::Done), Some(StepIntentOutcome::Done)]);
 }
 
 #[test]
 fn kill_between_reservation_and_step_repeats_nothing_and_keeps_limits() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(run_child(dir.path(), "durable", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
+    assert_eq!(run_daemon_process(dir.path(), "durable", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
     assert_eq!(executed_step_count(dir.path()), 0, "nothing was started");
     assert_eq!(step_outcomes(dir.path()), [None], "the reservation is on the disk");
 
-    assert_eq!(run_child(dir.path(), "nowhere", FIRST_PROCESS_DURATION_S, SECOND_PROCESS_DURATION_S), None);
+    assert_eq!(run_daemon_process(dir.path(), "nowhere", FIRST_PROCESS_DURATION_S, SECOND_PROCESS_DURATION_S), None);
     assert_eq!(executed_step_count(dir.path()), 1, "one of two is left in the hour");
-    assert_eq!(step_outcomes(dir.path()), [Some(Row::Unknown), Some(Row::Done)]);
+    assert_eq!(step_outcomes(dir.path()), [Some(StepIntentOutcome::Unknown), Some(StepIntentOutcome::Done)]);
 }
 
 #[test]
 fn kill_between_step_and_outcome_repeats_nothing_and_keeps_limits() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(run_child(dir.path(), "started", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
+    assert_eq!(run_daemon_process(dir.path(), "started", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
     assert_eq!(executed_step_count(dir.path()), 1);
     assert_eq!(step_outcomes(dir.path()), [None]);
 
-    assert_eq!(run_child(dir.path(), "nowhere", FIRST_PROCESS_DURATION_S, SECOND_PROCESS_DURATION_S), None);
+    assert_eq!(run_daemon_process(dir.path(), "nowhere", FIRST_PROCESS_DURATION_S, SECOND_PROCESS_DURATION_S), None);
     assert_eq!(
         executed_step_count(dir.path()),
         2,
         "one of two is left in the hour, and the first is not repeated at once"
     );
-    assert_eq!(step_outcomes(dir.path()), [Some(Row::Unknown), Some(Row::Done)]);
+    assert_eq!(step_outcomes(dir.path()), [Some(StepIntentOutcome::Unknown), Some(StepIntentOutcome::Done)]);
 }
 
 #[test]
 fn two_kills_exhaust_the_hourly_limit() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(run_child(dir.path(), "durable", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
-    assert_eq!(run_child(dir.path(), "durable", 800, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
-    assert_eq!(run_child(dir.path(), "nowhere", 1_300, 2_200), None);
+    assert_eq!(run_daemon_process(dir.path(), "durable", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
+    assert_eq!(run_daemon_process(dir.path(), "durable", 800, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
+    assert_eq!(run_daemon_process(dir.path(), "nowhere", 1_300, 2_200), None);
     assert_eq!(executed_step_count(dir.path()), 0, "both of the hour are spent, though nothing was ever started");
-    assert_eq!(step_outcomes(dir.path()), [Some(Row::Unknown), Some(Row::Unknown)]);
+    assert_eq!(step_outcomes(dir.path()), [Some(StepIntentOutcome::Unknown), Some(StepIntentOutcome::Unknown)]);
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use defib_engine::interface::record::{JournalRecord, RecordedCommand};
 use defib_engine::time::UnixMs;
-use defib_journal::{IntentRow, Journal, NewRecord, WriteBatch, records, restore};
+use defib_journal::{Journal, StepIntentRow, UnsavedRecord, WriteBatch, engine_output_to_rows, restore};
 use defib_system::clock::BootRelativeTime;
 
 use super::START_UNIX_MS;
@@ -35,29 +35,30 @@ fn as_writer() {
     let ack_path = dir.join("answered");
     let opened = Journal::open(&dir.join("journal"), UnixMs(START_UNIX_MS)).unwrap();
     let loaded = &opened.startup_state;
-    assert_eq!((loaded.damaged_intents.count, loaded.damaged_records.count), (0, 0), "no row is damaged");
-    assert!(loaded.interrupted_intents.len() <= 1, "it waits for each answer");
+    assert_eq!((loaded.damaged_step_intents.count, loaded.damaged_records.count), (0, 0), "no row is damaged");
+    assert!(loaded.interrupted_step_intents.len() <= 1, "it waits for each answer");
     let saved = restore::load_saved_state(&opened, Some(&current_boot()));
-    let spent: BTreeSet<&str> = saved.reservations.iter().map(|reservation| reservation.run_id.as_str()).collect();
+    let reserved_run_ids: BTreeSet<&str> =
+        saved.rate_limit_reservations.iter().map(|reservation| reservation.run_id.as_str()).collect();
     let acks = std::fs::read_to_string(&ack_path).unwrap_or_default();
     let mut paused = 0;
     for line in acks.lines() {
         match line.split_once(' ') {
             Some(("pause", number)) => paused = number.parse().unwrap(),
-            Some(("spent", run)) => assert!(spent.contains(run), "{run} was durable and is gone"),
+            Some(("spent", run)) => assert!(reserved_run_ids.contains(run), "{run} was durable and is gone"),
             _ => {}
         }
     }
-    let reason = saved.pauses.get("prod").map_or(0, |pause| pause.value.reason.parse::<u64>().unwrap());
+    let reason = saved.per_cluster_pauses.get("prod").map_or(0, |pause| pause.value.reason.parse::<u64>().unwrap());
     assert!(reason >= paused, "pause {paused} was durable, the newest is {reason}");
 
     let mut ack_log = std::fs::OpenOptions::new().append(true).create(true).open(&ack_path).unwrap();
-    println!("\nfound {}", spent.len());
+    println!("\nfound {}", reserved_run_ids.len());
     for number in loaded.last_run_numbers.get("prod").copied().unwrap_or(0) + 1.. {
         let run = format!("R-{number}");
-        let intent = IntentRow {
-            step: format!("prod/{run}/1"),
-            run: run.clone(),
+        let intent = StepIntentRow {
+            step_id: format!("prod/{run}/1"),
+            run_id: run.clone(),
             cluster: "prod".to_owned(),
             playbook: "restart-kubelet".to_owned(),
             action: "restart-service kubelet".to_owned(),
@@ -65,7 +66,7 @@ fn as_writer() {
             action_class: "service".to_owned(),
             reserved_at_ms: START_UNIX_MS,
             reserved_at_uptime: Some(current_boot()),
-            ..IntentRow::default()
+            ..StepIntentRow::default()
         };
         let until = UnixMs(START_UNIX_MS + 3_600_000);
         let reason = number.to_string();
@@ -73,13 +74,14 @@ fn as_writer() {
             operator: "kim".to_owned(),
             command: RecordedCommand::Pause { reason, expires_at: until, applies_to_all_clusters: false },
         };
-        let pause: NewRecord = records::to_row(&pause, "prod", UnixMs(START_UNIX_MS), Some(&current_boot()));
-        let ended = records::outcome_row(
-            &defib_engine::interface::record::StepId(format!("prod/{run}/1")),
+        let pause: UnsavedRecord =
+            engine_output_to_rows::to_row(&pause, "prod", UnixMs(START_UNIX_MS), Some(&current_boot()));
+        let ended = engine_output_to_rows::outcome_row(
+            &defib_engine::interface::record::PlaybookStepId(format!("prod/{run}/1")),
             &defib_engine::interface::record::StepOutcome::Done("restarted".to_owned()),
             UnixMs(START_UNIX_MS),
         );
-        append_durably(&opened.journal, WriteBatch { intents: vec![intent], ..WriteBatch::default() });
+        append_durably(&opened.journal, WriteBatch { action_intents: vec![intent], ..WriteBatch::default() });
         // A single write: a line that the kill cut off would be mistaken for another run.
         ack_log.write_all(format!("spent {run}\n").as_bytes()).unwrap();
         append_durably(&opened.journal, WriteBatch { records: vec![pause], ..WriteBatch::default() });
@@ -128,7 +130,7 @@ fn kill_after(dir: &Path, lifetime: Duration, await_first_ack: bool) -> u64 {
 }
 
 #[test]
-fn a_journal_whose_writer_is_killed_again_and_again_loses_and_refills_nothing() {
+fn kills_lose_no_acknowledged_writes() {
     let temp = tempfile::tempdir().unwrap();
     let kills = std::env::var("KILLS").map_or(KILLS, |text| text.parse().unwrap());
     let mut found = 0;

@@ -35,8 +35,8 @@ pub(crate) fn has_browser_or_skip() -> bool {
 
 impl HeadlessBrowser {
     /// Opens a page of this size. What Chromium prints is in the test's output.
-    pub(crate) fn open(stage: &E2eContext, width: u32, height: u32) -> HeadlessBrowser {
-        let mut browser = HeadlessBrowser::start(stage);
+    pub(crate) fn open(e2e_context: &E2eContext, width: u32, height: u32) -> HeadlessBrowser {
+        let mut browser = HeadlessBrowser::start(e2e_context);
         let target = browser.call_devtools("Target.createTarget", json!({"url": "about:blank"}));
         let session =
             browser.call_devtools("Target.attachToTarget", json!({"targetId": target["targetId"], "flatten": true}));
@@ -48,7 +48,7 @@ impl HeadlessBrowser {
         browser
     }
 
-    fn start(stage: &E2eContext) -> HeadlessBrowser {
+    fn start(e2e_context: &E2eContext) -> HeadlessBrowser {
         let profile = tempfile::tempdir().unwrap();
         let line = format!(
             "for program in {BROWSER_BINARIES}; do command -v $program > /dev/null && exec $program --headless --no-sandbox \
@@ -57,7 +57,7 @@ impl HeadlessBrowser {
              echo 'no Chromium: deploy/setup.sh judges installs it' >&2; exit 1",
             profile.path().display()
         );
-        let mut command = stage.lab.command_on_defib_host(std::path::Path::new("/bin/sh")).unwrap();
+        let mut command = e2e_context.lab.command_on_defib_host(std::path::Path::new("/bin/sh")).unwrap();
         let command = command.args(["-c", &line]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
         let mut child = command.spawn().unwrap();
         let stdin = child.stdin.take().unwrap();

@@ -6,92 +6,92 @@ use defib_lab::{LabFault, LabNode, fault};
 
 use crate::support::{E2eContext, wait_until};
 
-pub(crate) fn reports_healthy_cluster(stage: &E2eContext) {
-    let config = stage.write_config("healthy", &[]);
-    let (code, report) = stage.run_check_json(&config);
+pub(crate) fn reports_healthy_cluster(e2e: &E2eContext) {
+    let config = e2e.write_config("healthy", &[]);
+    let (code, report) = e2e.run_check_json(&config);
     assert_eq!((code, &report["verdict"]), (0, &"healthy".into()), "{report:#}");
     assert_eq!(report["nodes"], serde_json::json!(["cp1", "cp2", "cp3"]));
     let failed: Vec<_> =
         report["probes"].as_array().unwrap().iter().filter(|probe| probe["outcome"] != "healthy").collect();
     assert!(failed.is_empty(), "{failed:?}");
 
-    let text = String::from_utf8(stage.run_defib(&config, &["check"]).stdout).unwrap();
+    let text = String::from_utf8(e2e.run_defib(&config, &["check"]).stdout).unwrap();
     let first = text.lines().next().unwrap();
     assert!(first.starts_with("✓ HEALTHY lab") || first.starts_with("! AT RISK lab"), "{text}");
     assert!(text.lines().count() <= 30 && text.lines().all(|line| line.chars().count() <= 80), "{text}");
 }
 
-pub(crate) fn unknown_without_credentials(stage: &E2eContext) {
-    let config = stage.write_config("blind", &[("pki/defib-kubernetes.key", "pki/no-such.key")]);
-    let (code, report) = stage.run_check_json(&config);
+pub(crate) fn unknown_without_credentials(e2e: &E2eContext) {
+    let config = e2e.write_config("blind", &[("pki/defib-kubernetes.key", "pki/no-such.key")]);
+    let (code, report) = e2e.run_check_json(&config);
     assert_eq!((code, &report["verdict"]), (4, &"unknown".into()), "{report:#}");
     let reasons = report["unknown"].to_string();
     assert!(reasons.contains("no-such.key"), "the missing file is named: {reasons}");
 }
 
 /// As on a kubeadm cluster: no Talos lists containers, so only the lease in etcd shows the fault.
-pub(crate) fn finds_stale_lease_without_talos(stage: &E2eContext) {
-    let config = stage.write_config("kubeadm", &[("    talos: { talosconfig: talosconfig, context: lab }\n", "")]);
+pub(crate) fn finds_stale_lease_without_talos(e2e: &E2eContext) {
+    let config = e2e.write_config("kubeadm", &[("    talos: { talosconfig: talosconfig, context: lab }\n", "")]);
     let is_healthy = |report: &serde_json::Value| ["well", "risk"].iter().any(|state| report["state"] == *state);
     wait_until("the cluster is well without Talos", Duration::from_secs(60), || {
-        is_healthy(&stage.run_check_json(&config).1)
+        is_healthy(&e2e.run_check_json(&config).1)
     });
     let faults =
         LabNode::CONTROL_PLANES.map(|node| LabFault::Hang(node, Some(defib_lab::LabComponent::KubeControllerManager)));
-    faults.iter().for_each(|hung| stage.lab.inject_fault(*hung).unwrap());
+    faults.iter().for_each(|hung| e2e.lab.inject_fault(*hung).unwrap());
     let root = serde_json::json!({"finding": "controller-manager-down", "scope": "cluster"});
     wait_until("nobody renews the controller manager's lease", Duration::from_secs(120), || {
-        let (code, report) = stage.run_check_json(&config);
+        let (code, report) = e2e.run_check_json(&config);
         (code, &report["root"]) == (1, &root)
     });
-    faults.iter().for_each(|hung| stage.lab.remove_fault(*hung).unwrap());
-    wait_until("it is renewed again", Duration::from_secs(60), || is_healthy(&stage.run_check_json(&config).1));
+    faults.iter().for_each(|hung| e2e.lab.remove_fault(*hung).unwrap());
+    wait_until("it is renewed again", Duration::from_secs(60), || is_healthy(&e2e.run_check_json(&config).1));
 }
 
-pub(crate) fn finds_hung_etcd_member(stage: &E2eContext) {
-    let config = stage.write_config("hung", &[]);
+pub(crate) fn finds_hung_etcd_member(e2e: &E2eContext) {
+    let config = e2e.write_config("hung", &[]);
     let hung = LabFault::Hang(LabNode::Cp2, Some(defib_lab::LabComponent::Etcd));
-    stage.lab.inject_fault(hung).unwrap();
+    e2e.lab.inject_fault(hung).unwrap();
     // An outage if the VIP is on that node at this moment; unknown while the others elect a leader.
     let known = [(5, "degraded".into()), (1, "outage".into())];
     let root = serde_json::json!({"finding": "etcd-member-hung", "scope": "cp2"});
     wait_until("the hung member is named as the root", Duration::from_secs(60), || {
-        let (code, report) = stage.run_check_json(&config);
+        let (code, report) = e2e.run_check_json(&config);
         known.contains(&(code, report["state"].clone())) && report["root"] == root
     });
-    stage.lab.remove_fault(hung).unwrap();
+    e2e.lab.remove_fault(hung).unwrap();
 }
 
-pub(crate) fn finds_frozen_machine(stage: &E2eContext) {
-    let config = stage.write_config("frozen", &[]);
-    stage.lab.inject_fault(fault::LabFault::FreezeAndDisconnect(LabNode::Cp3)).unwrap();
+pub(crate) fn finds_frozen_machine(e2e: &E2eContext) {
+    let config = e2e.write_config("frozen", &[]);
+    e2e.lab.inject_fault(fault::LabFault::FreezeAndDisconnect(LabNode::Cp3)).unwrap();
     // The VIP may have been on the frozen node; it moves to another one when the lease expires.
     let mut last = serde_json::Value::Null;
     wait_until("the VIP is served by a living node", Duration::from_secs(90), || {
-        let (code, report) = stage.run_check_json(&config);
+        let (code, report) = e2e.run_check_json(&config);
         last = report;
         let count_degraded = |findings: &Vec<serde_json::Value>| {
             findings.iter().filter(|finding| finding["class"] == "degraded").count()
         };
         code == 5 && last["findings"].as_array().is_some_and(|findings| count_degraded(findings) == 1)
     });
-    stage.lab.remove_fault(LabFault::FreezeAndDisconnect(LabNode::Cp3)).unwrap();
+    e2e.lab.remove_fault(LabFault::FreezeAndDisconnect(LabNode::Cp3)).unwrap();
     assert_eq!(last["root"], serde_json::json!({"finding": "machine-unreachable", "scope": "cp3"}), "{last:#}");
     let unknown = last["unknown"].to_string();
     assert!(unknown.contains("apiserver-down"), "what runs on a silent machine is unknown, not down: {unknown}");
 }
 
 /// An API server with an unknown flag: the cause of its exit is in the last lines of its dead container's log.
-pub(crate) fn reports_apiserver_exit_reason(stage: &E2eContext) {
-    let config = stage.write_config("last-words", &[]);
-    let manifest = stage.lab.layout().node_dir(LabNode::Cp2).join("manifests/kube-apiserver.yaml");
+pub(crate) fn reports_apiserver_exit_reason(e2e: &E2eContext) {
+    let config = e2e.write_config("last-words", &[]);
+    let manifest = e2e.lab.layout().node_dir(LabNode::Cp2).join("manifests/kube-apiserver.yaml");
     let valid = std::fs::read_to_string(&manifest).unwrap();
     let invalid = valid.replacen("    volumeMounts:\n", "    - --no-such-flag=1\n    volumeMounts:\n", 1);
     assert_ne!(valid, invalid, "{valid}");
     // A kubelet whose pod is replaced while it starts waits 123 s for the old pod's volumes, and lets it run.
     wait_until("the kubelet has its pods' volumes", Duration::from_secs(60), || {
         let log = std::fs::read_to_string(
-            stage.lab.layout().component_log_file(LabNode::Cp2, defib_lab::LabComponent::Kubelet),
+            e2e.lab.layout().component_log_file(LabNode::Cp2, defib_lab::LabComponent::Kubelet),
         )
         .unwrap();
         log.rsplit_once("Started kubelet").is_some_and(|(_, since)| since.contains("Finished populating initial"))
@@ -106,7 +106,7 @@ pub(crate) fn reports_apiserver_exit_reason(stage: &E2eContext) {
     let mut last = serde_json::Value::Null;
     let quoted = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         wait_until("the unknown flag is quoted", Duration::from_secs(120), || {
-            last = stage.run_check_json(&config).1;
+            last = e2e.run_check_json(&config).1;
             let findings = last["findings"].as_array().into_iter().flatten();
             findings
                 .into_iter()
@@ -118,29 +118,29 @@ pub(crate) fn reports_apiserver_exit_reason(stage: &E2eContext) {
 }
 
 /// As on kubeadm: the runtime stops, while the kubelet renews its lease and the API server runs on.
-pub(crate) fn finds_not_ready_node(stage: &E2eContext) {
+pub(crate) fn finds_not_ready_node(e2e: &E2eContext) {
     let talos = ("    talos: { talosconfig: talosconfig, context: lab }\n", "");
-    let config = stage.write_config("not-ready", &[talos]);
-    let only_kubernetes = stage.write_config("only-kubernetes", &[talos, ("    etcd: {", "    # etcd: {")]);
+    let config = e2e.write_config("not-ready", &[talos]);
+    let only_kubernetes = e2e.write_config("only-kubernetes", &[talos, ("    etcd: {", "    # etcd: {")]);
     wait_until("the cluster is healthy without a credential for etcd", Duration::from_secs(60), || {
-        let (code, report) = stage.run_check_json(&only_kubernetes);
+        let (code, report) = e2e.run_check_json(&only_kubernetes);
         let is_named = report["sentence"].as_str().is_some_and(|text| text.contains("etcd is not monitored directly"));
         (code, &report["state"]) == (0, &"well".into()) && is_named
     });
     // containerd cannot start while a directory has its socket's name. A hung runtime would not do: the kubelet sends
     // no status until its request times out, after two minutes.
-    let socket = stage.lab.layout().containerd_socket(LabNode::Cp2);
+    let socket = e2e.lab.layout().containerd_socket(LabNode::Cp2);
     std::fs::remove_file(&socket).unwrap();
     std::fs::create_dir(&socket).unwrap();
     let root = serde_json::json!({"finding": "node-not-ready", "scope": "cp2"});
     let mut report = serde_json::Value::Null;
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        stage.lab.inject_fault(LabFault::Kill(LabNode::Cp2, defib_lab::LabComponent::Containerd)).unwrap();
+        e2e.lab.inject_fault(LabFault::Kill(LabNode::Cp2, defib_lab::LabComponent::Containerd)).unwrap();
         wait_until("the node is NotReady", Duration::from_secs(180), || {
             // Each check makes new connections, and the kubelet reports only every 10 s.
             std::thread::sleep(Duration::from_secs(1));
             let code;
-            (code, report) = stage.run_check_json(&config);
+            (code, report) = e2e.run_check_json(&config);
             (code, &report["root"]) == (5, &root)
         });
     }));
@@ -148,6 +148,6 @@ pub(crate) fn finds_not_ready_node(stage: &E2eContext) {
     assert!(outcome.is_ok(), "{report:#}");
     wait_until("the node is Ready again", Duration::from_secs(180), || {
         std::thread::sleep(Duration::from_secs(1));
-        stage.run_check_json(&config).0 == 0
+        e2e.run_check_json(&config).0 == 0
     });
 }

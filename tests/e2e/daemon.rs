@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use crate::support::{E2eContext, wait_until};
 
-pub(crate) fn serves_health_and_metrics(stage: &E2eContext) {
-    let config = stage.write_config("endpoints", &[]);
-    let mut daemon = stage.spawn_daemon(&config);
+pub(crate) fn serves_health_and_metrics(e2e: &E2eContext) {
+    let config = e2e.write_config("endpoints", &[]);
+    let mut daemon = e2e.spawn_daemon(&config);
     let get = |path: &str| {
         let url = format!("http://127.0.0.1:9870{path}");
-        stage.run_on_defib_host(async move || http_get(&url).await)
+        e2e.run_on_defib_host(async move || http_get(&url).await)
     };
     wait_until("every cluster was judged", Duration::from_secs(60), || {
         get("/readyz").is_some_and(|(code, _)| code == 200)
@@ -27,9 +27,9 @@ pub(crate) fn serves_health_and_metrics(stage: &E2eContext) {
     assert!(daemon.terminate().success());
     let kinds: Vec<_> = ["start", "stop"].map(|kind| daemon.journal_records(kind).len()).to_vec();
     assert_eq!(kinds, [1, 1]);
-    assert_eq!(daemon.journal_intent_count(), 0);
+    assert_eq!(daemon.journaled_action_count(), 0);
 
-    let status = stage.run_defib(&config, &["status"]);
+    let status = e2e.run_defib(&config, &["status"]);
     assert!(String::from_utf8_lossy(&status.stdout).contains("does not run"));
 }
 
@@ -49,13 +49,13 @@ pub(crate) async fn http_get(url: &str) -> Option<(u16, String)> {
     Some((code, body.to_owned()))
 }
 
-pub(crate) fn rejects_second_instance(stage: &E2eContext) {
-    let config = stage.write_config("second", &[]);
-    let mut first = stage.spawn_daemon(&config);
+pub(crate) fn rejects_second_instance(e2e: &E2eContext) {
+    let config = e2e.write_config("second", &[]);
+    let mut first = e2e.spawn_daemon(&config);
     wait_until("the first daemon holds the journal", Duration::from_secs(30), || {
         !first.journal_records("start").is_empty()
     });
-    let output = stage.run_defib(&config, &["run"]);
+    let output = e2e.run_defib(&config, &["run"]);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(3), "{stderr}");
     assert!(stderr.contains(&first.child.id().to_string()), "the holder's pid {} is named: {stderr}", first.child.id());

@@ -9,11 +9,11 @@ use serde_json::json;
 use crate::browser::HeadlessBrowser;
 use crate::support::{DaemonProcess, E2eContext, TestConfig, wait_until};
 
-const PAGE: &str = "http://127.0.0.1:9870/clusters/lab";
-const DESKTOP: (u32, u32) = (1280, 800);
-const PHONE: (u32, u32) = (390, 844);
+const CLUSTER_PAGE_URL: &str = "http://127.0.0.1:9870/clusters/lab";
+const DESKTOP_VIEWPORT: (u32, u32) = (1280, 800);
+const PHONE_VIEWPORT: (u32, u32) = (390, 844);
 /// The narrowest phone.
-const NARROW: u32 = 320;
+const NARROWEST_PHONE_WIDTH: u32 = 320;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn page_contains(needle: &str) -> String {
@@ -25,27 +25,27 @@ fn page_is_healthy() -> String {
     "/Healthy|At risk/.test(document.body?.innerText ?? '')".to_owned()
 }
 
-pub(crate) fn works_in_browser(stage: &E2eContext) {
+pub(crate) fn works_in_browser(context: &E2eContext) {
     if !crate::browser::has_browser_or_skip() {
         return;
     }
-    let config = stage.write_config("dashboard", &[]);
-    let daemon = stage.spawn_daemon(&config);
+    let config = context.write_config("dashboard", &[]);
+    let daemon = context.spawn_daemon(&config);
     wait_until("the daemon started", TIMEOUT, || !daemon.journal_records("start").is_empty());
 
-    let mut browser = HeadlessBrowser::open(stage, DESKTOP.0, DESKTOP.1);
-    browser.navigate(PAGE);
+    let mut browser = HeadlessBrowser::open(context, DESKTOP_VIEWPORT.0, DESKTOP_VIEWPORT.1);
+    browser.navigate(CLUSTER_PAGE_URL);
     browser.wait_until(
         "the page is live and healthy",
         TIMEOUT,
         &format!("{} && {}", page_is_healthy(), page_contains("● live")),
     );
     // Each of the lab's API servers has its own certificate, so the VIP is shown on one node.
-    let here = "document.querySelectorAll('tr.vip td.well').length === 1";
+    let vip_on_one_node_js = "document.querySelectorAll('tr.vip td.well').length === 1";
     browser.wait_until(
         "the address stands on its holder",
         TIMEOUT,
-        &format!("{here} && {}", page_contains("ok on cp")),
+        &format!("{vip_on_one_node_js} && {}", page_contains("ok on cp")),
     );
     assert_eq!(browser.evaluate_js("document.querySelectorAll('meter').length"), json!(0), "no limit is in use");
     browser.wait_until("the next certificate is named", TIMEOUT, &page_contains("Next API server certificate"));
@@ -57,7 +57,7 @@ pub(crate) fn works_in_browser(stage: &E2eContext) {
     // A fault shows on the open page, with its name.
     let fault: LabFaultKind = "hang-etcd".parse().unwrap();
     let fault: LabFault = fault.to_fault_on_node(Some(defib_lab::LabNode::Cp2)).unwrap();
-    stage.lab.inject_fault(fault).unwrap();
+    context.lab.inject_fault(fault).unwrap();
     browser.wait_until(
         "the open page shows the outage",
         TIMEOUT,
@@ -67,30 +67,30 @@ pub(crate) fn works_in_browser(stage: &E2eContext) {
     // What matters most is seen without scrolling.
     let bottom = "Math.max(...['headline', 'grid', 'strips'].map((id) => document.getElementById(id).getBoundingClientRect().bottom))";
     let bottom = browser.evaluate_js(bottom);
-    assert!(bottom.as_f64().unwrap() <= f64::from(DESKTOP.1), "{bottom}");
+    assert!(bottom.as_f64().unwrap() <= f64::from(DESKTOP_VIEWPORT.1), "{bottom}");
     browser.assert_accessible("outage");
-    browser.assert_fits_width(NARROW);
+    browser.assert_fits_width(NARROWEST_PHONE_WIDTH);
     browser.screenshot("outage-on-a-phone");
-    check_steps_on_phone(&mut browser);
+    check_next_steps_on_phone(&mut browser);
     let report = browser.evaluate_js("document.querySelector('#headline a[href*=incidents]').href");
-    browser.set_viewport(DESKTOP.0, DESKTOP.1);
-    stage.lab.heal().unwrap();
+    browser.set_viewport(DESKTOP_VIEWPORT.0, DESKTOP_VIEWPORT.1);
+    context.lab.clear_faults_and_recover().unwrap();
     browser.wait_until("the open page shows that it is over", TIMEOUT, &page_is_healthy());
 
-    check_other_pages(&mut browser, report.as_str().unwrap());
+    check_report_and_recovery_pages(&mut browser, report.as_str().unwrap());
 
-    check_vip_loss(stage, &mut browser);
+    check_vip_loss(context, &mut browser);
 
     check_phone_and_no_script(&mut browser);
-    check_pause_form(stage, &config, &daemon, &mut browser);
+    check_pause_form(context, &config, &daemon, &mut browser);
 
-    check_stale_page(stage, &config, daemon, &mut browser);
+    check_stale_page(context, &config, daemon, &mut browser);
 }
 
 /// After the VIP is lost, the page shows the direct route until the VIP has been healthy for a while.
-fn check_vip_loss(stage: &E2eContext, browser: &mut HeadlessBrowser) {
+fn check_vip_loss(context: &E2eContext, browser: &mut HeadlessBrowser) {
     for node in defib_lab::LabNode::CONTROL_PLANES {
-        stage.lab.inject_fault(LabFault::LoseVip(node)).unwrap();
+        context.lab.inject_fault(LabFault::LoseVip(node)).unwrap();
     }
     browser.wait_until(
         "the page says where to go",
@@ -98,16 +98,16 @@ fn check_vip_loss(stage: &E2eContext, browser: &mut HeadlessBrowser) {
         &format!("{} && {}", page_contains("Route directly to cp"), page_contains(", since ")),
     );
     browser.screenshot("vip-lost");
-    stage.lab.heal().unwrap();
-    let back = format!("{} && !{}", page_is_healthy(), page_contains("Route directly to"));
-    browser.wait_until("the page goes back to the address", 2 * TIMEOUT, &back);
+    context.lab.clear_faults_and_recover().unwrap();
+    let vip_route_restored_js = format!("{} && !{}", page_is_healthy(), page_contains("Route directly to"));
+    browser.wait_until("the page goes back to the address", 2 * TIMEOUT, &vip_route_restored_js);
 }
 
 /// On a phone the first step is in the first screen, and its command is one line that a button copies.
-fn check_steps_on_phone(browser: &mut HeadlessBrowser) {
-    browser.assert_fits_width(PHONE.0);
+fn check_next_steps_on_phone(browser: &mut HeadlessBrowser) {
+    browser.assert_fits_width(PHONE_VIEWPORT.0);
     let first = "document.querySelector('#now .steps li')?.getBoundingClientRect().bottom";
-    browser.wait_until("the first step is in the first screen", TIMEOUT, &format!("{first} <= {}", PHONE.1));
+    browser.wait_until("the first step is in the first screen", TIMEOUT, &format!("{first} <= {}", PHONE_VIEWPORT.1));
     let permissions = json!({"permissions": ["clipboardReadWrite", "clipboardSanitizedWrite"]});
     browser.call_devtools("Browser.grantPermissions", permissions);
     browser.call_devtools("Emulation.setFocusEmulationEnabled", json!({"enabled": true}));
@@ -118,8 +118,8 @@ fn check_steps_on_phone(browser: &mut HeadlessBrowser) {
 }
 
 /// The report of an incident is still at its address after the cluster is healthy again.
-fn check_other_pages(browser: &mut HeadlessBrowser, report: &str) {
-    let recovery = format!("{PAGE}/recover");
+fn check_report_and_recovery_pages(browser: &mut HeadlessBrowser, report: &str) {
+    let recovery = format!("{CLUSTER_PAGE_URL}/recover");
     for (address, needle) in [(report, "Timeline (UTC)"), (recovery.as_str(), "defib recommends no action")] {
         // These pages do not update themselves, and defib may see late that healing has restarted the kubelets.
         wait_until(needle, TIMEOUT, || {
@@ -127,15 +127,20 @@ fn check_other_pages(browser: &mut HeadlessBrowser, report: &str) {
             browser.evaluate_js(&page_contains(needle)) == true
         });
         browser.assert_accessible(address);
-        browser.assert_fits_width(NARROW);
-        browser.set_viewport(DESKTOP.0, DESKTOP.1);
+        browser.assert_fits_width(NARROWEST_PHONE_WIDTH);
+        browser.set_viewport(DESKTOP_VIEWPORT.0, DESKTOP_VIEWPORT.1);
     }
-    browser.navigate(PAGE);
+    browser.navigate(CLUSTER_PAGE_URL);
 }
 
 /// When defib is killed, an open page marks itself stale, and recovers by itself.
-fn check_stale_page(stage: &E2eContext, config: &TestConfig, mut daemon: DaemonProcess, browser: &mut HeadlessBrowser) {
-    browser.navigate(PAGE);
+fn check_stale_page(
+    context: &E2eContext,
+    config: &TestConfig,
+    mut daemon: DaemonProcess,
+    browser: &mut HeadlessBrowser,
+) {
+    browser.navigate(CLUSTER_PAGE_URL);
     browser.wait_until("the page is live", TIMEOUT, &page_contains("● live"));
     daemon.child.kill().unwrap();
     daemon.child.wait().unwrap();
@@ -152,7 +157,7 @@ fn check_stale_page(stage: &E2eContext, config: &TestConfig, mut daemon: DaemonP
         .filter(|page_contains| page_contains.contains("Content Security Policy"))
         .collect();
     assert!(forbidden.is_empty(), "{forbidden:?}");
-    let daemon = stage.spawn_daemon(config);
+    let daemon = context.spawn_daemon(config);
     let live = format!("{} && !{} && {}", page_contains("● live"), page_contains("Stale since"), tab(false));
     browser.wait_until("the page and its tab are live again", TIMEOUT, &live);
     drop(daemon);
@@ -160,29 +165,30 @@ fn check_stale_page(stage: &E2eContext, config: &TestConfig, mut daemon: DaemonP
 
 /// On a phone nothing scrolls sideways, and no content is lost without JavaScript.
 fn check_phone_and_no_script(browser: &mut HeadlessBrowser) {
-    browser.assert_fits_width(NARROW);
+    browser.assert_fits_width(NARROWEST_PHONE_WIDTH);
     browser.screenshot("phone");
     browser.call_devtools("Emulation.setScriptExecutionDisabled", json!({"value": true}));
-    browser.navigate(PAGE);
+    browser.navigate(CLUSTER_PAGE_URL);
     for shown in [page_is_healthy(), page_contains("as of"), page_contains("What happened"), page_contains("Over time")]
     {
         browser.wait_until("the page is whole without a script", TIMEOUT, &shown.replace("innerText", "textContent"));
     }
-    let dead = "[...document.querySelectorAll('button[type=button]')].some((button) => button.offsetParent)";
-    assert_eq!(browser.evaluate_js(dead), json!(false), "a button that needs the script");
+    let has_visible_script_button_js =
+        "[...document.querySelectorAll('button[type=button]')].some((button) => button.offsetParent)";
+    assert_eq!(browser.evaluate_js(has_visible_script_button_js), json!(false), "a button that needs the script");
     browser.call_devtools("Emulation.setScriptExecutionDisabled", json!({"value": false}));
-    browser.set_viewport(DESKTOP.0, DESKTOP.1);
+    browser.set_viewport(DESKTOP_VIEWPORT.0, DESKTOP_VIEWPORT.1);
 }
 
 /// Anyone who reaches the address may read; the link from `defib dashboard` lets this browser act.
-fn check_pause_form(stage: &E2eContext, config: &TestConfig, daemon: &DaemonProcess, browser: &mut HeadlessBrowser) {
+fn check_pause_form(context: &E2eContext, config: &TestConfig, daemon: &DaemonProcess, browser: &mut HeadlessBrowser) {
     assert_eq!(browser.evaluate_js("document.querySelectorAll('form').length"), json!(0), "nothing can be sent");
-    let link = stage.run_defib(config, &["dashboard"]).stdout;
+    let link = context.run_defib(config, &["dashboard"]).stdout;
     browser.navigate(String::from_utf8_lossy(&link).trim());
     browser.wait_until("the page has its forms", TIMEOUT, "document.querySelector('form.pause') !== null");
 
     // A pause through the form takes effect once, however often it is submitted.
-    browser.navigate(PAGE);
+    browser.navigate(CLUSTER_PAGE_URL);
     browser.evaluate_js("document.querySelector('#pause').open = true");
     browser.assert_accessible("with its forms");
     browser.evaluate_js("document.querySelector('form.pause input[name=reason]').value = 'a <b>drill</b>'");

@@ -16,7 +16,7 @@ use crate::support::{DaemonProcess, E2eContext, wait_until};
 /// The defib host has a fifth of a CPU, shared by these burners and defib: 5 % each.
 const BURNERS: usize = 3;
 /// `make nightly` sets `STARVED_MINUTES=10`.
-const MINUTES: u64 = 1;
+const DEFAULT_STARVATION_MINUTES: u64 = 1;
 /// The 30-second averages are known after this time.
 const SETTLED_AFTER: Duration = Duration::from_secs(30);
 
@@ -28,7 +28,7 @@ struct CpuStarvation<'a> {
 
 impl<'a> CpuStarvation<'a> {
     fn new(lab: &'a Lab) -> CpuStarvation<'a> {
-        lab.inject_fault(LabFault::StarveDefibHost).unwrap();
+        lab.inject_fault(LabFault::StarveDefibHostCpu).unwrap();
         let burner = |_| {
             let mut burner = lab.command_on_defib_host("sh".as_ref()).unwrap();
             burner.args(["-c", "while :; do :; done"]).stdin(Stdio::null()).spawn().unwrap()
@@ -43,7 +43,7 @@ impl Drop for CpuStarvation<'_> {
             let _ = burner.kill();
             let _ = burner.wait();
         }
-        let _ = self.lab.remove_fault(LabFault::StarveDefibHost);
+        let _ = self.lab.remove_fault(LabFault::StarveDefibHostCpu);
     }
 }
 
@@ -59,33 +59,34 @@ fn raised_findings(daemon: &DaemonProcess) -> BTreeMap<String, String> {
 }
 
 /// The number of healthy probe results so far.
-fn healthy_probe_count(stage: &E2eContext) -> f64 {
-    let response = stage.run_on_defib_host(async || http_get("http://127.0.0.1:9870/metrics").await);
+fn healthy_probe_count(e2e: &E2eContext) -> f64 {
+    let response = e2e.run_on_defib_host(async || http_get("http://127.0.0.1:9870/metrics").await);
     let (_, text) = response.unwrap_or_default();
     let is_healthy = |line: &&str| line.starts_with("defib_probe_outcome_total{") && line.contains("\"healthy\"");
     text.lines().filter(is_healthy).filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
 }
 
-pub(crate) fn raises_no_false_findings(stage: &E2eContext) {
-    let minutes = std::env::var("STARVED_MINUTES").map_or(MINUTES, |minutes| minutes.parse().unwrap());
+pub(crate) fn raises_no_false_findings(e2e: &E2eContext) {
+    let minutes =
+        std::env::var("STARVED_MINUTES").map_or(DEFAULT_STARVATION_MINUTES, |minutes| minutes.parse().unwrap());
     // defib also monitors the host that runs all of them.
     let hypervisor_edits = hypervisor_config_edits();
     let mut changes: Vec<(&str, &str)> =
         hypervisor_edits.iter().map(|(from, to)| (from.as_str(), to.as_str())).collect();
     changes.push(("mode: observe", "mode: act"));
-    let config = stage.write_config("starved", &changes);
-    let mut daemon = stage.spawn_daemon(&config);
-    wait_until("the daemon hears answers", Duration::from_secs(60), || healthy_probe_count(stage) > 0.0);
+    let config = e2e.write_config("starved", &changes);
+    let mut daemon = e2e.spawn_daemon(&config);
+    wait_until("the daemon hears answers", Duration::from_secs(60), || healthy_probe_count(e2e) > 0.0);
     std::thread::sleep(SETTLED_AFTER);
     // This finding is true for the lab's host, and opens a little later.
     let overcommitted =
         || raised_findings(&daemon).keys().filter(|finding| finding.contains("host-overcommitted")).count();
     wait_until("defib knows that the host is overcommitted", Duration::from_secs(60), || overcommitted() == 3);
     let known = raised_findings(&daemon);
-    let changes = stage.mutating_call_count();
-    let probe_count = healthy_probe_count(stage);
+    let changes = e2e.mutating_talos_call_count();
+    let probe_count = healthy_probe_count(e2e);
 
-    let starved = CpuStarvation::new(&stage.lab);
+    let starved = CpuStarvation::new(&e2e.lab);
     let started = Instant::now();
     while started.elapsed() < Duration::from_secs(minutes * 60) {
         std::thread::sleep(Duration::from_secs(1));
@@ -94,15 +95,15 @@ pub(crate) fn raises_no_false_findings(stage: &E2eContext) {
         assert!(new.is_empty(), "after {} s without processor time: {new:#?}", started.elapsed().as_secs());
     }
     assert!(
-        stage.lab.active_faults().unwrap().contains(&LabFault::StarveDefibHost),
+        e2e.lab.active_faults().unwrap().contains(&LabFault::StarveDefibHostCpu),
         "it had its processor all the time"
     );
     drop(starved);
 
-    wait_until("the daemon answers again", Duration::from_secs(60), || healthy_probe_count(stage) > 0.0);
-    let probe_count = healthy_probe_count(stage) - probe_count;
+    wait_until("the daemon answers again", Duration::from_secs(60), || healthy_probe_count(e2e) > 0.0);
+    let probe_count = healthy_probe_count(e2e) - probe_count;
     println!("{probe_count} answers in {minutes} min at 5 % of a processor");
     assert!(probe_count > 0.0, "it saw nothing, so it could accuse nobody");
-    assert_eq!((stage.mutating_call_count(), daemon.journal_intent_count()), (changes, 0));
+    assert_eq!((e2e.mutating_talos_call_count(), daemon.journaled_action_count()), (changes, 0));
     assert!(daemon.terminate().success());
 }

@@ -4,14 +4,14 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use defib_harness::assert_nightly_time_limit;
+use defib_harness::assert_time_limit_if_enabled;
 use defib_lab::layout::LAB_NAME_VAR;
 
 use crate::support::E2eContext;
 
 /// The goals for an otherwise idle machine. In every run, the lab's verdict demands a recovery long before the cluster
 /// would have recovered by itself.
-const READY_WITHIN: Duration = Duration::from_secs(15);
+const API_READY_WITHIN: Duration = Duration::from_secs(15);
 const RESTORED_WITHIN: Duration = Duration::from_secs(40);
 
 /// Returns a required duration from the verdict.
@@ -19,7 +19,7 @@ fn verdict_duration(verdict: &serde_json::Value, key: &str) -> Duration {
     Duration::from_millis(verdict[key].as_u64().unwrap_or_else(|| panic!("no {key}: {verdict:#}")))
 }
 
-pub(crate) fn back_off(_: &E2eContext) {
+pub(crate) fn apiserver_crash_loop_back_off(_: &E2eContext) {
     let dir = tempfile::tempdir().unwrap();
     let keep_dir = dir.path().join("kept");
     let (verdict, log) = run_drill("back-off", &["--keep", &keep_dir.display().to_string()]);
@@ -32,8 +32,8 @@ pub(crate) fn back_off(_: &E2eContext) {
     let node = &actions[0]["node"];
     assert!(action == "restart-service kubelet" || action == "ServiceRestart kubelet", "{verdict:#}");
     assert!(node == "cp1" || node == "cp2", "{verdict:#}");
-    assert_nightly_time_limit(verdict_duration(&verdict, "api_ready_ms"), READY_WITHIN);
-    assert_nightly_time_limit(verdict_duration(&verdict, "restored_ms"), RESTORED_WITHIN);
+    assert_time_limit_if_enabled(verdict_duration(&verdict, "api_ready_ms"), API_READY_WITHIN);
+    assert_time_limit_if_enabled(verdict_duration(&verdict, "restored_ms"), RESTORED_WITHIN);
     assert_replays(&keep_dir.join("drill-journal/recordings"), action);
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn client_disconnect(_: &E2eContext) {
 }
 
 /// Neighbours starve the control plane, and defib raises its CPU share while their load continues.
-pub(crate) fn host_starved(_: &E2eContext) {
+pub(crate) fn cpu_starved_by_host(_: &E2eContext) {
     let (verdict, log) = run_drill("host-starved", &[]);
     assert!(verdict["ok"] == true, "{verdict:#}\n{log}");
     assert_eq!(
@@ -79,19 +79,19 @@ pub(crate) fn host_starved(_: &E2eContext) {
     let actions = verdict["actions"].as_array().unwrap();
     let shares: Vec<_> = actions.iter().map(|entry| (entry["node"].as_str(), entry["action"].as_str())).collect();
     assert_eq!(shares, ["cp1", "cp2", "cp3"].map(|node| (Some(node), Some("prioritise-vm"))), "{verdict:#}");
-    assert_nightly_time_limit(verdict_duration(&verdict, "restored_ms"), RESTORED_WITHIN);
+    assert_time_limit_if_enabled(verdict_duration(&verdict, "restored_ms"), RESTORED_WITHIN);
 }
 
 /// The whole outage of 2026-02: the CPU shares, a kubelet in back-off, and the frozen machine.
-pub(crate) fn incident_a(_: &E2eContext) {
+pub(crate) fn cpu_starvation_and_frozen_machine(_: &E2eContext) {
     let (verdict, log) = run_drill("incident-a", &[]);
     assert!(verdict["ok"] == true, "{verdict:#}\n{log}");
     assert_eq!(verdict["violations"], serde_json::json!([]), "{verdict:#}");
-    assert_nightly_time_limit(verdict_duration(&verdict, "api_ready_ms"), READY_WITHIN);
+    assert_time_limit_if_enabled(verdict_duration(&verdict, "api_ready_ms"), API_READY_WITHIN);
 }
 
 /// The outage of 2025-04: the kernel kills an API server and a worker's kubelet, nodes flap, and more memory ends it.
-pub(crate) fn incident_b(_: &E2eContext) {
+pub(crate) fn oom_outage(_: &E2eContext) {
     // It starts a lab with workers, beside the one that is up.
     let lab = format!("{}b", std::env::var(LAB_NAME_VAR).unwrap_or_default());
     let (verdict, log) = run_for_verdict(drill_command("incident-b").env(LAB_NAME_VAR, &lab));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use defib_clusters::client::etcd::EtcdMemberClient;
 use defib_engine::observation::EtcdStatus;
-use defib_system::awake_time::AwakeInstant;
+use defib_system::stall_free_time::StallExcludingInstant;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::tls::PemCredentialLoader;
 
@@ -18,12 +18,12 @@ async fn status(member: &EtcdMemberClient) -> EtcdStatus {
     member.status(TIMEOUT).await.unwrap()
 }
 
-pub(crate) fn transfers_leadership(stage: &E2eContext) {
-    let config = defib_config::load_config(&stage.lab.layout().observe_config_file()).unwrap();
+pub(crate) fn transfers_leadership(e2e: &E2eContext) {
+    let config = defib_config::load_config(&e2e.lab.layout().observe_mode_config_file()).unwrap();
     let cluster = &config.clusters[0];
     let credential =
         Arc::new(CredentialCache::new(PemCredentialLoader::new(cluster.etcd_credential.as_ref().unwrap())));
-    stage.run_on_defib_host(async || {
+    e2e.run_on_defib_host(async || {
         let connect = |node: &defib_config::NodeConfig| {
             EtcdMemberClient::new(Arc::clone(&credential), SocketAddr::new(node.address, cluster.ports.etcd))
         };
@@ -42,7 +42,7 @@ pub(crate) fn transfers_leadership(stage: &E2eContext) {
         let leader = leader.unwrap();
         let (successor, before) = successor.unwrap();
 
-        leader.move_leader(before.member_id, AwakeInstant::now() + TIMEOUT).await.unwrap();
+        leader.move_leader(before.member_id, StallExcludingInstant::now() + TIMEOUT).await.unwrap();
         let after = status(successor).await;
         assert_eq!(after.leader_id, after.member_id, "it leads");
         assert!(
@@ -51,7 +51,7 @@ pub(crate) fn transfers_leadership(stage: &E2eContext) {
         );
         assert_eq!(status(leader).await.leader_id, after.member_id, "the other follows");
 
-        let again = leader.move_leader(before.member_id, AwakeInstant::now() + TIMEOUT).await.unwrap_err();
+        let again = leader.move_leader(before.member_id, StallExcludingInstant::now() + TIMEOUT).await.unwrap_err();
         assert!(again.to_string().contains("not leader"), "{again}");
         assert_eq!(status(successor).await.raft_term, after.raft_term, "nothing more happened");
     });

@@ -25,10 +25,10 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 /// A member by its name and id, and whether it is a learner.
 type ListedMember = (String, u64, bool);
 
-fn members(stage: &E2eContext) -> Vec<ListedMember> {
-    let mut members: Vec<ListedMember> = stage.run_on_defib_host(async || {
+fn members(e2e: &E2eContext) -> Vec<ListedMember> {
+    let mut members: Vec<ListedMember> = e2e.run_on_defib_host(async || {
         let list = |client: etcd_client::Client| async move { client.cluster_client().member_list().await };
-        let list = EtcdTestClient::new(stage, LabNode::Cp1).request(list).await.unwrap();
+        let list = EtcdTestClient::new(e2e, LabNode::Cp1).request(list).await.unwrap();
         list.members().iter().map(|member| (member.name().to_owned(), member.id(), member.is_learner())).collect()
     });
     members.sort();
@@ -36,23 +36,23 @@ fn members(stage: &E2eContext) -> Vec<ListedMember> {
 }
 
 /// Reads the test key from this member's local store.
-fn local_value(stage: &E2eContext, node: LabNode) -> Option<Vec<u8>> {
-    stage.run_on_defib_host(async || {
+fn local_value(e2e: &E2eContext, node: LabNode) -> Option<Vec<u8>> {
+    e2e.run_on_defib_host(async || {
         let options = || Some(GetOptions::new().with_serializable());
         let get = |client: etcd_client::Client| async move { client.kv_client().get(KEY, options()).await };
-        let response = EtcdTestClient::new(stage, node).request(get).await.ok()?;
+        let response = EtcdTestClient::new(e2e, node).request(get).await.ok()?;
         response.kvs().first().map(|kv| kv.value().to_vec())
     })
 }
 
-fn raise_corrupt_alarm(stage: &E2eContext, id: u64) {
-    stage.run_on_defib_host(async || {
+fn raise_corrupt_alarm(e2e: &E2eContext, id: u64) {
+    e2e.run_on_defib_host(async || {
         let raise = |client: etcd_client::Client| async move {
             let mut options = AlarmOptions::new();
             options.with_member(id);
             client.maintenance_client().alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(options)).await
         };
-        EtcdTestClient::new(stage, LabNode::Cp1).request(raise).await.unwrap();
+        EtcdTestClient::new(e2e, LabNode::Cp1).request(raise).await.unwrap();
     });
 }
 
@@ -65,41 +65,41 @@ fn find_offsets(database: &PathBuf, text: &[u8]) -> Vec<usize> {
 }
 
 /// Kills the member, and changes its database before it is started again.
-fn corrupt_database(stage: &E2eContext) {
+fn corrupt_database(e2e: &E2eContext) {
     use std::os::unix::fs::FileExt;
 
-    let database = stage.lab.layout().node_dir(NODE).join("etcd/member/snap/db");
+    let database = e2e.lab.layout().node_dir(NODE).join("etcd/member/snap/db");
     // Until then a restart would rewrite the value from the WAL.
     wait_until("the member's database has the value", RECOVERY_TIMEOUT, || !find_offsets(&database, VALUE).is_empty());
-    stage.lab.inject_fault(LabFault::Kill(NODE, LabComponent::Etcd)).unwrap();
+    e2e.lab.inject_fault(LabFault::Kill(NODE, LabComponent::Etcd)).unwrap();
     let file = std::fs::File::options().write(true).open(&database).unwrap();
     let offsets = find_offsets(&database, VALUE);
     offsets.iter().for_each(|offset| file.write_all_at(CHANGED, *offset as u64).unwrap());
     file.sync_all().unwrap();
     wait_until("the member serves what nobody wrote", RECOVERY_TIMEOUT, || {
-        local_value(stage, NODE).as_deref() == Some(CHANGED)
+        local_value(e2e, NODE).as_deref() == Some(CHANGED)
     });
 }
 
-pub(crate) fn replaces_corrupt_member(stage: &E2eContext) {
+pub(crate) fn replaces_corrupt_member(e2e: &E2eContext) {
     assert_eq!(VALUE.len(), CHANGED.len());
-    let config = |name| stage.write_config(name, &[("context: lab", "context: admin")]);
+    let config = |name| e2e.write_config(name, &[("context: lab", "context: admin")]);
     let reset_calls =
-        || stage.lab.read_talos_calls(NODE).unwrap().into_iter().filter(|call| call.rpc == "Reset").collect::<Vec<_>>();
-    let before = members(stage);
+        || e2e.lab.read_talos_calls(NODE).unwrap().into_iter().filter(|call| call.rpc == "Reset").collect::<Vec<_>>();
+    let before = members(e2e);
     let earlier = reset_calls().len();
     let (others, target): (Vec<ListedMember>, Vec<ListedMember>) =
         before.iter().cloned().partition(|(name, ..)| *name != NODE.name());
     let [(_, id, false)] = target.as_slice() else { panic!("{before:?}") };
-    stage.run_on_defib_host(async || {
+    e2e.run_on_defib_host(async || {
         let put = |client: etcd_client::Client| async move { client.kv_client().put(KEY, VALUE, None).await.map(drop) };
-        EtcdTestClient::new(stage, LabNode::Cp1).request(put).await.unwrap();
+        EtcdTestClient::new(e2e, LabNode::Cp1).request(put).await.unwrap();
     });
     let recover = |config: &TestConfig, extra_args: &str| {
         let line = format!(
             "recover --playbook replace-corrupt-member --node cp3 --waive-for --wait 6m --output json{extra_args}"
         );
-        let output = stage.run_defib(config, &line.split(' ').collect::<Vec<_>>());
+        let output = e2e.run_defib(config, &line.split(' ').collect::<Vec<_>>());
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         let report: serde_json::Value =
@@ -107,7 +107,7 @@ pub(crate) fn replaces_corrupt_member(stage: &E2eContext) {
         (output.status.code(), report["result"].as_str().unwrap().to_owned(), format!("{report:#}\n{stderr}"))
     };
 
-    raise_corrupt_alarm(stage, *id);
+    raise_corrupt_alarm(e2e, *id);
     let first = config("replace-called");
     let (code, result, details) = recover(&first, " --yes");
     assert_eq!((code, result.as_str()), (Some(2), "declined"), "nobody typed the node's name: {details}");
@@ -115,23 +115,23 @@ pub(crate) fn replaces_corrupt_member(stage: &E2eContext) {
     assert_eq!((code, result.as_str()), (Some(1), "not-recovered"), "{details}");
     assert!(details.contains("is like those of its peers") && details.contains("nothing was changed"), "{details}");
     assert_eq!(
-        (members(stage), reset_calls().len()),
+        (members(e2e), reset_calls().len()),
         (before.clone(), earlier),
         "a member that is called corrupt and is not"
     );
 
-    corrupt_database(stage);
+    corrupt_database(e2e);
     // The first journal has used up its one run per six hours.
     let second = config("replace");
     let (code, result, details) = recover(&second, " --yes --confirm cp3");
     assert_eq!((code, result.as_str()), (Some(0), "recovered"), "{details}");
     wait_until("it votes", RECOVERY_TIMEOUT, || {
-        members(stage).len() == 3 && members(stage).iter().all(|(.., learner)| !learner)
+        members(e2e).len() == 3 && members(e2e).iter().all(|(.., learner)| !learner)
     });
-    let after = members(stage);
+    let after = members(e2e);
     assert!(others.iter().all(|member| after.contains(member)), "{before:?} {after:?}");
     assert!(after.iter().all(|(_, member_id, _)| member_id != id), "it is another member: {after:?}");
-    assert_eq!(local_value(stage, NODE).as_deref(), Some(VALUE), "with the others' data");
+    assert_eq!(local_value(e2e, NODE).as_deref(), Some(VALUE), "with the others' data");
     let calls: Vec<_> = reset_calls()
         .split_off(earlier)
         .into_iter()

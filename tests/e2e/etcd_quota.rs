@@ -28,8 +28,8 @@ pub(crate) struct EtcdTestClient {
 }
 
 impl EtcdTestClient {
-    pub(crate) fn new(stage: &E2eContext, node: LabNode) -> EtcdTestClient {
-        let config = defib_config::load_config(&stage.lab.layout().observe_config_file()).unwrap();
+    pub(crate) fn new(e2e_context: &E2eContext, node: LabNode) -> EtcdTestClient {
+        let config = defib_config::load_config(&e2e_context.lab.layout().observe_mode_config_file()).unwrap();
         let cluster = &config.clusters[0];
         let credential =
             Arc::new(CredentialCache::new(PemCredentialLoader::new(cluster.etcd_credential.as_ref().unwrap())));
@@ -74,16 +74,16 @@ impl EtcdTestClient {
     }
 }
 
-pub(crate) fn reclaims_space(stage: &E2eContext) {
-    let config = stage.write_config(
+pub(crate) fn reclaims_space(e2e_context: &E2eContext) {
+    let config = e2e_context.write_config(
         "reclaim-space",
         &[("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm: [reclaim-space]")],
     );
-    let mut daemon = stage.spawn_daemon(&config);
+    let mut daemon = e2e_context.spawn_daemon(&config);
     wait_until("the daemon watches", Duration::from_secs(30), || !daemon.journal_records("start").is_empty());
 
-    let full_size = stage.run_on_defib_host(async || {
-        let store = EtcdTestClient::new(stage, LabNode::Cp1);
+    let full_size = e2e_context.run_on_defib_host(async || {
+        let store = EtcdTestClient::new(e2e_context, LabNode::Cp1);
         for _ in 0..MAX_WRITES {
             if let Err(refused) = store.put(VALUE_BYTES).await {
                 assert!(matches!(&refused, ProbeError::ServerFailed(ProbeFailure::ErrorStatus { .. })), "{refused}");
@@ -103,14 +103,14 @@ pub(crate) fn reclaims_space(stage: &E2eContext) {
         daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
     });
 
-    let (alarms, size) = stage.run_on_defib_host(async || {
-        let store = EtcdTestClient::new(stage, LabNode::Cp1);
+    let (alarms, size) = e2e_context.run_on_defib_host(async || {
+        let store = EtcdTestClient::new(e2e_context, LabNode::Cp1);
         store.put(1).await.unwrap();
         store.alarms_and_size().await
     });
     assert_eq!(alarms, 0, "no member tells of an alarm, and a write is taken");
     assert!(size < full_size / 2, "{size} of {full_size} bytes are left");
-    assert_eq!(daemon.journal_intent_count(), 1);
+    assert_eq!(daemon.journaled_action_count(), 1);
     let snapshots = std::fs::read_dir(config.journal_dir.join("evidence")).unwrap().flatten();
     let db_files: Vec<_> =
         snapshots.filter(|file| file.path().extension().is_some_and(|extension| extension == "db")).collect();

@@ -9,13 +9,13 @@ use ring::digest::{SHA256, digest};
 use crate::daemon::http_get;
 use crate::support::{E2eContext, wait_until};
 
-pub(crate) fn contains_cluster_data(stage: &E2eContext) {
-    let config = stage.write_config("snapshot", &[]);
+pub(crate) fn contains_cluster_data(e2e_context: &E2eContext) {
+    let config = e2e_context.write_config("snapshot", &[]);
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("lab.db");
     let name = file.to_str().unwrap();
-    let before = stage.mutating_call_count();
-    let output = stage.run_defib(&config, &["snapshot", name]);
+    let before = e2e_context.mutating_talos_call_count();
+    let output = e2e_context.run_defib(&config, &["snapshot", name]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 
     let bytes = std::fs::read(&file).unwrap();
@@ -25,23 +25,23 @@ pub(crate) fn contains_cluster_data(stage: &E2eContext) {
     assert!(store.windows(key.len()).any(|bytes| bytes == key), "the API servers' own objects are in it");
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600, "it holds every secret");
 
-    let again = stage.run_defib(&config, &["snapshot", name]);
+    let again = e2e_context.run_defib(&config, &["snapshot", name]);
     assert_eq!(again.status.code(), Some(2), "nothing is written over");
     assert_eq!(std::fs::read(&file).unwrap(), bytes);
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "no partial file is left");
-    assert_eq!(stage.mutating_call_count(), before);
+    assert_eq!(e2e_context.mutating_talos_call_count(), before);
 }
 
 /// The snapshot directory is a file at first, as with a wrong path. Then it becomes a directory with older snapshots
 /// and unrelated files.
-pub(crate) fn takes_scheduled_snapshots(stage: &E2eContext) {
+pub(crate) fn takes_scheduled_snapshots(e2e_context: &E2eContext) {
     let schedule = "    snapshots: { every: 1m, keep: 2, folder: e2e-kept }\n    etcd: {";
-    let config = stage.write_config("schedule", &[("    etcd: {", schedule)]);
+    let config = e2e_context.write_config("schedule", &[("    etcd: {", schedule)]);
     let dir = config.config_file.with_file_name("e2e-kept");
     let _ = std::fs::remove_dir_all(&dir);
     std::fs::write(&dir, "").unwrap();
-    let before = stage.mutating_call_count();
-    let mut daemon = stage.spawn_daemon(&config);
+    let before = e2e_context.mutating_talos_call_count();
+    let mut daemon = e2e_context.spawn_daemon(&config);
     wait_until("a snapshot that cannot be kept is told", Duration::from_secs(120), || {
         daemon.has_finding_change("backup-failed", "raised")
     });
@@ -56,7 +56,7 @@ pub(crate) fn takes_scheduled_snapshots(stage: &E2eContext) {
     });
     wait_until("only the newest two are left", Duration::from_secs(60), || !old[0].exists() && !old[1].exists());
     let has_metric = || {
-        let page = stage.run_on_defib_host(async || http_get("http://127.0.0.1:9870/metrics").await);
+        let page = e2e_context.run_on_defib_host(async || http_get("http://127.0.0.1:9870/metrics").await);
         let (_, text) = page.unwrap_or_default();
         text.lines().any(|line| line.starts_with("defib_snapshot_timestamp_seconds{cluster=\"lab\"} 1"))
     };
@@ -70,7 +70,7 @@ pub(crate) fn takes_scheduled_snapshots(stage: &E2eContext) {
     assert_eq!(digest(&SHA256, store).as_ref(), hash, "the hash that etcd sent last fits");
     assert!(others.iter().all(|file| file.exists()), "nobody else's file is touched");
     assert_eq!(
-        (daemon.journal_intent_count(), stage.mutating_call_count()),
+        (daemon.journaled_action_count(), e2e_context.mutating_talos_call_count()),
         (0, before),
         "it reads, and changes nothing"
     );

@@ -25,13 +25,13 @@ fn now_s() -> u64 {
 }
 
 impl Prometheus {
-    pub(crate) fn start(stage: &E2eContext) -> Prometheus {
+    pub(crate) fn start(e2e: &E2eContext) -> Prometheus {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("prometheus.yml");
         let scrapes = "global: { scrape_interval: 1s }\n\
                        scrape_configs: [{ job_name: defib, static_configs: [{ targets: ['127.0.0.1:9870'] }] }]\n";
         std::fs::write(&file, scrapes).unwrap();
-        let mut command = stage.lab.command_on_defib_host(Path::new("prometheus")).unwrap();
+        let mut command = e2e.lab.command_on_defib_host(Path::new("prometheus")).unwrap();
         command.arg(format!("--config.file={}", file.display())).arg(format!("--web.listen-address={LISTEN_ADDRESS}"));
         command.arg(format!("--storage.tsdb.path={}", dir.path().join("data").display()));
         let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
@@ -39,7 +39,7 @@ impl Prometheus {
     }
 
     /// Waits until every panel has data for the lab.
-    pub(crate) fn await_dashboard_data(&self, stage: &E2eContext) {
+    pub(crate) fn await_grafana_panel_data(&self, e2e: &E2eContext) {
         let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
         let panels = dashboard["panels"].as_array().unwrap().iter();
         let targets = panels.flat_map(|panel| panel["targets"].as_array().into_iter().flatten());
@@ -47,12 +47,12 @@ impl Prometheus {
         assert!(queries.len() >= 6, "{queries:?}");
         for query in queries {
             let query = query.replace("$cluster", "lab").replace("$__rate_interval", "5s");
-            wait_until(&format!("this has data: {query}"), Duration::from_secs(30), || self.has_data(stage, &query));
+            wait_until(&format!("this has data: {query}"), Duration::from_secs(30), || self.has_data(e2e, &query));
         }
     }
 
-    fn has_data(&self, stage: &E2eContext, query: &str) -> bool {
-        let mut promtool = stage.lab.command_on_defib_host(Path::new("promtool")).unwrap();
+    fn has_data(&self, e2e: &E2eContext, query: &str) -> bool {
+        let mut promtool = e2e.lab.command_on_defib_host(Path::new("promtool")).unwrap();
         promtool.args(["query", "range", "--format=json", "--step=1s"]);
         promtool.arg(format!("--start={}", self.started_s)).arg(format!("--end={}", now_s()));
         let output = promtool.arg(format!("http://{LISTEN_ADDRESS}")).arg(query).output().unwrap();

@@ -34,14 +34,14 @@ fn await_warm<T>(check: impl Fn() -> T, is_slow: impl Fn(&T) -> bool) -> T {
 /// Checks once, then monitors for minutes. `layers` has the expected cell of each layer's row in `check`. Returns the
 /// daemon, which still runs.
 pub(crate) fn assert_stays_healthy(
-    stage: &E2eContext,
+    e2e_context: &E2eContext,
     config: &TestConfig,
     layers: [(&str, &str); 3],
 ) -> DaemonProcess {
     let (code, report) =
-        await_warm(|| stage.run_check_json(config), |(_, report)| report.to_string().contains("/readyz takes"));
+        await_warm(|| e2e_context.run_check_json(config), |(_, report)| report.to_string().contains("/readyz takes"));
     assert_eq!((code, &report["state"]), (0, &"well".into()), "{report:#}");
-    let text = || String::from_utf8(stage.run_defib(config, &["check"]).stdout).unwrap();
+    let text = || String::from_utf8(e2e_context.run_defib(config, &["check"]).stdout).unwrap();
     let text = await_warm(text, |text| text.starts_with("! AT RISK") && text.contains("slow"));
     assert!(text.starts_with("✓ HEALTHY lab"), "{text}");
     for (layer, cell) in layers {
@@ -50,8 +50,8 @@ pub(crate) fn assert_stays_healthy(
     }
 
     let minutes = std::env::var("HEALTHY_MINUTES").map_or(DEFAULT_MINUTES, |minutes| minutes.parse().unwrap());
-    let daemon = stage.spawn_daemon(config);
-    let state = || stage.run_status_json(config)["state"].clone();
+    let daemon = e2e_context.spawn_daemon(config);
+    let state = || e2e_context.run_status_json(config)["state"].clone();
     wait_until("the cluster was judged", Duration::from_secs(60), || state() == "well");
     let since = Instant::now();
     while since.elapsed() < Duration::from_secs(minutes * 60) {
@@ -60,16 +60,17 @@ pub(crate) fn assert_stays_healthy(
         std::thread::sleep(Duration::from_secs(1));
     }
     assert_eq!(state(), "well");
-    assert_eq!(daemon.journal_intent_count(), 0);
+    assert_eq!(daemon.journaled_action_count(), 0);
     daemon
 }
 
 /// As on kubeadm, k3s or rke2: nobody listens at port 50000, and the configuration has no `talos`.
-pub(crate) fn stays_healthy_without_talos(stage: &E2eContext) {
+pub(crate) fn stays_healthy_without_talos(e2e_context: &E2eContext) {
     LabNode::CONTROL_PLANES
         .into_iter()
-        .for_each(|node| stage.lab.inject_fault(LabFault::CloseTalosPort(node)).unwrap());
-    let config = stage.write_config("no-talos", &[("    talos: { talosconfig: talosconfig, context: lab }\n", "")]);
+        .for_each(|node| e2e_context.lab.inject_fault(LabFault::CloseTalosPort(node)).unwrap());
+    let config =
+        e2e_context.write_config("no-talos", &[("    talos: { talosconfig: talosconfig, context: lab }\n", "")]);
     let layers = [("machine", "- not watched"), ("etcd", "✓ ok"), ("apiserver", "✓ ok")];
-    assert!(assert_stays_healthy(stage, &config, layers).terminate().success());
+    assert!(assert_stays_healthy(e2e_context, &config, layers).terminate().success());
 }

@@ -6,11 +6,13 @@
 #![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test says what went wrong by panicking")]
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a lab takes a while to come up, and a person waits")]
 
+mod api_fallback_traffic;
 mod browser;
 mod check;
 mod daemon;
 mod dashboard;
 mod defib_cpu_starvation;
+mod defib_host_isolation;
 mod drill;
 mod etcd_leader_transfer;
 mod etcd_member_replacement;
@@ -19,22 +21,20 @@ mod etcd_snapshot;
 mod fault_detection;
 mod grafana;
 mod healthy_cluster;
-mod isolation;
 mod lab_pool;
 mod load_balancer;
 mod metrics;
+mod official_talos_clients;
 mod operator_commands;
 mod playbooks;
 mod printed_commands;
 mod proxmox;
 mod reboot;
-mod reference_clients;
 mod support;
 mod talos;
 mod talos_client;
-mod talos_reference_node;
+mod talos_upstream_code_node;
 mod teardown;
-mod traffic;
 mod workers;
 
 use defib_lab::Lab;
@@ -48,7 +48,7 @@ type TestCase = (&'static str, fn(&E2eContext));
 const READ_ONLY: &[TestCase] = &[
     ("talos_client::reads_node_state", talos_client::reads_node_state),
     ("talos_client::reader_may_not_restart", talos_client::reader_may_not_restart),
-    ("talos_client::etcd_is_not_restarted", talos_client::etcd_is_not_restarted),
+    ("talos_client::etcd_restart_is_refused", talos_client::etcd_restart_is_refused),
     ("talos_client::rejects_foreign_certificate", talos_client::rejects_foreign_certificate),
     ("talos_client::reads_kubelet_log", talos_client::reads_kubelet_log),
     ("metrics::all_metrics_are_read", metrics::all_metrics_are_read),
@@ -63,7 +63,7 @@ const READ_ONLY: &[TestCase] = &[
 ];
 
 /// Waits for minutes with little CPU use, so it runs while real Talos boots, which needs a lot.
-const MOSTLY_IDLE: &[TestCase] = &[("drill::back_off", drill::back_off)];
+const MOSTLY_IDLE: &[TestCase] = &[("drill::apiserver_crash_loop_back_off", drill::apiserver_crash_loop_back_off)];
 
 /// The lab is healed before each. The order only saves time: the longest come first, and the manual reboot comes late,
 /// because a guard blocks reboots within five minutes of another machine's boot, and all machines boot when the lab
@@ -76,10 +76,10 @@ const DESTRUCTIVE: &[TestCase] = &[
     ("talos_client::disconnect_leaves_kubelet_stopped", talos_client::disconnect_leaves_kubelet_stopped),
     ("talos_client::reports_etcd_failures_through_talos", talos_client::reports_etcd_failures_through_talos),
     ("healthy_cluster::stays_healthy_without_talos", healthy_cluster::stays_healthy_without_talos),
-    ("reference_clients::talos_client_decodes_every_call", reference_clients::talos_client_decodes_every_call),
-    ("reference_clients::talosctl_commands", reference_clients::talosctl_commands),
-    ("reference_clients::initial_talosconfig_suffices", reference_clients::initial_talosconfig_suffices),
-    ("talos_reference_node::is_read_and_restarted", talos_reference_node::is_read_and_restarted),
+    ("official_talos_clients::talos_client_decodes_every_call", official_talos_clients::talos_client_decodes_every_call),
+    ("official_talos_clients::talosctl_commands", official_talos_clients::talosctl_commands),
+    ("official_talos_clients::initial_talosconfig_suffices", official_talos_clients::initial_talosconfig_suffices),
+    ("talos_upstream_code_node::probes_node_and_restarts_kubelet", talos_upstream_code_node::probes_node_and_restarts_kubelet),
     ("proxmox::tasks_affect_machine", proxmox::tasks_affect_machine),
     ("metrics::detects_clock_skew", metrics::detects_clock_skew),
     ("metrics::detects_cpu_steal", metrics::detects_cpu_steal),
@@ -91,8 +91,8 @@ const DESTRUCTIVE: &[TestCase] = &[
     ("fault_detection::detects_exit_and_hang", fault_detection::detects_exit_and_hang),
     ("operator_commands::recover_pause_and_resume", operator_commands::recover_pause_and_resume),
     ("dashboard::works_in_browser", dashboard::works_in_browser),
-    ("traffic::works_through_api_fallback", traffic::works_through_api_fallback),
-    ("isolation::reports_own_isolation", isolation::reports_own_isolation),
+    ("api_fallback_traffic::works_through_api_fallback", api_fallback_traffic::works_through_api_fallback),
+    ("defib_host_isolation::reports_own_isolation", defib_host_isolation::reports_own_isolation),
     ("playbooks::restarts_container_via_rpc", playbooks::restarts_container_via_rpc),
     ("playbooks::restarts_hung_apiserver", playbooks::restarts_hung_apiserver),
     ("playbooks::acts_with_talosconfig_only", playbooks::acts_with_talosconfig_only),
@@ -101,20 +101,20 @@ const DESTRUCTIVE: &[TestCase] = &[
     ("proxmox::resumes_paused_vm", proxmox::resumes_paused_vm),
     ("proxmox::restarts_crashed_vm", proxmox::restarts_crashed_vm),
     ("reboot::reboots_on_operator_request", reboot::reboots_on_operator_request),
-    ("teardown::cleans_up_after_killed_up", teardown::cleans_up_after_killed_up),
+    ("teardown::cleans_up_killed_lab_startup", teardown::cleans_up_killed_lab_startup),
 ];
 
 /// Cases that are timed to the second or saturate the CPUs. No other case runs at the same time.
 const EXCLUSIVE: &[TestCase] = &[
     ("drill::vip_lost", drill::vip_lost),
-    ("drill::host_starved", drill::host_starved),
-    ("drill::incident_a", drill::incident_a),
-    ("drill::incident_b", drill::incident_b),
+    ("drill::cpu_starved_by_host", drill::cpu_starved_by_host),
+    ("drill::cpu_starvation_and_frozen_machine", drill::cpu_starvation_and_frozen_machine),
+    ("drill::oom_outage", drill::oom_outage),
     ("defib_cpu_starvation::raises_no_false_findings", defib_cpu_starvation::raises_no_false_findings),
 ];
 
 /// Cases that occupy the machine for minutes. `make nightly` runs them, with `--ignored`.
-const NIGHTLY: &[&str] = &["drill::incident_a", "defib_cpu_starvation::raises_no_false_findings", "talos::long_drills"];
+const NIGHTLY: &[&str] = &["drill::cpu_starvation_and_frozen_machine", "defib_cpu_starvation::raises_no_false_findings", "talos::run_long_outage_tests"];
 
 /// On a lab whose etcd members write to the machine's disk. The other labs keep everything in memory, so that a busy
 /// disk is not mistaken for a fault.
@@ -126,7 +126,7 @@ const WITH_WORKERS: &[TestCase] =
 
 /// On real Talos nodes, which take minutes to come up. Each case has its own cluster.
 const ON_TALOS: &[TestCase] =
-    &[("talos::repairs_real_nodes", talos::repairs_real_nodes), ("talos::long_drills", talos::long_drills)];
+    &[("talos::repairs_real_nodes", talos::repairs_real_nodes), ("talos::run_long_outage_tests", talos::run_long_outage_tests)];
 
 /// Names the case that this process runs on the lab in `DEFIB_LAB`. If unset, the process runs all cases in child
 /// processes.
@@ -144,7 +144,7 @@ fn main() {
     }
     let mut arguments = Arguments::from_args();
     let is_skipped = !arguments.list && !defib_harness::has_root_or_skip();
-    let max_labs = if defib_harness::are_time_limits_checked() { 1 } else { LAB_COUNT };
+    let max_labs = if defib_harness::are_timing_assertions_enabled() { 1 } else { LAB_COUNT };
     let threads = arguments.test_threads.unwrap_or(LAB_COUNT).clamp(1, max_labs);
     arguments.test_threads = Some(threads);
     let labs = LabPool::new(threads);

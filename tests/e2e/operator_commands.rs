@@ -4,23 +4,23 @@ use std::time::Duration;
 
 use crate::support::{E2eContext, wait_until};
 
-pub(crate) fn recover_pause_and_resume(stage: &E2eContext) {
-    let config = stage.write_config("command", &[]);
+pub(crate) fn recover_pause_and_resume(e2e: &E2eContext) {
+    let config = e2e.write_config("command", &[]);
     let json = |arguments: &[&str]| {
-        let output = stage.run_defib(&config, arguments);
+        let output = e2e.run_defib(&config, arguments);
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         let value: serde_json::Value =
             serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
         (output.status.code().unwrap(), value)
     };
-    let before = stage.mutating_call_count();
+    let before = e2e.mutating_talos_call_count();
     let (code, result) = json(&["recover", "--dry-run", "--output", "json"]);
     assert_eq!((code, &result["result"]), (0, &"nothing-to-do".into()), "without a daemon: {result:#}");
 
-    let mut daemon = stage.spawn_daemon(&config);
+    let mut daemon = e2e.spawn_daemon(&config);
     wait_until("the daemon knows that all is well", Duration::from_secs(60), || {
-        stage.run_defib(&config, &["status"]).status.code() == Some(0)
+        e2e.run_defib(&config, &["status"]).status.code() == Some(0)
     });
     // On a busy machine the observations may be too stale to decide, which the command reports.
     let mut reply = (0, serde_json::Value::Null);
@@ -30,13 +30,13 @@ pub(crate) fn recover_pause_and_resume(stage: &E2eContext) {
     });
     let (code, result) = reply;
     assert_eq!((code, &result["result"]), (0, &"nothing-to-do".into()), "with a daemon: {result:#}");
-    assert_eq!(stage.run_defib(&config, &["pause", "--reason", "racks", "--for", "1h"]).status.code(), Some(0));
+    assert_eq!(e2e.run_defib(&config, &["pause", "--reason", "racks", "--for", "1h"]).status.code(), Some(0));
     let (_, status) = json(&["status", "--output", "json"]);
     assert_eq!(status["clusters"][0]["pauses"][0]["reason"], "racks");
-    assert_eq!(stage.run_defib(&config, &["resume"]).status.code(), Some(0));
+    assert_eq!(e2e.run_defib(&config, &["resume"]).status.code(), Some(0));
     let (_, status) = json(&["status", "--output", "json"]);
     assert_eq!(status["clusters"][0]["pauses"], serde_json::json!([]));
     assert!(daemon.terminate().success());
     assert_eq!(daemon.journal_records("command").len(), 2, "who paused and resumed is written down");
-    assert_eq!((daemon.journal_intent_count(), stage.mutating_call_count()), (0, before));
+    assert_eq!((daemon.journaled_action_count(), e2e.mutating_talos_call_count()), (0, before));
 }

@@ -18,9 +18,9 @@ async fn running_apiserver(talos: &TalosClient) -> Option<PodContainer> {
 
 /// Tests the RPC alone: the running container is stopped, and the kubelet creates another. A running kubelet is left
 /// alone.
-pub(crate) fn restarts_container_via_rpc(stage: &E2eContext) {
-    stage.run_on_defib_host(async || {
-        let talos = talos_client(stage, LabNode::Cp3, "lab");
+pub(crate) fn restarts_container_via_rpc(e2e: &E2eContext) {
+    e2e.run_on_defib_host(async || {
+        let talos = talos_client(e2e, LabNode::Cp3, "lab");
         let before = running_apiserver(&talos).await.unwrap();
         talos.restart_container(&before, talos_call_deadline(), Duration::from_secs(30)).await.unwrap();
         let started = std::time::Instant::now();
@@ -34,7 +34,7 @@ pub(crate) fn restarts_container_via_rpc(stage: &E2eContext) {
         let response = talos.start_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT).await.unwrap();
         assert!(response.contains("kubelet"), "{response}");
     });
-    let calls = stage.lab.read_talos_calls(LabNode::Cp3).unwrap();
+    let calls = e2e.lab.read_talos_calls(LabNode::Cp3).unwrap();
     let restart = calls.iter().rfind(|call| call.rpc == "Restart").unwrap();
     assert!(
         restart.is_mutating && restart.argument.starts_with("kube-system/kube-apiserver-cp3:kube-apiserver:"),
@@ -43,16 +43,16 @@ pub(crate) fn restarts_container_via_rpc(stage: &E2eContext) {
 }
 
 /// A hung API server is detected, Talos stops its container, and a new one serves.
-pub(crate) fn restarts_hung_apiserver(stage: &E2eContext) {
-    let config = stage.write_config(
+pub(crate) fn restarts_hung_apiserver(e2e: &E2eContext) {
+    let config = e2e.write_config(
         "restart-apiserver",
         &[("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm: [restart-apiserver]")],
     );
-    let mut daemon = stage.spawn_daemon(&config);
+    let mut daemon = e2e.spawn_daemon(&config);
     wait_until("the daemon watches", Duration::from_secs(30), || !daemon.journal_records("start").is_empty());
-    let prometheus = Prometheus::start(stage);
-    let before = stage.mutating_call_count();
-    stage.lab.inject_fault(LabFault::Hang(LabNode::Cp2, Some(LabComponent::KubeApiserver))).unwrap();
+    let prometheus = Prometheus::start(e2e);
+    let before = e2e.mutating_talos_call_count();
+    e2e.lab.inject_fault(LabFault::Hang(LabNode::Cp2, Some(LabComponent::KubeApiserver))).unwrap();
     wait_until("apiserver-hung is found", Duration::from_secs(60), || {
         daemon.has_node_finding_change("apiserver-hung", "cp2", "raised")
     });
@@ -60,33 +60,33 @@ pub(crate) fn restarts_hung_apiserver(stage: &E2eContext) {
         daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
     });
     assert_eq!(
-        (daemon.journal_intent_count(), stage.mutating_call_count() - before),
+        (daemon.journaled_action_count(), e2e.mutating_talos_call_count() - before),
         (1, 1),
         "one intent, one call that changes something"
     );
-    let calls = stage.lab.read_talos_calls(LabNode::Cp2).unwrap();
+    let calls = e2e.lab.read_talos_calls(LabNode::Cp2).unwrap();
     assert!(
         calls
             .iter()
             .rfind(|call| call.is_mutating)
             .is_some_and(|call| call.rpc == "Restart" && call.grpc_status == "OK")
     );
-    prometheus.await_dashboard_data(stage);
+    prometheus.await_grafana_panel_data(e2e);
     assert!(daemon.terminate().success());
 }
 
 /// Runs on the simulated machined, which logs the mutating calls.
-pub(crate) fn acts_with_talosconfig_only(stage: &E2eContext) {
-    let before = stage.mutating_call_count();
-    start_kubelet_with_talosconfig_only(stage);
-    assert_eq!(stage.mutating_call_count() - before, 2, "the restart that was left, and one start");
+pub(crate) fn acts_with_talosconfig_only(e2e: &E2eContext) {
+    let before = e2e.mutating_talos_call_count();
+    start_kubelet_with_talosconfig_only(e2e);
+    assert_eq!(e2e.mutating_talos_call_count() - before, 2, "the restart that was left, and one start");
 }
 
 /// defib has only a talosconfig, so Talos alone tells it the node's identity and that etcd serves without the node. It
 /// starts a kubelet that an interrupted restart left stopped.
-pub(crate) fn start_kubelet_with_talosconfig_only(stage: &E2eContext) {
-    leave_kubelet_stopped(stage, LabNode::Cp2);
-    let run = stage.lab.layout().run_dir();
+pub(crate) fn start_kubelet_with_talosconfig_only(e2e: &E2eContext) {
+    leave_kubelet_stopped(e2e, LabNode::Cp2);
+    let run = e2e.lab.layout().run_dir();
     let file = run.join("e2e-talos-alone.yaml");
     let journal = run.join("e2e-talos-alone");
     let playbooks = run.join("e2e-talos-alone-playbooks");
@@ -107,11 +107,11 @@ pub(crate) fn start_kubelet_with_talosconfig_only(stage: &E2eContext) {
          talos: {{ talosconfig: talosconfig, context: lab }}\n"
     );
     std::fs::write(&file, text).unwrap();
-    let mut daemon = stage.spawn_daemon(&TestConfig { config_file: file, journal_dir: journal });
+    let mut daemon = e2e.spawn_daemon(&TestConfig { config_file: file, journal_dir: journal });
     wait_until("the kubelet is started and stays", Duration::from_secs(180), || {
         daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
     });
-    assert_eq!(daemon.journal_intent_count(), 1);
+    assert_eq!(daemon.journaled_action_count(), 1);
     let decision = daemon.journal_records("decision");
     let quorum =
         decision[0].raw_body["passed"].as_array().unwrap().iter().find(|check| check["check"] == "quorum").unwrap();

@@ -12,7 +12,7 @@ use crate::support::E2eContext;
 use crate::talos_client::{TALOS_CALL_TIMEOUT, talos_client};
 
 /// On real Talos. Its containers have no time server, no scheduler and no watchdog.
-pub(crate) fn run_on_talos(stage: &E2eContext) {
+pub(crate) fn run_on_talos(e2e: &E2eContext) {
     let reads = [
         " logs ",
         " get ",
@@ -28,28 +28,24 @@ pub(crate) fn run_on_talos(stage: &E2eContext) {
         |line: &str| reads.iter().any(|fragment| line.contains(fragment)) || line.ends_with("service kubelet");
     // Only an unconfigured node responds to `--insecure`.
     run_commands(
-        stage,
-        |rule| rule.next_steps,
+        e2e,
+        |rule| rule.troubleshooting_steps,
         |line| is_read_only(line) && !line.contains("scheduler") && !line.contains("--insecure"),
     );
 }
 
 /// As on kubeadm. Here etcd is no container, and there is neither a scheduler nor a container of kube-vip.
-pub(crate) fn run_without_talos(stage: &E2eContext) {
+pub(crate) fn run_without_talos(e2e: &E2eContext) {
     let reads = ["crictl logs", "crictl ps", "etcdctl member list", "etcdctl endpoint", "kubectl ", "nc "];
     let absent = ["^etcd$", "scheduler", "kube-vip"];
     let wanted = |line: &str| {
         reads.iter().any(|fragment| line.starts_with(fragment)) && !absent.iter().any(|name| line.contains(name))
     };
-    run_commands(stage, |rule| rule.kubeadm_steps, wanted);
+    run_commands(e2e, |rule| rule.kubeadm_next_steps, wanted);
 }
 
-fn run_commands(
-    stage: &E2eContext,
-    steps: fn(&DiagnosisRule) -> &'static [&'static str],
-    wanted: impl Fn(&str) -> bool,
-) {
-    let layout = stage.lab.layout();
+fn run_commands(e2e: &E2eContext, steps: fn(&DiagnosisRule) -> &'static [&'static str], wanted: impl Fn(&str) -> bool) {
+    let layout = e2e.lab.layout();
     let node_addresses = LabNode::CONTROL_PLANES.map(|node| node.address().to_string());
     let first_address = Some(node_addresses[0].as_str());
     let addresses = node_addresses.join(",");
@@ -63,8 +59,8 @@ fn run_commands(
         vip: Some(&vip),
         ..TemplateVars::default()
     };
-    let containers = stage.run_on_defib_host(async || {
-        talos_client(stage, LabNode::Cp1, "reader").kube_system_containers(TALOS_CALL_TIMEOUT).await.unwrap()
+    let containers = e2e.run_on_defib_host(async || {
+        talos_client(e2e, LabNode::Cp1, "reader").kube_system_containers(TALOS_CALL_TIMEOUT).await.unwrap()
     });
     let container =
         containers.iter().find(|container| container.name == "kube-apiserver" && container.is_running).unwrap();
@@ -82,7 +78,7 @@ fn run_commands(
     let clients = defib_lab::provide_kubernetes_and_etcd_clis(&|_| {}).unwrap();
     let dirs: Vec<_> = clients.iter().map(|client| client.path.with_file_name("").display().to_string()).collect();
     for line in lines {
-        let mut shell = stage.lab.command_on_defib_host(Path::new("/bin/bash")).unwrap();
+        let mut shell = e2e.lab.command_on_defib_host(Path::new("/bin/bash")).unwrap();
         shell.args(["-o", "pipefail", "-c", line]);
         shell.env("PATH", format!("{}:{}:/usr/bin:/bin", dirs.join(":"), layout.binary_symlink("").display()));
         shell.envs([

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use defib_lab::layout::LabHypervisorHost;
 use defib_lab::proxmox::{HypervisorFault, LAB_API_TOKENS};
-use defib_lab::{LabFault, LabNode, ProvidedBinary, provide_proxmox_clients, status};
+use defib_lab::{AvailableLabBinary, LabFault, LabNode, fetch_or_build_proxmox_clients, status};
 use serde_json::{Value, json};
 
-use crate::reference_clients;
+use crate::official_talos_clients;
 use crate::support::{E2eContext, TestConfig, wait_until};
 
 /// The time for a restarted machine to serve again.
@@ -21,18 +21,18 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// A proxmoxer call: method, path and parameters. A `post` starts a task, whose end is awaited.
 type ProxmoxCall<'a> = (&'a str, String, Value);
 
-fn call_proxmox(stage: &E2eContext, calls: &[ProxmoxCall<'_>]) -> Vec<Value> {
-    static CLIENTS: OnceLock<Vec<ProvidedBinary>> = OnceLock::new();
+fn call_proxmox(e2e: &E2eContext, calls: &[ProxmoxCall<'_>]) -> Vec<Value> {
+    static CLIENTS: OnceLock<Vec<AvailableLabBinary>> = OnceLock::new();
     // `make test-lab` has already fetched them, but these tests may also be run alone.
-    let clients = CLIENTS.get_or_init(|| provide_proxmox_clients(&|line| eprintln!("lab: {line}")).unwrap());
+    let clients = CLIENTS.get_or_init(|| fetch_or_build_proxmox_clients(&|line| eprintln!("lab: {line}")).unwrap());
     let tokens: Value = LAB_API_TOKENS.into_iter().map(|(name, secret, _)| (name.to_owned(), json!(secret))).collect();
     let calls = calls.iter().map(|(method, path, parameters)| {
         json!({ "address": LabHypervisorHost::Pve2.address().to_string(), "token": "defib@pve!act", "method": method, "path": path,
             "parameters": parameters, "wait": *method == "post" })
     });
-    let ca = stage.lab.layout().certificate_file("pve-root-ca");
+    let ca = e2e.lab.layout().certificate_file("pve-root-ca");
     let request = json!({ "ca": ca, "tokens": tokens, "calls": calls.collect::<Value>() });
-    let mut command = stage.lab.command_on_defib_host("python3".as_ref()).unwrap();
+    let mut command = e2e.lab.command_on_defib_host("python3".as_ref()).unwrap();
     command
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab/programs/pypi/ask.py"))
         .env("PYTHONPATH", &clients[1].path);
@@ -47,21 +47,21 @@ fn vm_path(node: LabNode, suffix: &str) -> String {
     format!("nodes/pve1/qemu/{}/{suffix}", node.vm_id())
 }
 
-fn vm_status(stage: &E2eContext, node: LabNode) -> Value {
-    call_proxmox(stage, &[("get", vm_path(node, "status/current"), json!({}))])[0]["data"].clone()
+fn vm_status(e2e: &E2eContext, node: LabNode) -> Value {
+    call_proxmox(e2e, &[("get", vm_path(node, "status/current"), json!({}))])[0]["data"].clone()
 }
 
 /// Gives the control planes the share that lets them work beside noisy neighbours.
-pub(crate) fn prioritise_control_planes(stage: &E2eContext) {
+pub(crate) fn raise_control_plane_cpu_weight(e2e: &E2eContext) {
     call_proxmox(
-        stage,
+        e2e,
         &LabNode::CONTROL_PLANES.map(|node| ("put", vm_path(node, "config"), json!({ "cpuunits": 1024 }))),
     );
 }
 
 /// How many API servers are ready.
-fn ready_apiservers(stage: &E2eContext) -> usize {
-    status::collect_lab_status(&stage.lab).unwrap().nodes.iter().filter(|node| node.readyz_result == "200").count()
+fn ready_apiservers(e2e: &E2eContext) -> usize {
+    status::collect_lab_status(&e2e.lab).unwrap().nodes.iter().filter(|node| node.readyz_result == "200").count()
 }
 
 /// Returns the configuration edits that make defib probe the hypervisor. They set the VM IDs, because a lab kubelet
@@ -84,13 +84,13 @@ pub(crate) fn hypervisor_config_edits() -> Vec<(String, String)> {
 /// Builds a configuration with the hypervisor and one shipped playbook, whose waits are shortened from minutes to
 /// seconds.
 fn playbook_config(
-    stage: &E2eContext,
+    e2e: &E2eContext,
     playbook: &str,
     playbook_edits: &[(&str, &str)],
     changes: &[(&str, &str)],
 ) -> TestConfig {
     let dir = format!("e2e-{playbook}-playbooks");
-    let file = stage.lab.layout().run_dir().join(&dir).join(format!("{playbook}.yaml"));
+    let file = e2e.lab.layout().run_dir().join(&dir).join(format!("{playbook}.yaml"));
     std::fs::create_dir_all(file.parent().unwrap()).unwrap();
     let shipped = defib_config::playbook::builtin_playbook_yaml(playbook).unwrap().to_owned();
     let edited = playbook_edits.iter().fold(shipped, |text, (from, to)| {
@@ -104,85 +104,85 @@ fn playbook_config(
     let mut edits: Vec<(&str, &str)> = hypervisor_edits.iter().map(|(from, to)| (from.as_str(), to.as_str())).collect();
     edits.push((listen, &listens));
     edits.extend(changes);
-    stage.write_config(playbook, &edits)
+    e2e.write_config(playbook, &edits)
 }
 
 /// Waits until defib has observed the node's VM running and matched it to the node by its UUID.
-fn await_vm_observed(stage: &E2eContext, config: &TestConfig, node: LabNode) {
+fn await_vm_observed(e2e: &E2eContext, config: &TestConfig, node: LabNode) {
     wait_until("defib has seen the machine run", TIMEOUT, || {
-        let stdout = stage.run_defib(config, &["status", "--output", "json"]).stdout;
+        let stdout = e2e.run_defib(config, &["status", "--output", "json"]).stdout;
         let states: Value = serde_json::from_slice(&stdout).unwrap_or_default();
         states["clusters"][0]["figures"][node.name()]["vm"] == node.vm_id()
     });
 }
 
 /// A paused VM is resumed on an operator's request.
-pub(crate) fn resumes_paused_vm(stage: &E2eContext) {
-    let config = playbook_config(stage, "resume-vm", &[("for: 5m", "for: 5s")], &[]);
-    let mut daemon = stage.spawn_daemon(&config);
+pub(crate) fn resumes_paused_vm(e2e: &E2eContext) {
+    let config = playbook_config(e2e, "resume-vm", &[("for: 5m", "for: 5s")], &[]);
+    let mut daemon = e2e.spawn_daemon(&config);
     let node = LabNode::Cp3;
-    await_vm_observed(stage, &config, node);
-    stage.lab.inject_fault(LabFault::Hypervisor(HypervisorFault::PauseVm, Some(node))).unwrap();
+    await_vm_observed(e2e, &config, node);
+    e2e.lab.inject_fault(LabFault::Hypervisor(HypervisorFault::PauseVm, Some(node))).unwrap();
     // A guard waits for five minutes after any machine has booted.
     let line = "recover --playbook resume-vm --node cp3 --yes --confirm cp3 --wait 6m --output json";
-    let output = stage.run_defib(&config, &line.split(' ').collect::<Vec<_>>());
+    let output = e2e.run_defib(&config, &line.split(' ').collect::<Vec<_>>());
     let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{stdout}{stderr}");
-    assert_eq!(vm_status(stage, node)["qmpstatus"], "running");
-    wait_until("every API server is ready", TIMEOUT, || ready_apiservers(stage) == LabNode::CONTROL_PLANES.len());
+    assert_eq!(vm_status(e2e, node)["qmpstatus"], "running");
+    wait_until("every API server is ready", TIMEOUT, || ready_apiservers(e2e) == LabNode::CONTROL_PLANES.len());
     assert!(daemon.terminate().success());
 }
 
 /// defib starts a crashed VM by itself. It observed the VM running, so it knows that nobody stopped it.
-pub(crate) fn restarts_crashed_vm(stage: &E2eContext) {
+pub(crate) fn restarts_crashed_vm(e2e: &E2eContext) {
     let playbook_edits = [("for: 2m", "for: 5s"), ("veto: 60s", "veto: 2s")];
     let config_edits = [("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm-unproven: [revive-vm]")];
-    let config = playbook_config(stage, "revive-vm", &playbook_edits, &config_edits);
-    let mut daemon = stage.spawn_daemon(&config);
+    let config = playbook_config(e2e, "revive-vm", &playbook_edits, &config_edits);
+    let mut daemon = e2e.spawn_daemon(&config);
     let node = LabNode::Cp3;
-    await_vm_observed(stage, &config, node);
-    let before = vm_status(stage, node)["pid"].clone();
-    stage.lab.inject_fault(LabFault::Hypervisor(HypervisorFault::KillQemu, Some(node))).unwrap();
+    await_vm_observed(e2e, &config, node);
+    let before = vm_status(e2e, node)["pid"].clone();
+    e2e.lab.inject_fault(LabFault::Hypervisor(HypervisorFault::KillQemu, Some(node))).unwrap();
     // A guard waits for five minutes after any machine has booted.
     wait_until("defib starts it", Duration::from_secs(8 * 60), || {
         daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
     });
-    assert_eq!(daemon.journal_intent_count(), 1);
-    assert_ne!(vm_status(stage, node)["pid"], before, "its process is another one");
-    wait_until("every API server is ready", TIMEOUT, || ready_apiservers(stage) == LabNode::CONTROL_PLANES.len());
+    assert_eq!(daemon.journaled_action_count(), 1);
+    assert_ne!(vm_status(e2e, node)["pid"], before, "its process is another one");
+    wait_until("every API server is ready", TIMEOUT, || ready_apiservers(e2e) == LabNode::CONTROL_PLANES.len());
     assert!(daemon.terminate().success());
 }
 
 /// Checks the effects of Proxmox tasks from inside the machine.
-pub(crate) fn tasks_affect_machine(stage: &E2eContext) {
+pub(crate) fn tasks_affect_machine(e2e: &E2eContext) {
     let node = LabNode::Cp3;
     let act = |operation: &str| {
         let response =
-            call_proxmox(stage, &[("post", vm_path(node, &format!("status/{operation}")), json!({}))]).remove(0);
+            call_proxmox(e2e, &[("post", vm_path(node, &format!("status/{operation}")), json!({}))]).remove(0);
         assert_eq!(response["task"]["exitstatus"], "OK", "{operation}: {response:#}");
     };
     let talos = |method: &str, request: Value| {
         let call = json!({ "method": method, "request": request });
-        reference_clients::call_talos(stage, "reader", node, &[call]).remove(0)
+        official_talos_clients::call_talos(e2e, "reader", node, &[call]).remove(0)
     };
     let uuid =
         json!({ "namespace": "hardware", "type": "SystemInformations.hardware.talos.dev", "id": "systeminformation" });
     let reported_uuid = talos("cosi.resource.State/Get", uuid)["resource"]["uuid"].as_str().unwrap().to_owned();
-    let config = call_proxmox(stage, &[("get", vm_path(node, "config"), json!({}))]).remove(0);
+    let config = call_proxmox(e2e, &[("get", vm_path(node, "config"), json!({}))]).remove(0);
     assert_eq!(config["data"]["smbios1"], format!("uuid={reported_uuid}"));
 
     let boot_time =
         || talos("machine.MachineService/SystemStat", json!({}))["messages"][0]["messages"][0]["boot_time"].clone();
     let before = boot_time();
-    let process = vm_status(stage, node)["pid"].clone();
+    let process = vm_status(e2e, node)["pid"].clone();
     act("reset");
     wait_until("the machine boots anew", TIMEOUT, || boot_time().is_string() && boot_time() != before);
-    assert_eq!(vm_status(stage, node)["pid"], process, "its process is the same");
+    assert_eq!(vm_status(e2e, node)["pid"], process, "its process is the same");
 
     act("stop");
-    assert!(!stage.lab.is_component_running(node, defib_lab::LabComponent::Machined));
+    assert!(!e2e.lab.is_component_running(node, defib_lab::LabComponent::Machined));
     act("start");
-    wait_until("every API server is ready", TIMEOUT, || ready_apiservers(stage) == LabNode::CONTROL_PLANES.len());
-    assert_ne!(vm_status(stage, node)["pid"], process, "its process is another one");
+    wait_until("every API server is ready", TIMEOUT, || ready_apiservers(e2e) == LabNode::CONTROL_PLANES.len());
+    assert_ne!(vm_status(e2e, node)["pid"], process, "its process is another one");
 }

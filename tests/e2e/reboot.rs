@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use defib_clusters::client::talos::TalosActionError;
 use defib_engine::action::RebootMode;
-use defib_engine::observation::UnknownCause;
+use defib_engine::observation::UnknownStateCause;
 use defib_lab::LabNode;
 use defib_lab::fault::{LabFault, LabFaultKind};
 use defib_transport::ProbeError;
@@ -30,48 +30,51 @@ on-failure: notify
 ";
 
 /// When each node booted, in seconds since 1970.
-fn boot_times(stage: &E2eContext) -> Vec<u64> {
-    stage.run_on_defib_host(async || {
+fn boot_times(e2e: &E2eContext) -> Vec<u64> {
+    e2e.run_on_defib_host(async || {
         let mut times = Vec::new();
         for node in LabNode::CONTROL_PLANES {
-            times.push(machine_metrics(stage, node).await.boot_time_s);
+            times.push(machine_metrics(e2e, node).await.boot_time_s);
         }
         times
     })
 }
 
 /// The reboot calls that a node has received, as (mode, role, response).
-fn reboot_calls(stage: &E2eContext, node: LabNode) -> Vec<(String, String, String)> {
-    let calls = stage.lab.read_talos_calls(node).unwrap().into_iter().filter(|call| call.rpc == "Reboot");
+fn reboot_calls(e2e: &E2eContext, node: LabNode) -> Vec<(String, String, String)> {
+    let calls = e2e.lab.read_talos_calls(node).unwrap().into_iter().filter(|call| call.rpc == "Reboot");
     calls.map(|call| (call.argument, call.caller_roles, call.grpc_status)).collect()
 }
 
-pub(crate) fn reboots_via_rpc(stage: &E2eContext) {
+pub(crate) fn reboots_via_rpc(e2e: &E2eContext) {
     let node = LabNode::Cp2;
-    let before = boot_times(stage);
-    let earlier = reboot_calls(stage, node).len();
-    stage.run_on_defib_host(async || {
-        let error = talos_client(stage, node, "reader")
+    let before = boot_times(e2e);
+    let earlier = reboot_calls(e2e, node).len();
+    e2e.run_on_defib_host(async || {
+        let error = talos_client(e2e, node, "reader")
             .reboot(RebootMode::Default, talos_call_deadline(), TALOS_CALL_TIMEOUT)
             .await
             .unwrap_err();
         assert!(
-            matches!(&error, TalosActionError::Refused(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_)))),
+            matches!(
+                &error,
+                TalosActionError::Refused(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_)))
+            ),
             "{error:?}"
         );
-        let actor = talos_client(stage, node, "lab")
+        let actor = talos_client(e2e, node, "lab")
             .reboot(RebootMode::Powercycle, talos_call_deadline(), TALOS_CALL_TIMEOUT)
             .await
             .unwrap();
         assert!(!actor.is_empty());
     });
-    let received = reboot_calls(stage, node).split_off(earlier);
+    let received = reboot_calls(e2e, node).split_off(earlier);
     let modes_and_roles: Vec<_> = received.iter().map(|(mode, role, _)| (mode.as_str(), role.as_str())).collect();
     assert_eq!(modes_and_roles, [("DEFAULT", "os:reader"), ("POWERCYCLE", "os:operator")]);
     assert!(received[0].2.contains("not authorized") && received[1].2 == "OK", "{received:?}");
     wait_until("the machine has booted and its services run", RECOVERY_TIMEOUT, || {
-        stage.run_on_defib_host(async || {
-            let talos = talos_client(stage, node, "reader");
+        e2e.run_on_defib_host(async || {
+            let talos = talos_client(e2e, node, "reader");
             let (Ok(machine), Ok(services)) =
                 (talos.machine_metrics(TALOS_CALL_TIMEOUT).await, talos.services(TALOS_CALL_TIMEOUT).await)
             else {
@@ -82,49 +85,49 @@ pub(crate) fn reboots_via_rpc(stage: &E2eContext) {
             machine.boot_time_s > before[1] && ["cri", "etcd", "kubelet"].into_iter().all(is_running)
         })
     });
-    stage.heal_lab();
-    let after = boot_times(stage);
+    e2e.heal_lab();
+    let after = boot_times(e2e);
     assert_eq!((after[0], after[2]), (before[0], before[2]), "the others went on");
 }
 
-pub(crate) fn reboots_on_operator_request(stage: &E2eContext) {
+pub(crate) fn reboots_on_operator_request(e2e: &E2eContext) {
     let node = LabNode::Cp3;
-    let dir = stage.lab.layout().run_dir().join("e2e-playbooks");
+    let dir = e2e.lab.layout().run_dir().join("e2e-playbooks");
     std::fs::create_dir_all(&dir).unwrap();
     std::fs::write(dir.join("reboot-hung-etcd.yaml"), PLAYBOOK).unwrap();
     let listen = "listen: 127.0.0.1:9870\n";
-    let config = stage.write_config("reboot", &[(listen, &format!("{listen}playbooks: e2e-playbooks\n"))]);
-    let before = boot_times(stage);
-    let calls_before = LabNode::CONTROL_PLANES.map(|node| reboot_calls(stage, node).len());
-    let changes = stage.mutating_call_count();
+    let config = e2e.write_config("reboot", &[(listen, &format!("{listen}playbooks: e2e-playbooks\n"))]);
+    let before = boot_times(e2e);
+    let calls_before = LabNode::CONTROL_PLANES.map(|node| reboot_calls(e2e, node).len());
+    let mutating_calls_before = e2e.mutating_talos_call_count();
 
     let fault: LabFaultKind = "hang-etcd".parse().unwrap();
     let fault: LabFault = fault.to_fault_on_node(Some(node)).unwrap();
-    stage.lab.inject_fault(fault).unwrap();
+    e2e.lab.inject_fault(fault).unwrap();
     // One source of evidence is not enough to take a machine down, and machined checks its etcd every 20 s.
     wait_until("the node's own Talos calls its etcd unhealthy", RECOVERY_TIMEOUT, || {
         let services =
-            stage.run_on_defib_host(async || talos_client(stage, node, "reader").services(TALOS_CALL_TIMEOUT).await);
+            e2e.run_on_defib_host(async || talos_client(e2e, node, "reader").services(TALOS_CALL_TIMEOUT).await);
         services.is_ok_and(|services| services.etcd().is_some_and(|etcd| etcd.is_healthy == Some(false)))
     });
     // A guard blocks while any machine has booted within five minutes; the command then waits.
     let line = "recover --playbook reboot-hung-etcd --node cp3 --yes --confirm cp3 --wait 6m --output json";
-    let output = stage.run_defib(&config, &line.split(' ').collect::<Vec<_>>());
+    let output = e2e.run_defib(&config, &line.split(' ').collect::<Vec<_>>());
     let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
     let result: serde_json::Value =
         serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
     assert_eq!((output.status.code(), &result["result"]), (Some(0), &"recovered".into()), "{result:#}\n{stderr}");
 
-    let after = boot_times(stage);
+    let after = boot_times(e2e);
     assert_eq!((after[0], after[1]), (before[0], before[1]), "the others went on");
     assert!(after[2] > before[2], "{before:?} {after:?}");
     let new_calls: Vec<usize> = LabNode::CONTROL_PLANES
         .iter()
         .zip(calls_before)
-        .map(|(node, old)| reboot_calls(stage, *node).len() - old)
+        .map(|(node, old)| reboot_calls(e2e, *node).len() - old)
         .collect();
     assert_eq!(new_calls, [0, 0, 1], "one machine was rebooted, once");
-    assert_eq!(reboot_calls(stage, node).last().unwrap().0, "POWERCYCLE");
-    assert_eq!(stage.mutating_call_count(), changes + 1, "and nothing else was done");
+    assert_eq!(reboot_calls(e2e, node).last().unwrap().0, "POWERCYCLE");
+    assert_eq!(e2e.mutating_talos_call_count(), mutating_calls_before + 1, "and nothing else was done");
 }

@@ -18,13 +18,13 @@ pub(crate) struct E2eContext {
 impl E2eContext {
     /// Heals the lab, so that it serves and nothing in it is broken.
     pub(crate) fn heal_lab(&self) {
-        self.lab.heal().expect("the lab heals");
+        self.lab.clear_faults_and_recover().expect("the lab heals");
     }
 
     /// Writes a copy of the lab's configuration, with its own journal and these replacements.
     pub(crate) fn write_config(&self, name: &str, edits: &[(&str, &str)]) -> TestConfig {
         let layout = self.lab.layout();
-        let mut text = std::fs::read_to_string(layout.observe_config_file()).unwrap();
+        let mut text = std::fs::read_to_string(layout.observe_mode_config_file()).unwrap();
         let journal = layout.run_dir().join(format!("e2e-{name}"));
         let _ = std::fs::remove_dir_all(&journal);
         let _ = std::fs::remove_file(journal.with_extension("mark"));
@@ -32,7 +32,7 @@ impl E2eContext {
             assert!(text.contains(from), "the lab's configuration has no {from:?}:\n{text}");
             text = text.replace(from, to);
         }
-        let file = layout.observe_config_file().with_file_name(format!("e2e-{name}.yaml"));
+        let file = layout.observe_mode_config_file().with_file_name(format!("e2e-{name}.yaml"));
         std::fs::write(&file, text).unwrap();
         let journal = file.with_file_name(format!("e2e-{name}"));
         TestConfig { config_file: file, journal_dir: journal }
@@ -72,7 +72,7 @@ impl E2eContext {
     }
 
     /// Counts the mutating calls to all machineds since the lab came up.
-    pub(crate) fn mutating_call_count(&self) -> usize {
+    pub(crate) fn mutating_talos_call_count(&self) -> usize {
         let calls = |node| self.lab.read_talos_calls(node).unwrap().into_iter().filter(|call| call.is_mutating).count();
         LabNode::CONTROL_PLANES.into_iter().map(calls).sum()
     }
@@ -110,8 +110,8 @@ impl DaemonProcess {
         read().map(|page| page.rows).unwrap_or_default()
     }
 
-    pub(crate) fn journal_intent_count(&self) -> usize {
-        JournalReader::open(&self.journal).unwrap().recent_intents(1000).unwrap().rows.len()
+    pub(crate) fn journaled_action_count(&self) -> usize {
+        JournalReader::open(&self.journal).unwrap().recent_step_intents(1000).unwrap().rows.len()
     }
 
     /// Whether the finding was `raised` or `cleared` (see `change`) at least once.

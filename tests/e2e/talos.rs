@@ -17,38 +17,38 @@ const MAX_CALLS_PER_MINUTE: usize = 20;
 /// The configuration edit that makes defib receive logs on every address of its host.
 const RECEIVE_LOGS: (&str, &str) = ("\nclusters:", "\nlogs: { listen: \"0.0.0.0:6050\" }\nclusters:");
 
-pub(crate) fn repairs_real_nodes(stage: &E2eContext) {
+pub(crate) fn repairs_real_nodes(e2e: &E2eContext) {
     let layers = [("machine", "✓ ok"), ("etcd", "✓ ok"), ("apiserver", "✓ ok")];
-    let config = stage.write_config("real-talos", &[RECEIVE_LOGS]);
-    apply_log_patch(stage, &config);
-    let mut daemon = assert_stays_healthy(stage, &config, layers);
-    check_logs_arrive(stage, &config);
+    let config = e2e.write_config("real-talos", &[RECEIVE_LOGS]);
+    apply_log_patch(e2e, &config);
+    let mut daemon = assert_stays_healthy(e2e, &config, layers);
+    check_logs_arrive(e2e, &config);
     // On a busy machine a health check fails occasionally, and defib correctly probes more often for a while.
     wait_until("a node had a minute of few calls", TIMEOUT, || {
         LabNode::CONTROL_PLANES
             .into_iter()
-            .filter_map(|node| fewest_calls(stage, node))
+            .filter_map(|node| min_talos_calls_per_minute(e2e, node))
             .any(|calls| calls <= MAX_CALLS_PER_MINUTE)
     });
     assert!(daemon.terminate().success());
-    check_worker_queries(stage);
-    printed_commands::run_on_talos(stage);
-    talos_client::watch_reports_exited_container(stage);
-    check_vip_leaves_dead_apiserver(stage);
-    playbooks::start_kubelet_with_talosconfig_only(stage);
+    check_worker_queries(e2e);
+    printed_commands::run_on_talos(e2e);
+    talos_client::watch_reports_exited_container(e2e);
+    check_vip_leaves_dead_apiserver(e2e);
+    playbooks::start_kubelet_with_talosconfig_only(e2e);
 }
 
 /// Real Talos lets a reader run the queries that defib sends to a worker through a control plane node. talosctl gives
 /// the same result.
-fn check_worker_queries(stage: &E2eContext) {
+fn check_worker_queries(e2e: &E2eContext) {
     let by_talosctl = || {
-        let record = stage.lab.talosctl(LabNode::Cp3, &["get", "nodestatus", "cp3", "-o", "json"]).unwrap();
+        let record = e2e.lab.talosctl(LabNode::Cp3, &["get", "nodestatus", "cp3", "-o", "json"]).unwrap();
         serde_json::from_str::<serde_json::Value>(&record).unwrap()["metadata"]["version"].as_u64()
     };
     let before = by_talosctl();
-    let version = stage.run_on_defib_host(async || {
+    let version = e2e.run_on_defib_host(async || {
         let talos =
-            talos_client::talos_client(stage, LabNode::Cp1, "reader").with_proxy_target(LabNode::Cp3.address().into());
+            talos_client::talos_client(e2e, LabNode::Cp1, "reader").with_proxy_target(LabNode::Cp3.address().into());
         assert_eq!(talos.machine_identity(talos_client::TALOS_CALL_TIMEOUT).await.unwrap().host_name, "cp3");
         let (total, available) = talos.total_and_available_memory(talos_client::TALOS_CALL_TIMEOUT).await.unwrap();
         assert!(0 < available && available < total, "{available} of {total}");
@@ -58,16 +58,16 @@ fn check_worker_queries(stage: &E2eContext) {
     assert!(before.is_some() && (before..=by_talosctl()).contains(&version), "{before:?}, {version:?}");
 }
 
-fn stdout_of(stage: &E2eContext, config: &TestConfig, arguments: &[&str]) -> String {
-    String::from_utf8(stage.run_defib(config, arguments).stdout).unwrap()
+fn stdout_of(e2e: &E2eContext, config: &TestConfig, arguments: &[&str]) -> String {
+    String::from_utf8(e2e.run_defib(config, arguments).stdout).unwrap()
 }
 
 /// Runs the command that `defib audit` prints in a shell, with the administrator's talosconfig.
-fn apply_log_patch(stage: &E2eContext, config: &TestConfig) {
-    let audit = stdout_of(stage, config, &["audit"]);
-    let layout = stage.lab.layout();
+fn apply_log_patch(e2e: &E2eContext, config: &TestConfig) {
+    let audit = stdout_of(e2e, config, &["audit"]);
+    let layout = e2e.lab.layout();
     let line = audit.lines().find(|line| line.contains("KmsgLogConfig")).unwrap_or_else(|| panic!("{audit}"));
-    let mut shell = stage.lab.command_on_defib_host(Path::new("/bin/bash")).unwrap();
+    let mut shell = e2e.lab.command_on_defib_host(Path::new("/bin/bash")).unwrap();
     shell.args(["-c", &format!("{line} --context admin")]);
     shell.env("PATH", format!("{}:/usr/bin:/bin", layout.binary_symlink("").display()));
     let output = shell.env("TALOSCONFIG", layout.talosconfig_file()).env("HOME", layout.run_dir()).output().unwrap();
@@ -78,24 +78,24 @@ fn apply_log_patch(stage: &E2eContext, config: &TestConfig) {
 }
 
 /// In containers, the kernel's log is the host's. Each node still sends it itself.
-fn check_logs_arrive(stage: &E2eContext, config: &TestConfig) {
+fn check_logs_arrive(e2e: &E2eContext, config: &TestConfig) {
     for node in LabNode::CONTROL_PLANES {
         for service in ["kernel", "kubelet", "etcd"] {
             wait_until(&format!("a line of {service} came from {}", node.name()), TIMEOUT, || {
                 let lines =
-                    stdout_of(stage, config, &["logs", node.name(), "--since", "1h", "--grep", service, "-o", "json"]);
+                    stdout_of(e2e, config, &["logs", node.name(), "--since", "1h", "--grep", service, "-o", "json"]);
                 lines.contains(&format!("\"service\":\"{service}\""))
             });
         }
     }
-    let senders = stdout_of(stage, config, &["logs"]);
+    let senders = stdout_of(e2e, config, &["logs"]);
     assert!(!senders.contains("(unknown)"), "{senders}");
-    assert!(!stdout_of(stage, config, &["audit"]).contains("logs-not-shipped"));
+    assert!(!stdout_of(e2e, config, &["audit"]).contains("logs-not-shipped"));
 }
 
 /// The fewest calls of defib within any whole minute, by Talos's own log.
-fn fewest_calls(stage: &E2eContext, node: LabNode) -> Option<usize> {
-    let log = stage.lab.talosctl(node, &["logs", "apid"]).unwrap();
+fn min_talos_calls_per_minute(e2e: &E2eContext, node: LabNode) -> Option<usize> {
+    let log = e2e.lab.talosctl(node, &["logs", "apid"]).unwrap();
     // `192.0.2.1: 2026/12/25 03:00:00.123456 log.go:94: OK [/machine.MachineService/Memory] …`
     let time = |line: &str| {
         let time: Vec<&str> = line.split(' ').skip(1).take(2).collect();
@@ -111,56 +111,56 @@ fn fewest_calls(stage: &E2eContext, node: LabNode) -> Option<usize> {
 }
 
 /// Returns the node that holds the VIP; `None` while it moves.
-fn vip_holder(stage: &E2eContext) -> Option<LabNode> {
-    let holders = status::collect_lab_status(&stage.lab).unwrap().vip_holders;
+fn vip_holder(e2e: &E2eContext) -> Option<LabNode> {
+    let holders = status::collect_lab_status(&e2e.lab).unwrap().vip_holders;
     holders.first().filter(|_| holders.len() == 1).and_then(|name| name.parse().ok())
 }
 
 /// Talos's election ignores the API server: while the holder's API server is in back-off, nobody reaches the API,
 /// although two others are ready. defib makes the holder release the VIP, and changes nothing else.
-fn check_vip_leaves_dead_apiserver(stage: &E2eContext) {
+fn check_vip_leaves_dead_apiserver(e2e: &E2eContext) {
     let edits = [("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm: [release-vip]"), RECEIVE_LOGS];
-    let config = stage.write_config("release-vip", &edits);
-    let mut daemon = stage.spawn_daemon(&config);
+    let config = e2e.write_config("release-vip", &edits);
+    let mut daemon = e2e.spawn_daemon(&config);
     wait_until("the daemon watches", TIMEOUT, || !daemon.journal_records("start").is_empty());
-    let first = vip_holder(stage).expect("a node holds the VIP");
+    let first = vip_holder(e2e).expect("a node holds the VIP");
     wait_until("the VIP has left the node whose API server ends at each start", TIMEOUT, || {
         // Kill the API server as soon as it runs. Between two starts there is none to kill.
-        if vip_holder(stage) == Some(first) {
-            let _ = stage.lab.inject_fault(LabFault::Kill(first, LabComponent::KubeApiserver));
+        if vip_holder(e2e) == Some(first) {
+            let _ = e2e.lab.inject_fault(LabFault::Kill(first, LabComponent::KubeApiserver));
         }
-        vip_holder(stage).is_some_and(|current| current != first)
+        vip_holder(e2e).is_some_and(|current| current != first)
     });
     wait_until("the repair is proven", TIMEOUT, || {
         daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
     });
-    assert_eq!(status::collect_lab_status(&stage.lab).unwrap().vip_readyz_result, "200");
+    assert_eq!(status::collect_lab_status(&e2e.lab).unwrap().vip_readyz_result, "200");
     let decisions = daemon.journal_records("decision");
     let [decision] = decisions.as_slice() else { panic!("{decisions:?}") };
     assert_eq!(
         (&decision.raw_body["playbook"], &decision.raw_body["node"]),
         (&"release-vip".into(), &first.name().into())
     );
-    assert_eq!(daemon.journal_intent_count(), 1);
+    assert_eq!(daemon.journaled_action_count(), 1);
     assert!(daemon.terminate().success());
-    let report = stdout_of(stage, &config, &["report"]);
+    let report = stdout_of(e2e, &config, &["report"]);
     let logged = report.split_once("## What the machines logged").map_or("", |(_, rest)| rest);
     assert!(logged.contains(&format!("- {}: defib kept", first.name())) && logged.contains(" `["), "{report}");
-    let evidence = stdout_of(stage, &config, &["evidence", "--full"]);
+    let evidence = stdout_of(e2e, &config, &["evidence", "--full"]);
     let sent = evidence.split_once(&format!("== lines that {} sent", first.name())).map_or("", |(_, rest)| rest);
     assert!(sent.contains("restarting failed container=kube-apiserver"), "{evidence}");
-    await_all_ready(stage);
+    await_all_ready(e2e);
 }
 
-fn await_all_ready(stage: &E2eContext) {
+fn await_all_ready(e2e: &E2eContext) {
     wait_until("every API server is ready", TIMEOUT, || {
-        status::collect_lab_status(&stage.lab).unwrap().nodes.iter().all(|node| node.readyz_result == "200")
+        status::collect_lab_status(&e2e.lab).unwrap().nodes.iter().all(|node| node.readyz_result == "200")
     });
 }
 
 /// The drills that take minutes, under one daemon.
-pub(crate) fn long_drills(stage: &E2eContext) {
-    let playbooks = stage.lab.layout().run_dir().join("e2e-long-drills-playbooks");
+pub(crate) fn run_long_outage_tests(e2e: &E2eContext) {
+    let playbooks = e2e.lab.layout().run_dir().join("e2e-long-drills-playbooks");
     std::fs::create_dir_all(&playbooks).unwrap();
     let shorter_wait = defib_config::playbook::builtin_playbook_yaml("restart-kubelet")
         .unwrap()
@@ -170,37 +170,37 @@ pub(crate) fn long_drills(stage: &E2eContext) {
         ("mode: observe", "mode: act\nplaybooks: e2e-long-drills-playbooks"),
         ("arm: [restart-kubelet]", "arm-unproven: [restart-kubelet, release-vip]"),
     ];
-    let config = stage.write_config("long-drills", &edits);
-    let mut daemon = stage.spawn_daemon(&config);
-    wait_until("the cluster is well", TIMEOUT, || stage.run_status_json(&config)["state"] == "well");
-    drill_all_in_back_off(stage, &config, &daemon);
-    drill_two_nodes_shut_down(stage, &config, &daemon);
-    drill_kubelet_fails_at_boot(stage, &config);
+    let config = e2e.write_config("long-drills", &edits);
+    let mut daemon = e2e.spawn_daemon(&config);
+    wait_until("the cluster is well", TIMEOUT, || e2e.run_status_json(&config)["state"] == "well");
+    drill_all_in_back_off(e2e, &config, &daemon);
+    drill_two_nodes_shut_down(e2e, &config, &daemon);
+    drill_kubelet_fails_at_boot(e2e, &config);
     assert!(daemon.terminate().success());
 }
 
 /// Every API server is killed at each start. Then a restart of a kubelet brings one back, and the VIP is elsewhere.
-fn drill_all_in_back_off(stage: &E2eContext, config: &TestConfig, daemon: &DaemonProcess) {
-    assert!(stage.run_defib(config, &["pause", "--reason", "drill"]).status.success());
+fn drill_all_in_back_off(e2e: &E2eContext, config: &TestConfig, daemon: &DaemonProcess) {
+    assert!(e2e.run_defib(config, &["pause", "--reason", "drill"]).status.success());
     wait_until("every kubelet waits for minutes", TIMEOUT * 2, || {
         let is_backing_off = |node| {
             // Between two starts there is no API server to kill.
-            let _ = stage.lab.inject_fault(LabFault::Kill(node, LabComponent::KubeApiserver));
-            let log = stage.lab.talosctl(node, &["logs", "kubelet", "--tail", "200"]).unwrap();
+            let _ = e2e.lab.inject_fault(LabFault::Kill(node, LabComponent::KubeApiserver));
+            let log = e2e.lab.talosctl(node, &["logs", "kubelet", "--tail", "200"]).unwrap();
             log.contains("back-off 2m40s restarting failed container=kube-apiserver")
         };
         LabNode::CONTROL_PLANES.map(is_backing_off) == [true; 3]
     });
     wait_until("the exit code is quoted", TIMEOUT, || {
-        stage.run_status_json(config).to_string().contains("exit code 137")
+        e2e.run_status_json(config).to_string().contains("exit code 137")
     });
-    assert!(stage.run_defib(config, &["resume"]).status.success());
+    assert!(e2e.run_defib(config, &["resume"]).status.success());
     wait_until("people reach the API", TIMEOUT, || {
-        let status = stage.run_status_json(config).to_string();
+        let status = e2e.run_status_json(config).to_string();
         assert!(!status.contains("credential was refused"), "{status}");
         daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
     });
-    assert_eq!(status::collect_lab_status(&stage.lab).unwrap().vip_readyz_result, "200");
+    assert_eq!(status::collect_lab_status(&e2e.lab).unwrap().vip_readyz_result, "200");
     // Talos decides how many broken nodes get the VIP first.
     let runs = daemon.journal_records("run");
     assert!(runs[1..].iter().all(|row| row.raw_body["state"] == "helped"), "{runs:#?}");
@@ -208,36 +208,36 @@ fn drill_all_in_back_off(stage: &E2eContext, config: &TestConfig, daemon: &Daemo
 }
 
 /// Minutes after a repair, somebody shuts the two other nodes down, and starts them again.
-fn drill_two_nodes_shut_down(stage: &E2eContext, config: &TestConfig, daemon: &DaemonProcess) {
+fn drill_two_nodes_shut_down(e2e: &E2eContext, config: &TestConfig, daemon: &DaemonProcess) {
     let repaired = daemon.journal_records("decision")[0].raw_body["node"].clone();
     let others = || LabNode::CONTROL_PLANES.into_iter().filter(|node| repaired != node.name());
-    others().for_each(|node| stage.lab.shut_down_talos_node(node).unwrap());
+    others().for_each(|node| e2e.lab.shut_down_talos_node(node).unwrap());
     wait_until("both are off", TIMEOUT, || {
-        !others().any(|node| stage.lab.is_component_running(node, LabComponent::Machined))
+        !others().any(|node| e2e.lab.is_component_running(node, LabComponent::Machined))
     });
-    let report = stage.run_check_json(config).1;
+    let report = e2e.run_check_json(config).1;
     assert!(report["findings"].to_string().contains("\"finding\":\"etcd-quorum-lost\""), "{report:#}");
-    others().for_each(|node| stage.lab.start_talos_node(node).unwrap());
-    await_all_ready(stage);
+    others().for_each(|node| e2e.lab.start_talos_node(node).unwrap());
+    await_all_ready(e2e);
     assert!(daemon.has_finding_change("etcd-quorum-lost", "cleared"));
     assert!(daemon.journal_records("harm").is_empty(), "{:#?}", daemon.journal_records("harm"));
 }
 
 /// Talos gives up on a kubelet whose image it cannot pull, and the machine stays in the stage `booting`.
-fn drill_kubelet_fails_at_boot(stage: &E2eContext, config: &TestConfig) {
-    let talosctl = |args: &[&str]| stage.lab.talosctl(LabNode::Cp3, args).unwrap_or_default();
+fn drill_kubelet_fails_at_boot(e2e: &E2eContext, config: &TestConfig) {
+    let talosctl = |args: &[&str]| e2e.lab.talosctl(LabNode::Cp3, args).unwrap_or_default();
     let patch = r#"{"machine":{"kubelet":{"image":"lab.test/missing:v1.34.4"}}}"#;
-    stage.lab.talosctl(LabNode::Cp3, &["patch", "mc", "--mode", "staged", "-p", patch]).unwrap();
-    stage.lab.shut_down_talos_node(LabNode::Cp3).unwrap();
-    wait_until("it is off", TIMEOUT, || !stage.lab.is_component_running(LabNode::Cp3, LabComponent::Machined));
-    stage.lab.start_talos_node(LabNode::Cp3).unwrap();
+    e2e.lab.talosctl(LabNode::Cp3, &["patch", "mc", "--mode", "staged", "-p", patch]).unwrap();
+    e2e.lab.shut_down_talos_node(LabNode::Cp3).unwrap();
+    wait_until("it is off", TIMEOUT, || !e2e.lab.is_component_running(LabNode::Cp3, LabComponent::Machined));
+    e2e.lab.start_talos_node(LabNode::Cp3).unwrap();
     wait_until("Talos has given up", TIMEOUT * 2, || talosctl(&["service", "kubelet"]).contains("[Failed]"));
     wait_until("the reason is quoted", TIMEOUT, || {
-        stage.run_status_json(config).to_string().contains("failed to pull image")
+        e2e.run_status_json(config).to_string().contains("failed to pull image")
     });
     assert!(talosctl(&["get", "machinestatus"]).contains("booting"));
     wait_until("no guard blocks its start", TIMEOUT, || {
-        let plan = stage
+        let plan = e2e
             .run_defib(config, &["recover", "--playbook", "start-kubelet", "--waive-for", "--dry-run", "-o", "json"]);
         plan.status.success()
             && serde_json::from_slice::<serde_json::Value>(&plan.stdout).unwrap()["plan"]["node"] == "cp3"

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_clusters::client::talos::{ConfigFileCredential, TalosActionError, TalosClient};
-use defib_clusters::observe::{ClusterObserver, scheduler};
+use defib_clusters::probing::{ClusterObserver, scheduler};
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{
-    CONTROLLER_MANAGER_POD_NAME, ProbeData, ProbeFailure, ProbeOutcome, ProbePath, TimeoutStage as Phase, UnknownCause,
+    CONTROLLER_MANAGER_POD_NAME, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeOutcome, TimeoutStage,
+    UnknownStateCause,
 };
 use defib_lab::layout::TALOS_PORT;
 use defib_lab::{LabComponent, LabFault, LabNode};
@@ -25,9 +26,9 @@ pub(crate) fn talos_call_deadline() -> tokio::time::Instant {
     tokio::time::Instant::now() + TALOS_CALL_TIMEOUT
 }
 
-pub(crate) fn talos_client(stage: &E2eContext, node: LabNode, context: &str) -> TalosClient {
+pub(crate) fn talos_client(e2e: &E2eContext, node: LabNode, context: &str) -> TalosClient {
     let source = defib_config::TalosCredential {
-        talosconfig_file: stage.lab.layout().talosconfig_file(),
+        talosconfig_file: e2e.lab.layout().talosconfig_file(),
         context: Some(context.to_owned()),
     };
     TalosClient::new(
@@ -36,9 +37,9 @@ pub(crate) fn talos_client(stage: &E2eContext, node: LabNode, context: &str) -> 
     )
 }
 
-pub(crate) fn reads_node_state(stage: &E2eContext) {
-    stage.run_on_defib_host(async || {
-        let talos = talos_client(stage, LabNode::Cp1, "reader");
+pub(crate) fn reads_node_state(e2e: &E2eContext) {
+    e2e.run_on_defib_host(async || {
+        let talos = talos_client(e2e, LabNode::Cp1, "reader");
         let services = talos.services(TALOS_CALL_TIMEOUT).await.unwrap();
         assert!(services.os_version.starts_with('v'), "{services:?}");
         for id in ["apid", "containerd", "cri", "etcd", "kubelet"] {
@@ -57,27 +58,30 @@ pub(crate) fn reads_node_state(stage: &E2eContext) {
     });
 }
 
-pub(crate) fn reader_may_not_restart(stage: &E2eContext) {
-    let before = stage.mutating_call_count();
-    stage.run_on_defib_host(async || {
-        let error = talos_client(stage, LabNode::Cp1, "reader")
+pub(crate) fn reader_may_not_restart(e2e: &E2eContext) {
+    let before = e2e.mutating_talos_call_count();
+    e2e.run_on_defib_host(async || {
+        let error = talos_client(e2e, LabNode::Cp1, "reader")
             .restart_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT)
             .await
             .unwrap_err();
         assert!(
-            matches!(&error, TalosActionError::Refused(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_)))),
+            matches!(
+                &error,
+                TalosActionError::Refused(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_)))
+            ),
             "{error:?}"
         );
     });
-    let calls = stage.lab.read_talos_calls(LabNode::Cp1).unwrap();
+    let calls = e2e.lab.read_talos_calls(LabNode::Cp1).unwrap();
     let denied = calls.iter().rfind(|call| call.rpc == "ServiceRestart").unwrap();
     assert!(denied.grpc_status.contains("not authorized") && denied.caller_roles == "os:reader", "{denied:?}");
-    assert!(stage.mutating_call_count() <= before + 1);
+    assert!(e2e.mutating_talos_call_count() <= before + 1);
 }
 
-pub(crate) fn etcd_is_not_restarted(stage: &E2eContext) {
-    stage.run_on_defib_host(async || {
-        let error = talos_client(stage, LabNode::Cp1, "lab")
+pub(crate) fn etcd_restart_is_refused(e2e: &E2eContext) {
+    e2e.run_on_defib_host(async || {
+        let error = talos_client(e2e, LabNode::Cp1, "lab")
             .restart_service("etcd", talos_call_deadline(), TALOS_CALL_TIMEOUT)
             .await
             .unwrap_err();
@@ -91,10 +95,10 @@ pub(crate) fn etcd_is_not_restarted(stage: &E2eContext) {
     });
 }
 
-pub(crate) fn rejects_foreign_certificate(stage: &E2eContext) {
-    let before = stage.lab.read_talos_calls(LabNode::Cp1).unwrap().len();
+pub(crate) fn rejects_foreign_certificate(e2e: &E2eContext) {
+    let before = e2e.lab.read_talos_calls(LabNode::Cp1).unwrap().len();
     // A client certificate from another CA: the Kubernetes CA, which Talos does not trust.
-    let layout = stage.lab.layout();
+    let layout = e2e.lab.layout();
     let pem = |path: std::path::PathBuf| std::fs::read(path).unwrap();
     let encode = |bytes: Vec<u8>| {
         use base64::Engine as _;
@@ -108,7 +112,7 @@ pub(crate) fn rejects_foreign_certificate(stage: &E2eContext) {
     );
     let file = layout.run_dir().join("e2e-stranger-talosconfig");
     std::fs::write(&file, text).unwrap();
-    stage.run_on_defib_host(async || {
+    e2e.run_on_defib_host(async || {
         let source = defib_config::TalosCredential { talosconfig_file: file, context: None };
         let address = SocketAddr::from((LabNode::Cp1.address(), TALOS_PORT));
         let error = TalosClient::new(Arc::new(CredentialCache::new(ConfigFileCredential::new(&source))), address)
@@ -118,17 +122,17 @@ pub(crate) fn rejects_foreign_certificate(stage: &E2eContext) {
         // The alert may be overtaken by the reset of the connection that it ends.
         let refused = matches!(
             &error,
-            ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_))
+            ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_))
                 | ProbeError::ServerFailed(ProbeFailure::Tls { .. } | ProbeFailure::ConnectionReset)
         );
         assert!(refused, "{error:?}");
     });
-    assert_eq!(stage.lab.read_talos_calls(LabNode::Cp1).unwrap().len(), before, "no call came through");
+    assert_eq!(e2e.lab.read_talos_calls(LabNode::Cp1).unwrap().len(), before, "no call came through");
 }
 
-pub(crate) fn reads_kubelet_log(stage: &E2eContext) {
-    stage.run_on_defib_host(async || {
-        let talos = talos_client(stage, LabNode::Cp1, "reader");
+pub(crate) fn reads_kubelet_log(e2e: &E2eContext) {
+    e2e.run_on_defib_host(async || {
+        let talos = talos_client(e2e, LabNode::Cp1, "reader");
         let log = talos.kubelet_log(5, TALOS_CALL_TIMEOUT).await.unwrap();
         assert!((1..=5).contains(&log.lines().count()), "{log}");
         let longer = talos.kubelet_log(400, TALOS_CALL_TIMEOUT).await.unwrap();
@@ -157,7 +161,7 @@ pub(crate) async fn await_kubelet_state(talos: &TalosClient, state: &str) {
 }
 
 /// Requests a kubelet restart, and disconnects as soon as `watcher` sees that Talos has begun it.
-pub(crate) async fn restart_and_disconnect(caller: &TalosClient, watcher: &TalosClient) {
+pub(crate) async fn disconnect_during_kubelet_restart(caller: &TalosClient, watcher: &TalosClient) {
     tokio::select! {
         result = caller.restart_service("kubelet", talos_call_deadline(), Duration::from_secs(60)) => panic!("its caller heard the end: {result:?}"),
         () = await_kubelet_state(watcher, "Stopping") => {}
@@ -165,41 +169,41 @@ pub(crate) async fn restart_and_disconnect(caller: &TalosClient, watcher: &Talos
 }
 
 /// How many calls of `ServiceRestart` a node has logged. Real and simulated Talos log a call when it has ended.
-fn finished_restart_count(stage: &E2eContext, node: LabNode) -> usize {
-    let is_real_talos = stage.lab.layout().binary_symlink("machined").exists();
+fn finished_restart_count(e2e: &E2eContext, node: LabNode) -> usize {
+    let is_real_talos = e2e.lab.layout().binary_symlink("machined").exists();
     if is_real_talos {
-        let log = stage.lab.talosctl(node, &["logs", "machined"]).unwrap();
+        let log = e2e.lab.talosctl(node, &["logs", "machined"]).unwrap();
         log.lines().filter(|line| line.contains("/ServiceRestart] ") && line.contains(" unary ")).count()
     } else {
-        stage.lab.read_talos_calls(node).unwrap().iter().filter(|call| call.rpc == "ServiceRestart").count()
+        e2e.lab.read_talos_calls(node).unwrap().iter().filter(|call| call.rpc == "ServiceRestart").count()
     }
 }
 
 /// Leaves a node's kubelet stopped, through a restart whose caller disconnects.
-pub(crate) fn leave_kubelet_stopped(stage: &E2eContext, node: LabNode) {
+pub(crate) fn leave_kubelet_stopped(e2e: &E2eContext, node: LabNode) {
     // A stopped kubelet exits only by SIGKILL, after 10 s, which leaves the caller time to disconnect. A frozen cgroup
     // would not do: runc 1.1 thaws it when it sends SIGTERM.
-    let restarts_before = finished_restart_count(stage, node);
-    stage.lab.signal_component(node, LabComponent::Kubelet, Signal::SIGSTOP).unwrap();
-    stage.run_on_defib_host(async || {
-        restart_and_disconnect(&talos_client(stage, node, "lab"), &talos_client(stage, node, "lab")).await;
+    let restarts_before = finished_restart_count(e2e, node);
+    e2e.lab.signal_component(node, LabComponent::Kubelet, Signal::SIGSTOP).unwrap();
+    e2e.run_on_defib_host(async || {
+        disconnect_during_kubelet_restart(&talos_client(e2e, node, "lab"), &talos_client(e2e, node, "lab")).await;
         // Every connection ends with this runtime, as with a process that dies.
     });
     // If the kubelet exits before Talos notices that its caller is gone, Talos starts the kubelet again.
     wait_until("Talos has cancelled the restart", Duration::from_secs(60), || {
-        finished_restart_count(stage, node) > restarts_before
+        finished_restart_count(e2e, node) > restarts_before
     });
-    if let Err(error) = stage.lab.signal_component(node, LabComponent::Kubelet, Signal::SIGCONT) {
-        assert!(!stage.lab.is_component_running(node, LabComponent::Kubelet), "{error}");
+    if let Err(error) = e2e.lab.signal_component(node, LabComponent::Kubelet, Signal::SIGCONT) {
+        assert!(!e2e.lab.is_component_running(node, LabComponent::Kubelet), "{error}");
     }
-    stage.run_on_defib_host(async || await_kubelet_state(&talos_client(stage, node, "lab"), "Finished").await);
+    e2e.run_on_defib_host(async || await_kubelet_state(&talos_client(e2e, node, "lab"), "Finished").await);
 }
 
 /// Talos starts a stopped service again only if the caller of the restart is still connected.
-pub(crate) fn disconnect_leaves_kubelet_stopped(stage: &E2eContext) {
-    leave_kubelet_stopped(stage, LabNode::Cp2);
-    stage.run_on_defib_host(async || {
-        let talos = talos_client(stage, LabNode::Cp2, "lab");
+pub(crate) fn disconnect_leaves_kubelet_stopped(e2e: &E2eContext) {
+    leave_kubelet_stopped(e2e, LabNode::Cp2);
+    e2e.run_on_defib_host(async || {
+        let talos = talos_client(e2e, LabNode::Cp2, "lab");
         tokio::time::sleep(Duration::from_secs(7)).await;
         assert_eq!(
             kubelet_state(&talos).await,
@@ -209,29 +213,29 @@ pub(crate) fn disconnect_leaves_kubelet_stopped(stage: &E2eContext) {
         talos.start_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT).await.unwrap();
         await_kubelet_state(&talos, "Running").await;
     });
-    let calls = stage.lab.read_talos_calls(LabNode::Cp2).unwrap();
+    let calls = e2e.lab.read_talos_calls(LabNode::Cp2).unwrap();
     let cancelled = calls.iter().rfind(|call| call.rpc == "ServiceRestart").unwrap();
     assert!(cancelled.grpc_status.starts_with("Cancelled"), "{cancelled:?}");
 }
 
 /// Queried through Talos, a hung etcd times out, and one without a leader reports that after Talos's own retries.
-pub(crate) fn reports_etcd_failures_through_talos(stage: &E2eContext) {
+pub(crate) fn reports_etcd_failures_through_talos(e2e: &E2eContext) {
     let timeout = Duration::from_secs(5);
-    stage.run_on_defib_host(async || {
-        let members = talos_client(stage, LabNode::Cp1, "reader").etcd_members(timeout).await.unwrap();
+    e2e.run_on_defib_host(async || {
+        let members = talos_client(e2e, LabNode::Cp1, "reader").etcd_members(timeout).await.unwrap();
         assert_eq!(members.members.len(), 3);
     });
     let hung = [LabNode::Cp2, LabNode::Cp3].map(|node| LabFault::Hang(node, Some(LabComponent::Etcd)));
     for fault in hung {
-        stage.lab.inject_fault(fault).unwrap();
+        e2e.lab.inject_fault(fault).unwrap();
     }
-    stage.run_on_defib_host(async || {
-        let timed_out = ProbeError::ServerFailed(ProbeFailure::Timeout(Phase::Response));
-        let hung_node = talos_client(stage, LabNode::Cp2, "reader");
+    e2e.run_on_defib_host(async || {
+        let timed_out = ProbeError::ServerFailed(ProbeFailure::Timeout(TimeoutStage::Response));
+        let hung_node = talos_client(e2e, LabNode::Cp2, "reader");
         assert_eq!(hung_node.etcd_status(Duration::from_secs(2)).await, Err(timed_out.clone()));
         assert_eq!(hung_node.etcd_members(Duration::from_secs(2)).await, Err(timed_out));
         // The remaining member needs an election timeout to notice that it has no leader.
-        let survivor = talos_client(stage, LabNode::Cp1, "reader");
+        let survivor = talos_client(e2e, LabNode::Cp1, "reader");
         let started = std::time::Instant::now();
         loop {
             let error = survivor.etcd_members(timeout).await.unwrap_err();
@@ -243,15 +247,15 @@ pub(crate) fn reports_etcd_failures_through_talos(stage: &E2eContext) {
         assert_eq!(survivor.etcd_status(timeout).await.unwrap().leader_id, 0);
     });
     for fault in hung {
-        stage.lab.remove_fault(fault).unwrap();
+        e2e.lab.remove_fault(fault).unwrap();
     }
 }
 
 /// Only the Talos probe shows that a controller manager has exited. Its watch makes defib probe again before the last
 /// result is stale.
-pub(crate) fn watch_reports_exited_container(stage: &E2eContext) {
-    stage.run_on_defib_host(async || {
-        let clusters = defib_config::load_config(&stage.lab.layout().observe_config_file()).unwrap().clusters;
+pub(crate) fn watch_reports_exited_container(e2e: &E2eContext) {
+    e2e.run_on_defib_host(async || {
+        let clusters = defib_config::load_config(&e2e.lab.layout().observe_mode_config_file()).unwrap().clusters;
         let observer = Arc::new(ClusterObserver::new(&clusters, &[], Clock::start()));
         let (_sender, requests) = tokio::sync::mpsc::channel(1);
         let (out, mut events) = tokio::sync::mpsc::channel(64);
@@ -268,9 +272,9 @@ pub(crate) fn watch_reports_exited_container(stage: &E2eContext) {
                     .find(|container| container.name == CONTROLLER_MANAGER_POD_NAME && container.is_running)
                     .cloned();
                 match &killed {
-                    None if observation.path == ProbePath::TalosWatch => {
+                    None if observation.path == ProbeAccessRoute::CachedByTalosWatch => {
                         let node = observation.target.node().unwrap().parse().unwrap();
-                        stage.lab.inject_fault(LabFault::Kill(node, LabComponent::KubeControllerManager)).unwrap();
+                        e2e.lab.inject_fault(LabFault::Kill(node, LabComponent::KubeControllerManager)).unwrap();
                         killed = Some((observation, running));
                     }
                     Some((before, previous)) if before.target == observation.target && *previous != running => {
@@ -280,7 +284,7 @@ pub(crate) fn watch_reports_exited_container(stage: &E2eContext) {
                         );
                         return assert!(
                             Some(observation.sent_at.duration_since(before.sent_at))
-                                < observation.kind.max_age_under_watch(),
+                                < observation.kind.max_age_with_talos_watch(),
                             "{observation:?}"
                         );
                     }

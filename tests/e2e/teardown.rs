@@ -9,7 +9,7 @@ use defib_lab::layout::LAB_NAME_VAR;
 use crate::support::{E2eContext, wait_until};
 
 /// Uses its own lab, beside the one that is up.
-pub(crate) fn cleans_up_after_killed_up(_: &E2eContext) {
+pub(crate) fn cleans_up_killed_lab_startup(_: &E2eContext) {
     const LAB: &str = "killed";
     let lab = |subcommand: &str| {
         let mut command = Command::new(defib_lab::find_lab_binary().unwrap());

@@ -25,7 +25,7 @@ fn evidence(stage: &E2eContext, config: &TestConfig, finding: &str) -> String {
 
 /// Nodes and leases without a kubelet. Deleted on drop.
 struct FakeWorkers<'a> {
-    stage: &'a E2eContext,
+    e2e: &'a E2eContext,
     kubectl: PathBuf,
 }
 
@@ -46,15 +46,15 @@ impl FakeWorkers<'_> {
         let file = stage.lab.layout().run_dir().join("e2e-workers.json");
         let list = json!({ "apiVersion": "v1", "kind": "List", "items": objects.collect::<Value>() });
         std::fs::write(&file, list.to_string()).unwrap();
-        let workers = FakeWorkers { stage, kubectl };
+        let workers = FakeWorkers { e2e: stage, kubectl };
         workers.run(&format!("create --validate=false -f {}", file.display()));
         workers
     }
 
     fn try_run(&self, line: &str) -> std::io::Result<Output> {
-        let layout = self.stage.lab.layout();
+        let layout = self.e2e.lab.layout();
         let mut kubectl =
-            self.stage.lab.command_on_defib_host(Path::new(&self.kubectl)).map_err(std::io::Error::other)?;
+            self.e2e.lab.command_on_defib_host(Path::new(&self.kubectl)).map_err(std::io::Error::other)?;
         kubectl.args(line.split(' ')).env("KUBECONFIG", layout.kubeconfig_file()).env("HOME", layout.run_dir()).output()
     }
 
@@ -96,7 +96,7 @@ pub(crate) fn detects_half_of_workers_lost(stage: &E2eContext) {
     let names = "many-101, many-102, many-103, many-104, many-105 and 95 more";
     assert_eq!(lost(), format!("100 of 200 workers: {names}. At least 32 of them stopped in the same minute"));
     workers.renew_until("registered", "all are back", || reporting(WORKER_COUNT) && lost().is_empty());
-    assert_eq!(daemon.journal_intent_count(), 0);
+    assert_eq!(daemon.journaled_action_count(), 0);
     assert!(daemon.terminate().success());
 
     // A one-shot check cannot see leases being renewed. It needs the role that `credentials issue` prints.
@@ -120,7 +120,7 @@ pub(crate) fn reports_starved_and_killed_workers(stage: &E2eContext) {
 
     // A kubelet keeps reporting with a hundredth of a CPU, so this one is stopped as well.
     let noisy = LabFault::Hypervisor(HypervisorFault::NoisyNeighbours, None);
-    proxmox::prioritise_control_planes(stage);
+    proxmox::raise_control_plane_cpu_weight(stage);
     stage.lab.inject_fault(noisy).unwrap();
     stage.lab.inject_fault(LabFault::Hang(LabNode::Worker1, Some(LabComponent::Kubelet))).unwrap();
     wait_until("its wait is named", TIMEOUT, || evidence_of("workers-starved").contains("worker1 on pve1 waits"));
@@ -135,6 +135,6 @@ pub(crate) fn reports_starved_and_killed_workers(stage: &E2eContext) {
     wait_until("what they share is named", TIMEOUT, || evidence_of("nodes-lost").contains("They run on pve1"));
     let screen = String::from_utf8(stage.run_defib(&config, &["status"]).stdout).unwrap();
     assert!(screen.contains("qm start 201"), "{screen}");
-    assert_eq!(daemon.journal_intent_count(), 0);
+    assert_eq!(daemon.journaled_action_count(), 0);
     assert!(daemon.terminate().success());
 }

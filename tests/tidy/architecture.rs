@@ -189,7 +189,7 @@ pub(crate) fn observers_do_not_use_executor(sources: &[SourceFile]) -> Vec<Strin
     let modules = ["execute"];
     let observers = sources.iter().filter(|source| {
         source.is_under(&[
-            "src/clusters/observe",
+            "src/clusters/probing",
             "src/clusters/client",
             "src/clusters/fleet_clients",
             "src/clusters/hypervisor",
@@ -290,8 +290,13 @@ pub(crate) fn only_the_command_line_prints(sources: &[SourceFile]) -> Vec<String
 /// No code parses defib's own messages: a reason is data, and its wording may change. Exempts the code that parses
 /// other programs' output, or the user's configuration and secret files.
 pub(crate) fn own_messages_are_not_parsed(sources: &[SourceFile]) -> Vec<String> {
-    let exempt =
-        ["src/clusters", "src/formats/yaml/quantities", "src/node-logs/parsers", "src/system/secret", "src/transport"];
+    let exempt = [
+        "src/clusters",
+        "src/formats/yaml/durations_and_rate_limits",
+        "src/node-logs/parsers",
+        "src/system/secret",
+        "src/transport",
+    ];
     let checked = sources.iter().filter(|source| source.is_under(&["src"]) && !source.is_test());
     let checked = checked.filter(|source| !source.is_under(&exempt));
     let hits = |source: &SourceFile| {
@@ -365,12 +370,12 @@ pub(crate) fn modules_have_no_path_attribute(sources: &[SourceFile]) -> Vec<Stri
 }
 
 /// The engine decides on `ServiceRole` and `ServiceState`. Only its Talos module reads Talos's names for them.
-pub(crate) fn engine_compares_no_talos_names(sources: &[SourceFile]) -> Vec<String> {
+pub(crate) fn engine_compares_no_talos_strings(sources: &[SourceFile]) -> Vec<String> {
     let engine = sources.iter().filter(|source| source.is_under(&["src/engine"]) && !source.is_test());
     let mut violations = Vec::new();
     for source in engine.filter(|source| !source.is_under(&["src/engine/platform/talos"])) {
         // Here, `etcd` is a playbook parameter and the name of an API server's health check.
-        let has_own_names = source.is_under(&["src/engine/action", "src/engine/state/etcd_access_failures"]);
+        let has_own_names = source.is_under(&["src/engine/action", "src/engine/state/apiserver_etcd_access_failures"]);
         for (number, line) in source.code_lines() {
             if has_talos_name(line) || !has_own_names && compares_service_name(line) {
                 violations.push(format!("{}:{number}: {}", source.path, line.trim()));
@@ -451,12 +456,12 @@ const NONSTANDARD_NAMES: &[(&str, &str)] = &[
 
 /// No identifier is one of [`NONSTANDARD_NAMES`], and no closure parameter is called `one`. Strings and comments may
 /// contain these words.
-pub(crate) fn identifiers_are_standard(sources: &[SourceFile]) -> Vec<String> {
+pub(crate) fn banned_identifiers_are_not_used(sources: &[SourceFile]) -> Vec<String> {
     let mut violations = Vec::new();
     for source in sources {
         let tokens = tokenize(&source.text);
         for (index, Token { line_number: line, text }) in tokens.iter().enumerate() {
-            if is_published_key(&tokens, index) {
+            if is_published_json_key(&tokens, index) {
                 continue;
             }
             if let Some((_, example)) = NONSTANDARD_NAMES.iter().find(|(name, _)| name == text) {
@@ -470,7 +475,7 @@ pub(crate) fn identifiers_are_standard(sources: &[SourceFile]) -> Vec<String> {
 }
 
 /// Returns whether the token is the argument name in `reason!("…", patient = …)`. The API publishes it as a JSON key.
-fn is_published_key(tokens: &[Token<'_>], index: usize) -> bool {
+fn is_published_json_key(tokens: &[Token<'_>], index: usize) -> bool {
     let window = tokens.get(index.saturating_sub(1)..index + 2).unwrap_or_default();
     window.iter().map(|token| token.text).eq([",", "patient", "="])
 }

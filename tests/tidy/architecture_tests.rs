@@ -38,13 +38,13 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         architecture::drivers_are_used_through_their_trait,
-        ("src/clusters/execute/x.rs", "use crate::hypervisor::proxmox::api;"),
-        ("src/clusters/execute/x.rs", "use crate::hypervisor::Hypervisor;"),
+        ("src/clusters/action_execution/x.rs", "use crate::hypervisor::proxmox::api;"),
+        ("src/clusters/action_execution/x.rs", "use crate::hypervisor::Hypervisor;"),
     ),
     (
         architecture::observers_do_not_use_executor,
-        ("src/clusters/observe/x.rs", "use crate::{client, execute};"),
-        ("src/clusters/observe/x.rs", "use crate::client;"),
+        ("src/clusters/probing/x.rs", "use crate::{client, execute};"),
+        ("src/clusters/probing/x.rs", "use crate::client;"),
     ),
     (
         architecture::observers_do_not_use_executor,
@@ -58,7 +58,7 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         architecture::only_daemon_and_cli_wire_components,
-        ("src/defib/fleet_settings.rs", "use crate::driver::Driver;"),
+        ("src/defib/engine_settings_from_config.rs", "use crate::driver::Driver;"),
         ("src/defib/daemon.rs", "use crate::driver::Driver;"),
     ),
     (
@@ -68,13 +68,13 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         architecture::guards_are_never_disabled,
-        ("src/defib/fleet_settings.rs", "guards: GuardSet::all_but(\"quorum\"),"),
+        ("src/defib/engine_settings_from_config.rs", "guards: GuardSet::all_but(\"quorum\"),"),
         ("tests/simulation/tests/simulation/main.rs", "GuardSet::all_but(name)"),
     ),
     (
         architecture::file_modes_are_explicit,
-        ("src/clusters/execute/x.rs", "    std::fs::write(&file, text)?;"),
-        ("src/clusters/execute/x.rs", "    private_files::write(&file, text)?;"),
+        ("src/clusters/action_execution/x.rs", "    std::fs::write(&file, text)?;"),
+        ("src/clusters/action_execution/x.rs", "    private_files::write(&file, text)?;"),
     ),
     (
         architecture::file_modes_are_explicit,
@@ -90,7 +90,7 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     (
         architecture::own_messages_are_not_parsed,
         ("src/presentation/report/x.rs", "    if blocker.reason.contains(\"not asked\") {"),
-        ("src/clusters/observe/x.rs", "    if line.contains(\"out of memory\") {"),
+        ("src/clusters/probing/x.rs", "    if line.contains(\"out of memory\") {"),
     ),
     (
         architecture::own_messages_are_not_parsed,
@@ -114,8 +114,8 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         architecture::engine_respects_layers,
-        ("src/engine/safety/ledger/budget.rs", "use crate::safety::maintenance::X;"),
-        ("src/engine/safety/ledger/budget.rs", "use crate::safety::limit::X;"),
+        ("src/engine/safety/action_ledger/budget.rs", "use crate::safety::maintenance::X;"),
+        ("src/engine/safety/action_ledger/budget.rs", "use crate::safety::limit::X;"),
     ),
     (
         architecture::engine_respects_layers,
@@ -139,37 +139,37 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (architecture::modules_have_no_path_attribute, ("src/x.rs", r#"#[path = "y.rs"] mod x;"#), ("src/x.rs", "mod x;")),
     (
-        architecture::engine_compares_no_talos_names,
+        architecture::engine_compares_no_talos_strings,
         ("src/engine/safety_check/x.rs", r#""Running" => true,"#),
         ("src/engine/platform/talos.rs", r#""Running" => true,"#),
     ),
     (
-        architecture::engine_compares_no_talos_names,
+        architecture::engine_compares_no_talos_strings,
         ("src/engine/safety_check/x.rs", r#"service.id == "kubelet""#),
         ("src/engine/safety_check/x.rs", "service.role == ServiceRole::Kubelet"),
     ),
     (
-        architecture::engine_compares_no_talos_names,
+        architecture::engine_compares_no_talos_strings,
         ("src/engine/diagnosis/x.rs", r#"view.service("etcd")"#),
         ("src/engine/diagnosis/x.rs", r#"StackLayer::Etcd => "etcd","#),
     ),
     (
-        architecture::engine_compares_no_talos_names,
+        architecture::engine_compares_no_talos_strings,
         ("src/engine/safety_check/x.rs", "service.state_name != RUNNING"),
         ("src/engine/safety_check/x.rs", "let shown = &service.state_name;"),
     ),
     (
-        architecture::identifiers_are_standard,
+        architecture::banned_identifiers_are_not_used,
         ("src/x.rs", "struct Desk;"),
         ("src/x.rs", r#"let desktop = "Desk"; // Desk"#),
     ),
     (
-        architecture::identifiers_are_standard,
+        architecture::banned_identifiers_are_not_used,
         ("tests/x.rs", "nodes.map(|(_, one)| 1)"),
         ("tests/x.rs", "nodes.map(|node| node + one)"),
     ),
     (
-        architecture::identifiers_are_standard,
+        architecture::banned_identifiers_are_not_used,
         ("src/x.rs", "let patient = node;"),
         ("src/x.rs", r#"reason!("{patient} is down", patient = node)"#),
     ),
@@ -214,7 +214,7 @@ fn every_path_in_a_rule_exists() {
     assert!(paths.len() > 20, "only {} paths were found", paths.len());
     // Modules that the rules name without a path.
     let modules = [
-        "src/clusters/execute",
+        "src/clusters/action_execution",
         "src/clusters/hypervisor/proxmox",
         "src/defib/engine_driver",
         "src/presentation/web",

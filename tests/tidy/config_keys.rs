@@ -1,4 +1,4 @@
-//! Generates the key tables in `docs/configuration.md` from the JSON Schema of `src/config/keys.rs`.
+//! Generates the key tables in `docs/configuration.md` from the JSON Schema of `src/config/key_definitions.rs`.
 //!
 //! Does not cover finding thresholds, which `docs/reference/findings.md` lists.
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use defib_engine::safety::proof::PlaybookProof;
+use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 
 /// Returns the paths that a page names in backticks: `src/…`, `tests/…`, `docs/…`, `deploy/…`, `playbooks/…`. Skips
 /// paths with a placeholder or a glob.
@@ -46,10 +46,10 @@ fn docs_name_the_right_allowlist_key_for_each_playbook() -> Result<(), String> {
     for playbook in defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
         .map_err(|problems| problems.to_string())?
     {
-        let key = match playbook.proof {
+        let key = match playbook.test_evidence {
             _ if playbook.is_manual_only() => "| none; requires `defib recover`",
-            PlaybookProof::LabTested { .. } | PlaybookProof::Harmless => "| `arm` |",
-            PlaybookProof::SimulatedOnly => "| `arm-unproven` |",
+            PlaybookTestEvidence::LabTested { .. } | PlaybookTestEvidence::NotNeededForReadOnly => "| `arm` |",
+            PlaybookTestEvidence::SimulatedOnly => "| `arm-unproven` |",
         };
         let name = format!("`{}`", playbook.name);
         let row = page.lines().find(|line| line.starts_with('|') && line.contains(&name));

@@ -2,25 +2,25 @@
 //!
 //! Each module describes its checks. Every rule is also tested against a violation, to show that it can fail.
 
-mod alerts;
 mod architecture;
 mod architecture_tests;
-mod causes;
+mod causal_map_page;
 mod config_keys;
 mod doc_claims;
+mod line_and_function_length;
 mod markdown_wrap;
 mod openapi;
+mod prometheus_alert_rules;
 mod reference_pages;
 mod rust_tokenizer;
 mod scenario_coverage;
-mod size_limits;
-mod stored_keys;
+mod serialized_key_stability;
 
 use std::path::{Path, PathBuf};
 
 use architecture::SourceFile;
 use defib_engine::diagnosis;
-use defib_engine::safety::proof::PlaybookProof;
+use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 
 const SAFETY_DESIGN_DOC: &str = "docs/development/safety-design.md";
 
@@ -50,11 +50,13 @@ fn every_engine_output_has_a_scenario() -> Result<(), String> {
 fn reference_docs_are_up_to_date() -> Result<(), String> {
     let dir = repo_root().join("docs/reference");
     let pages = reference_pages::generate_pages()?;
-    let rules = alerts::generate_alert_rules(&read_file(&repo_root().join(alerts::ALERT_RULES_FILE))?)?;
+    let rules = prometheus_alert_rules::generate_alert_rules(&read_file(
+        &repo_root().join(prometheus_alert_rules::ALERT_RULES_FILE),
+    )?)?;
     let manual = config_keys::regenerate_key_tables(&read_file(&repo_root().join(config_keys::CONFIG_DOC_PATH))?)?;
     let generated = pages.iter().map(|(name, page)| (dir.join(name), page));
     for (file, page) in generated.chain([
-        (repo_root().join(alerts::ALERT_RULES_FILE), &rules),
+        (repo_root().join(prometheus_alert_rules::ALERT_RULES_FILE), &rules),
         (repo_root().join(config_keys::CONFIG_DOC_PATH), &manual),
     ]) {
         if std::env::var_os("UPDATE_REFERENCE").is_some_and(|value| value == "1") {
@@ -80,8 +82,8 @@ fn every_drilled_playbook_names_its_drill() -> Result<(), String> {
         .map_err(|problems| problems.to_string())?;
     let named: Vec<&str> = shipped
         .iter()
-        .filter_map(|playbook| match playbook.proof {
-            PlaybookProof::LabTested { test_name: test, .. } => Some(test),
+        .filter_map(|playbook| match playbook.test_evidence {
+            PlaybookTestEvidence::LabTested { test_name: test, .. } => Some(test),
             _ => None,
         })
         .collect();

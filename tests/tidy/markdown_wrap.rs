@@ -3,7 +3,7 @@
 //! Tables, headings and code blocks cannot be wrapped, so they may be wide. So may a line with only one URL or one code
 //! span: a command stays on one line, so that it can be copied and searched for.
 
-use super::size_limits::MAX_LINE_COLUMNS;
+use super::line_and_function_length::MAX_LINE_COLUMNS;
 
 /// Returns the page with overlong lines wrapped.
 pub(crate) fn wrap_page(page: &str) -> String {

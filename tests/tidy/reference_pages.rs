@@ -10,11 +10,12 @@ use defib_engine::finding::RuleScope;
 use defib_engine::observation::PROBES;
 use defib_engine::platform::Platform;
 use defib_engine::playbook::Playbook;
-use defib_engine::safety::ledger::{
-    EXHAUSTION_WINDOW, INEFFECTIVE_RUN_BACKOFF, MAX_LIMIT_WINDOW, MIN_DISRUPTION_INTERVAL, RUNS_UNTIL_EXHAUSTED,
+use defib_engine::safety::action_ledger::{
+    ACK_REQUIRED_RUN_WINDOW, INEFFECTIVE_RUN_BACKOFF, MAX_RATE_LIMIT_WINDOW, MIN_DISRUPTION_INTERVAL,
+    RUNS_UNTIL_ACK_REQUIRED,
 };
-use defib_engine::safety::limit::{DisruptionLimits, PlaybookLimits, RateLimit};
-use defib_engine::safety_check::{GUARDS, PLAYBOOK_REQUIREMENTS, SafetyCheck};
+use defib_engine::safety::rate_limit::{DisruptionLimits, PlaybookLimits, RateLimit};
+use defib_engine::safety_check::{MANDATORY_SAFETY_CHECKS, OPT_IN_SAFETY_CHECKS, SafetyCheck};
 use defib_engine::time::HumanDuration;
 
 /// Returns each page's file name in `docs/reference` and its text.
@@ -26,7 +27,7 @@ pub(crate) fn generate_pages() -> Result<Vec<(&'static str, String)>, String> {
         ("probes.md", build_page("Probes", write_probes)),
         ("guards.md", build_page("Safety checks and requirements", write_guards)),
         ("playbooks.md", build_page("Playbooks", |page| write_playbooks(page, &shipped))),
-        ("causes.md", build_page("Causes", super::causes::write_causes_page)),
+        ("causes.md", build_page("Causes", super::causal_map_page::write_causes_page)),
         ("limits.md", build_page("Limits", |page| write_limits(page, &shipped))),
     ])
 }
@@ -49,7 +50,15 @@ fn write_findings(page: &mut String) {
         etcd-slow-disk: { fsync-from: 50ms, opens-after: 2m }\n",
     );
     for rule in diagnosis::ALL_RULES {
-        let DiagnosisRule { name, description: meaning, title, next_steps: next, severity: class, scope, .. } = rule;
+        let DiagnosisRule {
+            name,
+            description: meaning,
+            title,
+            troubleshooting_steps: next,
+            severity: class,
+            scope,
+            ..
+        } = rule;
         let fill = |text: &str| TemplateVars::default().render(text);
         let _ = write!(page, "\n## {name}\n\n{} {}\n\n", fill(&to_sentence(title)), to_sentence(meaning));
         for step in *next {
@@ -103,7 +112,7 @@ fn write_probes(page: &mut String) {
         let every = format_time(spec.interval);
         let deadline = format_time(spec.timeout);
         let max_age = format_time(spec.kind.max_age());
-        let unchanged = spec.kind.max_age_under_watch().map(format_time).unwrap_or_default();
+        let unchanged = spec.kind.max_age_with_talos_watch().map(format_time).unwrap_or_default();
         let _ = writeln!(
             page,
             "| `{}` | {} | {every} | {unchanged} | {deadline} | {max_age} |",
@@ -124,9 +133,9 @@ fn write_guards(page: &mut String) {
         "Safety checks",
         "These run before every action, in this order. No setting or playbook can disable them. Only `defib recover` \
          can [override parts of `budget` and `authority`](../safety.md#what-an-operators-command-can-override).",
-        GUARDS,
+        MANDATORY_SAFETY_CHECKS,
     );
-    checks(page, "Requirements", "A playbook lists its requirements under `require`.", PLAYBOOK_REQUIREMENTS);
+    checks(page, "Requirements", "A playbook lists its requirements under `require`.", OPT_IN_SAFETY_CHECKS);
 }
 
 fn checks(page: &mut String, title: &str, intro: &str, checks: &[&SafetyCheck]) {
@@ -160,11 +169,11 @@ fn write_playbook(page: &mut String, playbook: &Playbook, shipped: &[Playbook]) 
         trigger,
         required_checks: requirements,
         limits,
-        veto_window,
+        announcement_lead_time: veto_window,
         steps,
         verification: verify,
         next_playbook_on_failure: on_failure,
-        proof,
+        test_evidence: proof,
         source_yaml: _,
         interrupted_run_id: _,
     } = playbook;
@@ -173,7 +182,8 @@ fn write_playbook(page: &mut String, playbook: &Playbook, shipped: &[Playbook]) 
     page.push('\n');
     write_bullet(page, "testing", &proof.to_string());
     write_bullet(page, "class", &playbook.action_class().to_string());
-    let condition = format!("{} has been open for {}", trigger.rule.name, format_time(trigger.min_open_duration));
+    let condition =
+        format!("{} has been open for {}", trigger.rule.name, format_time(trigger.min_finding_open_duration));
     write_bullet(page, "trigger", &condition);
     let required = requirements.iter().map(|requirement| {
         requirement.duration.map_or_else(
@@ -190,7 +200,7 @@ fn write_playbook(page: &mut String, playbook: &Playbook, shipped: &[Playbook]) 
     write_bullet(
         page,
         "limits",
-        &format!("{}, node cooldown {}", format_windows(limits), format_time(limits.cooldown)),
+        &format!("{}, node cooldown {}", format_playbook_rate_limits(limits), format_time(limits.cooldown)),
     );
     write_bullet(
         page,
@@ -204,9 +214,11 @@ fn write_playbook(page: &mut String, playbook: &Playbook, shipped: &[Playbook]) 
     write_bullet(
         page,
         "steps",
-        &format_list(steps.iter().map(|step| {
-            format!("{step} ({}, within {})", step.action_class(), format_time(step.configured_timeout()))
-        })),
+        &format_list(
+            steps.iter().map(|step| {
+                format!("{step} ({}, within {})", step.risk_level(), format_time(step.configured_timeout()))
+            }),
+        ),
     );
     let success = format!(
         "{} is resolved within {} of the action and stays resolved for {}",
@@ -271,8 +283,8 @@ fn write_limits(page: &mut String, shipped: &[Playbook]) {
     );
     for playbook in shipped.iter().filter(|playbook| !playbook.is_read_only()) {
         let PlaybookLimits { per_node, per_cluster, cooldown } = &playbook.limits;
-        let node = format_window(*per_node);
-        let cluster = format_window(*per_cluster);
+        let node = format_rate_limit(*per_node);
+        let cluster = format_rate_limit(*per_cluster);
         let _ = writeln!(page, "| `{}` | {node} | {cluster} | {} |", playbook.name, format_time(*cooldown));
     }
     page.push_str(
@@ -286,8 +298,8 @@ fn write_limits(page: &mut String, shipped: &[Playbook]) {
     line("concurrent disruptive runs across all clusters", "1".to_owned());
     line("wait between disruptive actions in a cluster", format_time(MIN_DISRUPTION_INTERVAL));
     let DisruptionLimits { per_node, per_fleet } = DisruptionLimits::default();
-    line("disruptive runs per node, across all playbooks", format_window(per_node));
-    line("disruptive runs across all clusters", format_window(per_fleet));
+    line("disruptive runs per node, across all playbooks", format_rate_limit(per_node));
+    line("disruptive runs across all clusters", format_rate_limit(per_fleet));
     line(
         "wait before an action that did not fix the problem runs on another node",
         format_time(INEFFECTIVE_RUN_BACKOFF),
@@ -298,16 +310,16 @@ fn write_limits(page: &mut String, shipped: &[Playbook]) {
     );
     line(
         "runs of a playbook on a node before `defib ack` is required",
-        format!("{RUNS_UNTIL_EXHAUSTED} within {}", format_time(EXHAUSTION_WINDOW)),
+        format!("{RUNS_UNTIL_ACK_REQUIRED} within {}", format_time(ACK_REQUIRED_RUN_WINDOW)),
     );
-    line("maximum window of a rate limit", format_time(MAX_LIMIT_WINDOW));
+    line("maximum window of a rate limit", format_time(MAX_RATE_LIMIT_WINDOW));
 }
 
-fn format_windows(limits: &PlaybookLimits) -> String {
-    format!("{} on a node, {} in a cluster", format_window(limits.per_node), format_window(limits.per_cluster))
+fn format_playbook_rate_limits(limits: &PlaybookLimits) -> String {
+    format!("{} on a node, {} in a cluster", format_rate_limit(limits.per_node), format_rate_limit(limits.per_cluster))
 }
 
-fn format_window(limit: RateLimit) -> String {
+fn format_rate_limit(limit: RateLimit) -> String {
     format!("{} per {}", limit.max_runs, format_time(limit.window))
 }
 

@@ -5,7 +5,7 @@
 
 use defib_engine::action::ACTION_SPECS;
 use defib_engine::diagnosis;
-use defib_engine::safety_check::{GUARDS, PLAYBOOK_REQUIREMENTS, SafetyCheck};
+use defib_engine::safety_check::{MANDATORY_SAFETY_CHECKS, OPT_IN_SAFETY_CHECKS, SafetyCheck};
 
 /// A required output: its name, the label of the lines that may show it, and patterns of which such a line must contain
 /// one.
@@ -50,7 +50,11 @@ pub(crate) fn required_outputs() -> Result<Vec<RequiredOutput>, String> {
         require(format!("finding {} raised", rule.name), " finding ", finding_patterns.clone());
         require(format!("finding {} cleared", rule.name), " cleared ", finding_patterns);
     }
-    let checks = GUARDS.iter().chain(PLAYBOOK_REQUIREMENTS).map(|check: &&SafetyCheck| check.name).chain(["when"]);
+    let checks = MANDATORY_SAFETY_CHECKS
+        .iter()
+        .chain(OPT_IN_SAFETY_CHECKS)
+        .map(|check: &&SafetyCheck| check.name)
+        .chain(["when"]);
     for check in checks {
         if MANUAL_ONLY_CHECKS.contains(&check) {
             require(format!("check {check} that blocks"), REPLY_INDENTS[1], vec![format!(" ({check})")]);

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use defib_config::{ClusterConfig, FallbackKubeconfigSettings, KubernetesCredential};
 use defib_engine::observation::NodeName;
-use defib_engine::state::api_route::ApiRoute;
+use defib_engine::state::apiserver_route::ApiRoute;
 use defib_formats::kubeconfig::MAX_KUBECONFIG_BYTES;
 use defib_formats::sanitize::format_error_chain;
 use defib_system::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
@@ -76,7 +76,7 @@ pub enum FallbackKubeconfigError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum KubeconfigServerChoice {
     /// The usual server.
-    AsConfigured,
+    UsualEndpoint,
     /// This address, with an explanation for the file's header comment.
     Address(SocketAddr, String),
 }
@@ -117,7 +117,7 @@ impl KubeconfigWriter {
         loop {
             target = Some(self.choose_server(&routes.borrow_and_update(), target));
             let writer = self.clone();
-            let current = target.clone().unwrap_or(KubeconfigServerChoice::AsConfigured);
+            let current = target.clone().unwrap_or(KubeconfigServerChoice::UsualEndpoint);
             let result = tokio::task::spawn_blocking(move || writer.write_if_outdated(&current)).await;
             let delay = match result {
                 Ok(Ok(())) => {
@@ -150,10 +150,10 @@ impl KubeconfigWriter {
         }
         let has_usual_server = self.vip.is_some() || self.kubeconfig.source_file.is_some();
         if has_usual_server && !route.bypasses_vip {
-            return KubeconfigServerChoice::AsConfigured;
+            return KubeconfigServerChoice::UsualEndpoint;
         }
         let find_node = |name: &NodeName| self.nodes.iter().find(|(node, _)| node == name);
-        match (route.ready_nodes.iter().find_map(find_node), previous) {
+        match (route.ready_apiserver_nodes.iter().find_map(find_node), previous) {
             (Some((name, address)), _) if has_usual_server => {
                 KubeconfigServerChoice::Address(*address, format!("directly to {name} because the VIP is down"))
             }
@@ -163,7 +163,7 @@ impl KubeconfigWriter {
             (None, Some(previous)) => previous,
             (None, None) => match self.nodes.first() {
                 Some((name, address)) => KubeconfigServerChoice::Address(*address, format!("to {name}")),
-                None => KubeconfigServerChoice::AsConfigured,
+                None => KubeconfigServerChoice::UsualEndpoint,
             },
         }
     }
@@ -172,7 +172,7 @@ impl KubeconfigWriter {
     fn load_source(
         &self,
     ) -> Result<(SourceKubeconfigContext, Option<FallbackKubeconfigError>), FallbackKubeconfigError> {
-        let bare = || {
+        let context_without_user = || {
             SourceKubeconfigContext::without_user(
                 &self.cluster,
                 self.vip.as_ref(),
@@ -180,7 +180,7 @@ impl KubeconfigWriter {
                 self.ca_source.as_ref(),
             )
         };
-        let Some(from) = &self.kubeconfig.source_file else { return Ok((bare()?, None)) };
+        let Some(from) = &self.kubeconfig.source_file else { return Ok((context_without_user()?, None)) };
         let source = SourceKubeconfigContext::read(from, self.kubeconfig.source_context.as_deref())?;
         let address =
             source.server_host().and_then(|host| host.parse::<IpAddr>().ok()).map(|address| address.to_canonical());
@@ -189,7 +189,9 @@ impl KubeconfigWriter {
         if known_addresses.any(|known| Some(known.ip()) == address) {
             return Ok((source, None));
         }
-        let cluster_cas = bare().map(|bare| bare.ca_public_keys()).unwrap_or_default();
+        let cluster_cas = context_without_user()
+            .map(|context_without_user| context_without_user.ca_public_keys())
+            .unwrap_or_default();
         let source_cas = source.ca_public_keys();
         if cluster_cas.is_empty() || cluster_cas.iter().any(|key| source_cas.contains(key)) {
             return Ok((source, None));
@@ -208,7 +210,7 @@ impl KubeconfigWriter {
             source.set_tls_server_name(name);
         }
         let explanation = match target {
-            KubeconfigServerChoice::AsConfigured => "as configured",
+            KubeconfigServerChoice::UsualEndpoint => "as configured",
             KubeconfigServerChoice::Address(address, explanation) => {
                 if let Some(usual_host) = source.server_host()
                     && !source.has_tls_server_name()
@@ -242,6 +244,6 @@ pub fn source_kubeconfig_error(cluster: &ClusterConfig) -> Option<FallbackKubeco
 }
 
 /// Returns why the kubeconfig cannot be written, as far as that is detectable without writing.
-pub fn destination_file_error(cluster: &ClusterConfig) -> Option<FallbackKubeconfigError> {
+pub fn kubeconfig_destination_error(cluster: &ClusterConfig) -> Option<FallbackKubeconfigError> {
     atomic_file::predict_write_error(&cluster.api_fallback.as_ref()?.kubeconfig.as_ref()?.output_file)
 }

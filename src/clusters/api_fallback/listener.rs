@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use defib_config::{ClusterConfig, NodeConfig};
 use defib_engine::observation::NodeName;
-use defib_engine::state::api_route::ApiRoute;
+use defib_engine::state::apiserver_route::ApiRoute;
 use defib_system::listener::bind_with_retry;
 use defib_system::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use socket2::{SockRef, TcpKeepalive};
@@ -28,10 +28,10 @@ const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An API server counts as dead once it has been out of the route, and has sent nothing to any client, for this long. A
 /// busy API server misses probes only briefly. Without this limit, clients would wait until their own pings fail, which
 /// takes 45 s for Kubernetes clients.
-const CUT_IDLE_AFTER: Duration = Duration::from_secs(10);
+const UNROUTED_IDLE_SERVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// An API server that has been out of the route for this long does not work, even if it still sends data: without its
 /// etcd, it responds with errors.
-const CUT_ACTIVE_AFTER: Duration = Duration::from_secs(60);
+const UNROUTED_ACTIVE_SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// TCP keepalive time, interval and retries. They detect a vanished machine after about two minutes; its connection
 /// would otherwise hold a slot forever.
 const KEEPALIVE: (Duration, Duration, u32) = (Duration::from_secs(60), Duration::from_secs(15), 4);
@@ -89,7 +89,7 @@ enum ConnectionEnd {
     /// One side failed.
     Broken,
     /// The API server was dropped from the route, or the process is shutting down.
-    Cut,
+    AbortedByListener,
 }
 
 impl FallbackListener {
@@ -112,8 +112,9 @@ impl FallbackListener {
 
     /// Returns the ready API servers, then those that failed one probe, then all others.
     fn candidates(&self, route: &ApiRoute) -> Vec<DialCandidate> {
-        let rank =
-            |name: &NodeName| route.ready_nodes.iter().chain(&route.suspect_nodes).position(|ranked| ranked == name);
+        let rank = |name: &NodeName| {
+            route.ready_apiserver_nodes.iter().chain(&route.nodes_failing_last_probe).position(|ranked| ranked == name)
+        };
         let mut candidates: Vec<_> = self.servers.iter().enumerate().collect();
         candidates.sort_by_key(|(index, server)| (rank(&server.node).unwrap_or(usize::MAX), *index));
         candidates.into_iter().map(|(index, server)| (index, server.address)).collect()
@@ -204,7 +205,7 @@ async fn forward_connection(fallback: &FallbackListener, mut client: TcpStream, 
     metrics.open_connections.increment(1);
     let end = tokio::select! {
         biased;
-        () = wait_until_server_dead(&mut routes, node, last_activity) => ConnectionEnd::Cut,
+        () = wait_until_server_dead(&mut routes, node, last_activity) => ConnectionEnd::AbortedByListener,
         end = tcp_relay::relay_bidirectional(&mut client, &mut server, (&metrics.sent_bytes, &metrics.received_bytes), last_activity) => match end {
             Ok(()) => ConnectionEnd::Closed,
             Err(_) => ConnectionEnd::Broken,
@@ -214,7 +215,7 @@ async fn forward_connection(fallback: &FallbackListener, mut client: TcpStream, 
     metrics.record_connection_end(match end {
         ConnectionEnd::Closed => "closed",
         ConnectionEnd::Broken => "broken",
-        ConnectionEnd::Cut => "cut",
+        ConnectionEnd::AbortedByListener => "cut",
     });
     if !matches!(end, ConnectionEnd::Closed) {
         // A reset shows the client that data may be missing.
@@ -224,26 +225,27 @@ async fn forward_connection(fallback: &FallbackListener, mut client: TcpStream, 
 }
 
 /// Waits until the API server is dead for its clients: its node has been out of the route while another is ready,
-/// either for [`CUT_ACTIVE_AFTER`], or for [`CUT_IDLE_AFTER`] without sending any data. Also returns on shutdown.
+/// either for [`UNROUTED_ACTIVE_SERVER_TIMEOUT`], or for [`UNROUTED_IDLE_SERVER_TIMEOUT`] without sending any data.
+/// Also returns on shutdown.
 async fn wait_until_server_dead(
     routes: &mut watch::Receiver<ApiRoute>,
     node: &str,
     last_activity: &LastServerActivity,
 ) {
-    let is_dropped = |route: &ApiRoute| {
-        !route.ready_nodes.is_empty()
-            && !route.ready_nodes.iter().chain(&route.suspect_nodes).any(|routed| routed == node)
+    let is_removed_from_route = |route: &ApiRoute| {
+        !route.ready_apiserver_nodes.is_empty()
+            && !route.ready_apiserver_nodes.iter().chain(&route.nodes_failing_last_probe).any(|routed| routed == node)
     };
     // An error means that the route senders were dropped.
-    while routes.wait_for(is_dropped).await.is_ok() {
+    while routes.wait_for(is_removed_from_route).await.is_ok() {
         let since = Instant::now();
         loop {
-            let idle_left = CUT_IDLE_AFTER.saturating_sub(since.elapsed().min(last_activity.elapsed()));
-            let remaining = idle_left.min(CUT_ACTIVE_AFTER.saturating_sub(since.elapsed()));
+            let idle_left = UNROUTED_IDLE_SERVER_TIMEOUT.saturating_sub(since.elapsed().min(last_activity.elapsed()));
+            let remaining = idle_left.min(UNROUTED_ACTIVE_SERVER_TIMEOUT.saturating_sub(since.elapsed()));
             if remaining.is_zero() {
                 return;
             }
-            match timeout(remaining, routes.wait_for(|route| !is_dropped(route))).await {
+            match timeout(remaining, routes.wait_for(|route| !is_removed_from_route(route))).await {
                 Ok(Ok(_)) => break,
                 Ok(Err(_)) => return,
                 Err(_) => {}

@@ -30,7 +30,7 @@ async fn bind_listeners(addresses: &[[u8; 4]]) -> (u16, Vec<TcpListener>) {
 /// Nodes `n1`, `n2`, … with their listeners, and an API fallback in front of them.
 struct FallbackFixture {
     nodes: Vec<Option<TcpListener>>,
-    fallbacks: ApiFallbacks,
+    fallbacks: ApiFallbackProxies,
     address: SocketAddr,
     cluster: ClusterConfig,
 }
@@ -63,7 +63,7 @@ impl FallbackFixture {
             talos_credential: None,
             hypervisor: None,
             allowed_playbooks: Vec::new(),
-            allowed_unproven_playbooks: Vec::new(),
+            allowed_simulation_only_playbooks: Vec::new(),
             snapshot_schedule: None,
             maintenance_windows: Vec::new(),
             threshold_overrides: defib_engine::finding::threshold::ThresholdOverrides::default(),
@@ -72,13 +72,13 @@ impl FallbackFixture {
                 max_connections: connections,
                 kubeconfig: None,
             }),
-            logs_parent_dir: None,
+            node_logs_parent_dir: None,
             cluster_api: None,
             owner_contact: None,
             runbook: None,
         };
         let saved = BTreeMap::from([("prod".to_owned(), route)]);
-        let fallbacks = ApiFallbacks::start(std::slice::from_ref(&cluster), &saved).unwrap();
+        let fallbacks = ApiFallbackProxies::start(std::slice::from_ref(&cluster), &saved).unwrap();
         FallbackFixture { nodes: listeners.into_iter().map(Some).collect(), fallbacks, address, cluster }
     }
 
@@ -128,7 +128,7 @@ impl FallbackFixture {
 
 fn route(ready: &[&str], suspect: &[&str]) -> ApiRoute {
     let names = |names: &[&str]| names.iter().map(ToString::to_string).collect();
-    ApiRoute { ready_nodes: names(ready), suspect_nodes: names(suspect), ..ApiRoute::default() }
+    ApiRoute { ready_apiserver_nodes: names(ready), nodes_failing_last_probe: names(suspect), ..ApiRoute::default() }
 }
 
 /// Reads to the end of the stream, and returns the bytes or the error kind.

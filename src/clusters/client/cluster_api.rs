@@ -11,9 +11,9 @@ mod tests;
 use std::net::IpAddr;
 use std::time::{self, Duration};
 
-use defib_engine::observation::{ClusterApiState, ProbeFailure, UnknownCause};
+use defib_engine::observation::{ClusterApiState, ProbeFailure, UnknownStateCause};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::{ProbeError, dns};
 use objects::{CapiCluster, CapiMachineList};
@@ -29,7 +29,7 @@ const CAPI_VERSIONS: [&str; 2] = ["v1beta2", "v1beta1"];
 /// How long a response is cached for the scheduled probes of all nodes: slightly less than their interval.
 const RESPONSE_CACHE_TTL: Duration = Duration::from_secs(9);
 /// The probes before an action are sent together, and share a response that is at most this old.
-const BYPASS_CACHE_TTL: Duration = Duration::from_millis(500);
+const PRE_ACTION_CACHE_TTL: Duration = Duration::from_millis(500);
 /// The maximum size of a response. A Machine with all its conditions and managed fields has about 10 KiB.
 const MAX_BODY_BYTES: usize = 1024 * 1024;
 
@@ -38,7 +38,7 @@ const MAX_BODY_BYTES: usize = 1024 * 1024;
 pub struct ClusterApiClient {
     credential: CredentialCache,
     namespace: String,
-    name: String,
+    cluster_name: String,
     state: Mutex<CapiClientState>,
 }
 
@@ -62,7 +62,7 @@ impl ClusterApiClient {
         ClusterApiClient {
             credential,
             namespace: config.namespace.clone(),
-            name: config.name.clone(),
+            cluster_name: config.name.clone(),
             state: Mutex::default(),
         }
     }
@@ -78,9 +78,9 @@ impl ClusterApiClient {
         bypass_cache: bool,
         timeout: Duration,
     ) -> Result<ClusterApiState, ProbeError> {
-        let deadline = AwakeInstant::now() + timeout;
+        let deadline = StallExcludingInstant::now() + timeout;
         let mut state = self.state.lock().await;
-        let ttl = if bypass_cache { BYPASS_CACHE_TTL } else { RESPONSE_CACHE_TTL };
+        let ttl = if bypass_cache { PRE_ACTION_CACHE_TTL } else { RESPONSE_CACHE_TTL };
         let last = match state.last_fetch.take() {
             Some((fetched_at, result)) if fetched_at.elapsed() < ttl => (fetched_at, result),
             _ => {
@@ -96,8 +96,8 @@ impl ClusterApiClient {
         }
     }
 
-    async fn fetch(&self, state: &mut CapiClientState, deadline: AwakeInstant) -> CapiFetchResult {
-        let ClusterApiClient { namespace, name, .. } = self;
+    async fn fetch(&self, state: &mut CapiClientState, deadline: StallExcludingInstant) -> CapiFetchResult {
+        let ClusterApiClient { namespace, cluster_name: name, .. } = self;
         for _ in CAPI_VERSIONS {
             let base_path =
                 format!("/apis/cluster.x-k8s.io/{}/namespaces/{namespace}", CAPI_VERSIONS[state.version_index]);
@@ -120,11 +120,11 @@ impl ClusterApiClient {
         &self,
         state: &mut CapiClientState,
         path: &str,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
-        let access = self.credential.client_auth(deadline).await?;
+        let client_auth = self.credential.client_auth(deadline).await?;
         if let Some(mut cached) = state.connection.take()
-            && cached.is_reusable(&access)
+            && cached.is_reusable(&client_auth)
         {
             match cached.get(path, deadline).await {
                 Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) => {}
@@ -136,7 +136,7 @@ impl ClusterApiClient {
                 }
             }
         }
-        let local_error = |text: String| ProbeError::ServerStateUnknown(UnknownCause::LocalError(text));
+        let local_error = |text: String| ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(text));
         let endpoints = self.credential.reload_and_get_status(deadline).await.metadata.endpoints;
         let server = endpoints.first().and_then(|url| KubeconfigServer::parse(url));
         let KubeconfigServer { host, port } =
@@ -145,8 +145,9 @@ impl ClusterApiClient {
             Ok(resolved) => resolved.map_err(|error| local_error(format!("cannot resolve {host}: {error}")))?,
             Err(_) => return Err(local_error(format!("timed out resolving {host}"))),
         };
-        let mut connection =
-            kubernetes::connect_to_host(&host, &addresses, access, deadline).await?.with_body_limit(MAX_BODY_BYTES);
+        let mut connection = kubernetes::connect_to_host(&host, &addresses, client_auth, deadline)
+            .await?
+            .with_body_limit(MAX_BODY_BYTES);
         let response = connection.get(path, deadline).await?;
         state.connection = Some(connection);
         response.error_if_unauthorized()

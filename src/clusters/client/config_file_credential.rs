@@ -13,7 +13,9 @@ use defib_formats::yaml::{YamlError, YamlErrors};
 use defib_system::input_file;
 use defib_system::input_file::FileMtimeAndSize;
 use defib_transport::ProbeError;
-use defib_transport::credential_cache::{ClientAuth, CredentialCache, CredentialMetadata, CredentialSource};
+use defib_transport::credential_cache::{
+    CredentialCache, CredentialMetadata, CredentialSource, TlsConfigAndAuthHeader,
+};
 use defib_transport::tls::{PemCredentialLoader, TlsCredentialError};
 use rustls::ClientConfig;
 
@@ -94,18 +96,18 @@ impl ConfigFileCredential {
     /// # Errors
     /// [`CredentialError`], at every call until the file is corrected.
     pub fn tls_client_config(&self) -> Result<Arc<ClientConfig>, CredentialError> {
-        Ok(self.files()?.client_config()?)
+        Ok(self.credential_loader()?.client_config()?)
     }
 
     /// Returns all current errors of the credential; empty if it is usable.
     pub fn errors(&self) -> Vec<CredentialError> {
-        match self.files() {
+        match self.credential_loader() {
             Ok(files) => files.validation_errors().into_iter().map(CredentialError::Tls).collect(),
             Err(error) => vec![error],
         }
     }
 
-    fn files(&self) -> Result<Arc<PemCredentialLoader>, CredentialError> {
+    fn credential_loader(&self) -> Result<Arc<PemCredentialLoader>, CredentialError> {
         let stamp = input_file::file_mtime_and_size(&self.file)
             .map_err(|source| CredentialError::Read { file: self.file.clone(), source })?;
         let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
@@ -130,8 +132,8 @@ pub fn kubernetes_credential_cache(access: &KubernetesCredential) -> CredentialC
 }
 
 impl CredentialSource for ConfigFileCredential {
-    fn read(&self) -> Result<ClientAuth, ProbeError> {
-        self.tls_client_config().map(ClientAuth::from).map_err(ProbeError::from_local_error)
+    fn read(&self) -> Result<TlsConfigAndAuthHeader, ProbeError> {
+        self.tls_client_config().map(TlsConfigAndAuthHeader::from).map_err(ProbeError::from_local_error)
     }
 
     fn metadata(&self) -> CredentialMetadata {

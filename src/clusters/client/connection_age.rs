@@ -3,30 +3,31 @@
 
 use std::time::{Duration, SystemTime};
 
-use defib_system::awake_time::AwakeInstant;
+use defib_system::stall_free_time::StallExcludingInstant;
 use defib_transport::certificate::not_after;
 use rustls::pki_types::UnixTime;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ConnectionAge {
+pub(super) struct ConnectionExpiry {
     /// When the first certificate of the server's chain expires.
     expires: Option<SystemTime>,
-    replace_at: Option<AwakeInstant>,
+    replace_at: Option<StallExcludingInstant>,
 }
 
-impl ConnectionAge {
+impl ConnectionExpiry {
     /// For a new connection to a server with this chain, in DER.
-    pub(super) fn new(chain: &[impl AsRef<[u8]>], max_age: Option<Duration>) -> ConnectionAge {
-        ConnectionAge {
+    pub(super) fn new(chain: &[impl AsRef<[u8]>], max_age: Option<Duration>) -> ConnectionExpiry {
+        ConnectionExpiry {
             expires: chain.iter().filter_map(|certificate| not_after(certificate.as_ref())).min(),
-            replace_at: max_age.map(|duration| AwakeInstant::now() + duration),
+            replace_at: max_age.map(|duration| StallExcludingInstant::now() + duration),
         }
     }
 
     /// Returns whether the connection may still be used, by the clock that rustls would use for a new handshake.
     pub(super) fn is_reusable(self) -> bool {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(UnixTime::now().as_secs());
-        self.expires.is_none_or(|expires| now <= expires) && self.replace_at.is_none_or(|at| AwakeInstant::now() < at)
+        self.expires.is_none_or(|expires| now <= expires)
+            && self.replace_at.is_none_or(|at| StallExcludingInstant::now() < at)
     }
 }
 

@@ -14,14 +14,14 @@ use std::time::Duration;
 
 use defib_config::{ClusterConfig, VipAddress, VipConfig};
 use defib_engine::interface::settings::VipProvider;
-use defib_engine::observation::{ProbePath, UnknownCause};
-use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_engine::observation::{ProbeAccessRoute, UnknownStateCause};
+use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::dns::{DnsCache, dial_first_reachable};
 use tokio::task::JoinSet;
 
-use super::cluster_info;
+use super::kubeadm_cluster_info;
 use super::kubernetes::{ApiServerConnection, connect_to_host};
 
 /// At most this many further connections test for a load balancer. Other clients' connections come in between, so the
@@ -39,7 +39,7 @@ pub struct ControlPlaneEndpoint {
     apiserver_port: u16,
     nodes: Vec<IpAddr>,
     credential: Option<Arc<CredentialCache>>,
-    name: DnsCache,
+    dns_cache: DnsCache,
     state: Mutex<EndpointState>,
 }
 
@@ -48,9 +48,9 @@ struct EndpointState {
     /// The configured port, or the one that the cluster publishes for its clients.
     port: u16,
     /// When to look that port up; `None`: never.
-    port_lookup_at: Option<AwakeInstant>,
+    port_lookup_at: Option<StallExcludingInstant>,
     /// The DNS name last resolved to several addresses, or to a node's.
-    has_balancing_name: bool,
+    dns_indicates_load_balancer: bool,
     /// Two connections at the same time have led to different API servers.
     has_several_backends: bool,
     /// The certificate of the previous probe.
@@ -65,8 +65,8 @@ impl ControlPlaneEndpoint {
         let looks_up_port = vip.has_default_port && cluster.talos_credential.is_none();
         let state = EndpointState {
             port: vip.port(),
-            port_lookup_at: if looks_up_port { Some(AwakeInstant::now()) } else { None },
-            has_balancing_name: false,
+            port_lookup_at: if looks_up_port { Some(StallExcludingInstant::now()) } else { None },
+            dns_indicates_load_balancer: false,
             has_several_backends: false,
             certificate_sha256: String::new(),
         };
@@ -75,7 +75,7 @@ impl ControlPlaneEndpoint {
             apiserver_port: cluster.ports.apiserver,
             nodes: cluster.nodes.iter().map(|node| node.address).collect(),
             credential,
-            name: DnsCache::default(),
+            dns_cache: DnsCache::default(),
             state: Mutex::new(state),
         })
     }
@@ -85,37 +85,40 @@ impl ControlPlaneEndpoint {
     }
 
     /// How a request reaches an API server, as far as that is known.
-    pub fn probe_path(&self) -> ProbePath {
+    pub fn probe_path(&self) -> ProbeAccessRoute {
         let state = self.state();
         let is_load_balancer = match self.vip.provider {
             _ if state.port != self.vip.port() => true,
             Some(provider) => provider == VipProvider::LoadBalancer,
-            None => state.port != self.apiserver_port || state.has_balancing_name || state.has_several_backends,
+            None => {
+                state.port != self.apiserver_port || state.dns_indicates_load_balancer || state.has_several_backends
+            }
         };
-        if is_load_balancer { ProbePath::LoadBalancer(state.port) } else { ProbePath::Vip }
+        if is_load_balancer { ProbeAccessRoute::LoadBalancer(state.port) } else { ProbeAccessRoute::Vip }
     }
 
     /// Opens a new connection.
     ///
     /// # Errors
-    /// [`ProbeError`]. Without a credential, a port that accepts the connection gives [`UnknownCause::NoCredential`].
-    pub async fn connect(&self, deadline: AwakeInstant) -> Result<ApiServerConnection, ProbeError> {
+    /// [`ProbeError`]. Without a credential, a port that accepts the connection gives
+    /// [`UnknownStateCause::NoCredential`].
+    pub async fn connect(&self, deadline: StallExcludingInstant) -> Result<ApiServerConnection, ProbeError> {
         let addresses = self.addresses(deadline).await?;
         let Some(credential) = &self.credential else {
             dial_first_reachable(&addresses, deadline).await?;
-            return Err(ProbeError::ServerStateUnknown(UnknownCause::NoCredential));
+            return Err(ProbeError::ServerStateUnknown(UnknownStateCause::NoCredential));
         };
         connect_to_host(&self.vip.host(), &addresses, credential.client_auth(deadline).await?, deadline).await
     }
 
-    async fn addresses(&self, deadline: AwakeInstant) -> Result<Vec<SocketAddr>, ProbeError> {
+    async fn addresses(&self, deadline: StallExcludingInstant) -> Result<Vec<SocketAddr>, ProbeError> {
         let mut addresses = match &self.vip.address {
             VipAddress::Socket(address) => vec![*address],
             VipAddress::DnsName(name, _) => {
-                let addresses = self.name.resolve(name, deadline).await?;
+                let addresses = self.dns_cache.resolve(name, deadline).await?;
                 let ipv4 = addresses.iter().filter(|address| address.is_ipv4()).count();
                 let resolves_to_node = addresses.iter().any(|address| self.nodes.contains(&address.ip()));
-                self.state().has_balancing_name = resolves_to_node || ipv4 > 1 || addresses.len() - ipv4 > 1;
+                self.state().dns_indicates_load_balancer = resolves_to_node || ipv4 > 1 || addresses.len() - ipv4 > 1;
                 addresses
             }
         };
@@ -128,8 +131,8 @@ impl ControlPlaneEndpoint {
 
     /// Resolves the name. If the configuration names no port, also asks the API servers which port their clients use:
     /// with HAProxy on the nodes, port 6443 of the VIP would bypass it.
-    pub async fn resolve_address(&self, deadline: AwakeInstant) {
-        let now = AwakeInstant::now();
+    pub async fn resolve_address(&self, deadline: StallExcludingInstant) {
+        let now = StallExcludingInstant::now();
         let addresses = self.addresses(deadline).await;
         let is_due = self.state().port_lookup_at.is_some_and(|at| at <= now);
         if !is_due {
@@ -142,7 +145,7 @@ impl ControlPlaneEndpoint {
         let Ok(access) = credential.client_auth(deadline).await else { return };
         let mut requests = JoinSet::new();
         for node in &self.nodes {
-            requests.spawn(cluster_info::fetch_control_plane_endpoint(
+            requests.spawn(kubeadm_cluster_info::fetch_control_plane_endpoint(
                 SocketAddr::new(*node, self.apiserver_port),
                 access.clone(),
                 deadline,
@@ -167,10 +170,14 @@ impl ControlPlaneEndpoint {
 
     /// Whether a second connection leads to another API server than `connection`. Connects only at the first probe,
     /// and if another API server answers than before.
-    pub async fn reaches_other_backend(&self, connection: &ApiServerConnection, deadline: AwakeInstant) -> bool {
+    pub async fn reaches_other_backend(
+        &self,
+        connection: &ApiServerConnection,
+        deadline: StallExcludingInstant,
+    ) -> bool {
         let sha256 = &connection.server_certificate.sha256;
         let has_changed = std::mem::replace(&mut self.state().certificate_sha256, sha256.clone()) != *sha256;
-        if !has_changed || self.vip.provider.is_some() || self.probe_path() != ProbePath::Vip {
+        if !has_changed || self.vip.provider.is_some() || self.probe_path() != ProbeAccessRoute::Vip {
             return false;
         }
         for _ in 0..MAX_TEST_CONNECTIONS {
@@ -183,7 +190,7 @@ impl ControlPlaneEndpoint {
     }
 
     /// Records that a connection still worked after a second one had led to another API server.
-    pub fn confirm_load_balancer(&self) {
+    pub fn mark_as_load_balancer(&self) {
         self.state().has_several_backends = true;
     }
 }

@@ -5,13 +5,13 @@
 //! contains a client for each of etcd's services. The size of a response is limited. Calls that modify etcd are in
 //! `maintenance`.
 
-mod leader_leases;
+mod kubernetes_key_prefix;
+mod leader_election_leases;
 mod maintenance;
+pub mod new_workloads;
 mod node_leases;
 mod node_object_reads;
-mod registry_prefix;
 mod storage_encoding;
-pub mod workloads;
 
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use defib_engine::observation::{EtcdMember, EtcdMembers, EtcdStatus, ProbeFailure, TimeoutStage};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::awake_time;
+use defib_system::stall_free_time;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use etcd_client::{Channel, Client, Error, GetOptions};
@@ -31,7 +31,7 @@ use tonic::codegen::http;
 use tower::service_fn;
 use tower::util::{BoxCloneSyncService, ServiceExt};
 
-use super::disconnect::DisconnectCallback;
+use super::disconnect_detection::DisconnectCallback;
 use super::grpc_connection::{CachedGrpcConnection, classify_grpc_status};
 
 /// The key that probes read. It need not exist: the response proves the same without it.
@@ -60,7 +60,7 @@ pub struct EtcdMemberClient {
     credential: Arc<CredentialCache>,
     connection: CachedGrpcConnection<Arc<Client>>,
     node_lease_tracker: Mutex<node_leases::NodeLeaseTracker>,
-    leader_lease_tracker: Mutex<leader_leases::LeaderLeaseTracker>,
+    leader_lease_tracker: Mutex<leader_election_leases::LeaderLeaseTracker>,
     /// Whether Kubernetes keys were found under the default prefix.
     has_registry_keys: AtomicBool,
 }
@@ -222,7 +222,7 @@ impl EtcdSnapshotStream {
     /// # Errors
     /// [`ProbeError`], also if no chunk arrives within `timeout`.
     pub async fn next_chunk(&mut self, timeout: Duration) -> Result<Option<Vec<u8>>, ProbeError> {
-        match awake_time::timeout(timeout, self.stream.message()).await {
+        match stall_free_time::timeout(timeout, self.stream.message()).await {
             Ok(Ok(chunk)) => Ok(chunk.map(|chunk| chunk.blob().to_vec())),
             Ok(Err(error)) => Err(classify_grpc_status(&to_grpc_status(error))),
             Err(_) => Err(ProbeFailure::Timeout(TimeoutStage::Response).into()),

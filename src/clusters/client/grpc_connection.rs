@@ -24,9 +24,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use std::{fmt, io};
 
-use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
+use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::awake_time::{AwakeInstant, sleep_until, timeout_at};
+use defib_system::stall_free_time::{StallExcludingInstant, sleep_until, timeout_at};
 use defib_transport::{CONNECT_TIMEOUT, ProbeError, io_errors, tls};
 use http_body_util::LengthLimitError;
 use hyper_util::rt::TokioIo;
@@ -41,13 +41,13 @@ use tonic::codegen::{Service, http};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use super::connection_age::ConnectionAge;
-use super::disconnect::{DisconnectCallback, DisconnectNotifier};
+use super::connection_age::ConnectionExpiry;
+use super::disconnect_detection::{DisconnectCallback, DisconnectNotifier};
 use super::handshake_queue;
 
 /// When a server does not respond, its address is redialed at most this long before the deadline. Slightly longer than
 /// the connect timeout.
-const MAX_REDIAL_LEAD: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
+const MAX_REDIAL_LEAD_TIME: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
 
 /// An address and the cached connection to it, if any. Requests go through a client of type `Client`.
 pub struct CachedGrpcConnection<Client = Channel> {
@@ -65,12 +65,12 @@ pub type ClientFuture<Client> = Pin<Box<dyn Future<Output = Result<Client, Statu
 struct OpenConnection<Client> {
     client: Client,
     notifier: DisconnectNotifier,
-    age: ConnectionAge,
+    age: ConnectionExpiry,
 }
 
 impl<Client> Drop for OpenConnection<Client> {
     fn drop(&mut self) {
-        self.notifier.suppress_notification();
+        self.notifier.mark_closed_without_notifying();
     }
 }
 
@@ -121,15 +121,15 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
         C: Future<Output = Result<Arc<ClientConfig>, ProbeError>>,
     >(
         &self,
-        config: impl Fn(AwakeInstant) -> C,
+        config: impl Fn(StallExcludingInstant) -> C,
         timeout: Duration,
         request: impl Fn(Client) -> F,
     ) -> Result<T, ProbeError> {
-        let deadline = AwakeInstant::now() + timeout;
+        let deadline = StallExcludingInstant::now() + timeout;
         self.lock_open().take_if(|open| !open.age.is_reusable());
         let cached = self.lock_open().as_ref().map(|open| open.client.clone());
         if let Some(client) = cached {
-            let lead = MAX_REDIAL_LEAD.min(timeout * 2 / 3);
+            let lead = MAX_REDIAL_LEAD_TIME.min(timeout * 2 / 3);
             match self.await_with_redial(self.await_response(deadline, request(client)), deadline, lead).await {
                 Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) => {}
                 response => return response,
@@ -137,11 +137,13 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
         }
         let config = config(deadline).await?;
         let client = self.shared_dial.join_or_start(deadline, |report| {
-            let dial_deadline = AwakeInstant::now() + DIAL_TIMEOUT;
+            let dial_deadline = StallExcludingInstant::now() + DIAL_TIMEOUT;
             self.connect_future(config, dial_deadline, move |progress| drop(report.send_replace(progress)))
         });
         let (client, notifier) = client.await?;
-        self.await_response(deadline, request(client)).await.map_err(|error| prefer_rejection(error, &notifier))
+        self.await_response(deadline, request(client))
+            .await
+            .map_err(|error| prefer_certificate_rejection(error, &notifier))
     }
 
     /// The address without its port.
@@ -154,7 +156,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
     async fn await_with_redial<T>(
         &self,
         response: impl Future<Output = Result<T, ProbeError>>,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
         lead: Duration,
     ) -> Result<T, ProbeError> {
         let mut dial_error = None;
@@ -183,7 +185,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
     pub async fn connect_and_cache(
         &self,
         config: Arc<ClientConfig>,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Client, ProbeError> {
         self.connect_future(config, deadline, |_| ()).await.map(|(client, _)| client)
     }
@@ -192,7 +194,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
     fn connect_future<C: Fn(DialState<(Client, DisconnectNotifier)>) + Send + 'static>(
         &self,
         config: Arc<ClientConfig>,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
         report: C,
     ) -> impl Future<Output = Result<(Client, DisconnectNotifier), ProbeError>> + Send + use<Client, C> {
         let address = self.address;
@@ -206,9 +208,9 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
                 let client = built
                     .map_err(|_| ProbeFailure::Timeout(TimeoutStage::Handshake))?
                     .map_err(|status| classify_grpc_status(&status))?;
-                Ok((client, ConnectionAge::new(&[certificate], None)))
+                Ok((client, ConnectionExpiry::new(&[certificate], None)))
             };
-            let (client, age) = connecting.await.map_err(|error| prefer_rejection(error, &notifier))?;
+            let (client, age) = connecting.await.map_err(|error| prefer_certificate_rejection(error, &notifier))?;
             *open.lock().unwrap_or_else(PoisonError::into_inner) =
                 Some(OpenConnection { client: client.clone(), notifier: notifier.clone(), age });
             Ok((client, notifier))
@@ -222,7 +224,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
     pub async fn connect_uncached(
         &self,
         config: &ClientConfig,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<(Channel, Vec<u8>), ProbeError> {
         dial(self.address, config, deadline, DisconnectCallback::default().new_notifier(), |_: DialState<()>| ()).await
     }
@@ -233,7 +235,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
     /// [`ProbeError`]; the request may have arrived.
     pub async fn await_response<T>(
         &self,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
         request: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, ProbeError> {
         let status = match timeout_at(deadline, request).await {
@@ -262,10 +264,10 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
 }
 
 /// A connection that was closed immediately may have been rejected by the server. If so, reports the rejection instead.
-fn prefer_rejection(error: ProbeError, notifier: &DisconnectNotifier) -> ProbeError {
+fn prefer_certificate_rejection(error: ProbeError, notifier: &DisconnectNotifier) -> ProbeError {
     match (error, notifier.certificate_rejection()) {
         (ProbeError::ServerFailed(ProbeFailure::ConnectionReset), Some(reason)) => {
-            ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(reason.to_owned()))
+            ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(reason.to_owned()))
         }
         (error, _) => error,
     }
@@ -275,7 +277,7 @@ fn prefer_rejection(error: ProbeError, notifier: &DisconnectNotifier) -> ProbeEr
 async fn dial<Client>(
     address: SocketAddr,
     config: &ClientConfig,
-    deadline: AwakeInstant,
+    deadline: StallExcludingInstant,
     notifier: DisconnectNotifier,
     report: impl Fn(DialState<Client>),
 ) -> Result<(Channel, Vec<u8>), ProbeError> {
@@ -325,7 +327,7 @@ struct MonitoredStream {
 }
 
 impl MonitoredStream {
-    fn record_rejection<T>(&self, result: &io::Result<T>) {
+    fn record_certificate_rejection<T>(&self, result: &io::Result<T>) {
         if let Some(reason) =
             result.as_ref().err().and_then(tls::as_rustls_error).and_then(tls::client_cert_rejection_reason)
         {
@@ -337,7 +339,7 @@ impl MonitoredStream {
     fn after_write<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if let Poll::Ready(Err(_)) = &written {
             let result = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut ReadBuf::new(&mut [0; 1])));
-            self.record_rejection(&result);
+            self.record_certificate_rejection(&result);
         }
         written
     }
@@ -351,7 +353,7 @@ impl AsyncRead for MonitoredStream {
         match &read {
             Poll::Ready(Ok(())) if capacity == 0 || buffer.filled().len() > before => {}
             Poll::Ready(result) => {
-                self.record_rejection(result);
+                self.record_certificate_rejection(result);
                 self.notifier.notify_disconnect();
             }
             Poll::Pending => {}
@@ -386,7 +388,7 @@ impl AsyncWrite for MonitoredStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // After a shutdown defib sends no more requests.
-        self.notifier.suppress_notification();
+        self.notifier.mark_closed_without_notifying();
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
@@ -398,7 +400,7 @@ pub(crate) fn classify_grpc_status(status: &Status) -> ProbeError {
         if let Some(error) = error.downcast_ref::<io::Error>() {
             // HTTP/2 keeps the kind and the text of an error, not rustls's error itself.
             if let Some(reason) = tls::client_cert_rejection_in_message(&error.to_string()) {
-                return ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(reason.to_owned()));
+                return ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(reason.to_owned()));
             }
             return io_errors::probe_error_from_io(error, TimeoutStage::Response);
         }
@@ -421,7 +423,7 @@ pub(crate) fn classify_grpc_code(code: Code, text: &str) -> ProbeError {
     let text = sanitize_server_text(text);
     match code {
         Code::Unauthenticated | Code::PermissionDenied => {
-            ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(text))
+            ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(text))
         }
         // tonic marks a message that is too large only by this text.
         Code::OutOfRange if text.starts_with("Error, decoded message length too large") => {

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
-use defib_system::awake_time::{AwakeInstant, timeout, timeout_at};
+use defib_system::stall_free_time::{StallExcludingInstant, timeout, timeout_at};
 use defib_transport::{ProbeError, io_errors};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -31,7 +31,7 @@ pub(crate) struct HandshakeLimitError;
 /// # Errors
 /// [`ProbeError`]. It is a local error if no permit was free by `deadline`.
 pub(crate) async fn run_queued_handshake(
-    deadline: AwakeInstant,
+    deadline: StallExcludingInstant,
     mut handshake: Connect<TcpStream>,
     on_start: impl FnOnce(),
 ) -> Result<TlsStream<TcpStream>, ProbeError> {
@@ -53,7 +53,7 @@ pub(crate) async fn run_queued_handshake(
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::observation::UnknownCause;
+    use defib_engine::observation::UnknownStateCause;
     use defib_transport::testing::{LOOPBACK, LoopbackServer, TestCa};
     use defib_transport::tls::PemCredentialLoader;
 
@@ -76,6 +76,6 @@ mod tests {
         );
         let result = query.await;
         drop(all_permits);
-        assert!(matches!(result, Err(ProbeError::ServerStateUnknown(UnknownCause::LocalError(_)))), "{result:?}");
+        assert!(matches!(result, Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(_)))), "{result:?}");
     }
 }

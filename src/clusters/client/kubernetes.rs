@@ -7,7 +7,7 @@
 //!
 //! One deadline covers the whole request, and a response body is limited to [`BODY_BYTES_MAX`]. A request that was sent
 //! is retried only on a new connection, when a caller's cached connection turns out to be closed
-//! ([`ApiServerClient::get_with_connection`]). `observe::poll` interprets the responses.
+//! ([`ApiServerClient::get_with_connection`]). `probing::poll` interprets the responses.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -20,12 +20,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
+use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::awake_time::{AwakeInstant, sleep_until, timeout_at};
+use defib_system::stall_free_time::{StallExcludingInstant, sleep_until, timeout_at};
 use defib_transport::certificate::{not_after, to_unix_ms};
-use defib_transport::credential_cache::{ClientAuth, CredentialCache};
+use defib_transport::credential_cache::{CredentialCache, TlsConfigAndAuthHeader};
 use defib_transport::http_request::{RESPONSE_HEAD_BYTES_MAX, classify_hyper_error};
 use defib_transport::io_errors::{classify_io_error, dial};
 use defib_transport::{CONNECT_TIMEOUT, ProbeError, dns};
@@ -40,8 +40,8 @@ use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio_rustls::TlsConnector;
 
-use super::connection_age::ConnectionAge;
-use super::disconnect::{DisconnectCallback, DisconnectNotifier};
+use super::connection_age::ConnectionExpiry;
+use super::disconnect_detection::{DisconnectCallback, DisconnectNotifier};
 use super::handshake_queue;
 
 /// The reason reported when the server authenticates the client but no role permits the request.
@@ -52,7 +52,7 @@ pub const BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// An unresponsive server is dialled again at most this long before the deadline. Slightly longer than the connect
 /// timeout, so that the dial finishes first.
-const REDIAL_LEAD_MAX: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
+const MAX_REDIAL_TIME_BEFORE_DEADLINE: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
 
 /// A persistent connection is replaced after this time. An API server reloads its certificate without closing
 /// connections, so only a new handshake reveals a bad one.
@@ -124,8 +124,8 @@ impl ApiServerClient {
     ///
     /// # Errors
     /// [`ProbeError`] with the server's failure, or the reason its state is unknown. 401 and 403 are
-    /// [`UnknownCause::Unauthorized`].
-    pub async fn get(&self, path: &str, deadline: AwakeInstant) -> Result<ApiServerResponse, ProbeError> {
+    /// [`UnknownStateCause::Unauthorized`].
+    pub async fn get(&self, path: &str, deadline: StallExcludingInstant) -> Result<ApiServerResponse, ProbeError> {
         let auth = self.credential.client_auth(deadline).await?;
         let cached = self.lock_connection().take().filter(|cached| cached.is_reusable(&auth));
         let mut connection = match cached {
@@ -152,7 +152,7 @@ impl ApiServerClient {
     ///
     /// # Errors
     /// As [`ApiServerClient::get`].
-    pub async fn connect_uncached(&self, deadline: AwakeInstant) -> Result<ApiServerConnection, ProbeError> {
+    pub async fn connect_uncached(&self, deadline: StallExcludingInstant) -> Result<ApiServerConnection, ProbeError> {
         let auth = self.credential.client_auth(deadline).await?;
         open_connection(self.address, auth, deadline, DisconnectCallback::default().new_notifier()).await
     }
@@ -166,7 +166,7 @@ impl ApiServerClient {
         &self,
         cached: &mut Option<ApiServerConnection>,
         path: &str,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         if let Some(mut connection) = cached.take()
             && connection.is_open()
@@ -195,11 +195,12 @@ impl ApiServerClient {
     async fn await_with_redial(
         &self,
         response: impl Future<Output = Result<ApiServerResponse, ProbeError>>,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         let mut dial_error = None;
         let redial = async {
-            let lead = REDIAL_LEAD_MAX.min(deadline.saturating_duration_since(AwakeInstant::now()) * 2 / 3);
+            let lead = MAX_REDIAL_TIME_BEFORE_DEADLINE
+                .min(deadline.saturating_duration_since(StallExcludingInstant::now()) * 2 / 3);
             sleep_until(deadline.checked_sub(lead).unwrap_or(deadline)).await;
             dial_error = dial(self.address, deadline).await.err();
             pending::<Infallible>().await
@@ -223,11 +224,11 @@ impl ApiServerClient {
 #[derive(Debug)]
 pub struct ApiServerConnection {
     host: HeaderValue,
-    auth: ClientAuth,
+    auth: TlsConfigAndAuthHeader,
     sender: SendRequest<Empty<Bytes>>,
     driver: AbortHandle,
-    disconnect_handle: DisconnectNotifier,
-    age: ConnectionAge,
+    disconnect_notifier: DisconnectNotifier,
+    age: ConnectionExpiry,
     /// Whether a request is awaiting its response.
     in_flight: Arc<AtomicBool>,
     /// Maximum size of a response body.
@@ -242,18 +243,18 @@ pub struct ApiServerConnection {
 
 impl Drop for ApiServerConnection {
     fn drop(&mut self) {
-        self.disconnect_handle.suppress_notification();
+        self.disconnect_notifier.mark_closed_without_notifying();
         self.driver.abort();
     }
 }
 
 async fn open_connection(
     address: SocketAddr,
-    auth: ClientAuth,
-    deadline: AwakeInstant,
+    auth: TlsConfigAndAuthHeader,
+    deadline: StallExcludingInstant,
     disconnect_handle: DisconnectNotifier,
 ) -> Result<ApiServerConnection, ProbeError> {
-    let started_at = AwakeInstant::now();
+    let started_at = StallExcludingInstant::now();
     let stream = dial(address, deadline).await?;
     establish_connection(
         stream,
@@ -272,10 +273,10 @@ async fn open_connection(
 pub(super) async fn connect_to_host(
     host: &str,
     addresses: &[SocketAddr],
-    auth: ClientAuth,
-    deadline: AwakeInstant,
+    auth: TlsConfigAndAuthHeader,
+    deadline: StallExcludingInstant,
 ) -> Result<ApiServerConnection, ProbeError> {
-    let started_at = AwakeInstant::now();
+    let started_at = StallExcludingInstant::now();
     let name = ServerName::try_from(host.to_owned()).map_err(ProbeError::from_local_error)?;
     let stream = dns::dial_first_reachable(addresses, deadline).await?;
     let address = stream.peer_addr().map_err(|error| classify_io_error(&error, TimeoutStage::Connect))?;
@@ -297,17 +298,19 @@ pub(super) async fn connect_to_host(
 async fn establish_connection(
     stream: TcpStream,
     (name, host): (ServerName<'static>, String),
-    auth: ClientAuth,
-    (started_at, deadline): (AwakeInstant, AwakeInstant),
+    auth: TlsConfigAndAuthHeader,
+    (started_at, deadline): (StallExcludingInstant, StallExcludingInstant),
     disconnect_handle: DisconnectNotifier,
 ) -> Result<ApiServerConnection, ProbeError> {
-    let connected_at = AwakeInstant::now();
+    let connected_at = StallExcludingInstant::now();
     let handshake = TlsConnector::from(Arc::clone(&auth.tls_config)).connect(name, stream);
     let mut handshake_start = connected_at;
     let stream =
-        handshake_queue::run_queued_handshake(deadline, handshake, || handshake_start = AwakeInstant::now()).await?;
-    let handshake_end = AwakeInstant::now();
-    let age = ConnectionAge::new(stream.get_ref().1.peer_certificates().unwrap_or_default(), Some(CONNECTION_AGE_MAX));
+        handshake_queue::run_queued_handshake(deadline, handshake, || handshake_start = StallExcludingInstant::now())
+            .await?;
+    let handshake_end = StallExcludingInstant::now();
+    let age =
+        ConnectionExpiry::new(stream.get_ref().1.peer_certificates().unwrap_or_default(), Some(CONNECTION_AGE_MAX));
     let certificate =
         stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|leaf| PresentedCertificate::from_der(leaf));
     let (sender, connection) = Builder::new()
@@ -333,7 +336,7 @@ async fn establish_connection(
         auth,
         sender,
         driver: driver.abort_handle(),
-        disconnect_handle,
+        disconnect_notifier: disconnect_handle,
         age,
         in_flight,
         body_bytes_max: BODY_BYTES_MAX,
@@ -349,7 +352,7 @@ impl ApiServerConnection {
     }
 
     /// Returns whether the connection is open, uses this credential, and still reflects what a new client would get.
-    pub(super) fn is_reusable(&self, auth: &ClientAuth) -> bool {
+    pub(super) fn is_reusable(&self, auth: &TlsConfigAndAuthHeader) -> bool {
         self.is_open() && self.auth.is_same_as(auth) && self.age.is_reusable()
     }
 
@@ -363,7 +366,7 @@ impl ApiServerConnection {
     ///
     /// # Errors
     /// As [`ApiServerClient::get`], except that no status is an error.
-    pub async fn get(&mut self, path: &str, deadline: AwakeInstant) -> Result<ApiServerResponse, ProbeError> {
+    pub async fn get(&mut self, path: &str, deadline: StallExcludingInstant) -> Result<ApiServerResponse, ProbeError> {
         self.get_with_accept(path, "*/*", deadline).await
     }
 
@@ -372,7 +375,7 @@ impl ApiServerConnection {
         &mut self,
         path: &str,
         accept: &'static str,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         let mut request = hyper::Request::get(path)
             .header(HOST, self.host.clone())
@@ -389,13 +392,13 @@ impl ApiServerConnection {
             let status = response.status().as_u16();
             let retry_after = parse_retry_after(response.headers());
             if response.headers().get(CONNECTION).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close")) {
-                self.disconnect_handle.suppress_notification();
+                self.disconnect_notifier.mark_closed_without_notifying();
             }
             let body = Limited::new(response.into_body(), self.body_bytes_max).collect().await;
             let body = body.map_err(|error| classify_body_error(error.as_ref()))?.to_bytes();
             self.in_flight.store(false, Ordering::Relaxed);
             if self.sender.is_closed() {
-                self.disconnect_handle.notify_disconnect();
+                self.disconnect_notifier.notify_disconnect();
             }
             Ok(ApiServerResponse {
                 status,
@@ -417,11 +420,11 @@ impl ApiServerResponse {
     /// Returns the response unless its status denies access.
     ///
     /// # Errors
-    /// 401 and 403 are [`UnknownCause::Unauthorized`].
+    /// 401 and 403 are [`UnknownStateCause::Unauthorized`].
     pub fn error_if_unauthorized(self) -> Result<ApiServerResponse, ProbeError> {
         match self.status {
-            401 => Err(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized("status 401".to_owned()))),
-            403 => Err(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(FORBIDDEN_REASON.to_owned()))),
+            401 => Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized("status 401".to_owned()))),
+            403 => Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(FORBIDDEN_REASON.to_owned()))),
             _ => Ok(self),
         }
     }

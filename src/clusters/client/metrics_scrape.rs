@@ -1,16 +1,16 @@
 //! Scrapes etcd's metrics: `GET /metrics` over HTTP/1.1, either over TLS with the etcd credential or in plain text.
 //!
 //! The body is streamed through the scanner and never stored. Each scrape uses its own connection (`exchange`). One
-//! deadline covers the whole scrape, and a response is limited to [`BODY_BYTES_MAX`]. `observe::poll` interprets the
+//! deadline covers the whole scrape, and a response is limited to [`BODY_BYTES_MAX`]. `probing::poll` interprets the
 //! samples.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
+use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_formats::prometheus_text::{MetricsScanner, PrometheusSample};
 use defib_formats::sanitize::{MAX_SERVER_TEXT_CHARS, sanitize_server_text};
-use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::http_request::{classify_hyper_error, send_single_request};
@@ -45,11 +45,11 @@ impl EtcdMetricsClient {
     ///
     /// # Errors
     /// [`ProbeError`], possibly in the middle of a response: the caller must then discard the samples received so far.
-    /// Every status except 200 is a failure; 401 and 403 are [`UnknownCause::Unauthorized`].
+    /// Every status except 200 is a failure; 401 and 403 are [`UnknownStateCause::Unauthorized`].
     pub async fn scrape(
         &self,
         names: &[&str],
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
         on_sample: impl FnMut(PrometheusSample<'_>),
     ) -> Result<(), ProbeError> {
         let Some(credential) = &self.credential else {
@@ -67,7 +67,7 @@ impl EtcdMetricsClient {
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
         names: &[&str],
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
         on_sample: impl FnMut(PrometheusSample<'_>),
     ) -> Result<(), ProbeError> {
         let request = hyper::Request::get("/metrics")
@@ -84,7 +84,9 @@ impl EtcdMetricsClient {
         let (status, error_body) = result.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))?;
         match status {
             200 => Ok(()),
-            401 | 403 => Err(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(format!("status {status}")))),
+            401 | 403 => {
+                Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(format!("status {status}"))))
+            }
             code => Err(ProbeFailure::ErrorStatus {
                 code,
                 detail: sanitize_server_text(&String::from_utf8_lossy(&error_body)),

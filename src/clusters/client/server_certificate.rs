@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
-use defib_system::awake_time::AwakeInstant;
+use defib_system::stall_free_time::StallExcludingInstant;
 use defib_transport::ProbeError;
 use defib_transport::io_errors::dial;
 use defib_transport::tls::{anonymous_client_config, custom_verifier};
@@ -26,7 +26,7 @@ const CHAIN_LEN_MAX: usize = 8;
 /// [`ProbeError`] if the server presents no certificate.
 pub(crate) async fn fetch_certificate_chain(
     address: SocketAddr,
-    deadline: AwakeInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<Vec<Vec<u8>>, ProbeError> {
     let captured = Arc::new(Mutex::new(Vec::new()));
     let capture_slot = Arc::clone(&captured);

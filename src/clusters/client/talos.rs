@@ -38,7 +38,7 @@ use defib_engine::observation::{
 use defib_engine::platform::talos;
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::awake_time;
+use defib_system::stall_free_time;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use hung_calls::HungCallLimiter;
@@ -56,7 +56,7 @@ use super::etcd;
 use super::grpc_connection::{CachedGrpcConnection, classify_grpc_code};
 
 /// Maximum number of services or containers kept per machine.
-const ITEMS_MAX: usize = 1_024;
+const MAX_SERVICES_OR_CONTAINERS: usize = 1_024;
 /// Maximum size of a response. A control plane's largest response is a tenth of this. Empty items, which no real
 /// machine sends, take two bytes on the wire and a hundred times that in memory.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
@@ -88,13 +88,13 @@ pub struct TalosClient {
     /// The hostname that the machine must have. If `None`, any machine at the address is accepted.
     expected_hostname: Option<String>,
     /// The hostname that the machine first reported, which is also accepted.
-    recorded_hostname: Mutex<Option<String>>,
+    previously_reported_hostname: Mutex<Option<String>>,
     /// The cluster's VIP, which one of its machines holds.
     vip: Option<IpAddr>,
     proxy_target: ProxyTarget,
     hung_call_limiter: Arc<HungCallLimiter>,
     version: TtlCache<wire::VersionResponse>,
-    slow_metrics_cache: machine_metrics::SlowMetricsCache,
+    infrequent_metrics_cache: machine_metrics::InfrequentMetricsCache,
 }
 
 /// Where a machine stores etcd's data.
@@ -145,12 +145,12 @@ impl TalosClient {
             credential,
             connection: CachedGrpcConnection::new(address),
             expected_hostname: None,
-            recorded_hostname: Mutex::default(),
+            previously_reported_hostname: Mutex::default(),
             vip: None,
             proxy_target: ProxyTarget::default(),
             hung_call_limiter: HungCallLimiter::shared_for_address(address),
             version: TtlCache::default(),
-            slow_metrics_cache: machine_metrics::SlowMetricsCache::default(),
+            infrequent_metrics_cache: machine_metrics::InfrequentMetricsCache::default(),
         }
     }
 
@@ -160,8 +160,9 @@ impl TalosClient {
     }
 
     /// Also allows mutating calls to a machine with this hostname, which the journal recorded for the node.
-    pub fn set_recorded_hostname(&self, host_name: Option<&str>) {
-        *self.recorded_hostname.lock().unwrap_or_else(PoisonError::into_inner) = host_name.map(str::to_owned);
+    pub fn set_previously_reported_hostname(&self, host_name: Option<&str>) {
+        *self.previously_reported_hostname.lock().unwrap_or_else(PoisonError::into_inner) =
+            host_name.map(str::to_owned);
     }
 
     /// Makes the client also check whether the machine holds this VIP.
@@ -172,7 +173,7 @@ impl TalosClient {
     /// Makes the next requests also fetch the slowly changing values: version, load and clock.
     pub fn invalidate_caches(&self) {
         self.version.clear();
-        self.slow_metrics_cache.clear();
+        self.infrequent_metrics_cache.clear();
     }
 
     /// Returns the machine's services and Talos version.
@@ -191,7 +192,7 @@ impl TalosClient {
         let version = sanitize_server_text(&version.version.unwrap_or_default().tag);
         Ok(NodeServices {
             os_version: version,
-            services: list.services.into_iter().take(ITEMS_MAX).map(parse_service).collect(),
+            services: list.services.into_iter().take(MAX_SERVICES_OR_CONTAINERS).map(parse_service).collect(),
         })
     }
 
@@ -391,7 +392,7 @@ impl TalosClient {
     }
 
     /// Returns the roles in defib's client certificate, or none if it cannot be read.
-    pub async fn certificate_roles(&self, deadline: awake_time::AwakeInstant) -> Vec<String> {
+    pub async fn certificate_roles(&self, deadline: stall_free_time::StallExcludingInstant) -> Vec<String> {
         self.credential.reload_and_get_status(deadline).await.metadata.roles_or_groups
     }
 
@@ -402,7 +403,7 @@ impl TalosClient {
         timeout: Duration,
         call: impl FnOnce(MachineServiceClient<TalosTransport>) -> F,
     ) -> Result<T, TalosActionError> {
-        let now = awake_time::AwakeInstant::now();
+        let now = stall_free_time::StallExcludingInstant::now();
         let deadline = now + timeout;
         let connect_by = deadline.min(now + send_before.saturating_duration_since(Instant::now()));
         let config = self.credential.client_config(connect_by).await.map_err(TalosActionError::NotSent)?;
@@ -483,7 +484,7 @@ fn spawn_detached<T: Send + 'static>(
     timeout: Duration,
     call: impl Future<Output = Result<T, Status>> + Send + 'static,
 ) -> impl Future<Output = Result<T, Status>> {
-    let call = tokio::spawn(awake_time::timeout(timeout, call));
+    let call = tokio::spawn(stall_free_time::timeout(timeout, call));
     async move {
         match call.await {
             Ok(Ok(result)) => result,
@@ -548,7 +549,7 @@ fn parse_service(info: wire::ServiceInfo) -> NodeService {
     let last_event = newest.map(|event| sanitize_server_text(&event.msg)).unwrap_or_default();
     let mut this_run = events.iter().rev().take_while(|event| event.state == "Running");
     let was_healthy = this_run.any(|event| event.msg == "Health check successful");
-    talos::with_role_and_state(NodeService {
+    talos::with_derived_role_and_state(NodeService {
         was_healthy_since_start: was_healthy,
         id: sanitize_server_text(&info.id),
         state_name: sanitize_server_text(&info.state),
@@ -580,5 +581,5 @@ fn parse_containers(rows: Vec<wire::ContainerInfo>) -> Vec<PodContainer> {
         }
     };
     let system_rows = rows.into_iter().filter(|row| row.pod_id.starts_with("kube-system/"));
-    system_rows.take(ITEMS_MAX).map(to_container).collect()
+    system_rows.take(MAX_SERVICES_OR_CONTAINERS).map(to_container).collect()
 }

@@ -27,8 +27,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use defib_engine::interface::record::StepOutcome;
-use defib_engine::observation::{HypervisorHost, UnknownCause, VirtualMachine, WorkerVm};
-use defib_system::awake_time::AwakeInstant;
+use defib_engine::observation::{HypervisorHost, UnknownStateCause, VirtualMachine, WorkerVm};
+use defib_system::stall_free_time::StallExcludingInstant;
 use defib_transport::ProbeError;
 use tokio::sync::Mutex as AsyncMutex;
 
@@ -38,10 +38,10 @@ use self::defib_location::DefibMachineIdentity;
 use self::host_probe::DetailedHostStatus;
 use self::inventory::CachedProxmoxInventory;
 use self::vm_identity::VmIdentitiesById;
-use super::{DriverFuture, HypervisorDriver, VmHandle, VmLookup, VmOperationRequest};
+use super::{DriverFuture, HypervisorDriver, NodeVmSearchCriteria, VmHandle, VmOperationRequest};
 
 /// How long the result of a detailed query is cached.
-const DETAILED_STATUS_TTL: Duration = Duration::from_secs(30);
+const DETAILED_QUERY_CACHE_TTL: Duration = Duration::from_secs(30);
 
 /// The driver for one Proxmox cluster, with its cached responses.
 #[derive(Debug)]
@@ -54,11 +54,11 @@ pub(super) struct ProxmoxDriver {
     /// Locked while the VM configurations are read.
     vm_identities: AsyncMutex<VmIdentitiesById>,
     /// The last detailed status of each host, by name.
-    host_details: Mutex<BTreeMap<String, (AwakeInstant, DetailedHostStatus)>>,
+    host_details: Mutex<BTreeMap<String, (StallExcludingInstant, DetailedHostStatus)>>,
     /// Whether ZFS is scrubbing or resilvering a pool, by host name.
     zfs_scans: Mutex<BTreeMap<String, CachedZfsScan>>,
     /// The VMs that are nodes, and the cluster of each.
-    node_vms: Mutex<BTreeMap<u64, String>>,
+    cluster_by_node_vm_id: Mutex<BTreeMap<u64, String>>,
     /// The VM that defib runs on. Detected when the first VM configuration is read.
     defib_machine: OnceLock<DefibMachineIdentity>,
 }
@@ -73,19 +73,19 @@ impl ProxmoxDriver {
             vm_identities: AsyncMutex::default(),
             host_details: Mutex::default(),
             zfs_scans: Mutex::default(),
-            node_vms: Mutex::default(),
+            cluster_by_node_vm_id: Mutex::default(),
             defib_machine: OnceLock::new(),
         }
     }
 
-    fn lock_node_vms(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
-        self.node_vms.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_cluster_by_vm_id(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
+        self.cluster_by_node_vm_id.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl HypervisorDriver for ProxmoxDriver {
-    fn node_vm_handle(self: Arc<Self>, node: VmLookup) -> Arc<dyn VmHandle> {
-        Arc::new(ProxmoxVmHandle { driver: self, lookup: node, cache: Mutex::default() })
+    fn node_vm_handle(self: Arc<Self>, node: NodeVmSearchCriteria) -> Arc<dyn VmHandle> {
+        Arc::new(ProxmoxVmHandle { driver: self, vm_search_criteria: node, cache: Mutex::default() })
     }
 
     fn probe_worker_vm<'a>(
@@ -93,13 +93,13 @@ impl HypervisorDriver for ProxmoxDriver {
         name: &'a str,
         uuid: Option<&'a str>,
         bypass_cache: bool,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> DriverFuture<'a, Option<WorkerVm>> {
         Box::pin(self.find_worker_vm(name, uuid, bypass_cache, deadline))
     }
 
     fn forget_cluster_vms(&self, cluster: &str) {
-        self.lock_node_vms().retain(|_, owner| owner != cluster);
+        self.lock_cluster_by_vm_id().retain(|_, owner| owner != cluster);
     }
 
     fn missing_privileges<'a>(
@@ -115,7 +115,7 @@ impl HypervisorDriver for ProxmoxDriver {
 #[derive(Debug)]
 struct ProxmoxVmHandle {
     driver: Arc<ProxmoxDriver>,
-    lookup: VmLookup,
+    vm_search_criteria: NodeVmSearchCriteria,
     cache: Mutex<NodeVmCache>,
 }
 
@@ -123,13 +123,13 @@ struct ProxmoxVmHandle {
 #[derive(Debug, Default)]
 struct NodeVmCache {
     /// The last known UUID, and when it was read.
-    last_known_uuid: Option<(AwakeInstant, String)>,
+    last_known_node_uuid: Option<(StallExcludingInstant, String)>,
     /// The UUID and the ID of the VM that was found by it.
     matched_uuid_and_vm_id: Option<(String, u64)>,
     /// The host on which the VM was last seen running.
     last_running_host: Option<String>,
     /// The result of the last detailed query.
-    last_detailed_status: Option<(AwakeInstant, VirtualMachine)>,
+    last_detailed_status: Option<(StallExcludingInstant, VirtualMachine)>,
 }
 
 impl ProxmoxVmHandle {
@@ -142,7 +142,7 @@ impl VmHandle for ProxmoxVmHandle {
     fn probe_vm(
         &self,
         bypass_cache: bool,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> DriverFuture<'_, Result<VirtualMachine, ProbeError>> {
         Box::pin(self.probe_vm_state(bypass_cache, deadline))
     }
@@ -150,7 +150,7 @@ impl VmHandle for ProxmoxVmHandle {
     fn probe_host(
         &self,
         bypass_cache: bool,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> DriverFuture<'_, Result<HypervisorHost, ProbeError>> {
         Box::pin(self.probe_host_state(bypass_cache, deadline))
     }
@@ -166,5 +166,5 @@ impl VmHandle for ProxmoxVmHandle {
 /// Builds the error for a state that is unknown although Proxmox responds. The cause is the configuration or a
 /// transient state, not a failure of the node.
 fn unknown_state_error(text: String) -> ProbeError {
-    ProbeError::ServerStateUnknown(UnknownCause::LocalError(text))
+    ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(text))
 }

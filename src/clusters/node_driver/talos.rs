@@ -14,8 +14,8 @@ use defib_engine::observation::{ProbeKind, ProbeOutcome};
 use tokio::time::Instant;
 
 use super::{NodeDriver, NodeOperation, NodeOperationRequest};
+use crate::action_execution::step_outcome::StepError;
 use crate::client::talos::{TalosActionError, TalosClient};
-use crate::execute::step_outcome::StepError;
 use crate::hypervisor::DriverFuture;
 
 /// Deadline for the quorum check through Talos. If etcd has no leader, Talos retries for 2.6 s before it reports that.

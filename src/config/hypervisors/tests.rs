@@ -33,19 +33,21 @@ fn error_lines(text: &str) -> Vec<String> {
 #[test]
 fn parses_hypervisor_and_assigns_it_to_clusters() {
     let endpoints = "https://PVE1.example, https://192.0.2.12:443/, \"https://[2001:db8::1]:8007\", \"https://[::1]\"";
-    let act = "act: { token-id: defib@pve!act, token-secret-file: /run/secrets/act }";
+    let write_token = "act: { token-id: defib@pve!act, token-secret-file: /run/secrets/act }";
     let keys = VALID_KEYS
         .replace("https://pve1.example", endpoints)
         .replace("ca-file: ca.pem", &format!("fingerprints: [\"{FINGERPRINT}\"]"));
-    let config = parse_config(&config_yaml(&format!("{keys}, {act}"), "    hypervisor: rack1")).unwrap();
+    let config = parse_config(&config_yaml(&format!("{keys}, {write_token}"), "    hypervisor: rack1")).unwrap();
     let hypervisor = config.clusters[0].hypervisor.as_ref().unwrap();
     assert_eq!((config.hypervisors.as_slice(), hypervisor.name.as_str()), ([hypervisor.clone()].as_slice(), "rack1"));
-    let ProxmoxConfig { endpoints, read_token: watch, write_token: act, certificate_trust: trust } =
-        &hypervisor.proxmox;
+    let ProxmoxConfig { endpoints, read_token, write_token, certificate_trust: trust } = &hypervisor.proxmox;
     let rendered: Vec<String> = endpoints.iter().map(ToString::to_string).collect();
     assert_eq!(rendered, ["pve1.example:8006", "192.0.2.12:443", "[2001:db8::1]:8007", "[::1]:8006"]);
-    assert_eq!((watch.id.as_str(), watch.secret_file.as_path()), ("defib@pve!watch", Path::new("/etc/defib/secret")));
-    assert_eq!(act.as_ref().unwrap().secret_file, Path::new("/run/secrets/act"));
+    assert_eq!(
+        (read_token.id.as_str(), read_token.secret_file.as_path()),
+        ("defib@pve!watch", Path::new("/etc/defib/secret"))
+    );
+    assert_eq!(write_token.as_ref().unwrap().secret_file, Path::new("/run/secrets/act"));
     let ProxmoxCertificateTrust::Fingerprints(listed) = trust else { panic!("{trust:?}") };
     assert_eq!((listed.len(), listed[0][0], listed[0][31]), (1, 0xaa, 0x99));
     assert_eq!(

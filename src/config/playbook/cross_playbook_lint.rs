@@ -64,7 +64,7 @@ pub(super) fn lint_across_playbooks(
                  other, or rename this playbook to {other_name} to replace it",
                 source.playbook.trigger.rule.name
             );
-            report(source, source.when_key_position, text);
+            report(source, source.trigger_key_position, text);
         }
     }
     errors

@@ -19,19 +19,19 @@
 use std::path::Path;
 use std::time::Duration;
 
-use defib_engine::action::{self, Action, ActionClass, ActionSyntax};
+use defib_engine::action::{self, Action, ActionRiskLevel, ActionSyntax};
 use defib_engine::diagnosis::{self, DiagnosisRule};
 use defib_engine::finding::threshold::ThresholdOverrides;
 use defib_engine::observation::ProbeKind;
 use defib_engine::playbook::{Playbook, PlaybookTrigger, RequiredCheck, Verification};
-use defib_engine::safety::limit::{PlaybookLimits, RateLimit};
-use defib_engine::safety::proof::PlaybookProof;
+use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
+use defib_engine::safety::rate_limit::{PlaybookLimits, RateLimit};
 use defib_engine::safety_check;
 use defib_engine::time::HumanDuration;
 use defib_formats::yaml;
 use defib_formats::yaml::{SourcePosition, YamlErrors, YamlMap, YamlNode, YamlReader, YamlValue};
 
-use super::{PlaybookWithSource, proofs};
+use super::{PlaybookWithSource, test_evidence};
 
 /// The end of an escalation: the journal, the log and the metrics report what is still open, and an operator decides.
 pub(super) const ON_FAILURE_NOTIFY: &str = "notify";
@@ -39,9 +39,9 @@ pub(super) const ON_FAILURE_NOTIFY: &str = "notify";
 const MIN_VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a disruptive run is announced by default.
 pub(super) const DEFAULT_VETO_WINDOW: Duration = Duration::from_secs(60);
-const MAX_VETO: Duration = Duration::from_secs(60 * 60);
+const MAX_VETO_WINDOW: Duration = Duration::from_secs(60 * 60);
 pub(super) const MAX_STEPS: usize = 16;
-pub(super) const MAX_CLEARED_FINDINGS: usize = 8;
+pub(super) const MAX_FINDINGS_TO_VERIFY: usize = 8;
 pub(super) const MAX_REQUIREMENTS: usize = 32;
 
 /// Parses and validates one playbook. `file` is only used in error messages.
@@ -63,12 +63,12 @@ pub(super) fn parse_playbook_with_source(
     let source =
         parse_document(&reader, recorded).map(|(playbook, when_position, on_failure_position)| PlaybookWithSource {
             playbook: Playbook {
-                proof: proofs::find_playbook_proof(&playbook, text),
+                test_evidence: test_evidence::find_playbook_test_evidence(&playbook, text),
                 source_yaml: text.to_owned(),
                 ..playbook
             },
             file: file.to_owned(),
-            when_key_position: when_position,
+            trigger_key_position: when_position,
             on_failure_key_position: on_failure_position,
         });
     reader.into_result(source)
@@ -115,7 +115,7 @@ fn parse_document(reader: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, 
     let requirements = map.get("require").map_or_else(Vec::new, |node| parse_requirements(reader, node));
     let steps = reader.required_value(&map, "steps").and_then(|node| parse_steps(reader, node));
     let read_only = steps.as_ref().is_some_and(|steps| {
-        !steps.is_empty() && steps.iter().all(|step| step.action_class() == ActionClass::ReadOnly)
+        !steps.is_empty() && steps.iter().all(|step| step.risk_level() == ActionRiskLevel::ReadOnly)
     });
     if read_only {
         reject_repair_keys(reader, &map);
@@ -124,11 +124,11 @@ fn parse_document(reader: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, 
             trigger: trigger?,
             required_checks: requirements,
             limits: PlaybookLimits::NONE,
-            veto_window: Duration::ZERO,
+            announcement_lead_time: Duration::ZERO,
             steps: steps?,
             verification: Verification::NONE,
             next_playbook_on_failure: None,
-            proof: PlaybookProof::Harmless,
+            test_evidence: PlaybookTestEvidence::NotNeededForReadOnly,
             source_yaml: String::new(),
             interrupted_run_id: None,
         };
@@ -154,7 +154,7 @@ fn parse_document(reader: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, 
     }
 
     let steps = steps?;
-    let disruptive = steps.iter().any(|step| step.action_class() >= ActionClass::Disruptive);
+    let disruptive = steps.iter().any(|step| step.risk_level() >= ActionRiskLevel::InterruptsMachine);
     let veto_window = match veto {
         Some(veto) => veto?,
         None if disruptive => DEFAULT_VETO_WINDOW,
@@ -165,11 +165,11 @@ fn parse_document(reader: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, 
         trigger: trigger?,
         required_checks: requirements,
         limits: limits?.0,
-        veto_window,
+        announcement_lead_time: veto_window,
         steps,
         verification: verify?.0,
         next_playbook_on_failure: on_failure,
-        proof: PlaybookProof::default(),
+        test_evidence: PlaybookTestEvidence::default(),
         source_yaml: String::new(),
         interrupted_run_id: None,
     };
@@ -270,10 +270,10 @@ fn parse_veto(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {
         return Some(Duration::ZERO);
     }
     let veto = reader.parse_duration(node.position, text, "veto")?;
-    if veto > MAX_VETO {
+    if veto > MAX_VETO_WINDOW {
         reader.report_error(
             node.position,
-            format!("`veto` ({}) must be at most {}", HumanDuration(veto), HumanDuration(MAX_VETO)),
+            format!("`veto` ({}) must be at most {}", HumanDuration(veto), HumanDuration(MAX_VETO_WINDOW)),
         );
         return None;
     }
@@ -284,14 +284,14 @@ fn parse_when(reader: &YamlReader<'_>, node: &YamlNode) -> Option<PlaybookTrigge
     let map = reader.read_map(node, "when", &["finding", "for"])?;
     let finding = reader.required_value(&map, "finding").and_then(|node| parse_finding(reader, node, "finding"));
     let open_for = required_duration(reader, &map, "for");
-    Some(PlaybookTrigger { rule: finding?, min_open_duration: open_for?.0 })
+    Some(PlaybookTrigger { rule: finding?, min_finding_open_duration: open_for?.0 })
 }
 
 /// Parses one finding or a list of findings. Empty if none could be parsed.
 fn parse_cleared(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<&'static DiagnosisRule> {
     let nodes = if let YamlValue::List(items) = &node.value { items.as_slice() } else { std::slice::from_ref(node) };
-    if nodes.is_empty() || nodes.len() > MAX_CLEARED_FINDINGS {
-        reader.report_error(node.position, format!("`cleared` must list 1 to {MAX_CLEARED_FINDINGS} findings"));
+    if nodes.is_empty() || nodes.len() > MAX_FINDINGS_TO_VERIFY {
+        reader.report_error(node.position, format!("`cleared` must list 1 to {MAX_FINDINGS_TO_VERIFY} findings"));
         return Vec::new();
     }
     let parsed: Vec<_> =
@@ -323,7 +323,7 @@ fn parse_requirements(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<RequiredC
 
 fn parse_requirement(reader: &YamlReader<'_>, node: &YamlNode) -> Option<RequiredCheck> {
     let (name, position, argument) = parse_named_item(reader, node, "a requirement", "`NAME` or `NAME: DURATION`")?;
-    let names = safety_check::PLAYBOOK_REQUIREMENTS.iter().map(|check| check.name);
+    let names = safety_check::OPT_IN_SAFETY_CHECKS.iter().map(|check| check.name);
     let check = reader.look_up_keyword(position, name, "check", safety_check::find_requirement, names)?;
     let duration = match (check.takes_duration_argument, argument) {
         (false, None) => None,
@@ -403,8 +403,8 @@ pub fn override_playbook_setting(playbook: &mut Playbook, key: &str, value: &str
             "per-node" => playbook.limits.per_node = reader.read_rate_limit(&node, key)?,
             "per-cluster" => playbook.limits.per_cluster = reader.read_rate_limit(&node, key)?,
             "cooldown" => playbook.limits.cooldown = reader.read_duration(&node, key)?,
-            "for" => playbook.trigger.min_open_duration = reader.read_duration(&node, key)?,
-            "veto" => playbook.veto_window = parse_veto(&reader, &node)?,
+            "for" => playbook.trigger.min_finding_open_duration = reader.read_duration(&node, key)?,
+            "veto" => playbook.announcement_lead_time = parse_veto(&reader, &node)?,
             _ => reader.report_error(
                 node.position,
                 format!("unknown setting `{key}`; expected one of {}", OVERRIDABLE_KEYS.join(", ")),
@@ -425,7 +425,7 @@ fn parse_steps(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<Action>> 
         return None;
     }
     let steps: Vec<_> = items.iter().filter_map(|item| parse_step(reader, item)).collect();
-    let mutating = steps.iter().filter(|step| step.action_class() > ActionClass::ReadOnly).count();
+    let mutating = steps.iter().filter(|step| step.risk_level() > ActionRiskLevel::ReadOnly).count();
     if mutating > 1 {
         // A run's limits and its verification are about one action. A second action needs its own playbook.
         reader.report_error(

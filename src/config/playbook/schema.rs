@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 use defib_engine::action::{ACTION_SPECS, ActionParameter, ActionSpec, ActionSyntax};
 use defib_engine::diagnosis;
-use defib_engine::safety_check::{PLAYBOOK_REQUIREMENTS, SafetyCheck};
+use defib_engine::safety_check::{OPT_IN_SAFETY_CHECKS, SafetyCheck};
 use defib_formats::yaml::{DURATION_PATTERN, NAME_PATTERN, RATE_LIMIT_PATTERN};
 use serde_json::{Value, json};
 
 use super::parse::{
-    DEFAULT_VETO_WINDOW, DEPRECATED_KEY_AND_REPLACEMENT, MAX_CLEARED_FINDINGS, MAX_REQUIREMENTS, MAX_STEPS,
+    DEFAULT_VETO_WINDOW, DEPRECATED_KEY_AND_REPLACEMENT, MAX_FINDINGS_TO_VERIFY, MAX_REQUIREMENTS, MAX_STEPS,
     PLAYBOOK_KEYS,
 };
 
@@ -50,7 +50,7 @@ pub fn playbook_schema() -> Value {
                 "description": "checks that must pass in addition to the built-in safety checks",
                 "type": "array",
                 "maxItems": MAX_REQUIREMENTS,
-                "items": { "anyOf": PLAYBOOK_REQUIREMENTS.iter().map(|check| requirement_schema(check)).collect::<Vec<_>>() },
+                "items": { "anyOf": OPT_IN_SAFETY_CHECKS.iter().map(|check| requirement_schema(check)).collect::<Vec<_>>() },
             },
             "limits": limits_schema(),
             "veto": {
@@ -114,7 +114,7 @@ fn verify_schema() -> Value {
                     {
                         "type": "array",
                         "minItems": 1,
-                        "maxItems": MAX_CLEARED_FINDINGS,
+                        "maxItems": MAX_FINDINGS_TO_VERIFY,
                         "items": { "$ref": "#/$defs/finding" },
                     },
                 ],
@@ -180,7 +180,7 @@ fn single_key_schema(name: &str, description: &str, value_schema: &Value) -> Val
 mod tests {
     use std::path::Path;
 
-    use defib_formats::yaml::{YamlNode, YamlReader, YamlValue as Yaml, parse_yaml};
+    use defib_formats::yaml::{YamlNode, YamlReader, YamlValue, parse_yaml};
 
     use super::*;
     use crate::playbook::{BUILTIN_PLAYBOOKS, builtin_playbook_yaml};
@@ -188,10 +188,10 @@ mod tests {
     /// Converts YAML to JSON. Every scalar is a string, as it is for the parser.
     fn to_json(node: &YamlNode) -> Value {
         match &node.value {
-            Yaml::Null => Value::Null,
-            Yaml::Scalar(text) => Value::String(text.clone()),
-            Yaml::List(items) => Value::Array(items.iter().map(to_json).collect()),
-            Yaml::Map(entries) => entries.iter().map(|entry| (entry.key.clone(), to_json(&entry.value))).collect(),
+            YamlValue::Null => Value::Null,
+            YamlValue::Scalar(text) => Value::String(text.clone()),
+            YamlValue::List(items) => Value::Array(items.iter().map(to_json).collect()),
+            YamlValue::Map(entries) => entries.iter().map(|entry| (entry.key.clone(), to_json(&entry.value))).collect(),
         }
     }
 

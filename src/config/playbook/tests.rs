@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use defib_engine::action::{Action, RestartableService};
-use defib_engine::safety::limit::RateLimit;
+use defib_engine::safety::rate_limit::RateLimit;
 use proptest::prelude::*;
 
 use super::*;
@@ -30,7 +30,12 @@ fn with_replaced(from: &str, to: &str) -> String {
 fn findings_verified_by_builtin_playbooks_have_outcome_wording() {
     for playbook in load_playbooks(BUILTIN_PLAYBOOKS, None).unwrap() {
         for rule in &playbook.verification.rules_to_clear {
-            assert!(defib_engine::playbook::outcome::has_wording(rule), "{} verifies {}", playbook.name, rule.name);
+            assert!(
+                defib_engine::playbook::verification_wording::has_own_outcome_text(rule),
+                "{} verifies {}",
+                playbook.name,
+                rule.name
+            );
         }
     }
 }
@@ -44,7 +49,7 @@ fn parses_builtin_playbooks() {
     }
     let kubelet = playbooks.iter().find(|playbook| playbook.name == "restart-kubelet").unwrap();
     assert_eq!(
-        (kubelet.trigger.rule.name, kubelet.trigger.min_open_duration),
+        (kubelet.trigger.rule.name, kubelet.trigger.min_finding_open_duration),
         ("apiserver-down", Duration::from_secs(20))
     );
     let require: Vec<_> =
@@ -64,7 +69,7 @@ fn parses_builtin_playbooks() {
     assert_eq!(kubelet.limits.per_cluster, RateLimit { max_runs: 4, window: Duration::from_secs(21_600) });
     assert_eq!(kubelet.limits.cooldown, Duration::from_secs(300));
     let restart = Action::RestartService { service: RestartableService::Kubelet, timeout: Duration::from_secs(60) };
-    assert_eq!(kubelet.steps, [Action::CollectEvidence, restart]);
+    assert_eq!(kubelet.steps, [Action::CollectDiagnostics, restart]);
     assert_eq!(kubelet.verification.clear_timeout, Duration::from_secs(180));
     assert_eq!(kubelet.verification.stay_clear_duration, Duration::from_secs(20));
 }
@@ -162,7 +167,7 @@ fn directory_adds_and_replaces_playbooks() {
     let playbooks = load_playbooks(&[("restart-kubelet", &VALID_PLAYBOOK)], Some(dir.path())).unwrap();
     let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
     assert_eq!(names, ["restart-kubelet", "mine"]);
-    assert_eq!(playbooks[0].trigger.min_open_duration, Duration::from_secs(25));
+    assert_eq!(playbooks[0].trigger.min_finding_open_duration, Duration::from_secs(25));
 }
 
 #[test]
@@ -252,7 +257,7 @@ fn accepts_deprecated_key_with_warning() {
     let new = parse_playbook(Path::new("p"), text).unwrap();
     assert_eq!(old.next_playbook_on_failure.as_deref(), Some("reboot-unrevived"));
     assert!(
-        new.proof.is_sufficient_to_arm() && old.proof == new.proof,
+        new.test_evidence.is_tested_or_harmless() && old.test_evidence == new.test_evidence,
         "a copy of the older program's playbook is proven, too"
     );
     let warning = deprecation_warning(&old).unwrap();
@@ -272,11 +277,11 @@ fn lints_added_playbooks_but_not_recorded_ones() {
     let short = with_replaced("cooldown: 5m", "cooldown: 2m");
     let recorded = [("restart-kubelet", short.as_str())];
     assert!(load_playbooks(&recorded, None).is_err());
-    let loaded = load_recorded_playbooks(&recorded, None).unwrap();
+    let loaded = load_playbooks_from_flight_recording(&recorded, None).unwrap();
     assert_eq!((loaded[0].name.as_str(), loaded[0].limits.cooldown), ("restart-kubelet", Duration::from_secs(120)));
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("mine.yaml"), &short).unwrap();
-    assert!(load_recorded_playbooks(&recorded, Some(dir.path())).is_err());
+    assert!(load_playbooks_from_flight_recording(&recorded, Some(dir.path())).is_err());
 }
 
 #[test]
@@ -326,5 +331,7 @@ fn builtin_playbooks_are_ordered_but_recorded_ones_may_conflict() {
     );
     assert!(playbooks.iter().all(|playbook| find_superseding_playbook(&playbooks, playbook).is_none()));
     let custom = with_replaced("name: restart-kubelet", "name: mine");
-    assert!(load_recorded_playbooks(&[("restart-kubelet", &VALID_PLAYBOOK), ("mine", &custom)], None).is_ok());
+    assert!(
+        load_playbooks_from_flight_recording(&[("restart-kubelet", &VALID_PLAYBOOK), ("mine", &custom)], None).is_ok()
+    );
 }

@@ -4,15 +4,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use defib_config::{Config, NodeConfig};
 use defib_engine::diagnosis;
-use defib_engine::observation::ProbeRequirement;
+use defib_engine::observation::ProbeConfigPrerequisite;
 use defib_engine::playbook::Playbook;
-use defib_node_logs::LogDirectory;
+use defib_node_logs::ReceivedLogsRoot;
 use defib_presentation::api::{AdviceJson, CheckReport, HealthLevel, OpenFindingJson, add_log_shipping_advice};
 use defib_presentation::report::{TERMINAL_COLUMNS, finding_title, substitute_cli_invocation, wrap_words};
 
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, check, defib_command_prefix, print_json, print_styled_line,
-    reject_rehearsal_journal,
+    reject_simulation_journal,
 };
 
 #[derive(Debug, clap::Args)]
@@ -30,7 +30,7 @@ pub(super) struct AuditArgs {
 }
 
 pub(super) fn main(args: &AuditArgs, mut config: Config, playbooks: Vec<Playbook>) -> CliExit {
-    let reports = reject_rehearsal_journal(&config).and_then(|()| {
+    let reports = reject_simulation_journal(&config).and_then(|()| {
         let multi_cluster = check::retain_selected_cluster(args.cluster.as_deref(), &mut config)?;
         Ok(build_tokio_runtime()?.block_on(check::probe_and_diagnose_once(&config, multi_cluster, playbooks)))
     });
@@ -40,7 +40,7 @@ pub(super) fn main(args: &AuditArgs, mut config: Config, playbooks: Vec<Playbook
     };
     reports.iter_mut().for_each(|report| add_log_shipping_patch(report, &config));
     let unknown = reports.iter().any(|report| report.state.headline.health_level == HealthLevel::Unknown);
-    let exit = if unknown { CliExit::Unknown } else { CliExit::Success };
+    let exit = if unknown { CliExit::StateUnknown } else { CliExit::Success };
     if args.output == OutputFormat::Json {
         return print_json(&reports).max(exit);
     }
@@ -68,11 +68,11 @@ pub(super) fn main(args: &AuditArgs, mut config: Config, playbooks: Vec<Playbook
 /// Adds the patch for the nodes that send no logs.
 fn add_log_shipping_patch(report: &mut CheckReport, config: &Config) {
     let cluster = config.clusters.iter().find(|cluster| {
-        cluster.name == report.state.cluster && cluster.meets_probe_requirement(ProbeRequirement::LogReceiver)
+        cluster.name == report.state.cluster && cluster.meets_probe_requirement(ProbeConfigPrerequisite::LogReceiver)
     });
     let Some(cluster) = cluster else { return };
     let Some(logs) = config.log_receiver else { return };
-    let log_dir = LogDirectory::in_journal_dir(&config.journal_dir);
+    let log_dir = ReceivedLogsRoot::in_journal_dir(&config.journal_dir);
     // Log files that this user cannot read do not count as missing.
     let has_lines =
         |node: &NodeConfig| !matches!(log_dir.node_log(&cluster.name, &node.name).last_received_at_ms(), Ok(None));
@@ -142,7 +142,7 @@ fn render_advice(number: usize, advice: &AdviceJson, command_prefix: &str) -> Ve
     };
     let indented =
         |text: &str, mark: &str| wrap_words(&format!("   {mark}{text}"), 3 + mark.chars().count(), TERMINAL_COLUMNS);
-    let mut lines = wrap_words(&format!("{number}. {title}  [{}]", advice.finding), 3, TERMINAL_COLUMNS);
+    let mut lines = wrap_words(&format!("{number}. {title}  [{}]", advice.rule_name), 3, TERMINAL_COLUMNS);
     lines.extend(advice.evidence.iter().filter(|text| !text.is_empty()).flat_map(|text| indented(text, "")));
     lines.extend(
         advice.next_steps.iter().flat_map(|step| indented(&substitute_cli_invocation(step, command_prefix), "→ ")),

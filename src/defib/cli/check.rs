@@ -6,34 +6,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_clusters::fleet_clients::FleetClients;
-use defib_clusters::observe::ClusterObserver;
+use defib_clusters::probing::ClusterObserver;
 use defib_config::Config;
 use defib_engine::diagnosis;
 use defib_engine::fleet::FleetSettings;
-use defib_engine::interface::event::{EngineEvent, StepPermit};
+use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
 use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget};
 use defib_engine::playbook::Playbook;
-use defib_engine::state::api_route::ApiRoute;
+use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::HumanDuration;
 use defib_presentation::api;
-use defib_presentation::api::{CheckReport, ClusterStateJson, HealthLevel, WatchedCluster};
+use defib_presentation::api::{CheckReport, ClusterStateJson, HealthLevel, MonitoredClusterInfo};
 use defib_presentation::report::status_screen;
-use defib_system::awake_time;
 use defib_system::clock::Clock;
+use defib_system::stall_free_time;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::credentials::privileges;
 use super::daemon_client::DaemonClient;
 use super::{
-    CliExit, OutputFormat, build_tokio_runtime, defib_command_prefix, has_rehearsal_journal, print_error, print_json,
-    print_styled_line, reject_rehearsal_journal, require_configured_cluster, status,
+    CliExit, OutputFormat, build_tokio_runtime, defib_command_prefix, has_simulation_journal, print_error, print_json,
+    print_styled_line, reject_simulation_journal, require_configured_cluster, status,
 };
-use crate::engine_driver::{EngineDriver, EnginePorts};
-use crate::fleet_settings;
+use crate::engine_driver::{EngineDriver, EngineIo};
+use crate::engine_settings_from_config;
 
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long `--wait` waits by default: longer than a kubelet's longest back-off and a reboot together.
@@ -92,11 +92,11 @@ impl CheckArgs {
 pub(super) fn main(args: &CheckArgs, mut config: Config, playbooks: Vec<Playbook>) -> CliExit {
     let daemon_running = defib_journal::writer_pid(&config.journal_dir).is_some();
     // The suggested next steps in a rehearsal also name this command.
-    if daemon_running && args.output == OutputFormat::Text && args.wait.is_none() && has_rehearsal_journal(&config) {
+    if daemon_running && args.output == OutputFormat::Text && args.wait.is_none() && has_simulation_journal(&config) {
         print_error("defib: a simulated cluster cannot be probed; showing `defib status` instead");
         return status::main(&status::StatusArgs::default(), &config);
     }
-    if let Err(exit) = reject_rehearsal_journal(&config) {
+    if let Err(exit) = reject_simulation_journal(&config) {
         return exit;
     }
     let multi_cluster = match retain_selected_cluster(args.cluster.as_deref(), &mut config) {
@@ -170,22 +170,24 @@ async fn check_until_condition(
 
 /// Returns the broken safety nets per cluster, which only the daemon knows. The daemon is optional here, so the timeout
 /// is short.
-async fn fetch_broken_safety_nets(config: &Config) -> BTreeMap<ClusterId, String> {
+async fn fetch_failed_subsystems(config: &Config) -> BTreeMap<ClusterId, String> {
     if defib_journal::writer_pid(&config.journal_dir).is_none() {
         return BTreeMap::new();
     }
     let answer =
         timeout(DAEMON_TIMEOUT, DaemonClient::new(&config.journal_dir).get::<Vec<ClusterStateJson>>("status")).await;
     let Ok(Ok(states)) = answer else { return BTreeMap::new() };
-    let mut broken_nets = BTreeMap::new();
+    let mut failed_subsystems = BTreeMap::new();
     for state in states {
-        let broken =
-            state.open_findings.into_iter().find(|finding| finding.key.finding == diagnosis::SAFETY_NET_BROKEN_FINDING);
+        let broken = state
+            .open_findings
+            .into_iter()
+            .find(|finding| finding.key.finding == diagnosis::ALERTING_OR_FALLBACK_BROKEN_FINDING);
         if let Some(finding) = broken {
-            broken_nets.insert(state.cluster, finding.evidence);
+            failed_subsystems.insert(state.cluster, finding.evidence);
         }
     }
-    broken_nets
+    failed_subsystems
 }
 
 /// Returns a warning for each address that the daemon could not bind. Call only when no daemon is running.
@@ -243,7 +245,8 @@ struct ClusterChecker<'a> {
 impl ClusterChecker<'_> {
     fn new(config: &Config, multi_cluster: bool, playbooks: Vec<Playbook>) -> ClusterChecker<'_> {
         let clock = Clock::start();
-        let settings = FleetSettings { is_one_shot: true, ..fleet_settings::engine_settings(config, playbooks) };
+        let settings =
+            FleetSettings { is_single_check: true, ..engine_settings_from_config::engine_settings(config, playbooks) };
         let clients = Arc::new(FleetClients::new(&config.clusters));
         let observer = Arc::new(ClusterObserver::with_shared_clients(
             Arc::clone(&clients),
@@ -251,7 +254,7 @@ impl ClusterChecker<'_> {
             clock,
         ));
         let mut heartbeat = JoinSet::new();
-        heartbeat.spawn(awake_time::run_awake_clock());
+        heartbeat.spawn(stall_free_time::run_stall_detection_timer());
         ClusterChecker {
             config,
             multi_cluster,
@@ -276,19 +279,21 @@ impl ClusterChecker<'_> {
             let observer = Arc::clone(observer);
             probes.spawn(async move { observer.probe_uncached(&target, kind).await });
         }
-        let (remaining, mut broken_nets) = tokio::join!(probes.join_all(), fetch_broken_safety_nets(config));
+        let (remaining, mut failed_subsystems) = tokio::join!(probes.join_all(), fetch_failed_subsystems(config));
         observations.extend(remaining);
         // The report omits risks when the screen is full, so print these separately.
         if first_pass {
-            for text in BTreeSet::from_iter(broken_nets.values()) {
+            for text in BTreeSet::from_iter(failed_subsystems.values()) {
                 print_error(&format!("warning: {text}"));
             }
         }
         for observation in &mut observations {
-            if let (ProbeTarget::LocalCredentials(cluster), ProbeOutcome::Healthy(ProbeData::SafetyNets(safety_nets))) =
-                (&observation.target, &mut observation.outcome)
+            if let (
+                ProbeTarget::WholeCluster(cluster),
+                ProbeOutcome::Healthy(ProbeData::SafetyNets(subsystem_health)),
+            ) = (&observation.target, &mut observation.outcome)
             {
-                safety_nets.problems.extend(broken_nets.remove(cluster));
+                subsystem_health.problems.extend(failed_subsystems.remove(cluster));
             }
         }
         observations.sort_by(|a, b| (&a.target, a.kind).cmp(&(&b.target, b.kind)));
@@ -299,9 +304,9 @@ impl ClusterChecker<'_> {
         }
 
         let resolved = crate::daemon::map_host_names_to_nodes(config, &observations);
-        let mut driver = EngineDriver::new(settings, &SavedState::default(), clock.now(), NoopPorts);
+        let mut driver = EngineDriver::new(settings, &SavedState::default(), clock.now(), NoopEngineEnvironment);
         let now = clock.now();
-        driver.run_turn(resolved.into_iter().map(EngineEvent::ProbeCompleted), now);
+        driver.run_iteration(resolved.into_iter().map(EngineEvent::ProbeCompleted), now);
         let build_report = |cluster: &defib_config::ClusterConfig| {
             let cluster_observations: Vec<_> = observations
                 .iter()
@@ -310,23 +315,28 @@ impl ClusterChecker<'_> {
             let status = driver.cluster_status(&cluster.name)?;
             let missing = api::missing_credentials(|needs| cluster.meets_probe_requirement(needs));
             let allowed = settings.clusters.get(&cluster.name)?.allowed_playbooks.iter().cloned().collect();
-            let watched = WatchedCluster {
+            let watched = MonitoredClusterInfo {
                 allowed_playbooks: allowed,
-                ..fleet_settings::to_watched_cluster(cluster, *multi_cluster)
+                ..engine_settings_from_config::to_watched_cluster(cluster, *multi_cluster)
             };
-            Some(api::build_check_report(watched.text_context(config.mode), status, &cluster_observations, missing))
+            Some(api::build_check_report(
+                watched.context_for_output_text(config.mode),
+                status,
+                &cluster_observations,
+                missing,
+            ))
         };
         config.clusters.iter().filter_map(build_report).collect()
     }
 }
 
 /// No-op ports for a single pass: there is no journal, and no action is started.
-struct NoopPorts;
+struct NoopEngineEnvironment;
 
-impl EnginePorts for NoopPorts {
+impl EngineIo for NoopEngineEnvironment {
     fn write_journal_batch(&mut self, _: JournalBatch) {}
     fn request_probe(&mut self, _: ProbeTarget, _: ProbeKind) {}
-    fn start_step(&mut self, _: StepPermit) {}
+    fn start_step(&mut self, _: StepExecutionPermit) {}
     fn set_api_route(&mut self, _: &ClusterId, _: ApiRoute) {}
     fn publish_status(&mut self, _: &ClusterId, _: &ClusterStatus) {}
 }

@@ -7,8 +7,8 @@ use defib_config::Config;
 use defib_engine::playbook::Playbook;
 
 use super::{CliExit, print_error, print_json, print_line, run_with_config};
-use crate::wording::pluralize;
-use crate::{config_file_checks, fleet_settings};
+use crate::text_helpers::pluralize;
+use crate::{config_file_checks, engine_settings_from_config};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -63,8 +63,10 @@ pub(super) fn main(args: &ConfigArgs, config: &Path) -> CliExit {
 fn validate_config(config: &Config, playbooks: &[Playbook], without_credentials: bool) -> CliExit {
     let faults = if without_credentials { Vec::new() } else { config_file_checks::check_referenced_files(config) };
     faults.iter().for_each(|fault| print_error(&fault.to_string()));
-    fleet_settings::config_warnings(config, playbooks).iter().for_each(|text| print_error(&format!("defib: {text}")));
-    let corrections = fleet_settings::allowlist_corrections(config, playbooks);
+    engine_settings_from_config::config_warnings(config, playbooks)
+        .iter()
+        .for_each(|text| print_error(&format!("defib: {text}")));
+    let corrections = engine_settings_from_config::playbook_allowlist_corrections(config, playbooks);
     for correction in &corrections {
         print_error(&format!(
             "defib: to fix this, review the playbooks with `defib playbook list`. Then, {correction}"
@@ -74,8 +76,9 @@ fn validate_config(config: &Config, playbooks: &[Playbook], without_credentials:
         return CliExit::UsageError;
     }
     let describe_cluster = |cluster: &defib_config::ClusterConfig| {
-        let allowed: Vec<&str> =
-            fleet_settings::allowed_playbooks(cluster, playbooks).map(|playbook| playbook.name.as_str()).collect();
+        let allowed: Vec<&str> = engine_settings_from_config::allowed_playbooks(cluster, playbooks)
+            .map(|playbook| playbook.name.as_str())
+            .collect();
         let allowed = if allowed.is_empty() { "none".to_owned() } else { allowed.join(", ") };
         format!("{} ({}, allowed playbooks: {allowed})", cluster.name, pluralize(cluster.nodes.len(), "node"))
     };

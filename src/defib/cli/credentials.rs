@@ -63,5 +63,5 @@ pub(super) fn main(args: &CredentialsArgs, file: &Path) -> CliExit {
 pub(super) fn report_credential_faults(config: &Config) -> BTreeSet<String> {
     let faults = config_file_checks::check_referenced_files(config);
     faults.iter().for_each(|fault| print_error(&fault.to_string()));
-    faults.into_iter().filter_map(|fault| fault.cluster_limited_to_observing).collect()
+    faults.into_iter().filter_map(|fault| fault.cluster_with_repairs_disabled).collect()
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use defib_config::Config;
 use defib_presentation::api;
 use defib_presentation::api::{
-    API_PATH_PREFIX, CONFIG_MISMATCH_HINT, CommandOutcome, CommandResponse, OperatorCommandRequest,
+    API_PATH_PREFIX, CommandOutcome, CommandResponse, OperatorCommandRequest, RELOAD_CONFIG_HINT,
 };
 use defib_system::operator_name;
 use http_body_util::{BodyExt, Full, Limited};
@@ -107,7 +107,7 @@ impl DaemonClient {
     }
 
     /// Requests a preview of the plans. A refusal is an error, because it has no plans.
-    pub(super) async fn preview_plans(
+    pub(super) async fn preview_recovery_plans(
         &self,
         request: &OperatorCommandRequest,
     ) -> Result<CommandResponse, DaemonClientError> {
@@ -228,7 +228,7 @@ pub(super) fn unwatched_cluster_lines<'a>(
 ) -> Vec<String> {
     let names = config.clusters.iter().map(|cluster| cluster.name.as_str());
     let missing = names.filter(|name| !watched.clone().any(|watched_name| watched_name == *name));
-    missing.map(|name| format!("? {name}: not monitored by the running daemon; {CONFIG_MISMATCH_HINT}")).collect()
+    missing.map(|name| format!("? {name}: not monitored by the running daemon; {RELOAD_CONFIG_HINT}")).collect()
 }
 
 /// Prints why the daemon could not be reached, and returns the exit code.
@@ -236,19 +236,19 @@ pub(super) fn report_daemon_unreachable(error: &DaemonClientError, config: &Conf
     match (error, defib_journal::writer_pid(&config.journal_dir)) {
         (DaemonClientError::NotListening(_), Some(pid)) => report_locked_journal(config, pid),
         (DaemonClientError::NotListening(_), None) if is_dashboard_port_in_use(config) => {
-            print_error(&format!("defib: {}", unlocked_journal_message(config)));
-            CliExit::Unknown
+            print_error(&format!("defib: {}", port_busy_journal_unlocked_message(config)));
+            CliExit::StateUnknown
         }
         (DaemonClientError::NotListening(socket), None) => {
             print_error(&format!(
                 "defib: the daemon is not running (no listener on {}); start it with `defib run`",
                 socket.display()
             ));
-            CliExit::Unknown
+            CliExit::StateUnknown
         }
         (error, _) => {
             print_error(&format!("defib: {error}"));
-            CliExit::Unknown
+            CliExit::StateUnknown
         }
     }
 }
@@ -259,7 +259,7 @@ pub(super) fn is_dashboard_port_in_use(config: &Config) -> bool {
 }
 
 /// Returns the message for an unlocked journal while some process listens on the daemon's address.
-pub(super) fn unlocked_journal_message(config: &Config) -> String {
+pub(super) fn port_busy_journal_unlocked_message(config: &Config) -> String {
     let journal = config.journal_dir.display();
     let listen = config.dashboard_address;
     format!(
@@ -294,7 +294,7 @@ mod tests {
         let absent = client.get::<u32>("status").await;
         assert!(matches!(absent, Err(DaemonClientError::NotListening(_))), "{absent:?}");
 
-        let _lock = Journal::open_simulated(dir.path(), UnixMs(0)).unwrap();
+        let _lock = Journal::open_for_simulation(dir.path(), UnixMs(0)).unwrap();
         let server = async {
             let listener = UnixListener::bind(api::control_socket_path(dir.path())).unwrap();
             let (mut stream, _) = listener.accept().await.unwrap();

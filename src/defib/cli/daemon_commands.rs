@@ -188,7 +188,7 @@ pub(super) fn run_resume(args: ResumeArgs, config: &Config) -> CliExit {
 pub(super) fn run_ack(args: AckArgs, config: &Config) -> CliExit {
     let AckArgs { playbook, node, journal, cluster, output } = args;
     if journal {
-        return ack_journal(output, config);
+        return acknowledge_journal_loss(output, config);
     }
     send_command(
         "ack",
@@ -199,7 +199,7 @@ pub(super) fn run_ack(args: AckArgs, config: &Config) -> CliExit {
 }
 
 /// Runs locally, because a daemon cannot use a lost journal. A running daemon detects the acknowledgement itself.
-fn ack_journal(output: OutputFormat, config: &Config) -> CliExit {
+fn acknowledge_journal_loss(output: OutputFormat, config: &Config) -> CliExit {
     let respond = |outcome: CommandOutcome, text: String| {
         print_answer(
             &CommandResponse {
@@ -207,7 +207,7 @@ fn ack_journal(output: OutputFormat, config: &Config) -> CliExit {
                 simulated: false,
                 outcome,
                 text,
-                started_run: None,
+                started_run_id: None,
                 plans: Vec::new(),
             },
             output,
@@ -266,7 +266,7 @@ fn print_answer(answer: &CommandResponse, output: OutputFormat) -> CliExit {
             CliExit::Success
         }
         CommandOutcome::Refused | CommandOutcome::Blocked | CommandOutcome::PlanChanged => CliExit::Blocked,
-        CommandOutcome::Unknown => CliExit::Unknown,
+        CommandOutcome::Unknown => CliExit::StateUnknown,
     };
     if answer.simulated && output == OutputFormat::Text {
         print_line(SIMULATION_NOTICE);
@@ -274,7 +274,7 @@ fn print_answer(answer: &CommandResponse, output: OutputFormat) -> CliExit {
     match (output, exit) {
         (OutputFormat::Json, _) => return print_json(answer).max(exit),
         (OutputFormat::Text, CliExit::Success) => print_line(&answer.text),
-        (OutputFormat::Text, CliExit::Unknown) => print_error(&format!("defib: {}", answer.text)),
+        (OutputFormat::Text, CliExit::StateUnknown) => print_error(&format!("defib: {}", answer.text)),
         (OutputFormat::Text, _) => print_error(&format!("defib: rejected: {}", answer.text)),
     }
     exit

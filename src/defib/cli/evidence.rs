@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use defib_clusters::execute::{EVIDENCE_DIR, evidence_file_stem};
+use defib_clusters::action_execution::{EVIDENCE_DIR, evidence_file_stem};
 use defib_config::Config;
 use defib_engine::time::UnixMs;
 use defib_journal::recording;
-use defib_node_logs::{LogDirectory, NodeLog};
+use defib_node_logs::{NodeLogDirectory, ReceivedLogsRoot};
 use defib_presentation::api::{API_VERSION, SIMULATION_NOTICE};
-use defib_presentation::history::JournalHistory;
+use defib_presentation::journal_replay::JournalHistory;
 use defib_system::{input_file, wall_clock};
 use serde::Serialize;
 
@@ -53,22 +53,26 @@ struct EvidenceFile {
     at_ms: i64,
     file: PathBuf,
     bytes: u64,
-    /// Set for [`EvidenceKind::Received`], whose `file` is a directory.
+    /// Set for [`EvidenceKind::ReceivedLogs`], whose `file` is a directory.
     #[serde(skip)]
-    received_log: Option<NodeLog>,
+    received_log: Option<NodeLogDirectory>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum EvidenceKind {
     /// A machine's logs from before an action.
-    Logs,
+    #[serde(rename = "logs")]
+    PreActionLogs,
     /// The lines that a machine sent around the incident.
-    Received,
+    #[serde(rename = "received")]
+    ReceivedLogs,
     /// etcd's data.
-    Snapshot,
+    #[serde(rename = "snapshot")]
+    EtcdSnapshot,
     /// The input of defib's decisions.
-    Recording,
+    #[serde(rename = "recording")]
+    FlightRecording,
 }
 
 pub(super) fn main(args: &EvidenceArgs, config: &Config) -> CliExit {
@@ -102,14 +106,14 @@ pub(super) fn main(args: &EvidenceArgs, config: &Config) -> CliExit {
         print_line(&format!("    {}", item.file.display()));
     }
     let of_kind = |kind: EvidenceKind| evidence.iter().filter(move |item| item.kind == kind);
-    let logs = || of_kind(EvidenceKind::Logs).chain(of_kind(EvidenceKind::Received));
+    let logs = || of_kind(EvidenceKind::PreActionLogs).chain(of_kind(EvidenceKind::ReceivedLogs));
     if args.full {
         return logs().map(print_evidence).max().unwrap_or(CliExit::Success);
     }
     if logs().next().is_some() {
         print_line(&format!("NEXT  {command_prefix} evidence {id} --full | less"));
     }
-    for item in of_kind(EvidenceKind::Recording) {
+    for item in of_kind(EvidenceKind::FlightRecording) {
         print_line(&format!("NEXT  defib replay {}", shell_quote(&item.file)));
         print_line("      Shows what defib would have done with different playbooks or limits");
     }
@@ -119,10 +123,10 @@ pub(super) fn main(args: &EvidenceArgs, config: &Config) -> CliExit {
 impl EvidenceFile {
     fn summary_line(&self) -> String {
         let label = match self.kind {
-            EvidenceKind::Logs => "logs",
-            EvidenceKind::Received => "received logs",
-            EvidenceKind::Snapshot => "etcd snapshot",
-            EvidenceKind::Recording => "flight recording",
+            EvidenceKind::PreActionLogs => "logs",
+            EvidenceKind::ReceivedLogs => "received logs",
+            EvidenceKind::EtcdSnapshot => "etcd snapshot",
+            EvidenceKind::FlightRecording => "flight recording",
         };
         let node = self.node.as_ref().map(|node| format!(", {node}")).unwrap_or_default();
         let at = wall_clock::format_utc_date_time(self.at_ms);
@@ -149,7 +153,7 @@ fn print_evidence(item: &EvidenceFile) -> CliExit {
         Ok(()) => CliExit::Success,
         Err(error) => {
             print_error(&format!("defib: cannot read {}: {error}", item.file.display()));
-            CliExit::Unknown
+            CliExit::StateUnknown
         }
     }
 }
@@ -179,27 +183,31 @@ fn collect_evidence(incident: &LoadedIncident, journal: &Path) -> Vec<EvidenceFi
             let name = evidence_file_stem(&step.step);
             for file in files.iter().filter(|file| file.file_stem().is_some_and(|stem| *stem == *name)) {
                 let kind = if file.extension().is_some_and(|extension| extension == "txt") {
-                    EvidenceKind::Logs
+                    EvidenceKind::PreActionLogs
                 } else {
-                    EvidenceKind::Snapshot
+                    EvidenceKind::EtcdSnapshot
                 };
                 evidence.extend(describe_file(kind, Some(&run.decision.1.node), row.at_ms, file));
             }
         }
     }
-    let received_logs =
-        LogDirectory::in_journal_dir(journal).list_incident_logs(&incident.cluster, &incident.id).unwrap_or_default();
+    let received_logs = ReceivedLogsRoot::in_journal_dir(journal)
+        .list_incident_logs(&incident.cluster, &incident.id)
+        .unwrap_or_default();
     for (node, log) in received_logs {
-        let item = describe_file(EvidenceKind::Received, Some(&node), incident.opened_at_ms, log.as_ref());
+        let item = describe_file(EvidenceKind::ReceivedLogs, Some(&node), incident.opened_at_ms, log.as_ref());
         if let Some(item) = item {
             evidence.push(EvidenceFile { bytes: log.size_bytes().unwrap_or(0), received_log: Some(log), ..item });
         }
     }
     let find_recording =
         |name: &String| recording::find_recording(journal, name, &incident.id, UnixMs(incident.opened_at_ms));
-    let recordings: BTreeSet<PathBuf> = incident.cluster_names_in_journal.iter().filter_map(find_recording).collect();
+    let recordings: BTreeSet<PathBuf> =
+        incident.cluster_names_during_incident.iter().filter_map(find_recording).collect();
     evidence.extend(
-        recordings.iter().filter_map(|file| describe_file(EvidenceKind::Recording, None, incident.opened_at_ms, file)),
+        recordings
+            .iter()
+            .filter_map(|file| describe_file(EvidenceKind::FlightRecording, None, incident.opened_at_ms, file)),
     );
     evidence
 }

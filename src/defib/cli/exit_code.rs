@@ -26,7 +26,7 @@ pub enum CliExit {
     /// 5
     Degraded,
     /// 4
-    Unknown,
+    StateUnknown,
     /// 3
     Blocked,
     /// 1
@@ -42,7 +42,7 @@ impl From<CliExit> for ExitCode {
             CliExit::Unhealthy => 1,
             CliExit::UsageError => 2,
             CliExit::Blocked => 3,
-            CliExit::Unknown => 4,
+            CliExit::StateUnknown => 4,
             CliExit::Degraded => 5,
         })
     }
@@ -56,7 +56,7 @@ impl CliExit {
             HealthLevel::Healthy | HealthLevel::Risk => CliExit::Success,
             HealthLevel::Degraded => CliExit::Degraded,
             HealthLevel::Outage => CliExit::Unhealthy,
-            HealthLevel::Unknown => CliExit::Unknown,
+            HealthLevel::Unknown => CliExit::StateUnknown,
         }
     }
 
@@ -64,11 +64,12 @@ impl CliExit {
     /// known outage takes precedence over an unwatched cluster.
     pub(super) fn from_health_levels(
         watched: impl Iterator<Item = HealthLevel>,
-        has_unwatched: bool,
+        has_unmonitored_cluster: bool,
         strict: bool,
     ) -> CliExit {
-        let worst = watched.map(|level| CliExit::from_health_level(level, strict)).max().unwrap_or(CliExit::Unknown);
-        if has_unwatched { worst.max(CliExit::Unknown) } else { worst }
+        let worst =
+            watched.map(|level| CliExit::from_health_level(level, strict)).max().unwrap_or(CliExit::StateUnknown);
+        if has_unmonitored_cluster { worst.max(CliExit::StateUnknown) } else { worst }
     }
 }
 
@@ -78,15 +79,15 @@ mod tests {
 
     #[test]
     fn unwatched_cluster_is_unknown_unless_there_is_an_outage() {
-        let exit_for = |levels: &[HealthLevel], has_unwatched| {
-            CliExit::from_health_levels(levels.iter().copied(), has_unwatched, false)
+        let exit_for = |levels: &[HealthLevel], has_unmonitored_cluster| {
+            CliExit::from_health_levels(levels.iter().copied(), has_unmonitored_cluster, false)
         };
         assert_eq!(exit_for(&[HealthLevel::Healthy], false), CliExit::Success);
-        assert_eq!(exit_for(&[HealthLevel::Healthy], true), CliExit::Unknown);
+        assert_eq!(exit_for(&[HealthLevel::Healthy], true), CliExit::StateUnknown);
         assert_eq!(exit_for(&[HealthLevel::Healthy, HealthLevel::Outage], true), CliExit::Unhealthy);
         assert_eq!(exit_for(&[HealthLevel::Unknown, HealthLevel::Outage], false), CliExit::Unhealthy);
         assert_eq!(exit_for(&[HealthLevel::Risk, HealthLevel::Degraded], false), CliExit::Degraded);
-        assert_eq!(exit_for(&[], false), CliExit::Unknown);
+        assert_eq!(exit_for(&[], false), CliExit::StateUnknown);
         assert_eq!(
             (CliExit::from_health_level(HealthLevel::Risk, true), CliExit::from_health_level(HealthLevel::Risk, false)),
             (CliExit::Degraded, CliExit::Success)

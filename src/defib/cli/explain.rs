@@ -7,7 +7,7 @@ use defib_config::Config;
 use defib_engine::playbook::Playbook;
 use defib_formats::yaml::suggest_or_list_candidates;
 use defib_presentation::api::{
-    ClusterStateJson, HealthLevel, OfferedPlanJson, OperatorCommandRequest, PlaybookPlanJson,
+    ClusterStateJson, HealthLevel, OnDemandPlanJson, OperatorCommandRequest, PlaybookDecisionJson,
 };
 use defib_presentation::report::blocked_playbooks::{render_lines_by_blocker, render_lines_by_playbook};
 use defib_presentation::report::status_screen;
@@ -16,7 +16,7 @@ use super::daemon_client::{DaemonClient, DaemonClientError, report_daemon_unreac
 use super::recover::plan_display::{self, PlanFilter};
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, check, defib_command_prefix, print_error, print_json, print_wrapped,
-    reject_rehearsal_journal, require_configured_cluster, require_configured_node,
+    reject_simulation_journal, require_configured_cluster, require_configured_node,
 };
 
 #[derive(Debug, clap::Args)]
@@ -56,10 +56,10 @@ struct ClusterExplanation {
     #[serde(flatten)]
     state: ClusterStateJson,
     /// What defib would do if an operator asked for it.
-    plans: Vec<OfferedPlanJson>,
+    plans: Vec<OnDemandPlanJson>,
     /// Shown only with `--all`.
     #[serde(skip)]
-    other_plans: Vec<OfferedPlanJson>,
+    hidden_plans: Vec<OnDemandPlanJson>,
 }
 
 pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>) -> CliExit {
@@ -73,7 +73,7 @@ pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>)
     let mut explanations = match runtime.block_on(fetch_explanations(args, &DaemonClient::new(&config.journal_dir))) {
         Ok(explanations) => explanations,
         Err(error @ DaemonClientError::NotListening(_)) if defib_journal::writer_pid(&config.journal_dir).is_none() => {
-            if let Err(exit) = reject_rehearsal_journal(&config) {
+            if let Err(exit) = reject_simulation_journal(&config) {
                 return exit;
             }
             print_error(&format!("defib: {error}; running a one-time check instead"));
@@ -98,7 +98,7 @@ pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>)
     );
     if args.output == OutputFormat::Json {
         if args.all {
-            explanations.iter_mut().for_each(|explanation| explanation.plans.append(&mut explanation.other_plans));
+            explanations.iter_mut().for_each(|explanation| explanation.plans.append(&mut explanation.hidden_plans));
         }
         return print_json(&explanations).max(exit);
     }
@@ -184,18 +184,21 @@ async fn fetch_explanations(
             is_preview: true,
             ..OperatorCommandRequest::default()
         };
-        let answer = client.preview_plans(&request).await?;
-        let filter =
-            PlanFilter { playbook: args.playbook.as_deref(), node: args.node.as_deref(), include_unneeded: args.all };
-        let (plans, other_plans) = filter.partition_detailed_plans(answer.plans);
-        explanations.push(ClusterExplanation { state, plans, other_plans });
+        let answer = client.preview_recovery_plans(&request).await?;
+        let filter = PlanFilter {
+            playbook: args.playbook.as_deref(),
+            node: args.node.as_deref(),
+            include_untriggered: args.all,
+        };
+        let (plans, other_plans) = filter.split_shown_and_hidden_plans(answer.plans);
+        explanations.push(ClusterExplanation { state, plans, hidden_plans: other_plans });
     }
     Ok(explanations)
 }
 
 fn render_explanation(explanation: &ClusterExplanation, args: &ExplainArgs, command_prefix: &str) -> Vec<String> {
     let state = &explanation.state;
-    let mut notices = plan_display::daemon_notices(state);
+    let mut notices = plan_display::inaction_and_proposal_notices(state);
     if state.mode != "observe" && state.pauses.is_empty() && state.headline.health_level != HealthLevel::Healthy {
         notices.push("  note    Run `defib pause --reason WHY` before you restart a node manually.".to_owned());
     }
@@ -207,9 +210,9 @@ fn render_explanation(explanation: &ClusterExplanation, args: &ExplainArgs, comm
         lines.extend(explanation.plans.iter().flat_map(plan_display::render_plan));
     }
     if args.all {
-        lines.extend(plan_display::render_plan_summaries(explanation.plans.iter().chain(&explanation.other_plans)));
+        lines.extend(plan_display::render_plan_summaries(explanation.plans.iter().chain(&explanation.hidden_plans)));
     } else {
-        lines.extend(plan_display::hidden_plans_note(explanation.other_plans.len()));
+        lines.extend(plan_display::hidden_plans_note(explanation.hidden_plans.len()));
     }
     lines
 }
@@ -236,26 +239,26 @@ fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String>
     if let Some(run) = run {
         lines.push(format!("  {} on {} {}", run.playbook, run.node, run.phase));
     }
-    let is_shown = |plan: &&PlaybookPlanJson| {
+    let is_shown = |plan: &&PlaybookDecisionJson| {
         let is_running = run.is_some_and(|run| run.playbook == plan.playbook && run.node == plan.node);
         !is_running
             && is_selected(&plan.playbook, &plan.node)
-            && (args.all || args.playbook.is_some() || !plan.is_inapplicable)
+            && (args.all || args.playbook.is_some() || !plan.is_inapplicable_or_read_only)
     };
-    let plans: Vec<&PlaybookPlanJson> = state.playbook_plans.iter().filter(is_shown).collect();
+    let plans: Vec<&PlaybookDecisionJson> = state.playbook_evaluations.iter().filter(is_shown).collect();
     if plans.is_empty() && run.is_none() {
         lines.push("  No allowed playbook matches an open finding.".to_owned());
     }
-    for plan in plans.iter().filter(|plan| plan.lacks_only_permission) {
+    for plan in plans.iter().filter(|plan| plan.lacks_only_operator_permission) {
         let pending: Vec<&str> = plan.blockers.iter().map(|blocker| blocker.text.as_str()).collect();
         let pending =
             if pending.is_empty() { "starting now".to_owned() } else { format!("ready, but {}", pending.join("; ")) };
         lines.push(format!("  {} on {}: {pending}", plan.playbook, plan.node));
-        if plan.is_playbook_unproven {
+        if plan.is_only_tested_in_simulation {
             lines.push(plan_display::UNPROVEN_PLAYBOOK_WARNING.to_owned());
         }
     }
-    let blocked = plans.iter().filter(|plan| !plan.lacks_only_permission);
+    let blocked = plans.iter().filter(|plan| !plan.lacks_only_operator_permission);
     let blocked = blocked.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
     // Explicitly selected playbooks are shown with all their blockers.
     let detailed = args.all || args.playbook.is_some() || args.node.is_some();

@@ -107,8 +107,9 @@ pub(super) fn print_getting_started(file: &Path) -> CliExit {
 /// Prints shell completions, including the story names.
 pub(super) fn print_completions(command: clap::Command, shell: Shell) -> CliExit {
     // clap requires `'static` names.
-    let stories: Vec<&'static str> = scenario::all_scenarios().into_iter().map(|story| &*story.name.leak()).collect();
-    let names = PossibleValuesParser::new(stories.iter().copied());
+    let scenario_names: Vec<&'static str> =
+        scenario::all_scenarios().into_iter().map(|story| &*story.name.leak()).collect();
+    let names = PossibleValuesParser::new(scenario_names.iter().copied());
     let mut command =
         command.mut_subcommand("rehearse", |rehearse| rehearse.mut_arg("story", |story| story.value_parser(names)));
     let mut script = Vec::new();
@@ -118,7 +119,7 @@ pub(super) fn print_completions(command: clap::Command, shell: Shell) -> CliExit
     if shell == Shell::Fish {
         print_line(&format!(
             "complete -c defib -n \"__fish_defib_using_subcommand rehearse\" -f -a \"{}\"",
-            stories.join(" ")
+            scenario_names.join(" ")
         ));
     }
     CliExit::Success

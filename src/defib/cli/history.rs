@@ -3,14 +3,14 @@
 use std::io::IsTerminal as _;
 
 use defib_config::Config;
-use defib_journal::{IntentRow, JournalError, JournalReader, RecordFilter, RecordRow};
-use defib_presentation::report::record_line;
+use defib_journal::{JournalError, JournalReader, RecordFilter, RecordRow, StepIntentRow};
+use defib_presentation::report::journal_record_line;
 use defib_system::wall_clock;
 use serde_json::Value;
 
 use super::{
-    CliExit, OutputFormat, cluster_name_in_journal, print_error, print_json, print_line, print_wrapped,
-    report_journal_error,
+    CliExit, OutputFormat, print_error, print_json, print_line, print_wrapped, report_journal_error,
+    resolve_journal_cluster_name,
 };
 
 /// Row kinds without a text line. They do not count against `--limit`.
@@ -51,7 +51,7 @@ pub(super) fn main(args: &HistoryArgs, config: &Config) -> CliExit {
     if let Some(seq) = args.row {
         return print_row(seq, args.output, config);
     }
-    let cluster = match args.cluster.as_deref().map(|name| cluster_name_in_journal(name, config)).transpose() {
+    let cluster = match args.cluster.as_deref().map(|name| resolve_journal_cluster_name(name, config)).transpose() {
         Ok(cluster) => cluster,
         Err(exit) => return exit,
     };
@@ -72,7 +72,7 @@ fn list_history(
     // Count first, so that rows the daemon adds meanwhile are not reported as omitted older rows.
     let total = reader.count_records(&filter)?;
     let mut records = reader.query_records(limit, &filter)?;
-    let intents = reader.recent_intents(limit)?;
+    let intents = reader.recent_step_intents(limit)?;
     records.rows.reverse();
     let damaged =
         [records.unreadable_rows.describe("record", "seq"), intents.unreadable_rows.describe("intent", "rowid")];
@@ -83,7 +83,7 @@ fn list_history(
     }
     if args.output == OutputFormat::Json {
         let renames = reader.cluster_renames()?;
-        let in_cluster = |intent: &&IntentRow| {
+        let in_cluster = |intent: &&StepIntentRow| {
             cluster.is_none_or(|name| name == renames.current_name(&intent.cluster, intent.reserved_at_ms))
         };
         let intents: Vec<_> = intents.rows.iter().rev().filter(in_cluster).map(intent_json).collect();
@@ -138,7 +138,7 @@ fn print_rows(rows: &[RecordRow], config: &Config) {
     let is_terminal = std::io::stdout().is_terminal();
     let mut day = String::new();
     for row in rows {
-        let Some(line) = record_line::render_record_line(&row.body) else { continue };
+        let Some(line) = journal_record_line::render_record_line(&row.body) else { continue };
         let at = wall_clock::format_utc_date_time(row.at_ms);
         let (date, time) = at.split_once('T').unwrap_or((&at, ""));
         if date != day {
@@ -158,7 +158,7 @@ fn print_row(seq: i64, output: OutputFormat, config: &Config) -> CliExit {
         let reader = JournalReader::open(&config.journal_dir)?;
         Ok::<_, JournalError>((reader.record_by_seq(seq)?, reader.is_simulated()))
     };
-    let (page, model) = match read() {
+    let (page, is_simulated) = match read() {
         Ok(read) => read,
         Err(error) => return report_journal_error(&error),
     };
@@ -175,12 +175,12 @@ fn print_row(seq: i64, output: OutputFormat, config: &Config) -> CliExit {
         return CliExit::UsageError;
     };
     if output == OutputFormat::Json {
-        return print_json(&history_json(&page.rows, &[], model));
+        return print_json(&history_json(&page.rows, &[], is_simulated));
     }
-    if model {
+    if is_simulated {
         print_line(defib_presentation::api::SIMULATION_NOTICE);
     }
-    let line = match record_line::render_record_line(&row.body) {
+    let line = match journal_record_line::render_record_line(&row.body) {
         Some(line) => line.to_string(),
         None => row.kind.clone(),
     };
@@ -188,15 +188,15 @@ fn print_row(seq: i64, output: OutputFormat, config: &Config) -> CliExit {
     print_json(&row.raw_body)
 }
 
-fn history_json(records: &[RecordRow], intents: &[Value], model: bool) -> Value {
-    serde_json::json!({ "version": defib_presentation::api::API_VERSION, "model": model, "records": records, "intents": intents })
+fn history_json(records: &[RecordRow], intents: &[Value], is_simulated: bool) -> Value {
+    serde_json::json!({ "version": defib_presentation::api::API_VERSION, "model": is_simulated, "records": records, "intents": intents })
 }
 
-fn intent_json(intent: &IntentRow) -> Value {
+fn intent_json(intent: &StepIntentRow) -> Value {
     serde_json::json!({
-        "step": intent.step, "run": intent.run, "incident": intent.incident, "cluster": intent.cluster,
+        "step": intent.step_id, "run": intent.run_id, "incident": intent.incident_id, "cluster": intent.cluster,
         "playbook": intent.playbook, "action": intent.action, "node": intent.node, "class": intent.action_class,
-        "reserved_at_ms": intent.reserved_at_ms, "outcome": intent.outcome.map(defib_journal::IntentOutcome::name),
+        "reserved_at_ms": intent.reserved_at_ms, "outcome": intent.outcome.map(defib_journal::StepIntentOutcome::name),
         "detail": intent.outcome_detail, "ended_at_ms": intent.ended_at_ms,
     })
 }

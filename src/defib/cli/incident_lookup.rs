@@ -5,7 +5,7 @@ use defib_journal::{JournalReader, RecordRow, UnreadableRows};
 use defib_presentation::report::incidents;
 use defib_presentation::report::incidents::{IncidentListEntry, IncidentRecords, MAX_ROWS_READ_PER_REPORT};
 
-use super::{CliExit, cluster_name_in_journal, print_error, report_journal_error};
+use super::{CliExit, print_error, report_journal_error, resolve_journal_cluster_name};
 
 const MAX_LISTED_INCIDENTS: usize = 8;
 
@@ -23,7 +23,7 @@ pub(super) struct IncidentSelector {
 pub(super) struct LoadedIncident {
     pub(super) cluster: String,
     /// The names that the cluster had during the incident.
-    pub(super) cluster_names_in_journal: Vec<String>,
+    pub(super) cluster_names_during_incident: Vec<String>,
     pub(super) id: String,
     /// The time of its first row, Unix milliseconds.
     pub(super) opened_at_ms: i64,
@@ -39,14 +39,14 @@ pub(super) struct LoadedIncident {
 impl IncidentSelector {
     /// Finds the incident and reads its rows. Reports an error if there is none, or more than one.
     pub(super) fn load_incident(&self, config: &Config) -> Result<LoadedIncident, CliExit> {
-        let cluster = self.cluster.as_deref().map(|name| cluster_name_in_journal(name, config)).transpose()?;
+        let cluster = self.cluster.as_deref().map(|name| resolve_journal_cluster_name(name, config)).transpose()?;
         let reader = JournalReader::open(&config.journal_dir).map_err(|error| report_journal_error(&error))?;
         let node_count =
             |name: &str| config.clusters.iter().find(|entry| entry.name == name).map(|entry| entry.nodes.len());
-        let (known, damaged) = incidents::list_incidents(&reader, cluster.as_deref(), node_count)
+        let (journaled_incidents, unreadable_rows) = incidents::list_incidents(&reader, cluster.as_deref(), node_count)
             .map_err(|error| report_journal_error(&error))?;
-        let incident = self.select(&known, &damaged, config)?;
-        let IncidentRecords { rows, unreadable_rows: damaged, is_truncated: truncated } =
+        let incident = self.select(&journaled_incidents, &unreadable_rows, config)?;
+        let IncidentRecords { rows, unreadable_rows, is_truncated: truncated } =
             incidents::read_incident_records(&reader, incident).map_err(|error| report_journal_error(&error))?;
         if truncated {
             print_error(&format!(
@@ -54,15 +54,20 @@ impl IncidentSelector {
                 incident.id
             ));
         }
-        let IncidentListEntry { cluster, stored_cluster_names: stored_names, id, first_record_at_ms: first_ms, .. } =
-            incident.clone();
+        let IncidentListEntry {
+            cluster,
+            cluster_names_during_incident: stored_names,
+            id,
+            first_record_at_ms: first_ms,
+            ..
+        } = incident.clone();
         Ok(LoadedIncident {
             cluster,
-            cluster_names_in_journal: stored_names,
+            cluster_names_during_incident: stored_names,
             id,
             opened_at_ms: first_ms,
             rows,
-            unreadable_rows: damaged,
+            unreadable_rows,
             is_simulated: reader.is_simulated(),
         })
     }
@@ -70,23 +75,25 @@ impl IncidentSelector {
     /// Selects the incident that the arguments name. `known` is sorted newest first.
     fn select<'a>(
         &self,
-        known: &'a [IncidentListEntry],
-        damaged: &UnreadableRows,
+        journaled_incidents: &'a [IncidentListEntry],
+        unreadable_rows: &UnreadableRows,
         config: &Config,
     ) -> Result<&'a IncidentListEntry, CliExit> {
         let journal = config.journal_dir.display();
-        let damage_note = match damaged.describe("record", "seq") {
+        let damage_note = match unreadable_rows.describe("record", "seq") {
             Some(rows) => format!("; corrupt rows may hide an incident ({rows})"),
             None => String::new(),
         };
-        let Some(newest) = known.iter().find(|incident| incident.had_outage).or(known.first()) else {
+        let Some(newest) =
+            journaled_incidents.iter().find(|incident| incident.had_outage).or(journaled_incidents.first())
+        else {
             print_error(&format!(
                 "defib: no incidents found in the journal in {journal}{damage_note}; run `defib history` to list all \
                  events"
             ));
-            return Err(CliExit::Unknown);
+            return Err(CliExit::StateUnknown);
         };
-        let multi_cluster = known.iter().any(|incident| incident.cluster != newest.cluster);
+        let multi_cluster = journaled_incidents.iter().any(|incident| incident.cluster != newest.cluster);
         let label = |incident: &IncidentListEntry| {
             if multi_cluster { format!("{} ({})", incident.id, incident.cluster) } else { incident.id.clone() }
         };
@@ -95,7 +102,7 @@ impl IncidentSelector {
         };
         let Some(requested) = &self.incident else {
             let others: Vec<IncidentListEntry> =
-                known.iter().filter(|incident| !std::ptr::eq(*incident, newest)).cloned().collect();
+                journaled_incidents.iter().filter(|incident| !std::ptr::eq(*incident, newest)).cloned().collect();
             if !others.is_empty() {
                 let kind = if newest.had_outage { "outage" } else { "incident" };
                 let id = &newest.id;
@@ -108,11 +115,11 @@ impl IncidentSelector {
             return Ok(newest);
         };
         let matching: Vec<&IncidentListEntry> =
-            known.iter().filter(|incident| incident.id.eq_ignore_ascii_case(requested)).collect();
+            journaled_incidents.iter().filter(|incident| incident.id.eq_ignore_ascii_case(requested)).collect();
         match matching.as_slice() {
             &[incident] => Ok(incident),
             [] => {
-                let others = format!("the most recent are {}", label_list(known));
+                let others = format!("the most recent are {}", label_list(journaled_incidents));
                 print_error(&format!(
                     "defib: incident {requested} not found in the journal in {journal}; {others}{damage_note}"
                 ));

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_clusters::client::config_file_credential::ConfigFileCredential;
-use defib_clusters::client::talos as machine;
+use defib_clusters::client::talos;
 use defib_clusters::client::talos::{TalosEndpoint, read_talosconfig_summary};
 use defib_config::{KubeconfigUser, TalosCredential};
 use defib_engine::observation::EtcdMembers;
@@ -99,16 +99,16 @@ struct DiscoveredControlPlane {
     nodes: Vec<DiscoveredNode>,
     talos_port: u16,
     /// The endpoint that listed the nodes. `None` if no endpoint responded and the names are guesses.
-    reported_by: Option<SocketAddr>,
+    node_list_source_endpoint: Option<SocketAddr>,
     /// Machines that the talosconfig names and that may be missing from `nodes`.
-    possibly_missing_machines: Vec<String>,
+    unconfirmed_talosconfig_hosts: Vec<String>,
 }
 
 impl DiscoveredControlPlane {
     /// Omits the nodes beyond [`MAX_NODES`].
     fn truncate_to_limit(mut self) -> DiscoveredControlPlane {
         let excess = self.nodes.split_off(self.nodes.len().min(MAX_NODES));
-        self.possibly_missing_machines.extend(excess.iter().map(|node| node.address.to_string()));
+        self.unconfirmed_talosconfig_hosts.extend(excess.iter().map(|node| node.address.to_string()));
         self
     }
 }
@@ -166,18 +166,18 @@ fn build_draft(args: &InitArgs) -> Result<ConfigDraft, String> {
             .and_then(|context| context.server_unless_proxied()),
     };
     let discovered = runtime.block_on(async {
-        let plane = discover_control_plane(endpoints, nodes, &talos, args.offline).await?.truncate_to_limit();
-        Ok::<_, String>((vip::detect_vip(server.as_ref(), &plane, &talos, args.offline).await, plane))
+        let control_plane = discover_control_plane(endpoints, nodes, &talos, args.offline).await?.truncate_to_limit();
+        Ok::<_, String>((vip::detect_vip(server.as_ref(), &control_plane, &talos, args.offline).await, control_plane))
     });
     // A thread may still be blocked in a DNS lookup.
     runtime.shutdown_background();
-    let (vip, plane) = discovered?;
+    let (vip, control_plane) = discovered?;
     if let Some(vip) = &vip {
         print_error(&format!("defib: detected VIP {} ({})", vip.address, vip.detection_reason));
     }
-    if !plane.possibly_missing_machines.is_empty() {
-        let names = plane
-            .possibly_missing_machines
+    if !control_plane.unconfirmed_talosconfig_hosts.is_empty() {
+        let names = control_plane
+            .unconfirmed_talosconfig_hosts
             .iter()
             .map(|name| name.escape_debug().to_string())
             .collect::<Vec<_>>()
@@ -200,7 +200,7 @@ fn build_draft(args: &InitArgs) -> Result<ConfigDraft, String> {
     Ok(ConfigDraft {
         cluster_name: summary.context,
         talos_credential: talos,
-        control_plane: plane,
+        control_plane,
         vip,
         apiserver_access: api,
         config_dir: output_dir(&args.output),
@@ -221,7 +221,7 @@ async fn discover_control_plane(
     );
     if !offline && !endpoint_addrs.is_empty() {
         match query_members(&endpoint_addrs, talos, deadline).await {
-            Ok(plane) => return Ok(plane),
+            Ok(control_plane) => return Ok(control_plane),
             Err(reason) => {
                 print_error(&format!("defib: could not discover the node names, so they are guessed ({reason})"))
             }
@@ -302,7 +302,7 @@ async fn query_members(
     let credential = Arc::new(CredentialCache::new(ConfigFileCredential::new(talos)));
     let mut queries = JoinSet::new();
     for &address in addresses {
-        let machine = machine::TalosClient::new(Arc::clone(&credential), address);
+        let machine = talos::TalosClient::new(Arc::clone(&credential), address);
         let remaining = deadline.saturating_duration_since(Instant::now());
         queries.spawn(async move { (address, timeout_at(deadline, machine.etcd_members(remaining)).await) });
     }
@@ -313,12 +313,12 @@ async fn query_members(
                 Some(nodes) => {
                     // A forwarded port is only valid at the address that forwards it.
                     let is_member = nodes.iter().any(|node| node.address == address.ip());
-                    let port = if is_member { address.port() } else { machine::TALOS_API_PORT };
+                    let port = if is_member { address.port() } else { talos::TALOS_API_PORT };
                     return Ok(DiscoveredControlPlane {
                         nodes,
                         talos_port: port,
-                        reported_by: Some(address),
-                        possibly_missing_machines: Vec::new(),
+                        node_list_source_endpoint: Some(address),
+                        unconfirmed_talosconfig_hosts: Vec::new(),
                     });
                 }
                 None => errors.push(format!("{address} reported etcd members without addresses")),
@@ -363,14 +363,19 @@ fn guess_control_plane(addresses: &[SocketAddr], omitted: Vec<String>) -> Discov
             nodes.push(DiscoveredNode { name: format!("cp{}", nodes.len() + 1), address: address.ip() });
         }
     }
-    let port = addresses.first().map_or(machine::TALOS_API_PORT, SocketAddr::port);
+    let port = addresses.first().map_or(talos::TALOS_API_PORT, SocketAddr::port);
     if let Some(mismatch) = addresses.iter().find(|address| address.port() != port) {
         print_error(&format!(
             "defib: the endpoints use different ports, but defib supports only one per cluster; using {port}, so \
              {mismatch} will not be probed on its own port"
         ));
     }
-    DiscoveredControlPlane { nodes, talos_port: port, reported_by: None, possibly_missing_machines: omitted }
+    DiscoveredControlPlane {
+        nodes,
+        talos_port: port,
+        node_list_source_endpoint: None,
+        unconfirmed_talosconfig_hosts: omitted,
+    }
 }
 
 /// Returns the user and server of a kubeconfig context, or the reason why defib cannot use it.
@@ -396,8 +401,11 @@ fn write_config(args: &InitArgs, draft: &ConfigDraft) -> CliExit {
     let text = format!("# yaml-language-server: $schema={SCHEMA_FILE}\n{text}");
     match write_atomically(&args.output, &text, args.force) {
         Ok(()) => {
-            let hint =
-                if draft.control_plane.reported_by.is_some() { "" } else { "correct the node names, then run: " };
+            let hint = if draft.control_plane.node_list_source_endpoint.is_some() {
+                ""
+            } else {
+                "correct the node names, then run: "
+            };
             print_line(&format!("wrote {output}; {hint}defib check --config {output}"));
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {

@@ -10,7 +10,7 @@ use defib_config::{ClusterConfig, Config};
 use defib_engine::time::{HumanDuration, UnixMs};
 use defib_formats::sanitize::escape_invisible_chars;
 use defib_formats::yaml::suggest_or_list_candidates;
-use defib_node_logs::{LogDirectory, LogLine, LogStream, NodeLog};
+use defib_node_logs::{LogLine, LogStream, NodeLogDirectory, ReceivedLogsRoot};
 use defib_presentation::api::API_VERSION;
 use defib_system::clock::Clock;
 use defib_system::wall_clock;
@@ -70,7 +70,7 @@ struct LogSender {
     /// Arrival time of the last line, Unix milliseconds. Null if defib has no line from this sender.
     last_ms: Option<i64>,
     #[serde(skip)]
-    log: NodeLog,
+    log: NodeLogDirectory,
     /// An unknown sender shares its log with others.
     #[serde(skip)]
     address: Option<IpAddr>,
@@ -82,7 +82,7 @@ pub(super) fn main(args: &LogsArgs, config: &Config) -> CliExit {
     {
         return exit;
     }
-    let log_dir = LogDirectory::in_journal_dir(&config.journal_dir);
+    let log_dir = ReceivedLogsRoot::in_journal_dir(&config.journal_dir);
     if config.log_receiver.is_none() {
         let file = config.file.display();
         print_error(&format!(
@@ -95,11 +95,11 @@ pub(super) fn main(args: &LogsArgs, config: &Config) -> CliExit {
     }
     run_logs(args, config, &log_dir).unwrap_or_else(|error| {
         print_error(&format!("defib: cannot read {}: {error}", log_dir.as_ref().display()));
-        CliExit::Unknown
+        CliExit::StateUnknown
     })
 }
 
-fn run_logs(args: &LogsArgs, config: &Config, log_dir: &LogDirectory) -> io::Result<CliExit> {
+fn run_logs(args: &LogsArgs, config: &Config, log_dir: &ReceivedLogsRoot) -> io::Result<CliExit> {
     let is_selected = |cluster: &&ClusterConfig| args.cluster.as_ref().is_none_or(|name| *name == cluster.name);
     let clusters: Vec<&ClusterConfig> = config.clusters.iter().filter(is_selected).collect();
     let mut senders = node_senders(&clusters, log_dir)?;
@@ -125,7 +125,7 @@ fn run_logs(args: &LogsArgs, config: &Config, log_dir: &LogDirectory) -> io::Res
                         "defib: {address} is not among the unknown senders. Run `{command_prefix} logs` to list all \
                          senders"
                     ));
-                    return Ok(CliExit::Unknown);
+                    return Ok(CliExit::StateUnknown);
                 };
                 return print_lines(&sender, args, config, now);
             }
@@ -152,12 +152,12 @@ fn run_logs(args: &LogsArgs, config: &Config, log_dir: &LogDirectory) -> io::Res
 }
 
 /// Returns the configured nodes, and all other nodes that have log lines.
-fn node_senders(clusters: &[&ClusterConfig], log_dir: &LogDirectory) -> io::Result<Vec<LogSender>> {
+fn node_senders(clusters: &[&ClusterConfig], log_dir: &ReceivedLogsRoot) -> io::Result<Vec<LogSender>> {
     let mut senders = Vec::new();
     for cluster in clusters {
         let configured =
             cluster.nodes.iter().map(|node| (node.name.clone(), log_dir.node_log(&cluster.name, &node.name)));
-        let configured: Vec<(String, NodeLog)> = configured.collect();
+        let configured: Vec<(String, NodeLogDirectory)> = configured.collect();
         let mut unconfigured = log_dir.list_node_logs(&cluster.name)?;
         unconfigured.retain(|(_, log)| configured.iter().all(|(_, known)| known != log));
         for (name, log) in configured.into_iter().chain(unconfigured) {
@@ -170,7 +170,7 @@ fn node_senders(clusters: &[&ClusterConfig], log_dir: &LogDirectory) -> io::Resu
 }
 
 /// Returns the unknown senders, newest first, or only the one with the given address.
-fn unknown_senders(log_dir: &LogDirectory, filter: Option<IpAddr>) -> io::Result<Vec<LogSender>> {
+fn unknown_senders(log_dir: &ReceivedLogsRoot, filter: Option<IpAddr>) -> io::Result<Vec<LogSender>> {
     let mut last_seen = BTreeMap::new();
     for line in log_dir.unknown_senders_log().read_all() {
         let line = line?;
@@ -263,5 +263,5 @@ fn print_lines(sender: &LogSender, args: &LogsArgs, config: &Config, now: UnixMs
         let prefix = if found || sender.last_ms.is_none() { "" } else { "no matching lines; " };
         print_error(&format!("defib: {prefix}{last_line_note}"));
     }
-    Ok(if found || sender.last_ms.is_some() { CliExit::Success } else { CliExit::Unknown })
+    Ok(if found || sender.last_ms.is_some() { CliExit::Success } else { CliExit::StateUnknown })
 }

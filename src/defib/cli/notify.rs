@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use defib_config::Config;
 use defib_formats::sanitize::escape_invisible_chars;
-use defib_journal::{NoticeBody, NoticeEvent};
+use defib_journal::{NotificationBody, NotificationEvent};
 use defib_presentation::notify::{DeliveryConfirmationError, NotificationSendError, acknowledge, send_notification};
 use defib_system::clock::Clock;
 
@@ -45,16 +45,16 @@ pub(super) fn main(args: &NotifyArgs, config: &Config) -> CliExit {
 
 async fn send_test_messages(config: &Config) -> CliExit {
     let now = Clock::start().now().wall;
-    let notice = NoticeBody {
+    let notice = NotificationBody {
         idempotency_key: format!("test/{}", now.0),
-        event: NoticeEvent::Test,
-        thread_id: "test".to_owned(),
-        thread_started_at_ms: now.0,
+        event: NotificationEvent::Test,
+        outage_id: "test".to_owned(),
+        outage_started_at_ms: now.0,
         at_ms: now.0,
         health_level: "well".to_owned(),
         title: "defib: test notification".to_owned(),
         text: "This is a test notification from defib. No action is required.".to_owned(),
-        ..NoticeBody::default()
+        ..NotificationBody::default()
     };
     let mut exit = CliExit::Success;
     for receiver in &config.notification_receivers {
@@ -64,7 +64,7 @@ async fn send_test_messages(config: &Config) -> CliExit {
         }
         let sent = send_notification(receiver, &notice, now).await;
         if let Ok(response) = &sent
-            && let Some(warning) = DeliveryConfirmationError::find_non_fatal(receiver.kind, response)
+            && let Some(warning) = DeliveryConfirmationError::find_warning_only_error(receiver.kind, response)
         {
             print_error(&format!("defib: warning: {name}: {warning}"));
         }
@@ -76,7 +76,7 @@ async fn send_test_messages(config: &Config) -> CliExit {
             )),
             Err(error) => {
                 print_wrapped_text(&format!("✗ delivery to {name} failed: {}", describe_error(&error)));
-                exit = CliExit::Unknown;
+                exit = CliExit::StateUnknown;
             }
         }
         if receiver.ack_topic_url_file.is_some() {
@@ -87,7 +87,7 @@ async fn send_test_messages(config: &Config) -> CliExit {
                         "✗ defib cannot read the topic in `seen-url-file` for {name}: {}",
                         describe_error(&error)
                     ));
-                    exit = CliExit::Unknown;
+                    exit = CliExit::StateUnknown;
                 }
             }
         }

@@ -6,14 +6,14 @@ use clap::{Args, Subcommand};
 use defib_config::playbook::{BUILTIN_PLAYBOOKS, PlaybookWithSource};
 use defib_config::{ClusterConfig, Config, playbook};
 use defib_engine::playbook::Playbook;
-use defib_engine::safety::proof::PlaybookProof;
+use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_engine::time::HumanDuration;
 use defib_formats::yaml::{YamlErrors, suggest_or_list_candidates};
 use defib_presentation::report::{TERMINAL_COLUMNS, wrap_words};
 use serde_json::{Value, json};
 
 use super::{CliExit, DEFAULT_CONFIG_FILE, OutputFormat, print_error, print_json, print_line};
-use crate::fleet_settings;
+use crate::engine_settings_from_config;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -110,7 +110,7 @@ fn lint(files: &[PathBuf], file: &Path) -> Result<CliExit, YamlErrors> {
     let warnings = playbooks
         .iter()
         .filter_map(playbook::deprecation_warning)
-        .chain(fleet_settings::superseded_playbook_warnings(&playbooks));
+        .chain(engine_settings_from_config::superseded_playbook_warnings(&playbooks));
     warnings.for_each(|text| print_error(&format!("defib: {text}")));
     print_line(&format!("all playbooks are valid ({custom} custom, {} built-in)", sources.len() - custom));
     Ok(CliExit::Success)
@@ -130,11 +130,11 @@ fn show_playbook(name: &str, sources: &[PlaybookWithSource]) -> CliExit {
         return CliExit::UsageError;
     };
     // Printed as a YAML comment, so that the output is a valid playbook.
-    let copy_note = match source.playbook.proof {
-        PlaybookProof::LabTested { .. } => "; a modified copy counts as unproven",
+    let copy_note = match source.playbook.test_evidence {
+        PlaybookTestEvidence::LabTested { .. } => "; a modified copy counts as unproven",
         _ => "",
     };
-    let proof = format!("Proof: {}{copy_note}.", source.playbook.proof);
+    let proof = format!("Proof: {}{copy_note}.", source.playbook.test_evidence);
     wrap_words(&proof, 0, TERMINAL_COLUMNS - 2).iter().for_each(|line| print_line(&format!("# {line}")));
     print_line("#");
     print_line(source.playbook.source_yaml.trim_end());
@@ -146,7 +146,8 @@ fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[Play
     let allowed_clusters = |playbook: &Playbook| -> Vec<&str> {
         let clusters = config.map(|config| config.clusters.as_slice()).unwrap_or_default();
         let allows_playbook = |cluster: &&ClusterConfig| {
-            fleet_settings::allowed_playbooks(cluster, &playbooks).any(|allowed| allowed.name == playbook.name)
+            engine_settings_from_config::allowed_playbooks(cluster, &playbooks)
+                .any(|allowed| allowed.name == playbook.name)
         };
         clusters.iter().filter(allows_playbook).map(|cluster| cluster.name.as_str()).collect()
     };
@@ -157,14 +158,14 @@ fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[Play
                 "name": playbook.name,
                 "file": source.file,
                 "finding": playbook.trigger.rule.name,
-                "for_ms": u64::try_from(playbook.trigger.min_open_duration.as_millis()).unwrap_or(u64::MAX),
+                "for_ms": u64::try_from(playbook.trigger.min_finding_open_duration.as_millis()).unwrap_or(u64::MAX),
                 "class": playbook.action_class().to_string(),
                 "steps": playbook.steps.iter().map(ToString::to_string).collect::<Vec<_>>(),
                 "on_failure": playbook.next_playbook_on_failure,
                 // The old name of `on-failure`, for programs that still read it.
                 "otherwise": playbook.next_playbook_on_failure,
-                "proof": playbook.proof.to_string(),
-                "unproven": !playbook.proof.is_sufficient_to_arm(),
+                "proof": playbook.test_evidence.to_string(),
+                "unproven": !playbook.test_evidence.is_tested_or_harmless(),
                 "armed": allowed_clusters(playbook),
             })
         };
@@ -177,7 +178,7 @@ fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[Play
         let when = &playbook.trigger;
         let class = playbook.action_class();
         print_line(&format!("{} ({class})", playbook.name));
-        print_row(format!("  trigger    {} for {}", when.rule.name, HumanDuration(when.min_open_duration)));
+        print_row(format!("  trigger    {} for {}", when.rule.name, HumanDuration(when.min_finding_open_duration)));
         print_row(format!("  steps      {}", steps.join(", then ")));
         print_row(format!("  on failure {}", playbook.next_playbook_on_failure.as_deref().unwrap_or("notify")));
         let allowed = allowed_clusters(playbook);
@@ -186,7 +187,7 @@ fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[Play
             (Some(_), true) => "nowhere".to_owned(),
             (Some(_), false) => allowed.join(", "),
         };
-        print_row(format!("  proof      {}", playbook.proof));
+        print_row(format!("  proof      {}", playbook.test_evidence));
         print_row(format!("  allowed    {allowed}"));
         if !source.is_builtin() {
             print_row(format!("  file       {}", source.file.display()));

@@ -18,10 +18,10 @@ use defib_config::{ClusterConfig, Config};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
 use defib_formats::yaml::suggest_or_list_candidates;
-use defib_journal::{JournalError, NewRecord, RecordBody};
+use defib_journal::{JournalError, RecordBody, UnsavedRecord};
 use defib_presentation::api;
 use defib_presentation::api::{
-    CONFIG_MISMATCH_HINT, ClusterStateJson, OfferedPlanJson, OperatorCommandRequest, UnblockCategory,
+    ClusterStateJson, OnDemandPlanJson, OperatorCommandRequest, RELOAD_CONFIG_HINT, UnblockCategory,
 };
 use defib_presentation::report::status_screen;
 use plan_display::PlanFilter;
@@ -30,7 +30,7 @@ use serde::Serialize;
 use super::daemon_client::{DaemonClient, DaemonClientError, report_daemon_unreachable};
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, defib_command_prefix, print_error, print_error_chain, print_json,
-    print_styled_line, print_wrapped, reject_rehearsal_journal, require_configured_node, select_cluster,
+    print_styled_line, print_wrapped, reject_simulation_journal, require_configured_node, select_cluster,
 };
 use crate::daemon::{self, DaemonError};
 
@@ -126,25 +126,30 @@ struct RecoverResultJson {
     version: u32,
     cluster: String,
     /// Whether the cluster is simulated.
-    model: bool,
+    #[serde(rename = "model")]
+    simulated: bool,
     /// `nothing-to-do`, `would`, `held`, `declined`, `recovered`, `refused`, `told`, `not-recovered`, `cannot-tell`.
     result: &'static str,
     text: String,
     /// The state of the cluster before the command, as in `status`.
     state: api::HealthLevel,
-    sentence: String,
-    verdict: String,
-    root: Option<api::FindingKeyJson>,
+    #[serde(rename = "sentence")]
+    state_description: String,
+    #[serde(rename = "verdict")]
+    legacy_health_level: String,
+    #[serde(rename = "root")]
+    root_cause: Option<api::FindingKeyJson>,
     /// The plan that was chosen.
-    plan: Option<OfferedPlanJson>,
+    plan: Option<OnDemandPlanJson>,
     /// Every plan that matches the arguments.
-    plans: Vec<OfferedPlanJson>,
+    plans: Vec<OnDemandPlanJson>,
     /// The last run.
     run: Option<String>,
     /// Every run, oldest first.
     runs: Vec<String>,
     /// The cluster after the run, as in `status`; null: nothing ran, or the daemon no longer answers.
-    after: Option<api::ClusterHeadline>,
+    #[serde(rename = "after")]
+    headline_after_run: Option<api::ClusterHeadline>,
 }
 
 /// A result with its exit code.
@@ -184,7 +189,7 @@ pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) 
             Err(DaemonClientError::NotListening(_)) if defib_journal::writer_pid(&config.journal_dir).is_none() => {}
             Err(error) => return report_daemon_unreachable(&error, &config),
         }
-        if let Err(exit) = reject_rehearsal_journal(&config) {
+        if let Err(exit) = reject_simulation_journal(&config) {
             return exit;
         }
         if let Some(exit) = recover_in_process(&args, &client, &cluster, config.clone(), playbooks).await {
@@ -270,7 +275,7 @@ async fn recover_in_process(
     let recovery = async {
         tokio::select! {
             exit = session.run() => (exit, "defib recover finished", false),
-            signal = signals.recv() => (CliExit::Unknown, signal.unwrap_or("signal"), true),
+            signal = signals.recv() => (CliExit::StateUnknown, signal.unwrap_or("signal"), true),
         }
     };
     let (exit, reason, interrupted) = tokio::select! {
@@ -307,7 +312,7 @@ async fn recover_in_process(
 }
 
 /// After an interrupt, prints what the shutdown waits for, and its result.
-fn print_shutdown_progress(record: &NewRecord) {
+fn print_shutdown_progress(record: &UnsavedRecord) {
     if let RecordBody::ShuttingDown(shutdown) = &record.body {
         print_error(&format!("defib: {}", shutdown.text));
     }
@@ -315,7 +320,7 @@ fn print_shutdown_progress(record: &NewRecord) {
 
 fn exit_for_loop_result(result: Result<(), DaemonError>) -> Option<CliExit> {
     match result {
-        Ok(()) => Some(CliExit::Unknown),
+        Ok(()) => Some(CliExit::StateUnknown),
         Err(DaemonError::OpenJournal(JournalError::Locked { .. })) => None,
         Err(error) => {
             print_error_chain(&error);
@@ -347,14 +352,14 @@ struct RecoverSession<'a> {
 #[derive(Clone)]
 struct DiagnosisWithPlans {
     cluster_state: ClusterStateJson,
-    plans: Vec<OfferedPlanJson>,
+    plans: Vec<OnDemandPlanJson>,
     /// Plans that no open finding calls for, and that the operator did not name.
-    other_plans: Vec<OfferedPlanJson>,
+    unmatched_plans: Vec<OnDemandPlanJson>,
 }
 
 impl DiagnosisWithPlans {
-    fn with_plans(self, (plans, other_plans): (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>)) -> DiagnosisWithPlans {
-        DiagnosisWithPlans { plans, other_plans, ..self }
+    fn with_plans(self, (plans, other_plans): (Vec<OnDemandPlanJson>, Vec<OnDemandPlanJson>)) -> DiagnosisWithPlans {
+        DiagnosisWithPlans { plans, unmatched_plans: other_plans, ..self }
     }
 }
 
@@ -392,7 +397,7 @@ impl<'a> RecoverSession<'a> {
                     let elapsed = started.elapsed();
                     let evaluated = !self.in_process || elapsed >= WARMUP_TIME;
                     let wait_requested = self.args.wait.is_some();
-                    let may_unblock = |plan: &OfferedPlanJson| {
+                    let may_unblock = |plan: &OnDemandPlanJson| {
                         plan.blockers
                             .iter()
                             .all(|blocker| should_wait_for_blocker(blocker.unblock_category, wait_requested))
@@ -427,16 +432,16 @@ impl<'a> RecoverSession<'a> {
 
     async fn fetch_diagnosis_with_plans(&self) -> Result<DiagnosisWithPlans, DaemonClientError> {
         let state = self.fetch_cluster_state().await?;
-        let answer = self.daemon_client.preview_plans(&self.build_recover_request(None, true)).await?;
+        let answer = self.daemon_client.preview_recovery_plans(&self.build_recover_request(None, true)).await?;
         let (plans, other_plans) = self.partition_matching_plans(answer.plans);
-        Ok(DiagnosisWithPlans { cluster_state: state, plans, other_plans })
+        Ok(DiagnosisWithPlans { cluster_state: state, plans, unmatched_plans: other_plans })
     }
 
     async fn fetch_cluster_state(&self) -> Result<ClusterStateJson, DaemonClientError> {
         let states: Vec<ClusterStateJson> = self.daemon_client.get(&format!("status?cluster={}", self.cluster)).await?;
         let not_watched = || {
             DaemonClientError::Refused(format!(
-                "{} is not monitored by this daemon; {CONFIG_MISMATCH_HINT}",
+                "{} is not monitored by this daemon; {RELOAD_CONFIG_HINT}",
                 self.cluster
             ))
         };
@@ -445,13 +450,13 @@ impl<'a> RecoverSession<'a> {
 
     /// Splits plans into those that match the arguments and the rest. Without arguments, a plan matches if an open
     /// finding calls for it.
-    fn partition_matching_plans(&self, plans: Vec<OfferedPlanJson>) -> (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>) {
+    fn partition_matching_plans(&self, plans: Vec<OnDemandPlanJson>) -> (Vec<OnDemandPlanJson>, Vec<OnDemandPlanJson>) {
         let args = self.args;
-        PlanFilter { playbook: args.playbook.as_deref(), node: args.node.as_deref(), include_unneeded: args.all }
-            .partition_detailed_plans(plans)
+        PlanFilter { playbook: args.playbook.as_deref(), node: args.node.as_deref(), include_untriggered: args.all }
+            .split_shown_and_hidden_plans(plans)
     }
 
-    fn build_recover_request(&self, plan: Option<&OfferedPlanJson>, preview: bool) -> OperatorCommandRequest {
+    fn build_recover_request(&self, plan: Option<&OnDemandPlanJson>, preview: bool) -> OperatorCommandRequest {
         OperatorCommandRequest {
             cluster: Some(self.cluster.to_owned()),
             playbook: plan.map(|plan| plan.playbook.clone()).or_else(|| self.args.playbook.clone()),
@@ -465,7 +470,7 @@ impl<'a> RecoverSession<'a> {
     }
 
     /// Prints the cluster state and the plan. With `changed`, prints only the changed plan.
-    fn print_plan(&self, options: &DiagnosisWithPlans, chosen: Option<&OfferedPlanJson>, changed: bool) {
+    fn print_plan(&self, options: &DiagnosisWithPlans, chosen: Option<&OnDemandPlanJson>, changed: bool) {
         if self.args.output != OutputFormat::Text {
             return;
         }
@@ -474,12 +479,12 @@ impl<'a> RecoverSession<'a> {
         } else {
             let mut state = options.cluster_state.clone();
             // The plan follows, so drop next steps that suggest this command.
-            state.headline.next_steps.retain(|step| !step.starts_with(api::RECOVER_STEP_PREFIX));
+            state.headline.next_steps.retain(|step| !step.starts_with(api::RECOVER_SUGGESTION_PREFIX));
             // The plan also shows what defib would do or is waiting for.
             let idle = self.in_process || state.active_run.is_none() && state.harmful_repair.is_none();
             status_screen::render_status_header(
                 &state,
-                &plan_display::daemon_notices(&state),
+                &plan_display::inaction_and_proposal_notices(&state),
                 self.command_prefix,
                 idle,
             )
@@ -500,11 +505,12 @@ impl<'a> RecoverSession<'a> {
         }
         if self.args.all {
             print_wrapped(
-                plan_display::render_plan_summaries(options.plans.iter().chain(&options.other_plans)).into_iter(),
+                plan_display::render_plan_summaries(options.plans.iter().chain(&options.unmatched_plans)).into_iter(),
             );
         } else if self.args.dry_run {
             print_wrapped(
-                plan_display::hidden_plans_note(options.plans.len() + options.other_plans.len() - shown).into_iter(),
+                plan_display::hidden_plans_note(options.plans.len() + options.unmatched_plans.len() - shown)
+                    .into_iter(),
             );
         }
     }
@@ -512,7 +518,7 @@ impl<'a> RecoverSession<'a> {
     /// Reports that the daemon has exited or does not respond.
     fn report_daemon_unreachable(&self, error: &DaemonClientError) -> CliExit {
         print_error(&format!("defib: {error}"));
-        CliExit::Unknown
+        CliExit::StateUnknown
     }
 
     /// Prints the final result and returns its exit code.
@@ -520,26 +526,26 @@ impl<'a> RecoverSession<'a> {
         &self,
         outcome: RecoverOutcome,
         options: &DiagnosisWithPlans,
-        plan: Option<OfferedPlanJson>,
+        plan: Option<OnDemandPlanJson>,
         runs: Vec<String>,
     ) -> CliExit {
         if self.args.output == OutputFormat::Json {
-            let other_plans = if self.args.all { options.other_plans.as_slice() } else { &[] };
+            let other_plans = if self.args.all { options.unmatched_plans.as_slice() } else { &[] };
             let json = RecoverResultJson {
                 version: api::API_VERSION,
                 cluster: self.cluster.to_owned(),
-                model: options.cluster_state.simulated,
+                simulated: options.cluster_state.simulated,
                 result: outcome.result_keyword,
                 text: outcome.message,
                 state: options.cluster_state.headline.health_level,
-                sentence: options.cluster_state.headline.state_description.clone(),
-                verdict: options.cluster_state.legacy_verdict.clone(),
-                root: options.cluster_state.root_cause.clone(),
+                state_description: options.cluster_state.headline.state_description.clone(),
+                legacy_health_level: options.cluster_state.legacy_health_level.clone(),
+                root_cause: options.cluster_state.root_cause.clone(),
                 plan,
                 plans: options.plans.iter().chain(other_plans).cloned().collect(),
                 run: runs.last().cloned(),
                 runs,
-                after: outcome.state_after_run.map(|after| after.headline),
+                headline_after_run: outcome.state_after_run.map(|after| after.headline),
             };
             return print_json(&json).max(outcome.exit_code);
         }
@@ -548,7 +554,7 @@ impl<'a> RecoverSession<'a> {
             print_styled_line("");
             status_screen::render_status_header(
                 after,
-                &plan_display::daemon_notices(after),
+                &plan_display::inaction_and_proposal_notices(after),
                 self.command_prefix,
                 self.in_process,
             )
@@ -576,16 +582,16 @@ mod tests {
                 && waits_for(UnblockCondition::AtTime(MonotonicTime(5_000)), true)
         );
         for automatic in [
-            UnblockCondition::FindingCloses("etcd-quorum-lost"),
-            UnblockCondition::FreshProbe(ProbeKind::Apiserver),
+            UnblockCondition::WhenFindingResolves("etcd-quorum-lost"),
+            UnblockCondition::ProbeReturnsResult(ProbeKind::Apiserver),
             UnblockCondition::RunEnds,
             UnblockCondition::JournalWritable,
-            UnblockCondition::NodeStateChange,
+            UnblockCondition::TargetNodeStateChange,
         ] {
             assert!(waits_for(automatic.clone(), true) && !waits_for(automatic, false));
         }
         for manual in [
-            UnblockCondition::OperatorChange,
+            UnblockCondition::OperatorIntervention,
             UnblockCondition::OperatorApproval,
             UnblockCondition::OperatorAck,
             UnblockCondition::ProbeConfigured(ProbeKind::Vip),

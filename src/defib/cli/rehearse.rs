@@ -4,7 +4,7 @@
 //! `explain` on its journal and `replay` on its recordings. Commands that would probe or act on a cluster refuse and
 //! say why. Nothing here can reach a real cluster.
 
-mod story_list;
+mod scenario_list;
 mod verdict;
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,12 +14,12 @@ use std::path::{Path, PathBuf};
 use defib_config::{NotificationReceiverConfig, playbook};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
-use defib_engine::safety::proof::PlaybookProof;
+use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_engine::time::UnixMs;
 use defib_formats::yaml::did_you_mean;
 use defib_journal::RecordBody;
 use defib_presentation::report::timeline::{TimelineBuilder, TimelineEntry};
-use defib_presentation::report::{TERMINAL_COLUMNS, record_line, substitute_cli_invocation, wrap_words};
+use defib_presentation::report::{TERMINAL_COLUMNS, journal_record_line, substitute_cli_invocation, wrap_words};
 use defib_simulator::model_events::ModelEvent;
 use defib_simulator::scenario::Scenario;
 use defib_simulator::{scenario, world};
@@ -32,15 +32,15 @@ use super::{
     print_styled_line, shell_quote,
 };
 use crate::daemon::rehearsal::{self, RehearsalConfig, RehearsalEvent, RehearsalResult};
-use crate::wording::pluralize;
-use crate::{config_file_checks, fleet_settings};
+use crate::text_helpers::pluralize;
+use crate::{config_file_checks, engine_settings_from_config};
 
 /// Default wall-clock duration of a rehearsal.
 const DEFAULT_DURATION_SECS: f64 = 10.0;
 /// At a higher speed, an outage may be over before anybody is notified.
 const MAX_NOTIFY_SPEED: f64 = 10.0;
 /// The usual time from the last cue to the end of a story.
-const STORY_TAIL_SECS: f64 = 60.0;
+const SECS_AFTER_LAST_SCENARIO_EVENT: f64 = 60.0;
 /// The simulated cluster's configuration, next to its journal.
 const CONFIG_FILE: &str = "defib.yaml";
 const MAX_JSON_LINES: usize = 20_000;
@@ -148,7 +148,7 @@ fn parse_speed(text: &str) -> Result<RehearsalSpeed, String> {
 
 pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
     if args.list {
-        return story_list::main(args.output);
+        return scenario_list::main(args.output);
     }
     let name = &args.story;
     let Some(story) = scenario::find_scenario(name) else {
@@ -168,7 +168,8 @@ pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
     if let Some(text) = args.playbooks.as_deref().and_then(playbook::skipped_files_warning) {
         print_error(&format!("defib: {text}"));
     }
-    fleet_settings::superseded_playbook_warnings(&playbooks).for_each(|text| print_error(&format!("defib: {text}")));
+    engine_settings_from_config::superseded_playbook_warnings(&playbooks)
+        .for_each(|text| print_error(&format!("defib: {text}")));
     if let Some(address) = args.listen
         && !address.ip().is_loopback()
     {
@@ -197,9 +198,9 @@ pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
         None if args.keep => Some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))),
         listen => listen,
     };
-    let mut settings = world::model_settings(3, args.mode.into(), playbooks);
+    let mut settings = world::simulated_fleet_settings(3, args.mode.into(), playbooks);
     settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(|name| allowed.contains(name)));
-    if story.colocated_node_count.is_some() {
+    if story.nodes_on_first_host.is_some() {
         world::enable_hypervisor_probes(&mut settings);
     }
     let rehearsal = RehearsalConfig {
@@ -219,7 +220,8 @@ pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
 fn speed_factor(speed: Option<RehearsalSpeed>, story: &Scenario, notifies: bool) -> Option<f64> {
     match speed {
         None => {
-            let default = ((story.duration().as_secs_f64() + STORY_TAIL_SECS) / DEFAULT_DURATION_SECS).round();
+            let default =
+                ((story.duration().as_secs_f64() + SECS_AFTER_LAST_SCENARIO_EVENT) / DEFAULT_DURATION_SECS).round();
             Some(if notifies { default.min(MAX_NOTIFY_SPEED) } else { default })
         }
         Some(RehearsalSpeed::Factor(factor)) => Some(factor),
@@ -246,7 +248,7 @@ fn notify_receivers(args: &RehearseArgs, file: &Path) -> Result<Vec<Notification
     }
     let config = defib_config::load_config_without_clusters(file).map_err(|problems| problems.to_string())?;
     let receivers: Vec<NotificationReceiverConfig> =
-        config.notification_receivers.iter().filter_map(NotificationReceiverConfig::for_rehearsal).collect();
+        config.notification_receivers.iter().filter_map(NotificationReceiverConfig::for_outage_simulation).collect();
     for receiver in &receivers {
         if let Some(fault) = config_file_checks::check_receiver_files(&config, receiver).into_iter().next() {
             return Err(fault.to_string());
@@ -263,13 +265,16 @@ fn notify_receivers(args: &RehearseArgs, file: &Path) -> Result<Vec<Notification
 
 fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> CliExit {
     init_logging("warn");
-    let harmless =
-        rehearsal.engine_settings.playbooks.iter().filter(|playbook| playbook.proof == PlaybookProof::Harmless);
-    let harmless = harmless.map(|playbook| playbook.name.clone()).collect();
+    let read_only_playbooks = rehearsal
+        .engine_settings
+        .playbooks
+        .iter()
+        .filter(|playbook| playbook.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly);
+    let read_only_playbooks = read_only_playbooks.map(|playbook| playbook.name.clone()).collect();
     let mut printer = RehearsalPrinter {
         is_text: args.output == OutputFormat::Text,
         command_prefix: format!("defib --config {}", shell_quote(&dir.config_path())),
-        timeline: if args.all { None } else { Some(TimelineBuilder::new(harmless, args.holds)) },
+        timeline: if args.all { None } else { Some(TimelineBuilder::new(read_only_playbooks, args.holds)) },
         lines: Vec::new(),
         pending_proposal: None,
         verdict: None,
@@ -285,7 +290,9 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
         RehearsalEvent::DashboardListening(address) => {
             printer.print_raw(&format!("Simulation dashboard: http://{address}/\n"));
         }
-        RehearsalEvent::Finished(played) => printer.verdict = Some(printer.finish(rehearsal, played, dir)),
+        RehearsalEvent::Finished(rehearsal_result) => {
+            printer.verdict = Some(printer.finish(rehearsal, rehearsal_result, dir))
+        }
         RehearsalEvent::RunProposed(run) => printer.pending_proposal = Some(run.to_owned()),
         event => printer.handle_event(at, event),
     }));
@@ -294,7 +301,7 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
         print_error_chain(&error);
         return CliExit::UsageError;
     }
-    let Some(verdict) = printer.verdict else { return CliExit::Unknown };
+    let Some(verdict) = printer.verdict else { return CliExit::StateUnknown };
     let keeps_journal = args.journal.is_some();
     if keeps_journal && args.output == OutputFormat::Text {
         let config = shell_quote(&dir.config_path());
@@ -314,10 +321,10 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
     verdict.exit_code()
 }
 
-fn evaluate_rehearsal(rehearsal: &RehearsalConfig, played: &RehearsalResult) -> RehearsalVerdict {
+fn evaluate_rehearsal(rehearsal: &RehearsalConfig, rehearsal_result: &RehearsalResult) -> RehearsalVerdict {
     // The baseline is the same story and seed without actions. The difference is the effect of defib.
     let baseline = rehearsal::simulate_without_defib(&rehearsal.scenario, rehearsal.random_seed);
-    RehearsalVerdict::new(&rehearsal.scenario, rehearsal.engine_settings.mode, played, &baseline)
+    RehearsalVerdict::new(&rehearsal.scenario, rehearsal.engine_settings.mode, rehearsal_result, &baseline)
 }
 
 /// Prints the rehearsal as it happens, and collects the lines for the JSON.
@@ -351,10 +358,10 @@ impl RehearsalPrinter {
             && let Some(timeline) = &mut self.timeline
         {
             match event {
-                RehearsalEvent::ScenarioEventApplied(cue) => {
-                    timeline.on_scenario_event(at, cue.injects_faults, &cue.text)
+                RehearsalEvent::ScenarioEventApplied(scenario_event) => {
+                    timeline.on_scenario_event(at, scenario_event.injects_faults, &scenario_event.text)
                 }
-                RehearsalEvent::ModelChanged(ModelEvent::VipServiceChanged(node)) => {
+                RehearsalEvent::ModelChanged(ModelEvent::VipApiAvailabilityChanged(node)) => {
                     timeline.on_vip_service_change(at, node.as_deref())
                 }
                 RehearsalEvent::ModelChanged(ModelEvent::QuorumChanged(leader)) => {
@@ -373,11 +380,13 @@ impl RehearsalPrinter {
             return ready.iter().for_each(|entry| print_timeline_entry(entry, &self.command_prefix));
         }
         match event {
-            RehearsalEvent::ScenarioEventApplied(cue) => self.emit_line(at, "model", &cue.to_string()),
+            RehearsalEvent::ScenarioEventApplied(scenario_event) => {
+                self.emit_line(at, "model", &scenario_event.to_string())
+            }
             RehearsalEvent::DefibActed(text) => self.emit_line(at, "model", text),
             RehearsalEvent::ModelChanged(change) => self.emit_line(at, "model", &change.to_string()),
             RehearsalEvent::RecordWritten(record) => {
-                if let Some(line) = record_line::render_record_line(&record.body) {
+                if let Some(line) = journal_record_line::render_record_line(&record.body) {
                     self.emit_line(UnixMs(record.at_ms), "defib", &line.to_string());
                 }
             }
@@ -402,10 +411,10 @@ impl RehearsalPrinter {
     fn finish(
         &mut self,
         rehearsal: &RehearsalConfig,
-        played: &RehearsalResult,
+        rehearsal_result: &RehearsalResult,
         dir: &RehearsalDir,
     ) -> RehearsalVerdict {
-        let verdict = evaluate_rehearsal(rehearsal, played);
+        let verdict = evaluate_rehearsal(rehearsal, rehearsal_result);
         if self.is_text
             && let Some(timeline) = &mut self.timeline
         {
@@ -549,7 +558,7 @@ fn render_config(args: &RehearseArgs, allowed: &[String]) -> Result<String, Stri
     let nodes: Vec<_> = (1..=3).map(|number| format!("{{ name: cp{number}, address: 192.0.2.{number} }}")).collect();
     text.push_str(&format!(
         "clusters:\n  - name: {}\n    vip: 192.0.2.100\n    arm-unproven: [{}]\n    nodes: [{}]\n",
-        world::MODEL_CLUSTER_NAME,
+        world::SIMULATED_CLUSTER_NAME,
         allowed.join(", "),
         nodes.join(", ")
     ));

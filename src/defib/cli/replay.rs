@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use defib_config::{override_disruptive_limit, playbook, set_threshold};
+use defib_config::{override_disruptive_run_limit, override_threshold, playbook};
 use defib_engine::diagnosis;
 use defib_engine::finding::threshold::ThresholdOverrides;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
-use defib_engine::safety::limit::DisruptionLimits;
+use defib_engine::safety::rate_limit::DisruptionLimits;
 use defib_engine::time::{ClockReading, HumanDuration};
 use defib_formats::yaml::did_you_mean;
-use defib_journal::recording::{RecordedIntent, Recording, RecordingHeader};
+use defib_journal::recording::{RecordedAction, Recording, RecordingHeader};
 use defib_presentation::api::SIMULATION_NOTICE;
 use defib_presentation::report::wrap_words;
 use defib_system::wall_clock;
@@ -20,12 +20,12 @@ use serde_json::{Value, json};
 
 use super::{CliExit, OutputFormat, print_error, print_error_chain, print_json, print_line, print_wrapped_text};
 use crate::daemon::replay::{self, DecisionDiff, ReplayDecision, ReplayResult};
-use crate::wording::pluralize;
+use crate::text_helpers::pluralize;
 
 /// The configuration key of the limit on rebooted machines.
-const DISRUPTIVE_KEY: &str = "disruptive";
+const DISRUPTION_LIMIT_KEY: &str = "disruptive";
 /// The width of each of two decisions that are shown side by side.
-const SIDE_WIDTH: usize = 48;
+const DECISION_COLUMN_WIDTH: usize = 48;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -90,13 +90,13 @@ pub(super) fn main(args: &ReplayArgs) -> CliExit {
             return CliExit::UsageError;
         }
     };
-    let played = replay::replay_recording(&recording, &recorded, &settings);
+    let replay_result = replay::replay_recording(&recording, &recorded, &settings);
     if args.output == OutputFormat::Json {
-        print_json(&replay_json(&recording, &changes, &played));
+        print_json(&replay_json(&recording, &changes, &replay_result));
     } else {
-        print_replay(&recording, &changes, &played);
+        print_replay(&recording, &changes, &replay_result);
     }
-    if played.first_action_diff.is_some() { CliExit::Unhealthy } else { CliExit::Success }
+    if replay_result.first_action_diff.is_some() { CliExit::Unhealthy } else { CliExit::Success }
 }
 
 /// Returns the recorded settings, the overridden settings, and a description of each change.
@@ -106,7 +106,9 @@ fn apply_overrides(
 ) -> Result<(FleetSettings, FleetSettings, Vec<String>), Vec<String>> {
     let texts: Vec<(&str, &str)> =
         header.playbook_sources.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
-    let load = |dir| playbook::load_recorded_playbooks(&texts, dir).map_err(|problems| vec![problems.to_string()]);
+    let load = |dir| {
+        playbook::load_playbooks_from_flight_recording(&texts, dir).map_err(|problems| vec![problems.to_string()])
+    };
     let recorded = load(None)?;
     let mut playbooks = load(args.playbooks.as_deref())?;
     let mut changes = describe_playbook_changes(header, &playbooks);
@@ -135,7 +137,7 @@ fn apply_overrides(
         }
     }
     for rule in diagnosis::ALL_RULES.iter() {
-        for violation in thresholds.order_violations(rule.thresholds) {
+        for violation in thresholds.threshold_order_violations(rule.thresholds) {
             problems.push(format!("defib: --set {}: {violation}", rule.name));
         }
     }
@@ -222,12 +224,12 @@ fn apply_assignment(
             "defib: invalid --set {assignment:?}; expected NAME.KEY=VALUE, such as restart-kubelet.for=2m"
         ));
     };
-    if name == DISRUPTIVE_KEY {
-        override_disruptive_limit(disruptive, key, value).map_err(|problems| format!("defib: --set {problems}"))?;
+    if name == DISRUPTION_LIMIT_KEY {
+        override_disruptive_run_limit(disruptive, key, value).map_err(|problems| format!("defib: --set {problems}"))?;
         return Ok(format!("{name}.{key} is {value}"));
     }
     if let Some(rule) = diagnosis::find_rule(name) {
-        set_threshold(thresholds, rule, key, value).map_err(|problem| format!("defib: --set {problem}"))?;
+        override_threshold(thresholds, rule, key, value).map_err(|problem| format!("defib: --set {problem}"))?;
         return Ok(format!("{name}.{key} is {value}"));
     }
     let names: Vec<String> = playbooks.iter().map(|playbook| playbook.name.clone()).collect();
@@ -239,12 +241,12 @@ fn apply_assignment(
 }
 
 fn unknown_name_message(name: &str, names: &[&str]) -> String {
-    let list_names = || format!("use a finding, {DISRUPTIVE_KEY} or one of the playbooks {}", names.join(", "));
+    let list_names = || format!("use a finding, {DISRUPTION_LIMIT_KEY} or one of the playbooks {}", names.join(", "));
     let hint = did_you_mean(name, names.iter().copied()).unwrap_or_else(list_names);
     format!("defib: {name} is neither a playbook in the recording nor a finding; {hint}")
 }
 
-fn print_replay(recording: &Recording, changes: &[String], played: &ReplayResult) {
+fn print_replay(recording: &Recording, changes: &[String], replay_result: &ReplayResult) {
     let header = &recording.header;
     let time = |now: ClockReading| wall_clock::format_utc_time_of_day(now.wall.0);
     let nodes = pluralize(header.settings.cluster.nodes.len(), "node");
@@ -255,10 +257,10 @@ fn print_replay(recording: &Recording, changes: &[String], played: &ReplayResult
         "{} in {} ({nodes}, mode {}), recorded by defib {}",
         header.incident, header.cluster, header.mode, header.defib_version
     ));
-    let before = header.incident_opened_at.monotonic.duration_since(header.first_turn_at.monotonic);
+    let before = header.incident_opened_at.monotonic.duration_since(header.first_iteration_at.monotonic);
     print_wrapped_text(&format!(
         "starts at {}, {} before the incident{}",
-        wall_clock::format_utc_date_time(header.first_turn_at.wall.0),
+        wall_clock::format_utc_date_time(header.first_iteration_at.wall.0),
         HumanDuration(before),
         if header.begins_at_process_start { " (at daemon startup)" } else { "" }
     ));
@@ -266,20 +268,20 @@ fn print_replay(recording: &Recording, changes: &[String], played: &ReplayResult
         [] => print_wrapped_text("no settings changed"),
         changes => changes.iter().for_each(|change| print_wrapped_text(&format!("changed: {change}"))),
     }
-    if let Some(guard) = played.skipped_guard {
+    if let Some(guard) = replay_result.skipped_safety_check {
         print_wrapped_text(&format!(
             "this recording is from an older version of defib that collected less data, so the safety check {guard} \
              is skipped and the latest probe results before an action count as fresh"
         ));
     }
-    for (at, action) in &played.matching_actions {
+    for (at, action) in &replay_result.actions_matching_recording {
         print_wrapped_text(&format!("  {} {} (same as recorded)", time(*at), describe_action(action)));
     }
-    let length = played.last_turn_at.monotonic.duration_since(header.first_turn_at.monotonic);
-    if let Some(DecisionDiff { diverged_at: at, recorded: then, replayed: now }) = &played.first_action_diff {
+    let length = replay_result.last_iteration_at.monotonic.duration_since(header.first_iteration_at.monotonic);
+    if let Some(DecisionDiff { diverged_at: at, recorded: then, replayed: now }) = &replay_result.first_action_diff {
         print_wrapped_text(&format!("  {} first difference", time(*at)));
         let sides = [("recorded", describe_decision(then)), ("replayed", describe_decision(now))];
-        if terminal_columns() >= 2 * SIDE_WIDTH + 4 {
+        if terminal_columns() >= 2 * DECISION_COLUMN_WIDTH + 4 {
             render_side_by_side(&sides).iter().for_each(|line| print_line(line));
         } else {
             render_stacked(&sides).iter().for_each(|line| print_wrapped_text(line));
@@ -293,17 +295,18 @@ fn print_replay(recording: &Recording, changes: &[String], played: &ReplayResult
         }
         return;
     }
-    let summary = match played.matching_actions.len() {
+    let summary = match replay_result.actions_matching_recording.len() {
         0 => "no actions in the recording or the replay".to_owned(),
         1 => "the only action matches the recording".to_owned(),
         count => format!("all {count} actions match the recording"),
     };
     print_wrapped_text(&format!("replayed {}; {summary}", HumanDuration(length)));
-    match &played.first_record_diff {
+    match &replay_result.first_record_diff {
         Some(row) => print_wrapped_text(&format!("findings or blockers differ from {} onward", time(row.diverged_at))),
-        None => {
-            print_wrapped_text(&format!("the journal matches row by row ({} compared)", played.matching_record_count))
-        }
+        None => print_wrapped_text(&format!(
+            "the journal matches row by row ({} compared)",
+            replay_result.matching_record_count
+        )),
     }
     match &recording.end_reason {
         Some(reason) => print_wrapped_text(&format!("end of recording: {reason}")),
@@ -322,7 +325,7 @@ fn explain_unexpected_difference(header: &RecordingHeader) -> &'static str {
     }
 }
 
-fn describe_action(action: &RecordedIntent) -> String {
+fn describe_action(action: &RecordedAction) -> String {
     format!("{} {}: {}", action.playbook, action.node, action.action)
 }
 
@@ -356,12 +359,14 @@ fn render_stacked(sides: &DecisionPair) -> Vec<String> {
 
 fn render_side_by_side(sides: &DecisionPair) -> Vec<String> {
     let [left, right] = sides.each_ref().map(|(label, (summary, checks))| {
-        let first = wrap_words(&format!("{label:<9} {summary}"), 10, SIDE_WIDTH);
-        let rest = checks.iter().flat_map(|check| wrap_words(&format!("  {check}"), 4, SIDE_WIDTH));
+        let first = wrap_words(&format!("{label:<9} {summary}"), 10, DECISION_COLUMN_WIDTH);
+        let rest = checks.iter().flat_map(|check| wrap_words(&format!("  {check}"), 4, DECISION_COLUMN_WIDTH));
         first.into_iter().chain(rest).collect::<Vec<_>>()
     });
     let cell = |lines: &[String], index: usize| lines.get(index).cloned().unwrap_or_default();
-    let row = |index| format!("  {:<SIDE_WIDTH$}  {}", cell(&left, index), cell(&right, index)).trim_end().to_owned();
+    let row = |index| {
+        format!("  {:<DECISION_COLUMN_WIDTH$}  {}", cell(&left, index), cell(&right, index)).trim_end().to_owned()
+    };
     (0..left.len().max(right.len())).map(row).collect()
 }
 
@@ -370,9 +375,9 @@ fn terminal_columns() -> usize {
     rustix::termios::tcgetwinsize(std::io::stdout()).map_or(0, |size| usize::from(size.ws_col))
 }
 
-fn replay_json(recording: &Recording, changes: &[String], played: &ReplayResult) -> Value {
+fn replay_json(recording: &Recording, changes: &[String], replay_result: &ReplayResult) -> Value {
     let header = &recording.header;
-    let act = |act: &RecordedIntent| json!({"run": act.run, "step": act.step, "playbook": act.playbook, "node": act.node, "action": act.action});
+    let act = |act: &RecordedAction| json!({"run": act.run_id, "step": act.step_id, "playbook": act.playbook, "node": act.node, "action": act.action});
     let decision = |decision: &ReplayDecision| match decision {
         ReplayDecision::Acted(action, passed) => {
             let passed = passed.iter().map(|(check, text)| json!({"check": check, "text": text}));
@@ -388,15 +393,15 @@ fn replay_json(recording: &Recording, changes: &[String], played: &ReplayResult)
         "version": defib_presentation::api::API_VERSION, "model": header.simulated,
         "cluster": header.cluster, "incident": header.incident, "program": header.defib_version,
         "mode": header.mode.to_string(), "from_start": header.begins_at_process_start,
-        "begins_at_ms": header.first_turn_at.wall.0, "opened_at_ms": header.incident_opened_at.wall.0, "until_ms": played.last_turn_at.wall.0,
-        "ended": recording.end_reason, "turns": played.turn_count, "changes": changes,
-        "guard_left_out": played.skipped_guard,
-        "same": played.matching_actions.iter().map(|(at, action)| json!({"at_ms": at.wall.0, "act": act(action)})).collect::<Vec<_>>(),
-        "differs": played.first_action_diff.as_ref().map(|difference| json!({
+        "begins_at_ms": header.first_iteration_at.wall.0, "opened_at_ms": header.incident_opened_at.wall.0, "until_ms": replay_result.last_iteration_at.wall.0,
+        "ended": recording.end_reason, "turns": replay_result.engine_iteration_count, "changes": changes,
+        "guard_left_out": replay_result.skipped_safety_check,
+        "same": replay_result.actions_matching_recording.iter().map(|(at, action)| json!({"at_ms": at.wall.0, "act": act(action)})).collect::<Vec<_>>(),
+        "differs": replay_result.first_action_diff.as_ref().map(|difference| json!({
             "at_ms": difference.diverged_at.wall.0, "then": decision(&difference.recorded), "now": decision(&difference.replayed),
         })),
-        "rows_same": played.matching_record_count,
-        "row_differs": played.first_record_diff.as_ref().map(|row| json!({
+        "rows_same": replay_result.matching_record_count,
+        "row_differs": replay_result.first_record_diff.as_ref().map(|row| json!({
             "at_ms": row.diverged_at.wall.0,
             "then": row.recorded, "now": row.replayed,
         })),
@@ -413,9 +418,9 @@ mod tests {
         let blocked = describe_decision(&ReplayDecision::Blocked(vec![blocker(
             "apiserver-down has been open for 1s, 20s are asked",
         )]));
-        let action = RecordedIntent {
-            step: "prod/R-1/1".to_owned(),
-            run: "R-1".to_owned(),
+        let action = RecordedAction {
+            step_id: "prod/R-1/1".to_owned(),
+            run_id: "R-1".to_owned(),
             playbook: "restart-kubelet".to_owned(),
             node: "cp1".to_owned(),
             action: "restart-service kubelet".to_owned(),

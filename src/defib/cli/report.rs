@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use defib_config::Config;
 use defib_engine::platform::Platform;
 use defib_engine::playbook::Playbook;
-use defib_engine::safety::proof::PlaybookProof;
+use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_journal::{heartbeat, writer_pid};
-use defib_presentation::api::WatchedCluster;
+use defib_presentation::api::MonitoredClusterInfo;
 use defib_presentation::report::postmortem::{PostmortemInput, build_postmortem, node_log_statements, render_markdown};
 use defib_system::clock::Clock;
 
 use super::incident_lookup::{IncidentSelector, LoadedIncident};
 use super::{CliExit, OutputFormat, defib_command_prefix, print_json, print_line};
-use crate::fleet_settings;
+use crate::engine_settings_from_config;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -38,32 +38,32 @@ pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -
     let cluster = config.clusters.iter().find(|entry| entry.name == incident.cluster);
     let multi_cluster = config.clusters.len() > 1;
     let watched = match cluster {
-        Some(cluster) => fleet_settings::to_watched_cluster(cluster, multi_cluster),
-        None => WatchedCluster { name: incident.cluster.clone(), ..WatchedCluster::default() },
+        Some(cluster) => engine_settings_from_config::to_watched_cluster(cluster, multi_cluster),
+        None => MonitoredClusterInfo { name: incident.cluster.clone(), ..MonitoredClusterInfo::default() },
     };
     // The simulated machines run Talos.
     let platform = if incident.is_simulated { Platform::Talos } else { watched.platform };
-    let watched = WatchedCluster { platform, ..watched };
-    let context = watched.text_context(config.mode);
-    let harmless = playbooks
+    let watched = MonitoredClusterInfo { platform, ..watched };
+    let context = watched.context_for_output_text(config.mode);
+    let read_only_playbooks = playbooks
         .iter()
-        .filter(|playbook| playbook.proof == PlaybookProof::Harmless)
+        .filter(|playbook| playbook.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly)
         .map(|playbook| playbook.name.clone());
-    let harmless: BTreeSet<String> = harmless.collect();
+    let read_only_playbooks: BTreeSet<String> = read_only_playbooks.collect();
     let daemon_running = !incident.is_simulated && writer_pid(&config.journal_dir).is_some();
     let postmortem = build_postmortem(PostmortemInput {
         context,
         incident: &incident.id,
         rows: &incident.rows,
-        unreadable_seqs: &incident.unreadable_rows.newest_row_ids,
+        unreadable_journal_row_ids: &incident.unreadable_rows.newest_row_ids,
         journal_end_ms: journal_end_ms(&incident, daemon_running, config),
         daemon_running,
         simulated: incident.is_simulated,
         has_network_checks: incident.is_simulated || !config.network_check_addresses.is_empty(),
-        read_only_playbooks: &harmless,
+        read_only_playbooks: &read_only_playbooks,
     });
     // This always exists: the incident was found through its own row.
-    let Some(mut report) = postmortem else { return CliExit::Unknown };
+    let Some(mut report) = postmortem else { return CliExit::StateUnknown };
     report.node_logs = node_log_statements(&config.journal_dir, &report);
     if args.output == OutputFormat::Json {
         return print_json(&report);
@@ -75,10 +75,10 @@ pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -
 /// Returns the last time that the journal covers, in Unix milliseconds. A simulation has its own clock.
 fn journal_end_ms(incident: &LoadedIncident, daemon_running: bool, config: &Config) -> i64 {
     let last_ms = incident.rows.last().map_or(incident.opened_at_ms, |row| row.at_ms);
-    let alive_ms = match (daemon_running, incident.is_simulated) {
+    let daemon_last_alive_at_ms = match (daemon_running, incident.is_simulated) {
         (true, _) => Some(Clock::start().now().wall.0),
         (false, false) => heartbeat::last_heartbeat_at_ms(&config.journal_dir),
         (false, true) => None,
     };
-    alive_ms.map_or(last_ms, |alive_ms| alive_ms.max(last_ms))
+    daemon_last_alive_at_ms.map_or(last_ms, |daemon_last_alive_at_ms| daemon_last_alive_at_ms.max(last_ms))
 }

@@ -5,14 +5,14 @@ use std::os::unix::process::CommandExt;
 use defib_config::Config;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
-use defib_journal::{JournalError, NewRecord};
-use defib_presentation::report::record_line;
+use defib_journal::{JournalError, UnsavedRecord};
+use defib_presentation::report::journal_record_line;
 use defib_system::wall_clock;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{CliExit, build_tokio_runtime, credentials, init_logging, print_error, print_error_chain, print_line};
 use crate::daemon::{self, DaemonError, DaemonExit};
-use crate::fleet_settings;
+use crate::engine_settings_from_config;
 
 /// Warnings, and the state of each cluster whenever it changes.
 const DEFAULT_LOG_FILTER: &str = "warn,defib::state=info";
@@ -27,7 +27,7 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
     }
     init_logging(DEFAULT_LOG_FILTER);
     raise_open_file_limit();
-    for text in fleet_settings::config_warnings(&config, &playbooks) {
+    for text in engine_settings_from_config::config_warnings(&config, &playbooks) {
         tracing::warn!("{text}");
     }
     let runtime = match build_tokio_runtime() {
@@ -38,8 +38,8 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
         [cluster] => Some(cluster.name.clone()),
         _ => None,
     };
-    let print = move |record: &NewRecord| {
-        if let Some(line) = record_line::render_record_line(&record.body) {
+    let print = move |record: &UnsavedRecord| {
+        if let Some(line) = journal_record_line::render_record_line(&record.body) {
             // A reload may add other clusters.
             let show_cluster =
                 sole_cluster.is_none() || !record.cluster.is_empty() && sole_cluster.as_ref() != Some(&record.cluster);
@@ -52,7 +52,7 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
     runtime.shutdown_timeout(std::time::Duration::from_millis(100));
     match result {
         Ok(DaemonExit::Signal) => CliExit::Success,
-        Ok(DaemonExit::JournalChanged) => reexec(),
+        Ok(DaemonExit::JournalMustBeReopened) => reexec(),
         Err(error) => {
             print_error_chain(&error);
             match error {
@@ -78,10 +78,10 @@ fn reexec() -> CliExit {
         Ok(binary) => binary,
         Err(error) => {
             print_error_chain(&error);
-            return CliExit::Unknown;
+            return CliExit::StateUnknown;
         }
     };
     let error = std::process::Command::new(binary).args(std::env::args_os().skip(1)).exec();
     print_error_chain(&error);
-    CliExit::Unknown
+    CliExit::StateUnknown
 }

@@ -82,7 +82,7 @@ async fn take_snapshot(args: &SnapshotArgs, cluster: &ClusterConfig, credential:
     let source = if node_requested { Some(0) } else { etcd_snapshot::select_snapshot_member(&statuses) };
     let Some((name, member, status)) = source.map(|index| &members[index]) else {
         print_error(&format!("defib: no etcd member in {} can provide a snapshot", cluster.name));
-        return CliExit::Unknown;
+        return CliExit::StateUnknown;
     };
     for member_error in &status.errors {
         print_error(&format!("defib: etcd on {name} reports an error ({member_error})"));
@@ -106,7 +106,7 @@ async fn take_snapshot(args: &SnapshotArgs, cluster: &ClusterConfig, credential:
             if matches!(error, etcd_snapshot::SnapshotError::AlreadyExists(_)) {
                 CliExit::UsageError
             } else {
-                CliExit::Unknown
+                CliExit::StateUnknown
             }
         }
     }

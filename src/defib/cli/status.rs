@@ -10,21 +10,24 @@ use defib_engine::interface::record::RunOutcome;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::platform::Platform;
 use defib_journal::{JournalReader, RecordRow, heartbeat};
-use defib_presentation::api::{ClusterStateJson, WatchedCluster};
-use defib_presentation::history::{ClusterHistory, JournalHistory, RecordSeqAndTime};
-use defib_presentation::report::{TERMINAL_COLUMNS, count_terminal_rows, record_line, status_screen, wrap_words};
+use defib_presentation::api::{ClusterStateJson, MonitoredClusterInfo};
+use defib_presentation::journal_replay::{ClusterHistory, JournalHistory, RecordSeqAndTime};
+use defib_presentation::report::{
+    TERMINAL_COLUMNS, count_terminal_rows, journal_record_line, status_screen, wrap_words,
+};
 use defib_system::clock::Clock;
 use defib_system::wall_clock;
 use serde_json::{Value, json};
 
 use super::daemon_client::{
-    DaemonClient, DaemonClientError, is_dashboard_port_in_use, unlocked_journal_message, unwatched_cluster_lines,
+    DaemonClient, DaemonClientError, is_dashboard_port_in_use, port_busy_journal_unlocked_message,
+    unwatched_cluster_lines,
 };
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, defib_command_prefix, output, print_error, print_json, print_line,
     print_styled_line, recover, report_journal_error,
 };
-use crate::fleet_settings;
+use crate::engine_settings_from_config;
 
 /// With more records than this since the daemon started, only the latest changes are shown.
 const MAX_RECORDS: usize = 20_000;
@@ -122,7 +125,7 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
         (Err(error), None) => return report_journal_error(&error),
     };
     let history = JournalHistory::from_rows(rows.iter().rev());
-    let holder = defib_journal::writer_pid(&config.journal_dir);
+    let journal_writer_pid = defib_journal::writer_pid(&config.journal_dir);
     let unwatched = match &live {
         Some(states) => unwatched_cluster_lines(config, states.iter().map(|state| state.cluster.as_str())),
         None => Vec::new(),
@@ -131,7 +134,7 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
     let levels = live.iter().flatten().map(|state| state.headline.health_level);
     let exit = CliExit::from_health_levels(levels, !unwatched.is_empty(), args.strict);
     if args.output == OutputFormat::Json {
-        let document = status_json(&history, &rows, holder, live.as_deref());
+        let document = status_json(&history, &rows, journal_writer_pid, live.as_deref());
         if !args.watch {
             return print_json(&document).max(exit);
         }
@@ -146,7 +149,7 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
         render_status(states, unwatched, &history, &command_prefix).iter().for_each(|line| print_styled_line(line));
         return exit;
     }
-    let warning = match holder {
+    let warning = match journal_writer_pid {
         _ if matches!(daemon_error, Some(DaemonClientError::VersionMismatch(_))) => {
             "? The daemon runs a different version of defib. Showing data from its journal.".to_owned()
         }
@@ -154,14 +157,14 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
         // The times in the journal are the model's, so no age is shown.
         None if history.simulated => "? The rehearsal has ended. Showing its final state.".to_owned(),
         None if is_dashboard_port_in_use(config) => {
-            format!("? This data may be stale: {}", unlocked_journal_message(config))
+            format!("? This data may be stale: {}", port_busy_journal_unlocked_message(config))
         }
         None => not_running_line(last_ms, now_ms),
     };
     let watched: Vec<_> = config
         .clusters
         .iter()
-        .map(|cluster| fleet_settings::to_watched_cluster(cluster, config.clusters.len() > 1))
+        .map(|cluster| engine_settings_from_config::to_watched_cluster(cluster, config.clusters.len() > 1))
         .collect();
     let states =
         states_from_journal(&history, watched, !config.network_check_addresses.is_empty(), last_ms.unwrap_or(now_ms));
@@ -192,7 +195,7 @@ pub fn render_status(
 /// the end of the journal.
 fn states_from_journal(
     history: &JournalHistory,
-    mut watched: Vec<WatchedCluster>,
+    mut watched: Vec<MonitoredClusterInfo>,
     has_network_checks: bool,
     at_ms: i64,
 ) -> Vec<ClusterStateJson> {
@@ -201,15 +204,15 @@ fn states_from_journal(
             || !cluster.unacknowledged_harmful_repairs.is_empty()
             || cluster.vip_bypass_route.is_some();
         if open && watched.iter().all(|known| known.name != *name) {
-            watched.push(WatchedCluster { name: name.clone(), ..WatchedCluster::default() });
+            watched.push(MonitoredClusterInfo { name: name.clone(), ..MonitoredClusterInfo::default() });
         }
     }
-    let to_state = |watched: WatchedCluster| {
+    let to_state = |watched: MonitoredClusterInfo| {
         // The simulated machines run Talos.
         let platform = if history.simulated { Platform::Talos } else { watched.platform };
-        let watched = WatchedCluster { platform, ..watched };
+        let watched = MonitoredClusterInfo { platform, ..watched };
         let state = history.cluster(&watched.name).state_at(
-            watched.text_context(OperatingMode::Observe),
+            watched.context_for_output_text(OperatingMode::Observe),
             has_network_checks || history.simulated,
             at_ms,
         );
@@ -234,7 +237,12 @@ fn render_clusters(
     states.sort_by_key(|state| Reverse(state.headline.health_level.urgency_rank()));
     let room = TERMINAL_HEIGHT.saturating_sub(count_terminal_rows(&before) + count_terminal_rows(&after));
     let render_cluster = |state: &ClusterStateJson| {
-        status_screen::render_status_screen(state, &recover::plan_display::daemon_notices(state), command_prefix, room)
+        status_screen::render_status_screen(
+            state,
+            &recover::plan_display::inaction_and_proposal_notices(state),
+            command_prefix,
+            room,
+        )
     };
     let lines: Vec<String> = states.iter().flat_map(render_cluster).collect();
     let last = if count_terminal_rows(&lines) + last.len() <= room || states.len() > 1 { last } else { Vec::new() };
@@ -251,7 +259,7 @@ fn last_action_line(history: &JournalHistory) -> Option<String> {
     {
         format!("{} on {} succeeded", run.decision.1.playbook, run.decision.1.node)
     } else {
-        let line = record_line::render_record_line(body)?;
+        let line = journal_record_line::render_record_line(body)?;
         format!("{} {}", line.label, line.text)
     };
     Some(format!("LAST  {summary} ({})", wall_clock::format_utc_date_time(row.at_ms)))
@@ -293,7 +301,7 @@ fn format_age(last_ms: i64, now_ms: i64) -> String {
 fn status_json(
     history: &JournalHistory,
     records: &[RecordRow],
-    holder: Option<u32>,
+    journal_writer_pid: Option<u32>,
     live: Option<&[ClusterStateJson]>,
 ) -> Value {
     // A row is shown as it was written, with keys that this version does not know.
@@ -306,7 +314,7 @@ fn status_json(
     };
     json!({
         "version": defib_presentation::api::API_VERSION,
-        "pid": holder,
+        "pid": journal_writer_pid,
         "mode": history.mode,
         "model": history.simulated,
         "incidents": rows(|cluster| cluster.open_incidents.values().map(|(row, _)| *row).collect()),
@@ -332,12 +340,12 @@ mod tests {
     fn rendered(rows: &[RecordRow], platform: Platform) -> String {
         let nodes = vec!["cp1".to_owned(), "cp2".to_owned()];
         let addresses = vec!["192.0.2.1".to_owned()];
-        let watched = WatchedCluster {
+        let watched = MonitoredClusterInfo {
             name: "prod".to_owned(),
             nodes,
             node_addresses: addresses,
             platform,
-            ..WatchedCluster::default()
+            ..MonitoredClusterInfo::default()
         };
         let history = JournalHistory::from_rows(rows.iter().rev());
         let lines = render_clusters(
@@ -361,7 +369,7 @@ mod tests {
     #[test]
     fn reads_recent_change_from_journal_without_daemon() {
         let rows = [row(1, "state", json!({"state": "outage", "changed": "suspect, 2m before: new namespace a"}))];
-        let watched = WatchedCluster { name: "prod".to_owned(), ..WatchedCluster::default() };
+        let watched = MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() };
         let states = states_from_journal(&JournalHistory::from_rows(&rows), vec![watched], false, 9);
         assert_eq!(states[0].headline.recent_changes.as_deref(), Some("suspect, 2m before: new namespace a"));
     }
@@ -385,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn route_survives_restart_until_reverted() {
+    fn vip_bypass_persists_until_reverted() {
         let route = |direct| json!({"direct": direct, "ready": ["cp2"], "text": "direct to cp2: lost"});
         let mut rows = vec![row(3, "start", json!({"mode": "observe"})), row(2, "route", route(true))];
         assert!(rendered(&rows, Platform::Talos).contains("route the API works at cp2"));
@@ -397,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn harm_survives_restart_until_acknowledged() {
+    fn unacknowledged_harmful_repair_survives_restart() {
         let harm = json!({"run": "R-1", "playbook": "restart-kubelet", "node": "cp1", "text": "fewer members"});
         let ack = |node: &str| json!({"command": "ack", "playbook": "restart-kubelet", "node": node, "by": "ann"});
         let mut rows = vec![row(3, "start", json!({"mode": "act"})), row(2, "harm", harm)];
@@ -436,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn harm_follows_cluster_and_node_renames() {
+    fn harmful_repair_follows_renames() {
         let successors = json!({"heirs": [{"from": "a", "to": "b", "sure": true, "nodes": {"x": ["n"]}}]});
         let rows = [
             ("b", "command", json!({"command": "ack", "playbook": "reboot", "node": "n"})),

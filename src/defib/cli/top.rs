@@ -69,7 +69,7 @@ pub(super) fn main(args: &TopArgs, config: &Config) -> CliExit {
         Ok(()) => CliExit::Success,
         Err(error) => {
             print_error(&format!("defib: cannot use the terminal ({error})"));
-            CliExit::Unknown
+            CliExit::StateUnknown
         }
     }
 }
@@ -83,12 +83,12 @@ async fn run_event_loop(mut screen: TopScreen, config: &Config) -> io::Result<()
     let _raw_mode = RawModeGuard::enable()?;
     let mut terminal = Terminal::new(AnsiBackend::new(output::uses_color()))?;
     let mut keys = key_bindings::spawn_key_reader();
-    let mut watch = TopDaemonData::default();
+    let mut daemon_data = TopDaemonData::default();
     let (response_tx, mut responses) = mpsc::channel(1);
     tokio::spawn(poll_daemon(DaemonClient::new(&config.journal_dir).without_slow_response_notice(), response_tx));
     // After a hangup, stdin is no longer a terminal. The key reader does not report that.
     while io::stdin().is_terminal() {
-        terminal.draw(|frame| screen.draw(&watch, Instant::now(), frame.buffer_mut()))?;
+        terminal.draw(|frame| screen.draw(&daemon_data, Instant::now(), frame.buffer_mut()))?;
         tokio::select! {
             _ = shutdown.recv() => return Ok(()),
             _ = sigquit.recv() => return Ok(()),
@@ -96,11 +96,11 @@ async fn run_event_loop(mut screen: TopScreen, config: &Config) -> io::Result<()
                 None | Some(KeyAction::Quit) => return Ok(()),
                 Some(KeyAction::Suspend) => terminal::suspend_to_shell().and_then(|()| terminal.clear())?,
                 Some(KeyAction::Redraw) => terminal.clear()?,
-                Some(key) => screen.handle_key(key, &watch),
+                Some(key) => screen.handle_key(key, &daemon_data),
             },
             Some(response) = responses.recv() => match response {
-                Ok((states, records)) => watch.apply_response(states, &records, Instant::now()),
-                Err(error) => watch.set_fetch_error(error_hint(&error, config)),
+                Ok((states, records)) => daemon_data.apply_response(states, &records, Instant::now()),
+                Err(error) => daemon_data.set_fetch_error(error_hint(&error, config)),
             },
             _ = resized.recv() => terminal.clear()?,
             () = tokio::time::sleep(REDRAW_INTERVAL) => {}
@@ -115,20 +115,23 @@ type DaemonUpdate = Result<(Vec<ClusterStateJson>, Vec<EventRecordJson>), Daemon
 /// Polls the daemon for its states and new records, one request at a time.
 async fn poll_daemon(client: DaemonClient, response_tx: mpsc::Sender<DaemonUpdate>) {
     let mut process = String::new();
-    let mut after = 0;
+    let mut last_seen_revision = 0;
     loop {
         let started = Instant::now();
         let mut response = client.get::<Vec<ClusterStateJson>>("status").await.map(|states| (states, Vec::new()));
         if let Ok((states, records)) = &mut response {
             // A new process counts its records from the start.
             if let Some(first) = states.first()
-                && first.process_id != process
+                && first.daemon_instance_id != process
             {
-                process.clone_from(&first.process_id);
-                after = 0;
+                process.clone_from(&first.daemon_instance_id);
+                last_seen_revision = 0;
             }
-            *records = client.get::<Vec<EventRecordJson>>(&format!("history?after={after}")).await.unwrap_or_default();
-            after = records.last().map_or(after, |last| last.revision);
+            *records = client
+                .get::<Vec<EventRecordJson>>(&format!("history?after={last_seen_revision}"))
+                .await
+                .unwrap_or_default();
+            last_seen_revision = records.last().map_or(last_seen_revision, |last| last.revision);
         }
         let elapsed = started.elapsed();
         if response_tx.send(response).await.is_err() {
@@ -141,7 +144,7 @@ async fn poll_daemon(client: DaemonClient, response_tx: mpsc::Sender<DaemonUpdat
 /// Explains a failed request and suggests what to do.
 fn error_hint(error: &DaemonClientError, config: &Config) -> String {
     match error {
-        DaemonClientError::NotListening(_) if super::has_rehearsal_journal(config) => {
+        DaemonClientError::NotListening(_) if super::has_simulation_journal(config) => {
             "The rehearsal has ended. Run `defib history` to see its events.".to_owned()
         }
         DaemonClientError::NotListening(_) if defib_journal::writer_pid(&config.journal_dir).is_none() => {

@@ -8,16 +8,16 @@ use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::time::ClockReading;
 use defib_formats::sanitize::format_error_chain;
-use defib_journal::body::ProcessStartBody;
+use defib_journal::record_body::ProcessStartBody;
 use defib_journal::recording::FlightRecorder;
-use defib_journal::{Journal, NewRecord, RecordBody};
+use defib_journal::{Journal, RecordBody, UnsavedRecord};
 use defib_presentation::status_hub::{QueuedCommand, StatusHub, StatusHubSettings};
-use defib_presentation::web::WebListener;
+use defib_presentation::web::WebServerSetup;
 use defib_system::clock::Clock;
 use tokio::sync::mpsc;
 
-use super::constraints::ActionConstraintStore;
-use super::engine_ports::DaemonPorts;
+use super::constraints::PauseAndLimitStore;
+use super::engine_ports::DaemonEngineIo;
 use super::servers::{ServerThreads, start_servers};
 use super::{ClusterBackend, DaemonError, JOURNAL_ACK_QUEUE_CAPACITY};
 use crate::engine_driver::EngineDriver;
@@ -28,14 +28,14 @@ pub(super) struct DaemonInputs<'a> {
     pub(super) settings: &'a FleetSettings,
     pub(super) hub_settings: StatusHubSettings,
     /// The state that earlier processes left.
-    pub(super) constraints: ActionConstraintStore,
+    pub(super) constraints: PauseAndLimitStore,
     /// The journal, or why there is none.
     pub(super) journal: Result<Arc<Journal>, String>,
     pub(super) journal_dir: &'a Path,
     /// The dashboard's listener, if there is one.
-    pub(super) dashboard_listener: Option<WebListener>,
+    pub(super) dashboard_listener: Option<WebServerSetup>,
     /// The printer thread's queue.
-    pub(super) printer_tx: SyncSender<NewRecord>,
+    pub(super) printer_tx: SyncSender<UnsavedRecord>,
     pub(super) start_record: ProcessStartBody,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct AssembledDaemon<O> {
     /// Operator commands.
     pub(super) operator_command_rx: mpsc::Receiver<QueuedCommand>,
     pub(super) journal_ack_rx: mpsc::Receiver<EngineEvent>,
-    pub(super) engine_driver: EngineDriver<DaemonPorts<O>>,
+    pub(super) engine_driver: EngineDriver<DaemonEngineIo<O>>,
     /// When the engine started.
     pub(super) started_at: ClockReading,
     /// Dropping this stops the socket and HTTP servers.
@@ -68,14 +68,14 @@ impl<O: ClusterBackend> AssembledDaemon<O> {
             mut constraints,
             journal,
             journal_dir,
-            dashboard_listener: listening,
+            dashboard_listener,
             printer_tx: print_tx,
             start_record,
         } = parts;
         let simulated = hub_settings.simulated;
         let (hub, commands) = StatusHub::new(clock, hub_settings);
         let hub = Arc::new(hub);
-        let servers = match start_servers(&hub, journal_dir, listening, journal.is_ok()) {
+        let servers = match start_servers(&hub, journal_dir, dashboard_listener, journal.is_ok()) {
             Err(error) if simulated => {
                 tracing::warn!(
                     error = format_error_chain(&error),
@@ -94,7 +94,8 @@ impl<O: ClusterBackend> AssembledDaemon<O> {
             None
         };
         let (ack_tx, journal_acks) = mpsc::channel(JOURNAL_ACK_QUEUE_CAPACITY);
-        let ports = DaemonPorts::new((journal, ack_tx), backend, (Arc::clone(&hub), print_tx), recorder, constraints);
+        let ports =
+            DaemonEngineIo::new((journal, ack_tx), backend, (Arc::clone(&hub), print_tx), recorder, constraints);
         ports.write_lifecycle_record(RecordBody::ProcessStart(start_record), clock);
         let driver = EngineDriver::new(settings, saved, started_at, ports);
         Ok(AssembledDaemon {

@@ -1,7 +1,7 @@
 //! An in-memory copy of the pauses, limits and stops that a restart would read from the journal.
 //!
-//! A start and a reload transfer them to renamed clusters and nodes in the same way (see [`rename_inheritance`]). This
-//! does not wait for the journal, and also works without one.
+//! A start and a reload transfer them to renamed clusters and nodes in the same way (see [`state_transfer_on_rename`]).
+//! This does not wait for the journal, and also works without one.
 
 mod host_names;
 mod machine_uuids;
@@ -15,46 +15,46 @@ use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::observation::ClusterId;
 use defib_engine::time::ClockReading;
-use defib_journal::rename_inheritance::{ClusterSuccessor, KnownMachine, RenamesBody};
-use defib_journal::{RecordBody, WriteBatch, records, rename_inheritance, restore};
+use defib_journal::state_transfer_on_rename::{ClusterRenameMapping, EverMonitoredNode, RenamesRecordBody};
+use defib_journal::{RecordBody, WriteBatch, engine_output_to_rows, restore, state_transfer_on_rename};
 
 pub use self::host_names::map_host_names_to_nodes;
 use super::ClusterBackend;
-use super::engine_ports::DaemonPorts;
+use super::engine_ports::DaemonEngineIo;
 use crate::engine_driver::EngineDriver;
 
 /// The pauses, limits and stops of all clusters, and the machines to which they belong.
-pub(super) struct ActionConstraintStore {
+pub(super) struct PauseAndLimitStore {
     saved: SavedState,
     /// The reference time of the ages in `saved`.
-    as_of: ClockReading,
-    known_machines: Vec<KnownMachine>,
+    ages_computed_at: ClockReading,
+    known_machines: Vec<EverMonitoredNode>,
     /// Whether `machines` has a host name or UUID that the journal lacks.
-    has_unsaved_identities: bool,
+    has_unsaved_machine_identities: bool,
     /// When the current turn began.
-    pub(super) turn_started_at: ClockReading,
+    pub(super) engine_turn_started_at: ClockReading,
 }
 
-impl ActionConstraintStore {
+impl PauseAndLimitStore {
     /// Starts from the state restored from the journal.
-    pub(super) fn new(mut saved: SavedState, known: Vec<KnownMachine>, now: ClockReading) -> ActionConstraintStore {
+    pub(super) fn new(mut saved: SavedState, known: Vec<EverMonitoredNode>, now: ClockReading) -> PauseAndLimitStore {
         // Fix the ages now, so that later wall clock changes do not affect them.
         for (age, at) in restore::ages_mut(&mut saved) {
             age.get_or_insert_with(|| now.wall.duration_since(at));
         }
-        ActionConstraintStore {
+        PauseAndLimitStore {
             saved,
-            as_of: now,
+            ages_computed_at: now,
             known_machines: known,
-            has_unsaved_identities: false,
-            turn_started_at: now,
+            has_unsaved_machine_identities: false,
+            engine_turn_started_at: now,
         }
     }
 
     /// Returns the state, aged to `now`.
     pub(super) fn saved_state_at(&mut self, now: ClockReading) -> &SavedState {
-        restore::advance_ages(&mut self.saved, now.monotonic.duration_since(self.as_of.monotonic));
-        self.as_of = now;
+        restore::advance_ages(&mut self.saved, now.monotonic.duration_since(self.ages_computed_at.monotonic));
+        self.ages_computed_at = now;
         &self.saved
     }
 
@@ -63,18 +63,18 @@ impl ActionConstraintStore {
         restore::apply_batch(
             &mut self.saved,
             batch,
-            self.turn_started_at.monotonic.duration_since(self.as_of.monotonic),
+            self.engine_turn_started_at.monotonic.duration_since(self.ages_computed_at.monotonic),
         );
-        self.as_of = self.turn_started_at;
+        self.ages_computed_at = self.engine_turn_started_at;
     }
 
     /// Switches to the machines of this configuration. Returns the successors and the journal batch.
-    pub(super) fn apply_config(&mut self, config: &Config, now: ClockReading) -> (RenamesBody, WriteBatch) {
-        let watched: Vec<KnownMachine> = config.clusters.iter().flat_map(configured_machines).collect();
+    pub(super) fn apply_config(&mut self, config: &Config, now: ClockReading) -> (RenamesRecordBody, WriteBatch) {
+        let watched: Vec<EverMonitoredNode> = config.clusters.iter().flat_map(configured_machines).collect();
         let (successors, known) =
-            rename_inheritance::find_successors(&self.known_machines, &watched, self.last_run_number());
+            state_transfer_on_rename::detect_renames(&self.known_machines, &watched, self.last_run_number());
         self.known_machines = known;
-        let batch = self.transfer_constraints(&successors, now);
+        let batch = self.transfer_pauses_and_limits(&successors, now);
         (successors, batch)
     }
 
@@ -83,9 +83,9 @@ impl ActionConstraintStore {
     }
 
     /// Transfers pauses, limits and stops to the successors. Returns the journal batch.
-    fn transfer_constraints(&mut self, successors: &RenamesBody, now: ClockReading) -> WriteBatch {
-        rename_inheritance::transfer_saved_state(&mut self.saved, successors);
-        for ClusterSuccessor { old_cluster: from, new_cluster: to, node_successors: nodes, .. } in
+    fn transfer_pauses_and_limits(&mut self, successors: &RenamesRecordBody, now: ClockReading) -> WriteBatch {
+        state_transfer_on_rename::transfer_state_to_successors(&mut self.saved, successors);
+        for ClusterRenameMapping { old_cluster: from, new_cluster: to, node_successors: nodes, .. } in
             &successors.successors
         {
             if from != to {
@@ -97,52 +97,55 @@ impl ActionConstraintStore {
                 }
             }
         }
-        WriteBatch { watched_machines_since: Some(self.watched_machines(now)), ..WriteBatch::default() }
+        WriteBatch { start_time_and_watched_machines: Some(self.watched_machines(now)), ..WriteBatch::default() }
     }
 
     /// Returns the watched machines if any has reported a host name or UUID since they were last journaled.
-    pub(super) fn take_unsaved_machines(&mut self) -> Option<(i64, Vec<KnownMachine>)> {
-        if !self.has_unsaved_identities {
+    pub(super) fn take_unsaved_machines(&mut self) -> Option<(i64, Vec<EverMonitoredNode>)> {
+        if !self.has_unsaved_machine_identities {
             return None;
         }
-        self.has_unsaved_identities = false;
-        Some(self.watched_machines(self.turn_started_at))
+        self.has_unsaved_machine_identities = false;
+        Some(self.watched_machines(self.engine_turn_started_at))
     }
 
-    fn watched_machines(&self, now: ClockReading) -> (i64, Vec<KnownMachine>) {
+    fn watched_machines(&self, now: ClockReading) -> (i64, Vec<EverMonitoredNode>) {
         (now.wall.0, self.known_machines.iter().filter(|machine| machine.is_in_current_config).cloned().collect())
     }
 }
 
-fn configured_machines(cluster: &ClusterConfig) -> impl Iterator<Item = KnownMachine> {
-    let machine = |node: &NodeConfig| KnownMachine {
+fn configured_machines(cluster: &ClusterConfig) -> impl Iterator<Item = EverMonitoredNode> {
+    let machine = |node: &NodeConfig| EverMonitoredNode {
         cluster: cluster.name.clone(),
-        node: node.name.clone(),
+        node_name: node.name.clone(),
         apiserver_address: Some(SocketAddr::new(node.address, cluster.ports.apiserver).to_string()),
         is_in_current_config: true,
-        ..KnownMachine::default()
+        ..EverMonitoredNode::default()
     };
     cluster.nodes.iter().map(machine)
 }
 
-impl<O: ClusterBackend> EngineDriver<DaemonPorts<O>> {
+impl<O: ClusterBackend> EngineDriver<DaemonEngineIo<O>> {
     /// Applies a new configuration and returns the successors. The `moved` clusters must have no active run.
     pub(super) fn apply_reloaded_config(
         &mut self,
         config: &Config,
         settings: &FleetSettings,
-        moved: &BTreeSet<ClusterId>,
+        readdressed_clusters: &BTreeSet<ClusterId>,
         now: ClockReading,
-    ) -> RenamesBody {
-        let (successors, batch) = self.ports.constraints.apply_config(config, now);
+    ) -> RenamesRecordBody {
+        let (successors, batch) = self.ports.action_constraints.apply_config(config, now);
         self.ports.append_to_journal(batch);
         // Any other cluster has the same machines as before, so it only passed constraints on and received none.
-        let is_changed = |id: &&ClusterId| moved.contains(*id) || self.cluster_status(id).is_none();
+        let is_changed = |id: &&ClusterId| readdressed_clusters.contains(*id) || self.cluster_status(id).is_none();
         let changed: BTreeSet<ClusterId> = successors.affected_clusters().filter(is_changed).cloned().collect();
-        self.apply_settings(settings, (moved, &changed), now);
+        self.apply_settings(settings, (readdressed_clusters, &changed), now);
         if successors.has_renames() {
             // The threads for messages and logs follow the new names.
-            let record = records::new_process_record(RecordBody::Renames(successors.clone()), now.wall);
+            let record = engine_output_to_rows::new_daemon_wide_record(
+                RecordBody::ClusterOrNodeRenames(successors.clone()),
+                now.wall,
+            );
             self.ports.status_hub.publish_record(&record);
         }
         successors
@@ -152,13 +155,13 @@ impl<O: ClusterBackend> EngineDriver<DaemonPorts<O>> {
     fn apply_settings(
         &mut self,
         settings: &FleetSettings,
-        (moved, changed): (&BTreeSet<ClusterId>, &BTreeSet<ClusterId>),
+        (readdressed_clusters, changed): (&BTreeSet<ClusterId>, &BTreeSet<ClusterId>),
         now: ClockReading,
     ) {
-        let saved = self.ports.constraints.saved_state_at(now).clone();
+        let saved = self.ports.action_constraints.saved_state_at(now).clone();
         if let Some(recorder) = &mut self.ports.flight_recorder {
             recorder.reconfigure(settings, (&saved, now), changed);
         }
-        self.reconfigure(settings, &saved, (moved, changed), now);
+        self.reconfigure(settings, &saved, (readdressed_clusters, changed), now);
     }
 }

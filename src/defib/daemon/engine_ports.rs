@@ -7,30 +7,30 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use defib_engine::interface::command::CommandReply;
-use defib_engine::interface::event::{EngineEvent, StepPermit};
-use defib_engine::interface::record::{JournalBatch, JournalRecord, RunOutcome, StepId};
+use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
+use defib_engine::interface::record::{JournalBatch, JournalRecord, PlaybookStepId, RunOutcome};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
-use defib_engine::state::api_route::ApiRoute;
+use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_formats::sanitize::format_error_chain;
-use defib_journal::body::TextBody;
+use defib_journal::record_body::TextBody;
 use defib_journal::recording::FlightRecorder;
-use defib_journal::{Journal, JournalError, NewRecord, RecordBody, WriteBatch, records};
+use defib_journal::{Journal, JournalError, RecordBody, UnsavedRecord, WriteBatch, engine_output_to_rows};
 use defib_presentation::metrics::ClusterGauges;
-use defib_presentation::report::layer_levels;
-use defib_presentation::report::state_recorder::ClusterStateRecorder;
+use defib_presentation::report::cluster_state_recorder::ClusterStateRecorder;
+use defib_presentation::report::layer_health_levels;
 use defib_presentation::status_hub::{PendingReplies, QueuedCommand, StatusHub, StatusHubSettings};
 use defib_presentation::{api, metrics};
 use defib_system::clock::Clock;
 use tokio::sync::{Notify, mpsc};
 
-use super::constraints::ActionConstraintStore;
+use super::constraints::PauseAndLimitStore;
 use super::shutdown::ShutdownStepOutcomes;
 use super::systemd::SystemdNotifier;
 use super::uptime::UptimeCounter;
 use super::{ClusterBackend, DaemonError};
-use crate::engine_driver::EnginePorts;
+use crate::engine_driver::EngineIo;
 
 /// Records queued for printing. Further ones are dropped, but the journal has them all.
 pub(super) const PRINT_QUEUE_CAPACITY: usize = 1024;
@@ -38,7 +38,7 @@ pub(super) const PRINT_QUEUE_CAPACITY: usize = 1024;
 const LAYER_WRITE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The engine's ports in a running daemon or rehearsal.
-pub(super) struct DaemonPorts<O> {
+pub(super) struct DaemonEngineIo<O> {
     /// The journal, or why there is none.
     journal: Result<Arc<Journal>, String>,
     /// Notified when the journal was removed or replaced.
@@ -47,42 +47,42 @@ pub(super) struct DaemonPorts<O> {
     pub(super) journal_batches_sent: u64,
     ack_tx: mpsc::Sender<EngineEvent>,
     pub(super) cluster_backend: O,
-    print_tx: SyncSender<NewRecord>,
+    print_tx: SyncSender<UnsavedRecord>,
     gauges: ClusterGauges,
     pub(super) status_hub: Arc<StatusHub>,
     pending_replies: PendingReplies,
     /// Intents without an outcome, by the step's id.
-    open_intents: BTreeMap<String, OpenIntent>,
+    steps_awaiting_outcome: BTreeMap<String, StepAwaitingOutcome>,
     /// Every cluster's layers as they were last written to the journal.
-    written_layers: BTreeMap<ClusterId, RecordBody>,
+    written_layer_health: BTreeMap<ClusterId, RecordBody>,
     /// The layers that have changed since.
-    changed_layers: BTreeMap<ClusterId, RecordBody>,
+    changed_layer_health: BTreeMap<ClusterId, RecordBody>,
     layers_written_at: Option<MonotonicTime>,
     uptime: UptimeCounter,
-    states: ClusterStateRecorder,
+    cluster_state_recorder: ClusterStateRecorder,
     /// `None` without a journal, because recordings are stored next to it.
     pub(super) flight_recorder: Option<FlightRecorder>,
-    pub(super) constraints: ActionConstraintStore,
+    pub(super) action_constraints: PauseAndLimitStore,
     pub(super) systemd_notifier: SystemdNotifier,
 }
 
 /// An intent without an outcome.
-struct OpenIntent {
+struct StepAwaitingOutcome {
     cluster: ClusterId,
     run: String,
     action: String,
 }
 
-impl<O> DaemonPorts<O> {
+impl<O> DaemonEngineIo<O> {
     /// Creates the ports from the journal and its acknowledgement channel, the hub, and the printer thread's queue.
     pub(super) fn new(
         (journal, ack_tx): (Result<Arc<Journal>, String>, mpsc::Sender<EngineEvent>),
         backend: O,
-        (hub, print_tx): (Arc<StatusHub>, SyncSender<NewRecord>),
+        (hub, print_tx): (Arc<StatusHub>, SyncSender<UnsavedRecord>),
         recorder: Option<FlightRecorder>,
-        constraints: ActionConstraintStore,
-    ) -> DaemonPorts<O> {
-        DaemonPorts {
+        constraints: PauseAndLimitStore,
+    ) -> DaemonEngineIo<O> {
+        DaemonEngineIo {
             journal,
             journal_replaced_signal: Arc::default(),
             journal_batches_sent: 0,
@@ -92,14 +92,14 @@ impl<O> DaemonPorts<O> {
             gauges: ClusterGauges::default(),
             status_hub: hub,
             pending_replies: PendingReplies::default(),
-            open_intents: BTreeMap::new(),
-            written_layers: BTreeMap::new(),
-            changed_layers: BTreeMap::new(),
+            steps_awaiting_outcome: BTreeMap::new(),
+            written_layer_health: BTreeMap::new(),
+            changed_layer_health: BTreeMap::new(),
             layers_written_at: None,
             uptime: UptimeCounter::default(),
-            states: ClusterStateRecorder::default(),
+            cluster_state_recorder: ClusterStateRecorder::default(),
             flight_recorder: recorder,
-            constraints,
+            action_constraints: constraints,
             systemd_notifier: SystemdNotifier::default(),
         }
     }
@@ -109,7 +109,7 @@ impl<O> DaemonPorts<O> {
     }
 
     pub(super) fn write_lifecycle_record(&self, body: RecordBody, clock: Clock) {
-        let record = records::new_process_record(body, clock.now().wall);
+        let record = engine_output_to_rows::new_daemon_wide_record(body, clock.now().wall);
         self.broadcast(&record);
         self.append_to_journal(WriteBatch { records: vec![record], ..WriteBatch::default() });
     }
@@ -121,7 +121,7 @@ impl<O> DaemonPorts<O> {
         clock: Clock,
         on_written: impl FnOnce(Result<(), String>) + Send + 'static,
     ) {
-        let record = records::new_process_record(body, clock.now().wall);
+        let record = engine_output_to_rows::new_daemon_wide_record(body, clock.now().wall);
         self.broadcast(&record);
         match &self.journal {
             Err(reason) => on_written(Err(reason.clone())),
@@ -136,11 +136,11 @@ impl<O> DaemonPorts<O> {
     pub(super) fn apply_hub_settings(&mut self, settings: StatusHubSettings) {
         let is_watched = |cluster: &ClusterId| settings.clusters.iter().any(|entry| entry.name == *cluster);
         self.gauges.retain_clusters(is_watched);
-        self.written_layers.retain(|cluster, _| is_watched(cluster));
-        self.changed_layers.retain(|cluster, _| is_watched(cluster));
+        self.written_layer_health.retain(|cluster, _| is_watched(cluster));
+        self.changed_layer_health.retain(|cluster, _| is_watched(cluster));
         // Flush before the journal learns of renames, so that these minutes move to the new names.
-        self.flush_uptime(self.constraints.turn_started_at, is_watched);
-        self.states.reconfigure(&settings);
+        self.flush_uptime(self.action_constraints.engine_turn_started_at, is_watched);
+        self.cluster_state_recorder.reconfigure(&settings);
         self.status_hub.reconfigure(settings);
     }
 
@@ -154,13 +154,13 @@ impl<O> DaemonPorts<O> {
     fn flush_uptime(&mut self, now: ClockReading, is_watched: impl Fn(&ClusterId) -> bool) {
         let days = self.uptime.take_daily_totals(now, is_watched);
         if !days.is_empty() {
-            self.append_to_journal(WriteBatch { uptime_increments: days, ..WriteBatch::default() });
+            self.append_to_journal(WriteBatch { cluster_availability_increments: days, ..WriteBatch::default() });
         }
     }
 
     /// Writes what `status` shows to the journal if it changed.
     pub(super) fn write_changed_cluster_states(&mut self, now: ClockReading) {
-        let records = self.states.take_due_records(&self.status_hub.settings(), now);
+        let records = self.cluster_state_recorder.take_due_records(&self.status_hub.settings(), now);
         if !records.is_empty() {
             self.append_to_journal(WriteBatch { records, ..WriteBatch::default() });
         }
@@ -170,14 +170,14 @@ impl<O> DaemonPorts<O> {
     /// that a cluster that flaps cannot fill the journal.
     pub(super) fn write_changed_layer_states(&mut self, now: ClockReading) {
         let too_soon = self.layers_written_at.is_some_and(|at| now.monotonic.duration_since(at) < LAYER_WRITE_INTERVAL);
-        if too_soon || self.changed_layers.is_empty() {
+        if too_soon || self.changed_layer_health.is_empty() {
             return;
         }
         let mut batch = WriteBatch::default();
-        for (cluster, body) in std::mem::take(&mut self.changed_layers) {
-            let record = records::new_process_record(body.clone(), now.wall);
-            batch.records.push(NewRecord { cluster: cluster.clone(), ..record });
-            self.written_layers.insert(cluster, body);
+        for (cluster, body) in std::mem::take(&mut self.changed_layer_health) {
+            let record = engine_output_to_rows::new_daemon_wide_record(body.clone(), now.wall);
+            batch.records.push(UnsavedRecord { cluster: cluster.clone(), ..record });
+            self.written_layer_health.insert(cluster, body);
         }
         self.layers_written_at = Some(now.monotonic);
         self.append_to_journal(batch);
@@ -187,8 +187,8 @@ impl<O> DaemonPorts<O> {
     fn log_state(&self, cluster: &ClusterId, status: &ClusterStatus) {
         let settings = self.status_hub.settings();
         let Some(watched) = settings.clusters.iter().find(|entry| entry.name == *cluster) else { return };
-        let headline = api::build_headline(watched.text_context(settings.mode), Some(status));
-        tracing::info!(target: "defib::state", "{cluster}: {}", defib_presentation::report::record_line::cluster_state_line(&headline));
+        let headline = api::build_headline(watched.context_for_output_text(settings.mode), Some(status));
+        tracing::info!(target: "defib::state", "{cluster}: {}", defib_presentation::report::journal_record_line::cluster_state_line(&headline));
     }
 
     /// Writes a batch without waiting for its acknowledgement.
@@ -203,7 +203,7 @@ impl<O> DaemonPorts<O> {
     }
 
     /// Publishes a record to the hub and the printer. If the print queue is full, the line is skipped.
-    fn broadcast(&self, record: &NewRecord) {
+    fn broadcast(&self, record: &UnsavedRecord) {
         self.status_hub.publish_record(record);
         let _ = self.print_tx.try_send(record.clone());
     }
@@ -215,14 +215,14 @@ impl<O> DaemonPorts<O> {
         mut final_outcomes: ShutdownStepOutcomes,
         clock: Clock,
     ) {
-        self.flush_uptime(self.constraints.turn_started_at, |_| false);
+        self.flush_uptime(self.action_constraints.engine_turn_started_at, |_| false);
         let at = clock.now().wall;
         let mut batch = WriteBatch::default();
-        for (step, OpenIntent { cluster, run, action }) in std::mem::take(&mut self.open_intents) {
-            let step = StepId(step);
+        for (step, StepAwaitingOutcome { cluster, run, action }) in std::mem::take(&mut self.steps_awaiting_outcome) {
+            let step = PlaybookStepId(step);
             let outcome = final_outcomes.take_outcome(&step, reason);
-            batch.outcomes.push(records::outcome_row(&step, &outcome, at));
-            let record = records::to_row(
+            batch.outcomes.push(engine_output_to_rows::outcome_row(&step, &outcome, at));
+            let record = engine_output_to_rows::to_row(
                 &JournalRecord::StepEnded { run_id: run, step_id: step, action_description: action, outcome },
                 &cluster,
                 at,
@@ -238,10 +238,10 @@ impl<O> DaemonPorts<O> {
     }
 }
 
-impl<O: ClusterBackend> EnginePorts for DaemonPorts<O> {
+impl<O: ClusterBackend> EngineIo for DaemonEngineIo<O> {
     fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.journal_batches_sent += 1;
-        self.constraints.apply_journal_batch(&batch);
+        self.action_constraints.apply_journal_batch(&batch);
         if let Some(recorder) = &mut self.flight_recorder {
             recorder.record_batch(&batch);
         }
@@ -251,13 +251,13 @@ impl<O: ClusterBackend> EnginePorts for DaemonPorts<O> {
             match record {
                 JournalRecord::RunEnded {
                     run_id: run,
-                    outcome: RunOutcome::Failed | RunOutcome::Recurred,
+                    outcome: RunOutcome::Failed | RunOutcome::FindingRecurred,
                     text,
                     ..
                 } => {
                     tracing::error!(cluster = batch.cluster, run, "{text}; operator action is required");
                 }
-                JournalRecord::HarmfulRepair(harm) => {
+                JournalRecord::PostStepRegression(harm) => {
                     tracing::error!(cluster = batch.cluster, run = harm.run_id, "{harm}; operator action is required");
                 }
                 _ => {}
@@ -265,15 +265,16 @@ impl<O: ClusterBackend> EnginePorts for DaemonPorts<O> {
         }
         for intent in &batch.step_intents {
             let action = format!("{} on {}", intent.action, intent.node);
-            let entry = OpenIntent { cluster: intent.cluster.clone(), run: intent.run_id.clone(), action };
-            self.open_intents.insert(intent.step_id.0.clone(), entry);
+            let entry = StepAwaitingOutcome { cluster: intent.cluster.clone(), run: intent.run_id.clone(), action };
+            self.steps_awaiting_outcome.insert(intent.step_id.0.clone(), entry);
         }
         for (step, _) in &batch.step_outcomes {
-            self.open_intents.remove(&step.0);
+            self.steps_awaiting_outcome.remove(&step.0);
         }
-        let mut rows = records::to_write_batch(&batch, defib_system::clock::boot_relative_now().as_ref());
-        if !rows.intents.is_empty() {
-            rows.watched_machines_since = self.constraints.take_unsaved_machines();
+        let mut rows =
+            engine_output_to_rows::to_write_batch(&batch, defib_system::clock::boot_id_and_uptime().as_ref());
+        if !rows.action_intents.is_empty() {
+            rows.start_time_and_watched_machines = self.action_constraints.take_unsaved_machines();
         }
         for record in &rows.records {
             self.broadcast(record);
@@ -282,7 +283,7 @@ impl<O: ClusterBackend> EnginePorts for DaemonPorts<O> {
         let cluster = batch.cluster;
         let id = batch.id;
         let acknowledge = move |result: Result<(), String>| {
-            if ack_tx.try_send(EngineEvent::BatchStored { cluster, batch_id: id, result }).is_err() {
+            if ack_tx.try_send(EngineEvent::JournalBatchStored { cluster, batch_id: id, result }).is_err() {
                 tracing::error!(
                     "cannot deliver a journal acknowledgment because the main loop has stopped or is stuck"
                 );
@@ -307,8 +308,8 @@ impl<O: ClusterBackend> EnginePorts for DaemonPorts<O> {
         self.cluster_backend.request_probe(target, kind);
     }
 
-    fn start_step(&mut self, step: StepPermit) {
-        let host_name = self.constraints.first_reported_host_name(step.cluster(), step.node());
+    fn start_step(&mut self, step: StepExecutionPermit) {
+        let host_name = self.action_constraints.first_reported_host_name(step.cluster(), step.node());
         self.cluster_backend.start_step(step, host_name);
     }
 
@@ -319,20 +320,20 @@ impl<O: ClusterBackend> EnginePorts for DaemonPorts<O> {
     fn publish_status(&mut self, cluster: &ClusterId, status: &ClusterStatus) {
         let changed = self.gauges.update(cluster, status);
         self.status_hub.publish_status(cluster, status);
-        self.states.update_status(cluster, status);
+        self.cluster_state_recorder.update_status(cluster, status);
         if changed {
             self.uptime.set_health_level(
                 cluster,
                 api::HealthLevel::from_status(status),
-                self.constraints.turn_started_at,
+                self.action_constraints.engine_turn_started_at,
             );
             self.log_state(cluster, status);
         }
-        let body = layer_levels::layer_levels_record(status);
-        if self.written_layers.get(cluster) == Some(&body) {
-            self.changed_layers.remove(cluster);
+        let body = layer_health_levels::layer_levels_record(status);
+        if self.written_layer_health.get(cluster) == Some(&body) {
+            self.changed_layer_health.remove(cluster);
         } else {
-            self.changed_layers.insert(cluster.clone(), body);
+            self.changed_layer_health.insert(cluster.clone(), body);
         }
     }
 
@@ -343,9 +344,9 @@ impl<O: ClusterBackend> EnginePorts for DaemonPorts<O> {
     }
 
     fn before_evaluation<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
-        self.constraints.turn_started_at = now;
+        self.action_constraints.engine_turn_started_at = now;
         if let Some(recorder) = &mut self.flight_recorder {
-            recorder.record_turn(now, due);
+            recorder.record_loop_iteration(now, due);
         }
     }
 
@@ -365,9 +366,9 @@ fn handle_write_error(error: &JournalError, replaced: &Notify) {
 
 /// Starts a thread that prints, so that a terminal that hangs blocks nothing else.
 pub(super) fn spawn_printer_thread(
-    mut print: impl FnMut(&NewRecord) + Send + 'static,
-) -> Result<SyncSender<NewRecord>, DaemonError> {
-    let (sender, lines) = sync_channel::<NewRecord>(PRINT_QUEUE_CAPACITY);
+    mut print: impl FnMut(&UnsavedRecord) + Send + 'static,
+) -> Result<SyncSender<UnsavedRecord>, DaemonError> {
+    let (sender, lines) = sync_channel::<UnsavedRecord>(PRINT_QUEUE_CAPACITY);
     std::thread::Builder::new()
         .name("story".to_owned())
         .spawn(move || lines.into_iter().for_each(|record| print(&record)))

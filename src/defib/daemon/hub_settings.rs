@@ -2,30 +2,30 @@
 
 use defib_config::{ClusterConfig, Config};
 use defib_engine::fleet::FleetSettings;
-use defib_engine::safety::proof::PlaybookProof;
-use defib_journal::body::ProcessStartBody;
-use defib_presentation::api::WatchedCluster;
+use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
+use defib_journal::record_body::ProcessStartBody;
+use defib_presentation::api::MonitoredClusterInfo;
 use defib_presentation::status_hub::StatusHubSettings;
 
-use crate::fleet_settings;
-use crate::wording::pluralize;
+use crate::engine_settings_from_config;
+use crate::text_helpers::pluralize;
 
 pub(super) fn status_hub_settings(
     config: &Config,
     settings: &FleetSettings,
-    without_journal: Option<String>,
+    no_journal_reason: Option<String>,
 ) -> StatusHubSettings {
     let allowed =
         |name: &str| settings.clusters.get(name).map(|cluster| cluster.allowed_playbooks.iter().cloned().collect());
-    let describe = |cluster: &ClusterConfig| WatchedCluster {
+    let describe = |cluster: &ClusterConfig| MonitoredClusterInfo {
         allowed_playbooks: allowed(&cluster.name).unwrap_or_default(),
-        ..fleet_settings::to_watched_cluster(cluster, config.clusters.len() > 1)
+        ..engine_settings_from_config::to_watched_cluster(cluster, config.clusters.len() > 1)
     };
     let watched = config.clusters.iter().map(describe).collect();
     StatusHubSettings {
         mode: config.mode,
         clusters: watched,
-        no_journal_reason: without_journal,
+        no_journal_reason,
         ..hub_settings_without_clusters(settings)
     }
 }
@@ -35,7 +35,7 @@ pub(super) fn hub_settings_without_clusters(settings: &FleetSettings) -> StatusH
     let read_only = settings
         .playbooks
         .iter()
-        .filter(|playbook| playbook.proof == PlaybookProof::Harmless)
+        .filter(|playbook| playbook.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly)
         .map(|playbook| playbook.name.clone());
     let has_network_checks = !settings.network_check_addresses.is_empty();
     StatusHubSettings {

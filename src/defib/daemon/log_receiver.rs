@@ -6,11 +6,11 @@ mod rename_dirs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_clusters::observe::worker_addresses;
+use defib_clusters::probing::worker_addresses;
 use defib_config::{ClusterConfig, Config};
 use defib_journal::RecordBody;
-use defib_journal::rename_inheritance::RenamesBody;
-use defib_node_logs::{ArchivedIncident, IncidentLogArchiver, LogDirectory, LogReceiver, SenderRegistry};
+use defib_journal::state_transfer_on_rename::RenamesRecordBody;
+use defib_node_logs::{IncidentLogArchiver, IncidentToArchive, LogReceiver, ReceivedLogsRoot, SenderAddressMap};
 use defib_presentation::status_hub::StatusHub;
 use tokio::sync::watch;
 
@@ -29,8 +29,8 @@ pub(super) fn spawn_log_receiver_thread(
 ) -> Result<Option<RuntimeThread>, DaemonError> {
     let first = Arc::clone(&loaded.borrow());
     let Some(logs) = first.config.log_receiver else { return Ok(None) };
-    let log_dir = LogDirectory::in_journal_dir(&first.config.journal_dir);
-    let senders = SenderRegistry::default();
+    let log_dir = ReceivedLogsRoot::in_journal_dir(&first.config.journal_dir);
+    let senders = SenderAddressMap::default();
     let hub = Arc::clone(hub);
     update_senders(&senders, &first.config, &hub);
     let work = async move {
@@ -57,9 +57,9 @@ pub(super) fn spawn_log_receiver_thread(
 async fn archive_until_rename(
     loaded: &mut watch::Receiver<Arc<ConfigWithPlaybooks>>,
     (hub, revision): (&StatusHub, &mut u64),
-    senders: &SenderRegistry,
+    senders: &SenderAddressMap,
     mut archiver: IncidentLogArchiver,
-) -> Option<Vec<RenamesBody>> {
+) -> Option<Vec<RenamesRecordBody>> {
     let mut failed = false;
     let mut current = Arc::clone(&loaded.borrow());
     loop {
@@ -67,9 +67,9 @@ async fn archive_until_rename(
             changed.ok()?;
             current = Arc::clone(&loaded.borrow());
             let mut renames = Vec::new();
-            for (newest, record) in hub.records_after(*revision) {
+            for (newest, record) in hub.records_after_revision(*revision) {
                 *revision = newest;
-                if let RecordBody::Renames(successors) = &record.body {
+                if let RecordBody::ClusterOrNodeRenames(successors) = &record.body {
                     renames.push(successors.clone());
                 }
             }
@@ -78,7 +78,7 @@ async fn archive_until_rename(
             }
         }
         update_senders(senders, &current.config, hub);
-        let open: Vec<ArchivedIncident> =
+        let open: Vec<IncidentToArchive> =
             current.config.clusters.iter().flat_map(|cluster| open_incidents(cluster, hub)).collect();
         let now_ms = hub.clock().now().wall.0;
         // The first copy reads ten minutes of logs per node, which must not block the UDP receiver.
@@ -93,7 +93,7 @@ async fn archive_until_rename(
 }
 
 /// Updates the receiver's map from source address to node.
-fn update_senders(senders: &SenderRegistry, config: &Config, hub: &StatusHub) {
+fn update_senders(senders: &SenderAddressMap, config: &Config, hub: &StatusHub) {
     let nodes = config.clusters.iter().flat_map(|cluster| cluster.nodes.iter().map(move |node| (cluster, node)));
     senders.set_configured_nodes(nodes.map(|(cluster, node)| (cluster.name.clone(), node.name.clone(), node.address)));
     let workers = |cluster: &ClusterConfig| {
@@ -110,8 +110,8 @@ fn update_senders(senders: &SenderRegistry, config: &Config, hub: &StatusHub) {
     senders.set_vip_holders(config.clusters.iter().filter_map(holder));
 }
 
-fn open_incidents(cluster: &ClusterConfig, hub: &StatusHub) -> Vec<ArchivedIncident> {
-    let incident = |id: &String| ArchivedIncident {
+fn open_incidents(cluster: &ClusterConfig, hub: &StatusHub) -> Vec<IncidentToArchive> {
+    let incident = |id: &String| IncidentToArchive {
         cluster: cluster.name.clone(),
         id: id.clone(),
         control_plane_nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),

@@ -7,19 +7,19 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use defib_clusters::api_fallback::ApiFallbacks;
-use defib_clusters::execute::{EVIDENCE_DIR, PendingTalosCalls, StepExecutor};
+use defib_clusters::action_execution::{EVIDENCE_DIR, PendingTalosCalls, StepExecutor};
+use defib_clusters::api_fallback::ApiFallbackProxies;
 use defib_clusters::fleet_clients::FleetClients;
 use defib_clusters::hypervisor::HypervisorDriver;
-use defib_clusters::observe;
-use defib_clusters::observe::ClusterObserver;
+use defib_clusters::probing;
+use defib_clusters::probing::ClusterObserver;
 use defib_config::{ClusterConfig, Config};
-use defib_engine::interface::event::{EngineEvent, StepPermit};
+use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
-use defib_engine::state::api_route::ApiRoute;
+use defib_engine::state::apiserver_route::ApiRoute;
 use defib_presentation::status_hub::StatusHub;
-use defib_system::awake_time;
 use defib_system::clock::Clock;
+use defib_system::stall_free_time;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
@@ -32,7 +32,7 @@ const PROBE_QUEUE_CAPACITY: usize = 256;
 pub(super) struct RealClusterBackend {
     probes: ProbeSupervisor,
     executor: StepExecutor,
-    pub(super) api_fallbacks: ApiFallbacks,
+    pub(super) api_fallbacks: ApiFallbackProxies,
     /// The thread for everything that talks to clusters. Steps run there too, on the same connections.
     cluster_thread: RuntimeThread,
 }
@@ -60,13 +60,14 @@ impl RealClusterBackend {
     /// Starts the probes, and sends their results to the loop through `events`.
     pub(super) fn start(
         config: &Config,
-        api_fallbacks: ApiFallbacks,
+        api_fallbacks: ApiFallbackProxies,
         events: mpsc::Sender<EngineEvent>,
         clock: Clock,
         snapshots: Option<Arc<StatusHub>>,
     ) -> Result<RealClusterBackend, DaemonError> {
-        let cluster_thread = RuntimeThread::start("clusters", async { match awake_time::run_awake_clock().await {} })
-            .map_err(DaemonError::SpawnProbeThread)?;
+        let cluster_thread =
+            RuntimeThread::start("clusters", async { match stall_free_time::run_stall_detection_timer().await {} })
+                .map_err(DaemonError::SpawnProbeThread)?;
         let evidence = config.journal_dir.join(EVIDENCE_DIR);
         let executor = StepExecutor::new(Arc::new(FleetClients::new(&[])), clock, evidence, events.clone());
         {
@@ -141,7 +142,7 @@ impl ProbeSupervisor {
         let clients = Arc::new(FleetClients::with_shared_hypervisors(clusters, &mut self.hypervisors));
         let observer = Arc::new(ClusterObserver::with_shared_clients(Arc::clone(&clients), network_checks, self.clock));
         let mut tasks = JoinSet::new();
-        tasks.spawn(observe::scheduler::run_on_shared_thread(
+        tasks.spawn(probing::scheduler::run_scheduler_on_shared_thread(
             Arc::clone(&observer),
             request_rx,
             self.events.clone(),
@@ -177,14 +178,14 @@ impl ClusterBackend for RealClusterBackend {
         }
     }
 
-    fn start_step(&mut self, step: StepPermit, host_name: Option<&str>) {
+    fn start_step(&mut self, step: StepExecutionPermit, host_name: Option<&str>) {
         let _guard = self.cluster_thread.enter_runtime();
         // Without clients the step fails, and says so.
         let Some(ProbeTasks { clients, .. }) = self.probes.tasks_for(Some(step.cluster())) else {
             return self.executor.spawn_step(step);
         };
         if let Some(talos) = clients.talos_client(step.cluster(), step.node()) {
-            talos.set_recorded_hostname(host_name);
+            talos.set_previously_reported_hostname(host_name);
         }
         self.executor.with_clients(Arc::clone(clients)).spawn_step(step);
     }
@@ -226,7 +227,7 @@ mod tests {
         ] {
             let (events, _incoming) = mpsc::channel(1);
             let mut backend =
-                RealClusterBackend::start(&config(&first), ApiFallbacks::default(), events, Clock::start(), None)
+                RealClusterBackend::start(&config(&first), ApiFallbackProxies::default(), events, Clock::start(), None)
                     .unwrap();
             let owners = [None, Some("a".to_owned()), Some("b".to_owned())];
             let sender = |backend: &RealClusterBackend, index: usize| {

@@ -17,36 +17,36 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
 use defib_config::NotificationReceiverConfig;
-use defib_engine::action::ActionClass;
+use defib_engine::action::ActionRiskLevel;
 use defib_engine::diagnosis;
 use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::fleet::FleetSettings;
-use defib_engine::interface::event::{EngineEvent, ObserverHealth, StepPermit};
+use defib_engine::interface::event::{DefibProcessHealth, EngineEvent, StepExecutionPermit};
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, NodeName, ProbeKind, ProbeTarget};
 use defib_engine::platform::Platform;
-use defib_engine::state::api_route::ApiRoute;
+use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{MonotonicTime, UnixMs};
-use defib_journal::body::ProcessStartBody;
-use defib_journal::{Journal, NewRecord, vm_metrics};
-use defib_presentation::api::{ClusterHeadline, WatchedCluster};
+use defib_journal::record_body::ProcessStartBody;
+use defib_journal::{Journal, UnsavedRecord, vm_metrics};
+use defib_presentation::api::{ClusterHeadline, MonitoredClusterInfo};
 use defib_presentation::status_hub::{QueuedCommand, StatusHubSettings};
-use defib_presentation::web::WebListener;
+use defib_presentation::web::WebServerSetup;
 use defib_presentation::{api, metrics, notify, web};
 use defib_simulator::MODEL_TIME_STEP;
 use defib_simulator::model_events::ModelEvent;
 use defib_simulator::scenario::{Scenario, ScenarioEvent};
-use defib_simulator::world::{MODEL_CLUSTER_NAME, SIMULATION_START_TIME, SimulatedWorld};
+use defib_simulator::world::{SIMULATED_CLUSTER_NAME, SIMULATION_START_TIME, SimulatedWorld};
 use defib_system::clock::{Clock, SimulatedClockHandle};
 use tokio::sync::mpsc;
 
 use self::progress::RehearsalProgress;
 use super::assembly::{AssembledDaemon, DaemonInputs};
-use super::constraints::ActionConstraintStore;
-use super::engine_ports::{DaemonPorts, PRINT_QUEUE_CAPACITY};
+use super::constraints::PauseAndLimitStore;
+use super::engine_ports::{DaemonEngineIo, PRINT_QUEUE_CAPACITY};
 use super::shutdown::{ShutdownStepOutcomes, SignalReceiver, close_journal, listen_for_signals, next_signal};
-use super::{ClusterBackend, DaemonError, run_turn, self_monitor};
+use super::{ClusterBackend, DaemonError, run_loop_iteration, self_monitor};
 use crate::engine_driver::EngineDriver;
 
 /// Virtual time from the start of the simulation to the first cue.
@@ -63,7 +63,7 @@ const PAUSE_FILE_INTERVAL: Duration = Duration::from_secs(1);
 pub struct RehearsalConfig {
     /// The faults and repairs, and their times.
     pub scenario: Scenario,
-    /// The program's settings: those of `defib_simulator::world::model_settings`.
+    /// The program's settings: those of `defib_simulator::world::simulated_fleet_settings`.
     pub engine_settings: FleetSettings,
     /// The journal's directory. It must not contain a journal yet.
     pub journal_dir: PathBuf,
@@ -91,7 +91,7 @@ pub enum RehearsalEvent<'a> {
     /// The model reacted.
     ModelChanged(&'a ModelEvent),
     /// The program wrote this record.
-    RecordWritten(&'a NewRecord),
+    RecordWritten(&'a UnsavedRecord),
     /// This run waits for an operator's approval. Its record follows.
     RunProposed(&'a str),
     /// The story is over.
@@ -118,7 +118,7 @@ pub struct RehearsalResult {
     /// Transitions of API availability, timed from the first cue. The API is available before the first one.
     pub api_availability_changes: Vec<(Duration, bool)>,
     /// All records, up to a limit.
-    pub records: Vec<NewRecord>,
+    pub records: Vec<UnsavedRecord>,
     /// The cluster's state at the end, as the program reports it. `None`: a signal ended the rehearsal.
     pub final_headline: Option<ClusterHeadline>,
     /// How to prevent a recurrence, with the command to run. `None` if no risk existed before the story began.
@@ -144,8 +144,8 @@ pub async fn run_rehearsal(
     let mut signals = listen_for_signals()?;
     let (clock, clock_control) = Clock::simulated(SIMULATION_START_TIME);
     clock_control.set_time(DAEMON_START);
-    let journal = Journal::open_simulated(&rehearsal.journal_dir, clock.now().wall)?.journal;
-    let RehearsalConfig { scenario: story, engine_settings: settings, random_seed: seed, .. } = &rehearsal;
+    let journal = Journal::open_for_simulation(&rehearsal.journal_dir, clock.now().wall)?.journal;
+    let RehearsalConfig { scenario, engine_settings: settings, random_seed: seed, .. } = &rehearsal;
     let listening = match rehearsal.dashboard_address {
         Some(address) => Some(bind_dashboard(address, clock, &mut on_event).await?),
         None => None,
@@ -157,7 +157,7 @@ pub async fn run_rehearsal(
         clock,
         settings,
         hub_settings: hub_settings(settings),
-        constraints: ActionConstraintStore::new(SavedState::default(), Vec::new(), clock.now()),
+        constraints: PauseAndLimitStore::new(SavedState::default(), Vec::new(), clock.now()),
         journal: Ok(journal),
         journal_dir: &rehearsal.journal_dir,
         dashboard_listener: listening,
@@ -183,14 +183,14 @@ pub async fn run_rehearsal(
         config: &rehearsal,
         clock,
         clock_control,
-        world: SimulatedWorld::new(settings, story.build_model(*seed), *seed),
+        world: SimulatedWorld::new(settings, scenario.build_model(*seed), *seed),
         progress: RehearsalProgress::new(&rehearsal),
         driver,
         commands,
         journal_acks,
         acks_received: 0,
         print_rx,
-        pause_file_at: DAEMON_START,
+        next_pause_file_check_at: DAEMON_START,
     };
     let signal = simulation.run(&mut signals, &mut on_event).await;
     if let Some(signal) = signal
@@ -218,14 +218,14 @@ async fn bind_dashboard(
     address: SocketAddr,
     clock: Clock,
     on_event: &mut impl FnMut(UnixMs, RehearsalEvent<'_>),
-) -> Result<WebListener, DaemonError> {
+) -> Result<WebServerSetup, DaemonError> {
     let recorder = metrics::install_prometheus_recorder()?;
     defib_clusters::api_fallback::describe_metrics();
     metrics::mark_simulated();
     let listener = web::bind(address).await.map_err(|source| DaemonError::BindListener { address, source })?;
     let address = listener.local_addr().map_err(|source| DaemonError::BindListener { address, source })?;
     on_event(clock.now().wall, RehearsalEvent::DashboardListening(address));
-    WebListener::new(listener, recorder, &[]).map_err(DaemonError::CreateDashboardToken)
+    WebServerSetup::new(listener, recorder, &[]).map_err(DaemonError::CreateDashboardToken)
 }
 
 /// Runs the daemon and the simulated cluster in virtual time.
@@ -235,13 +235,13 @@ struct SimulationLoop<'a> {
     clock_control: SimulatedClockHandle,
     world: SimulatedWorld,
     progress: RehearsalProgress,
-    driver: EngineDriver<DaemonPorts<SimulatedBackend>>,
+    driver: EngineDriver<DaemonEngineIo<SimulatedBackend>>,
     commands: mpsc::Receiver<QueuedCommand>,
     journal_acks: mpsc::Receiver<EngineEvent>,
     acks_received: u64,
-    print_rx: Receiver<NewRecord>,
+    print_rx: Receiver<UnsavedRecord>,
     /// When to check the pause file next.
-    pause_file_at: MonotonicTime,
+    next_pause_file_check_at: MonotonicTime,
 }
 
 impl SimulationLoop<'_> {
@@ -267,15 +267,16 @@ impl SimulationLoop<'_> {
                 () = self.progress.wait_until_virtual_time(next) => self.clock_control.set_time(next),
             }
             let now = clock.now();
-            for cue in self.progress.apply_due_events(&mut self.world.model, now.monotonic) {
-                on_event(now.wall, RehearsalEvent::ScenarioEventApplied(&cue));
+            for scenario_event in self.progress.apply_due_events(&mut self.world.model, now.monotonic) {
+                on_event(now.wall, RehearsalEvent::ScenarioEventApplied(&scenario_event));
             }
             for change in self.progress.advance_model(&mut self.world.model, now.monotonic) {
                 on_event(now.wall, RehearsalEvent::ModelChanged(&change));
             }
             let events = self.collect_events(command_event, now.monotonic);
-            wake = run_turn(&mut self.driver, events, now).map(|wake| wake.max(MonotonicTime(now.monotonic.0 + 1)));
-            if let Some(status) = self.driver.cluster_status(&MODEL_CLUSTER_NAME.to_owned())
+            wake = run_loop_iteration(&mut self.driver, events, now)
+                .map(|wake| wake.max(MonotonicTime(now.monotonic.0 + 1)));
+            if let Some(status) = self.driver.cluster_status(&SIMULATED_CLUSTER_NAME.to_owned())
                 && let Some(run) = self.progress.detect_new_proposal(status, now.monotonic)
             {
                 on_event(now.wall, RehearsalEvent::RunProposed(&run));
@@ -295,12 +296,12 @@ impl SimulationLoop<'_> {
     fn collect_events(&mut self, command_event: Option<EngineEvent>, now: MonotonicTime) -> Vec<EngineEvent> {
         let mut events = self.world.advance_to(now, true);
         events.extend(command_event);
-        if now >= self.pause_file_at {
-            self.pause_file_at = now + PAUSE_FILE_INTERVAL;
+        if now >= self.next_pause_file_check_at {
+            self.next_pause_file_check_at = now + PAUSE_FILE_INTERVAL;
             let pause_file = self_monitor::read_pause_file(&self.config.journal_dir);
-            events.push(EngineEvent::ObserverHealth(ObserverHealth {
+            events.push(EngineEvent::DefibProcessHealth(DefibProcessHealth {
                 timer_lag: Duration::ZERO,
-                pause_file_reason: pause_file,
+                pause_reason_from_file: pause_file,
             }));
         }
         if self.config.dashboard_address.is_some() {
@@ -331,7 +332,7 @@ impl SimulationLoop<'_> {
         }
         for step in steps {
             let executed = self.world.start_step(&step);
-            if executed.action.action_class() > ActionClass::ReadOnly {
+            if executed.action.risk_level() > ActionRiskLevel::ReadOnly {
                 let text = format!("DO    {} on {} ({})", executed.action, executed.node, executed.id);
                 on_event(now, RehearsalEvent::DefibActed(&text));
             }
@@ -340,8 +341,8 @@ impl SimulationLoop<'_> {
 
     /// Returns the result if the story ends now.
     fn check_end(&mut self, now: MonotonicTime) -> Option<RehearsalResult> {
-        let RehearsalConfig { scenario: story, engine_settings: settings, .. } = self.config;
-        let status = self.driver.cluster_status(&MODEL_CLUSTER_NAME.to_owned());
+        let RehearsalConfig { scenario, engine_settings: settings, .. } = self.config;
+        let status = self.driver.cluster_status(&SIMULATED_CLUSTER_NAME.to_owned());
         let run_active = status.is_some_and(|status| status.active_run.is_some());
         let is_healthy = status.is_none_or(|status| !status.has_failure());
         let end = self.progress.detect_end_reason(now, run_active, is_healthy)?;
@@ -349,12 +350,12 @@ impl SimulationLoop<'_> {
         if let Some(watched) = hub_settings(settings).clusters.first()
             && let Some(status) = status
         {
-            let cluster_info = watched.text_context(settings.mode);
+            let cluster_info = watched.context_for_output_text(settings.mode);
             result.final_headline = Some(api::build_headline(cluster_info, Some(status)));
             // Use the recorded metrics: a VM may have used much CPU time then, and little now.
             let node_metrics = vm_metrics::vm_metrics_by_node(result.records.iter().map(|record| &record.body));
             let past_status = ClusterStatus { node_metrics, ..ClusterStatus::default() };
-            result.prevention_advice = prevention_step(story, &watched.nodes, |key| {
+            result.prevention_advice = prevention_step(scenario, &watched.nodes, |key| {
                 api::next_steps_for_finding(cluster_info, &past_status, key)
             });
         }
@@ -363,20 +364,24 @@ impl SimulationLoop<'_> {
 }
 
 /// Returns the first remedy for the story's risk finding, which existed before the outage.
-fn prevention_step(story: &Scenario, nodes: &[NodeName], steps: impl Fn(&FindingKey) -> Vec<String>) -> Option<String> {
-    if !story.is_outage_preventable {
+fn prevention_step(
+    scenario: &Scenario,
+    nodes: &[NodeName],
+    steps: impl Fn(&FindingKey) -> Vec<String>,
+) -> Option<String> {
+    if !scenario.is_outage_preventable {
         return None;
     }
-    let mut rules = story.expected_findings.iter().filter_map(|name| diagnosis::find_rule(name));
+    let mut rules = scenario.expected_findings.iter().filter_map(|name| diagnosis::find_rule(name));
     let rule = rules.find(|rule| rule.severity == Severity::Risk)?;
     steps(&rule.finding_key(nodes.first()?)).into_iter().next()
 }
 
 /// Simulates the same story and seed without defib. Returns the availability transitions and the duration as in
 /// [`RehearsalResult`], with the same end conditions as a rehearsal.
-pub fn simulate_without_defib(story: &Scenario, seed: u64) -> (Vec<(Duration, bool)>, Duration) {
-    let mut model = story.build_model(seed);
-    let mut progress = RehearsalProgress::with_speed(story.clone(), None);
+pub fn simulate_without_defib(scenario: &Scenario, seed: u64) -> (Vec<(Duration, bool)>, Duration) {
+    let mut model = scenario.build_model(seed);
+    let mut progress = RehearsalProgress::with_speed(scenario.clone(), None);
     let mut now = MonotonicTime(0);
     while progress.detect_end_reason(now, false, true).is_none() {
         now = now + MODEL_TIME_STEP;
@@ -387,7 +392,7 @@ pub fn simulate_without_defib(story: &Scenario, seed: u64) -> (Vec<(Duration, bo
 }
 
 fn hub_settings(settings: &FleetSettings) -> StatusHubSettings {
-    let watched = settings.clusters.iter().map(|(name, cluster)| WatchedCluster {
+    let watched = settings.clusters.iter().map(|(name, cluster)| MonitoredClusterInfo {
         name: name.clone(),
         nodes: cluster.nodes.clone(),
         node_addresses: (1..=cluster.nodes.len()).map(|number| format!("192.0.2.{number}")).collect(),
@@ -427,7 +432,7 @@ fn start_record(rehearsal: &RehearsalConfig) -> ProcessStartBody {
 #[derive(Default)]
 struct SimulatedBackend {
     probe_requests: Vec<(ProbeTarget, ProbeKind)>,
-    steps: Vec<StepPermit>,
+    steps: Vec<StepExecutionPermit>,
 }
 
 impl ClusterBackend for SimulatedBackend {
@@ -435,7 +440,7 @@ impl ClusterBackend for SimulatedBackend {
         self.probe_requests.push((target, kind));
     }
 
-    fn start_step(&mut self, step: StepPermit, _: Option<&str>) {
+    fn start_step(&mut self, step: StepExecutionPermit, _: Option<&str>) {
         self.steps.push(step);
     }
 

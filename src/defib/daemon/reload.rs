@@ -17,8 +17,8 @@ use defib_engine::observation::ClusterId;
 use defib_engine::playbook::Playbook;
 use defib_engine::time::ClockReading;
 use defib_formats::yaml::YamlErrors;
-use defib_journal::{Journal, RecordBody, body};
-use defib_node_logs::LogDirectory;
+use defib_journal::{Journal, RecordBody, record_body};
+use defib_node_logs::ReceivedLogsRoot;
 use defib_presentation::status_hub::{ReloadRequest, StatusHub};
 use defib_presentation::{metrics, notify};
 use defib_system::clock::Clock;
@@ -27,13 +27,13 @@ use defib_transport::metrics_auth;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::DaemonError;
-use super::engine_ports::DaemonPorts;
+use super::engine_ports::DaemonEngineIo;
 use super::hub_settings::status_hub_settings;
 use super::log_receiver::move_renamed_log_dirs;
 use super::real_backend::RealClusterBackend;
 use super::runtime_thread::RuntimeThread;
 use crate::engine_driver::EngineDriver;
-use crate::{config_file_checks, fleet_settings};
+use crate::{config_file_checks, engine_settings_from_config};
 
 /// A configuration with its playbooks.
 #[derive(Clone)]
@@ -80,7 +80,7 @@ fn read_and_validate(old: &ConfigWithPlaybooks) -> Result<(ConfigWithPlaybooks, 
         )]);
     }
     let to_messages = |problems: YamlErrors| problems.0.iter().map(ToString::to_string).collect::<Vec<_>>();
-    let result = fleet_settings::load_config_and_playbooks(&old.config.file, |dir| {
+    let result = engine_settings_from_config::load_config_and_playbooks(&old.config.file, |dir| {
         playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, dir)
     });
     let (config, playbooks) = result.map_err(to_messages)?;
@@ -91,7 +91,7 @@ fn read_and_validate(old: &ConfigWithPlaybooks) -> Result<(ConfigWithPlaybooks, 
     }
     let mut changes = describe_config_changes(&old.config, &config);
     changes.extend(list_playbook_changes(&old.playbooks, &playbooks));
-    for warning in fleet_settings::config_warnings(&config, &playbooks) {
+    for warning in engine_settings_from_config::config_warnings(&config, &playbooks) {
         tracing::warn!("{warning}");
     }
     Ok((ConfigWithPlaybooks { config, playbooks }, changes))
@@ -133,7 +133,7 @@ pub(super) struct ConfigManager {
     current: watch::Sender<Arc<ConfigWithPlaybooks>>,
     /// What an earlier process left, and the time of the start.
     startup_state: (SavedState, ClockReading),
-    without_journal: Option<String>,
+    no_journal_reason: Option<String>,
     notifier: NotifierThread,
 }
 
@@ -155,7 +155,12 @@ impl ConfigManager {
         }
         notifier.start_if_needed(&loaded.config).map_err(DaemonError::SpawnNotifierThread)?;
         notifier.receivers.send_replace(loaded.config.notification_receivers.clone());
-        Ok(ConfigManager { current: watch::Sender::new(Arc::new(loaded)), startup_state, without_journal, notifier })
+        Ok(ConfigManager {
+            current: watch::Sender::new(Arc::new(loaded)),
+            startup_state,
+            no_journal_reason: without_journal,
+            notifier,
+        })
     }
 
     /// Subscribes to the current configuration and every reload.
@@ -166,14 +171,14 @@ impl ConfigManager {
     /// The engine's settings of the current configuration.
     pub(super) fn engine_settings(&self) -> FleetSettings {
         let loaded = self.current.borrow();
-        fleet_settings::engine_settings(&loaded.config, loaded.playbooks.clone())
+        engine_settings_from_config::engine_settings(&loaded.config, loaded.playbooks.clone())
     }
 
     /// Applies or rejects a reload. Replies only after the decision is in the journal.
     pub(super) fn finish_reload(
         &mut self,
         attempt: ReloadAttempt,
-        driver: &mut EngineDriver<DaemonPorts<RealClusterBackend>>,
+        driver: &mut EngineDriver<DaemonEngineIo<RealClusterBackend>>,
         clock: Clock,
     ) {
         let ReloadAttempt { result, requested_by, reply_tx } = attempt;
@@ -187,7 +192,7 @@ impl ConfigManager {
         let to_record = |changes: Vec<String>, refused| {
             let config = &loaded.config;
             let watched = config.clusters.iter().map(|cluster| cluster.name.clone()).collect();
-            RecordBody::ConfigReload(body::ConfigReloadBody {
+            RecordBody::ConfigReload(record_body::ConfigReloadBody {
                 requested_by,
                 config_file: file.clone(),
                 changes_or_errors: changes,
@@ -225,21 +230,21 @@ impl ConfigManager {
     fn apply(
         &mut self,
         loaded: ConfigWithPlaybooks,
-        driver: &mut EngineDriver<DaemonPorts<RealClusterBackend>>,
+        driver: &mut EngineDriver<DaemonEngineIo<RealClusterBackend>>,
         clock: Clock,
     ) -> Result<(), Vec<String>> {
         let old = Arc::clone(&self.current.borrow());
         let ConfigWithPlaybooks { config, playbooks } = &loaded;
         let old = &old.config;
-        let settings = fleet_settings::engine_settings(config, playbooks.clone());
+        let settings = engine_settings_from_config::engine_settings(config, playbooks.clone());
         let is_unmoved = |before: &&ClusterConfig| {
             config.clusters.iter().any(|after| after.name == before.name && after.has_same_addresses(before))
         };
-        let moved: BTreeSet<ClusterId> =
+        let readdressed_clusters: BTreeSet<ClusterId> =
             old.clusters.iter().filter(|before| !is_unmoved(before)).map(|before| before.name.clone()).collect();
         // A cluster with an active run cannot change: defib must observe the result.
         let mut busy = Vec::new();
-        for id in &moved {
+        for id in &readdressed_clusters {
             let Some(status) = driver.cluster_status(id) else { continue };
             let Some(active_run) = &status.active_run else { continue };
             let run = &active_run.id;
@@ -265,14 +270,14 @@ impl ConfigManager {
         self.notifier.start_if_needed(config).map_err(thread_error)?;
 
         let now = clock.now();
-        driver.ports.apply_hub_settings(status_hub_settings(config, &settings, self.without_journal.clone()));
+        driver.ports.apply_hub_settings(status_hub_settings(config, &settings, self.no_journal_reason.clone()));
         driver.ports.cluster_backend.api_fallbacks = fallbacks;
         driver.ports.cluster_backend.reconfigure(config);
-        let successors = driver.apply_reloaded_config(config, &settings, &moved, now);
+        let renames = driver.apply_reloaded_config(config, &settings, &readdressed_clusters, now);
         // Otherwise the thread that receives logs moves them.
-        if config.log_receiver.is_none() && successors.has_renames() {
-            let log_dir = LogDirectory::in_journal_dir(&config.journal_dir);
-            tokio::task::spawn_blocking(move || move_renamed_log_dirs(&log_dir, &successors));
+        if config.log_receiver.is_none() && renames.has_renames() {
+            let log_dir = ReceivedLogsRoot::in_journal_dir(&config.journal_dir);
+            tokio::task::spawn_blocking(move || move_renamed_log_dirs(&log_dir, &renames));
         }
         self.notifier.receivers.send_replace(config.notification_receivers.clone());
         self.current.send_replace(Arc::new(loaded));

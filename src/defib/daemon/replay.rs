@@ -12,31 +12,31 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use defib_engine::fleet::FleetSettings;
-use defib_engine::interface::command::{CommandReply, OperatorAction, OperatorCommand, RecoveryRequest};
-use defib_engine::interface::event::{EngineEvent, StepPermit};
-use defib_engine::interface::record::{JournalBatch, StepId};
+use defib_engine::interface::command::{CommandReply, OperatorCommand, OperatorCommandPayload, RecoveryRequest};
+use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
+use defib_engine::interface::record::{JournalBatch, PlaybookStepId};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
 use defib_engine::safety::blocker::Blocker;
-use defib_engine::safety_check::GuardSet;
-use defib_engine::state::api_route::ApiRoute;
+use defib_engine::safety_check::EnabledSafetyGuards;
+use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::ClockReading;
 use defib_journal::recording::{
-    RecordedBatch, RecordedIntent, RecordedRow, RecordedTurn, Recording, RecordingHeader, RecordingLine,
+    RecordedAction, RecordedBatch, RecordedEngineInput, RecordedRow, Recording, RecordingHeader, RecordingLine,
 };
-use defib_journal::{RecordBody, records};
+use defib_journal::{RecordBody, engine_output_to_rows};
 
-use crate::engine_driver::{EngineDriver, EnginePorts};
+use crate::engine_driver::{EngineDriver, EngineIo};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReplayResult {
     /// The number of turns that were played.
-    pub turn_count: usize,
+    pub engine_iteration_count: usize,
     /// The time of the last turn.
-    pub last_turn_at: ClockReading,
+    pub last_iteration_at: ClockReading,
     /// Actions since the incident opened that are the same as in the recording, each with its time.
-    pub matching_actions: Vec<(ClockReading, RecordedIntent)>,
+    pub actions_matching_recording: Vec<(ClockReading, RecordedAction)>,
     /// The first difference. The replay ended there.
     pub first_action_diff: Option<DecisionDiff>,
     /// The number of records that were compared: from the opening of the incident to the first difference.
@@ -44,7 +44,7 @@ pub struct ReplayResult {
     /// The first record that differs.
     pub first_record_diff: Option<RecordDiff>,
     /// The guard that was skipped because the recording predates its probe.
-    pub skipped_guard: Option<&'static str>,
+    pub skipped_safety_check: Option<&'static str>,
 }
 
 /// The recorded and the replayed decision at the time they diverge.
@@ -58,7 +58,7 @@ pub struct DecisionDiff {
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReplayDecision {
     /// The action was taken after these checks passed: name and values.
-    Acted(RecordedIntent, Vec<(String, String)>),
+    Acted(RecordedAction, Vec<(String, String)>),
     /// The action was blocked by these checks: name, reason and unblock condition.
     Blocked(Vec<(String, String, String)>),
     /// There is no playbook with this name.
@@ -81,8 +81,8 @@ pub fn settings_from_recording(header: &RecordingHeader, playbooks: Vec<Playbook
         network_check_addresses: header.network_check_addresses.clone(),
         playbooks,
         disruption_limits: header.settings.disruption_limits,
-        is_one_shot: false,
-        guards: GuardSet::for_recording(&header.settings.cluster.enabled_probes),
+        is_single_check: false,
+        enabled_safety_guards: EnabledSafetyGuards::for_recording(&header.settings.cluster.enabled_probes),
     }
 }
 
@@ -90,24 +90,24 @@ pub fn settings_from_recording(header: &RecordingHeader, playbooks: Vec<Playbook
 /// waiting playbook writes no record, so a second engine with the `recorded` settings determines that.
 pub fn replay_recording(recording: &Recording, recorded: &FleetSettings, changed: &FleetSettings) -> ReplayResult {
     let header = &recording.header;
-    let turns = group_by_turn(&recording.lines);
+    let turns = group_by_iteration(&recording.lines);
     let mut player = ReplayEngine::new(header, changed);
-    let until = header.first_turn_at;
-    let skipped_guard = changed.guards.disabled_guard();
+    let until = header.first_iteration_at;
+    let skipped_guard = changed.enabled_safety_guards.disabled_guard();
     let mut result = ReplayResult {
-        turn_count: 0,
-        last_turn_at: until,
-        matching_actions: Vec::new(),
+        engine_iteration_count: 0,
+        last_iteration_at: until,
+        actions_matching_recording: Vec::new(),
         first_action_diff: None,
         matching_record_count: 0,
         first_record_diff: None,
-        skipped_guard,
+        skipped_safety_check: skipped_guard,
     };
     for (turn, writes) in &turns {
-        player.run_turn(turn, writes);
+        player.run_iteration(turn, writes);
         let at = turn.now;
-        result.turn_count += 1;
-        result.last_turn_at = at;
+        result.engine_iteration_count += 1;
+        result.last_iteration_at = at;
         let in_incident = at.monotonic >= header.incident_opened_at.monotonic;
         let sides = (&mut player.recorded, &mut player.replayed);
         compare_rows(&mut result, at, sides, in_incident);
@@ -117,8 +117,8 @@ pub fn replay_recording(recording: &Recording, recorded: &FleetSettings, changed
         };
         let mut baseline = ReplayEngine::new(header, recorded);
         if recorded_action.is_none() {
-            for (turn, writes) in turns.iter().take(result.turn_count) {
-                baseline.run_turn(turn, writes);
+            for (turn, writes) in turns.iter().take(result.engine_iteration_count) {
+                baseline.run_iteration(turn, writes);
             }
         }
         let recorded_decision = baseline.decision(
@@ -139,11 +139,11 @@ pub fn replay_recording(recording: &Recording, recorded: &FleetSettings, changed
 }
 
 /// Groups the records by turn. Records before the first turn belong to a turn that was dropped.
-fn group_by_turn(lines: &[RecordingLine]) -> Vec<(&RecordedTurn, Vec<&RecordedBatch>)> {
-    let mut turns: Vec<(&RecordedTurn, Vec<&RecordedBatch>)> = Vec::new();
+fn group_by_iteration(lines: &[RecordingLine]) -> Vec<(&RecordedEngineInput, Vec<&RecordedBatch>)> {
+    let mut turns: Vec<(&RecordedEngineInput, Vec<&RecordedBatch>)> = Vec::new();
     for line in lines {
         match (line, turns.last_mut()) {
-            (RecordingLine::Turn(turn), _) => turns.push((turn, Vec::new())),
+            (RecordingLine::EngineInput(turn), _) => turns.push((turn, Vec::new())),
             (RecordingLine::Batch(write), Some((_, writes))) => writes.push(write),
             _ => {}
         }
@@ -154,7 +154,7 @@ fn group_by_turn(lines: &[RecordingLine]) -> Vec<(&RecordedTurn, Vec<&RecordedBa
 /// A fresh engine, with its output and the recorded output.
 struct ReplayEngine<'a> {
     cluster: &'a ClusterId,
-    driver: EngineDriver<ReplayPorts>,
+    driver: EngineDriver<ReplayEngineIo>,
     recorded: EngineOutputLog,
     replayed: EngineOutputLog,
     /// The latest observation per probe. `None` unless the recording predates a guard.
@@ -163,8 +163,9 @@ struct ReplayEngine<'a> {
 
 impl<'a> ReplayEngine<'a> {
     fn new(header: &'a RecordingHeader, settings: &FleetSettings) -> ReplayEngine<'a> {
-        let driver = EngineDriver::new(settings, &header.initial_state.0, header.first_turn_at, ReplayPorts::default());
-        let latest_observations = settings.guards.disabled_guard().map(|_| BTreeMap::new());
+        let driver =
+            EngineDriver::new(settings, &header.initial_state.0, header.first_iteration_at, ReplayEngineIo::default());
+        let latest_observations = settings.enabled_safety_guards.disabled_guard().map(|_| BTreeMap::new());
         ReplayEngine {
             cluster: &header.cluster,
             driver,
@@ -174,23 +175,23 @@ impl<'a> ReplayEngine<'a> {
         }
     }
 
-    fn run_turn(&mut self, turn: &RecordedTurn, writes: &[&RecordedBatch]) {
+    fn run_iteration(&mut self, turn: &RecordedEngineInput, writes: &[&RecordedBatch]) {
         let ReplayEngine { cluster, driver, recorded, replayed, latest_observations } = self;
-        recorded.begin_turn();
-        replayed.begin_turn();
+        recorded.begin_iteration();
+        replayed.begin_iteration();
         let mut events = remap_events(turn, cluster, (recorded, replayed));
         if let Some(latest_observations) = latest_observations {
             let acted = writes.iter().any(|write| !write.intents.is_empty());
             let acted_at = if acted { Some(turn.now) } else { None };
             repeat_observations(latest_observations, &mut driver.ports.probe_requests, &mut events, acted_at);
         }
-        driver.run_turn(events, turn.now);
+        driver.run_iteration(events, turn.now);
         for batch in driver.ports.batches.drain(..) {
             replayed.push_batch(batch.id);
-            let rows = records::to_write_batch(&batch, None);
-            let steps = rows.intents.into_iter().map(|row| RecordedIntent {
-                step: row.step,
-                run: row.run,
+            let rows = engine_output_to_rows::to_write_batch(&batch, None);
+            let steps = rows.action_intents.into_iter().map(|row| RecordedAction {
+                step_id: row.step_id,
+                run_id: row.run_id,
                 playbook: row.playbook,
                 node: row.node,
                 action: row.action,
@@ -207,7 +208,7 @@ impl<'a> ReplayEngine<'a> {
     fn decision(
         &mut self,
         taken: Option<ReplayDecision>,
-        other_action: Option<&RecordedIntent>,
+        other_action: Option<&RecordedAction>,
         at: ClockReading,
     ) -> ReplayDecision {
         match (taken, other_action) {
@@ -219,7 +220,7 @@ impl<'a> ReplayEngine<'a> {
 
     /// Returns what blocks this action. The engine's records show only blockers of playbooks that would otherwise run,
     /// and its status only those that an open finding calls for. A preview shows all of them.
-    fn find_blockers(&mut self, action: &RecordedIntent, at: ClockReading) -> ReplayDecision {
+    fn find_blockers(&mut self, action: &RecordedAction, at: ClockReading) -> ReplayDecision {
         let request = RecoveryRequest {
             cluster: self.cluster.clone(),
             playbook: Some(action.playbook.clone()),
@@ -229,9 +230,9 @@ impl<'a> ReplayEngine<'a> {
         let event = EngineEvent::CommandReceived(OperatorCommand {
             request_id: 0,
             requested_by: "defib replay".to_owned(),
-            action: OperatorAction::Preview(request),
+            action: OperatorCommandPayload::Preview(request),
         });
-        self.driver.run_turn([event], at);
+        self.driver.run_iteration([event], at);
         let preview_plan = match self.driver.ports.reply.take() {
             Some(CommandReply::Preview(preview)) => preview.plans.into_iter().next(),
             Some(CommandReply::Refused(_)) => return ReplayDecision::NoSuchPlaybook(action.playbook.clone()),
@@ -292,26 +293,26 @@ fn repeat_observations(
 
 /// Returns the turn's events, with batch and step ids mapped to this engine's.
 fn remap_events(
-    turn: &RecordedTurn,
+    turn: &RecordedEngineInput,
     cluster: &ClusterId,
     (recorded, replayed): (&mut EngineOutputLog, &mut EngineOutputLog),
 ) -> Vec<EngineEvent> {
     let mut events = Vec::new();
     // Acknowledge batches that the recording lacks immediately, like the recorded ones.
     if recorded.unacked.is_empty() {
-        let ack = |batch| EngineEvent::BatchStored { cluster: cluster.clone(), batch_id: batch, result: Ok(()) };
+        let ack = |batch| EngineEvent::JournalBatchStored { cluster: cluster.clone(), batch_id: batch, result: Ok(()) };
         events.extend(std::mem::take(&mut replayed.unacked).into_iter().map(ack));
     }
     for event in &turn.events {
         match event {
-            EngineEvent::BatchStored { cluster, batch_id: batch, result } => {
+            EngineEvent::JournalBatchStored { cluster, batch_id: batch, result } => {
                 recorded.unacked.remove(batch);
                 let index = recorded.batches.iter().rposition(|id| id == batch);
                 let batch = index.and_then(|index| replayed.batches.get(index)).copied();
                 if let Some(batch) = batch
                     && replayed.unacked.remove(&batch)
                 {
-                    events.push(EngineEvent::BatchStored {
+                    events.push(EngineEvent::JournalBatchStored {
                         cluster: cluster.clone(),
                         batch_id: batch,
                         result: result.clone(),
@@ -323,7 +324,7 @@ fn remap_events(
                 let step = index.and_then(|index| replayed.steps.get(index)).cloned().unwrap_or_else(|| step.0.clone());
                 events.push(EngineEvent::StepEnded {
                     cluster: cluster.clone(),
-                    step_id: StepId(step),
+                    step_id: PlaybookStepId(step),
                     outcome: outcome.clone(),
                 });
             }
@@ -344,7 +345,7 @@ struct EngineOutputLog {
     steps: Vec<String>,
     /// The records and steps of this turn.
     rows: Vec<RecordedRow>,
-    actions: Vec<RecordedIntent>,
+    actions: Vec<RecordedAction>,
     /// The checks that a run passed, by the run's id.
     passed: BTreeMap<String, Vec<(String, String)>>,
 }
@@ -355,9 +356,9 @@ impl EngineOutputLog {
         self.unacked.insert(batch);
     }
 
-    fn extend(&mut self, rows: impl Iterator<Item = RecordedRow>, steps: impl Iterator<Item = RecordedIntent>) {
+    fn extend(&mut self, rows: impl Iterator<Item = RecordedRow>, steps: impl Iterator<Item = RecordedAction>) {
         for row in rows {
-            if let RecordBody::RunDecision(decision) = RecordBody::from_columns(&row.kind, &row.body) {
+            if let RecordBody::RunSelected(decision) = RecordBody::from_columns(&row.kind, &row.body) {
                 self.passed.insert(
                     decision.run,
                     decision.passed_checks.into_iter().map(|passed| (passed.check, passed.text)).collect(),
@@ -366,20 +367,20 @@ impl EngineOutputLog {
             self.rows.push(row);
         }
         for step in steps {
-            self.steps.push(step.step.clone());
+            self.steps.push(step.step_id.clone());
             self.actions.push(step);
         }
     }
 
     /// Drops the records and steps of the turn before.
-    fn begin_turn(&mut self) {
+    fn begin_iteration(&mut self) {
         self.rows.clear();
         self.actions.clear();
     }
 
     /// The action, with the checks that its run passed.
-    fn decision_for(&self, action: &RecordedIntent) -> ReplayDecision {
-        ReplayDecision::Acted(action.clone(), self.passed.get(&action.run).cloned().unwrap_or_default())
+    fn decision_for(&self, action: &RecordedAction) -> ReplayDecision {
+        ReplayDecision::Acted(action.clone(), self.passed.get(&action.run_id).cloned().unwrap_or_default())
     }
 }
 
@@ -389,7 +390,7 @@ fn compare_actions(
     at: ClockReading,
     (recorded_log, replayed_log): (&mut EngineOutputLog, &mut EngineOutputLog),
     in_incident: bool,
-) -> Option<(Option<RecordedIntent>, Option<RecordedIntent>)> {
+) -> Option<(Option<RecordedAction>, Option<RecordedAction>)> {
     let recorded = std::mem::take(&mut recorded_log.actions);
     let replayed = std::mem::take(&mut replayed_log.actions);
     if !in_incident {
@@ -398,12 +399,12 @@ fn compare_actions(
     for index in 0..recorded.len().max(replayed.len()) {
         let expected = recorded.get(index);
         let actual = replayed.get(index);
-        let key = |action: &RecordedIntent| (action.playbook.clone(), action.node.clone(), action.action.clone());
+        let key = |action: &RecordedAction| (action.playbook.clone(), action.node.clone(), action.action.clone());
         if expected.map(key) != actual.map(key) {
             return Some((expected.cloned(), actual.cloned()));
         }
         if let Some(action) = actual {
-            result.matching_actions.push((at, action.clone()));
+            result.actions_matching_recording.push((at, action.clone()));
         }
     }
     None
@@ -434,13 +435,13 @@ fn compare_rows(
 
 /// Collects the engine's output. Other requests need no response, because the recording has the responses.
 #[derive(Default)]
-struct ReplayPorts {
+struct ReplayEngineIo {
     batches: Vec<JournalBatch>,
     reply: Option<CommandReply>,
     probe_requests: BTreeSet<(ProbeTarget, ProbeKind)>,
 }
 
-impl EnginePorts for ReplayPorts {
+impl EngineIo for ReplayEngineIo {
     fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.batches.push(batch);
     }
@@ -449,7 +450,7 @@ impl EnginePorts for ReplayPorts {
         self.probe_requests.insert((target, kind));
     }
 
-    fn start_step(&mut self, _: StepPermit) {}
+    fn start_step(&mut self, _: StepExecutionPermit) {}
 
     fn set_api_route(&mut self, _: &ClusterId, _: ApiRoute) {}
 

@@ -19,7 +19,7 @@ use defib_system::clock::Clock;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
-use crate::wording::pluralize;
+use crate::text_helpers::pluralize;
 
 const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The wait after a failed snapshot. If the schedule is shorter, that is the wait.
@@ -58,7 +58,7 @@ async fn run_schedule(
     loop {
         tokio::time::sleep(DUE_CHECK_INTERVAL).await;
         let backing_off = failed_at.is_some_and(|at| clock.monotonic_now().duration_since(at) < retry_after);
-        if backing_off || !is_quiet(&hub, snapshots.cluster_name()) {
+        if backing_off || !has_no_failure_or_run(&hub, snapshots.cluster_name()) {
             continue;
         }
         let dir = Arc::clone(&snapshots);
@@ -89,7 +89,7 @@ async fn run_schedule(
 }
 
 /// Returns whether the cluster has no outage and no active run. False until its first status.
-fn is_quiet(hub: &StatusHub, cluster: &str) -> bool {
+fn has_no_failure_or_run(hub: &StatusHub, cluster: &str) -> bool {
     hub.latest_status(cluster).1.is_some_and(|status| !status.has_failure() && status.active_run.is_none())
 }
 

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_engine::interface::event::{EngineEvent, ObserverHealth};
+use defib_engine::interface::event::{DefibProcessHealth, EngineEvent};
 use defib_journal::{Journal, heartbeat};
 use defib_system::clock::Clock;
 use tokio::sync::mpsc;
@@ -53,14 +53,14 @@ pub(super) async fn report_own_health(journal: PathBuf, clock: Clock, events: mp
                 ))
             }
         };
-        let health = ObserverHealth { timer_lag, pause_file_reason: pause_file };
+        let health = DefibProcessHealth { timer_lag, pause_reason_from_file: pause_file };
         // Every timer is a few milliseconds late, so small changes are not reported.
-        let changed = last_sent.as_ref().is_none_or(|old: &ObserverHealth| {
-            old.pause_file_reason != health.pause_file_reason
+        let changed = last_sent.as_ref().is_none_or(|old: &DefibProcessHealth| {
+            old.pause_reason_from_file != health.pause_reason_from_file
                 || old.timer_lag.abs_diff(health.timer_lag) > Duration::from_millis(20)
         });
         if changed {
-            if events.send(EngineEvent::ObserverHealth(health.clone())).await.is_err() {
+            if events.send(EngineEvent::DefibProcessHealth(health.clone())).await.is_err() {
                 return;
             }
             last_sent = Some(health);

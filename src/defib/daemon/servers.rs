@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use defib_presentation::status_hub::StatusHub;
 use defib_presentation::web::control_socket::ControlSocket;
-use defib_presentation::web::{DashboardSite, MonitoringEndpoints, WebListener};
+use defib_presentation::web::{DashboardSite, MonitoringEndpoints, WebServerSetup};
 use defib_presentation::{api, web};
 
 use super::DaemonError;
@@ -24,16 +24,16 @@ pub(super) type ServerThreads = Vec<RuntimeThread>;
 pub(super) fn start_servers(
     hub: &Arc<StatusHub>,
     journal: &Path,
-    listening: Option<WebListener>,
+    web_setup: Option<WebServerSetup>,
     has_journal: bool,
 ) -> Result<ServerThreads, DaemonError> {
     let mut threads = Vec::new();
-    let login_tokens = listening.as_ref().map(|listening| Arc::clone(&listening.login_tokens));
+    let login_tokens = web_setup.as_ref().map(|web_setup| Arc::clone(&web_setup.login_tokens));
     let socket_hub = Arc::clone(hub);
     let journal_dir = journal.to_owned();
     match ControlSocket::bind(journal) {
         Ok(socket) => threads.push(spawn_server("socket", socket.serve(socket_hub, login_tokens))?),
-        Err(source) if listening.is_none() => {
+        Err(source) if web_setup.is_none() => {
             return Err(DaemonError::BindUnixSocket { path: api::control_socket_path(journal), source });
         }
         Err(error) if has_journal => {
@@ -52,13 +52,13 @@ pub(super) fn start_servers(
         }
         Err(_) => {}
     }
-    if let Some(WebListener {
+    if let Some(WebServerSetup {
         listener,
         prometheus_handle: metrics,
         request_guard: guard,
         login_tokens,
         metrics_listener_config: metrics_listen,
-    }) = listening
+    }) = web_setup
     {
         let monitoring = Arc::new(MonitoringEndpoints::new(Arc::clone(hub), metrics));
         if let Some(listen) = metrics_listen {

@@ -9,14 +9,14 @@ use std::io::IsTerminal;
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
-use defib_clusters::execute::{PendingTalosCall, PendingTalosCalls};
+use defib_clusters::action_execution::{PendingTalosCall, PendingTalosCalls};
 use defib_engine::action::Action;
 use defib_engine::interface::event::EngineEvent;
-use defib_engine::interface::record::{StepId, StepOutcome};
+use defib_engine::interface::record::{PlaybookStepId, StepOutcome};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use super::engine_ports::DaemonPorts;
+use super::engine_ports::DaemonEngineIo;
 use super::{ClusterBackend, DaemonError};
 use crate::engine_driver::EngineDriver;
 
@@ -55,7 +55,7 @@ impl ControllingTerminal {
 #[derive(Debug, Default)]
 pub(super) struct ShutdownStepOutcomes {
     /// The outcomes of steps that were under way.
-    pub(super) outcomes: BTreeMap<StepId, StepOutcome>,
+    pub(super) outcomes: BTreeMap<PlaybookStepId, StepOutcome>,
     /// The second signal, if one ended the wait.
     pub(super) aborted_by: Option<&'static str>,
 }
@@ -111,7 +111,7 @@ pub(super) async fn drain_pending_talos_calls(
             biased;
             Some(signal_name) = signals.recv() => if started.elapsed() >= SIGNAL_DEBOUNCE {
                 outcomes.aborted_by = Some(signal_name);
-                in_flight.list().iter().for_each(|pending| announce(abandon_message(pending, signal_name)));
+                in_flight.list().iter().for_each(|pending| announce(forced_exit_message(pending, signal_name)));
                 break;
             },
             () = in_flight.wait_until_empty() => break,
@@ -132,7 +132,7 @@ impl ShutdownStepOutcomes {
     }
 
     /// Returns the outcome of a step that has none in the journal yet: the one received, or *unknown*.
-    pub(super) fn take_outcome(&mut self, step: &StepId, signal_name: &str) -> StepOutcome {
+    pub(super) fn take_outcome(&mut self, step: &PlaybookStepId, signal_name: &str) -> StepOutcome {
         self.outcomes.remove(step).unwrap_or_else(|| {
             let abort_note = match self.aborted_by {
                 Some(second_signal) => format!(", then forced by {second_signal}"),
@@ -167,7 +167,7 @@ fn waiting_message(pending: &PendingTalosCall) -> String {
     )
 }
 
-fn abandon_message(pending: &PendingTalosCall, signal_name: &str) -> String {
+fn forced_exit_message(pending: &PendingTalosCall, signal_name: &str) -> String {
     let (description, _) = describe_interruption(&pending.action);
     let node = &pending.node;
     let address = match pending.address {
@@ -189,7 +189,7 @@ fn abandon_message(pending: &PendingTalosCall, signal_name: &str) -> String {
 }
 
 /// Closes the journal after flushing its queue. Gives up if the disk hangs.
-pub(super) fn close_journal<O: ClusterBackend + Send + 'static>(driver: EngineDriver<DaemonPorts<O>>) {
+pub(super) fn close_journal<O: ClusterBackend + Send + 'static>(driver: EngineDriver<DaemonEngineIo<O>>) {
     let (done_tx, done_rx) = sync_channel::<()>(1);
     let spawned = std::thread::Builder::new().name("end".to_owned()).spawn(move || {
         drop(driver);
@@ -218,7 +218,7 @@ mod tests {
         let message = waiting_message(&restart);
         assert!(message.starts_with("waiting for Talos's answer to restart kubelet on cp1, "), "{message}");
         assert!(message.contains("ending now would leave it stopped"), "{message}");
-        let message = abandon_message(&restart, "SIGINT");
+        let message = forced_exit_message(&restart, "SIGINT");
         assert!(
             message.starts_with("SIGINT again: ") && message.ends_with("`talosctl -n 192.0.2.1 service kubelet start`"),
             "{message}"
@@ -232,7 +232,7 @@ mod tests {
     async fn received_outcomes_are_kept_and_the_rest_are_unknown() {
         let (events, mut incoming) = mpsc::channel(4);
         let (signal_tx, mut signals) = mpsc::channel(4);
-        let step = |id: &str| StepId(id.to_owned());
+        let step = |id: &str| PlaybookStepId(id.to_owned());
         let outcome = StepOutcome::Done("restarted".to_owned());
         let ended = EngineEvent::StepEnded { cluster: "prod".to_owned(), step_id: step("a"), outcome: outcome.clone() };
         events.send(ended).await.unwrap();

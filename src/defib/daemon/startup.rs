@@ -2,23 +2,23 @@
 
 use defib_config::Config;
 use defib_engine::interface::saved_state::SavedState;
-use defib_journal::rename_inheritance::{KnownMachine, RenamesBody};
+use defib_journal::state_transfer_on_rename::{EverMonitoredNode, RenamesRecordBody};
 use defib_journal::{Journal, JournalError, JournalReader, OpenedJournal, WriteBatch, heartbeat, restore};
 use defib_system::clock;
 use defib_system::clock::Clock;
 
 use super::DaemonError;
-use super::constraints::ActionConstraintStore;
+use super::constraints::PauseAndLimitStore;
 
 /// The journal, or the error from opening it, and the state that earlier processes left.
 pub(super) struct DaemonStartupState {
     pub(super) clock: Clock,
     pub(super) journal: Result<Journal, JournalError>,
-    pub(super) constraints: ActionConstraintStore,
+    pub(super) pauses_and_limits: PauseAndLimitStore,
     /// Writes the configured machines to the journal. `constraints` already has them.
     pub(super) configured_machines_batch: WriteBatch,
     /// The renames since the previous process's configuration.
-    pub(super) renames: RenamesBody,
+    pub(super) renames: RenamesRecordBody,
     /// The steps that were in progress when an earlier process exited.
     pub(super) interrupted_steps: Vec<String>,
     /// The runs that an earlier process began without writing their end, as `cluster/run`.
@@ -47,18 +47,18 @@ impl DaemonStartupState {
     /// Transfers the `saved` state from the `known` machines to the configured ones.
     fn new(
         journal: Result<Journal, JournalError>,
-        (saved, known): (SavedState, Vec<KnownMachine>),
+        (saved, previously_monitored_nodes): (SavedState, Vec<EverMonitoredNode>),
         config: &Config,
         clock: Clock,
     ) -> DaemonStartupState {
-        let mut constraints = ActionConstraintStore::new(saved, known, clock.now());
-        let (successors, machines_batch) = constraints.apply_config(config, clock.now());
+        let mut constraints = PauseAndLimitStore::new(saved, previously_monitored_nodes, clock.now());
+        let (renames, machines_batch) = constraints.apply_config(config, clock.now());
         DaemonStartupState {
             clock,
             journal,
-            constraints,
+            pauses_and_limits: constraints,
             configured_machines_batch: machines_batch,
-            renames: successors,
+            renames,
             interrupted_steps: Vec::new(),
             unfinished_runs: Vec::new(),
             journal_damage_summary: None,
@@ -73,7 +73,7 @@ impl DaemonStartupState {
         clock: Clock,
         last_alive_ms: Option<i64>,
     ) -> DaemonStartupState {
-        let boot = clock::boot_relative_now();
+        let boot = clock::boot_id_and_uptime();
         if boot.is_none() {
             tracing::warn!(
                 "cannot identify the current boot from /proc; after a restart, rate limits rely on the wall clock only"
@@ -81,8 +81,8 @@ impl DaemonStartupState {
         }
         let saved = restore::load_saved_state(&opened, boot.as_ref());
         let OpenedJournal { journal, startup_state: loaded, .. } = opened;
-        for intent in &loaded.interrupted_intents {
-            let step = &intent.step;
+        for intent in &loaded.interrupted_step_intents {
+            let step = &intent.step_id;
             let action = &intent.action;
             let node = &intent.node;
             tracing::warn!(
@@ -99,7 +99,7 @@ impl DaemonStartupState {
                 toward the rate limits");
         }
         DaemonStartupState {
-            interrupted_steps: loaded.interrupted_intents.into_iter().map(|intent| intent.step).collect(),
+            interrupted_steps: loaded.interrupted_step_intents.into_iter().map(|intent| intent.step_id).collect(),
             unfinished_runs: loaded.unfinished_runs.iter().map(|(cluster, run)| format!("{cluster}/{run}")).collect(),
             journal_damage_summary: damaged,
             last_heartbeat_at_ms: last_alive_ms,

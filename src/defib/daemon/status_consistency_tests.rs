@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use defib_config::playbook;
 use defib_engine::fleet::FleetSettings;
-use defib_engine::interface::event::{EngineEvent, ObserverHealth, StepPermit};
+use defib_engine::interface::event::{DefibProcessHealth, EngineEvent, StepExecutionPermit};
 use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::OperatingMode;
@@ -15,20 +15,22 @@ use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::platform::Platform;
 use defib_engine::playbook::Playbook;
 use defib_engine::time::{ClockReading, MonotonicTime};
-use defib_journal::{NewRecord, RecordBody, RecordRow, records};
+use defib_journal::{RecordBody, RecordRow, UnsavedRecord, engine_output_to_rows};
 use defib_presentation::api;
-use defib_presentation::api::{ClusterStateContext, ClusterStateJson, FindingKeyJson, HealthLevel, WatchedCluster};
-use defib_presentation::history::JournalHistory;
-use defib_presentation::notify::notification_thread::NotificationThread;
-use defib_presentation::report::state_recorder::ClusterStateRecorder;
+use defib_presentation::api::{
+    ClusterStateContext, ClusterStateJson, FindingKeyJson, HealthLevel, MonitoredClusterInfo,
+};
+use defib_presentation::journal_replay::JournalHistory;
+use defib_presentation::notify::notification_thread::ClusterNotificationState;
+use defib_presentation::report::cluster_state_recorder::ClusterStateRecorder;
 use defib_presentation::report::{postmortem, status_screen};
 use defib_presentation::status_hub::StatusHubSettings;
 use defib_simulator::scenario::Scenario;
-use defib_simulator::world::{MODEL_CLUSTER_NAME, SIMULATION_START_TIME, SimulatedWorld};
+use defib_simulator::world::{SIMULATED_CLUSTER_NAME, SIMULATION_START_TIME, SimulatedWorld};
 use defib_simulator::{scenario, world};
 
 use crate::daemon::rehearsal::DELAY_BEFORE_FIRST_EVENT;
-use crate::engine_driver::{EngineDriver, EnginePorts};
+use crate::engine_driver::{EngineDriver, EngineIo};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -37,50 +39,50 @@ const SECOND: Duration = Duration::from_secs(1);
 struct CapturingPorts {
     batches: Vec<JournalBatch>,
     probes: Vec<(ProbeTarget, ProbeKind)>,
-    steps: Vec<StepPermit>,
-    states: ClusterStateRecorder,
+    steps: Vec<StepExecutionPermit>,
+    state_recorder: ClusterStateRecorder,
 }
 
-impl EnginePorts for CapturingPorts {
+impl EngineIo for CapturingPorts {
     fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.batches.push(batch);
     }
     fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind) {
         self.probes.push((target, kind));
     }
-    fn start_step(&mut self, step: StepPermit) {
+    fn start_step(&mut self, step: StepExecutionPermit) {
         self.steps.push(step);
     }
-    fn set_api_route(&mut self, _: &ClusterId, _: defib_engine::state::api_route::ApiRoute) {}
+    fn set_api_route(&mut self, _: &ClusterId, _: defib_engine::state::apiserver_route::ApiRoute) {}
     fn publish_status(&mut self, cluster: &ClusterId, status: &ClusterStatus) {
-        self.states.update_status(cluster, status);
+        self.state_recorder.update_status(cluster, status);
     }
 }
 
-fn test_cluster() -> WatchedCluster {
+fn test_cluster() -> MonitoredClusterInfo {
     let numbered = |prefix: &str| (1..=3).map(|number| format!("{prefix}{number}")).collect();
     let nodes = numbered("cp");
     let addresses = numbered("192.0.2.");
     let vip = Some("192.0.2.100:6443".to_owned());
-    WatchedCluster {
-        name: MODEL_CLUSTER_NAME.to_owned(),
+    MonitoredClusterInfo {
+        name: SIMULATED_CLUSTER_NAME.to_owned(),
         nodes,
         node_addresses: addresses,
         vip,
         platform: Platform::Talos,
-        ..WatchedCluster::default()
+        ..MonitoredClusterInfo::default()
     }
 }
 
 /// Returns the engine's settings for a story, with every playbook allowed that defib may run by itself.
-fn story_settings(story: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) -> FleetSettings {
-    let mut settings = world::model_settings(3, mode, playbooks.to_vec());
+fn scenario_settings(scenario: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) -> FleetSettings {
+    let mut settings = world::simulated_fleet_settings(3, mode, playbooks.to_vec());
     let is_allowed = |candidate: &&Playbook| {
         !candidate.is_manual_only() && playbook::find_superseding_playbook(playbooks, candidate).is_none()
     };
     let allows = |name: &String| playbooks.iter().filter(is_allowed).any(|candidate| candidate.name == *name);
     settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(allows));
-    if story.colocated_node_count.is_some() {
+    if scenario.nodes_on_first_host.is_some() {
         world::enable_hypervisor_probes(&mut settings);
     }
     settings
@@ -89,11 +91,11 @@ fn story_settings(story: &Scenario, mode: OperatingMode, playbooks: &[Playbook])
 /// Plays a story for as long as `defib rehearse` does. Returns the journal, and for each second from the first fault
 /// on the time, the engine's status and the number of rows.
 fn simulate(
-    story: &Scenario,
+    scenario: &Scenario,
     mode: OperatingMode,
     playbooks: &[Playbook],
 ) -> (Vec<RecordRow>, Vec<(ClockReading, ClusterStatus, usize)>) {
-    let settings = story_settings(story, mode, playbooks);
+    let settings = scenario_settings(scenario, mode, playbooks);
     let hub_settings =
         StatusHubSettings { mode, clusters: vec![test_cluster()], simulated: true, ..StatusHubSettings::default() };
     let clock_at = |mono: MonotonicTime| ClockReading {
@@ -102,26 +104,28 @@ fn simulate(
     };
     let first_fault = MonotonicTime(0) + DELAY_BEFORE_FIRST_EVENT;
     let mut next_second = MonotonicTime(10_000);
-    let mut world = SimulatedWorld::new(&settings, story.build_model(1), 1);
+    let mut world = SimulatedWorld::new(&settings, scenario.build_model(1), 1);
     let mut driver =
         EngineDriver::new(&settings, &SavedState::default(), clock_at(next_second), CapturingPorts::default());
-    let mut cues = story.events.iter().peekable();
-    let mut wake = None;
-    let mut served_for = 0;
-    let mut rows = Vec::<NewRecord>::new();
+    let mut scenario_events = scenario.events.iter().peekable();
+    let mut next_turn_at = None;
+    let mut writable_for_s = 0;
+    let mut rows = Vec::<UnsavedRecord>::new();
     let mut seconds = Vec::new();
     let mut now = clock_at(next_second);
     loop {
         now = clock_at(
-            [world.next_event_at(), wake]
+            [world.next_event_at(), next_turn_at]
                 .into_iter()
                 .flatten()
                 .fold(next_second, MonotonicTime::min)
                 .max(now.monotonic),
         );
-        while let Some(cue) = cues.next_if(|cue| first_fault + cue.offset_from_start <= now.monotonic) {
-            for fault in &cue.faults {
-                if cue.injects_faults {
+        while let Some(scenario_event) =
+            scenario_events.next_if(|scenario_event| first_fault + scenario_event.offset_from_start <= now.monotonic)
+        {
+            for fault in &scenario_event.faults {
+                if scenario_event.injects_faults {
                     world.model.inject_fault(fault)
                 } else {
                     world.model.clear_fault(fault)
@@ -129,15 +133,17 @@ fn simulate(
             }
         }
         let mut events = world.advance_to(now.monotonic, true);
-        let health = ObserverHealth { timer_lag: Duration::ZERO, pause_file_reason: None };
+        let health = DefibProcessHealth { timer_lag: Duration::ZERO, pause_reason_from_file: None };
         if now.monotonic == next_second {
-            events.push(EngineEvent::ObserverHealth(health));
+            events.push(EngineEvent::DefibProcessHealth(health));
         }
-        wake = driver.run_turn(events, now).map(|wake| wake.max(MonotonicTime(now.monotonic.0 + 1)));
-        let CapturingPorts { batches, probes, steps, states } = &mut driver.ports;
+        next_turn_at =
+            driver.run_iteration(events, now).map(|next_turn_at| next_turn_at.max(MonotonicTime(now.monotonic.0 + 1)));
+        let CapturingPorts { batches, probes, steps, state_recorder: states } = &mut driver.ports;
         for batch in batches.drain(..) {
-            rows.extend(records::to_write_batch(&batch, None).records);
-            let stored_event = EngineEvent::BatchStored { cluster: batch.cluster, batch_id: batch.id, result: Ok(()) };
+            rows.extend(engine_output_to_rows::to_write_batch(&batch, None).records);
+            let stored_event =
+                EngineEvent::JournalBatchStored { cluster: batch.cluster, batch_id: batch.id, result: Ok(()) };
             world.schedule_event(Duration::from_millis(2), stored_event);
         }
         rows.extend(states.take_due_records(&hub_settings, now));
@@ -150,15 +156,17 @@ fn simulate(
         if now.monotonic < first_fault {
             continue;
         }
-        let Some(status) = driver.cluster_status(&MODEL_CLUSTER_NAME.to_owned()) else { continue };
+        let Some(status) = driver.cluster_status(&SIMULATED_CLUSTER_NAME.to_owned()) else { continue };
         seconds.push((now, status.clone(), rows.len()));
-        let after = now.monotonic.duration_since(first_fault + story.duration()).as_secs();
-        served_for = if after > 0 && world.model.accepts_writes() { served_for + 1 } else { 0 };
-        if served_for > 30 && status.active_run.is_none() && (!status.has_failure() || after >= 360) || after >= 1_200 {
+        let after = now.monotonic.duration_since(first_fault + scenario.duration()).as_secs();
+        writable_for_s = if after > 0 && world.model.accepts_writes() { writable_for_s + 1 } else { 0 };
+        if writable_for_s > 30 && status.active_run.is_none() && (!status.has_failure() || after >= 360)
+            || after >= 1_200
+        {
             break;
         }
     }
-    let to_row = |(seq, record): (i64, NewRecord)| {
+    let to_row = |(seq, record): (i64, UnsavedRecord)| {
         let (kind, json) = record.body.to_columns().unwrap();
         RecordRow::from_columns(seq, record.at_ms, &record.cluster, &kind, json)
     };
@@ -182,7 +190,7 @@ fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson
         |state| collapse_whitespace(&status_screen::render_status_screen(state, &[], "defib", usize::MAX).join("\n"));
     let with_daemon = render(live);
     let without_daemon = render(from_journal);
-    let page = collapse_whitespace(&html_text(&defib_presentation::web::page_of_state(&test_cluster(), live)));
+    let page = collapse_whitespace(&html_text(&defib_presentation::web::render_state_only_page(&test_cluster(), live)));
     let level = live.headline.health_level;
     let (shown_level, title, sentence) = live.headline.level_title_and_sentence();
     let first = collapse_whitespace(&format!("{} {title} {sentence}", shown_level.symbol()));
@@ -206,11 +214,11 @@ fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson
     };
     assert_eq!(playbooks(&with_daemon), playbooks(&without_daemon), "{context}");
     assert_eq!(
-        (live.per_node_layers(), live.intermediate_findings()),
-        (from_journal.per_node_layers(), from_journal.intermediate_findings()),
+        (live.per_node_stack_layers(), live.findings_between_root_and_outage()),
+        (from_journal.per_node_stack_layers(), from_journal.findings_between_root_and_outage()),
         "{context}"
     );
-    for layer in live.per_node_layers() {
+    for layer in live.per_node_stack_layers() {
         let cells: Vec<String> = live.nodes.iter().map(|node| live.status_cell(layer, node).to_string()).collect();
         assert!(page.contains(&format!("{}{}", layer.name(), cells.concat())), "{context}: {cells:?}\n{page}");
         let row = format!("{} {}", layer.name(), cells.join(" "));
@@ -232,17 +240,17 @@ fn assert_report_agrees(
 ) {
     let Some(incident) = status.worst_incident() else { return };
     let watched = test_cluster();
-    let harmless = BTreeSet::new();
+    let read_only_playbooks = BTreeSet::new();
     let source = postmortem::PostmortemInput {
-        context: watched.text_context(mode),
+        context: watched.context_for_output_text(mode),
         incident: &incident.id,
         rows,
-        unreadable_seqs: &[],
+        unreadable_journal_row_ids: &[],
         journal_end_ms: now.wall.0 + 1,
         daemon_running: true,
         simulated: true,
         has_network_checks: true,
-        read_only_playbooks: &harmless,
+        read_only_playbooks: &read_only_playbooks,
     };
     // The journal gets an incident after five seconds.
     let Some(report) = postmortem::build_postmortem(source) else { return };
@@ -253,38 +261,38 @@ fn assert_report_agrees(
         let RecordBody::ClusterState(state) = &row.body else { return false };
         state.root_cause.as_ref().map(FindingKeyJson::from) == report.root_cause
     };
-    let past_its_worst = level < report.worst_level && rows.iter().any(has_report_root);
+    let is_past_worst_level = level < report.worst_level && rows.iter().any(has_report_root);
     assert!(
-        report.root_cause == root || past_its_worst,
+        report.root_cause == root || is_past_worst_level,
         "{context}: status has {root:?}, report {:?}",
         report.root_cause
     );
 }
 
-fn assert_outputs_agree(story: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) {
-    let (rows, seconds) = simulate(story, mode, playbooks);
+fn assert_outputs_agree(scenario: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) {
+    let (rows, seconds) = simulate(scenario, mode, playbooks);
     let watched = test_cluster();
-    let cluster_info = watched.text_context(mode);
+    let cluster_info = watched.context_for_output_text(mode);
     let mut history = JournalHistory::default();
-    let mut thread = NotificationThread::default();
+    let mut thread = ClusterNotificationState::default();
     let mut consumed = 0;
     let mut live = api::build_cluster_state(ClusterStateContext::default(), None);
-    let mut written = None;
-    let mut reported = None;
+    let mut last_checked_state_seq = None;
+    let mut last_checked_report_key = None;
     for (now, mut status, row_count) in seconds {
         let context = format!(
             "{} in mode {mode} at {:?}",
-            story.name,
+            scenario.name,
             now.monotonic.duration_since(MonotonicTime(0) + DELAY_BEFORE_FIRST_EVENT)
         );
         let at = i64::try_from(now.monotonic.0).unwrap();
         for row in &rows[std::mem::replace(&mut consumed, row_count)..row_count] {
             thread.apply_record(&row.body, history.apply_row(row), at, at);
         }
-        let cluster = history.cluster(MODEL_CLUSTER_NAME);
-        let (row, shown) = cluster.last_state.clone().unwrap();
+        let cluster = history.cluster(SIMULATED_CLUSTER_NAME);
+        let (row, shown) = cluster.last_recorded_state.clone().unwrap();
         // Rendering is slow, so compare screens and reports only when the state changes.
-        if written.replace(row.seq) != Some(row.seq) {
+        if last_checked_state_seq.replace(row.seq) != Some(row.seq) {
             live = api::build_cluster_state(ClusterStateContext::without_daemon(cluster_info, now), Some(&status));
             assert_screens_agree(&live, &cluster.state_at(cluster_info, true, now.wall.0), &context);
         }
@@ -294,7 +302,7 @@ fn assert_outputs_agree(story: &Scenario, mode: OperatingMode, playbooks: &[Play
             shown.root_cause.clone(),
             cluster.incident_rows.len(),
         );
-        if reported.replace(cause.clone()) != Some(cause) {
+        if last_checked_report_key.replace(cause.clone()) != Some(cause) {
             assert_report_agrees(&rows[..row_count], &status, (mode, now), &context);
         }
         status.playbook_decisions = Vec::new();
@@ -313,10 +321,10 @@ fn assert_outputs_agree(story: &Scenario, mode: OperatingMode, playbooks: &[Play
         );
         assert_eq!(
             (headline.other_problems, headline.impact, headline.cause_confidence),
-            (shown.other_causes, shown.impact, shown.cause_confidence),
+            (shown.other_problems, shown.impact, shown.cause_confidence),
             "{context}"
         );
-        if let Some(message) = thread.take_due_notice(&live, now, &[]) {
+        if let Some(message) = thread.take_due_notification(&live, now, &[]) {
             assert_eq!(
                 (&*message.health_level, message.root_cause.as_ref().map(FindingKeyJson::from)),
                 (headline.health_level.name(), root),
@@ -330,14 +338,14 @@ fn assert_outputs_agree(story: &Scenario, mode: OperatingMode, playbooks: &[Play
 #[test]
 fn status_report_page_and_messages_agree_in_every_second_of_every_rehearsal() {
     let playbooks = playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None).unwrap();
-    let observed = scenario::find_scenario("incident-a").map(|story| (story, OperatingMode::Observe));
-    let plays: Vec<_> =
-        scenario::all_scenarios().into_iter().map(|story| (story, OperatingMode::Act)).chain(observed).collect();
-    assert!(plays.len() > 40);
+    let observed = scenario::find_scenario("incident-a").map(|scenario| (scenario, OperatingMode::Observe));
+    let scenario_runs: Vec<_> =
+        scenario::all_scenarios().into_iter().map(|scenario| (scenario, OperatingMode::Act)).chain(observed).collect();
+    assert!(scenario_runs.len() > 40);
     // Each failure prints its message, and the other stories are still played.
-    let fails = |(story, mode): &&(Scenario, OperatingMode)| {
-        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| assert_outputs_agree(story, *mode, &playbooks)))
+    let fails = |(scenario, mode): &&(Scenario, OperatingMode)| {
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| assert_outputs_agree(scenario, *mode, &playbooks)))
             .is_err()
     };
-    assert_eq!(plays.iter().filter(fails).map(|(story, _)| &story.name).collect::<Vec<_>>(), [""; 0]);
+    assert_eq!(scenario_runs.iter().filter(fails).map(|(scenario, _)| &scenario.name).collect::<Vec<_>>(), [""; 0]);
 }

@@ -18,7 +18,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct SystemdNotifier {
     socket: Option<UnixDatagram>,
-    first_turn_at: Option<MonotonicTime>,
+    first_loop_iteration_at: Option<MonotonicTime>,
     last_ping_at: Option<MonotonicTime>,
     ready_sent: bool,
 }
@@ -37,7 +37,7 @@ impl SystemdNotifier {
     }
 
     /// Called after each turn. The daemon is ready once the state of every cluster is known, or known to be unknown.
-    pub(super) fn notify_after_turn(
+    pub(super) fn notify_after_loop_iteration(
         &mut self,
         now: MonotonicTime,
         is_evaluated: impl FnOnce() -> bool,
@@ -46,7 +46,7 @@ impl SystemdNotifier {
         if self.socket.is_none() {
             return;
         }
-        let started = *self.first_turn_at.get_or_insert(now);
+        let started = *self.first_loop_iteration_at.get_or_insert(now);
         let ready = !self.ready_sent && (now.duration_since(started) >= READY_TIMEOUT || is_evaluated());
         if !ready && self.last_ping_at.is_some_and(|last_ping| now.duration_since(last_ping) < WATCHDOG_INTERVAL) {
             return;

@@ -7,11 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::action::{Action, ActionClass};
+use crate::action::{Action, ActionRiskLevel};
 use crate::finding::FindingKey;
-use crate::interface::command::OperatorRequest;
+use crate::interface::command::ManualRunOptions;
 use crate::interface::event::PollOutput;
-use crate::interface::record::StepId;
+use crate::interface::record::PlaybookStepId;
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
 use crate::playbook::Playbook;
 use crate::state::store::ObservationStore;
@@ -43,7 +43,7 @@ pub(crate) struct ActiveRun {
     pub(crate) playbook: Arc<Playbook>,
     pub(crate) target_node: NodeName,
     /// The operator's request. `None` for an automatic run.
-    pub(crate) operator_request: Option<OperatorRequest>,
+    pub(crate) operator_request: Option<ManualRunOptions>,
     /// When the preflight probes were last requested.
     pub(crate) preflight_requested_at: MonotonicTime,
     pub(crate) phase: RunPhase,
@@ -56,11 +56,11 @@ pub(crate) struct ActiveRun {
 #[derive(Clone, Debug)]
 pub(crate) enum RunPhase {
     /// Announced. A pause can prevent the run before `until`.
-    Announced { veto_deadline: MonotonicTime, starts_at: UnixMs },
+    InVetoWindow { veto_deadline: MonotonicTime, starts_at: UnixMs },
     /// Waiting for fresh probes.
     Preflight { probes: Vec<(ProbeTarget, ProbeKind)> },
     /// Waiting for the journal to store the reservation.
-    Reserving { batch_id: u64 },
+    AwaitingReservationWrite { batch_id: u64 },
     /// The reservation is durable. The checks are evaluated once more.
     ReservationDurable,
     /// The step was dispatched.
@@ -75,9 +75,9 @@ impl RunPhase {
     /// Describes the phase as a predicate that follows the run's name.
     pub(crate) fn description(&self) -> &'static str {
         match self {
-            RunPhase::Announced { .. } => "starts soon unless repairs are paused",
+            RunPhase::InVetoWindow { .. } => "starts soon unless repairs are paused",
             RunPhase::Preflight { .. } => "is repeating its safety checks before the action",
-            RunPhase::Reserving { .. } | RunPhase::ReservationDurable => "is about to start the action",
+            RunPhase::AwaitingReservationWrite { .. } | RunPhase::ReservationDurable => "is about to start the action",
             RunPhase::StepRunning { .. } | RunPhase::StepEnded { .. } => "is running the action",
             RunPhase::Verifying { .. } => "is verifying the repair",
         }
@@ -86,7 +86,7 @@ impl RunPhase {
     /// Returns the announced start time, if the run is in that phase.
     pub(crate) fn starts_at(&self) -> Option<UnixMs> {
         match self {
-            RunPhase::Announced { starts_at: at, .. } => Some(*at),
+            RunPhase::InVetoWindow { starts_at: at, .. } => Some(*at),
             _ => None,
         }
     }
@@ -107,12 +107,12 @@ impl ActiveRun {
 
     /// Whether the run was requested or announced, so that its end must be recorded even without a reservation.
     pub(crate) fn is_requested_or_announced(&self) -> bool {
-        self.operator_request.is_some() || !self.playbook.veto_window.is_zero()
+        self.operator_request.is_some() || !self.playbook.announcement_lead_time.is_zero()
     }
 
     /// Returns the ID of the step at `index`, which is unique within a journal.
-    pub(crate) fn step_id(&self, cluster: &str, index: usize) -> StepId {
-        StepId(format!("{cluster}/{}/{}", self.id, index + 1))
+    pub(crate) fn step_id(&self, cluster: &str, index: usize) -> PlaybookStepId {
+        PlaybookStepId(format!("{cluster}/{}/{}", self.id, index + 1))
     }
 
     /// Returns the key of the finding that triggered the run.
@@ -126,8 +126,8 @@ impl ActiveRun {
     }
 
     /// Whether the run has a reservation in the ledger.
-    pub(crate) fn has_reservation(&self) -> bool {
-        !matches!(self.phase, RunPhase::Announced { .. } | RunPhase::Preflight { .. })
+    pub(crate) fn has_reserved_rate_limit(&self) -> bool {
+        !matches!(self.phase, RunPhase::InVetoWindow { .. } | RunPhase::Preflight { .. })
     }
 
     /// Whether a step that can cause harm was started and is not verified yet.
@@ -136,7 +136,7 @@ impl ActiveRun {
             self.phase,
             RunPhase::StepRunning { .. } | RunPhase::StepEnded { .. } | RunPhase::Verifying { .. }
         );
-        started && !self.playbook.is_read_only() && !self.playbook.only_raises_cpu_share()
+        started && !self.playbook.is_read_only() && !self.playbook.only_raises_cpu_weight()
     }
 
     /// Returns the step that is next or in flight.
@@ -147,12 +147,12 @@ impl ActiveRun {
     /// Returns the index of the mutating step, of which a playbook has at most one. The harmless steps around it delay
     /// nothing.
     pub(crate) fn mutating_step_index(&self) -> Option<usize> {
-        self.playbook.steps.iter().position(|action| action.action_class() > ActionClass::ReadOnly)
+        self.playbook.steps.iter().position(|action| action.risk_level() > ActionRiskLevel::ReadOnly)
     }
 }
 
 /// Checks that every probe has a result that was sent at or after `since`. Returns the first that has none.
-pub(crate) fn require_results_since<'a>(
+pub(crate) fn require_probe_results_since<'a>(
     store: &ObservationStore,
     mut probes: impl Iterator<Item = &'a (ProbeTarget, ProbeKind)>,
     since: MonotonicTime,

@@ -11,8 +11,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::observation::{NodeName, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, UnknownCause};
-use crate::state::api_route::{ApiRoute, VIP_FAILBACK_DELAY};
+use crate::observation::{NodeName, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, UnknownStateCause};
+use crate::state::apiserver_route::{ApiRoute, VIP_FAILBACK_DELAY};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::MonotonicTime;
 
@@ -21,7 +21,7 @@ const REJOIN_AFTER: Duration = Duration::from_secs(2);
 
 /// The first server is replaced if, for this long, it is slower than [`SLOW_LATENCY`] and takes four times as long as
 /// the fastest.
-const SLOW_FOR: Duration = Duration::from_secs(10);
+const REPLACE_SLOW_SERVER_AFTER: Duration = Duration::from_secs(10);
 const SLOW_LATENCY: Duration = Duration::from_millis(500);
 
 /// The route of one cluster over time.
@@ -29,7 +29,7 @@ const SLOW_LATENCY: Duration = Duration::from_millis(500);
 pub(crate) struct RouteSelector {
     route: ApiRoute,
     /// The API server that clients were last directed to.
-    announced: Option<NodeName>,
+    last_announced_node: Option<NodeName>,
     /// Since when the VIP has worked continuously.
     vip_healthy_since: Option<MonotonicTime>,
     /// The servers that are ready and not in the list yet, and since when.
@@ -51,14 +51,14 @@ enum ServerReadiness {
 impl RouteSelector {
     /// Creates a selector from the route of an earlier process, without nodes that are no longer configured.
     pub(crate) fn from_saved_route(saved: &ApiRoute, nodes: &[NodeName]) -> RouteSelector {
-        let ready: Vec<_> = saved.ready_nodes.iter().filter(|node| nodes.contains(node)).cloned().collect();
+        let ready: Vec<_> = saved.ready_apiserver_nodes.iter().filter(|node| nodes.contains(node)).cloned().collect();
         RouteSelector {
-            announced: ready.first().cloned(),
+            last_announced_node: ready.first().cloned(),
             route: ApiRoute {
                 bypasses_vip: saved.bypasses_vip,
                 bypasses_vip_since: if saved.bypasses_vip { saved.bypasses_vip_since } else { None },
-                ready_nodes: ready,
-                suspect_nodes: Vec::new(),
+                ready_apiserver_nodes: ready,
+                nodes_failing_last_probe: Vec::new(),
             },
             ..RouteSelector::default()
         }
@@ -111,12 +111,13 @@ impl RouteSelector {
             ServerReadiness::Ready(latency) => latency,
             _ => Duration::MAX,
         };
-        let (retained, failed) = std::mem::take(&mut self.route.ready_nodes)
+        let (retained, failed) = std::mem::take(&mut self.route.ready_apiserver_nodes)
             .into_iter()
             .partition(|node| readiness_of(node) != ServerReadiness::NotReady);
-        let suspects: Vec<NodeName> = std::mem::take(&mut self.route.suspect_nodes).into_iter().chain(failed).collect();
-        let ready: &mut Vec<NodeName> = &mut self.route.ready_nodes;
-        let suspect = &mut self.route.suspect_nodes;
+        let suspects: Vec<NodeName> =
+            std::mem::take(&mut self.route.nodes_failing_last_probe).into_iter().chain(failed).collect();
+        let ready: &mut Vec<NodeName> = &mut self.route.ready_apiserver_nodes;
+        let suspect = &mut self.route.nodes_failing_last_probe;
         *ready = retained;
         for node in suspects {
             match readiness_of(&node) {
@@ -129,7 +130,7 @@ impl RouteSelector {
         ready.sort_by_key(|node| readiness_of(node) == ServerReadiness::Unknown);
         self.ready_since
             .retain(|node, _| matches!(readiness_of(node), ServerReadiness::Ready(_)) && !ready.contains(node));
-        let join_immediately = ready.is_empty() || view.is_one_shot;
+        let join_immediately = ready.is_empty() || view.is_one_shot_check;
         let mut joining: Vec<NodeName> = Vec::new();
         for (&node, readiness) in readiness {
             if matches!(readiness, ServerReadiness::Ready(_)) && !ready.contains(node) {
@@ -148,21 +149,21 @@ impl RouteSelector {
         let (Some(first), Some(fastest)) = (ready.first(), fastest) else { return };
         let slow = latency(first) > SLOW_LATENCY && latency(first) / 4 > latency(&ready[fastest]);
         self.slow_since = if slow { Some(self.slow_since.unwrap_or(view.now)) } else { None };
-        if self.slow_since.is_some_and(|since| view.now.duration_since(since) >= SLOW_FOR) {
+        if self.slow_since.is_some_and(|since| view.now.duration_since(since) >= REPLACE_SLOW_SERVER_AFTER) {
             ready.swap(0, fastest);
             self.slow_since = None;
         }
     }
 
     fn describe_change(&mut self, was_direct: bool) -> Option<String> {
-        let first = self.route.ready_nodes.first();
+        let first = self.route.ready_apiserver_nodes.first();
         match (was_direct, self.route.bypasses_vip, first) {
             (false, true, Some(first)) => {
-                self.announced = Some(first.clone());
+                self.last_announced_node = Some(first.clone());
                 Some(format!("direct to {first} because the VIP is unavailable"))
             }
-            (true, true, Some(first)) if self.announced.as_ref() != Some(first) => {
-                self.announced = Some(first.clone());
+            (true, true, Some(first)) if self.last_announced_node.as_ref() != Some(first) => {
+                self.last_announced_node = Some(first.clone());
                 Some(format!("direct to {first}"))
             }
             (true, false, _) => Some("back to the configured endpoint because the VIP is healthy".to_owned()),
@@ -185,7 +186,9 @@ fn server_readiness(view: ClusterView<'_>, node: &NodeName) -> ServerReadiness {
 fn is_vip_healthy(view: ClusterView<'_>) -> bool {
     match view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip) {
         ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Healthy(ProbeData::Vip(facts)), .. }) => facts.is_ready,
-        ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Unknown(UnknownCause::Unauthorized(_)), .. }) => true,
+        ProbeLookup::Fresh(Observation {
+            outcome: ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(_)), ..
+        }) => true,
         _ => false,
     }
 }

@@ -65,11 +65,12 @@ fn blocker_record(
         is_raised: blocker.is_some(),
         text: blocker.map(|blocker| blocker.reason.to_string()).unwrap_or_default(),
         unblock_condition: blocker.map(|blocker| blocker.unblock_condition.describe(now)).unwrap_or_default(),
-        is_not_applicable: blocker.is_some_and(|blocker| blocker.unblock_condition == UnblockCondition::NotApplicable),
-        lacks_permission: blocker.is_some_and(|blocker| {
+        is_not_applicable: blocker
+            .is_some_and(|blocker| blocker.unblock_condition == UnblockCondition::NeverOnThisNode),
+        lacks_operator_permission: blocker.is_some_and(|blocker| {
             matches!(
                 blocker.unblock_condition,
-                UnblockCondition::LeavesObserveMode
+                UnblockCondition::ObserveModeDisabled
                     | UnblockCondition::PlaybookAllowed
                     | UnblockCondition::OperatorApproval
             )

@@ -10,15 +10,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::action::{Action, ActionClass};
-use crate::diagnosis::observer::isolated::count_recent_probe_responses;
+use crate::action::{Action, ActionRiskLevel};
+use crate::diagnosis::defib_self::network_isolated::count_recent_probe_responses;
 use crate::observation::{BootStage, NodeName, ProbeData, ProbeKind, ProbeTarget, VirtualMachine, VmStopInitiator};
-use crate::safety::regression::{Regression, RegressionKind};
+use crate::safety::post_repair_regression::{PostRepairRegression, RegressionKind};
 use crate::state::view::ClusterView;
 use crate::time::MonotonicTime;
 
 /// How long after a run ends a loss is still attributed to it.
-const WATCH_PERIOD: Duration = Duration::from_secs(5 * 60);
+const REGRESSION_WATCH_PERIOD: Duration = Duration::from_secs(5 * 60);
 
 /// A loss must last this long: an election takes up to 1.3 s, and reads time out after 2.5 s and repeat every 2 s.
 const MIN_LOSS_DURATION: Duration = Duration::from_secs(10);
@@ -27,20 +27,20 @@ const MIN_LOSS_DURATION: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct CircuitBreaker {
     /// One entry for each run whose step was started. The limits on runs bound their number.
-    watches: Vec<HarmWatch>,
-    harm: Option<Regression>,
+    watches: Vec<RegressionWatch>,
+    regression: Option<PostRepairRegression>,
 }
 
 #[derive(Debug)]
-struct HarmWatch {
-    harm: Regression,
+struct RegressionWatch {
+    regression: PostRepairRegression,
     /// The nodes whose etcd served before the step.
-    voters: Vec<NodeName>,
+    etcd_serving_before_step: Vec<NodeName>,
     /// The nodes whose API server was ready before the step.
-    ready: Vec<NodeName>,
+    apiserver_ready_before_step: Vec<NodeName>,
     api_was_up: bool,
     /// The nodes that someone else has taken down on purpose since the step.
-    taken_down: BTreeSet<NodeName>,
+    shut_down_by_others: BTreeSet<NodeName>,
     /// The voters that the step takes down by design while the run is in progress.
     exempt: ExemptVoters,
     /// `None` while the run is in progress.
@@ -61,13 +61,13 @@ enum ExemptVoters {
 
 impl CircuitBreaker {
     /// Creates a breaker with the unacknowledged harm from an earlier process, if any.
-    pub(crate) fn from_saved_regression(harm: Option<Regression>) -> CircuitBreaker {
-        CircuitBreaker { watches: Vec::new(), harm }
+    pub(crate) fn from_saved_regression(harm: Option<PostRepairRegression>) -> CircuitBreaker {
+        CircuitBreaker { watches: Vec::new(), regression: harm }
     }
 
     /// Returns the harm that has tripped the breaker.
-    pub(crate) fn unacknowledged_regression(&self) -> Option<&Regression> {
-        self.harm.as_ref()
+    pub(crate) fn unacknowledged_regression(&self) -> Option<&PostRepairRegression> {
+        self.regression.as_ref()
     }
 
     /// Records what is working. Must be called just before a mutating step.
@@ -79,9 +79,9 @@ impl CircuitBreaker {
         action: &Action,
         view: &ClusterView<'_>,
     ) {
-        let exempt = match action.action_class() {
+        let exempt = match action.risk_level() {
             // The members stop one after another while their data is rewritten.
-            ActionClass::ModifiesEtcdData | ActionClass::ErasesMachine => ExemptVoters::AllNodes,
+            ActionRiskLevel::ModifiesEtcdData | ActionRiskLevel::ErasesMachine => ExemptVoters::AllNodes,
             _ if view.settings.platform.disruption_caused_by(action).stops_etcd => ExemptVoters::TargetNode,
             _ => ExemptVoters::NoNodes,
         };
@@ -89,11 +89,16 @@ impl CircuitBreaker {
         let playbook = playbook.to_owned();
         let node = node.clone();
         let is_ready = |node: &&NodeName| view.is_apiserver_ready(node);
-        self.watches.push(HarmWatch {
-            harm: Regression { run_id: run, playbook, node, kind: RegressionKind::ApiAvailabilityLost },
-            voters: view.nodes().iter().filter(|node| view.is_etcd_serving(node)).cloned().collect(),
-            ready: view.nodes().iter().filter(is_ready).cloned().collect(),
-            taken_down: BTreeSet::new(),
+        self.watches.push(RegressionWatch {
+            regression: PostRepairRegression { run_id: run, playbook, node, kind: RegressionKind::ApiAvailabilityLost },
+            etcd_serving_before_step: view
+                .nodes()
+                .iter()
+                .filter(|node| view.etcd_serves_linearizable_reads(node))
+                .cloned()
+                .collect(),
+            apiserver_ready_before_step: view.nodes().iter().filter(is_ready).cloned().collect(),
+            shut_down_by_others: BTreeSet::new(),
             api_was_up: is_api_up(view) == Some(true),
             exempt,
             ended_at: None,
@@ -107,25 +112,29 @@ impl CircuitBreaker {
         &mut self,
         current_run: Option<&str>,
         view: &ClusterView<'_>,
-    ) -> Option<Regression> {
+    ) -> Option<PostRepairRegression> {
         let now = view.now;
         for watch in &mut self.watches {
-            if current_run != Some(watch.harm.run_id.as_str()) {
+            if current_run != Some(watch.regression.run_id.as_str()) {
                 watch.ended_at.get_or_insert(now);
             }
         }
-        self.watches.retain(|watch| watch.ended_at.is_none_or(|ended| now.duration_since(ended) <= WATCH_PERIOD));
-        if self.harm.is_some() || self.watches.is_empty() {
+        self.watches
+            .retain(|watch| watch.ended_at.is_none_or(|ended| now.duration_since(ended) <= REGRESSION_WATCH_PERIOD));
+        if self.regression.is_some() || self.watches.is_empty() {
             return None;
         }
-        let connected = view.fleet.has_response_outside_cluster || count_recent_probe_responses(view) > 0;
+        let is_defib_connected = view.fleet.has_response_outside_cluster || count_recent_probe_responses(view) > 0;
         for watch in &mut self.watches {
-            let is_step_target = |node: &NodeName| *node == watch.harm.node && watch.exempt != ExemptVoters::NoNodes;
-            let taken_down =
-                watch.voters.iter().filter(|node| !is_step_target(node) && is_shut_down_on_request(view, node));
-            watch.taken_down.extend(taken_down.cloned());
+            let is_step_target =
+                |node: &NodeName| *node == watch.regression.node && watch.exempt != ExemptVoters::NoNodes;
+            let taken_down = watch
+                .etcd_serving_before_step
+                .iter()
+                .filter(|node| !is_step_target(node) && is_shut_down_on_request(view, node));
+            watch.shut_down_by_others.extend(taken_down.cloned());
             let loss_start = |since: Option<MonotonicTime>, loss: Option<RegressionKind>| {
-                if connected && loss.is_some() { Some(since.unwrap_or(now)) } else { None }
+                if is_defib_connected && loss.is_some() { Some(since.unwrap_or(now)) } else { None }
             };
             let unexpected_loss = watch.current_loss(view, watch.exempt);
             let any_loss = watch.current_loss(view, ExemptVoters::NoNodes);
@@ -139,9 +148,9 @@ impl CircuitBreaker {
             if let (Some(since), Some(loss)) = (since, loss)
                 && now.duration_since(since) >= MIN_LOSS_DURATION
             {
-                let harm = Regression { kind: loss, ..watch.harm.clone() };
+                let harm = PostRepairRegression { kind: loss, ..watch.regression.clone() };
                 self.watches.clear();
-                self.harm = Some(harm.clone());
+                self.regression = Some(harm.clone());
                 return Some(harm);
             }
         }
@@ -150,22 +159,25 @@ impl CircuitBreaker {
 
     /// Resets the breaker if this playbook tripped it on this node. Returns whether it did.
     pub(crate) fn acknowledge(&mut self, playbook: &str, node: &NodeName) -> bool {
-        self.harm.take_if(|harm| harm.playbook == playbook && harm.node == *node).is_some()
+        self.regression.take_if(|harm| harm.playbook == playbook && harm.node == *node).is_some()
     }
 }
 
-impl HarmWatch {
+impl RegressionWatch {
     fn current_loss(&self, view: &ClusterView<'_>, exempt: ExemptVoters) -> Option<RegressionKind> {
-        if !self.taken_down.is_empty() && self.voters.len() - self.taken_down.len() < view.quorum_size() {
+        if !self.shut_down_by_others.is_empty()
+            && self.etcd_serving_before_step.len() - self.shut_down_by_others.len() < view.quorum_size()
+        {
             return None;
         }
-        let all_taken_down = !self.ready.is_empty() && self.ready.iter().all(|node| self.taken_down.contains(node));
+        let all_taken_down = !self.apiserver_ready_before_step.is_empty()
+            && self.apiserver_ready_before_step.iter().all(|node| self.shut_down_by_others.contains(node));
         if self.api_was_up && !all_taken_down && is_api_up(view) == Some(false) {
             return Some(RegressionKind::ApiAvailabilityLost);
         }
         let is_exempt = |node: &NodeName| match exempt {
             ExemptVoters::NoNodes => false,
-            ExemptVoters::TargetNode => *node == self.harm.node,
+            ExemptVoters::TargetNode => *node == self.regression.node,
             ExemptVoters::AllNodes => true,
         };
         let fails =
@@ -174,13 +186,16 @@ impl HarmWatch {
             .nodes()
             .iter()
             .filter(fails)
-            .filter(|node| !is_exempt(node) && !self.taken_down.contains(*node))
+            .filter(|node| !is_exempt(node) && !self.shut_down_by_others.contains(*node))
             .count();
         let remaining = view.nodes().len() - failed;
-        if remaining >= self.voters.len() {
+        if remaining >= self.etcd_serving_before_step.len() {
             return None;
         }
-        Some(RegressionKind::EtcdVotersLost { serving_before: self.voters.len(), serving_now: remaining })
+        Some(RegressionKind::EtcdVotersLost {
+            serving_before: self.etcd_serving_before_step.len(),
+            serving_now: remaining,
+        })
     }
 }
 

@@ -6,17 +6,17 @@ use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext, node_metrics};
 use crate::diagnosis::DiagnosisRule;
 use crate::finding::{Evidence, FindingKey, FindingSubject, RuleVerdict, Severity, StackLayer};
-use crate::incident::{CausalNode, ClusterTopology, FindingGraph, SuspectStep};
+use crate::incident::{CausalGraphNode, ClusterTopology, FindingGraph, UnverifiedRiskyStep};
 use crate::interface::record::JournalRecord;
 use crate::interface::status;
-use crate::interface::status::SharedFault;
+use crate::interface::status::FaultOnSeveralNodes;
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
-use crate::reason::UnknownReason;
+use crate::reason::UnknownVerdictReason;
 use crate::state::view::ClusterView;
 use crate::time::ClockReading;
 
 /// A fault that begins on most nodes within this window is one shared fault.
-pub(super) const SHARED_FAULT_WINDOW: Duration = Duration::from_secs(5 * 60);
+pub(super) const MAJORITY_FAULT_ONSET_WINDOW: Duration = Duration::from_secs(5 * 60);
 
 /// Evaluates a rule. Without a credential for a server, defib sees only its port. Whatever that leaves unknown about
 /// etcd or the whole cluster is reported as not configured, regardless of the port's state.
@@ -30,14 +30,14 @@ fn evaluate_rule(
     let layer = rule.layer();
     let lacks_credential = || {
         let applies = layer == StackLayer::Etcd
-            || *subject == FindingSubject::Cluster && rule.probe_kinds.contains(&layer.primary_probe());
+            || *subject == FindingSubject::Cluster && rule.probe_kinds.contains(&layer.layer_health_probe());
         applies
-            && layer.primary_probe().works_without_credential()
-            && !view.settings.enabled_probes.contains(&layer.primary_probe())
+            && layer.layer_health_probe().works_without_credential()
+            && !view.settings.enabled_probes.contains(&layer.layer_health_probe())
     };
     match verdict {
         RuleVerdict::Unknown(cause) if cause.unconfigured_probe().is_none() && lacks_credential() => {
-            RuleVerdict::Unknown(UnknownReason::NotConfigured(layer.primary_probe()))
+            RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(layer.layer_health_probe()))
         }
         verdict => verdict,
     }
@@ -60,7 +60,7 @@ fn unverified_evidence(
         RuleVerdict::Raised(evidence) => {
             Some(Evidence { text: format!("{} (from a forwarded log line, unverified)", evidence.text), ..evidence })
         }
-        RuleVerdict::Clear | RuleVerdict::Unknown(_) => None,
+        RuleVerdict::ConditionAbsent | RuleVerdict::Unknown(_) => None,
     })
 }
 
@@ -70,7 +70,7 @@ impl ClusterEngine {
         let now = poll.now;
         let first = poll.journal_batch.records.len();
         let mut tracker = std::mem::take(&mut self.tracked_findings);
-        for (key, tracked) in tracker.iter_mut_bottom_up() {
+        for (key, tracked) in tracker.iter_mut_lowest_layer_first() {
             let rule = tracked.rule;
             let was_open = tracked.debouncer.open_since().is_some();
             let verdict = evaluate_rule(&self.cluster_view(poll), rule, &key.subject, was_open);
@@ -87,7 +87,7 @@ impl ClusterEngine {
             let enlarged_at = key
                 .subject
                 .node()
-                .and_then(|node| self.observation_state.store.memory_histories.get(node)?.enlarged_at());
+                .and_then(|node| self.observation_state.store.memory_histories.get(node)?.memory_increased_at());
             if let Some(at) = enlarged_at {
                 tracked.forget_flaps_before(at);
             }
@@ -96,14 +96,14 @@ impl ClusterEngine {
                 poll.journal_batch.records.push(record);
             }
         }
-        poll.journal_batch.records.extend(tracker.open_explanatory_warnings(now));
+        poll.journal_batch.records.extend(tracker.open_warnings_that_explain_failures(now));
         self.tracked_findings = tracker;
         for index in first..poll.journal_batch.records.len() {
             let Some(JournalRecord::FindingChanged { key, is_open: true, .. }) = poll.journal_batch.records.get(index)
             else {
                 continue;
             };
-            let (node_vm_id, neighbour_id, values) =
+            let (node_vm_id, noisy_neighbour_id, values) =
                 node_metrics::next_step_placeholders(&self.cluster_view(poll), key);
             if let Some(JournalRecord::FindingChanged {
                 vm_id,
@@ -113,21 +113,21 @@ impl ClusterEngine {
             }) = poll.journal_batch.records.get_mut(index)
             {
                 *vm_id = node_vm_id;
-                *busiest_guest_id = neighbour_id;
+                *busiest_guest_id = noisy_neighbour_id;
                 *template_vars = values;
             }
         }
         let is_pending_outage = |tracked: &TrackedFinding| {
             tracked.rule.severity.is_failure() && tracked.debouncer.pending_since().is_some()
         };
-        self.poll_schedule.is_idle = !self.tracked_findings.values().any(is_pending_outage);
+        self.poll_schedule.can_defer_minor_observations = !self.tracked_findings.values().any(is_pending_outage);
     }
 
     /// Collects the open findings and groups them into incidents.
     pub(super) fn collect_open_findings(&mut self, poll: &PollContext) -> FindingGraph {
         let open_entries =
             || self.tracked_findings.iter().filter_map(|(key, tracked)| Some((key, tracked, tracked.open_since()?)));
-        let causal_nodes: Vec<CausalNode<'_>> =
+        let causal_nodes: Vec<CausalGraphNode<'_>> =
             open_entries().map(|(key, tracked, _)| tracked.causal_node(key)).collect();
         let open = FindingGraph::new(
             open_entries().map(|(key, _, since)| (key.clone(), since)).collect(),
@@ -139,17 +139,17 @@ impl ClusterEngine {
         );
         let topology = ClusterTopology {
             node_count: self.settings.nodes.len(),
-            blamed_vip_holder: self.cluster_view(poll).blamed_vip_holder(),
+            blamed_vip_holder: self.cluster_view(poll).holder_responsible_for_lost_vip(),
         };
         let open = open.with_causal_links(&causal_nodes, topology);
         for (key, tracked) in
-            self.tracked_findings.iter_mut_bottom_up().filter(|(_, tracked)| tracked.open_since().is_some())
+            self.tracked_findings.iter_mut_lowest_layer_first().filter(|(_, tracked)| tracked.open_since().is_some())
         {
             tracked.causes_since_opening.extend(open.causes(key).iter().cloned());
         }
         let active_run = match &self.run_state.active_run {
             Some(run) if run.has_started_risky_step() => {
-                Some(SuspectStep { run_id: &run.id, suspect_since: run.preflight_requested_at })
+                Some(UnverifiedRiskyStep { run_id: &run.id, suspect_since: run.preflight_requested_at })
             }
             _ => None,
         };
@@ -176,7 +176,7 @@ impl ClusterEngine {
                 layer: tracked.rule.layer(),
                 severity: class,
                 started_at: tracked.started_at,
-                last_seen_if_stale: tracked.last_seen_if_stale().map(|time| time.wall),
+                last_observed_at_if_stale: tracked.last_seen_if_stale().map(|time| time.wall),
                 evidence_text: text,
                 explained_by,
             })
@@ -186,7 +186,7 @@ impl ClusterEngine {
 
     /// Returns the nodes that share this root cause, if they are a majority, it began on them together, and nothing
     /// explains it.
-    pub(super) fn find_shared_fault(&self, root: &FindingKey, open: &FindingGraph) -> Option<SharedFault> {
+    pub(super) fn find_shared_fault(&self, root: &FindingKey, open: &FindingGraph) -> Option<FaultOnSeveralNodes> {
         let rule = self.tracked_findings.get(root)?.rule;
         if !rule.severity.is_failure() {
             return None;
@@ -200,7 +200,7 @@ impl ClusterEngine {
         };
         let first = began(root)?;
         let offset = |node: &NodeName| began(&rule.finding_key(node)).map(|onset| onset.abs_diff(first));
-        let fault = self.nodes_with_onset_within(SHARED_FAULT_WINDOW, offset);
+        let fault = self.nodes_with_onset_within(MAJORITY_FAULT_ONSET_WINDOW, offset);
         if fault.nodes.len() > 1 && self.is_node_majority(fault.nodes.len()) { Some(fault) } else { None }
     }
 
@@ -210,7 +210,7 @@ impl ClusterEngine {
         &self,
         window: Duration,
         onset_offset: impl Fn(&NodeName) -> Option<Duration>,
-    ) -> SharedFault {
+    ) -> FaultOnSeveralNodes {
         let mut nodes = Vec::new();
         let mut onset_window = Duration::ZERO;
         for node in &self.settings.nodes {
@@ -221,7 +221,7 @@ impl ClusterEngine {
                 onset_window = onset_window.max(offset);
             }
         }
-        SharedFault { nodes, onset_window }
+        FaultOnSeveralNodes { nodes, onset_window }
     }
 
     /// Whether `count` nodes are more than half of the configured nodes.

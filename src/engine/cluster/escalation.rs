@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::finding::FindingKey;
-use crate::interface::record::UnresolvedFindings;
+use crate::interface::record::FindingsLeftOpenByPlaybook;
 use crate::observation::NodeName;
 use crate::playbook::Playbook;
 use crate::reason::reason;
@@ -21,42 +21,42 @@ use crate::safety::blocker::{Blocker, UnblockCondition};
 /// The failed playbooks per node, with the findings that each left open.
 #[derive(Debug, Default)]
 pub(crate) struct EscalationTracker {
-    failed: BTreeMap<(String, NodeName), BTreeSet<FindingKey>>,
+    open_findings_by_failed_playbook: BTreeMap<(String, NodeName), BTreeSet<FindingKey>>,
     /// Failures from an earlier process, held here until one of their findings is seen open.
-    restored: BTreeMap<(String, NodeName), BTreeSet<FindingKey>>,
+    unconfirmed_restored_failures: BTreeMap<(String, NodeName), BTreeSet<FindingKey>>,
 }
 
 /// A playbook's position in its escalation.
 pub(crate) enum EscalationPosition {
     Eligible,
     /// The playbook follows another one that has not failed.
-    NotReached(Blocker),
+    PredecessorHasNotFailed(Blocker),
     /// The playbook has already run. The blocker says what comes next.
     AlreadyRun(Blocker),
 }
 
 impl EscalationTracker {
     /// Creates a tracker with the failures from earlier processes.
-    pub(crate) fn from_saved_failures(unresolved: Vec<UnresolvedFindings>) -> EscalationTracker {
+    pub(crate) fn from_unresolved_findings(unresolved: Vec<FindingsLeftOpenByPlaybook>) -> EscalationTracker {
         let restored = unresolved
             .into_iter()
             .map(|unresolved| ((unresolved.playbook, unresolved.node), unresolved.findings))
             .collect();
-        EscalationTracker { failed: BTreeMap::new(), restored }
+        EscalationTracker { open_findings_by_failed_playbook: BTreeMap::new(), unconfirmed_restored_failures: restored }
     }
 
     /// Treats all failures as restored, as after a restart of defib, because the observations were discarded.
-    pub(crate) fn mark_failures_as_restored(&mut self) {
-        self.restored.append(&mut self.failed);
+    pub(crate) fn treat_failures_as_from_journal(&mut self) {
+        self.unconfirmed_restored_failures.append(&mut self.open_findings_by_failed_playbook);
     }
 
     /// Records a failed verification and returns the findings left open.
-    pub(crate) fn record_failure(&mut self, playbook: &Playbook, node: &NodeName) -> UnresolvedFindings {
+    pub(crate) fn record_failure(&mut self, playbook: &Playbook, node: &NodeName) -> FindingsLeftOpenByPlaybook {
         self.record_unresolved(playbook, node, playbook.verification.finding_keys(node).collect())
     }
 
     /// Records that a read-only playbook has run and returns the finding that triggered it.
-    pub(crate) fn record_read_only_run(&mut self, playbook: &Playbook, node: &NodeName) -> UnresolvedFindings {
+    pub(crate) fn record_read_only_run(&mut self, playbook: &Playbook, node: &NodeName) -> FindingsLeftOpenByPlaybook {
         self.record_unresolved(playbook, node, BTreeSet::from([playbook.trigger.rule.finding_key(node)]))
     }
 
@@ -65,34 +65,36 @@ impl EscalationTracker {
         playbook: &Playbook,
         node: &NodeName,
         findings: BTreeSet<FindingKey>,
-    ) -> UnresolvedFindings {
-        self.failed.insert((playbook.name.clone(), node.clone()), findings.clone());
-        UnresolvedFindings { playbook: playbook.name.clone(), node: node.clone(), findings }
+    ) -> FindingsLeftOpenByPlaybook {
+        self.open_findings_by_failed_playbook.insert((playbook.name.clone(), node.clone()), findings.clone());
+        FindingsLeftOpenByPlaybook { playbook: playbook.name.clone(), node: node.clone(), findings }
     }
 
     /// Drops the entries whose findings have closed. A restored entry is also kept while `may_be_active` holds for one
     /// of its findings, because this process may not have observed it yet.
-    pub(crate) fn retain_open_failures(
+    pub(crate) fn retain_unresolved_runs(
         &mut self,
         is_open: impl Fn(&FindingKey) -> bool,
         may_be_active: impl Fn(&FindingKey) -> bool,
     ) {
-        self.restored.retain(|key, findings| {
+        self.unconfirmed_restored_failures.retain(|key, findings| {
             let is_seen_open = findings.iter().any(&is_open);
             if is_seen_open {
-                self.failed.entry(key.clone()).or_insert_with(|| findings.clone());
+                self.open_findings_by_failed_playbook.entry(key.clone()).or_insert_with(|| findings.clone());
             }
             !is_seen_open && findings.iter().any(&may_be_active)
         });
-        self.failed.retain(|_, findings| findings.iter().any(&is_open));
+        self.open_findings_by_failed_playbook.retain(|_, findings| findings.iter().any(&is_open));
     }
 
     /// Acknowledges an escalation on a node. Returns `false` if none of its levels had failed there.
     pub(crate) fn acknowledge(&mut self, playbook: &Playbook, node: &NodeName) -> bool {
-        let count = |escalations: &EscalationTracker| escalations.failed.len() + escalations.restored.len();
+        let count = |escalations: &EscalationTracker| {
+            escalations.open_findings_by_failed_playbook.len() + escalations.unconfirmed_restored_failures.len()
+        };
         let before = count(self);
         let trigger = playbook.trigger.rule.finding_key(node);
-        for entries in [&mut self.failed, &mut self.restored] {
+        for entries in [&mut self.open_findings_by_failed_playbook, &mut self.unconfirmed_restored_failures] {
             entries.retain(|(_, target_node), findings| target_node != node || !findings.contains(&trigger));
         }
         count(self) < before
@@ -107,16 +109,16 @@ impl EscalationTracker {
         node: &NodeName,
         is_allowed: impl Fn(&str) -> bool,
     ) -> EscalationPosition {
-        let failed = |name: &str| self.failed.contains_key(&(name.to_owned(), node.clone()));
+        let failed = |name: &str| self.open_findings_by_failed_playbook.contains_key(&(name.to_owned(), node.clone()));
         let name = playbook.name.as_str();
         let predecessors: Vec<&Arc<Playbook>> =
             playbooks.iter().filter(|candidate| candidate.next_playbook_on_failure.as_deref() == Some(name)).collect();
         if let Some(previous) = predecessors.first()
             && !predecessors.iter().any(|candidate| failed(&candidate.name))
         {
-            return EscalationPosition::NotReached(Blocker::not_triggered(
+            return EscalationPosition::PredecessorHasNotFailed(Blocker::not_triggered(
                 reason!("this playbook runs only after {lower} has failed on {node}", lower = previous.name, node),
-                UnblockCondition::NodeStateChange,
+                UnblockCondition::TargetNodeStateChange,
             ));
         }
         if !failed(name) {
@@ -127,7 +129,7 @@ impl EscalationTracker {
             let reason = reason!("the logs from {node} have already been saved", node);
             return EscalationPosition::AlreadyRun(Blocker::not_triggered(
                 reason,
-                UnblockCondition::FindingCloses(finding),
+                UnblockCondition::WhenFindingResolves(finding),
             ));
         }
         let exhausted = || {
@@ -146,7 +148,7 @@ impl EscalationTracker {
             Some(next) if failed(next) => exhausted(),
             Some(next) => EscalationPosition::AlreadyRun(Blocker::not_triggered(
                 reason!("{name} did not fix the problem on {node}; the next playbook is {next}", name, node, next),
-                UnblockCondition::NodeStateChange,
+                UnblockCondition::TargetNodeStateChange,
             )),
             None if !predecessors.is_empty() => exhausted(),
             None => EscalationPosition::Eligible,

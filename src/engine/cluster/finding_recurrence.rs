@@ -20,10 +20,10 @@ pub(crate) struct RecentRepairs(Vec<RecentRepair>);
 
 #[derive(Debug)]
 struct RecentRepair {
-    run: String,
+    run_id: String,
     playbook: Arc<Playbook>,
     node: NodeName,
-    at: MonotonicTime,
+    run_ended_at: MonotonicTime,
 }
 
 /// A repair that did not last.
@@ -44,12 +44,17 @@ impl RecentRepairs {
         node: &NodeName,
         now: MonotonicTime,
     ) {
-        self.0.push(RecentRepair { run: run.to_owned(), playbook: Arc::clone(playbook), node: node.clone(), at: now });
+        self.0.push(RecentRepair {
+            run_id: run.to_owned(),
+            playbook: Arc::clone(playbook),
+            node: node.clone(),
+            run_ended_at: now,
+        });
     }
 
     /// Forgets the repairs on nodes that are being taken down on purpose, where a failure says nothing about the
     /// repair.
-    pub(crate) fn forget_nodes(&mut self, taken_down: impl Fn(&NodeName) -> bool) {
+    pub(crate) fn forget_repairs_on_nodes(&mut self, taken_down: impl Fn(&NodeName) -> bool) {
         self.0.retain(|repair| !taken_down(&repair.node));
     }
 
@@ -61,7 +66,7 @@ impl RecentRepairs {
     ) -> Option<(&str, FindingKey)> {
         for repair in self.0.iter().filter(|repair| repair.playbook.name == playbook) {
             if let Some(finding) = repair.playbook.verification.finding_keys(&repair.node).find(&may_be_active) {
-                return Some((repair.run.as_str(), finding));
+                return Some((repair.run_id.as_str(), finding));
             }
         }
         None
@@ -73,16 +78,16 @@ impl RecentRepairs {
         open_since: impl Fn(&FindingKey) -> Option<MonotonicTime>,
         now: MonotonicTime,
     ) -> Vec<Recurrence> {
-        self.0.retain(|repair| now.duration_since(repair.at) <= RECURRENCE_WINDOW);
+        self.0.retain(|repair| now.duration_since(repair.run_ended_at) <= RECURRENCE_WINDOW);
         let mut recurrences = Vec::new();
         self.0.retain(|repair| {
             let recurred =
                 repair.playbook.verification.finding_keys(&repair.node).find(|key| open_since(key).is_some());
             let Some(finding) = recurred else { return true };
             recurrences.push(Recurrence {
-                run_id: repair.run.clone(),
+                run_id: repair.run_id.clone(),
                 finding,
-                time_after_run: now.duration_since(repair.at),
+                time_after_run: now.duration_since(repair.run_ended_at),
             });
             false
         });

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use crate::interface::record::{JournalBatch, JournalRecord, StepId, StepOutcome};
+use crate::interface::record::{JournalBatch, JournalRecord, PlaybookStepId, StepOutcome};
 use crate::observation::ClusterId;
-use crate::safety::regression::Regression;
+use crate::safety::post_repair_regression::PostRepairRegression;
 use crate::time::{MonotonicTime, UnixMs};
 
 /// The journal counts as unresponsive if it does not acknowledge a batch within this time.
@@ -16,11 +16,11 @@ const JOURNAL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct JournalOutbox {
     /// Records from events, for the next batch.
     pub(super) pending_records: Vec<JournalRecord>,
-    pub(super) pending_step_outcomes: Vec<(StepId, StepOutcome)>,
+    pub(super) pending_step_outcomes: Vec<(PlaybookStepId, StepOutcome)>,
     /// The ID of the last batch sent.
-    last_batch: u64,
+    last_sent_batch_id: u64,
     /// The batch that records a harm, until it is durable.
-    harm_batch: Option<u64>,
+    pending_regression_batch_id: Option<u64>,
     /// Since when a batch has been waiting for acknowledgement.
     unacked_since: Option<MonotonicTime>,
     /// The journal rejected the last batch or did not respond.
@@ -37,7 +37,7 @@ impl JournalOutbox {
         let outcomes = std::mem::take(&mut self.pending_step_outcomes);
         let records = std::mem::take(&mut self.pending_records);
         JournalBatch {
-            id: self.last_batch + 1,
+            id: self.last_sent_batch_id + 1,
             cluster,
             timestamp: at,
             step_outcomes: outcomes,
@@ -51,9 +51,9 @@ impl JournalOutbox {
         if batch.is_empty() {
             return None;
         }
-        self.last_batch = batch.id;
-        if batch.records.iter().any(|record| matches!(record, JournalRecord::HarmfulRepair(_))) {
-            self.harm_batch = Some(batch.id);
+        self.last_sent_batch_id = batch.id;
+        if batch.records.iter().any(|record| matches!(record, JournalRecord::PostStepRegression(_))) {
+            self.pending_regression_batch_id = Some(batch.id);
         }
         self.unacked_since.get_or_insert(now);
         Some(batch)
@@ -64,24 +64,24 @@ impl JournalOutbox {
         &mut self,
         batch: u64,
         is_durable: bool,
-        harm: Option<&Regression>,
+        unacknowledged_regression: Option<&PostRepairRegression>,
         now: MonotonicTime,
     ) {
         self.is_failing = !is_durable;
         if is_durable
-            && let Some(harm_batch) = self.harm_batch
+            && let Some(harm_batch) = self.pending_regression_batch_id
             && harm_batch <= batch
         {
-            self.harm_batch = None;
+            self.pending_regression_batch_id = None;
             if harm_batch < batch
-                && let Some(harm) = harm
+                && let Some(unacknowledged_regression) = unacknowledged_regression
             {
                 // The journal rejected the batch with the harm. Record it again, because the next process must know
                 // about it.
-                self.pending_records.push(JournalRecord::HarmfulRepair(harm.clone()));
+                self.pending_records.push(JournalRecord::PostStepRegression(unacknowledged_regression.clone()));
             }
         }
-        self.unacked_since = if batch < self.last_batch { Some(now) } else { None };
+        self.unacked_since = if batch < self.last_sent_batch_id { Some(now) } else { None };
     }
 
     /// Returns whether an acknowledgement is overdue. If so, the journal counts as failing until it responds.

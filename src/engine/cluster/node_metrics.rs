@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::diagnosis::apiserver::oom_killed;
 use crate::diagnosis::host::template_values;
-use crate::diagnosis::host::vm_unprioritised::has_cpu_priority;
+use crate::diagnosis::host::vm_lacks_cpu_priority::has_cpu_priority;
 use crate::diagnosis::placeholders::PlaceholderValues;
 use crate::diagnosis::{self, memory};
 use crate::finding::FindingKey;
@@ -31,7 +31,7 @@ pub(crate) fn next_step_placeholders(
     };
     let (vm, neighbour) = if rule.needs_vm_ids() { vm_ids(view, node) } else { (None, None) };
     let mut values = template_values(view, node);
-    values.retain(|name, _| rule.next_steps.iter().any(|step| step.contains(&format!("{{{name}}}"))));
+    values.retain(|name, _| rule.troubleshooting_steps.iter().any(|step| step.contains(&format!("{{{name}}}"))));
     (vm, neighbour, values)
 }
 
@@ -43,7 +43,7 @@ fn template_values(view: &ClusterView<'_>, node: &NodeName) -> PlaceholderValues
 
 /// Returns the ID of the node's VM and that of the guest that uses the most CPU on the same host.
 fn vm_ids(view: &ClusterView<'_>, node: &NodeName) -> (Option<u64>, Option<u64>) {
-    (view.store.vm_ids.get(node).copied(), template_values::noisy_neighbour(view, node).map(|guest| guest.id))
+    (view.observations.vm_ids.get(node).copied(), template_values::noisy_neighbour(view, node).map(|guest| guest.id))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "sizes far below 2^53 bytes, shown rounded")]
@@ -63,7 +63,7 @@ fn node_metrics(view: &ClusterView<'_>, node: &NodeName) -> NodeMetrics {
         commit_p50: window.and_then(|window| window.backend_commit_quantile(0.5)),
         peer_round_trip_p99: window.and_then(|window| window.peer_round_trip_quantile(0.99)),
         recent_election_count: status
-            .map(|_| view.store.sample_windows.election_count_since(view.now - ETCD_ELECTION_WINDOW)),
+            .map(|_| view.observations.sample_windows.election_count_since(view.now - ETCD_ELECTION_WINDOW)),
         db_size_bytes: status
             .map(|status| status.db_size_bytes as f64)
             .or(metrics.and_then(|metrics| metrics.db_size_bytes)),
@@ -78,7 +78,10 @@ fn node_metrics(view: &ClusterView<'_>, node: &NodeName) -> NodeMetrics {
         vm_id,
         has_cpu_priority: view.node_probe_data::<VirtualMachine>(node).is_ok_and(has_cpu_priority),
         busiest_guest_id,
-        defib_location: view.node_probe_data::<HypervisorHost>(node).ok().and_then(|host| host.defib_location.clone()),
-        placeholder_values: template_values(view, node),
+        defib_location_on_host: view
+            .node_probe_data::<HypervisorHost>(node)
+            .ok()
+            .and_then(|host| host.defib_location_on_host.clone()),
+        next_step_placeholder_values: template_values(view, node),
     }
 }

@@ -16,12 +16,14 @@ pub(crate) fn is_significant_change(previous: Option<&Observation>, current: &Ob
         return true;
     }
     match (&previous.outcome, &current.outcome) {
-        (ProbeOutcome::Healthy(previous), ProbeOutcome::Healthy(current)) => facts_differ(previous, current),
+        (ProbeOutcome::Healthy(previous), ProbeOutcome::Healthy(current)) => {
+            probe_data_differs_significantly(previous, current)
+        }
         (previous, current) => previous != current,
     }
 }
 
-fn facts_differ(previous: &ProbeData, current: &ProbeData) -> bool {
+fn probe_data_differs_significantly(previous: &ProbeData, current: &ProbeData) -> bool {
     match (previous, current) {
         (ProbeData::EtcdRead { .. }, ProbeData::EtcdRead { .. })
         | (ProbeData::EtcdMetrics(_), ProbeData::EtcdMetrics(_))
@@ -43,7 +45,7 @@ fn facts_differ(previous: &ProbeData, current: &ProbeData) -> bool {
                 || a.certificate_sha256 != b.certificate_sha256
         }
         (ProbeData::KubeletLog(a), ProbeData::KubeletLog(b)) => {
-            let length = |log: &KubeletLog| log.back_off.as_ref().map(|back_off| back_off.wait_duration);
+            let length = |log: &KubeletLog| log.apiserver_back_off.as_ref().map(|back_off| back_off.wait_duration);
             let problem = |log: &KubeletLog| log.pod_start_failure.as_ref().map(|problem| problem.kind);
             let exit_cause = |log: &KubeletLog| log.last_container_exit.as_ref().map(|exit| exit.cause);
             length(a) != length(b) || problem(a) != problem(b) || exit_cause(a) != exit_cause(b)
@@ -72,7 +74,7 @@ mod tests {
 
     use super::*;
     use crate::observation::{
-        ApiserverStatus, EtcdStatus, ProbeFailure, ProbeKind, ProbePath, ProbeTarget, UnknownCause,
+        ApiserverStatus, EtcdStatus, ProbeAccessRoute, ProbeFailure, ProbeKind, ProbeTarget, UnknownStateCause,
     };
     use crate::time::MonotonicTime;
 
@@ -80,7 +82,7 @@ mod tests {
         let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
         Observation {
             target,
-            path: ProbePath::NodeAddress,
+            path: ProbeAccessRoute::NodeAddress,
             kind,
             sent_at: MonotonicTime(at_ms),
             finished_at: MonotonicTime(at_ms),
@@ -116,7 +118,7 @@ mod tests {
         ));
         assert!(is_significant_change(
             Some(&refused),
-            &outcome(2_000, kind, ProbeOutcome::Unknown(UnknownCause::Unauthorized(String::new())))
+            &outcome(2_000, kind, ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(String::new())))
         ));
     }
 

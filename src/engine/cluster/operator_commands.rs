@@ -7,17 +7,17 @@ use super::active_run::ActiveRun;
 use super::circuit_breaker::CircuitBreaker;
 use super::escalation::EscalationTracker;
 use super::{ClusterEngine, PollContext, RestoredClusterState};
-use crate::action::ActionClass;
+use crate::action::ActionRiskLevel;
 use crate::interface::command::{
-    CommandReply, MAX_OPERATOR_TEXT_BYTES, OperatorAction, OperatorCommand, OperatorRequest, RecoveryPreview,
+    CommandReply, MAX_OPERATOR_TEXT_BYTES, ManualRunOptions, OperatorCommand, OperatorCommandPayload, RecoveryPreview,
     RecoveryRequest,
 };
 use crate::interface::event::PollOutput;
 use crate::interface::record::{JournalRecord, RecordedCommand};
 use crate::observation::NodeName;
+use crate::safety::action_ledger::TimestampedRow;
 use crate::safety::blocker::UnblockCondition;
-use crate::safety::ledger::TimestampedRow;
-use crate::safety::maintenance::ActiveMaintenanceWindows;
+use crate::safety::maintenance_window::ActiveMaintenanceWindows;
 use crate::safety::pause::{ClusterPause, MAX_PAUSE_DURATION, PauseKind};
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
@@ -98,7 +98,7 @@ impl CommandQueue {
         if let Some((pause, applied_at)) = &self.file_pause
             && is_later(*applied_at)
         {
-            pauses.push((pause, UnblockCondition::OperatorChange));
+            pauses.push((pause, UnblockCondition::OperatorIntervention));
         }
         for (pause, began, unblock_condition) in self.windows.iter_as_pauses() {
             if is_later(began) {
@@ -122,7 +122,7 @@ impl CommandQueue {
             reason: sanitize_text(&reason),
             started_at: since,
             expires_at: None,
-            min_blocked_class: ActionClass::ReadOnly,
+            min_blocked_action_class: ActionRiskLevel::ReadOnly,
         };
         self.file_pause = Some((pause, applied_at));
     }
@@ -165,7 +165,7 @@ impl ClusterEngine {
             self.past_runs.action_ledger.record_pause();
         }
         self.past_runs.circuit_breaker = CircuitBreaker::from_saved_regression(seed.unacknowledged_regression);
-        self.past_runs.escalations = EscalationTracker::from_saved_failures(seed.unresolved_findings);
+        self.past_runs.escalations = EscalationTracker::from_unresolved_findings(seed.unresolved_findings);
         self.run_state.last_run_number = self.run_state.last_run_number.max(seed.last_run_number);
         self.incidents.inherit_from_renamed_cluster(seed.last_incident_number, seed.open_incidents);
     }
@@ -183,13 +183,14 @@ impl ClusterEngine {
             let OperatorCommand { request_id: id, requested_by: by, action: request } = command;
             let by = sanitize_text(&by);
             let result = match request {
-                OperatorAction::Pause { reason, duration, cluster } => {
+                OperatorCommandPayload::Pause { reason, duration, cluster } => {
                     self.pause(&by, &reason, duration, cluster.is_none(), poll)
                 }
-                OperatorAction::Resume { .. } => self.resume(),
-                OperatorAction::Ack { playbook, node, .. } => self.ack(playbook, node, now),
-                request
-                @ (OperatorAction::Preview(_) | OperatorAction::Recover(_) | OperatorAction::Approve { .. }) => {
+                OperatorCommandPayload::Resume { .. } => self.resume(),
+                OperatorCommandPayload::AckPlaybookFailures { playbook, node, .. } => self.ack(playbook, node, now),
+                request @ (OperatorCommandPayload::Preview(_)
+                | OperatorCommandPayload::Recover(_)
+                | OperatorCommandPayload::Approve { .. }) => {
                     deferred.push(OperatorCommand { request_id: id, requested_by: by, action: request });
                     continue;
                 }
@@ -241,7 +242,7 @@ impl ClusterEngine {
             reason: reason.clone(),
             started_at: poll.journal_batch.timestamp,
             expires_at: Some(until),
-            min_blocked_class: ActionClass::ReadOnly,
+            min_blocked_action_class: ActionRiskLevel::ReadOnly,
         };
         self.operator_commands.paused =
             Some(CommandPause { pause, ends_at: now.monotonic + duration, applied_at: now.monotonic });
@@ -285,7 +286,7 @@ impl ClusterEngine {
         let ineffective =
             self.past_runs.action_ledger.ineffective_run_backoff(&self.id, &NodeName::new(), &playbook, None, now);
         let needs_ack = ineffective.is_some_and(|(run, _)| run.node == node);
-        let is_exhausted = self.past_runs.action_ledger.is_playbook_exhausted(&self.id, &node, &playbook, now);
+        let is_exhausted = self.past_runs.action_ledger.has_too_many_ineffective_runs(&self.id, &node, &playbook, now);
         if !is_exhausted && !had_escalated && !had_harm && !needs_ack {
             return Err(CommandReply::NothingToDo(format!("there is nothing to acknowledge for {playbook} on {node}")));
         }
@@ -302,24 +303,26 @@ impl ClusterEngine {
     pub(super) fn handle_recovery_commands(&mut self, commands: Vec<OperatorCommand>, poll: &mut PollContext) {
         for OperatorCommand { request_id: id, requested_by: by, action: kind } in commands {
             let (request, execute) = match kind {
-                OperatorAction::Preview(request) => (request, false),
-                OperatorAction::Recover(request) => (request, true),
-                OperatorAction::Approve { run_id: run, .. } => {
+                OperatorCommandPayload::Preview(request) => (request, false),
+                OperatorCommandPayload::Recover(request) => (request, true),
+                OperatorCommandPayload::Approve { run_id: run, .. } => {
                     if let Some(reply) = self.approve_proposal(id, &run, by, poll) {
                         self.operator_commands.replies.push((id, reply));
                     }
                     continue;
                 }
-                OperatorAction::Pause { .. } | OperatorAction::Resume { .. } | OperatorAction::Ack { .. } => continue,
+                OperatorCommandPayload::Pause { .. }
+                | OperatorCommandPayload::Resume { .. }
+                | OperatorCommandPayload::AckPlaybookFailures { .. } => continue,
             };
-            let RecoveryRequest { skip_wait: waive_for, ignore_limits: pass_limits, .. } = request;
+            let RecoveryRequest { skip_trigger_wait, ignore_limits, .. } = request;
             let is_explicit = request.playbook.is_some() && request.node.is_some();
-            let operator = OperatorRequest {
+            let operator = ManualRunOptions {
                 requested_by: by,
                 requested_at: poll.now.monotonic,
-                skip_wait: waive_for,
-                ignore_limits: pass_limits,
-                names_playbook_and_node: is_explicit,
+                skip_trigger_wait,
+                ignore_limits,
+                specifies_playbook_and_node: is_explicit,
             };
             if let Some(reply) = self.request(id, &request, execute, operator, poll) {
                 self.operator_commands.replies.push((id, reply));
@@ -333,7 +336,7 @@ impl ClusterEngine {
         id: u64,
         request: &RecoveryRequest,
         execute: bool,
-        operator: OperatorRequest,
+        operator: ManualRunOptions,
         poll: &mut PollContext,
     ) -> Option<CommandReply> {
         if let Some(refusal) = self.refuse_unknown_names(request) {
@@ -366,7 +369,7 @@ impl ClusterEngine {
             },
         };
         let chosen = match chosen {
-            Some(candidate) if candidate.plan.would_run() => candidate,
+            Some(candidate) if candidate.plan.has_no_blockers() => candidate,
             _ => {
                 let is_triggered = candidates.iter().any(|candidate| candidate.plan.trigger_finding.is_some());
                 return Some(if is_triggered {
@@ -383,7 +386,7 @@ impl ClusterEngine {
             run_id: run.clone(),
             playbook: chosen.plan.playbook.clone(),
             node: chosen.plan.node.clone(),
-            skip_wait: request.skip_wait,
+            skip_trigger_wait: request.skip_trigger_wait,
             ignore_limits: request.ignore_limits,
         };
         poll.journal_batch.records.push(JournalRecord::OperatorCommand { operator: by, command: recorded });

@@ -12,7 +12,7 @@ const RETENTION: Duration = Duration::from_secs(3_600);
 pub(super) struct OutageTracker {
     newest: Option<OutagePeriod>,
     /// When the last outage ended, or defib was last cut off. No later outage began before that.
-    boundary: Option<(UnixMs, MonotonicTime)>,
+    earliest_next_outage_start: Option<(UnixMs, MonotonicTime)>,
 }
 
 impl OutageTracker {
@@ -23,24 +23,29 @@ impl OutageTracker {
             Some(outage) if outage.ended_at.is_none() => Some(outage),
             _ => None,
         };
-        match (status.outage_evidence_since(), ongoing) {
+        match (status.outage_observed_since(), ongoing) {
             // The start is fixed here: the findings that make up an outage change while it lasts.
             (Some(since), None) => {
-                let began = self.boundary.map_or(since, |(boundary, _)| since.max(boundary)).min(now.wall);
+                let began =
+                    self.earliest_next_outage_start.map_or(since, |(boundary, _)| since.max(boundary)).min(now.wall);
                 self.newest = Some(OutagePeriod { started_at: began, ended_at: None });
             }
             // What defib observed just before it noticed being cut off was not an outage.
-            (None, _) if status.is_defib_isolated => {
+            (None, _) if status.is_own_network_down => {
                 if ongoing.is_some() {
                     self.newest = None;
                 }
-                self.boundary = Some((now.wall, now.monotonic));
+                self.earliest_next_outage_start = Some((now.wall, now.monotonic));
             }
             (None, Some(outage)) => {
                 self.newest = Some(OutagePeriod { ended_at: Some(now.wall), ..outage });
-                self.boundary = Some((now.wall, now.monotonic));
+                self.earliest_next_outage_start = Some((now.wall, now.monotonic));
             }
-            (None, None) if self.boundary.is_some_and(|(_, at)| now.monotonic.duration_since(at) > RETENTION) => {
+            (None, None)
+                if self
+                    .earliest_next_outage_start
+                    .is_some_and(|(_, at)| now.monotonic.duration_since(at) > RETENTION) =>
+            {
                 self.newest = None
             }
             _ => {}

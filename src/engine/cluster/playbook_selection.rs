@@ -5,21 +5,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::active_run::{ActiveRun, RunPhase};
-use super::diagnose::SHARED_FAULT_WINDOW;
+use super::diagnose::MAJORITY_FAULT_ONSET_WINDOW;
 use super::escalation::EscalationPosition;
 use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext};
-use crate::diagnosis::vip::on_sick_node;
+use crate::diagnosis::vip::holder_apiserver_not_ready;
 use crate::finding::{FindingKey, FindingSubject};
-use crate::interface::command::{OperatorRequest, RecoveryPlan, RecoveryRequest};
+use crate::interface::command::{ManualRunOptions, RecoveryPlan, RecoveryRequest};
 use crate::interface::record::JournalRecord;
 use crate::interface::settings::OperatingMode;
-use crate::observation::{NodeName, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget};
+use crate::observation::{NodeName, ProbeAccessRoute, ProbeKind, ProbeOutcome, ProbeTarget};
 use crate::playbook::{Playbook, finish_interrupted_restart};
 use crate::reason::reason;
-use crate::safety::blocker::{BUDGET_GUARD, Blocker, CheckResults, TRIGGER_CHECK_NAME, UnblockCondition};
-use crate::safety_check::action_budget::budget_request;
-use crate::safety_check::curable_fault::correlated_faults::FAULT_CORRELATION_WINDOW;
+use crate::safety::blocker::{
+    Blocker, RATE_LIMIT_CHECK_NAME, SafetyCheckResults, TRIGGER_FINDING_CHECK_NAME, UnblockCondition,
+};
+use crate::safety_check::no_unfixable_fault::correlated_faults::FAULT_CORRELATION_WINDOW;
+use crate::safety_check::within_rate_limits::budget_request;
 use crate::safety_check::{OtherActiveRun, SafetyCheckContext};
 use crate::state::view::ClusterView;
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
@@ -31,7 +33,7 @@ const EXPEDITE_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) struct PlaybookEvaluation {
     pub(super) playbook: Arc<Playbook>,
     pub(super) node: NodeName,
-    pub(super) check_results: CheckResults,
+    pub(super) check_results: SafetyCheckResults,
     pub(super) required_probes: Vec<(ProbeTarget, ProbeKind)>,
 }
 
@@ -51,7 +53,7 @@ impl ClusterEngine {
         let is_running = |playbook: &Playbook| {
             self.run_state.active_run.as_ref().is_some_and(|run| run.playbook.name == playbook.name)
         };
-        let repairs = self.completion_playbooks(now);
+        let repairs = self.interrupted_restart_playbooks(now);
         for playbook in repairs.iter().chain(self.action_policy.playbooks.iter()) {
             if playbook.is_manual_only() && !is_running(playbook) {
                 continue;
@@ -74,7 +76,7 @@ impl ClusterEngine {
                     self.evaluate_playbook(view, playbook, &run.target_node, run.operator_request.as_ref(), now);
                 let reason = reason!("the finding that triggered the run is resolved");
                 evaluation.check_results.blockers =
-                    vec![Blocker::not_triggered(reason, UnblockCondition::NodeStateChange)];
+                    vec![Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange)];
                 evaluations.push(evaluation);
             }
         }
@@ -100,8 +102,8 @@ impl ClusterEngine {
         for node in nodes {
             let current_run = self.current_run_of(playbook, node);
             let operator = current_run.and_then(|run| run.operator_request.as_ref());
-            let turn_blocker = match self.escalation_turn(playbook, node) {
-                EscalationPosition::NotReached(_) if current_run.is_none() => continue,
+            let turn_blocker = match self.escalation_position(playbook, node) {
+                EscalationPosition::PredecessorHasNotFailed(_) if current_run.is_none() => continue,
                 EscalationPosition::AlreadyRun(blocker) if current_run.is_none() => Some(blocker),
                 _ => None,
             };
@@ -127,7 +129,7 @@ impl ClusterEngine {
     }
 
     /// Returns the playbooks that complete defib's own interrupted restarts, including the one in progress.
-    fn completion_playbooks(&self, now: ClockReading) -> Vec<Arc<Playbook>> {
+    fn interrupted_restart_playbooks(&self, now: ClockReading) -> Vec<Arc<Playbook>> {
         let mut playbooks = Vec::new();
         let mut completing_run: Option<&str> = None;
         if let Some(run) = &self.run_state.active_run
@@ -147,7 +149,7 @@ impl ClusterEngine {
     }
 
     /// Whether it is the playbook's turn in its escalation.
-    fn escalation_turn(&self, playbook: &Playbook, node: &NodeName) -> EscalationPosition {
+    fn escalation_position(&self, playbook: &Playbook, node: &NodeName) -> EscalationPosition {
         self.past_runs.escalations.playbook_position(&self.action_policy.playbooks, playbook, node, |name| {
             self.settings.allowed_playbooks.contains(name)
         })
@@ -158,7 +160,7 @@ impl ClusterEngine {
         view: ClusterView<'_>,
         playbook: &Arc<Playbook>,
         node: &NodeName,
-        operator: Option<&OperatorRequest>,
+        operator: Option<&ManualRunOptions>,
         now: ClockReading,
     ) -> PlaybookEvaluation {
         let other_run = match &self.run_state.active_run {
@@ -175,25 +177,26 @@ impl ClusterEngine {
             view,
             playbook,
             target_node: node,
-            nodes_with_same_finding: &similar_nodes,
+            peers_with_simultaneous_finding: &similar_nodes,
             enabled_guards: self.action_policy.guards,
-            action_ledger: &self.past_runs.action_ledger,
+            run_history: &self.past_runs.action_ledger,
             operating_mode: self.action_policy.mode,
             operator_request: operator,
             active_pauses: &pauses,
             is_journal_available: self.journal_outbox.is_journal_available(),
-            unacknowledged_regression: self.past_runs.circuit_breaker.unacknowledged_regression(),
+            unacknowledged_harmful_repair: self.past_runs.circuit_breaker.unacknowledged_regression(),
             other_active_run: other_run,
             now,
-            duration_argument: Duration::ZERO,
+            check_duration_argument: Duration::ZERO,
             required_probes: &[],
         };
         let mut probes = ctx.collect_required_probes();
         let mut results = SafetyCheckContext { required_probes: &probes, ..ctx }.evaluate_all_checks();
-        if self.current_run_of(playbook, node).is_some_and(ActiveRun::has_reservation) {
+        if self.current_run_of(playbook, node).is_some_and(ActiveRun::has_reserved_rate_limit) {
             // A run is not blocked by its own reservation, but it is by an unresponsive journal.
             results.blockers.retain(|blocker| {
-                blocker.check_name != BUDGET_GUARD || blocker.unblock_condition == UnblockCondition::JournalWritable
+                blocker.check_name != RATE_LIMIT_CHECK_NAME
+                    || blocker.unblock_condition == UnblockCondition::JournalWritable
             });
         }
         probes.retain(|(_, kind)| self.settings.enabled_probes.contains(kind));
@@ -205,7 +208,7 @@ impl ClusterEngine {
         }
     }
 
-    /// See [`SafetyCheckContext::nodes_with_same_finding`].
+    /// See [`SafetyCheckContext::peers_with_simultaneous_finding`].
     fn nodes_with_same_finding(&self, playbook: &Playbook, node: &NodeName) -> Vec<NodeName> {
         let began = |node: &NodeName| {
             let key = playbook.trigger.rule.finding_key(node);
@@ -222,7 +225,7 @@ impl ClusterEngine {
             }
             began(peer).map(|at| at.duration_since(node_start).max(node_start.duration_since(at)))
         };
-        let peers = self.nodes_with_onset_within(SHARED_FAULT_WINDOW, peer_offset).nodes;
+        let peers = self.nodes_with_onset_within(MAJORITY_FAULT_ONSET_WINDOW, peer_offset).nodes;
         if self.is_node_majority(peers.len() + 1) {
             return peers;
         }
@@ -235,22 +238,23 @@ impl ClusterEngine {
         playbook: &Playbook,
         tracked: &TrackedFinding,
         since: MonotonicTime,
-        operator: Option<&OperatorRequest>,
+        operator: Option<&ManualRunOptions>,
         now: ClockReading,
     ) -> Option<Blocker> {
         let name = playbook.trigger.rule.name;
-        let required = playbook.trigger.min_open_duration;
+        let required = playbook.trigger.min_finding_open_duration;
         if let Some(cause) = &tracked.last_unknown_reason {
             let reason =
                 reason!("defib cannot tell whether {finding} is still active ({why})", finding = name, why = cause);
-            return Some(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange));
+            return Some(Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange));
         }
         let open_for = now.monotonic.duration_since(since);
-        let has_waited = name == on_sick_node::RULE.name && self.past_runs.unhealthy_vip_since == Some(since);
+        let has_waited = name == holder_apiserver_not_ready::RULE.name
+            && self.past_runs.partly_repaired_vip_fault_since == Some(since);
         if open_for >= required
             || has_waited
             || self.action_policy.is_one_shot_check
-            || operator.is_some_and(|operator| operator.skip_wait)
+            || operator.is_some_and(|operator| operator.skip_trigger_wait)
         {
             return None;
         }
@@ -265,7 +269,7 @@ impl ClusterEngine {
 
     /// Blocks an otherwise unblocked playbook whose open finding is currently clear: it either closes soon or is raised
     /// again.
-    fn block_if_clearing(&self, results: &mut CheckResults, tracked: &TrackedFinding, now: ClockReading) {
+    fn block_if_clearing(&self, results: &mut SafetyCheckResults, tracked: &TrackedFinding, now: ClockReading) {
         if !results.blockers.is_empty() {
             return;
         }
@@ -278,11 +282,11 @@ impl ClusterEngine {
             finding,
             left = remaining
         );
-        results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange));
+        results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange));
     }
 
     /// Blocks while a recent repair by the same playbook may still recur, before it is tried elsewhere.
-    fn block_if_repair_unconfirmed(&self, results: &mut CheckResults, playbook: &Playbook) {
+    fn block_if_repair_unconfirmed(&self, results: &mut SafetyCheckResults, playbook: &Playbook) {
         if !results.blockers.is_empty() {
             return;
         }
@@ -293,7 +297,7 @@ impl ClusterEngine {
         {
             let finding = finding.to_string();
             let reason = reason!("it is too early to tell whether {run} fixed {finding}", run, finding);
-            results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange));
+            results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange));
         }
     }
 
@@ -305,7 +309,7 @@ impl ClusterEngine {
             // A playbook whose trigger is not met yet does not count as blocked: a blocker begins when the playbook
             // would have run.
             let is_triggered = !evaluation.check_results.blockers.iter().any(|blocker| {
-                blocker.check_name == TRIGGER_CHECK_NAME
+                blocker.check_name == TRIGGER_FINDING_CHECK_NAME
                     && matches!(blocker.unblock_condition, UnblockCondition::AtTime(_))
             });
             if !is_triggered || is_running {
@@ -354,12 +358,12 @@ impl ClusterEngine {
                 .check_results
                 .blockers
                 .iter()
-                .all(|blocker| matches!(blocker.unblock_condition, UnblockCondition::FreshProbe(_)))
+                .all(|blocker| matches!(blocker.unblock_condition, UnblockCondition::ProbeReturnsResult(_)))
         };
         let mut probes = BTreeMap::new();
         for evaluation in evaluations.iter().filter(lacks_only_results) {
             for request in &evaluation.required_probes {
-                if let Some(finished_at) = self.outdated_timeout(request, now) {
+                if let Some(finished_at) = self.superseded_probe_timeout_at(request, now) {
                     probes.insert(request.clone(), finished_at);
                 }
             }
@@ -368,7 +372,11 @@ impl ClusterEngine {
     }
 
     /// Returns when this probe timed out, if the target has responded since and the probe may be repeated now.
-    fn outdated_timeout(&self, request: &(ProbeTarget, ProbeKind), now: MonotonicTime) -> Option<MonotonicTime> {
+    fn superseded_probe_timeout_at(
+        &self,
+        request: &(ProbeTarget, ProbeKind),
+        now: MonotonicTime,
+    ) -> Option<MonotonicTime> {
         let (target, kind) = request;
         let latest = self.observation_state.store.latest_observation(target, *kind)?;
         let timed_out =
@@ -380,7 +388,7 @@ impl ClusterEngine {
             })
         };
         let probes_node =
-            |kind: &&ProbeKind| kind.spec().path != ProbePath::Hypervisor && **kind != ProbeKind::ClusterApi;
+            |kind: &&ProbeKind| kind.spec().path != ProbeAccessRoute::Hypervisor && **kind != ProbeKind::ClusterApi;
         let mut node_kinds = ProbeKind::ALL.iter().filter(probes_node);
         // Once per result, so that a probe in flight is not sent again at every poll.
         let due = now.duration_since(latest.sent_at) >= EXPEDITE_INTERVAL
@@ -399,7 +407,7 @@ impl ClusterEngine {
         &mut self,
         id: String,
         chosen: &PlaybookEvaluation,
-        operator: Option<OperatorRequest>,
+        operator: Option<ManualRunOptions>,
         poll: &mut PollContext,
     ) -> String {
         let now = poll.now;
@@ -411,18 +419,18 @@ impl ClusterEngine {
             target_node: chosen.node.clone(),
             operator_request: operator,
             preflight_requested_at: now.monotonic,
-            phase: RunPhase::Announced {
-                veto_deadline: now.monotonic + chosen.playbook.veto_window,
-                starts_at: now.wall.later_by(chosen.playbook.veto_window),
+            phase: RunPhase::InVetoWindow {
+                veto_deadline: now.monotonic + chosen.playbook.announcement_lead_time,
+                starts_at: now.wall.later_by(chosen.playbook.announcement_lead_time),
             },
             step_index: 0,
             pre_step_boot_time_s: None,
         };
-        if run.operator_request.is_some() || chosen.playbook.veto_window.is_zero() {
+        if run.operator_request.is_some() || chosen.playbook.announcement_lead_time.is_zero() {
             run.start_preflight(&chosen.required_probes, now.monotonic, &mut poll.output);
         } else {
-            let veto = HumanDuration(chosen.playbook.veto_window);
-            let warning = chosen.playbook.proof.announcement_warning();
+            let veto = HumanDuration(chosen.playbook.announcement_lead_time);
+            let warning = chosen.playbook.test_evidence.untested_playbook_warning();
             let text = format!(
                 "starts in {veto}{warning}. To cancel it and pause all repairs, run `defib pause --reason WHY`"
             );
@@ -446,7 +454,7 @@ impl ClusterEngine {
     pub(super) fn recovery_candidates(
         &self,
         request: &RecoveryRequest,
-        operator: &OperatorRequest,
+        operator: &ManualRunOptions,
         poll: &PollContext,
     ) -> Vec<RecoveryCandidate> {
         let now = poll.now;
@@ -464,9 +472,9 @@ impl ClusterEngine {
                     .tracked_findings
                     .get(&key)
                     .and_then(|tracked| Some((tracked, tracked.debouncer.confirmed_open_since()?)));
-                let turn = match self.escalation_turn(playbook, node) {
-                    EscalationPosition::NotReached(blocker) | EscalationPosition::AlreadyRun(blocker)
-                        if !operator.skip_wait =>
+                let turn = match self.escalation_position(playbook, node) {
+                    EscalationPosition::PredecessorHasNotFailed(blocker) | EscalationPosition::AlreadyRun(blocker)
+                        if !operator.skip_trigger_wait =>
                     {
                         Some(blocker)
                     }
@@ -478,7 +486,7 @@ impl ClusterEngine {
                     }
                     None => {
                         let reason = reason!("{finding} is not open", finding = key.to_string());
-                        Some(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange))
+                        Some(Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange))
                     }
                 };
                 if let Some(blocker) = blocker {
@@ -491,7 +499,8 @@ impl ClusterEngine {
                 candidates.push(RecoveryCandidate { evaluation, plan });
             }
         }
-        candidates.sort_by_key(|candidate| (!candidate.plan.would_run(), candidate.plan.trigger_finding.is_none()));
+        candidates
+            .sort_by_key(|candidate| (!candidate.plan.has_no_blockers(), candidate.plan.trigger_finding.is_none()));
         candidates
     }
 
@@ -514,7 +523,7 @@ impl ClusterEngine {
                 .to_string()
         };
         let success = || {
-            let findings = verify.quoted_finding_titles(node);
+            let findings = verify.describe_resolved_state(node);
             let within = HumanDuration(verify.clear_timeout);
             let steady_for = HumanDuration(verify.stay_clear_duration);
             format!("{findings} (within {within} of the action, stable for {steady_for})")
@@ -523,11 +532,7 @@ impl ClusterEngine {
             playbook: playbook.name.clone(),
             node: node.clone(),
             trigger_finding: trigger,
-            remaining_limits_text: if is_read_only {
-                "one run each time the finding opens".to_owned()
-            } else {
-                limits()
-            },
+            remaining_runs_text: if is_read_only { "one run each time the finding opens".to_owned() } else { limits() },
             verification_text: if is_read_only {
                 "nothing to verify (read-only playbook)".to_owned()
             } else {
@@ -535,7 +540,7 @@ impl ClusterEngine {
             },
             fingerprint: plan_fingerprint(&playbook.name, node, &steps, results),
             action_class: playbook.action_class(),
-            proof: playbook.proof,
+            playbook_test_evidence: playbook.test_evidence,
             steps,
             check_results: results.clone(),
         }
@@ -551,7 +556,7 @@ impl PlaybookEvaluation {
 
 /// Hashes the names in a plan, without its values, with FNV-1a. The hash is only compared for equality, and a collision
 /// gains an attacker nothing.
-fn plan_fingerprint(playbook: &str, node: &str, steps: &[String], results: &CheckResults) -> String {
+fn plan_fingerprint(playbook: &str, node: &str, steps: &[String], results: &SafetyCheckResults) -> String {
     let label = |mark: char, name: &str| format!("{mark}{name}");
     let passed = results.passed_checks.iter().map(|(name, _)| label('+', name));
     let blockers = results.blockers.iter().map(|blocker| label('-', blocker.check_name));

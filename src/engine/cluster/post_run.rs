@@ -3,19 +3,19 @@
 use super::circuit_breaker::is_shut_down_on_request;
 use super::{ClusterEngine, PollContext};
 use crate::interface::record::{JournalRecord, RunOutcome};
-use crate::safety::ledger::RunEffect;
+use crate::safety::action_ledger::RunEffectOnFinding;
 use crate::time::HumanDuration;
 
 impl ClusterEngine {
     /// Checks earlier runs for recurrences and harm. Must run after diagnosis and before any decision.
-    pub(super) fn detect_recurrences_and_harm(&mut self, poll: &mut PollContext) {
+    pub(super) fn detect_recurrences_and_regressions(&mut self, poll: &mut PollContext) {
         let mut repairs = std::mem::take(&mut self.past_runs.recent_repairs);
-        repairs.forget_nodes(|node| is_shut_down_on_request(&self.cluster_view(poll), node));
+        repairs.forget_repairs_on_nodes(|node| is_shut_down_on_request(&self.cluster_view(poll), node));
         self.past_runs.recent_repairs = repairs;
         let tracked = &self.tracked_findings;
         let open_since = |key: &_| tracked.get(key).and_then(|finding| finding.debouncer.open_since());
         for recurrence in self.past_runs.recent_repairs.take_recurrences(open_since, poll.now.monotonic) {
-            self.past_runs.action_ledger.record_run_effect(&recurrence.run_id, RunEffect::Recurred);
+            self.past_runs.action_ledger.record_run_effect(&recurrence.run_id, RunEffectOnFinding::Recurred);
             let text = format!(
                 "{} recurred {} after the repair",
                 recurrence.finding,
@@ -23,7 +23,7 @@ impl ClusterEngine {
             );
             poll.journal_batch.records.push(JournalRecord::RunEnded {
                 run_id: recurrence.run_id,
-                outcome: RunOutcome::Recurred,
+                outcome: RunOutcome::FindingRecurred,
                 text,
                 unresolved_findings: None,
             });
@@ -33,7 +33,7 @@ impl ClusterEngine {
         let harm = breaker.detect_regression(current_run, &self.cluster_view(poll));
         self.past_runs.circuit_breaker = breaker;
         if let Some(harm) = harm {
-            poll.journal_batch.records.push(JournalRecord::HarmfulRepair(harm));
+            poll.journal_batch.records.push(JournalRecord::PostStepRegression(harm));
         }
     }
 }

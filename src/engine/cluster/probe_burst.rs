@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use crate::interface::settings::ClusterSettings;
 use crate::observation::{
-    ClusterId, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeRequirement, ProbeTarget,
-    UnknownCause,
+    ClusterId, Observation, ProbeConfigPrerequisite, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget,
+    UnknownStateCause,
 };
 use crate::state::store::ObservationStore;
 use crate::time::{ClockReading, MonotonicTime};
@@ -64,7 +64,7 @@ pub(crate) struct BurstScheduler {
     /// The start times of each target's most recent bursts.
     recent_starts: BTreeMap<ProbeTarget, [Option<MonotonicTime>; MAX_BURSTS]>,
     /// When a burst last sent [`DIAGNOSTIC_PROBES`] to a node. They are not repeated within [`BURST_WINDOW`].
-    diagnosed_at: BTreeMap<ProbeTarget, MonotonicTime>,
+    diagnostic_probes_sent_at: BTreeMap<ProbeTarget, MonotonicTime>,
     /// When the certificates of a node with an expired certificate were last probed.
     renewal_checked_at: BTreeMap<ProbeTarget, MonotonicTime>,
 }
@@ -77,7 +77,7 @@ struct ProbeBurst {
     /// An index into [`ROUND_OFFSETS`].
     next_round: usize,
     /// A probe failed, so the burst also probes everything related to the target.
-    wide: bool,
+    probes_related_targets: bool,
     hypervisor_probed: bool,
 }
 
@@ -104,10 +104,10 @@ impl BurstScheduler {
         if is_failure(&observation.outcome) {
             if let Some(burst) = self.active.get_mut(target) {
                 // The suspicion is confirmed: restart the burst as a wide one.
-                if !burst.wide {
+                if !burst.probes_related_targets {
                     burst.next_round = 0;
                 }
-                burst.wide = true;
+                burst.probes_related_targets = true;
             } else if previous.is_some_and(|previous| is_success(&previous.outcome)) {
                 self.start_burst(target.clone(), Some(kind), true, now);
             }
@@ -123,7 +123,7 @@ impl BurstScheduler {
     /// Starts or widens a burst because a rule has begun to report a fault of this target.
     pub(crate) fn on_rule_raised(&mut self, target: ProbeTarget, now: MonotonicTime) {
         if let Some(burst) = self.active.get_mut(&target) {
-            burst.wide = true;
+            burst.probes_related_targets = true;
         } else {
             self.start_burst(target, None, true, now);
         }
@@ -138,13 +138,21 @@ impl BurstScheduler {
             return;
         };
         *slot = Some(now);
-        self.active
-            .insert(target, ProbeBurst { trigger, started_at: now, next_round: 0, wide, hypervisor_probed: false });
+        self.active.insert(
+            target,
+            ProbeBurst {
+                trigger,
+                started_at: now,
+                next_round: 0,
+                probes_related_targets: wide,
+                hypervisor_probed: false,
+            },
+        );
     }
 
     /// Whether any wide burst is active.
-    pub(crate) fn has_wide_burst(&self) -> bool {
-        self.active.values().any(|burst| burst.wide)
+    pub(crate) fn has_burst_after_failure(&self) -> bool {
+        self.active.values().any(|burst| burst.probes_related_targets)
     }
 
     /// Returns when the next round is due.
@@ -197,7 +205,7 @@ impl BurstScheduler {
             while burst.next_due().is_some_and(|due| due <= now) {
                 burst.next_round += 1;
             }
-            if !burst.wide
+            if !burst.probes_related_targets
                 && let Some(kind) = burst.trigger
             {
                 requests.insert((target.clone(), kind));
@@ -206,10 +214,10 @@ impl BurstScheduler {
             if target.node().is_some() && !burst.hypervisor_probed {
                 burst.hypervisor_probed = true;
                 requests.extend(
-                    ProbeKind::with_requirement(ProbeRequirement::Hypervisor).map(|kind| (target.clone(), kind)),
+                    ProbeKind::with_requirement(ProbeConfigPrerequisite::Hypervisor).map(|kind| (target.clone(), kind)),
                 );
-                if self.diagnosed_at.get(target).is_none_or(|at| now.duration_since(*at) >= BURST_WINDOW) {
-                    self.diagnosed_at.insert(target.clone(), now);
+                if self.diagnostic_probes_sent_at.get(target).is_none_or(|at| now.duration_since(*at) >= BURST_WINDOW) {
+                    self.diagnostic_probes_sent_at.insert(target.clone(), now);
                     let is_due = |kind: &ProbeKind| should_repeat(store, target, *kind, now);
                     requests.extend(DIAGNOSTIC_PROBES.into_iter().filter(is_due).map(|kind| (target.clone(), kind)));
                 }
@@ -261,7 +269,7 @@ fn is_liveness_probe(kind: ProbeKind) -> bool {
 
 /// Whether the target responded, with facts or by rejecting defib's credentials.
 fn is_success(outcome: &ProbeOutcome) -> bool {
-    matches!(outcome, ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownCause::Unauthorized(_)))
+    matches!(outcome, ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(_)))
 }
 
 /// Whether the probe failed. A 429 is not a failure, and must not cause more requests.
@@ -274,7 +282,7 @@ fn is_failure(outcome: &ProbeOutcome) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct ProbeRateLimiter {
     /// The tokens missing from the bucket, in thousandths of a probe.
-    spent: u64,
+    spent_millitokens: u64,
     updated_at: MonotonicTime,
 }
 
@@ -286,11 +294,11 @@ impl ProbeRateLimiter {
 
     fn try_acquire(&mut self, now: MonotonicTime) -> bool {
         let elapsed_ms = u64::try_from(now.duration_since(self.updated_at).as_millis()).unwrap_or(u64::MAX);
-        self.spent = self.spent.saturating_sub(elapsed_ms.saturating_mul(MAX_PROBES_PER_SEC));
+        self.spent_millitokens = self.spent_millitokens.saturating_sub(elapsed_ms.saturating_mul(MAX_PROBES_PER_SEC));
         self.updated_at = self.updated_at.max(now);
-        let available = self.spent + 1_000 <= MAX_PROBES_PER_SEC * 1_000;
+        let available = self.spent_millitokens + 1_000 <= MAX_PROBES_PER_SEC * 1_000;
         if available {
-            self.spent += 1_000;
+            self.spent_millitokens += 1_000;
         }
         available
     }
@@ -299,7 +307,7 @@ impl ProbeRateLimiter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::{ProbeData, ProbePath};
+    use crate::observation::{ProbeAccessRoute, ProbeData};
 
     fn cluster() -> ClusterId {
         "home".to_owned()
@@ -321,7 +329,7 @@ mod tests {
     fn observation_at(target: ProbeTarget, kind: ProbeKind, sent: u64, outcome: ProbeOutcome) -> Observation {
         Observation {
             target,
-            path: ProbePath::NodeAddress,
+            path: ProbeAccessRoute::NodeAddress,
             kind,
             sent_at: MonotonicTime(sent),
             finished_at: MonotonicTime(sent),
@@ -365,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn refuted_suspicion_costs_one_probe() {
+    fn harmless_disconnect_costs_one_probe() {
         let mut fixture = BurstFixture::new();
         fixture.bursts.on_connection_lost(node("cp1"), ProbeKind::EtcdStatus, MonotonicTime(9_000));
         assert_eq!(fixture.due_probes(9_000), [(node("cp1"), ProbeKind::EtcdStatus)]);
@@ -375,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn confirmed_suspicion_widens_the_burst_immediately() {
+    fn failure_after_disconnect_widens_burst() {
         let mut fixture = BurstFixture::new();
         fixture.bursts.on_connection_lost(node("cp1"), ProbeKind::EtcdStatus, MonotonicTime(9_000));
         fixture.due_probes(9_000);

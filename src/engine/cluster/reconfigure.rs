@@ -15,7 +15,7 @@ use super::{ClusterEngine, ClusterStatus, ObservationState};
 use crate::diagnosis::{self, DiagnosisRule};
 use crate::finding::{FindingKey, FindingSubject, RuleScope, StackLayer};
 use crate::interface::settings::{ClusterSettings, OperatingMode};
-use crate::observation::{ProbeKind, ProbeRequirement};
+use crate::observation::{ProbeConfigPrerequisite, ProbeKind};
 use crate::playbook::Playbook;
 use crate::time::MonotonicTime;
 
@@ -31,14 +31,15 @@ pub(super) fn possible_findings(settings: &ClusterSettings) -> Vec<(FindingKey, 
     // Without a hypervisor or a VIP to probe, omit the whole layer instead of showing unknown findings. Likewise omit
     // findings about snapshots or logs that are not kept, and about nodes that defib may not read.
     let is_configured = |kind: &ProbeKind| settings.enabled_probes.contains(kind);
-    let has_hypervisor = ProbeKind::with_requirement(ProbeRequirement::Hypervisor).any(|kind| is_configured(&kind));
+    let has_hypervisor =
+        ProbeKind::with_requirement(ProbeConfigPrerequisite::Hypervisor).any(|kind| is_configured(&kind));
     let optional = |kind: &ProbeKind| {
         matches!(
             kind.spec().config_requirement,
-            ProbeRequirement::SnapshotSchedule
-                | ProbeRequirement::LogReceiver
-                | ProbeRequirement::RunningDaemon
-                | ProbeRequirement::ClusterApi
+            ProbeConfigPrerequisite::SnapshotSchedule
+                | ProbeConfigPrerequisite::LogReceiver
+                | ProbeConfigPrerequisite::DefibDaemonRunning
+                | ProbeConfigPrerequisite::ClusterApiManagementCluster
         ) || matches!(kind, ProbeKind::EtcdNodeLeases | ProbeKind::Workers)
     };
     let missing = |kind: &ProbeKind| optional(kind) && !is_configured(kind);
@@ -51,17 +52,17 @@ pub(super) fn possible_findings(settings: &ClusterSettings) -> Vec<(FindingKey, 
 }
 
 impl ClusterEngine {
-    /// Applies these settings. `moved_at` is the time at which the cluster's machines or addresses changed, if they
-    /// did; no run may be in progress then.
+    /// Applies these settings. `nodes_changed_at` is the time at which the cluster's machines or addresses changed, if
+    /// they did; no run may be in progress then.
     pub(crate) fn reconfigure(
         &mut self,
         settings: ClusterSettings,
         mode: OperatingMode,
         playbooks: Arc<[Arc<Playbook>]>,
-        moved_at: Option<MonotonicTime>,
+        nodes_changed_at: Option<MonotonicTime>,
     ) {
         let mut previous: BTreeMap<_, _> = std::mem::take(&mut self.tracked_findings).into_entries().collect();
-        if let Some(now) = moved_at {
+        if let Some(now) = nodes_changed_at {
             previous.clear();
             self.run_state.active_run = None;
             self.observation_state = ObservationState { ignore_probes_sent_before: now, ..ObservationState::default() };
@@ -70,7 +71,7 @@ impl ClusterEngine {
                 self.past_runs.circuit_breaker.unacknowledged_regression().cloned(),
             );
             self.incidents.forget_observations();
-            self.past_runs.escalations.mark_failures_as_restored();
+            self.past_runs.escalations.treat_failures_as_from_journal();
             self.status = ClusterStatus::default();
         }
         self.observation_state
@@ -91,8 +92,8 @@ impl ClusterEngine {
         self.action_policy.playbooks = playbooks;
         self.withdraw_disallowed_proposal();
         // Limit usage depends on the playbooks.
-        self.status.limit_usage = Arc::default();
+        self.status.rate_limit_usage = Arc::default();
         self.poll_schedule.has_new_event = true;
-        self.poll_schedule.is_idle = false;
+        self.poll_schedule.can_defer_minor_observations = false;
     }
 }

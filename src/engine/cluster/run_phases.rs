@@ -3,21 +3,23 @@
 
 use super::active_run::{
     ActiveRun, INFREQUENT_PROBE_INTERVAL, PREFLIGHT_TTL, RunPhase, STEP_REPORT_GRACE_PERIOD, preflight_timeout,
-    require_results_since,
+    require_probe_results_since,
 };
 use super::playbook_selection::PlaybookEvaluation;
 use super::{ClusterEngine, PollContext};
-use crate::action::{Action, ActionClass, VmLocation};
+use crate::action::{Action, ActionRiskLevel, VmLocation};
 use crate::diagnosis::machine::{frozen, unreachable};
 use crate::diagnosis::vip::lost;
 use crate::finding::{FindingKey, FindingSubject, StackLayer};
-use crate::interface::event::StepPermit;
-use crate::interface::record::{JournalRecord, RunOutcome, StepId, StepIntent, StepOutcome};
+use crate::interface::event::StepExecutionPermit;
+use crate::interface::record::{JournalRecord, PlaybookStepId, RunOutcome, StepIntent, StepOutcome};
 use crate::observation::{MachineMetrics, NodeName, ProbeKind, ProbeTarget, VirtualMachine};
 use crate::reason::reason;
+use crate::safety::action_ledger::{
+    RunEffectOnFinding, StepReservation, UNVERIFIED_DISRUPTION_TIMEOUT, UnconfirmedRestart,
+};
 use crate::safety::blocker::{Blocker, UnblockCondition};
-use crate::safety::ledger::{Reservation, RunEffect, UNVERIFIED_STEP_WAIT, UnconfirmedRestart};
-use crate::safety_check::next_etcd_leader::choose_next_etcd_leader;
+use crate::safety_check::another_voter_can_lead::choose_next_etcd_leader;
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
 /// After a preflight that did not pass, nothing is chosen for this long.
@@ -31,23 +33,21 @@ impl ClusterEngine {
     }
 
     /// Whether this or an earlier process reserved a disruptive step that is not verified yet.
-    pub(crate) fn has_unverified_disruption(&self, now: ClockReading) -> bool {
-        let is_running = self
-            .run_state
-            .active_run
-            .as_ref()
-            .is_some_and(|run| run.has_reservation() && run.playbook.action_class() >= ActionClass::Disruptive);
+    pub(crate) fn has_unverified_disruptive_step(&self, now: ClockReading) -> bool {
+        let is_running = self.run_state.active_run.as_ref().is_some_and(|run| {
+            run.has_reserved_rate_limit() && run.playbook.action_class() >= ActionRiskLevel::InterruptsMachine
+        });
         let unverified_age =
-            self.past_runs.action_ledger.unverified_step_age(&self.id, ActionClass::Disruptive, None, now);
-        is_running || unverified_age.is_some_and(|age| age < UNVERIFIED_STEP_WAIT)
+            self.past_runs.action_ledger.unverified_step_age(&self.id, ActionRiskLevel::InterruptsMachine, None, now);
+        is_running || unverified_age.is_some_and(|age| age < UNVERIFIED_DISRUPTION_TIMEOUT)
     }
 
     /// Returns the ages of the runs that took a machine down in this cluster, or may have.
     pub(crate) fn disruption_ages(&self, now: ClockReading) -> impl Iterator<Item = std::time::Duration> {
-        self.past_runs.action_ledger.disruption_ages(now)
+        self.past_runs.action_ledger.disruptive_run_ages(now)
     }
 
-    pub(super) fn on_step_ended(&mut self, step: StepId, outcome: StepOutcome, now: ClockReading) {
+    pub(super) fn on_step_ended(&mut self, step: PlaybookStepId, outcome: StepOutcome, now: ClockReading) {
         let Some(action) = self.run_state.in_flight_steps.remove(&step) else { return };
         let run_id = step.0.split('/').nth(1).unwrap_or_default().to_owned();
         self.journal_outbox.pending_records.push(JournalRecord::StepEnded {
@@ -63,12 +63,12 @@ impl ClusterEngine {
             self.journal_outbox.pending_step_outcomes.push((step, outcome.clone()));
             self.past_runs.action_ledger.record_step_outcome(&run.id, &outcome);
             let (state, text) = match &outcome {
-                StepOutcome::Failed(reason) | StepOutcome::Withdrawn(reason) => {
+                StepOutcome::Failed(reason) | StepOutcome::CancelledBeforeStart(reason) => {
                     (RunOutcome::Failed, format!("the action failed ({reason})"))
                 }
                 // A refusal does not show whether the step would help.
                 StepOutcome::Refused(reason) => {
-                    (RunOutcome::Refused, format!("the action was rejected and changed nothing ({reason})"))
+                    (RunOutcome::RefusedByTarget, format!("the action was rejected and changed nothing ({reason})"))
                 }
                 StepOutcome::Done(_) | StepOutcome::Unknown(_) => {
                     run.phase = RunPhase::StepEnded { ended_at: now.monotonic };
@@ -101,12 +101,12 @@ impl ClusterEngine {
             Some(evaluation) => evaluation.check_results.blockers.first().cloned(),
             None => {
                 let reason = reason!("a configuration change modified {playbook}", playbook = run.playbook.name);
-                Some(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange))
+                Some(Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange))
             }
         };
         let next = match &run.phase {
-            RunPhase::Reserving { .. } => Some(run),
-            RunPhase::Announced { veto_deadline: until, .. } => match (&blocker, evaluation) {
+            RunPhase::AwaitingReservationWrite { .. } => Some(run),
+            RunPhase::InVetoWindow { veto_deadline: until, .. } => match (&blocker, evaluation) {
                 (None, Some(_)) if now.monotonic < *until => Some(run),
                 (None, Some(evaluation)) => {
                     run.start_preflight(&evaluation.required_probes, now.monotonic, &mut poll.output);
@@ -180,13 +180,13 @@ impl ClusterEngine {
 
     /// Records that a reserved step will not start.
     fn withdraw_reserved_step(&mut self, run: &ActiveRun, reason: String, poll: &mut PollContext) {
-        let withdrawn = StepOutcome::Withdrawn(reason.clone());
+        let withdrawn = StepOutcome::CancelledBeforeStart(reason.clone());
         self.past_runs.action_ledger.record_step_outcome(&run.id, &withdrawn);
         poll.journal_batch.step_outcomes.push((run.step_id(&self.id, run.step_index), withdrawn));
         let text = format!("canceled just before the action; {reason}");
         poll.journal_batch.records.push(JournalRecord::RunEnded {
             run_id: run.id.clone(),
-            outcome: RunOutcome::Withdrawn,
+            outcome: RunOutcome::CancelledBeforeStart,
             text,
             unresolved_findings: None,
         });
@@ -220,7 +220,7 @@ impl ClusterEngine {
         if !self.action_policy.guards.requires_fresh_data() {
             return Ok(());
         }
-        let await_all = run.playbook.action_class() > ActionClass::AffectsService;
+        let await_all = run.playbook.action_class() > ActionRiskLevel::AffectsOneService;
         let about_vip = run.playbook.trigger.rule.layer() == StackLayer::Vip;
         let is_affected = |target: &ProbeTarget| match target {
             ProbeTarget::Vip(_) => about_vip,
@@ -228,7 +228,11 @@ impl ClusterEngine {
         };
         let awaited =
             |(target, _): &&(ProbeTarget, ProbeKind)| await_all || is_affected(target) || !self.is_unresponsive(target);
-        require_results_since(&self.observation_state.store, probes.iter().filter(awaited), run.preflight_requested_at)
+        require_probe_results_since(
+            &self.observation_state.store,
+            probes.iter().filter(awaited),
+            run.preflight_requested_at,
+        )
     }
 
     /// Whether a finding reports the machine or the VIP as unresponsive, and nothing has contradicted it since.
@@ -236,7 +240,7 @@ impl ClusterEngine {
         let findings = match target {
             ProbeTarget::Node(_, node) => vec![frozen::RULE.finding_key(node), unreachable::RULE.finding_key(node)],
             ProbeTarget::Vip(_) => vec![FindingKey { rule_name: lost::RULE.name, subject: FindingSubject::Cluster }],
-            ProbeTarget::LocalCredentials(_) | ProbeTarget::NetworkCheck(_) => Vec::new(),
+            ProbeTarget::WholeCluster(_) | ProbeTarget::NetworkCheck(_) => Vec::new(),
         };
         findings.iter().filter_map(|key| self.tracked_findings.get(key)).any(|tracked| {
             tracked.debouncer.open_since().is_some()
@@ -252,7 +256,7 @@ impl ClusterEngine {
             let text = format!("not started; {reason}");
             poll.journal_batch.records.push(JournalRecord::RunEnded {
                 run_id: run.id.clone(),
-                outcome: RunOutcome::Withdrawn,
+                outcome: RunOutcome::CancelledBeforeStart,
                 text,
                 unresolved_findings: None,
             });
@@ -273,22 +277,22 @@ impl ClusterEngine {
             run.incident_id = self.incidents.mark_for_immediate_write(&run.trigger_key());
         }
         let mutating_index = run.mutating_step_index();
-        self.start_harmless(&run, 0, mutating_index.unwrap_or(run.playbook.steps.len()), poll);
-        poll.journal_batch.records.push(JournalRecord::RunDecision {
+        self.start_read_only_steps(&run, 0, mutating_index.unwrap_or(run.playbook.steps.len()), poll);
+        poll.journal_batch.records.push(JournalRecord::RunSelected {
             run_id: run.id.clone(),
             incident_id: run.incident_id.clone(),
             playbook: run.playbook.name.clone(),
             node: run.target_node.clone(),
             operator: run.operator_request.as_ref().map(|operator| operator.requested_by.clone()),
             passed_checks: evaluation.map(|evaluation| evaluation.check_results.passed_messages()).unwrap_or_default(),
-            is_only_tested_in_simulation: !run.playbook.proof.is_sufficient_to_arm(),
+            is_only_tested_in_simulation: !run.playbook.test_evidence.is_tested_or_harmless(),
         });
         let Some(index) = mutating_index else {
             let unresolved = Some(self.past_runs.escalations.record_read_only_run(&run.playbook, &run.target_node));
             let text = "collects logs and makes no changes".to_owned();
             poll.journal_batch.records.push(JournalRecord::RunEnded {
                 run_id: run.id,
-                outcome: RunOutcome::InstructionsIssued,
+                outcome: RunOutcome::ReadOnlyStepsDispatched,
                 text,
                 unresolved_findings: unresolved,
             });
@@ -296,18 +300,18 @@ impl ClusterEngine {
         };
         let action = run.playbook.steps[index].clone();
         run.step_index = index;
-        run.phase = RunPhase::Reserving { batch_id: poll.journal_batch.id };
-        let reservation = Reservation {
+        run.phase = RunPhase::AwaitingReservationWrite { batch_id: poll.journal_batch.id };
+        let reservation = StepReservation {
             cluster: self.id.clone(),
             node: run.target_node.clone(),
             playbook: run.playbook.name.clone(),
             run_id: run.id.clone(),
-            action_class: action.action_class(),
+            action_class: action.risk_level(),
             reserved_at: poll.journal_batch.timestamp,
-            age_when_loaded: None,
-            run_effect: RunEffect::Unverified,
+            age_at_journal_load: None,
+            run_effect: RunEffectOnFinding::Unverified,
             action_text: action.to_string(),
-            unconfirmed_restart: UnconfirmedRestart::from_action(&action)
+            restart_with_unknown_outcome: UnconfirmedRestart::from_action(&action)
                 .map(|restart| UnconfirmedRestart { is_outcome_awaited: true, ..restart }),
             changed_nothing: false,
         };
@@ -318,19 +322,19 @@ impl ClusterEngine {
             incident_id: run.incident_id.clone(),
             cluster: self.id.clone(),
             playbook: run.playbook.name.clone(),
-            action_class: action.action_class(),
+            action_class: action.risk_level(),
             action,
             node: run.target_node.clone(),
-            reserved_at: poll.journal_batch.timestamp,
+            rate_limit_reserved_at: poll.journal_batch.timestamp,
         });
         Some(run)
     }
 
     /// Dispatches the harmless steps in `from..to`, which need no reservation.
-    fn start_harmless(&mut self, run: &ActiveRun, from: usize, to: usize, poll: &mut PollContext) {
+    fn start_read_only_steps(&mut self, run: &ActiveRun, from: usize, to: usize, poll: &mut PollContext) {
         for index in from..to {
             if let Some(action) = run.playbook.steps.get(index)
-                && action.action_class() == ActionClass::ReadOnly
+                && action.risk_level() == ActionRiskLevel::ReadOnly
             {
                 self.dispatch_step(run, index, action.clone(), poll);
             }
@@ -340,7 +344,7 @@ impl ClusterEngine {
     fn dispatch_step(&mut self, run: &ActiveRun, index: usize, action: Action, poll: &mut PollContext) {
         let id = run.step_id(&self.id, index);
         self.run_state.in_flight_steps.insert(id.clone(), format!("{action} on {}", run.target_node));
-        poll.output.steps_to_start.push(StepPermit::new(
+        poll.output.steps_to_start.push(StepExecutionPermit::new(
             id,
             self.id.clone(),
             run.target_node.clone(),
@@ -369,7 +373,7 @@ impl ClusterEngine {
     /// Arms the breaker with what is working now. Raising a VM's CPU weight harms nothing else, so such a step is not
     /// watched.
     fn watch_for_harm(&mut self, run: &ActiveRun, action: &Action, poll: &PollContext) {
-        if run.playbook.only_raises_cpu_share() {
+        if run.playbook.only_raises_cpu_weight() {
             return;
         }
         let mut breaker = std::mem::take(&mut self.past_runs.circuit_breaker);
@@ -385,9 +389,9 @@ impl ClusterEngine {
 
     /// Dispatches the remaining harmless steps and starts verification.
     fn begin_verification(&mut self, mut run: ActiveRun, ended: MonotonicTime, poll: &mut PollContext) -> ActiveRun {
-        self.start_harmless(&run, run.step_index + 1, run.playbook.steps.len(), poll);
+        self.start_read_only_steps(&run, run.step_index + 1, run.playbook.steps.len(), poll);
         let is_infrequent =
-            |kind: ProbeKind| kind.max_age_under_watch().unwrap_or(kind.interval()) >= INFREQUENT_PROBE_INTERVAL;
+            |kind: ProbeKind| kind.max_age_with_talos_watch().unwrap_or(kind.interval()) >= INFREQUENT_PROBE_INTERVAL;
         let infrequent = self.verification_probes(&run, poll).into_iter().filter(|(_, kind)| is_infrequent(*kind));
         poll.output.probes_to_send.extend(infrequent);
         run.phase = RunPhase::Verifying { step_ended_at: ended, findings_clear_since: None };

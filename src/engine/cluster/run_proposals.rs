@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::active_run::ActiveRun;
 use super::playbook_selection::PlaybookEvaluation;
 use super::{ClusterEngine, PollContext};
-use crate::interface::command::{CommandReply, OperatorRequest, RecoveryPreview, RecoveryRequest};
+use crate::interface::command::{CommandReply, ManualRunOptions, RecoveryPreview, RecoveryRequest};
 use crate::interface::record::{JournalRecord, RecordedCommand, RunOutcome};
 use crate::interface::settings::OperatingMode;
 use crate::interface::status;
@@ -36,11 +36,11 @@ pub(super) struct ProposalState {
 
 #[derive(Clone)]
 struct PendingProposal {
-    run: String,
+    run_id: String,
     playbook: String,
     node: NodeName,
-    since: MonotonicTime,
-    until: MonotonicTime,
+    proposed_at: MonotonicTime,
+    expires_at: MonotonicTime,
 }
 
 impl ClusterEngine {
@@ -55,7 +55,7 @@ impl ClusterEngine {
             let is_eligible = |evaluation: &PlaybookEvaluation| self.may_be_proposed(evaluation, now);
             let reason = match (evaluations.iter().position(is_proposed), evaluations.iter().position(is_eligible)) {
                 (None, _) => "the finding that triggered it is resolved".to_owned(),
-                _ if now.monotonic >= proposal.until => {
+                _ if now.monotonic >= proposal.expires_at => {
                     format!("it was not approved within {}", HumanDuration(PROPOSAL_TTL))
                 }
                 (Some(position), Some(first)) if first < position => {
@@ -66,12 +66,12 @@ impl ClusterEngine {
             let key = (proposal.playbook.clone(), proposal.node.clone());
             let text = format!("not started because {reason}");
             poll.journal_batch.records.push(JournalRecord::RunEnded {
-                run_id: proposal.run.clone(),
-                outcome: RunOutcome::Withdrawn,
+                run_id: proposal.run_id.clone(),
+                outcome: RunOutcome::CancelledBeforeStart,
                 text,
                 unresolved_findings: None,
             });
-            if now.monotonic >= proposal.until {
+            if now.monotonic >= proposal.expires_at {
                 self.run_state.proposals.cooldowns.insert(key, now.monotonic + PROPOSAL_COOLDOWN);
             }
             self.run_state.proposals.current = None;
@@ -82,7 +82,7 @@ impl ClusterEngine {
         let node = chosen.node.clone();
         let run = self.allocate_run_id();
         let ttl = HumanDuration(PROPOSAL_TTL);
-        let warning = chosen.playbook.proof.announcement_warning();
+        let warning = chosen.playbook.test_evidence.untested_playbook_warning();
         // Operators read the rows of all clusters together, so the command names its cluster.
         let command = format!("defib approve {run} --cluster {}", self.id);
         let text = format!("waiting up to {ttl} for approval{warning}. To approve, run `{command}`");
@@ -91,7 +91,8 @@ impl ClusterEngine {
         poll.journal_batch.records.push(announced);
         let since = now.monotonic;
         let until = now.monotonic + PROPOSAL_TTL;
-        self.run_state.proposals.current = Some(PendingProposal { run, playbook, node, since, until });
+        self.run_state.proposals.current =
+            Some(PendingProposal { run_id: run, playbook, node, proposed_at: since, expires_at: until });
     }
 
     /// Withdraws a proposal that the settings no longer allow, because it cannot be approved.
@@ -103,8 +104,8 @@ impl ClusterEngine {
         if let Some(withdrawn) = self.run_state.proposals.current.take_if(|proposal| !allowed(proposal)) {
             let text = "not started because the configuration changed and no longer allows this proposal".to_owned();
             self.journal_outbox.pending_records.push(JournalRecord::RunEnded {
-                run_id: withdrawn.run,
-                outcome: RunOutcome::Withdrawn,
+                run_id: withdrawn.run_id,
+                outcome: RunOutcome::CancelledBeforeStart,
                 text,
                 unresolved_findings: None,
             });
@@ -130,8 +131,8 @@ impl ClusterEngine {
         if let Some(proposal) = superseded {
             let text = format!("not started because {} performs the same repair", run.id);
             poll.journal_batch.records.push(JournalRecord::RunEnded {
-                run_id: proposal.run,
-                outcome: RunOutcome::Withdrawn,
+                run_id: proposal.run_id,
+                outcome: RunOutcome::CancelledBeforeStart,
                 text,
                 unresolved_findings: None,
             });
@@ -141,14 +142,14 @@ impl ClusterEngine {
     /// Returns the proposal that is waiting for approval.
     pub(super) fn proposal_status(&self, now: ClockReading) -> Option<status::ProposedRun> {
         let proposal = self.run_state.proposals.current.as_ref()?;
-        if now.monotonic >= proposal.until {
+        if now.monotonic >= proposal.expires_at {
             return None;
         }
         Some(status::ProposedRun {
-            run_id: proposal.run.clone(),
+            run_id: proposal.run_id.clone(),
             playbook: proposal.playbook.clone(),
             node: proposal.node.clone(),
-            expires_at: now.wall.later_by(proposal.until.duration_since(now.monotonic)),
+            expires_at: now.wall.later_by(proposal.expires_at.duration_since(now.monotonic)),
         })
     }
 
@@ -165,18 +166,18 @@ impl ClusterEngine {
             return Some(CommandReply::RunStarted { run_id: run.to_owned() });
         }
         let proposal = match &self.run_state.proposals.current {
-            Some(proposal) if proposal.run == run && poll.now.monotonic < proposal.until => proposal.clone(),
+            Some(proposal) if proposal.run_id == run && poll.now.monotonic < proposal.expires_at => proposal.clone(),
             _ => {
                 let text = format!("{run} is not waiting for approval (the proposal has ended or never existed)");
                 return Some(CommandReply::Refused(text));
             }
         };
-        let operator = OperatorRequest {
+        let operator = ManualRunOptions {
             requested_by: by.clone(),
-            requested_at: proposal.since,
-            skip_wait: false,
+            requested_at: proposal.proposed_at,
+            skip_trigger_wait: false,
             ignore_limits: false,
-            names_playbook_and_node: false,
+            specifies_playbook_and_node: false,
         };
         let request = RecoveryRequest {
             cluster: self.id.clone(),
@@ -185,17 +186,17 @@ impl ClusterEngine {
             ..RecoveryRequest::default()
         };
         let candidates = self.recovery_candidates(&request, &operator, poll);
-        let Some(chosen) = candidates.first().filter(|candidate| candidate.plan.would_run()) else {
+        let Some(chosen) = candidates.first().filter(|candidate| candidate.plan.has_no_blockers()) else {
             let plans = candidates.into_iter().map(|candidate| candidate.plan).collect();
             return Some(CommandReply::Blocked(RecoveryPreview { cluster: self.id.clone(), plans }));
         };
         self.run_state.proposals.current = None;
-        let run = self.begin_run(proposal.run, &chosen.evaluation, Some(operator), poll);
+        let run = self.begin_run(proposal.run_id, &chosen.evaluation, Some(operator), poll);
         let command = RecordedCommand::Recover {
             run_id: run.clone(),
             playbook: proposal.playbook,
             node: proposal.node,
-            skip_wait: false,
+            skip_trigger_wait: false,
             ignore_limits: false,
         };
         poll.journal_batch.records.push(JournalRecord::OperatorCommand { operator: by, command });

@@ -2,30 +2,30 @@
 
 use std::time::Duration;
 
-use super::active_run::{ActiveRun, INFREQUENT_PROBE_INTERVAL, RunPhase, require_results_since};
+use super::active_run::{ActiveRun, INFREQUENT_PROBE_INTERVAL, RunPhase, require_probe_results_since};
 use super::{ClusterEngine, PollContext};
 use crate::action::Action;
 use crate::diagnosis::DiagnosisRule;
 use crate::diagnosis::etcd::voter_state;
 use crate::diagnosis::machine::kubelet_left_stopped;
-use crate::diagnosis::vip::on_sick_node;
+use crate::diagnosis::vip::holder_apiserver_not_ready;
 use crate::finding::{FindingKey, StackLayer};
 use crate::interface::record::{JournalRecord, RunOutcome};
 use crate::observation::{ApiserverStatus, MachineMetrics, NodeName, ProbeKind, ProbeTarget};
-use crate::playbook::outcome;
-use crate::safety::ledger::RunEffect;
+use crate::playbook::verification_wording;
+use crate::safety::action_ledger::RunEffectOnFinding;
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
 /// A boot time that is later by more than this many seconds indicates a reboot.
 const BOOT_TIME_TOLERANCE_S: u64 = 15;
 /// A finding that clears sooner than this is reported without its timing.
-const IMMEDIATE: Duration = Duration::from_millis(100);
+const MIN_REPORTED_RECOVERY_TIME: Duration = Duration::from_millis(100);
 
 impl ClusterEngine {
     /// Returns a message if the run's restart lost its connection and left the service stopped. There is nothing to
     /// verify then, and starting the service is a separate run.
-    fn interrupted_restart(&self, run: &ActiveRun, now: ClockReading) -> Option<String> {
+    fn describe_interrupted_restart(&self, run: &ActiveRun, now: ClockReading) -> Option<String> {
         let left_stopped = kubelet_left_stopped::RULE.finding_key(&run.target_node);
         let open = self.tracked_findings.get(&left_stopped).is_some_and(|entry| entry.debouncer.open_since().is_some());
         let restart = self.past_runs.action_ledger.interrupted_restart(&self.id, &run.target_node, now)?;
@@ -56,7 +56,7 @@ impl ClusterEngine {
     fn unhealthy_vip_holder(&self, run: &ActiveRun, view: &ClusterView<'_>) -> Option<(NodeName, MonotonicTime)> {
         let since = self
             .tracked_findings
-            .get(&on_sick_node::RULE.finding_key(&run.target_node))?
+            .get(&holder_apiserver_not_ready::RULE.finding_key(&run.target_node))?
             .debouncer
             .confirmed_open_since()?;
         let is_ready = |node: &NodeName| view.is_apiserver_ready(node);
@@ -82,8 +82,8 @@ impl ClusterEngine {
         let RunPhase::Verifying { step_ended_at: ended, findings_clear_since: mut clear_since } = run.phase else {
             return Some(run);
         };
-        if let Some(text) = self.interrupted_restart(&run, now) {
-            self.past_runs.action_ledger.record_run_effect(&run.id, RunEffect::Ineffective);
+        if let Some(text) = self.describe_interrupted_restart(&run, now) {
+            self.past_runs.action_ledger.record_run_effect(&run.id, RunEffectOnFinding::Ineffective);
             poll.journal_batch.records.push(JournalRecord::RunEnded {
                 run_id: run.id,
                 outcome: RunOutcome::Interrupted,
@@ -96,10 +96,10 @@ impl ClusterEngine {
         let view = self.cluster_view(poll);
         let probes = self.verification_probes(&run, poll);
         let cleared = spec.finding_keys(&run.target_node).all(|key| self.is_cleared(&key))
-            && require_results_since(&self.observation_state.store, probes.iter(), ended).is_ok();
+            && require_probe_results_since(&self.observation_state.store, probes.iter(), ended).is_ok();
         let booted = has_booted(view, &run, ended);
         if booted && let Some((holder, since)) = self.unhealthy_vip_holder(&run, &view) {
-            self.past_runs.unhealthy_vip_since = Some(since);
+            self.past_runs.partly_repaired_vip_fault_since = Some(since);
             if run.playbook.trigger.rule.layer() != StackLayer::Vip {
                 self.past_runs.recent_repairs.record_successful_run(
                     &run.id,
@@ -156,7 +156,7 @@ impl ClusterEngine {
             text.push_str(&format!("; the next playbook is {next}"));
         }
         let unresolved = Some(self.past_runs.escalations.record_failure(&run.playbook, &run.target_node));
-        self.past_runs.action_ledger.record_run_effect(&run.id, RunEffect::Ineffective);
+        self.past_runs.action_ledger.record_run_effect(&run.id, RunEffectOnFinding::Ineffective);
         poll.journal_batch.records.push(JournalRecord::RunEnded {
             run_id: run.id.clone(),
             outcome: RunOutcome::Failed,
@@ -170,21 +170,23 @@ impl ClusterEngine {
         let (spec, node) = (&run.playbook.verification, &run.target_node);
         let within = HumanDuration(spec.clear_timeout);
         let persists = |rule: &&DiagnosisRule| {
-            self.tracked_findings.get(&rule.finding_key(node)).is_some_and(|entry| entry.is_observed())
+            self.tracked_findings
+                .get(&rule.finding_key(node))
+                .is_some_and(|entry| entry.is_present_in_last_evaluation())
         };
         let persisting: Vec<&DiagnosisRule> = spec.rules_to_clear.iter().copied().filter(persists).collect();
         if persisting.is_empty() {
-            format!("defib could not confirm within {within} that {}", spec.quoted_finding_titles(node))
+            format!("defib could not confirm within {within} that {}", spec.describe_resolved_state(node))
         } else {
-            format!("{} after {within}", outcome::describe_unresolved(&persisting, node))
+            format!("{} after {within}", verification_wording::describe_unresolved(&persisting, node))
         }
     }
 
     /// Describes a successful run whose findings cleared `elapsed` after its step.
     fn describe_recovery(&self, run: &ActiveRun, elapsed: Duration) -> String {
         let spec = &run.playbook.verification;
-        let mut text = spec.quoted_finding_titles(&run.target_node);
-        if elapsed >= IMMEDIATE {
+        let mut text = spec.describe_resolved_state(&run.target_node);
+        if elapsed >= MIN_REPORTED_RECOVERY_TIME {
             let (elapsed, steady_for) = (HumanDuration(elapsed), HumanDuration(spec.stay_clear_duration));
             text.push_str(&format!(" ({elapsed} after the action, stable for {steady_for})"));
         }
@@ -205,8 +207,9 @@ impl ClusterEngine {
 /// Returns why the node is not serving although the run's findings may have cleared, as a predicate that follows its
 /// name. No node can serve without quorum, so that counts only against a repair of the API server itself.
 fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static str> {
-    let has_quorum = view.nodes().iter().any(|node| view.is_etcd_serving(node));
-    if run.playbook.only_raises_cpu_share() || !has_quorum && run.playbook.trigger.rule.layer() != StackLayer::Apiserver
+    let has_quorum = view.nodes().iter().any(|node| view.etcd_serves_linearizable_reads(node));
+    if run.playbook.only_raises_cpu_weight()
+        || !has_quorum && run.playbook.trigger.rule.layer() != StackLayer::Apiserver
     {
         return None;
     }

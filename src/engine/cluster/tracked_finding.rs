@@ -5,44 +5,44 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::diagnosis::{self, DiagnosisRule, RuleTag};
-use crate::finding::{CausalFlags, Evidence, FindingKey, RuleVerdict, Severity};
-use crate::incident::CausalNode;
+use crate::finding::{CausalLinkModifiers, Evidence, FindingKey, RuleVerdict, Severity};
+use crate::incident::CausalGraphNode;
 use crate::interface::record::JournalRecord;
-use crate::reason::UnknownReason;
+use crate::reason::UnknownVerdictReason;
 use crate::time::debounce::{DebounceSignal, DebounceTiming, DebounceTransition, Debouncer};
 use crate::time::flapping::{FlapTracker, RecurrenceTracker};
 use crate::time::{ClockReading, HumanDuration, MonotonicTime, SignedMonotonicTime, UnixMs};
 
 /// A warning last seen within this time before a fault masked it may be the cause of that fault.
-const PRECURSOR_WINDOW: Duration = Duration::from_secs(60);
+const WARNING_BEFORE_FAULT_WINDOW: Duration = Duration::from_secs(60);
 
 pub(crate) struct TrackedFinding {
     pub(crate) rule: &'static DiagnosisRule,
     pub(crate) debouncer: Debouncer,
     /// Opens a warning ahead of `debouncer` when something that it explains has failed. Not read by playbooks.
-    early_debouncer: Debouncer,
+    explanatory_warning_debouncer: Debouncer,
     /// Since when the finding has been shown only because of unverified log lines. Not read by playbooks.
-    unverified_since: Option<MonotonicTime>,
+    open_from_unverified_logs_since: Option<MonotonicTime>,
     /// The wall-clock start time, fixed when the finding opened.
     pub(crate) started_at: UnixMs,
     /// When the condition began according to its evidence, and when it was last severe. `None` unless open or pending.
-    began: Option<(SignedMonotonicTime, SignedMonotonicTime)>,
-    causal_flags: CausalFlags,
+    onset_and_last_severe_at: Option<(SignedMonotonicTime, SignedMonotonicTime)>,
+    causal_flags: CausalLinkModifiers,
     /// Every finding that has explained this one since it last opened. Bounded by the cluster's rules and nodes.
     pub(crate) causes_since_opening: BTreeSet<FindingKey>,
     recurrences: RecurrenceTracker,
     /// The newest evidence.
-    pub(crate) text: String,
+    pub(crate) latest_evidence: String,
     /// When the condition was last seen.
     last_seen_at: ClockReading,
     /// When the finding last closed.
     closed_at: Option<ClockReading>,
     /// Why the last verdict was unknown.
-    pub(crate) last_unknown_reason: Option<UnknownReason>,
+    pub(crate) last_unknown_reason: Option<UnknownVerdictReason>,
     /// Since when the verdict has been unknown.
     unknown_since: Option<MonotonicTime>,
     /// The condition was known to be clear before it appeared.
-    was_clear: bool,
+    was_known_clear: bool,
     /// The condition held at the last evaluation.
     is_raised: bool,
     /// Set for a condition that may flap faster than its finding opens.
@@ -54,75 +54,85 @@ impl TrackedFinding {
         TrackedFinding {
             rule,
             debouncer: Debouncer::default(),
-            early_debouncer: Debouncer::default(),
-            unverified_since: None,
+            explanatory_warning_debouncer: Debouncer::default(),
+            open_from_unverified_logs_since: None,
             started_at: UnixMs::default(),
-            began: None,
-            causal_flags: CausalFlags::default(),
+            onset_and_last_severe_at: None,
+            causal_flags: CausalLinkModifiers::default(),
             causes_since_opening: BTreeSet::new(),
             recurrences: RecurrenceTracker::default(),
-            text: String::new(),
+            latest_evidence: String::new(),
             last_seen_at: ClockReading::default(),
             closed_at: None,
             last_unknown_reason: None,
             unknown_since: None,
-            was_clear: false,
+            was_known_clear: false,
             is_raised: false,
-            flaps: if rule.has_tag(RuleTag::Intermittent) { Some(FlapTracker::default()) } else { None },
+            flaps: if rule.has_tag(RuleTag::MayFlap) { Some(FlapTracker::default()) } else { None },
         }
     }
 
     /// Returns since when the finding is shown as open, whether persistent or flapping. Repairs use only `debouncer`.
     pub(crate) fn open_since(&self) -> Option<MonotonicTime> {
         let flapping_since = self.flaps.as_ref().and_then(FlapTracker::flapping_since);
-        [self.debouncer.open_since(), self.early_debouncer.open_since(), self.unverified_since, flapping_since]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.debouncer.open_since(),
+            self.explanatory_warning_debouncer.open_since(),
+            self.open_from_unverified_logs_since,
+            flapping_since,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Whether the finding is open for a reason other than flapping.
-    fn is_persistent(&self) -> bool {
-        self.debouncer.open_since().or(self.early_debouncer.open_since()).or(self.unverified_since).is_some()
+    fn is_open_ignoring_flapping(&self) -> bool {
+        self.debouncer
+            .open_since()
+            .or(self.explanatory_warning_debouncer.open_since())
+            .or(self.open_from_unverified_logs_since)
+            .is_some()
     }
 
     /// Whether the last evaluation showed the condition.
-    pub(crate) fn is_observed(&self) -> bool {
+    pub(crate) fn is_present_in_last_evaluation(&self) -> bool {
         self.is_raised && self.last_unknown_reason.is_none()
     }
 
     /// Returns this finding's node in the causal graph.
-    pub(crate) fn causal_node<'a>(&self, key: &'a FindingKey) -> CausalNode<'a> {
-        let (onset, acute_at) = self.began.unwrap_or_default();
-        CausalNode {
+    pub(crate) fn causal_node<'a>(&self, key: &'a FindingKey) -> CausalGraphNode<'a> {
+        let (onset, onset_or_last_severe_at) = self.onset_and_last_severe_at.unwrap_or_default();
+        CausalGraphNode {
             key,
             rule: self.rule,
             onset_at: onset,
-            onset_or_last_severe_at: acute_at,
+            onset_or_last_severe_at,
             causal_flags: self.causal_flags,
         }
     }
 
     /// Returns the last evidence if the finding has recurred repeatedly. For findings that are closed now.
     pub(crate) fn evidence_if_recurring(&self, now: MonotonicTime) -> Option<String> {
-        Some(format!("{}; seen {}", self.text, self.recurrences.describe_if_recurring(now)?))
+        Some(format!("{}; seen {}", self.latest_evidence, self.recurrences.describe_if_recurring(now)?))
     }
 
     /// Returns the latest evidence as display text.
     pub(crate) fn evidence_text(&self) -> String {
         // The debouncer closes only after the condition has been clear for a while.
-        let is_clearing = self.is_persistent() && !self.is_raised && self.last_unknown_reason.is_none();
+        let is_clearing = self.is_open_ignoring_flapping() && !self.is_raised && self.last_unknown_reason.is_none();
         match self.flaps.as_ref().and_then(FlapTracker::describe_if_flapping) {
-            _ if is_clearing => format!("recovering; previously {}", self.text),
-            Some(summary) => format!("{}; seen {summary}", self.text),
-            None => self.text.clone(),
+            _ if is_clearing => format!("recovering; previously {}", self.latest_evidence),
+            Some(summary) => format!("{}; seen {summary}", self.latest_evidence),
+            None => self.latest_evidence.clone(),
         }
     }
 
     /// Returns when the condition was last seen, if the finding is open only because it has been unknown since.
     pub(crate) fn last_seen_if_stale(&self) -> Option<ClockReading> {
-        let is_unobserved =
-            self.is_persistent() && self.last_unknown_reason.is_some() && self.unverified_since.is_none();
+        let is_unobserved = self.is_open_ignoring_flapping()
+            && self.last_unknown_reason.is_some()
+            && self.open_from_unverified_logs_since.is_none();
         if is_unobserved { Some(self.last_seen_at) } else { None }
     }
 
@@ -134,10 +144,10 @@ impl TrackedFinding {
     /// Returns why the finding is unknown. A pending condition that was clear before may be a blip and is not shown
     /// until it opens. One that was present at the first evaluation, or the first after a gap, is unknown until it
     /// opens.
-    pub(crate) fn reportable_unknown_reason(&self) -> Option<UnknownReason> {
-        let is_pending = !self.was_clear && self.debouncer.pending_since().is_some();
+    pub(crate) fn reportable_unknown_reason(&self) -> Option<UnknownVerdictReason> {
+        let is_pending = !self.was_known_clear && self.debouncer.pending_since().is_some();
         if self.last_unknown_reason.is_none() && is_pending {
-            return Some(UnknownReason::PendingDebounce(self.text.clone()));
+            return Some(UnknownVerdictReason::PendingDebounce(self.latest_evidence.clone()));
         }
         self.last_unknown_reason.clone()
     }
@@ -149,7 +159,7 @@ impl TrackedFinding {
 
     /// Whether the finding is open only because of unverified log lines.
     pub(crate) fn has_only_unverified_evidence(&self) -> bool {
-        self.unverified_since.is_some()
+        self.open_from_unverified_logs_since.is_some()
     }
 
     /// Whether the finding is open, pending or unknown.
@@ -159,7 +169,7 @@ impl TrackedFinding {
 
     /// Whether the finding is flapping and currently absent.
     pub(crate) fn is_flapping_and_absent(&self) -> bool {
-        self.open_since().is_some() && !self.is_persistent() && !self.may_be_active()
+        self.open_since().is_some() && !self.is_open_ignoring_flapping() && !self.may_be_active()
     }
 
     /// Discards the flaps and recurrences before `at`, when their cause was repaired.
@@ -184,31 +194,32 @@ impl TrackedFinding {
                 self.apply_evidence(evidence, now);
                 (DebounceSignal::Raised, None)
             }
-            RuleVerdict::Clear => (DebounceSignal::Clear, None),
+            RuleVerdict::ConditionAbsent => (DebounceSignal::Clear, None),
             RuleVerdict::Unknown(reason) => (DebounceSignal::Unknown, Some(reason)),
         };
         self.unknown_since = if unknown.is_some() { Some(self.unknown_since.unwrap_or(now.monotonic)) } else { None };
         self.last_unknown_reason = unknown;
         self.is_raised = signal == DebounceSignal::Raised;
         match signal {
-            DebounceSignal::Clear => self.was_clear = true,
-            DebounceSignal::Unknown => self.was_clear = false,
+            DebounceSignal::Clear => self.was_known_clear = true,
+            DebounceSignal::Unknown => self.was_known_clear = false,
             DebounceSignal::Raised => {}
         }
         let was_open = self.open_since().is_some();
         // defib's own observations take precedence.
-        let is_observed = self.debouncer.open_since().is_some() || self.early_debouncer.open_since().is_some();
+        let is_observed =
+            self.debouncer.open_since().is_some() || self.explanatory_warning_debouncer.open_since().is_some();
         if !is_observed && let Some(evidence) = unverified {
             self.apply_evidence(evidence, now);
-            self.unverified_since.get_or_insert(now.monotonic);
+            self.open_from_unverified_logs_since.get_or_insert(now.monotonic);
         } else {
-            self.unverified_since = None;
+            self.open_from_unverified_logs_since = None;
         }
         if self.debouncer.update(signal, timing, now.monotonic) == Some(DebounceTransition::Closed) {
             self.closed_at = Some(now);
         }
-        if self.early_debouncer.open_since().is_some() {
-            self.early_debouncer.update(signal, timing, now.monotonic);
+        if self.explanatory_warning_debouncer.open_since().is_some() {
+            self.explanatory_warning_debouncer.update(signal, timing, now.monotonic);
         }
         if let Some(flaps) = &mut self.flaps {
             flaps.update(&self.debouncer, now.monotonic);
@@ -219,37 +230,40 @@ impl TrackedFinding {
             _ => None,
         };
         if self.open_since().or(self.debouncer.pending_since()).is_none() {
-            self.began = None;
-            self.causal_flags = CausalFlags::default();
+            self.onset_and_last_severe_at = None;
+            self.causal_flags = CausalLinkModifiers::default();
         }
         record
     }
 
     fn apply_evidence(
         &mut self,
-        Evidence { text, onset_age, last_severe_age: acute_age, causal_flags }: Evidence,
+        Evidence { text, onset_age, last_severe_age, causal_flags }: Evidence,
         now: ClockReading,
     ) {
         let moment = SignedMonotonicTime::from(now.monotonic);
         let reported_start = moment.earlier_by(onset_age);
-        let (began, acute) = self.began.unwrap_or((reported_start, reported_start));
+        let (began, last_severe_at) = self.onset_and_last_severe_at.unwrap_or((reported_start, reported_start));
         // A sliding window's start time is only trusted until the finding opens.
-        let began = if self.is_persistent() { began } else { began.min(reported_start) };
-        self.began = Some((began, acute_age.map_or(acute, |ago| acute.max(moment.earlier_by(ago)))));
+        let began = if self.is_open_ignoring_flapping() { began } else { began.min(reported_start) };
+        self.onset_and_last_severe_at =
+            Some((began, last_severe_age.map_or(last_severe_at, |ago| last_severe_at.max(moment.earlier_by(ago)))));
         // A slow leader loses leadership, so remember that it was the leader.
-        self.causal_flags = CausalFlags {
+        self.causal_flags = CausalLinkModifiers {
             is_etcd_leader_fault: causal_flags.is_etcd_leader_fault || self.causal_flags.is_etcd_leader_fault,
             ..causal_flags
         };
-        self.text = text;
+        self.latest_evidence = text;
         self.last_seen_at = now;
     }
 
     fn on_open(&mut self, key: &FindingKey, now: ClockReading) -> JournalRecord {
         let moment = SignedMonotonicTime::from(now.monotonic);
-        self.started_at = now.wall.earlier_by(self.began.map_or(Duration::ZERO, |(began, _)| began.abs_diff(moment)));
+        self.started_at = now
+            .wall
+            .earlier_by(self.onset_and_last_severe_at.map_or(Duration::ZERO, |(began, _)| began.abs_diff(moment)));
         self.causes_since_opening.clear();
-        finding_record(key, true, !self.is_persistent(), self.evidence_text())
+        finding_record(key, true, !self.is_open_ignoring_flapping(), self.evidence_text())
     }
 
     fn on_close(&mut self, key: &FindingKey, now: ClockReading) -> JournalRecord {
@@ -313,11 +327,11 @@ impl FindingTable {
 
     /// Opens pending warnings immediately if something that they explain has failed. The machine may stop responding
     /// before their debounce time is over.
-    pub(crate) fn open_explanatory_warnings(&mut self, now: ClockReading) -> Vec<JournalRecord> {
+    pub(crate) fn open_warnings_that_explain_failures(&mut self, now: ClockReading) -> Vec<JournalRecord> {
         let is_pending_risk = |tracked: &TrackedFinding| {
             tracked.rule.severity == Severity::Risk
                 && tracked.debouncer.pending_since().is_some()
-                && !tracked.is_persistent()
+                && !tracked.is_open_ignoring_flapping()
         };
         let explains = |(key, tracked): &(FindingKey, TrackedFinding)| {
             let mut failed =
@@ -330,7 +344,11 @@ impl FindingTable {
         let mut records = Vec::new();
         for index in due {
             let (key, tracked) = &mut self.entries[index];
-            tracked.early_debouncer.update(DebounceSignal::Raised, DebounceTiming::from_millis(0, 0), now.monotonic);
+            tracked.explanatory_warning_debouncer.update(
+                DebounceSignal::Raised,
+                DebounceTiming::from_millis(0, 0),
+                now.monotonic,
+            );
             records.push(tracked.on_open(key, now));
         }
         records
@@ -341,7 +359,8 @@ impl FindingTable {
     /// same or a lower layer, masks this one. A warning is not in doubt if it is still observed on another node, or was
     /// observed until that fault began.
     pub(crate) fn contradicted_findings(&self) -> impl Iterator<Item = (&FindingKey, Option<&FindingKey>)> {
-        let is_observed = |tracked: &TrackedFinding| tracked.is_persistent() && tracked.last_unknown_reason.is_none();
+        let is_observed =
+            |tracked: &TrackedFinding| tracked.is_open_ignoring_flapping() && tracked.last_unknown_reason.is_none();
         let mut contradicted = Vec::new();
         for (key, tracked) in self.iter() {
             let Some(last) = tracked.last_seen_if_stale() else { continue };
@@ -350,18 +369,20 @@ impl FindingTable {
                 self.entries.iter().filter(|(peer, _)| peer.rule_name == key.rule_name && peer.subject != key.subject)
             };
             let closed_since = |peer: &TrackedFinding| {
-                !peer.is_persistent() && peer.closed_at.is_some_and(|closed| closed.monotonic > last.monotonic)
+                !peer.is_open_ignoring_flapping()
+                    && peer.closed_at.is_some_and(|closed| closed.monotonic > last.monotonic)
             };
             let is_lower_fault =
                 |peer: &TrackedFinding| peer.rule.severity.is_failure() && peer.rule.layer() <= tracked.rule.layer();
-            let follows =
-                |fault: &TrackedFinding| is_warning && fault.open_since() <= Some(last.monotonic + PRECURSOR_WINDOW);
+            let directly_follows_warning = |fault: &TrackedFinding| {
+                is_warning && fault.open_since() <= Some(last.monotonic + WARNING_BEFORE_FAULT_WINDOW)
+            };
             let masks = |(peer, fault): &&(FindingKey, TrackedFinding)| {
                 peer.subject == key.subject
                     && peer != key
                     && is_observed(fault)
                     && is_lower_fault(fault)
-                    && !follows(fault)
+                    && !directly_follows_warning(fault)
             };
             let masked_by = self.entries.iter().find(masks).map(|(peer, _)| peer);
             let is_confirmed = is_warning && same_rule().any(|(_, peer)| is_observed(peer));
@@ -384,7 +405,7 @@ impl FindingTable {
     }
 
     /// Iterates from the lowest layer up.
-    pub(crate) fn iter_mut_bottom_up(&mut self) -> impl Iterator<Item = (&FindingKey, &mut TrackedFinding)> {
+    pub(crate) fn iter_mut_lowest_layer_first(&mut self) -> impl Iterator<Item = (&FindingKey, &mut TrackedFinding)> {
         self.entries.iter_mut().map(|(key, tracked)| (&*key, tracked))
     }
 }

@@ -1,5 +1,6 @@
 //! Rules for the API servers.
 
+pub(super) mod all_failed_after_node_loss;
 pub(super) mod cannot_use_etcd;
 pub(super) mod certificate_expired;
 pub(super) mod certificate_expiring;
@@ -8,19 +9,18 @@ pub(super) mod controller_manager_crash_looping;
 pub(super) mod controller_manager_down;
 pub(super) mod crash_looping;
 pub(crate) mod down;
-pub(super) mod followed_node;
 pub(crate) mod hung;
 pub(crate) mod node_leases_stopped;
 pub(super) mod none_ready;
 pub(super) mod not_ready;
-pub(super) mod older_than_etcd;
 pub(crate) mod oom_killed;
-pub(super) mod own_certificate_expired;
 pub(super) mod port_taken;
-pub(crate) mod refuses;
+pub(crate) mod rejects_requests;
 pub(super) mod scheduler_crash_looping;
 pub(super) mod scheduler_down;
+pub(super) mod single_node_certificate_expired;
 pub(crate) mod slow;
+pub(super) mod stale_after_etcd_restore;
 
 use crate::observation::{ProbeData, ProbeKind, ProbeTarget};
 use crate::state::view::ClusterView;

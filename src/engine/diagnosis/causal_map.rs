@@ -6,7 +6,7 @@
 
 use std::sync::LazyLock;
 
-use super::{DiagnosisRule, apiserver, etcd, host, machine, observer, workers};
+use super::{DiagnosisRule, apiserver, defib_self, etcd, host, machine, workers};
 use crate::finding::{Severity, StackLayer};
 
 /// One component's entry in the causal map.
@@ -30,7 +30,7 @@ pub enum DependencyKind {
     /// A fault in the dependency may stop the component, but implies nothing about the component's dependents.
     Direct,
     /// Needed only to start and keep running: a fault in the dependency explains an exit, and nothing else.
-    Liveness,
+    ExplainsOnlyExit,
 }
 
 /// The nodes on which a fault must be to affect the whole cluster.
@@ -63,14 +63,14 @@ macro_rules! components {
 }
 
 components! {
-    ObserverNetwork "defib's network", Observer, AnyNode;
-    ObserverHost "defib's host and files", Observer, AnyNode;
+    DefibNetwork "defib's network", Defib, AnyNode;
+    DefibHost "defib's host and files", Defib, AnyNode;
     Host "the host", Host, AnyNode;
-    HostCluster "the Proxmox cluster", Host, AnyNode;
+    ProxmoxCluster "the Proxmox cluster", Host, AnyNode;
     HostLoad "the host load", Host, AnyNode;
     HostTask "the host tasks", Host, AnyNode;
     VmBalloon "VM memory ballooning", Host, AnyNode, Direct [HostLoad];
-    Vm "the VM", Host, AnyNode, Direct [Host, HostLoad, HostTask], Liveness [HostCluster];
+    Vm "the VM", Host, AnyNode, Direct [Host, HostLoad, HostTask], ExplainsOnlyExit [ProxmoxCluster];
     VmNetwork "the VM network", Host, AnyNode;
     Cpu "CPU time", Machine, AnyNode;
     Memory "memory", Machine, AnyNode, Direct [VmBalloon];
@@ -86,7 +86,7 @@ components! {
     EtcdWal "etcd disk writes", Etcd, AnyNode, Direct [HostTask, Cpu, Memory, Disk, Kernel];
     EtcdCerts "the etcd certificates", Etcd, AnyNode;
     EtcdMember "the etcd member", Etcd, AnyNode, Transitive [Machine, EtcdCerts],
-        Direct [HostTask, Cpu, Memory, Disk, Kernel, Network, Clock, EtcdWal], Liveness [ContainerRuntime, EtcdMemory];
+        Direct [HostTask, Cpu, Memory, Disk, Kernel, Network, Clock, EtcdWal], ExplainsOnlyExit [ContainerRuntime, EtcdMemory];
     EtcdPeers "the etcd member list", Etcd, AnyNode;
     EtcdData "the etcd database", Etcd, AnyNode;
     EtcdQuorum "etcd quorum", Etcd, AnyNode, Transitive [Machine, EtcdData, EtcdMember], Direct [HostTask, Cpu, Network, EtcdWal, EtcdPeers];
@@ -96,10 +96,10 @@ components! {
     ApiserverCerts "the API server certificates", Apiserver, AnyNode;
     ApiserverMemory "API server memory usage", Apiserver, AnyNode, Direct [Memory];
     Apiserver "the API server", Apiserver, AnyNode, Transitive [Machine, EtcdQuorum, EtcdMembership, ApiserverEtcdAccess, ApiserverCerts],
-        Direct [Cpu, Memory, Disk, Kernel, Network, Clock, EtcdWal], Liveness [ContainerRuntime, Kubelet, ApiserverMemory];
+        Direct [Cpu, Memory, Disk, Kernel, Network, Clock, EtcdWal], ExplainsOnlyExit [ContainerRuntime, Kubelet, ApiserverMemory];
     ControllerManager "kube-controller-manager", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver],
-        Direct [Cpu, Memory, EtcdWal], Liveness [ContainerRuntime, Kubelet];
-    Scheduler "kube-scheduler", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver], Direct [Cpu, Memory, EtcdWal], Liveness [ContainerRuntime, Kubelet];
+        Direct [Cpu, Memory, EtcdWal], ExplainsOnlyExit [ContainerRuntime, Kubelet];
+    Scheduler "kube-scheduler", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver], Direct [Cpu, Memory, EtcdWal], ExplainsOnlyExit [ContainerRuntime, Kubelet];
     NodeLeases "the node leases", Apiserver, Majority, Transitive [Kubelet, Apiserver], Direct [Vip];
     Vip "the VIP", Vip, VipHolder, Transitive [Machine, EtcdQuorum, Apiserver], Direct [Cpu, Network, NodeLeases];
 }
@@ -141,7 +141,7 @@ impl Component {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureMode {
     /// Expired, corrupt or removed: the finding is its own cause. Stops dependents.
-    Invalid,
+    ExpiredCorruptOrRemoved,
     /// Refuses requests or waits. Only a stopped component explains that. Stops dependents.
     Unavailable,
     /// The process has exited. A resource shortage also explains that. From the API server up, so does a slow
@@ -150,20 +150,23 @@ pub enum FailureMode {
     /// Present but unresponsive. Any fault in a dependency explains that. Stops dependents.
     Unresponsive,
     /// Exhausted or reporting errors. Makes a fault of direct dependents likely.
-    Exhausted,
+    ExhaustedOrErroring,
     /// Too slow. Makes a fault of direct dependents likely.
     Slow,
     /// Explained by any fault in a dependency; explains nothing itself.
     SymptomOnly,
     /// Has neither a cause nor an effect.
-    NoCauseOrEffect,
+    UnrelatedToOtherFindings,
 }
 
 impl FailureMode {
     pub fn stops_dependents(self) -> bool {
         matches!(
             self,
-            FailureMode::Invalid | FailureMode::Unavailable | FailureMode::Exited | FailureMode::Unresponsive
+            FailureMode::ExpiredCorruptOrRemoved
+                | FailureMode::Unavailable
+                | FailureMode::Exited
+                | FailureMode::Unresponsive
         )
     }
 }
@@ -172,7 +175,7 @@ impl FailureMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CausalLink {
     /// Regardless of which was observed first: an API server cannot be ready without etcd.
-    Always,
+    RegardlessOfOrder,
     /// If the cause began first.
     IfCauseEarlier,
     /// If the cause began first, and is recent or severe. A long-standing weakness does not explain a new fault.
@@ -201,7 +204,7 @@ pub static CAUSAL_LINK_OVERRIDES: &[LinkOverride] = &[
     LinkOverride {
         causes: &[&etcd::learner_stuck::RULE],
         effects: &[&etcd::member_down::RULE],
-        replacement_link: Some(CausalLink::Always),
+        replacement_link: Some(CausalLink::RegardlessOfOrder),
         rationale: "A stale learner in the member list prevents its node from rejoining.",
     },
     LinkOverride {
@@ -241,7 +244,7 @@ pub static CAUSAL_LINK_OVERRIDES: &[LinkOverride] = &[
         rationale: "An OOM-killed API server restarts, and startup is slow on a node that is low on memory.",
     },
     LinkOverride {
-        causes: &[&host::vm_busy::RULE],
+        causes: &[&host::vm_under_maintenance::RULE],
         effects: &[&host::vm_paused::RULE],
         replacement_link: Some(CausalLink::IfCauseEarlier),
         rationale: "A backup or migration pauses the VM intentionally.",
@@ -249,37 +252,37 @@ pub static CAUSAL_LINK_OVERRIDES: &[LinkOverride] = &[
     LinkOverride {
         causes: &[&machine::clock_source_unstable::RULE],
         effects: &[&machine::clock_skewed::RULE],
-        replacement_link: Some(CausalLink::Always),
+        replacement_link: Some(CausalLink::RegardlessOfOrder),
         rationale: "An unstable clock source affects only the system time.",
     },
     LinkOverride {
         causes: &[&machine::unreachable::RULE, &machine::frozen::RULE],
-        effects: &[&apiserver::followed_node::RULE],
+        effects: &[&apiserver::all_failed_after_node_loss::RULE],
         replacement_link: Some(CausalLink::IfCauseEarlier),
         rationale: "An API server should not depend on another node. This finding shows that the API servers do.",
     },
     LinkOverride {
-        causes: &[&machine::leaving::RULE],
+        causes: &[&machine::being_removed::RULE],
         effects: &[&etcd::member_removed::RULE, &host::vm_stopped::RULE, &host::vm_destroyed::RULE],
-        replacement_link: Some(CausalLink::Always),
+        replacement_link: Some(CausalLink::RegardlessOfOrder),
         rationale: "When Cluster API deletes a Machine, it removes the etcd member and then stops and destroys the VM.",
     },
     LinkOverride {
-        causes: &[&machine::unconfigured::RULE],
-        effects: &[&observer::trust_mismatch::RULE],
-        replacement_link: Some(CausalLink::Always),
+        causes: &[&machine::talos_maintenance_mode::RULE],
+        effects: &[&defib_self::server_certificate_untrusted::RULE],
+        replacement_link: Some(CausalLink::RegardlessOfOrder),
         rationale: "A Talos node without a machine configuration generates its own CA.",
     },
     LinkOverride {
         causes: &[&host::vm_destroyed::RULE],
-        effects: &[&observer::hypervisor_unusable::RULE],
-        replacement_link: Some(CausalLink::Always),
+        effects: &[&defib_self::hypervisor_unusable::RULE],
+        replacement_link: Some(CausalLink::RegardlessOfOrder),
         rationale: "defib cannot find a VM that was destroyed.",
     },
     LinkOverride {
-        causes: &[&workers::vm_ended::RULE, &workers::starved::RULE, &workers::memory_short::RULE],
-        effects: &[&workers::lost::RULE, &workers::flapping::RULE],
-        replacement_link: Some(CausalLink::Always),
+        causes: &[&workers::vm_exited_unexpectedly::RULE, &workers::cpu_starved::RULE, &workers::memory_short::RULE],
+        effects: &[&workers::many_not_reporting::RULE, &workers::flapping::RULE],
+        replacement_link: Some(CausalLink::RegardlessOfOrder),
         rationale: "defib probes a worker only after losing it. A worker failure says nothing about the control plane.",
     },
 ];
@@ -293,15 +296,15 @@ pub fn causal_link(cause: &DiagnosisRule, effect: &DiagnosisRule) -> Option<Caus
     {
         return row.replacement_link;
     }
-    if effect.failure_mode == FailureMode::NoCauseOrEffect
+    if effect.failure_mode == FailureMode::UnrelatedToOtherFindings
         || effect.severity == Severity::Advice
         || std::ptr::eq(cause, effect)
     {
         return None;
     }
     // While defib is cut off, it cannot observe the end of any open finding.
-    if cause.component == Component::ObserverNetwork {
-        return Some(CausalLink::Always);
+    if cause.component == Component::DefibNetwork {
+        return Some(CausalLink::RegardlessOfOrder);
     }
     // Within one component, the order of the rule table decides.
     let cause_is_first = || {
@@ -311,19 +314,19 @@ pub fn causal_link(cause: &DiagnosisRule, effect: &DiagnosisRule) -> Option<Caus
             .is_some_and(|first| first.name == cause.name)
     };
     let direct = match effect.component.dependency_on(cause.component) {
-        Some(DependencyKind::Liveness) => effect.failure_mode == FailureMode::Exited,
+        Some(DependencyKind::ExplainsOnlyExit) => effect.failure_mode == FailureMode::Exited,
         Some(DependencyKind::Transitive | DependencyKind::Direct) => true,
         None => cause.component == effect.component && cause_is_first(),
     };
     let likely = match (cause.failure_mode, effect.failure_mode) {
-        (_, FailureMode::Invalid)
-        | (FailureMode::SymptomOnly | FailureMode::NoCauseOrEffect, _)
-        | (FailureMode::Exhausted | FailureMode::Slow, FailureMode::Unavailable) => false,
+        (_, FailureMode::ExpiredCorruptOrRemoved)
+        | (FailureMode::SymptomOnly | FailureMode::UnrelatedToOtherFindings, _)
+        | (FailureMode::ExhaustedOrErroring | FailureMode::Slow, FailureMode::Unavailable) => false,
         (FailureMode::Slow, FailureMode::Exited) => effect.layer() >= StackLayer::Apiserver,
-        (FailureMode::Exhausted | FailureMode::Slow, _) => true,
+        (FailureMode::ExhaustedOrErroring | FailureMode::Slow, _) => true,
         _ => {
             let depends = direct || TRANSITIVE_DEPENDENCIES[effect.component as usize][cause.component as usize];
-            return if depends { Some(CausalLink::Always) } else { None };
+            return if depends { Some(CausalLink::RegardlessOfOrder) } else { None };
         }
     };
     if direct && likely { Some(CausalLink::IfCauseRecentOrSevere) } else { None }
@@ -377,7 +380,7 @@ mod tests {
     fn advice_is_standalone_and_degradations_stop_dependents() {
         for rule in ALL_RULES {
             assert!(
-                rule.severity != Severity::Advice || rule.failure_mode == FailureMode::NoCauseOrEffect,
+                rule.severity != Severity::Advice || rule.failure_mode == FailureMode::UnrelatedToOtherFindings,
                 "{}",
                 rule.name
             );
@@ -392,9 +395,9 @@ mod tests {
         };
         assert_eq!(link("machine-memory-short", "apiserver-down"), Some(CausalLink::IfCauseRecentOrSevere));
         assert_eq!(link("machine-memory-short", "vip-lost"), None);
-        assert_eq!(link("etcd-member-down", "vip-lost"), Some(CausalLink::Always));
+        assert_eq!(link("etcd-member-down", "vip-lost"), Some(CausalLink::RegardlessOfOrder));
         assert_eq!(link("etcd-slow-disk", "etcd-member-down"), None);
-        assert_eq!(link("kubelet-down", "apiserver-down"), Some(CausalLink::Always));
+        assert_eq!(link("kubelet-down", "apiserver-down"), Some(CausalLink::RegardlessOfOrder));
         assert_eq!(link("kubelet-down", "apiserver-hung"), None);
         assert_eq!(link("host-unreachable", "apiserver-down"), None, "the machine itself answers");
         assert_eq!(link("machine-unreachable", "etcd-corrupt"), None);

@@ -2,31 +2,31 @@
 //!
 //! A host's fault is reported for each node on it, so a shared host appears in every cluster that it carries.
 
-pub(crate) mod busy;
-pub(crate) mod consumers;
-pub(super) mod headroom_low;
-pub(crate) mod no_quorum;
+pub(crate) mod high_resource_usage;
+pub(crate) mod hypervisor_quorum_lost;
+pub(super) mod memory_headroom_low;
 pub(super) mod overcommitted;
+pub(crate) mod resource_consumers;
 pub(super) mod runs_defib;
 pub(crate) mod template_values;
 pub(super) mod unreachable;
-pub(super) mod vm_ballooning;
-pub(crate) mod vm_busy;
+pub(super) mod vm_ballooning_enabled;
 pub(super) mod vm_crashed;
 pub(super) mod vm_destroyed;
 pub(super) mod vm_ha_error;
 pub(super) mod vm_hung;
+pub(crate) mod vm_lacks_cpu_priority;
 pub(super) mod vm_memory_reclaimed;
 pub(super) mod vm_memory_small;
 pub(super) mod vm_network_down;
 pub(super) mod vm_paused;
 pub(super) mod vm_stopped;
-pub(crate) mod vm_unprioritised;
-pub(super) mod voters_share;
+pub(crate) mod vm_under_maintenance;
+pub(super) mod voters_share_host;
 
 use crate::finding::{FindingSubject, RuleVerdict};
 use crate::observation::{FromProbeData, ProbeKind, VirtualMachine, VmState};
-use crate::reason::{UnknownReason, reason};
+use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 
 const MIB: u64 = 1 << 20;
@@ -37,7 +37,7 @@ fn assess_hypervisor_report<'a, T: FromProbeData + 'a>(
     subject: &FindingSubject,
     evaluate: impl FnOnce(&'a T) -> RuleVerdict,
 ) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     match view.node_probe_data::<T>(node) {
         Ok(report) => evaluate(report),
         Err(reason) => RuleVerdict::Unknown(reason),
@@ -47,11 +47,11 @@ fn assess_hypervisor_report<'a, T: FromProbeData + 'a>(
 /// Returns the verdict for a VM that is not in the state that a rule looks for: clear, unless its state is unknown.
 fn clear_if_vm_state_known(vm: &VirtualMachine) -> RuleVerdict {
     if !matches!(vm.state, VmState::NoLongerListed | VmState::Unknown(_)) {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     let state = vm.state.to_string();
     let reason = reason!("{host} reports the VM state as {word}", host = &vm.host, word = state);
-    RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::HypervisorVm, reason))
+    RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::HypervisorVm, reason))
 }
 
 #[cfg(test)]

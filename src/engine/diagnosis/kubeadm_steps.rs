@@ -6,9 +6,9 @@
 pub(super) const DEFINE_ETCDCTL_FUNCTION: &str = "On a control plane node, as root, define an etcdctl shell function: `etcdctl() { \
     crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert \
     /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key \"$@\"; }`.";
-pub(super) const READ_ETCD_LOG: &str =
+pub(super) const READ_ETCD_LOG_STEP: &str =
     "Check the etcd logs on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.";
-pub(super) const READ_APISERVER_LOG: &str = "Check the API server logs on {node}, as root: `crictl logs --tail 50 \
+pub(super) const READ_APISERVER_LOG_STEP: &str = "Check the API server logs on {node}, as root: `crictl logs --tail 50 \
     $(crictl ps -l -q --name '^kube-apiserver$')`.";
 pub(super) const READ_KUBELET_LOG: &str = "If the logs show no cause, check that the kubelet and containerd are running: \
     `systemctl is-active kubelet containerd`. If either is down, check the service logs: `journalctl -u kubelet -u \
@@ -19,11 +19,11 @@ pub(super) const RENEW_CERTS_ON_ALL_NODES: &str =
     "If the CAs at the end of that output are still valid, run `kubeadm certs renew all` on every control plane node.";
 pub(super) const RENEW_NODE_CERTS: &str = "Renew the certificates on {node}, as root: `kubeadm certs renew all`. If \
     the CA has also expired, replace the CA first.";
-pub(super) const RESTART_CONTROL_PLANE: &str = "Then restart the control plane static pods where you renewed \
+pub(super) const RESTART_STATIC_PODS_STEP: &str = "Then restart the control plane static pods where you renewed \
     certificates, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name \
     '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.";
 /// Applies with or without Talos.
-pub(super) const USE_NODE_ADDRESS: &str =
+pub(super) const USE_NODE_ADDRESS_STEP: &str =
     "As a workaround, connect directly to a control plane node: `kubectl -s https://{ready}:{port} get nodes`.";
 pub(super) const FIND_VIP_HOLDER: &str =
     "Check each control plane node to find which one holds the VIP: `ip address | grep -F ' {vip-address}/'`.";
@@ -37,7 +37,7 @@ pub(super) const REPLACE_ETCD_MEMBER: &str = "Then replace the etcd member as de
 #[cfg(test)]
 mod tests {
     use crate::diagnosis::{ALL_RULES, DiagnosisRule, RuleTag};
-    use crate::observation::ProbeRequirement;
+    use crate::observation::ProbeConfigPrerequisite;
     use crate::platform::Platform;
 
     #[test]
@@ -45,11 +45,11 @@ mod tests {
         let needs_talos = |step: &&str| ["talosctl", "Talos", "defib recover"].iter().any(|term| step.contains(term));
         let can_open = |rule: &&&DiagnosisRule| {
             let needs = rule.probe_kinds.iter().map(|kind| kind.spec().config_requirement);
-            needs
-                .into_iter()
-                .any(|needs| !matches!(needs, ProbeRequirement::TalosCredential | ProbeRequirement::LogReceiver))
+            needs.into_iter().any(|needs| {
+                !matches!(needs, ProbeConfigPrerequisite::TalosCredential | ProbeConfigPrerequisite::LogReceiver)
+            })
         };
-        let rules = ALL_RULES.iter().filter(can_open).filter(|rule| !rule.has_tag(RuleTag::OnlyWithTalos));
+        let rules = ALL_RULES.iter().filter(can_open).filter(|rule| !rule.has_tag(RuleTag::RequiresTalos));
         let wrong: Vec<&str> = rules
             .filter(|rule| rule.next_steps_for_platform(Platform::Kubeadm).iter().any(needs_talos))
             .map(|rule| rule.name)

@@ -21,9 +21,9 @@ const GIB_DISPLAY_MIN: u64 = 2 * GIB;
 /// Maximum number of memory consumers to list.
 const MAX_LISTED_PROCESSES: usize = 4;
 /// This share of the memory should stay available: `machine-memory-short` clears there by default.
-const SPARE_PERCENT: u64 = 15;
+const SHORTAGE_CLEAR_AVAILABLE_PERCENT: u64 = 15;
 /// This share must be left if the killed process doubles: `machine-memory-short` opens below it by default.
-const MIN_FREE_PERCENT: u64 = 10;
+const SHORTAGE_OPEN_AVAILABLE_PERCENT: u64 = 10;
 
 /// How much memory a machine should get, and why.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +32,7 @@ pub struct MemoryAdvice<'a> {
     pub current_bytes: u64,
     /// The recommended size: whole MiB, rounded up to a common size.
     pub recommended_bytes: u64,
-    kill: Option<&'a OomKill>,
+    last_oom_kill: Option<&'a OomKill>,
 }
 
 impl<'a> MemoryAdvice<'a> {
@@ -43,10 +43,11 @@ impl<'a> MemoryAdvice<'a> {
         let used = kill.and_then(|kill| kill.kernel_report.as_ref()).map_or(0, |report| report.used_bytes);
         // The OOM process table counts shared pages once per process.
         let doubled = used.max(victim_bytes).min(current_bytes).saturating_add(victim_bytes.min(current_bytes));
-        let minimum = (current_bytes.saturating_mul(5) / 3).max(doubled.saturating_mul(100) / (100 - MIN_FREE_PERCENT));
+        let minimum = (current_bytes.saturating_mul(5) / 3)
+            .max(doubled.saturating_mul(100) / (100 - SHORTAGE_OPEN_AVAILABLE_PERCENT));
         let step =
             if current_bytes < GIB_DISPLAY_MIN { 128 * MIB } else { GIB.max(1 << minimum.ilog2().saturating_sub(2)) };
-        MemoryAdvice { current_bytes, recommended_bytes: round_up(minimum, step), kill }
+        MemoryAdvice { current_bytes, recommended_bytes: round_up(minimum, step), last_oom_kill: kill }
     }
 
     /// `3 GiB → 5 GiB (usage at the last OOM kill was 1.5 GiB for API server, 0.9 GiB for other processes)`.
@@ -54,7 +55,7 @@ impl<'a> MemoryAdvice<'a> {
         let in_gib = self.current_bytes >= GIB_DISPLAY_MIN;
         let change =
             format!("{} → {}", format_size(self.current_bytes, in_gib), format_size(self.recommended_bytes, in_gib));
-        let Some(kill) = self.kill else { return change };
+        let Some(kill) = self.last_oom_kill else { return change };
         let victim =
             [MemoryConsumer { name: kill.process_name.clone(), resident_bytes: kill.rss_bytes, oom_score_adj: 0 }];
         let (consumers, used) = match &kill.kernel_report {
@@ -83,8 +84,8 @@ impl<'a> MemoryAdvice<'a> {
 
     /// The API server's memory request: a quarter more than it used, and at least 2 of 5 GiB, or that share of a
     /// smaller machine. The kubelet lowers `oom_score_adj` by the request's share of the machine.
-    fn request_bytes(&self) -> u64 {
-        let used = self.kill.map_or(0, |kill| {
+    fn apiserver_memory_request_bytes(&self) -> u64 {
+        let used = self.last_oom_kill.map_or(0, |kill| {
             let listed = kill
                 .kernel_report
                 .iter()
@@ -117,7 +118,7 @@ pub fn format_memory_advice(node: &str, kill: &OomKill, total_bytes: u64) -> Str
 /// The limit of the killed process's pod, if the pod reached it.
 pub fn reached_pod_limit(kill: &OomKill) -> Option<u64> {
     let report = kill.kernel_report.as_ref()?;
-    if report.scope == OomScope::Pod { report.limit_bytes } else { None }
+    if report.scope == OomScope::Pod { report.exhausted_memory_size_bytes } else { None }
 }
 
 fn raised_limit(bytes: u64) -> u64 {
@@ -126,9 +127,12 @@ fn raised_limit(bytes: u64) -> u64 {
 
 /// Returns a node's OOM kills with their ages, oldest first, or `None` if unknown. Omits kills from before the machine
 /// got more memory.
-pub(crate) fn relevant_oom_kills<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<Vec<(&'a OomKill, Duration)>> {
+pub(crate) fn oom_kills_since_memory_increase<'a>(
+    view: &ClusterView<'a>,
+    node: &NodeName,
+) -> Option<Vec<(&'a OomKill, Duration)>> {
     let mut kills = view.oom_kills(node)?;
-    if let Some(history) = view.store.memory_histories.get(node) {
+    if let Some(history) = view.observations.memory_histories.get(node) {
         kills.retain(|(kill, age)| {
             let size_at_kill = reported_machine_size(kill).or_else(|| history.total_bytes_at_age(*age, view.now));
             match (history.total_bytes(), size_at_kill) {
@@ -143,11 +147,11 @@ pub(crate) fn relevant_oom_kills<'a>(view: &ClusterView<'a>, node: &NodeName) ->
 /// Returns the machine's size according to the kernel's OOM report.
 fn reported_machine_size(kill: &OomKill) -> Option<u64> {
     let report = kill.kernel_report.as_ref()?;
-    if report.scope == OomScope::Machine { report.limit_bytes } else { None }
+    if report.scope == OomScope::Machine { report.exhausted_memory_size_bytes } else { None }
 }
 
 /// Whether the killed process is essential to the control plane.
-pub(crate) fn is_critical_process(kill: &OomKill) -> bool {
+pub(crate) fn is_apiserver_or_etcd_kill(kill: &OomKill) -> bool {
     [APISERVER_POD_NAME, ETCD_PROCESS_NAME].contains(&kill.process_name.as_str())
 }
 
@@ -157,17 +161,18 @@ pub(crate) fn memory_placeholder_values(
     node: &NodeName,
     within: Duration,
 ) -> PlaceholderValues {
-    let history = view.store.memory_histories.get(node);
-    let kills = relevant_oom_kills(view, node).unwrap_or_default();
+    let history = view.observations.memory_histories.get(node);
+    let kills = oom_kills_since_memory_increase(view, node).unwrap_or_default();
     let recent_kills = || kills.iter().rev().filter(|(_, age)| *age < within).map(|(kill, _)| *kill);
-    let critical_kill = recent_kills().find(|kill| is_critical_process(kill));
+    let critical_kill = recent_kills().find(|kill| is_apiserver_or_etcd_kill(kill));
     let Some(total) =
         history.and_then(|history| history.total_bytes()).or_else(|| reported_machine_size(critical_kill?))
     else {
         return PlaceholderValues::new();
     };
     // The process table of a small cgroup does not show the machine's memory consumers.
-    let is_machine_wide = |report: &OomReport| report.scope != OomScope::Pod && report.limit_bytes >= Some(total / 2);
+    let is_machine_wide =
+        |report: &OomReport| report.scope != OomScope::Pod && report.exhausted_memory_size_bytes >= Some(total / 2);
     let other_kill = || recent_kills().find(|kill| kill.kernel_report.as_ref().is_some_and(is_machine_wide));
     let limit = match critical_kill {
         Some(kill) if kill.process_name == APISERVER_POD_NAME => reached_pod_limit(kill),
@@ -175,22 +180,25 @@ pub(crate) fn memory_placeholder_values(
     };
     let sizing_kill = if critical_kill.is_some() && limit.is_none() { critical_kill } else { other_kill() };
     let advice = MemoryAdvice::new(sizing_kill, total);
-    let spare = total / 100 * SPARE_PERCENT;
+    let spare = total / 100 * SHORTAGE_CLEAR_AVAILABLE_PERCENT;
     let is_short =
         view.node_probe_data::<MachineMetrics>(node).is_ok_and(|machine| machine.memory_available_bytes < spare);
     let was_enlarged =
         critical_kill.is_none() && history.is_some_and(|history| history.was_recently_enlarged(view.now));
     let suffices = !is_short && (was_enlarged || limit.is_some());
     let empty_if = |needless: bool, value: String| if needless { String::new() } else { value };
-    let kill_note = if advice.kill.is_some() { ". Otherwise, the OOM kills will continue" } else { "" };
+    let kill_note = if advice.last_oom_kill.is_some() { ". Otherwise, the OOM kills will continue" } else { "" };
     let mut entries = vec![
         (placeholders::MEMORY_SUMMARY, format!(", {}{kill_note}", advice.summary())),
         (placeholders::NEEDED_MEMORY_MIB, empty_if(suffices, (advice.recommended_bytes / MIB).to_string())),
-        (placeholders::APISERVER_MEMORY_REQUEST, empty_if(limit.is_some(), format_quantity(advice.request_bytes()))),
+        (
+            placeholders::APISERVER_MEMORY_REQUEST,
+            empty_if(limit.is_some(), format_quantity(advice.apiserver_memory_request_bytes())),
+        ),
         (placeholders::APISERVER_MEMORY_LIMIT, limit.map(raised_limit).map(format_quantity).unwrap_or_default()),
     ];
-    if advice.kill.is_some() {
-        entries.push((placeholders::MEMORY_CONSUMERS_INTRO, String::new()));
+    if advice.last_oom_kill.is_some() {
+        entries.push((placeholders::LIST_CONSUMERS_COMMAND_INTRO, String::new()));
     }
     placeholders::collect_placeholder_values(entries)
 }
@@ -198,7 +206,7 @@ pub(crate) fn memory_placeholder_values(
 /// Describes what grew on a node in the hour that ended `ago`, as a sentence suffix. Empty if nothing grew by a
 /// twentieth of the machine's size.
 pub(crate) fn describe_memory_growth(view: &ClusterView<'_>, node: &NodeName, ago: Duration) -> String {
-    let Some(history) = view.store.memory_histories.get(node) else { return String::new() };
+    let Some(history) = view.observations.memory_histories.get(node) else { return String::new() };
     let Some(size) = history.total_bytes() else { return String::new() };
     let trends: [(&str, &MemoryTrend); 3] = [
         ("memory usage", &history.machine_used),
@@ -306,7 +314,7 @@ mod tests {
         let total = 2_988_404 * 1_024;
         let expected = "Give cp1 more memory, 3 GiB → 5 GiB: API server 1.5, etcd 0.4, prometheus 0.3, others 0.5";
         assert_eq!(format_memory_advice("cp1", &incident, total), expected);
-        assert_eq!(format_quantity(MemoryAdvice::new(Some(&incident), total).request_bytes()), "2Gi");
+        assert_eq!(format_quantity(MemoryAdvice::new(Some(&incident), total).apiserver_memory_request_bytes()), "2Gi");
         let small = oom_kill(&[(APISERVER_POD_NAME, 280), (ETCD_PROCESS_NAME, 90)], 580);
         let expected = "Give cp1 more memory, 600 MiB → 1024 MiB: API server 280, etcd 90, others 210";
         assert_eq!(format_memory_advice("cp1", &small, 600 * MIB), expected);
@@ -331,7 +339,8 @@ mod tests {
 
     #[test]
     fn pod_at_its_limit_gets_higher_limit_and_process_name_is_sanitized() {
-        let report = OomReport { scope: OomScope::Pod, limit_bytes: Some(512 * MIB), ..OomReport::default() };
+        let report =
+            OomReport { scope: OomScope::Pod, exhausted_memory_size_bytes: Some(512 * MIB), ..OomReport::default() };
         let kill = OomKill { process_name: "`rm {vm}`".to_owned(), kernel_report: Some(report), ..OomKill::default() };
         assert_eq!(
             format_memory_advice("w1", &kill, 8 * GIB),

@@ -34,13 +34,13 @@ pub struct TemplateVars<'a> {
     pub defib_location: Option<&'a DefibLocation>,
     /// Values that the engine computed for that node, keyed by placeholder name without braces. The journal stores them
     /// with the finding, so a later report shows the same steps.
-    pub computed_values: Option<&'a PlaceholderValues>,
+    pub extra_placeholder_values: Option<&'a PlaceholderValues>,
 }
 
 /// Placeholder texts by name.
 pub(crate) type PlaceholderValues = BTreeMap<String, String>;
 
-/// A placeholder whose text comes from [`TemplateVars::computed_values`].
+/// A placeholder whose text comes from [`TemplateVars::extra_placeholder_values`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Placeholder {
     /// The name with its braces.
@@ -52,7 +52,7 @@ pub(crate) struct Placeholder {
 /// A machine's current and recommended memory and its consumers; follows `more memory`.
 pub(crate) const MEMORY_SUMMARY: Placeholder = Placeholder { token: "{memory-figures}", fallback: "" };
 /// The text before the command that lists memory consumers; empty if the kernel has already named them.
-pub(crate) const MEMORY_CONSUMERS_INTRO: Placeholder =
+pub(crate) const LIST_CONSUMERS_COMMAND_INTRO: Placeholder =
     Placeholder { token: "{see-users}", fallback: "List the processes that use the most memory" };
 /// The memory that a machine needs, in MiB; empty: it has enough.
 pub(crate) const NEEDED_MEMORY_MIB: Placeholder = Placeholder { token: "{mib}", fallback: "MIB" };
@@ -61,9 +61,9 @@ pub(crate) const APISERVER_MEMORY_REQUEST: Placeholder = Placeholder { token: "{
 /// The API server's new memory limit; empty: it has reached none.
 pub(crate) const APISERVER_MEMORY_LIMIT: Placeholder = Placeholder { token: "{limit}", fallback: "SIZE" };
 /// The host of the node's virtual machine.
-pub(crate) const NODE_HOST: Placeholder = Placeholder { token: "{own-host}", fallback: "the Proxmox host" };
+pub(crate) const NODE_HYPERVISOR_HOST: Placeholder = Placeholder { token: "{own-host}", fallback: "the Proxmox host" };
 /// The limit for `{neighbour}`: half of the CPUs that it uses; empty: the host has no such guest.
-pub(crate) const NEIGHBOUR_CPU_LIMIT: Placeholder = Placeholder { token: "{cores}", fallback: "CORES" };
+pub(crate) const NOISY_NEIGHBOUR_CPU_LIMIT: Placeholder = Placeholder { token: "{cores}", fallback: "CORES" };
 /// A virtual machine on that host that is no node: `{neighbour}`, if there is one.
 pub(crate) const NON_NODE_GUEST_ID: Placeholder = Placeholder { token: "{guest}", fallback: "VMID" };
 /// The migration target for such a guest: the other host with the most free memory, preferably one without a node.
@@ -87,12 +87,12 @@ const PLACEHOLDERS: &[Placeholder] = &[
     WORKER_ADDRESS,
     WORKER_VM_ID,
     MEMORY_SUMMARY,
-    MEMORY_CONSUMERS_INTRO,
+    LIST_CONSUMERS_COMMAND_INTRO,
     NEEDED_MEMORY_MIB,
     APISERVER_MEMORY_REQUEST,
     APISERVER_MEMORY_LIMIT,
-    NODE_HOST,
-    NEIGHBOUR_CPU_LIMIT,
+    NODE_HYPERVISOR_HOST,
+    NOISY_NEIGHBOUR_CPU_LIMIT,
     NON_NODE_GUEST_ID,
     MIGRATION_TARGET_HOST,
     PAUSE_SCRUB_ADVICE,
@@ -102,8 +102,13 @@ const PLACEHOLDERS: &[Placeholder] = &[
     DEFIB_HOST,
 ];
 /// A step is omitted if it contains one of these placeholders with an empty value.
-const REQUIRED_PLACEHOLDERS: &[Placeholder] =
-    &[MEMORY_CONSUMERS_INTRO, NEIGHBOUR_CPU_LIMIT, NEEDED_MEMORY_MIB, APISERVER_MEMORY_REQUEST, APISERVER_MEMORY_LIMIT];
+const REQUIRED_PLACEHOLDERS: &[Placeholder] = &[
+    LIST_CONSUMERS_COMMAND_INTRO,
+    NOISY_NEIGHBOUR_CPU_LIMIT,
+    NEEDED_MEMORY_MIB,
+    APISERVER_MEMORY_REQUEST,
+    APISERVER_MEMORY_LIMIT,
+];
 
 impl Placeholder {
     fn name(self) -> &'static str {
@@ -111,7 +116,7 @@ impl Placeholder {
     }
 }
 
-/// Collects placeholder texts into [`TemplateVars::computed_values`].
+/// Collects placeholder texts into [`TemplateVars::extra_placeholder_values`].
 pub(crate) fn collect_placeholder_values(
     entries: impl IntoIterator<Item = (Placeholder, String)>,
 ) -> PlaceholderValues {
@@ -119,7 +124,7 @@ pub(crate) fn collect_placeholder_values(
 }
 
 /// The placeholder for the command that gives a control plane priority.
-pub(super) const PRIORITISE_VM_PLACEHOLDER: &str = "{prioritise}";
+pub(super) const CPU_PRIORITY_COMMAND_PLACEHOLDER: &str = "{prioritise}";
 /// More than the 1024 that a control plane should have, because defib must run before it can repair a starved machine.
 const DEFIB_CPU_UNITS: u64 = 2_048;
 
@@ -143,12 +148,12 @@ impl TemplateVars<'_> {
     pub fn is_step_needed(&self, step: &str) -> bool {
         let is_empty_in_step =
             |placeholder: &Placeholder| step.contains(placeholder.token) && self.value(*placeholder) == Some("");
-        !(self.has_cpu_priority && step.contains(PRIORITISE_VM_PLACEHOLDER)
+        !(self.has_cpu_priority && step.contains(CPU_PRIORITY_COMMAND_PLACEHOLDER)
             || REQUIRED_PLACEHOLDERS.iter().any(is_empty_in_step))
     }
 
     fn value(&self, placeholder: Placeholder) -> Option<&str> {
-        self.computed_values?.get(placeholder.name()).map(String::as_str)
+        self.extra_placeholder_values?.get(placeholder.name()).map(String::as_str)
     }
 
     /// Returns the text with every placeholder substituted.
@@ -172,7 +177,7 @@ impl TemplateVars<'_> {
             ("{neighbour}", TemplateValue::Number(self.busiest_guest_id), "VMID"),
         ];
         let mut text = text
-            .replace(PRIORITISE_VM_PLACEHOLDER, "qm set {vm} --cpuunits 1024")
+            .replace(CPU_PRIORITY_COMMAND_PLACEHOLDER, "qm set {vm} --cpuunits 1024")
             .replace("{prioritise-defib}", &self.prioritise_defib_command());
         for (name, value, fallback) in placeholders {
             text = substitute(text, name, value, fallback);
@@ -238,8 +243,9 @@ mod tests {
             vip_port: Some(8_443),
             ..TemplateVars::default()
         };
-        let steps =
-            crate::diagnosis::ALL_RULES.iter().flat_map(|rule| rule.next_steps.iter().chain(rule.kubeadm_steps));
+        let steps = crate::diagnosis::ALL_RULES
+            .iter()
+            .flat_map(|rule| rule.troubleshooting_steps.iter().chain(rule.kubeadm_next_steps));
         let steps = Vec::from_iter(steps.map(|step| vars.render(step))).join("\n");
         assert!(steps.contains("https://ADDRESS:7443 ") && steps.contains("https://192.0.2.1:8443 "));
         for wrong in ["6443", "2379", "50000", "grep 192.0.2.1", "--name kube-vip"] {

@@ -2,7 +2,7 @@
 //! causal map.
 
 use super::causal_map::{Component, FailureMode};
-use super::placeholders::{PRIORITISE_VM_PLACEHOLDER, TemplateVars};
+use super::placeholders::{CPU_PRIORITY_COMMAND_PLACEHOLDER, TemplateVars};
 use crate::finding::threshold::Threshold;
 use crate::finding::{FindingKey, FindingSubject, RuleScope, RuleVerdict, Severity, StackLayer};
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
@@ -22,10 +22,10 @@ pub struct DiagnosisRule {
     /// What an operator can do, one action per line, with the command. Rendered with [`TemplateVars`];
     /// `tests/commands/main.rs` runs each command against its real binary. A step that applies only to some versions
     /// names them.
-    pub next_steps: &'static [&'static str],
-    /// The steps for machines that do not run Talos. Empty if `next_steps` applies there too, or if the finding cannot
-    /// open there.
-    pub kubeadm_steps: &'static [&'static str],
+    pub troubleshooting_steps: &'static [&'static str],
+    /// The steps for machines that do not run Talos. Empty if `troubleshooting_steps` applies there too, or if the
+    /// finding cannot open there.
+    pub kubeadm_next_steps: &'static [&'static str],
     pub component: Component,
     pub failure_mode: FailureMode,
     /// The severity.
@@ -47,15 +47,15 @@ pub enum RuleTag {
     /// The user impact and a short reason, which is empty if the impact is enough. Every outage has this tag.
     Outage(OutageImpact, &'static str),
     /// The condition may come and go faster than the finding opens.
-    Intermittent,
+    MayFlap,
     /// The finding is the reason why defib cannot observe a part of the cluster.
-    HidesClusterState,
+    PreventsObservingCluster,
     /// The VIP is unusable from defib's host, so requests are routed directly to a node.
-    BypassVip,
+    RoutesAroundVip,
     /// The node is not an etcd member, so no fault there affects the quorum.
     NotEtcdMember,
     /// The rule reads more than Talos, but cannot open without it, so it needs no steps for other machines.
-    OnlyWithTalos,
+    RequiresTalos,
 }
 
 /// What users cannot do during an outage, with the most noticeable first.
@@ -99,16 +99,16 @@ impl DiagnosisRule {
     /// Returns the operator's steps on a platform. k3s has no steps of its own, and gets those of kubeadm.
     pub fn next_steps_for_platform(&self, platform: Platform) -> &'static [&'static str] {
         match platform {
-            Platform::Kubeadm | Platform::K3s if !self.kubeadm_steps.is_empty() => self.kubeadm_steps,
-            _ => self.next_steps,
+            Platform::Kubeadm | Platform::K3s if !self.kubeadm_next_steps.is_empty() => self.kubeadm_next_steps,
+            _ => self.troubleshooting_steps,
         }
     }
 
     /// Whether the operator's steps contain VM IDs.
     pub fn needs_vm_ids(&self) -> bool {
-        self.next_steps
-            .iter()
-            .any(|step| ["{vm}", "{neighbour}", PRIORITISE_VM_PLACEHOLDER].iter().any(|token| step.contains(token)))
+        self.troubleshooting_steps.iter().any(|step| {
+            ["{vm}", "{neighbour}", CPU_PRIORITY_COMMAND_PLACEHOLDER].iter().any(|token| step.contains(token))
+        })
     }
 
     /// Renders the title for the first node, and appends the other nodes.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::observation::{
     CredentialInfo, NodeName, ProbeFailure, ProbeKind, ProbeOutcome, ServerCertificate, TlsFault, TlsServer,
-    UnknownCause,
+    UnknownStateCause,
 };
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::{HumanDuration, UnixMs};
@@ -64,7 +64,7 @@ const SAME_ISSUE_WINDOW: Duration = Duration::from_secs(24 * 3_600);
 
 impl TlsEndpoint {
     /// Returns the newest result from the server itself, or `None` if it was probed through Talos.
-    pub(crate) fn latest_result_without_talos<'a>(
+    pub(crate) fn latest_direct_probe_result<'a>(
         &self,
         view: &ClusterView<'a>,
         node: &NodeName,
@@ -79,7 +79,7 @@ impl TlsEndpoint {
     /// Returns the message with which this node's server rejects defib's credential. A connection reset may overtake
     /// the TLS alert; then a rejection on another connection to the same port counts.
     pub(crate) fn credential_rejection_message<'a>(&self, view: &ClusterView<'a>, node: &NodeName) -> Option<&'a str> {
-        let lookup = self.latest_result_without_talos(view, node)?;
+        let lookup = self.latest_direct_probe_result(view, node)?;
         match lookup.failure() {
             Some(ProbeFailure::ConnectionReset) => {
                 self.same_port_probes.iter().find_map(|kind| rejection_message(view.lookup_node_probe(node, *kind)))
@@ -90,7 +90,7 @@ impl TlsEndpoint {
 
     /// Returns why defib does not trust this node's server.
     pub(crate) fn tls_fault<'a>(&self, view: &ClusterView<'a>, node: &NodeName) -> Option<(&'a TlsFault, &'a str)> {
-        match self.latest_result_without_talos(view, node)?.failure()? {
+        match self.latest_direct_probe_result(view, node)?.failure()? {
             ProbeFailure::Tls { fault, detail } => Some((fault, detail)),
             _ => None,
         }
@@ -98,7 +98,7 @@ impl TlsEndpoint {
 
     /// Returns defib's credential for this server.
     pub(crate) fn client_credential<'a>(&self, view: &ClusterView<'a>) -> Option<&'a CredentialInfo> {
-        view.credentials().ok()?.iter().find(|credential| credential.purpose == self.credential)
+        view.credentials().ok()?.iter().find(|credential| credential.target_service == self.credential)
     }
 
     /// Returns a suffix such as ` (port 2379)`, or an empty string if the port is unknown.
@@ -129,12 +129,12 @@ impl TlsEndpoint {
 
     /// Returns a suffix such as ` on 2026-03-01` for this node's expired certificate, or an empty string if the date is
     /// unknown.
-    pub(crate) fn expiry_suffix(&self, view: &ClusterView<'_>, node: &NodeName) -> String {
+    pub(crate) fn expiry_date_suffix(&self, view: &ClusterView<'_>, node: &NodeName) -> String {
         self.expired_at(view, node).map(|at| format!(" on {}", format_date(at))).unwrap_or_default()
     }
 
     /// Lists the nodes whose certificate has expired, each with the date if it is known: `cp1 (2026-03-01), cp2`.
-    pub(crate) fn list_expired(&self, view: &ClusterView<'_>) -> String {
+    pub(crate) fn format_nodes_with_expired_cert(&self, view: &ClusterView<'_>) -> String {
         let describe = |node: &NodeName| match self.expired_at(view, node) {
             Some(at) => format!("{node} ({})", format_date(at)),
             None => node.clone(),
@@ -158,10 +158,9 @@ impl TlsEndpoint {
     pub(crate) fn describe_ca_expiry(&self, view: &ClusterView<'_>) -> Option<String> {
         let expiry = self.client_credential(view)?.ca_not_after?;
         // If no server is trusted any more, the CA may have been replaced long ago.
-        let in_use = view
-            .nodes()
-            .iter()
-            .any(|node| self.latest_result_without_talos(view, node).is_some_and(ProbeLookup::is_process_alive));
+        let in_use = view.nodes().iter().any(|node| {
+            self.latest_direct_probe_result(view, node).is_some_and(ProbeLookup::has_target_process_responded)
+        });
         if !in_use || expiry.0 > view.wall_clock_now.0 {
             return None;
         }
@@ -194,7 +193,7 @@ pub(crate) fn is_certificate_valid(view: &ClusterView<'_>, node: &NodeName, serv
 fn rejection_message(lookup: ProbeLookup<'_>) -> Option<&str> {
     match lookup {
         ProbeLookup::Fresh(observation) => match &observation.outcome {
-            ProbeOutcome::Unknown(UnknownCause::Unauthorized(message)) => Some(message),
+            ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(message)) => Some(message),
             _ => None,
         },
         _ => None,
@@ -209,7 +208,7 @@ pub(crate) fn wrong_local_clock_evidence(view: &ClusterView<'_>) -> Option<Strin
     let mut not_yet_valid = false;
     for server in ALL_TLS_ENDPOINTS {
         for node in view.nodes() {
-            let Some(lookup) = server.latest_result_without_talos(view, node) else { continue };
+            let Some(lookup) = server.latest_direct_probe_result(view, node) else { continue };
             match server.tls_fault(view, node) {
                 Some((TlsFault::Expired(at), _)) => {
                     servers.insert(server.display_name);
@@ -220,7 +219,7 @@ pub(crate) fn wrong_local_clock_evidence(view: &ClusterView<'_>) -> Option<Strin
                     not_yet_valid = true;
                 }
                 // One certificate that is valid by defib's clock shows that the clock is right.
-                _ if lookup.is_process_alive() => return None,
+                _ if lookup.has_target_process_responded() => return None,
                 _ => {}
             }
         }
@@ -236,7 +235,7 @@ pub(crate) fn wrong_local_clock_evidence(view: &ClusterView<'_>) -> Option<Strin
 /// Whether any server responded, even if it rejects defib or is not trusted.
 pub(crate) fn has_any_server_responded(view: &ClusterView<'_>) -> bool {
     let responded = |server: &&TlsEndpoint, node: &NodeName| {
-        server.latest_result_without_talos(view, node).is_some_and(ProbeLookup::has_machine_responded)
+        server.latest_direct_probe_result(view, node).is_some_and(ProbeLookup::has_machine_responded)
     };
     ALL_TLS_ENDPOINTS.iter().any(|server| view.nodes().iter().any(|node| responded(server, node)))
 }

@@ -1,12 +1,12 @@
 //! Diagnosis rules for the VIP.
 
+pub(super) mod backend_rejects_requests;
 pub(crate) mod flapping;
-pub(crate) mod hidden;
+pub(crate) mod holder_apiserver_not_ready;
+pub(crate) mod holder_unreachable_from_defib;
 pub(super) mod load_balancer_down;
 pub(crate) mod lost;
-pub(crate) mod on_sick_node;
-pub(super) mod refuses;
-pub(super) mod split;
+pub(super) mod multiple_holders;
 
 use crate::finding::RuleVerdict;
 use crate::observation::{ProbeKind, ProbeTarget};
@@ -19,8 +19,8 @@ fn clear_if_holder_known(view: &ClusterView<'_>) -> RuleVerdict {
     if lookup.probe_data().is_none() {
         return RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip));
     }
-    if view.store.sample_windows.last_vip_holder_by_certificate().is_none() {
+    if view.observations.sample_windows.last_vip_holder_by_certificate().is_none() {
         return RuleVerdict::Unknown(reason!("defib cannot determine which node holds the VIP").into());
     }
-    RuleVerdict::Clear
+    RuleVerdict::ConditionAbsent
 }

@@ -1,11 +1,11 @@
 //! Diagnosis rules for workers. Each finding is cluster-scoped and names the workers in its evidence, so no playbook
 //! can target a worker.
 
+pub(crate) mod cpu_starved;
 pub(crate) mod flapping;
-pub(crate) mod lost;
+pub(crate) mod many_not_reporting;
 pub(crate) mod memory_short;
-pub(crate) mod starved;
-pub(crate) mod vm_ended;
+pub(crate) mod vm_exited_unexpectedly;
 
 use std::time::Duration;
 
@@ -86,29 +86,29 @@ fn is_simultaneous(workers: &[&WorkerNode], event_age: fn(&WorkerNode) -> Option
     }
 }
 
-/// Returns how long ago the worker booted, if that was within [`WorkerPool::HISTORY_WINDOW`].
+/// Returns how long ago the worker booted, if that was within [`WorkerPool::READINESS_HISTORY_WINDOW`].
 fn recent_boot_age(worker: &WorkerNode) -> Option<Duration> {
-    let age = worker.machine.as_ref()?.uptime;
-    if age < WorkerPool::HISTORY_WINDOW { Some(age) } else { None }
+    let age = worker.talos_report.as_ref()?.uptime;
+    if age < WorkerPool::READINESS_HISTORY_WINDOW { Some(age) } else { None }
 }
 
 /// Returns how long ago a lost worker stopped reporting, if defib saw that happen.
 fn stop_age(worker: &WorkerNode) -> Option<Duration> {
-    if worker.is_lost && worker.readiness_change_count > 0 { Some(worker.last_change_age) } else { None }
+    if worker.is_lost && worker.readiness_change_count > 0 { Some(worker.last_readiness_change_age) } else { None }
 }
 
 /// Returns the placeholder values for the steps of a worker finding, or `None` for any other finding.
 pub fn worker_placeholder_values(workers: &WorkerPool, finding: &str) -> Option<PlaceholderValues> {
     let worker = worst_worker(workers, finding)?;
     let advice = worker
-        .machine
+        .talos_report
         .as_ref()
         .map(|machine| MemoryAdvice::new(memory_short::last_oom_kill(machine), machine.memory_total_bytes));
     let entries = [
         (placeholders::WORKER_NAME, Some(worker.name.clone())),
         (placeholders::WORKER_ADDRESS, worker.address.clone()),
         (placeholders::WORKER_VM_ID, worker.vm.as_ref().map(|vm| vm.id.to_string())),
-        (placeholders::NODE_HOST, worker.vm.as_ref().map(|vm| vm.host.clone())),
+        (placeholders::NODE_HYPERVISOR_HOST, worker.vm.as_ref().map(|vm| vm.host.clone())),
         (placeholders::MEMORY_SUMMARY, advice.map(|advice| format!(", {}", advice.summary()))),
         (placeholders::NEEDED_MEMORY_MIB, advice.map(|advice| (advice.recommended_bytes / memory::MIB).to_string())),
     ];
@@ -120,19 +120,19 @@ pub fn worker_placeholder_values(workers: &WorkerPool, finding: &str) -> Option<
 /// Returns the worker that this finding affects most.
 fn worst_worker<'a>(workers: &'a WorkerPool, finding: &str) -> Option<&'a WorkerNode> {
     let max_by = |metric: fn(&WorkerNode) -> Option<f64>| {
-        let scored = workers.unstable_workers().filter_map(|worker| Some((metric(worker)?, worker)));
+        let scored = workers.lost_or_recently_changed_workers().filter_map(|worker| Some((metric(worker)?, worker)));
         scored.reduce(|best, next| if next.0 > best.0 { next } else { best }).map(|(_, worker)| worker)
     };
-    if finding == lost::RULE.name {
+    if finding == many_not_reporting::RULE.name {
         workers.lost_workers().next()
     } else if finding == flapping::RULE.name {
         max_by(|worker| u32::try_from(worker.readiness_change_count).ok().map(f64::from))
     } else if finding == memory_short::RULE.name {
-        workers.unstable_workers().find(|worker| memory_short::is_low_on_memory(worker))
-    } else if finding == starved::RULE.name {
-        max_by(starved::cpu_pressure_percent)
-    } else if finding == vm_ended::RULE.name {
-        workers.lost_workers().find(|worker| vm_ended::vm_has_exited(worker))
+        workers.lost_or_recently_changed_workers().find(|worker| memory_short::is_low_on_memory(worker))
+    } else if finding == cpu_starved::RULE.name {
+        max_by(cpu_starved::cpu_pressure_percent)
+    } else if finding == vm_exited_unexpectedly::RULE.name {
+        workers.lost_workers().find(|worker| vm_exited_unexpectedly::vm_has_exited(worker))
     } else {
         None
     }

@@ -26,7 +26,7 @@ pub struct Threshold {
     pub max: f64,
     /// The required order relative to another threshold of the same finding. For example, a finding that opens above
     /// one value must close at or below that value.
-    pub order_constraint: Option<ThresholdConstraint>,
+    pub bound_by_other_threshold: Option<ThresholdConstraint>,
     /// The source of the default value.
     pub default_value_source: &'static str,
 }
@@ -143,10 +143,10 @@ impl ThresholdOverrides {
     }
 
     /// Returns the thresholds of one finding that are in the wrong order, which would make it open and close at once.
-    pub fn order_violations(&self, thresholds: &[&'static Threshold]) -> Vec<ThresholdOrderError> {
+    pub fn threshold_order_violations(&self, thresholds: &[&'static Threshold]) -> Vec<ThresholdOrderError> {
         let mut violations = Vec::new();
         for &threshold in thresholds {
-            let (bound, at_most) = match threshold.order_constraint {
+            let (bound, at_most) = match threshold.bound_by_other_threshold {
                 Some(ThresholdConstraint::AtMost(bound)) => (bound, true),
                 Some(ThresholdConstraint::AtLeast(bound)) => (bound, false),
                 None => continue,
@@ -189,7 +189,11 @@ mod tests {
                 );
                 names.push(threshold.name);
             }
-            assert!(ThresholdOverrides::default().order_violations(rule.thresholds).is_empty(), "{}", rule.name);
+            assert!(
+                ThresholdOverrides::default().threshold_order_violations(rule.thresholds).is_empty(),
+                "{}",
+                rule.name
+            );
             assert!(
                 rule.debounce_timing.open_after <= MAX_DEBOUNCE_DURATION
                     && rule.debounce_timing.close_after <= MAX_DEBOUNCE_DURATION,
@@ -207,10 +211,10 @@ mod tests {
         thresholds.set(above, 60.0);
         assert_eq!((thresholds.value(above), thresholds.value(below)), (60.0, 75.0));
         let violations: Vec<String> =
-            thresholds.order_violations(rule.thresholds).iter().map(ToString::to_string).collect();
+            thresholds.threshold_order_violations(rule.thresholds).iter().map(ToString::to_string).collect();
         assert_eq!(violations, ["clear-below-percent must be at most as high as raised-above-percent"]);
         thresholds.set(below, 55.0);
-        assert!(thresholds.order_violations(rule.thresholds).is_empty());
+        assert!(thresholds.threshold_order_violations(rule.thresholds).is_empty());
     }
 
     #[test]

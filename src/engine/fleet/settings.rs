@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use crate::interface::settings::{ClusterSettings, OperatingMode};
 use crate::observation::ClusterId;
 use crate::playbook::Playbook;
-use crate::safety::limit::DisruptionLimits;
-use crate::safety_check::GuardSet;
+use crate::safety::rate_limit::DisruptionLimits;
+use crate::safety_check::EnabledSafetyGuards;
 
 /// Everything that is set before the first observation.
 #[derive(Clone, Debug, Default)]
@@ -23,7 +23,7 @@ pub struct FleetSettings {
     pub disruption_limits: DisruptionLimits,
     /// Evaluates a single round of probes immediately, without debouncing, and starts no run. Used by one-shot
     /// commands.
-    pub is_one_shot: bool,
+    pub is_single_check: bool,
     /// The active guards: all of them.
-    pub guards: GuardSet,
+    pub enabled_safety_guards: EnabledSafetyGuards,
 }

@@ -64,7 +64,7 @@ impl EtcdCopySource {
 /// Builds the restore plan. Returns `None` if enough voters respond for a quorum: they only have to elect a leader, and
 /// no data is lost.
 pub(crate) fn build_restore_plan(view: &ClusterView<'_>) -> Option<EtcdRestorePlan> {
-    let last_report = |node: &NodeName| view.store.etcd_membership.last_report(node);
+    let last_report = |node: &NodeName| view.observations.etcd_membership.last_report(node);
     let is_voter = |node: &&NodeName| !last_report(node).is_some_and(|report| report.is_learner);
     let voters: Vec<&NodeName> = view.nodes().iter().filter(is_voter).collect();
     let unresponsive: Vec<NodeName> = voters
@@ -81,7 +81,7 @@ pub(crate) fn build_restore_plan(view: &ClusterView<'_>) -> Option<EtcdRestorePl
     let copy_on = |&node: &&NodeName| EtcdDataCopy {
         node: node.clone(),
         last_raft_index: last_report(node).map(|report| {
-            (report.raft_index, view.wall_clock_now.earlier_by(view.now.duration_since(report.first_reported_at)))
+            (report.raft_index, view.wall_clock_now.earlier_by(view.now.duration_since(report.values_unchanged_since)))
         }),
         readable_from: copy_source(view, node),
     };
@@ -105,7 +105,7 @@ fn copy_source(view: &ClusterView<'_>, node: &NodeName) -> EtcdCopySource {
     }
     let kinds = [ProbeKind::MachineMetrics, ProbeKind::NodeServices];
     if voter_state::is_member_starting(view, node)
-        || kinds.iter().any(|&kind| view.lookup_node_probe(node, kind).is_process_alive())
+        || kinds.iter().any(|&kind| view.lookup_node_probe(node, kind).has_target_process_responded())
     {
         EtcdCopySource::DatabaseFile
     } else {
@@ -123,7 +123,7 @@ fn incomparable_reason(
         return Some(format!("etcd on {corrupt} reported data corruption. Compare the data of all members manually"));
     }
     // A voter that never started has no data.
-    if let Some(unconfigured) = view.unconfigured_voters().iter().find(|member| !member.name.is_empty()) {
+    if let Some(unconfigured) = view.voters_missing_from_config().iter().find(|member| !member.name.is_empty()) {
         let unconfigured = &unconfigured.name;
         return Some(format!("voting member {unconfigured} is not in defib.yaml and may have newer data"));
     }
@@ -147,7 +147,7 @@ fn incomparable_reason(
 /// Returns `best` unless a member that responds neither to defib nor to the member with the best copy may still be
 /// serving clients behind a network partition. In that case the recommendation is conditional.
 fn check_partitioned_members(view: &ClusterView<'_>, voters: &[&NodeName], best: NodeName) -> Result<NodeName, String> {
-    let unresponsive = voters.iter().filter(|node| voter_state::may_serve_other_clients(view, node));
+    let unresponsive = voters.iter().filter(|node| voter_state::is_unreachable_only_from_defib(view, node));
     let unresponsive: Vec<&str> = unresponsive.map(|node| node.as_str()).collect();
     if unresponsive.is_empty() {
         return Ok(best);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::diagnosis::causal_map::{self, CausalLink, Component, FailureMode, FaultScope};
 use crate::diagnosis::{self, DiagnosisRule, RuleTag};
-use crate::finding::{CausalFlags, FindingKey, FindingSubject, Severity, StackLayer};
+use crate::finding::{CausalLinkModifiers, FindingKey, FindingSubject, Severity, StackLayer};
 use crate::observation::NodeName;
 use crate::time::{MonotonicTime, SignedMonotonicTime};
 
@@ -17,32 +17,32 @@ const RECENT_CAUSE_WINDOW: Duration = Duration::from_secs(5 * 60);
 
 /// A finding's node in the causal graph.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CausalNode<'a> {
+pub(crate) struct CausalGraphNode<'a> {
     pub(crate) key: &'a FindingKey,
     pub(crate) rule: &'static DiagnosisRule,
     /// When the finding began, according to its evidence.
     pub(crate) onset_at: SignedMonotonicTime,
     /// When the finding began, or was last severe.
     pub(crate) onset_or_last_severe_at: SignedMonotonicTime,
-    pub(crate) causal_flags: CausalFlags,
+    pub(crate) causal_flags: CausalLinkModifiers,
 }
 
-impl CausalNode<'_> {
+impl CausalGraphNode<'_> {
     /// Whether this finding can explain `effect` according to the causal map and their times. If both are node
     /// findings, they must be on the same node.
-    pub(crate) fn can_explain(&self, effect: &CausalNode<'_>) -> bool {
+    pub(crate) fn can_explain(&self, effect: &CausalGraphNode<'_>) -> bool {
         let in_scope = match (&self.key.subject, &effect.key.subject) {
             (FindingSubject::Node(node), FindingSubject::Node(effect_node)) => {
-                node == effect_node || self.affects_all_nodes(effect)
+                node == effect_node || self.is_leader_fault_affecting(effect)
             }
             _ => true,
         };
         let is_earlier =
-            self.onset_at <= effect.onset_at.later_by(DETECTION_LAG) && !effect.causal_flags.is_self_explained;
+            self.onset_at <= effect.onset_at.later_by(DETECTION_LAG) && !effect.causal_flags.states_own_cause;
         in_scope
-            && !self.causal_flags.is_too_minor_to_explain
+            && !self.causal_flags.is_too_minor_for_cause
             && causal_map::causal_link(self.rule, effect.rule).is_some_and(|link| match link {
-                CausalLink::Always => true,
+                CausalLink::RegardlessOfOrder => true,
                 CausalLink::IfCauseEarlier => is_earlier,
                 CausalLink::IfCauseRecentOrSevere => {
                     is_earlier && effect.onset_at <= self.onset_or_last_severe_at.later_by(RECENT_CAUSE_WINDOW)
@@ -51,7 +51,7 @@ impl CausalNode<'_> {
     }
 
     /// Whether this is a fault of the etcd leader, and the effect is in one of etcd's clients.
-    fn affects_all_nodes(&self, effect: &CausalNode<'_>) -> bool {
+    fn is_leader_fault_affecting(&self, effect: &CausalGraphNode<'_>) -> bool {
         self.causal_flags.is_etcd_leader_fault && effect.rule.component > Component::EtcdQuorum
     }
 }
@@ -75,7 +75,7 @@ pub struct FindingGraph {
     /// Intermittent findings that are currently absent.
     pub(crate) absent_intermittent_findings: BTreeSet<FindingKey>,
     /// Each finding's onset, according to its evidence, and all its causes.
-    links: BTreeMap<FindingKey, (SignedMonotonicTime, Vec<FindingKey>)>,
+    onset_and_causes: BTreeMap<FindingKey, (SignedMonotonicTime, Vec<FindingKey>)>,
 }
 
 impl FindingGraph {
@@ -86,14 +86,14 @@ impl FindingGraph {
             let rule = diagnosis::find_rule(key.rule_name)?;
             let onset =
                 if rule.severity.is_failure() { SignedMonotonicTime::from(*since) } else { SignedMonotonicTime::MIN };
-            Some(CausalNode {
+            Some(CausalGraphNode {
                 key,
                 rule,
                 onset_at: onset,
                 onset_or_last_severe_at: SignedMonotonicTime::MAX,
-                causal_flags: CausalFlags {
+                causal_flags: CausalLinkModifiers {
                     is_etcd_leader_fault: rule.failure_mode == FailureMode::Slow && rule.layer() == StackLayer::Etcd,
-                    ..CausalFlags::default()
+                    ..CausalLinkModifiers::default()
                 },
             })
         };
@@ -112,24 +112,24 @@ impl FindingGraph {
             open_since,
             contradicted_findings: contradicted,
             absent_intermittent_findings: intermittent,
-            links: BTreeMap::new(),
+            onset_and_causes: BTreeMap::new(),
         }
     }
 
     /// Computes which finding explains which. `findings` has one entry per open finding.
     pub(crate) fn with_causal_links(
         mut self,
-        findings: &[CausalNode<'_>],
+        findings: &[CausalGraphNode<'_>],
         topology: ClusterTopology<'_>,
     ) -> FindingGraph {
-        let candidates: Vec<Vec<&CausalNode<'_>>> =
+        let candidates: Vec<Vec<&CausalGraphNode<'_>>> =
             findings.iter().map(|effect| self.find_causes(effect, findings, topology)).collect();
-        let causes_of = |finding: &CausalNode<'_>| {
+        let causes_of = |finding: &CausalGraphNode<'_>| {
             findings.iter().zip(&candidates).find(|(entry, _)| entry.key == finding.key).map(|(_, causes)| causes)
         };
-        let link = |(effect, causes): (&CausalNode<'_>, &Vec<&CausalNode<'_>>)| {
+        let link = |(effect, causes): (&CausalGraphNode<'_>, &Vec<&CausalGraphNode<'_>>)| {
             // If two findings can explain each other, the earlier one is the cause.
-            let is_effect = |cause: &CausalNode<'_>| {
+            let is_effect = |cause: &CausalGraphNode<'_>| {
                 let mutual = causes_of(cause).is_some_and(|causes| causes.iter().any(|entry| entry.key == effect.key));
                 mutual && (effect.onset_at, effect.key) < (cause.onset_at, cause.key)
             };
@@ -137,16 +137,16 @@ impl FindingGraph {
             (effect.key.clone(), (effect.onset_at, causes.collect()))
         };
         let links = findings.iter().zip(&candidates).map(link).collect();
-        self.links = links;
+        self.onset_and_causes = links;
         self
     }
 
     fn find_causes<'s, 'a>(
         &self,
-        effect: &CausalNode<'a>,
-        findings: &'s [CausalNode<'a>],
+        effect: &CausalGraphNode<'a>,
+        findings: &'s [CausalGraphNode<'a>],
         topology: ClusterTopology<'_>,
-    ) -> Vec<&'s CausalNode<'a>> {
+    ) -> Vec<&'s CausalGraphNode<'a>> {
         let mut causes: Vec<_> = findings
             .iter()
             .filter(|cause| !self.contradicted_findings.contains_key(cause.key) && cause.can_explain(effect))
@@ -167,7 +167,7 @@ impl FindingGraph {
 
     /// Every open finding that explains this one.
     pub fn causes(&self, effect: &FindingKey) -> &[FindingKey] {
-        self.links.get(effect).map_or(&[], |(_, causes)| causes)
+        self.onset_and_causes.get(effect).map_or(&[], |(_, causes)| causes)
     }
 
     /// Returns the causes of `effect` that explain none of its other causes.
@@ -181,7 +181,7 @@ impl FindingGraph {
         let mut reached = BTreeSet::from([cause]);
         let mut pending = vec![cause];
         while let Some(cause) = pending.pop() {
-            for (effect, (_, causes)) in &self.links {
+            for (effect, (_, causes)) in &self.onset_and_causes {
                 if causes.contains(cause) && reached.insert(effect) {
                     pending.push(effect);
                 }
@@ -196,7 +196,7 @@ impl FindingGraph {
 
     /// Returns when an open finding began, according to its evidence.
     pub(crate) fn onset_at(&self, key: &FindingKey) -> Option<SignedMonotonicTime> {
-        self.links.get(key).map(|(onset, _)| *onset)
+        self.onset_and_causes.get(key).map(|(onset, _)| *onset)
     }
 }
 
@@ -210,9 +210,9 @@ impl std::ops::Deref for FindingGraph {
 
 /// Drops the node findings among `causes` that do not reach far enough to explain the cluster finding `effect`.
 fn retain_cluster_wide_causes(
-    causes: &mut Vec<&CausalNode<'_>>,
-    effect: &CausalNode<'_>,
-    findings: &[CausalNode<'_>],
+    causes: &mut Vec<&CausalGraphNode<'_>>,
+    effect: &CausalGraphNode<'_>,
+    findings: &[CausalGraphNode<'_>],
     topology: ClusterTopology<'_>,
 ) {
     let unhealthy_count = causes.iter().filter_map(|cause| cause.key.subject.node()).collect::<BTreeSet<_>>().len();
@@ -233,7 +233,7 @@ fn retain_cluster_wide_causes(
         if effect.rule.component == Component::EtcdQuorum && non_members.contains(node) {
             return false;
         }
-        if cause.rule.component == effect.rule.component || cause.affects_all_nodes(effect) {
+        if cause.rule.component == effect.rule.component || cause.is_leader_fault_affecting(effect) {
             return true;
         }
         match (effect.rule.component.spec().fault_scope, topology.blamed_vip_holder) {

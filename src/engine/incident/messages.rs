@@ -28,7 +28,7 @@ impl Incident {
 impl TrackedIncident {
     /// Returns the first message after the incident opened.
     pub(super) fn opening_message(&self) -> String {
-        let prefix = match (self.current.describe_recurrence(), &self.preceding_run_id) {
+        let prefix = match (self.current.describe_recurrence(), &self.preceding_playbook_run_id) {
             (Some(again), _) => format!("{again}; "),
             (None, Some(run)) => format!("started after an action of {run}; "),
             (None, None) => String::new(),
@@ -72,7 +72,7 @@ pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> Strin
                 IncidentState::Recovering => "a repair is in progress",
                 IncidentState::Verifying => "the action finished, and defib is verifying the repair",
                 IncidentState::Open if previous.state == IncidentState::Closed => "still active after defib restarted",
-                IncidentState::Open if previous.state == IncidentState::Unverifiable => {
+                IncidentState::Open if previous.state == IncidentState::ResolutionUnknown => {
                     "data on its findings is available again"
                 }
                 IncidentState::Open if previous.state == IncidentState::PlaybookExhausted => {
@@ -83,7 +83,7 @@ pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> Strin
                     "defib attempts no further repairs until an operator acknowledges the incident; run `defib \
                      explain` for details"
                 }
-                IncidentState::Unverifiable => UNVERIFIABLE_MESSAGE,
+                IncidentState::ResolutionUnknown => UNVERIFIABLE_MESSAGE,
                 IncidentState::Closed => "resolved",
             }
             .to_owned(),

@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
-use crate::action::ActionClass;
+use crate::action::ActionRiskLevel;
 use crate::finding::FindingKey;
 use crate::observation::{ClusterId, NodeName};
-use crate::safety::blocker::CheckResults;
-use crate::safety::proof::PlaybookProof;
+use crate::safety::blocker::SafetyCheckResults;
+use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
 use crate::time::MonotonicTime;
 
 /// A reason or an operator's name is truncated to this many bytes.
@@ -24,11 +24,11 @@ pub struct OperatorCommand {
     pub request_id: u64,
     /// Who sent it, such as `user@host` or `dashboard`.
     pub requested_by: String,
-    pub action: OperatorAction,
+    pub action: OperatorCommandPayload,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OperatorAction {
+pub enum OperatorCommandPayload {
     /// Suspends automatic runs. Takes effect immediately, survives a restart and expires by itself.
     Pause {
         /// The cluster; `None`: all clusters.
@@ -44,7 +44,7 @@ pub enum OperatorAction {
         cluster: Option<ClusterId>,
     },
     /// Acknowledges an exhausted playbook on a node so that it may run again.
-    Ack { cluster: ClusterId, playbook: String, node: NodeName },
+    AckPlaybookFailures { cluster: ClusterId, playbook: String, node: NodeName },
     /// Shows what a recovery would do, or why it is blocked. Changes nothing and is not written to the journal.
     Preview(RecoveryRequest),
     /// Runs the recovery.
@@ -53,13 +53,18 @@ pub enum OperatorAction {
     Approve { cluster: ClusterId, run_id: String },
 }
 
-impl OperatorAction {
+impl OperatorCommandPayload {
     /// Returns the cluster that the command is for, or `None` for all clusters.
     pub fn cluster(&self) -> Option<&ClusterId> {
         match self {
-            OperatorAction::Pause { cluster, .. } | OperatorAction::Resume { cluster } => cluster.as_ref(),
-            OperatorAction::Ack { cluster, .. } | OperatorAction::Approve { cluster, .. } => Some(cluster),
-            OperatorAction::Preview(recover) | OperatorAction::Recover(recover) => Some(&recover.cluster),
+            OperatorCommandPayload::Pause { cluster, .. } | OperatorCommandPayload::Resume { cluster } => {
+                cluster.as_ref()
+            }
+            OperatorCommandPayload::AckPlaybookFailures { cluster, .. }
+            | OperatorCommandPayload::Approve { cluster, .. } => Some(cluster),
+            OperatorCommandPayload::Preview(recover) | OperatorCommandPayload::Recover(recover) => {
+                Some(&recover.cluster)
+            }
         }
     }
 }
@@ -75,24 +80,24 @@ pub struct RecoveryRequest {
     /// The fingerprint of the plan that the operator saw. If the plan has changed since, nothing is done.
     pub plan_fingerprint: Option<String>,
     /// Do not wait for the playbook's `for`.
-    pub skip_wait: bool,
+    pub skip_trigger_wait: bool,
     /// Ignore the limits and cooldowns. An unresponsive journal and an exhausted playbook still block.
     pub ignore_limits: bool,
 }
 
 /// The operator who started a run, and what the run may skip.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OperatorRequest {
+pub struct ManualRunOptions {
     /// The operator, such as `user@host`.
     pub requested_by: String,
     /// When the operator sent the command. Only a later pause blocks the run.
     pub requested_at: MonotonicTime,
     /// The run skips the playbook's `for`.
-    pub skip_wait: bool,
+    pub skip_trigger_wait: bool,
     /// The run ignores the limits.
     pub ignore_limits: bool,
     /// The operator named both the playbook and the node.
-    pub names_playbook_and_node: bool,
+    pub specifies_playbook_and_node: bool,
 }
 
 /// The reply to a [`OperatorCommand`].
@@ -133,13 +138,13 @@ pub struct RecoveryPlan {
     /// The steps, in order.
     pub steps: Vec<String>,
     /// The risk level of the steps.
-    pub action_class: ActionClass,
+    pub action_class: ActionRiskLevel,
     /// The evidence that the playbook works.
-    pub proof: PlaybookProof,
+    pub playbook_test_evidence: PlaybookTestEvidence,
     /// The result of each check.
-    pub check_results: CheckResults,
+    pub check_results: SafetyCheckResults,
     /// Describes the remaining budget.
-    pub remaining_limits_text: String,
+    pub remaining_runs_text: String,
     /// Describes how success would be verified.
     pub verification_text: String,
     /// A hash of the playbook, the node, the steps and which checks pass or block, without their values. Stable while
@@ -149,7 +154,7 @@ pub struct RecoveryPlan {
 
 impl RecoveryPlan {
     /// Whether the plan would run: no check blocks it.
-    pub fn would_run(&self) -> bool {
+    pub fn has_no_blockers(&self) -> bool {
         self.check_results.blockers.is_empty()
     }
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crate::action::Action;
 use crate::interface::command::{CommandReply, OperatorCommand};
-use crate::interface::record::{JournalBatch, StepId, StepOutcome};
+use crate::interface::record::{JournalBatch, PlaybookStepId, StepOutcome};
 use crate::observation::{ClusterId, NodeName, Observation, ProbeKind, ProbeTarget};
-use crate::state::api_route::ApiRoute;
+use crate::state::apiserver_route::ApiRoute;
 use crate::time::MonotonicTime;
 
 /// Something that happened outside the engine.
@@ -15,7 +15,7 @@ pub enum EngineEvent {
     /// A probe returned an observation.
     ProbeCompleted(Observation),
     /// The result of writing a batch to the journal: durable, rejected, or unknown.
-    BatchStored {
+    JournalBatchStored {
         cluster: ClusterId,
         /// The batch's number.
         batch_id: u64,
@@ -24,7 +24,7 @@ pub enum EngineEvent {
     },
     StepEnded {
         cluster: ClusterId,
-        step_id: StepId,
+        step_id: PlaybookStepId,
         outcome: StepOutcome,
     },
     /// An open connection to a target closed unexpectedly, so the target may have failed.
@@ -34,18 +34,18 @@ pub enum EngineEvent {
         probe_kind: ProbeKind,
     },
     /// The state of defib itself. Applies until the next such event.
-    ObserverHealth(ObserverHealth),
+    DefibProcessHealth(DefibProcessHealth),
     /// An operator sent a command. It gets exactly one reply with the same ID.
     CommandReceived(OperatorCommand),
 }
 
 /// The state of defib itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ObserverHealth {
+pub struct DefibProcessHealth {
     /// The recent lag of defib's own timers.
     pub timer_lag: Duration,
     /// The first line of the operator's pause file; `None` if there is no such file.
-    pub pause_file_reason: Option<String>,
+    pub pause_reason_from_file: Option<String>,
 }
 
 /// What the caller must do now. The parts are independent and may be carried out in any order, because a step appears
@@ -53,16 +53,16 @@ pub struct ObserverHealth {
 #[derive(Debug, Default)]
 pub struct PollOutput {
     pub cluster: ClusterId,
-    /// To be written in one transaction, and answered by [`EngineEvent::BatchStored`].
+    /// To be written in one transaction, and answered by [`EngineEvent::JournalBatchStored`].
     pub journal_batch: Option<JournalBatch>,
     /// Probes to send at once; answered by [`EngineEvent::ProbeCompleted`] with a later `sent_at`.
     pub probes_to_send: Vec<(ProbeTarget, ProbeKind)>,
     /// Steps to start; answered by [`EngineEvent::StepEnded`].
-    pub steps_to_start: Vec<StepPermit>,
+    pub steps_to_start: Vec<StepExecutionPermit>,
     /// Replies to commands, by command ID. The effect of each command is already durable.
     pub command_replies: Vec<(u64, CommandReply)>,
     /// The new route to the API servers; `None` if unchanged.
-    pub changed_route: Option<ApiRoute>,
+    pub changed_api_route: Option<ApiRoute>,
     /// The status differs from the last one.
     pub has_status_changed: bool,
 }
@@ -72,15 +72,15 @@ impl PollOutput {
     pub fn is_empty(&self) -> bool {
         let nothing_to_do =
             self.journal_batch.is_none() && self.probes_to_send.is_empty() && self.steps_to_start.is_empty();
-        nothing_to_do && self.command_replies.is_empty() && self.changed_route.is_none() && !self.has_status_changed
+        nothing_to_do && self.command_replies.is_empty() && self.changed_api_route.is_none() && !self.has_status_changed
     }
 }
 
 /// A one-time permit to execute an action. Only the engine creates one: after every check passed, the reservation is
 /// durable, and every check passed again.
 #[derive(Debug)]
-pub struct StepPermit {
-    id: StepId,
+pub struct StepExecutionPermit {
+    id: PlaybookStepId,
     cluster: ClusterId,
     node: NodeName,
     action: Action,
@@ -90,18 +90,18 @@ pub struct StepPermit {
 /// How long a permit is valid. A driver that was delayed for longer does not start the step.
 pub(crate) const PERMIT_VALIDITY: Duration = Duration::from_secs(2);
 
-impl StepPermit {
+impl StepExecutionPermit {
     pub(crate) fn new(
-        id: StepId,
+        id: PlaybookStepId,
         cluster: ClusterId,
         node: NodeName,
         action: Action,
         now: MonotonicTime,
-    ) -> StepPermit {
-        StepPermit { id, cluster, node, action, start_before: now + PERMIT_VALIDITY }
+    ) -> StepExecutionPermit {
+        StepExecutionPermit { id, cluster, node, action, start_before: now + PERMIT_VALIDITY }
     }
 
-    pub fn id(&self) -> &StepId {
+    pub fn id(&self) -> &PlaybookStepId {
         &self.id
     }
 

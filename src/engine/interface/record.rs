@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::action::{Action, ActionClass};
+use crate::action::{Action, ActionRiskLevel};
 use crate::finding::FindingKey;
 use crate::observation::{ClusterChange, ClusterId, NodeName};
-use crate::safety::regression::Regression;
-use crate::state::api_route::ApiRoute;
+use crate::safety::post_repair_regression::PostRepairRegression;
+use crate::state::apiserver_route::ApiRoute;
 use crate::time::UnixMs;
 
 /// An event that is written to the journal and shown to operators.
@@ -59,7 +59,7 @@ pub enum JournalRecord {
         /// The playbook has nothing to do on this node, so it does not count as blocked there.
         is_not_applicable: bool,
         /// Mode `act` and a permission in the configuration would clear the blocker.
-        lacks_permission: bool,
+        lacks_operator_permission: bool,
     },
     /// A run was selected. It starts after a delay unless an operator pauses it.
     RunAnnounced {
@@ -71,7 +71,7 @@ pub enum JournalRecord {
         text: String,
     },
     /// A run was selected, its checks passed with fresh probes, and its step is being reserved.
-    RunDecision {
+    RunSelected {
         /// The run's ID, such as `R-3`.
         run_id: String,
         incident_id: Option<String>,
@@ -91,14 +91,14 @@ pub enum JournalRecord {
         /// A description of the result, with measured values.
         text: String,
         /// The findings that the run left open; `None` if there is no follow-up.
-        unresolved_findings: Option<UnresolvedFindings>,
+        unresolved_findings: Option<FindingsLeftOpenByPlaybook>,
     },
     /// A step ended.
     StepEnded {
         /// The run's ID.
         run_id: String,
         /// The step's ID.
-        step_id: StepId,
+        step_id: PlaybookStepId,
         /// The action and the node.
         action_description: String,
         outcome: StepOutcome,
@@ -106,7 +106,7 @@ pub enum JournalRecord {
     /// An operator command that changes state.
     OperatorCommand { operator: String, command: RecordedCommand },
     /// A regression followed a step. defib takes no further action in the cluster until an operator acknowledges it.
-    HarmfulRepair(Regression),
+    PostStepRegression(PostRepairRegression),
     /// A change was detected in the cluster.
     ClusterChanged(ClusterChange),
     /// The route to the API servers changed.
@@ -121,7 +121,7 @@ pub enum JournalRecord {
 /// The findings that a run left open, which determine the escalation level on that node. Cleared when the findings
 /// close or an operator acknowledges them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnresolvedFindings {
+pub struct FindingsLeftOpenByPlaybook {
     pub playbook: String,
     /// The node on which the playbook ran.
     pub node: NodeName,
@@ -151,7 +151,7 @@ pub enum RecordedCommand {
         playbook: String,
         node: NodeName,
         /// The run skips the playbook's `for`.
-        skip_wait: bool,
+        skip_trigger_wait: bool,
         /// The run ignores the limits.
         ignore_limits: bool,
     },
@@ -169,7 +169,7 @@ pub enum IncidentState {
     /// it (`ack`).
     PlaybookExhausted,
     /// All findings have been unknown for 15 minutes, so defib cannot tell whether the incident is over.
-    Unverifiable,
+    ResolutionUnknown,
     /// All its findings are closed.
     Closed,
 }
@@ -181,7 +181,7 @@ impl fmt::Display for IncidentState {
             IncidentState::Recovering => "recovering",
             IncidentState::Verifying => "verifying",
             IncidentState::PlaybookExhausted => "exhausted",
-            IncidentState::Unverifiable => "unverifiable",
+            IncidentState::ResolutionUnknown => "unverifiable",
             IncidentState::Closed => "closed",
         })
     }
@@ -197,13 +197,13 @@ pub enum RunOutcome {
     /// The finding did not close in time, or a step failed.
     Failed,
     /// The run had succeeded, but the finding reopened soon afterwards. Recorded after the run has ended.
-    Recurred,
+    FindingRecurred,
     /// The target refused the step, and nothing was changed.
-    Refused,
+    RefusedByTarget,
     /// A check no longer passed, or the journal refused the reservation. No step was started.
-    Withdrawn,
+    CancelledBeforeStart,
     /// The run had no mutating steps, and all of its steps were dispatched.
-    InstructionsIssued,
+    ReadOnlyStepsDispatched,
     /// defib lost the connection during a step, which was left incomplete.
     Interrupted,
 }
@@ -214,10 +214,10 @@ impl RunOutcome {
         RunOutcome::Recovered,
         RunOutcome::PartiallyRecovered,
         RunOutcome::Failed,
-        RunOutcome::Recurred,
-        RunOutcome::Refused,
-        RunOutcome::Withdrawn,
-        RunOutcome::InstructionsIssued,
+        RunOutcome::FindingRecurred,
+        RunOutcome::RefusedByTarget,
+        RunOutcome::CancelledBeforeStart,
+        RunOutcome::ReadOnlyStepsDispatched,
         RunOutcome::Interrupted,
     ];
 
@@ -233,10 +233,10 @@ impl fmt::Display for RunOutcome {
             RunOutcome::Recovered => "recovered",
             RunOutcome::PartiallyRecovered => "helped",
             RunOutcome::Failed => "failed",
-            RunOutcome::Recurred => "came-back",
-            RunOutcome::Refused => "refused",
-            RunOutcome::Withdrawn => "withdrawn",
-            RunOutcome::InstructionsIssued => "told",
+            RunOutcome::FindingRecurred => "came-back",
+            RunOutcome::RefusedByTarget => "refused",
+            RunOutcome::CancelledBeforeStart => "withdrawn",
+            RunOutcome::ReadOnlyStepsDispatched => "told",
             RunOutcome::Interrupted => "cut-off",
         })
     }
@@ -244,9 +244,9 @@ impl fmt::Display for RunOutcome {
 
 /// A step ID, unique across all clusters and processes that write to one journal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct StepId(pub String);
+pub struct PlaybookStepId(pub String);
 
-impl fmt::Display for StepId {
+impl fmt::Display for PlaybookStepId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
@@ -264,7 +264,7 @@ pub enum StepOutcome {
     /// The result is unknown. The step may have been executed.
     Unknown(String),
     /// The step was reserved but not started.
-    Withdrawn(String),
+    CancelledBeforeStart(String),
 }
 
 impl StepOutcome {
@@ -275,13 +275,13 @@ impl StepOutcome {
             StepOutcome::Failed(_) => "failed",
             StepOutcome::Refused(_) => "refused",
             StepOutcome::Unknown(_) => "unknown",
-            StepOutcome::Withdrawn(_) => "withdrawn",
+            StepOutcome::CancelledBeforeStart(_) => "withdrawn",
         }
     }
 
     /// Whether the step certainly changed nothing.
     pub fn changed_nothing(&self) -> bool {
-        matches!(self, StepOutcome::Failed(_) | StepOutcome::Refused(_) | StepOutcome::Withdrawn(_))
+        matches!(self, StepOutcome::Failed(_) | StepOutcome::Refused(_) | StepOutcome::CancelledBeforeStart(_))
     }
 
     pub fn detail(&self) -> &str {
@@ -290,7 +290,7 @@ impl StepOutcome {
             | StepOutcome::Failed(text)
             | StepOutcome::Refused(text)
             | StepOutcome::Unknown(text)
-            | StepOutcome::Withdrawn(text) => text,
+            | StepOutcome::CancelledBeforeStart(text) => text,
         }
     }
 }
@@ -298,7 +298,7 @@ impl StepOutcome {
 /// A step that defib intends to run: the reservation and the intent in one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepIntent {
-    pub step_id: StepId,
+    pub step_id: PlaybookStepId,
     /// The run's ID.
     pub run_id: String,
     pub incident_id: Option<String>,
@@ -306,9 +306,9 @@ pub struct StepIntent {
     pub playbook: String,
     pub action: Action,
     /// The action's risk class.
-    pub action_class: ActionClass,
+    pub action_class: ActionRiskLevel,
     pub node: NodeName,
-    pub reserved_at: UnixMs,
+    pub rate_limit_reserved_at: UnixMs,
 }
 
 /// Journal writes that must be committed in one transaction.
@@ -320,7 +320,7 @@ pub struct JournalBatch {
     pub timestamp: UnixMs,
     /// None of these steps starts before the batch is durable.
     pub step_intents: Vec<StepIntent>,
-    pub step_outcomes: Vec<(StepId, StepOutcome)>,
+    pub step_outcomes: Vec<(PlaybookStepId, StepOutcome)>,
     pub records: Vec<JournalRecord>,
 }
 

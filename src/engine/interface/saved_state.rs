@@ -5,18 +5,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::finding::FindingKey;
-use crate::interface::record::UnresolvedFindings;
+use crate::interface::record::FindingsLeftOpenByPlaybook;
 use crate::observation::ClusterId;
-use crate::safety::ledger::{PlaybookAck, Reservation, TimestampedRow};
+use crate::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, TimestampedRow};
 use crate::safety::pause::ClusterPause;
-use crate::safety::regression::Regression;
-use crate::state::api_route::ApiRoute;
+use crate::safety::post_repair_regression::PostRepairRegression;
+use crate::state::apiserver_route::ApiRoute;
 
 /// The state that an earlier process left in the journal.
 #[derive(Clone, Debug, Default)]
 pub struct SavedState {
     /// All reservations that still count toward a limit.
-    pub reservations: Vec<Reservation>,
+    pub rate_limit_reservations: Vec<StepReservation>,
     /// The highest incident number ever used, by cluster.
     pub last_incident_number: BTreeMap<ClusterId, u64>,
     /// The highest run number ever used, by cluster.
@@ -24,18 +24,18 @@ pub struct SavedState {
     /// The last written route, by cluster.
     pub api_routes: BTreeMap<ClusterId, ApiRoute>,
     /// Each cluster's latest manual pause, even if it has expired, unless the cluster was resumed since.
-    pub pauses: BTreeMap<ClusterId, TimestampedRow<ClusterPause>>,
+    pub per_cluster_pauses: BTreeMap<ClusterId, TimestampedRow<ClusterPause>>,
     /// The latest pause of all clusters, for each monitored cluster that was not resumed since. Also applies to newly
     /// added clusters.
     pub global_pauses: BTreeMap<ClusterId, TimestampedRow<ClusterPause>>,
     /// The newest acknowledgement of each playbook on each node.
-    pub playbook_acks: Vec<TimestampedRow<PlaybookAck>>,
+    pub exhausted_playbook_acks: Vec<TimestampedRow<ExhaustedPlaybookAck>>,
     /// The incidents that were open, by cluster, the oldest first.
     pub open_incidents: BTreeMap<ClusterId, Vec<OpenIncident>>,
     /// The findings that runs left open and nobody acknowledged since, by cluster.
-    pub unresolved_findings: BTreeMap<ClusterId, Vec<UnresolvedFindings>>,
+    pub findings_unresolved_by_runs: BTreeMap<ClusterId, Vec<FindingsLeftOpenByPlaybook>>,
     /// Unacknowledged regressions after a step, by cluster.
-    pub unacknowledged_regressions: BTreeMap<ClusterId, Regression>,
+    pub unacknowledged_regressions: BTreeMap<ClusterId, PostRepairRegression>,
 }
 
 /// An incident that an earlier process left open.

@@ -9,7 +9,7 @@ use std::fmt;
 use crate::finding::threshold::ThresholdOverrides;
 use crate::observation::{NodeName, ProbeKind};
 use crate::platform::Platform;
-use crate::safety::maintenance::MaintenanceWindow;
+use crate::safety::maintenance_window::MaintenanceWindow;
 
 /// Whether defib may act.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -10,13 +10,13 @@ use crate::incident::Incident;
 use crate::incident::etcd_restore_plan::EtcdRestorePlan;
 use crate::interface::settings::OperatingMode;
 use crate::observation::{ClusterChange, DefibLocation, NodeName, WorkerPool};
-use crate::reason::UnknownReason;
-use crate::safety::blocker::{AUTHORITY_GUARD, Blocker, CheckResults};
-use crate::safety::ledger::LimitUsage;
+use crate::reason::UnknownVerdictReason;
+use crate::safety::action_ledger::RateLimitUsage;
+use crate::safety::blocker::{Blocker, OPERATOR_PERMISSION_CHECK_NAME, SafetyCheckResults};
 use crate::safety::pause::ClusterPause;
-use crate::safety::proof::PlaybookProof;
-use crate::safety::regression::Regression;
-use crate::state::api_route::ApiRoute;
+use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
+use crate::safety::post_repair_regression::PostRepairRegression;
+use crate::state::apiserver_route::ApiRoute;
 use crate::state::view::UnreadableCredential;
 use crate::time::{ClockReading, HumanDuration, UnixMs};
 
@@ -29,13 +29,13 @@ pub struct ClusterStatus {
     pub findings: Vec<Finding>,
     /// The open findings that are flapping and currently absent. One that has reopened repeatedly counts as a risk
     /// while absent.
-    pub absent_flapping_findings: BTreeSet<FindingKey>,
+    pub currently_clear_flapping_findings: BTreeSet<FindingKey>,
     /// Set if the root cause is a fault that most nodes share.
-    pub shared_fault: Option<SharedFault>,
+    pub fault_on_node_majority: Option<FaultOnSeveralNodes>,
     /// Neither a target nor a network check address responds, so defib's own network is down, not the clusters.
-    pub is_defib_isolated: bool,
+    pub is_own_network_down: bool,
     /// The conditions that are unknown.
-    pub unknown_conditions: Vec<UnknownCondition>,
+    pub findings_with_unknown_state: Vec<UnevaluableRule>,
     /// The open incidents, the oldest first.
     pub open_incidents: Vec<Incident>,
     /// How many outages ended in the last ten minutes.
@@ -45,11 +45,11 @@ pub struct ClusterStatus {
     /// Faults that are observed but have not lasted long enough for their findings to open.
     pub pending_findings: Vec<FindingKey>,
     /// The open findings based only on received log lines, which anybody could have sent.
-    pub unverified_findings: BTreeSet<FindingKey>,
+    pub findings_from_unverified_logs: BTreeSet<FindingKey>,
     /// What defib would do about the open findings, or why it is blocked.
     pub playbook_decisions: Vec<PlaybookDecision>,
     /// Every window of every playbook's limits, from the ledger.
-    pub limit_usage: Arc<[LimitUsage]>,
+    pub rate_limit_usage: Arc<[RateLimitUsage]>,
     /// The current run.
     pub active_run: Option<RunStatus>,
     /// The run that waits for an operator's approval.
@@ -57,7 +57,7 @@ pub struct ClusterStatus {
     /// Which copy of the etcd data an operator should restore; `None` if quorum is not lost or enough voters respond.
     pub etcd_restore_plan: Option<EtcdRestorePlan>,
     /// A regression after a step. defib takes no further action until an operator acknowledges it.
-    pub unacknowledged_regression: Option<Regression>,
+    pub unacknowledged_repair_regression: Option<PostRepairRegression>,
     /// The active pauses: by command, by file, by a maintenance window.
     pub active_pauses: Vec<ClusterPause>,
     /// The node that holds the VIP, identified by its certificate; `None` if no node responds there or the holder is
@@ -88,7 +88,7 @@ pub struct OutagePeriod {
 
 /// A fault that began on most nodes at the same time and that no lower layer explains, so the nodes share its cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SharedFault {
+pub struct FaultOnSeveralNodes {
     /// The affected nodes.
     pub nodes: Vec<NodeName>,
     /// The fault began on all affected nodes within this time.
@@ -133,10 +133,10 @@ pub struct NodeMetrics {
     /// The ID of the non-node guest that uses the most CPU on that host, for the same commands.
     pub busiest_guest_id: Option<u64>,
     /// Where defib itself runs on that host, for the same commands.
-    pub defib_location: Option<DefibLocation>,
+    pub defib_location_on_host: Option<DefibLocation>,
     /// The other known placeholders of the operator's steps, by name: see
-    /// [`crate::diagnosis::TemplateVars::computed_values`].
-    pub placeholder_values: BTreeMap<String, String>,
+    /// [`crate::diagnosis::TemplateVars::extra_placeholder_values`].
+    pub next_step_placeholder_values: BTreeMap<String, String>,
 }
 
 /// An open finding.
@@ -149,7 +149,7 @@ pub struct Finding {
     pub started_at: UnixMs,
     /// When the fault was last observed, if the finding is open only for lack of newer data; `None` if it is observed
     /// now.
-    pub last_seen_if_stale: Option<UnixMs>,
+    pub last_observed_at_if_stale: Option<UnixMs>,
     /// The newest evidence: see [`Finding::evidence_with_age`].
     pub evidence_text: String,
     /// The nearest open findings that explain this one.
@@ -159,7 +159,7 @@ pub struct Finding {
 impl Finding {
     /// Returns the latest evidence, prefixed with `last seen 4m20s ago: …` if nothing newer is known.
     pub fn evidence_with_age(&self, now: ClockReading) -> Cow<'_, str> {
-        match self.last_seen_if_stale {
+        match self.last_observed_at_if_stale {
             Some(last_seen) => {
                 format!("as of {} ago, {}", HumanDuration(now.wall.duration_since(last_seen)), self.evidence_text)
                     .into()
@@ -171,19 +171,19 @@ impl Finding {
 
 /// A condition that could not be evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnknownCondition {
+pub struct UnevaluableRule {
     pub key: FindingKey,
     pub layer: StackLayer,
     pub severity: Severity,
-    pub reason: UnknownReason,
+    pub reason: UnknownVerdictReason,
 }
 
-impl UnknownCondition {
+impl UnevaluableRule {
     /// Whether this condition may hide a failure, so that its layer cannot be reported as healthy. Does not count a
     /// condition that needs an unconfigured probe other than the layer's own.
     pub fn makes_layer_unknown(&self) -> bool {
         self.severity.is_failure()
-            && self.reason.unconfigured_probe().is_none_or(|probe| probe == self.layer.primary_probe())
+            && self.reason.unconfigured_probe().is_none_or(|probe| probe == self.layer.layer_health_probe())
     }
 
     /// Whether the condition is unknown only because the configuration has no source for it.
@@ -200,15 +200,15 @@ pub struct PlaybookDecision {
     /// The finding that triggers the playbook.
     pub trigger_finding: FindingKey,
     /// The checks that passed, and those that block.
-    pub check_results: CheckResults,
+    pub check_results: SafetyCheckResults,
     /// The evidence that the playbook works.
-    pub proof: PlaybookProof,
+    pub test_evidence: PlaybookTestEvidence,
 }
 
 impl PlaybookDecision {
     /// Whether only an operator's permission is missing.
     pub fn would_run_if_permitted(&self) -> bool {
-        self.check_results.blockers.iter().all(|blocker: &Blocker| blocker.check_name == AUTHORITY_GUARD)
+        self.check_results.blockers.iter().all(|blocker: &Blocker| blocker.check_name == OPERATOR_PERMISSION_CHECK_NAME)
     }
 }
 
@@ -252,8 +252,9 @@ impl ClusterStatus {
 
     /// Returns the outages and component failures that no other current failure explains. Each needs its own repair.
     pub fn independent_failures(&self) -> impl Iterator<Item = &Finding> {
-        let is_failure =
-            |finding: &&Finding| finding.severity.is_failure() && !self.absent_flapping_findings.contains(&finding.key);
+        let is_failure = |finding: &&Finding| {
+            finding.severity.is_failure() && !self.currently_clear_flapping_findings.contains(&finding.key)
+        };
         let failures: BTreeSet<&FindingKey> =
             self.findings.iter().filter(is_failure).map(|finding| &finding.key).collect();
         let is_explained = move |finding: &&Finding| finding.explained_by.iter().any(|cause| failures.contains(cause));
@@ -262,13 +263,13 @@ impl ClusterStatus {
 
     /// Returns the open findings, except flapping ones that are currently absent.
     pub fn present_findings(&self) -> impl Iterator<Item = &Finding> {
-        self.findings.iter().filter(|finding| !self.absent_flapping_findings.contains(&finding.key))
+        self.findings.iter().filter(|finding| !self.currently_clear_flapping_findings.contains(&finding.key))
     }
 
     /// Returns since when the present findings show an outage, if they do. Losing the API server on every node also
     /// counts as an outage. While defib's own network is down, its failed probes say nothing about the cluster.
-    pub fn outage_evidence_since(&self) -> Option<UnixMs> {
-        if self.is_defib_isolated {
+    pub fn outage_observed_since(&self) -> Option<UnixMs> {
+        if self.is_own_network_down {
             return None;
         }
         let outages = self.present_findings().filter(|finding| finding.severity == Severity::Outage);
@@ -296,7 +297,9 @@ impl ClusterStatus {
 
     /// Whether the configuration has a credential for probing this layer.
     pub fn is_layer_monitored(&self, layer: StackLayer) -> bool {
-        self.unknown_conditions.iter().all(|unknown| unknown.reason.unconfigured_probe() != Some(layer.primary_probe()))
+        self.findings_with_unknown_state
+            .iter()
+            .all(|unknown| unknown.reason.unconfigured_probe() != Some(layer.layer_health_probe()))
     }
 
     /// The open findings of one layer about one subject.
@@ -310,7 +313,7 @@ impl ClusterStatus {
         let severity = |incident: &Incident| {
             let findings = || self.present_findings().filter(|finding| incident.open_findings.contains(&finding.key));
             let has_outage = findings().any(|finding| finding.severity == Severity::Outage);
-            let is_observed = findings().any(|finding| finding.last_seen_if_stale.is_none());
+            let is_observed = findings().any(|finding| finding.last_observed_at_if_stale.is_none());
             (has_outage, is_observed)
         };
         let highest_layer = |incident: &Incident| {

@@ -18,7 +18,7 @@ pub struct ServerCertificate {
 
 /// Returns how long before its expiry a certificate should have been renewed: `default_margin`, but at most a quarter
 /// of its lifetime. One-day certificates are renewed automatically, usually after half of it.
-pub fn renewal_margin(default_margin: Duration, lifetime: Option<Duration>) -> Duration {
+pub fn certificate_renewal_margin(default_margin: Duration, lifetime: Option<Duration>) -> Duration {
     lifetime.map_or(default_margin, |lifetime| default_margin.min(lifetime / 4))
 }
 

@@ -12,7 +12,7 @@ use crate::time::UnixMs;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterChange {
     /// What kind of thing changed.
-    pub kind: ChangeKind,
+    pub kind: ClusterChangeKind,
     /// The node that it concerns; `None`: it may concern all.
     pub node: Option<NodeName>,
     /// The earliest possible time of the change, because defib only polls periodically.
@@ -35,7 +35,7 @@ impl ClusterChange {
 
 /// What kind of thing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ChangeKind {
+pub enum ClusterChangeKind {
     /// New workloads or releases.
     NewWorkloads,
     /// A member joined etcd, or left.
@@ -50,31 +50,31 @@ pub enum ChangeKind {
     DefibAction,
 }
 
-impl ChangeKind {
-    const ALL: [ChangeKind; 6] = [
-        ChangeKind::NewWorkloads,
-        ChangeKind::EtcdMembership,
-        ChangeKind::MachineConfig,
-        ChangeKind::SoftwareVersion,
-        ChangeKind::HypervisorTask,
-        ChangeKind::DefibAction,
+impl ClusterChangeKind {
+    const ALL: [ClusterChangeKind; 6] = [
+        ClusterChangeKind::NewWorkloads,
+        ClusterChangeKind::EtcdMembership,
+        ClusterChangeKind::MachineConfig,
+        ClusterChangeKind::SoftwareVersion,
+        ClusterChangeKind::HypervisorTask,
+        ClusterChangeKind::DefibAction,
     ];
 
     /// Its name in the journal.
     pub fn name(self) -> &'static str {
         match self {
-            ChangeKind::NewWorkloads => "workloads",
-            ChangeKind::EtcdMembership => "member",
-            ChangeKind::MachineConfig => "configuration",
-            ChangeKind::SoftwareVersion => "version",
-            ChangeKind::HypervisorTask => "task",
-            ChangeKind::DefibAction => "action",
+            ClusterChangeKind::NewWorkloads => "workloads",
+            ClusterChangeKind::EtcdMembership => "member",
+            ClusterChangeKind::MachineConfig => "configuration",
+            ClusterChangeKind::SoftwareVersion => "version",
+            ClusterChangeKind::HypervisorTask => "task",
+            ClusterChangeKind::DefibAction => "action",
         }
     }
 
     /// Returns the kind with this name.
-    pub fn from_name(name: &str) -> Option<ChangeKind> {
-        ChangeKind::ALL.into_iter().find(|kind| kind.name() == name)
+    pub fn from_name(name: &str) -> Option<ClusterChangeKind> {
+        ClusterChangeKind::ALL.into_iter().find(|kind| kind.name() == name)
     }
 }
 
@@ -84,9 +84,9 @@ pub struct NewWorkloads {
     /// The first few, Helm releases first: `Helm release monitoring/stack`, `DaemonSet monitoring/exporter`.
     pub names: Vec<String>,
     /// How many more there are.
-    pub unnamed_count: u64,
+    pub omitted_name_count: u64,
     /// None of them existed this long before the observation's `sent_at`.
-    pub max_age: Duration,
+    pub created_within: Duration,
 }
 
 /// A task that a hypervisor's host began, whether it still runs or not.

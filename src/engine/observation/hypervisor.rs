@@ -29,13 +29,13 @@ pub struct HypervisorHost {
     /// Memory that guests share because its content is equal (KSM). The host needs it again when the guests write to
     /// it.
     pub ksm_shared_bytes: Option<u64>,
-    /// The guests that use the most CPU time, largest first, at most [`Self::MAX_GUESTS`]. Nodes of this cluster may be
-    /// among them.
+    /// The guests that use the most CPU time, largest first, at most [`Self::MAX_BUSIEST_GUESTS`]. Nodes of this
+    /// cluster may be among them.
     pub busiest_guests: Vec<GuestUsage>,
     /// The tasks that run on it, at most [`Self::MAX_TASKS`].
     pub running_tasks: Vec<HostTask>,
     /// Where defib itself runs on this host; `None`: it does not, or defib cannot see it.
-    pub defib_location: Option<DefibLocation>,
+    pub defib_location_on_host: Option<DefibLocation>,
     /// Whether defib may change the node's VM.
     pub vm_permissions: VmPermissions,
     /// The hosts' own cluster reports that it has no quorum. Then it starts no guest, and changes none.
@@ -59,7 +59,7 @@ pub enum VmPermissions {
     /// The hypervisor rejects the token, with this message.
     TokenRejected(String),
     /// The token may start and stop the VM, but not change its CPU share.
-    PowerOnly,
+    StartAndStopOnly,
 }
 
 /// Where defib itself runs on a host.
@@ -108,7 +108,7 @@ impl HostTask {
 
 impl HypervisorHost {
     /// The largest number of guests in [`Self::busiest_guests`].
-    pub const MAX_GUESTS: usize = 5;
+    pub const MAX_BUSIEST_GUESTS: usize = 5;
     /// The largest number of tasks in [`Self::running_tasks`].
     pub const MAX_TASKS: usize = 8;
     /// The largest number of hosts in [`Self::other_online_hosts`].
@@ -218,8 +218,11 @@ impl VirtualMachine {
 
     /// Returns the operations that are in progress on the VM.
     pub fn active_operations(&self) -> impl Iterator<Item = VmActivity<'_>> {
-        let state =
-            if let VmState::MigratingOrSaving(name) = &self.state { Some(VmActivity::Qemu(name)) } else { None };
+        let state = if let VmState::MigratingOrSaving(name) = &self.state {
+            Some(VmActivity::QemuMigrationOrSave(name))
+        } else {
+            None
+        };
         let lock = self.config_lock.as_deref().map(VmActivity::Lock);
         let task = self.running_task.as_deref().map(VmActivity::Task);
         let manager = match self.ha_state.as_deref() {
@@ -262,7 +265,7 @@ pub enum VmActivity<'a> {
     /// The resource manager, which is changing it to this state.
     HaManager(&'a str),
     /// Its own QEMU, while the VM is being moved or saved.
-    Qemu(&'a str),
+    QemuMigrationOrSave(&'a str),
 }
 
 impl VmActivity<'_> {
@@ -278,7 +281,7 @@ impl fmt::Display for VmActivity<'_> {
             VmActivity::Lock(lock) => write!(f, "it is locked for {lock}"),
             VmActivity::Task(task) => write!(f, "a {task} task is in progress"),
             VmActivity::HaManager(state) => write!(f, "its HA state is {state}"),
-            VmActivity::Qemu(state) => write!(f, "it is being migrated or saved ({state})"),
+            VmActivity::QemuMigrationOrSave(state) => write!(f, "it is being migrated or saved ({state})"),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodStartFailure {
     /// What fails, or what is still under way.
-    pub kind: PodStartProblem,
+    pub kind: PodStartFailureKind,
     /// The log message, bounded by the probe.
     pub message: String,
     /// How long before the observation's `sent_at` it was last logged.
@@ -16,7 +16,7 @@ pub struct PodStartFailure {
 
 /// Why a kubelet does not run a pod yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PodStartProblem {
+pub enum PodStartFailureKind {
     /// The kubelet cannot get an image of the pod.
     ImageUnavailable,
     /// An image of the pod is being pulled.
@@ -31,16 +31,16 @@ pub enum PodStartProblem {
     AdmissionRejected,
 }
 
-impl PodStartProblem {
+impl PodStartFailureKind {
     /// Returns a phrase that follows `the kubelet on cp1`.
     pub fn description(self) -> &'static str {
         match self {
-            PodStartProblem::ImageUnavailable => "cannot pull the API server image",
-            PodStartProblem::PullingImage => "is pulling the API server image",
-            PodStartProblem::SandboxCreationFailed => "cannot create the API server's pod sandbox",
-            PodStartProblem::ContainerCreationFailed => "cannot create the API server container",
-            PodStartProblem::ContainerStartFailed => "cannot start the API server container",
-            PodStartProblem::AdmissionRejected => "failed to admit the API server pod",
+            PodStartFailureKind::ImageUnavailable => "cannot pull the API server image",
+            PodStartFailureKind::PullingImage => "is pulling the API server image",
+            PodStartFailureKind::SandboxCreationFailed => "cannot create the API server's pod sandbox",
+            PodStartFailureKind::ContainerCreationFailed => "cannot create the API server container",
+            PodStartFailureKind::ContainerStartFailed => "cannot start the API server container",
+            PodStartFailureKind::AdmissionRejected => "failed to admit the API server pod",
         }
     }
 
@@ -49,11 +49,11 @@ impl PodStartProblem {
     /// only once that a pull begins.
     pub fn max_log_line_age(self) -> Duration {
         match self {
-            PodStartProblem::ImageUnavailable
-            | PodStartProblem::SandboxCreationFailed
-            | PodStartProblem::ContainerCreationFailed
-            | PodStartProblem::ContainerStartFailed => Duration::from_secs(660),
-            PodStartProblem::PullingImage | PodStartProblem::AdmissionRejected => Duration::from_secs(3_600),
+            PodStartFailureKind::ImageUnavailable
+            | PodStartFailureKind::SandboxCreationFailed
+            | PodStartFailureKind::ContainerCreationFailed
+            | PodStartFailureKind::ContainerStartFailed => Duration::from_secs(660),
+            PodStartFailureKind::PullingImage | PodStartFailureKind::AdmissionRejected => Duration::from_secs(3_600),
         }
     }
 }
@@ -73,16 +73,16 @@ pub struct DiskError {
 
 /// A hang that the kernel's own watchdogs reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KernelStall {
+pub struct KernelLogFault {
     /// What hung.
-    pub kind: StallKind,
+    pub kind: KernelLogFaultKind,
     /// The newest line about it, as the kernel wrote it; bounded by the probe.
     pub log_line: String,
     /// How long before the observation's `sent_at` it was written, by the machine's clock.
     pub age: Duration,
 }
 
-impl KernelStall {
+impl KernelLogFault {
     /// How long it had lasted when the kernel wrote the line, if the line says so: `stuck for 22s!`, `blocked for more
     /// than 122 seconds`.
     pub fn duration(&self) -> Duration {
@@ -90,14 +90,14 @@ impl KernelStall {
         let seconds =
             split.and_then(|(_, rest)| rest.split(|character: char| !character.is_ascii_digit()).next()?.parse().ok());
         // A driver notices a card that hangs after seconds, and writes its line when it has reset the card.
-        let default_secs = if self.kind == StallKind::NetworkCard { 20 } else { 0 };
+        let default_secs = if self.kind == KernelLogFaultKind::NetworkCard { 20 } else { 0 };
         Duration::from_secs(seconds.map_or(default_secs, |seconds: u32| seconds.into()))
     }
 }
 
 /// What can hang on a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum StallKind {
+pub enum KernelLogFaultKind {
     /// A process that waits for a disk or a lock.
     HungTask,
     /// A CPU that runs only one task, or does not respond.

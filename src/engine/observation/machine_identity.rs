@@ -8,7 +8,7 @@ pub struct MachineIdentity {
     /// Its host name.
     pub host_name: String,
     /// The name in its certificate; empty if there is none.
-    pub certificate_name: String,
+    pub certificate_common_name: String,
     /// The ID of its etcd member; `None` while its Talos does not find etcd healthy.
     pub etcd_member_id: Option<u64>,
     /// Whether the machine has the cluster's VIP; `None`: unknown, or the cluster has none.
@@ -25,7 +25,7 @@ impl MachineIdentity {
 
     /// Whether its certificate names the machine itself, or has no name.
     pub fn certificate_matches_host_name(&self) -> bool {
-        self.certificate_name.is_empty() || same_host(&self.certificate_name, &self.host_name)
+        self.certificate_common_name.is_empty() || same_host(&self.certificate_common_name, &self.host_name)
     }
 }
 
@@ -50,7 +50,8 @@ mod tests {
             assert!(!identity(host_name).matches_node(node), "{host_name} {node}");
         }
         let matches_certificate = |name: &str| {
-            MachineIdentity { certificate_name: name.to_owned(), ..identity("cp1") }.certificate_matches_host_name()
+            MachineIdentity { certificate_common_name: name.to_owned(), ..identity("cp1") }
+                .certificate_matches_host_name()
         };
         assert!(matches_certificate("") && matches_certificate("cp1.example.com") && !matches_certificate("cp2"));
     }

@@ -25,7 +25,9 @@ impl NodeServices {
 
     /// Returns the container runtimes, starting with the one that runs pods.
     pub fn container_runtimes(&self) -> impl Iterator<Item = &NodeService> {
-        [ServiceRole::PodRuntime, ServiceRole::SystemRuntime].into_iter().filter_map(|role| self.with_role(role))
+        [ServiceRole::PodContainerRuntime, ServiceRole::SystemContainerRuntime]
+            .into_iter()
+            .filter_map(|role| self.with_role(role))
     }
 
     /// Returns the services that run etcd and the kubelet, in this order.
@@ -89,9 +91,9 @@ pub enum ServiceRole {
     /// The kubelet, the API server and etcd in one process, as on k3s.
     AllInOne,
     /// The container runtime for pods.
-    PodRuntime,
+    PodContainerRuntime,
     /// The container runtime for the operating system's own services.
-    SystemRuntime,
+    SystemContainerRuntime,
     #[default]
     Other,
 }
@@ -182,10 +184,10 @@ impl fmt::Display for BootStage {
 
 /// What a credential lets defib do on a node, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum NodeAccess {
+pub enum NodeAccessLevel {
     Read,
     /// Restart services and containers, and reboot.
-    Operate,
+    RestartAndReboot,
     /// Also erase data.
     Admin,
 }

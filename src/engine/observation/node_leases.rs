@@ -14,13 +14,13 @@ const MAX_NAMES: usize = 5;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLeases {
     /// How many leases were renewed until the others stopped. It includes those that stopped.
-    pub tracked_count: u64,
+    pub renewing_or_stopped_count: u64,
     /// How many leases stopped together, at least 45 s ago.
-    pub stopped_count: u64,
+    pub stale_lease_count: u64,
     /// How long ago the last of the stopped leases was renewed.
-    pub stopped_duration: Duration,
+    pub time_since_renewals_stopped: Duration,
     /// The first few node names of the stopped leases.
-    pub stopped_node_names: Vec<String>,
+    pub nodes_with_stale_lease: Vec<String>,
 }
 
 impl NodeLeases {
@@ -42,17 +42,18 @@ impl NodeLeases {
         let (from, stopped) = (0..stale.len()).map(group).max_by_key(|(_, count)| *count).unwrap_or_default();
         let largest_group = stale.get(from..from + stopped).unwrap_or_default();
         NodeLeases {
-            tracked_count: (renewing.len() + from + stopped) as u64,
-            stopped_count: stopped as u64,
-            stopped_duration: largest_group.first().map_or(Duration::ZERO, |(age, _)| *age),
-            stopped_node_names: largest_group.iter().take(MAX_NAMES).map(|(_, name)| (*name).to_owned()).collect(),
+            renewing_or_stopped_count: (renewing.len() + from + stopped) as u64,
+            stale_lease_count: stopped as u64,
+            time_since_renewals_stopped: largest_group.first().map_or(Duration::ZERO, |(age, _)| *age),
+            nodes_with_stale_lease: largest_group.iter().take(MAX_NAMES).map(|(_, name)| (*name).to_owned()).collect(),
         }
     }
 
     /// Whether at least two thirds of the active leases stopped together. If only one stopped, its own kubelet is the
     /// cause.
-    pub fn have_most_stopped(&self) -> bool {
-        self.stopped_count > 1 && self.stopped_count.saturating_mul(3) >= self.tracked_count.saturating_mul(2)
+    pub fn have_most_leases_stopped(&self) -> bool {
+        self.stale_lease_count > 1
+            && self.stale_lease_count.saturating_mul(3) >= self.renewing_or_stopped_count.saturating_mul(2)
     }
 }
 
@@ -64,7 +65,7 @@ mod tests {
     fn only_leases_that_stop_together_are_an_outage() {
         let summarize = |ago_s: &[u64]| {
             let leases = NodeLeases::from_renewal_ages(ago_s.iter().map(|ago_s| (Duration::from_secs(*ago_s), "w")));
-            (leases.tracked_count, leases.stopped_count, leases.have_most_stopped())
+            (leases.renewing_or_stopped_count, leases.stale_lease_count, leases.have_most_leases_stopped())
         };
         assert_eq!(summarize(&[]), (0, 0, false));
         assert_eq!(summarize(&[0, 10, 44]), (3, 0, false));

@@ -2,15 +2,15 @@
 //! each kind returns.
 //!
 //! The settings, the observer, the model and the reference all read this table. To add a kind, add a row here.
-//! `observe::poll` implements the probes.
+//! `probing::poll` implements the probes.
 
 use std::time::Duration;
 
 use super::{
-    ApiserverStatus, BootStage, ClusterApiState, ClusterId, CredentialInfo, EtcdMembers, EtcdMetrics, EtcdStatus,
-    HypervisorHost, KernelLog, KubeletLog, LeaderElectionLeases, MachineIdentity, MachineMetrics, NewWorkloads,
-    NodeLeases, NodeName, NodeServices, PodContainer, ProbePath, ProbeTarget, ServerCertificate, ShippedLogs,
-    SnapshotStatus, SubsystemHealth, VipStatus, VirtualMachine, WorkerPool,
+    ApiserverStatus, BootStage, ClusterApiState, ClusterId, CredentialInfo, DefibSubsystemHealth, EtcdMembers,
+    EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog, KubeletLog, LeaderElectionLeases, MachineIdentity,
+    MachineMetrics, NewWorkloads, NodeLeases, NodeName, NodeServices, PodContainer, ProbeAccessRoute, ProbeTarget,
+    ServerCertificate, ShippedLogs, SnapshotStatus, VipStatus, VirtualMachine, WorkerPool,
 };
 
 /// One kind of probe.
@@ -23,20 +23,20 @@ pub struct ProbeSpec {
     /// The public name, as in scenarios, metrics and the reference.
     pub name: &'static str,
     /// The subject of the probe, in words that follow `defib has not checked`.
-    pub noun: &'static str,
+    pub subject_text: &'static str,
     /// Which targets one result applies to.
     pub scope: ProbeScope,
-    /// How the target is reached. Kinds with [`ProbeRequirement::EtcdOrTalosCredential`] go through Talos if there is
-    /// no credential for etcd.
-    pub path: ProbePath,
+    /// How the target is reached. Kinds with [`ProbeConfigPrerequisite::EtcdOrTalosCredential`] go through Talos if
+    /// there is no credential for etcd.
+    pub path: ProbeAccessRoute,
     /// What the configuration of a cluster must contain.
-    pub config_requirement: ProbeRequirement,
+    pub config_requirement: ProbeConfigPrerequisite,
     /// The daemon's probe interval in normal operation.
     pub interval: Duration,
     /// The deadline for the whole exchange.
     pub timeout: Duration,
     /// Empty facts of this kind. The model and the tests use them when the content does not matter.
-    pub empty_facts: fn() -> ProbeData,
+    pub empty_probe_data: fn() -> ProbeData,
 }
 
 /// Which targets one result applies to.
@@ -45,18 +45,18 @@ pub enum ProbeScope {
     /// The node of the probe.
     Node,
     /// Every node on one host. The result is reported for each of them.
-    NodesOfHost,
+    AllNodesOnHypervisorHost,
     /// The cluster's VIP.
     Vip,
     /// The cluster as a whole. It is read from defib's own disk, or through any one node.
     Cluster,
     /// No cluster: it shows whether defib's own network works.
-    Observer,
+    DefibNetwork,
 }
 
 /// What must be configured before defib can run a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProbeRequirement {
+pub enum ProbeConfigPrerequisite {
     /// Only an address.
     AddressOnly,
     /// Any of the three credentials.
@@ -76,13 +76,13 @@ pub enum ProbeRequirement {
     /// A schedule for snapshots.
     SnapshotSchedule,
     /// Only a running defib, which knows its own listeners and receivers.
-    RunningDaemon,
+    DefibDaemonRunning,
     /// A receiver for the machines' logs, and machines that run Talos.
     LogReceiver,
     /// A hypervisor.
     Hypervisor,
     /// The cluster in which Cluster API runs.
-    ClusterApi,
+    ClusterApiManagementCluster,
 }
 
 macro_rules! probes {
@@ -111,171 +111,171 @@ const fn ms(ms: u64) -> Duration {
 probes! {
     /// The state and health of the Talos services, and the Talos version (`ServiceList`, `Version`).
     NodeServices {
-        noun: "the Talos services",
-        name: "talos.services", scope: ProbeScope::Node, path: ProbePath::TalosApi, config_requirement: ProbeRequirement::TalosCredential,
-        interval: ms(5_000), timeout: ms(3_000), empty_facts: || ProbeData::NodeServices(Default::default()),
+        subject_text: "the Talos services",
+        name: "talos.services", scope: ProbeScope::Node, path: ProbeAccessRoute::TalosApi, config_requirement: ProbeConfigPrerequisite::TalosCredential,
+        interval: ms(5_000), timeout: ms(3_000), empty_probe_data: || ProbeData::NodeServices(Default::default()),
     }
     /// The containers of the static pods (Talos `Containers`).
     NodeContainers {
-        noun: "the containers",
-        name: "talos.containers", scope: ProbeScope::Node, path: ProbePath::TalosApi, config_requirement: ProbeRequirement::TalosCredential,
-        interval: ms(5_000), timeout: ms(3_000), empty_facts: || ProbeData::NodeContainers(Vec::new()),
+        subject_text: "the containers",
+        name: "talos.containers", scope: ProbeScope::Node, path: ProbeAccessRoute::TalosApi, config_requirement: ProbeConfigPrerequisite::TalosCredential,
+        interval: ms(5_000), timeout: ms(3_000), empty_probe_data: || ProbeData::NodeContainers(Vec::new()),
     }
     /// The end of the kubelet log (Talos `Logs`).
     KubeletLog {
-        noun: "the kubelet log",
-        name: "talos.kubelet-log", scope: ProbeScope::Node, path: ProbePath::TalosApi, config_requirement: ProbeRequirement::TalosCredential,
-        interval: ms(5_000), timeout: ms(3_000), empty_facts: || ProbeData::KubeletLog(Default::default()),
+        subject_text: "the kubelet log",
+        name: "talos.kubelet-log", scope: ProbeScope::Node, path: ProbeAccessRoute::TalosApi, config_requirement: ProbeConfigPrerequisite::TalosCredential,
+        interval: ms(5_000), timeout: ms(3_000), empty_probe_data: || ProbeData::KubeletLog(Default::default()),
     }
     /// Node memory and CPU usage (Talos `Memory`, `SystemStat`). Load and clock every 30 s, disks every 5 minutes.
     MachineMetrics {
-        noun: "the node metrics",
-        name: "talos.machine", scope: ProbeScope::Node, path: ProbePath::TalosApi, config_requirement: ProbeRequirement::TalosCredential,
-        interval: ms(10_000), timeout: ms(3_000), empty_facts: || ProbeData::MachineMetrics(Default::default()),
+        subject_text: "the node metrics",
+        name: "talos.machine", scope: ProbeScope::Node, path: ProbeAccessRoute::TalosApi, config_requirement: ProbeConfigPrerequisite::TalosCredential,
+        interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::MachineMetrics(Default::default()),
     }
     /// The kernel log: OOM kills, disk errors, hung tasks, clock source (Talos `Dmesg`).
     KernelLog {
-        noun: "the kernel log",
-        name: "talos.dmesg", scope: ProbeScope::Node, path: ProbePath::TalosApi, config_requirement: ProbeRequirement::TalosCredential,
-        interval: ms(30_000), timeout: ms(3_000), empty_facts: || ProbeData::KernelLog(Default::default()),
+        subject_text: "the kernel log",
+        name: "talos.dmesg", scope: ProbeScope::Node, path: ProbeAccessRoute::TalosApi, config_requirement: ProbeConfigPrerequisite::TalosCredential,
+        interval: ms(30_000), timeout: ms(3_000), empty_probe_data: || ProbeData::KernelLog(Default::default()),
     }
     /// The member's status: leader, term, alarms, database size (etcd `Maintenance.Status`). Does not require quorum.
     EtcdStatus {
-        noun: "the etcd status",
-        name: "etcd.status", scope: ProbeScope::Node, path: ProbePath::NodeAddress, config_requirement: ProbeRequirement::EtcdOrTalosCredential,
-        interval: ms(1_000), timeout: ms(1_500), empty_facts: || ProbeData::EtcdStatus(Default::default()),
+        subject_text: "the etcd status",
+        name: "etcd.status", scope: ProbeScope::Node, path: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::EtcdOrTalosCredential,
+        interval: ms(1_000), timeout: ms(1_500), empty_probe_data: || ProbeData::EtcdStatus(Default::default()),
     }
     /// A read of the member's local data (etcd serializable `Range`). Does not require quorum.
     EtcdReadSerializable {
-        noun: "local etcd reads",
-        name: "etcd.read-serializable", scope: ProbeScope::Node, path: ProbePath::NodeAddress, config_requirement: ProbeRequirement::EtcdCredential,
-        interval: ms(2_000), timeout: ms(1_500), empty_facts: || ProbeData::EtcdRead { latency: Duration::ZERO },
+        subject_text: "local etcd reads",
+        name: "etcd.read-serializable", scope: ProbeScope::Node, path: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::EtcdCredential,
+        interval: ms(2_000), timeout: ms(1_500), empty_probe_data: || ProbeData::EtcdRead { latency: Duration::ZERO },
     }
     /// A quorum read through this member (etcd linearizable `Range`). The timeout is shorter than etcd's own 7 s.
     EtcdReadLinearizable {
-        noun: "etcd quorum reads",
-        name: "etcd.read-linearizable", scope: ProbeScope::Node, path: ProbePath::NodeAddress, config_requirement: ProbeRequirement::EtcdOrTalosCredential,
-        interval: ms(2_000), timeout: ms(2_500), empty_facts: || ProbeData::EtcdRead { latency: Duration::ZERO },
+        subject_text: "etcd quorum reads",
+        name: "etcd.read-linearizable", scope: ProbeScope::Node, path: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::EtcdOrTalosCredential,
+        interval: ms(2_000), timeout: ms(2_500), empty_probe_data: || ProbeData::EtcdRead { latency: Duration::ZERO },
     }
     /// The etcd member list as reported by this member (`MemberList`).
     EtcdMembers {
-        noun: "the etcd member list",
-        name: "etcd.members", scope: ProbeScope::Node, path: ProbePath::NodeAddress, config_requirement: ProbeRequirement::EtcdOrTalosCredential,
-        interval: ms(10_000), timeout: ms(2_000), empty_facts: || ProbeData::EtcdMembers(Default::default()),
+        subject_text: "the etcd member list",
+        name: "etcd.members", scope: ProbeScope::Node, path: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::EtcdOrTalosCredential,
+        interval: ms(10_000), timeout: ms(2_000), empty_probe_data: || ProbeData::EtcdMembers(Default::default()),
     }
     /// etcd's Prometheus metrics: disk latency, heartbeats, database size and quota.
     EtcdMetrics {
-        noun: "the etcd metrics",
-        name: "etcd.metrics", scope: ProbeScope::Node, path: ProbePath::NodeAddress, config_requirement: ProbeRequirement::EtcdMetricsPort,
-        interval: ms(10_000), timeout: ms(3_000), empty_facts: || ProbeData::EtcdMetrics(Default::default()),
+        subject_text: "the etcd metrics",
+        name: "etcd.metrics", scope: ProbeScope::Node, path: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::EtcdMetricsPort,
+        interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::EtcdMetrics(Default::default()),
     }
     /// `/livez?exclude=etcd` and `/readyz?verbose` of the API server. Each of its checks may wait 2 s for etcd.
     Apiserver {
-        noun: "the API server",
-        name: "apiserver", scope: ProbeScope::Node, path: ProbePath::NodeAddress, config_requirement: ProbeRequirement::KubernetesCredential,
-        interval: ms(1_000), timeout: ms(5_000), empty_facts: || ProbeData::Apiserver(Default::default()),
+        subject_text: "the API server",
+        name: "apiserver", scope: ProbeScope::Node, path: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::KubernetesCredential,
+        interval: ms(1_000), timeout: ms(5_000), empty_probe_data: || ProbeData::Apiserver(Default::default()),
     }
     /// `/readyz` at the VIP, over a new connection.
     Vip {
-        noun: "the VIP",
-        name: "vip", scope: ProbeScope::Vip, path: ProbePath::Vip, config_requirement: ProbeRequirement::KubernetesCredential,
-        interval: ms(1_000), timeout: ms(5_000), empty_facts: || ProbeData::Vip(Default::default()),
+        subject_text: "the VIP",
+        name: "vip", scope: ProbeScope::Vip, path: ProbeAccessRoute::Vip, config_requirement: ProbeConfigPrerequisite::KubernetesCredential,
+        interval: ms(1_000), timeout: ms(5_000), empty_probe_data: || ProbeData::Vip(Default::default()),
     }
     /// The expiration dates and permissions of defib's own certificates.
     Credentials {
-        noun: "defib's certificates",
-        name: "credentials", scope: ProbeScope::Cluster, path: ProbePath::LocalDisk, config_requirement: ProbeRequirement::AnyCredential,
-        interval: ms(60_000), timeout: ms(2_000), empty_facts: || ProbeData::Credentials(Vec::new()),
+        subject_text: "defib's certificates",
+        name: "credentials", scope: ProbeScope::Cluster, path: ProbeAccessRoute::LocalDisk, config_requirement: ProbeConfigPrerequisite::AnyCredential,
+        interval: ms(60_000), timeout: ms(2_000), empty_probe_data: || ProbeData::Credentials(Vec::new()),
     }
     /// The etcd snapshots stored on defib's host.
     Snapshots {
-        noun: "the etcd snapshots",
-        name: "snapshots", scope: ProbeScope::Cluster, path: ProbePath::LocalDisk, config_requirement: ProbeRequirement::SnapshotSchedule,
-        interval: ms(30_000), timeout: ms(2_000), empty_facts: || ProbeData::Snapshots(Default::default()),
+        subject_text: "the etcd snapshots",
+        name: "snapshots", scope: ProbeScope::Cluster, path: ProbeAccessRoute::LocalDisk, config_requirement: ProbeConfigPrerequisite::SnapshotSchedule,
+        interval: ms(30_000), timeout: ms(2_000), empty_probe_data: || ProbeData::Snapshots(Default::default()),
     }
     /// The time of each node's last forwarded log line, and its kernel messages. Read from defib's disk.
     Logs {
-        noun: "the forwarded logs",
-        name: "logs", scope: ProbeScope::Cluster, path: ProbePath::LocalDisk, config_requirement: ProbeRequirement::LogReceiver,
-        interval: ms(5_000), timeout: ms(2_000), empty_facts: || ProbeData::Logs(Default::default()),
+        subject_text: "the forwarded logs",
+        name: "logs", scope: ProbeScope::Cluster, path: ProbeAccessRoute::LocalDisk, config_requirement: ProbeConfigPrerequisite::LogReceiver,
+        interval: ms(5_000), timeout: ms(2_000), empty_probe_data: || ProbeData::Logs(Default::default()),
     }
     /// A TCP connection to an address outside the clusters (`canaries`), to check defib's network connectivity.
     Canary {
-        noun: "the network check addresses",
-        name: "canary", scope: ProbeScope::Observer, path: ProbePath::ExternalAddress, config_requirement: ProbeRequirement::AddressOnly,
-        interval: ms(5_000), timeout: ms(1_500), empty_facts: || ProbeData::Canary,
+        subject_text: "the network check addresses",
+        name: "canary", scope: ProbeScope::DefibNetwork, path: ProbeAccessRoute::ExternalAddress, config_requirement: ProbeConfigPrerequisite::AddressOnly,
+        interval: ms(5_000), timeout: ms(1_500), empty_probe_data: || ProbeData::Canary,
     }
     /// The CPU and memory of the node's hypervisor host, and how much of each is allocated to VMs.
     HypervisorHost {
-        noun: "the hypervisor host",
-        name: "hypervisor.host", scope: ProbeScope::NodesOfHost, path: ProbePath::Hypervisor, config_requirement: ProbeRequirement::Hypervisor,
-        interval: ms(10_000), timeout: ms(8_000), empty_facts: || ProbeData::HypervisorHost(Default::default()),
+        subject_text: "the hypervisor host",
+        name: "hypervisor.host", scope: ProbeScope::AllNodesOnHypervisorHost, path: ProbeAccessRoute::Hypervisor, config_requirement: ProbeConfigPrerequisite::Hypervisor,
+        interval: ms(10_000), timeout: ms(8_000), empty_probe_data: || ProbeData::HypervisorHost(Default::default()),
     }
     /// The node's VM as reported by the hypervisor. If QEMU hangs, the hypervisor responds after 3.2 s.
     HypervisorVm {
-        noun: "the VM",
-        name: "hypervisor.vm", scope: ProbeScope::Node, path: ProbePath::Hypervisor, config_requirement: ProbeRequirement::Hypervisor,
-        interval: ms(10_000), timeout: ms(8_000), empty_facts: || ProbeData::HypervisorVm(Default::default()),
+        subject_text: "the VM",
+        name: "hypervisor.vm", scope: ProbeScope::Node, path: ProbeAccessRoute::Hypervisor, config_requirement: ProbeConfigPrerequisite::Hypervisor,
+        interval: ms(10_000), timeout: ms(8_000), empty_probe_data: || ProbeData::HypervisorVm(Default::default()),
     }
     /// The Talos machine stage, such as `running` or `upgrading` (Talos `MachineStatus`).
     BootStage {
-        noun: "the Talos machine stage",
-        name: "talos.stage", scope: ProbeScope::Node, path: ProbePath::TalosApi, config_requirement: ProbeRequirement::TalosCredential,
-        interval: ms(5_000), timeout: ms(3_000), empty_facts: || ProbeData::BootStage(BootStage::Other(String::new())),
+        subject_text: "the Talos machine stage",
+        name: "talos.stage", scope: ProbeScope::Node, path: ProbeAccessRoute::TalosApi, config_requirement: ProbeConfigPrerequisite::TalosCredential,
+        interval: ms(5_000), timeout: ms(3_000), empty_probe_data: || ProbeData::BootStage(BootStage::Other(String::new())),
     }
     /// The state of the node's Cluster API Machine and Cluster. One list request covers all nodes.
     ClusterApi {
-        noun: "Cluster API",
-        name: "cluster-api", scope: ProbeScope::Node, path: ProbePath::NodeAddress, config_requirement: ProbeRequirement::ClusterApi,
-        interval: ms(10_000), timeout: ms(3_000), empty_facts: || ProbeData::ClusterApi(Default::default()),
+        subject_text: "Cluster API",
+        name: "cluster-api", scope: ProbeScope::Node, path: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::ClusterApiManagementCluster,
+        interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::ClusterApi(Default::default()),
     }
     /// The hostname, certificate and etcd member ID at the node's address, over a new connection.
     MachineIdentity {
-        noun: "the node identity",
-        name: "talos.identity", scope: ProbeScope::Node, path: ProbePath::TalosApi, config_requirement: ProbeRequirement::TalosCredential,
-        interval: ms(10_000), timeout: ms(3_000), empty_facts: || ProbeData::MachineIdentity(Default::default()),
+        subject_text: "the node identity",
+        name: "talos.identity", scope: ProbeScope::Node, path: ProbeAccessRoute::TalosApi, config_requirement: ProbeConfigPrerequisite::TalosCredential,
+        interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::MachineIdentity(Default::default()),
     }
     /// The Kubernetes version of the API server (`/version`).
     ApiserverVersion {
-        noun: "the Kubernetes version",
-        name: "apiserver.version", scope: ProbeScope::Node, path: ProbePath::NodeAddress, config_requirement: ProbeRequirement::KubernetesCredential,
-        interval: ms(60_000), timeout: ms(3_000), empty_facts: || ProbeData::ApiserverVersion(String::new()),
+        subject_text: "the Kubernetes version",
+        name: "apiserver.version", scope: ProbeScope::Node, path: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::KubernetesCredential,
+        interval: ms(60_000), timeout: ms(3_000), empty_probe_data: || ProbeData::ApiserverVersion(String::new()),
     }
     /// Lease renewals of all nodes, including workers (read from etcd).
     EtcdNodeLeases {
-        noun: "the node leases",
-        name: "etcd.node-leases", scope: ProbeScope::Node, path: ProbePath::NodeAddress, config_requirement: ProbeRequirement::EtcdCredential,
-        interval: ms(10_000), timeout: ms(3_000), empty_facts: || ProbeData::EtcdNodeLeases(Default::default()),
+        subject_text: "the node leases",
+        name: "etcd.node-leases", scope: ProbeScope::Node, path: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::EtcdCredential,
+        interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::EtcdNodeLeases(Default::default()),
     }
     /// The expiration dates of the node's API server and etcd certificates, and of the Talos certificate with `talos`.
     Certificates {
-        noun: "the serving certificates",
-        name: "certificates", scope: ProbeScope::Node, path: ProbePath::NodeAddress, config_requirement: ProbeRequirement::AddressOnly,
-        interval: ms(3_600_000), timeout: ms(3_000), empty_facts: || ProbeData::Certificates(Vec::new()),
+        subject_text: "the serving certificates",
+        name: "certificates", scope: ProbeScope::Node, path: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::AddressOnly,
+        interval: ms(3_600_000), timeout: ms(3_000), empty_probe_data: || ProbeData::Certificates(Vec::new()),
     }
     /// Leader election lease renewals of the scheduler and the controller manager (read from etcd).
     EtcdLeaders {
-        noun: "the scheduler and controller manager leases",
-        name: "etcd.leaders", scope: ProbeScope::Node, path: ProbePath::NodeAddress, config_requirement: ProbeRequirement::EtcdCredential,
-        interval: ms(10_000), timeout: ms(3_000), empty_facts: || ProbeData::EtcdLeaders(Default::default()),
+        subject_text: "the scheduler and controller manager leases",
+        name: "etcd.leaders", scope: ProbeScope::Node, path: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::EtcdCredential,
+        interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::EtcdLeaders(Default::default()),
     }
     /// The health of the API fallback, its kubeconfig, the receivers and `metrics-listen`. Sends no requests.
     SafetyNets {
-        noun: "defib's alerting and fallback",
-        name: "safety-nets", scope: ProbeScope::Cluster, path: ProbePath::LocalDisk, config_requirement: ProbeRequirement::RunningDaemon,
-        interval: ms(5_000), timeout: ms(2_000), empty_facts: || ProbeData::SafetyNets(Default::default()),
+        subject_text: "defib's alerting and fallback",
+        name: "safety-nets", scope: ProbeScope::Cluster, path: ProbeAccessRoute::LocalDisk, config_requirement: ProbeConfigPrerequisite::DefibDaemonRunning,
+        interval: ms(5_000), timeout: ms(2_000), empty_probe_data: || ProbeData::SafetyNets(Default::default()),
     }
     /// Worker leases and the API server's node list. A worker is probed directly only if it is or was lost.
     Workers {
-        noun: "the worker nodes",
-        name: "workers", scope: ProbeScope::Cluster, path: ProbePath::NodeAddress, config_requirement: ProbeRequirement::KubernetesOrEtcdCredential,
-        interval: ms(10_000), timeout: ms(4_000), empty_facts: || ProbeData::Workers(Default::default()),
+        subject_text: "the worker nodes",
+        name: "workers", scope: ProbeScope::Cluster, path: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::KubernetesOrEtcdCredential,
+        interval: ms(10_000), timeout: ms(4_000), empty_probe_data: || ProbeData::Workers(Default::default()),
     }
     /// New workloads, namespaces and Helm releases, from their keys in etcd. Queries one member and reads no values.
     EtcdWorkloads {
-        noun: "new workloads",
-        name: "etcd.workloads", scope: ProbeScope::Cluster, path: ProbePath::NodeAddress, config_requirement: ProbeRequirement::EtcdCredential,
-        interval: ms(60_000), timeout: ms(3_000), empty_facts: || ProbeData::EtcdWorkloads(Default::default()),
+        subject_text: "new workloads",
+        name: "etcd.workloads", scope: ProbeScope::Cluster, path: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::EtcdCredential,
+        interval: ms(60_000), timeout: ms(3_000), empty_probe_data: || ProbeData::EtcdWorkloads(Default::default()),
     }
 }
 
@@ -334,7 +334,7 @@ pub enum ProbeData {
     /// Of [`ProbeKind::EtcdLeaders`].
     EtcdLeaders(LeaderElectionLeases),
     /// Of [`ProbeKind::SafetyNets`].
-    SafetyNets(SubsystemHealth),
+    SafetyNets(DefibSubsystemHealth),
     /// Of [`ProbeKind::Workers`].
     Workers(WorkerPool),
     /// Of [`ProbeKind::EtcdWorkloads`].
@@ -391,20 +391,20 @@ impl ProbeKind {
     }
 
     /// Returns every kind with this requirement, in order.
-    pub fn with_requirement(requirement: ProbeRequirement) -> impl Iterator<Item = ProbeKind> {
+    pub fn with_requirement(requirement: ProbeConfigPrerequisite) -> impl Iterator<Item = ProbeKind> {
         PROBES.iter().filter(move |spec| spec.config_requirement == requirement).map(|spec| spec.kind)
     }
 
     /// The kinds that the three credentials of a cluster make possible, and the network check addresses, in order.
-    pub fn standard_kinds() -> impl Iterator<Item = ProbeKind> {
+    pub fn kinds_without_optional_features() -> impl Iterator<Item = ProbeKind> {
         let is_common = |spec: &&ProbeSpec| {
             !matches!(
                 spec.config_requirement,
-                ProbeRequirement::SnapshotSchedule
-                    | ProbeRequirement::Hypervisor
-                    | ProbeRequirement::RunningDaemon
-                    | ProbeRequirement::LogReceiver
-                    | ProbeRequirement::ClusterApi
+                ProbeConfigPrerequisite::SnapshotSchedule
+                    | ProbeConfigPrerequisite::Hypervisor
+                    | ProbeConfigPrerequisite::DefibDaemonRunning
+                    | ProbeConfigPrerequisite::LogReceiver
+                    | ProbeConfigPrerequisite::ClusterApiManagementCluster
             )
         };
         PROBES.iter().filter(is_common).map(|spec| spec.kind)
@@ -415,9 +415,9 @@ impl ProbeKind {
         self.spec().name
     }
 
-    /// The subject of the probe; see [`ProbeSpec::noun`].
-    pub fn subject_text(self) -> &'static str {
-        self.spec().noun
+    /// The subject of the probe; see [`ProbeSpec::subject_text`].
+    pub fn probed_subject_text(self) -> &'static str {
+        self.spec().subject_text
     }
 
     /// The kind with this public name.
@@ -435,19 +435,21 @@ impl ProbeKind {
     pub fn enabling_config_keys(self) -> Option<&'static str> {
         let spec = self.spec();
         match spec.config_requirement {
-            ProbeRequirement::KubernetesCredential if spec.scope == ProbeScope::Vip => Some("`kubernetes` and `vip`"),
-            ProbeRequirement::KubernetesCredential => Some("`kubernetes`"),
-            ProbeRequirement::TalosCredential => Some("`talos`"),
-            ProbeRequirement::EtcdCredential => Some("`etcd`"),
-            ProbeRequirement::EtcdOrTalosCredential => Some("`etcd` or `talos`"),
-            ProbeRequirement::KubernetesOrEtcdCredential => Some("`kubernetes` or `etcd`"),
-            ProbeRequirement::EtcdMetricsPort => Some("`etcd` or `etcd-metrics`"),
-            ProbeRequirement::AnyCredential => Some("`kubernetes`, `etcd` or `talos`"),
-            ProbeRequirement::SnapshotSchedule => Some("`snapshots`"),
-            ProbeRequirement::Hypervisor => Some("`hypervisor`"),
-            ProbeRequirement::LogReceiver => Some("`logs` and `talos`"),
-            ProbeRequirement::ClusterApi => Some("`cluster-api`"),
-            ProbeRequirement::AddressOnly | ProbeRequirement::RunningDaemon => None,
+            ProbeConfigPrerequisite::KubernetesCredential if spec.scope == ProbeScope::Vip => {
+                Some("`kubernetes` and `vip`")
+            }
+            ProbeConfigPrerequisite::KubernetesCredential => Some("`kubernetes`"),
+            ProbeConfigPrerequisite::TalosCredential => Some("`talos`"),
+            ProbeConfigPrerequisite::EtcdCredential => Some("`etcd`"),
+            ProbeConfigPrerequisite::EtcdOrTalosCredential => Some("`etcd` or `talos`"),
+            ProbeConfigPrerequisite::KubernetesOrEtcdCredential => Some("`kubernetes` or `etcd`"),
+            ProbeConfigPrerequisite::EtcdMetricsPort => Some("`etcd` or `etcd-metrics`"),
+            ProbeConfigPrerequisite::AnyCredential => Some("`kubernetes`, `etcd` or `talos`"),
+            ProbeConfigPrerequisite::SnapshotSchedule => Some("`snapshots`"),
+            ProbeConfigPrerequisite::Hypervisor => Some("`hypervisor`"),
+            ProbeConfigPrerequisite::LogReceiver => Some("`logs` and `talos`"),
+            ProbeConfigPrerequisite::ClusterApiManagementCluster => Some("`cluster-api`"),
+            ProbeConfigPrerequisite::AddressOnly | ProbeConfigPrerequisite::DefibDaemonRunning => None,
         }
     }
 
@@ -457,7 +459,7 @@ impl ProbeKind {
     }
 
     /// Returns how long a result stays valid while Talos's watches report no change; `None` if every round probes.
-    pub fn max_age_under_watch(self) -> Option<Duration> {
+    pub fn max_age_with_talos_watch(self) -> Option<Duration> {
         match self {
             ProbeKind::NodeServices | ProbeKind::NodeContainers => Some(ms(60_000)),
             ProbeKind::KernelLog | ProbeKind::BootStage | ProbeKind::MachineIdentity => Some(ms(900_000)),
@@ -475,20 +477,20 @@ impl ProbeKind {
         self.interval() * 2 + self.timeout()
     }
 
-    /// Its facts without content; see [`ProbeSpec::empty_facts`].
+    /// Its facts without content; see [`ProbeSpec::empty_probe_data`].
     pub fn empty_probe_data(self) -> ProbeData {
-        (self.spec().empty_facts)()
+        (self.spec().empty_probe_data)()
     }
 
     /// The targets of this kind in a cluster with these nodes. Network check addresses belong to no cluster.
     pub fn targets(self, cluster: &ClusterId, nodes: &[NodeName]) -> Vec<ProbeTarget> {
         match self.spec().scope {
-            ProbeScope::Node | ProbeScope::NodesOfHost => {
+            ProbeScope::Node | ProbeScope::AllNodesOnHypervisorHost => {
                 nodes.iter().map(|node| ProbeTarget::Node(cluster.clone(), node.clone())).collect()
             }
             ProbeScope::Vip => vec![ProbeTarget::Vip(cluster.clone())],
-            ProbeScope::Cluster => vec![ProbeTarget::LocalCredentials(cluster.clone())],
-            ProbeScope::Observer => Vec::new(),
+            ProbeScope::Cluster => vec![ProbeTarget::WholeCluster(cluster.clone())],
+            ProbeScope::DefibNetwork => Vec::new(),
         }
     }
 }

@@ -14,7 +14,7 @@ pub struct WorkerPool {
     pub total_count: Option<u64>,
     /// How many of them do not report. A cordoned worker does not count: somebody works on it.
     pub lost_count: u64,
-    /// The workers that are lost, or were within [`Self::HISTORY_WINDOW`]: worst first, at most
+    /// The workers that are lost, or were within [`Self::READINESS_HISTORY_WINDOW`]: worst first, at most
     /// [`Self::MAX_UNHEALTHY_WORKERS`].
     pub unhealthy_workers: Vec<WorkerNode>,
     /// The kubelet versions of the healthy workers.
@@ -27,9 +27,9 @@ impl WorkerPool {
     /// The largest number of workers in [`Self::unhealthy_workers`].
     pub const MAX_UNHEALTHY_WORKERS: usize = 32;
     /// A change between Ready and NotReady counts for this long.
-    pub const HISTORY_WINDOW: Duration = Duration::from_secs(3_600);
+    pub const READINESS_HISTORY_WINDOW: Duration = Duration::from_secs(3_600);
     /// A worker that has reported for this long is stable again.
-    pub const STABLE_AFTER: Duration = Duration::from_secs(600);
+    pub const STABLE_AFTER_READY_FOR: Duration = Duration::from_secs(600);
 
     /// Returns the workers that do not report.
     pub fn lost_workers(&self) -> impl Iterator<Item = &WorkerNode> {
@@ -37,8 +37,10 @@ impl WorkerPool {
     }
 
     /// Returns the workers that are lost, or changed state recently.
-    pub fn unstable_workers(&self) -> impl Iterator<Item = &WorkerNode> {
-        self.unhealthy_workers.iter().filter(|worker| worker.is_lost || worker.last_change_age < Self::STABLE_AFTER)
+    pub fn lost_or_recently_changed_workers(&self) -> impl Iterator<Item = &WorkerNode> {
+        self.unhealthy_workers
+            .iter()
+            .filter(|worker| worker.is_lost || worker.last_readiness_change_age < Self::STABLE_AFTER_READY_FOR)
     }
 }
 
@@ -52,19 +54,19 @@ pub struct WorkerNode {
     pub kubelet_version: Option<String>,
     /// Its lease is not renewed, or Kubernetes calls it NotReady.
     pub is_lost: bool,
-    /// How often it was lost or came back within [`WorkerPool::HISTORY_WINDOW`].
+    /// How often it was lost or came back within [`WorkerPool::READINESS_HISTORY_WINDOW`].
     pub readiness_change_count: u64,
     /// How long ago the last change was.
-    pub last_change_age: Duration,
+    pub last_readiness_change_age: Duration,
     /// The last report from its Talos; `None` if it was not probed yet, or did not respond.
-    pub machine: Option<WorkerMachine>,
+    pub talos_report: Option<WorkerTalosReport>,
     /// What its hypervisor reports; `None` if there is none, or it does not know the worker.
     pub vm: Option<WorkerVm>,
 }
 
 /// What a worker's Talos reported.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct WorkerMachine {
+pub struct WorkerTalosReport {
     /// Its memory.
     pub memory_total_bytes: u64,
     /// How much of it was available.
@@ -74,7 +76,7 @@ pub struct WorkerMachine {
     /// The processes that were killed for lack of memory, the oldest first.
     pub oom_kills: Vec<OomKill>,
     /// The version of Talos's own record of the node, when defib first asked and now. Each change raises it.
-    pub first_and_latest_status_versions: Option<(u64, u64)>,
+    pub node_status_resource_version_range: Option<(u64, u64)>,
 }
 
 /// The virtual machine of a worker.

@@ -2,18 +2,18 @@
 //!
 //! The Talos client applies it to responses, and the journal to recordings, which store Talos's names.
 
-use crate::observation::{CredentialInfo, NodeAccess, NodeService, ServiceRole, ServiceState};
+use crate::observation::{CredentialInfo, NodeAccessLevel, NodeService, ServiceRole, ServiceState};
 
 /// The start of the event with which Talos reports a crash.
 const CRASH_PREFIXES: [&str; 2] = ["Error running ", "Runner "];
 
 /// Sets a service's role and state from its ID, state name and last event.
-pub fn with_role_and_state(service: NodeService) -> NodeService {
+pub fn with_derived_role_and_state(service: NodeService) -> NodeService {
     let role = match service.id.as_str() {
         "kubelet" => ServiceRole::Kubelet,
         "etcd" => ServiceRole::Etcd,
-        "cri" => ServiceRole::PodRuntime,
-        "containerd" => ServiceRole::SystemRuntime,
+        "cri" => ServiceRole::PodContainerRuntime,
+        "containerd" => ServiceRole::SystemContainerRuntime,
         _ => ServiceRole::Other,
     };
     let has_crashed = CRASH_PREFIXES.iter().any(|prefix| service.last_event_message.starts_with(prefix));
@@ -32,21 +32,24 @@ pub fn with_role_and_state(service: NodeService) -> NodeService {
 }
 
 /// Sets the node access of a Talos credential from the roles in its certificate. Other credentials get none.
-pub fn with_node_access(credential: CredentialInfo) -> CredentialInfo {
+pub fn with_node_access_from_roles(credential: CredentialInfo) -> CredentialInfo {
     let access_of = |role: &String| {
-        let access = [NodeAccess::Admin, NodeAccess::Operate].into_iter().find(|access| role_name(*access) == role);
-        access.unwrap_or(NodeAccess::Read)
+        let access = [NodeAccessLevel::Admin, NodeAccessLevel::RestartAndReboot]
+            .into_iter()
+            .find(|access| role_name(*access) == role);
+        access.unwrap_or(NodeAccessLevel::Read)
     };
-    let node_access = if credential.purpose == "talos" { credential.groups.iter().map(access_of).max() } else { None };
-    CredentialInfo { node_access, ..credential }
+    let node_access =
+        if credential.target_service == "talos" { credential.groups.iter().map(access_of).max() } else { None };
+    CredentialInfo { node_api_access_level: node_access, ..credential }
 }
 
 /// Returns the Talos role that grants this access.
-pub fn role_name(access: NodeAccess) -> &'static str {
+pub fn role_name(access: NodeAccessLevel) -> &'static str {
     match access {
-        NodeAccess::Read => "os:reader",
-        NodeAccess::Operate => "os:operator",
-        NodeAccess::Admin => "os:admin",
+        NodeAccessLevel::Read => "os:reader",
+        NodeAccessLevel::RestartAndReboot => "os:operator",
+        NodeAccessLevel::Admin => "os:admin",
     }
 }
 
@@ -58,7 +61,7 @@ mod tests {
     fn waiting_after_a_crash_is_not_a_transition() {
         let waiting_after = |event: &str| {
             let service = NodeService { state_name: "Waiting".to_owned(), ..NodeService::default() };
-            with_role_and_state(NodeService { last_event_message: event.to_owned(), ..service })
+            with_derived_role_and_state(NodeService { last_event_message: event.to_owned(), ..service })
         };
         let crashed = waiting_after("Error running Containerd(etcd), going to restart forever");
         assert!(crashed.has_failed() && !crashed.is_starting_or_stopping());
@@ -70,11 +73,11 @@ mod tests {
     fn the_strongest_role_decides_the_access() {
         let access = |purpose: &str, roles: &[&str]| {
             let groups = roles.iter().map(|role| (*role).to_owned()).collect();
-            let credential = CredentialInfo { purpose: purpose.to_owned(), groups, ..CredentialInfo::default() };
-            with_node_access(credential).node_access
+            let credential = CredentialInfo { target_service: purpose.to_owned(), groups, ..CredentialInfo::default() };
+            with_node_access_from_roles(credential).node_api_access_level
         };
-        assert_eq!(access("talos", &["os:reader", "os:admin"]), Some(NodeAccess::Admin));
-        assert_eq!(access("talos", &["os:etcd:backup"]), Some(NodeAccess::Read));
+        assert_eq!(access("talos", &["os:reader", "os:admin"]), Some(NodeAccessLevel::Admin));
+        assert_eq!(access("talos", &["os:etcd:backup"]), Some(NodeAccessLevel::Read));
         assert_eq!(access("talos", &[]), None);
         assert_eq!(access("kubernetes", &["os:admin"]), None);
     }

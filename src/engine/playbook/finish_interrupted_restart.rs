@@ -17,10 +17,10 @@ use crate::diagnosis::machine::kubelet_left_stopped;
 use crate::observation::{BootStage, ProbeKind, ProbeTarget};
 use crate::playbook::{Playbook, PlaybookTrigger, RequiredCheck, Verification};
 use crate::reason::{ReasonMessage, reason};
+use crate::safety::action_ledger::{FINISH_RESTART_PLAYBOOK_PREFIX, InterruptedRestart, MAX_RATE_LIMIT_WINDOW};
 use crate::safety::blocker::{Blocker, UnblockCondition};
-use crate::safety::ledger::{InterruptedRestart, MAX_LIMIT_WINDOW, REPAIR_PLAYBOOK_NAME_PREFIX};
-use crate::safety::limit::{PlaybookLimits, RateLimit};
-use crate::safety::proof::PlaybookProof;
+use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
+use crate::safety::rate_limit::{PlaybookLimits, RateLimit};
 use crate::safety_check::{SafetyCheck, SafetyCheckContext};
 
 /// After this time defib no longer starts the service, because somebody may rely on it being stopped.
@@ -31,14 +31,14 @@ const START_DEADLINE: Duration = Duration::from_secs(30);
 /// Builds the playbook that starts the service which `restart` left stopped.
 pub(crate) fn build_service_start_playbook(restart: &InterruptedRestart<'_>) -> Playbook {
     let rule = &kubelet_left_stopped::RULE;
-    let once = RateLimit { max_runs: 1, window: MAX_LIMIT_WINDOW };
+    let once = RateLimit { max_runs: 1, window: MAX_RATE_LIMIT_WINDOW };
     Playbook {
-        name: format!("{REPAIR_PLAYBOOK_NAME_PREFIX}{}", restart.run_id),
-        trigger: PlaybookTrigger { rule, min_open_duration: Duration::ZERO },
+        name: format!("{FINISH_RESTART_PLAYBOOK_PREFIX}{}", restart.run_id),
+        trigger: PlaybookTrigger { rule, min_finding_open_duration: Duration::ZERO },
         required_checks: vec![RequiredCheck { check: &OWN_RESTART_CHECK, duration: None }],
         // The restarts that this playbook completes have their own limits.
         limits: PlaybookLimits { per_node: once, per_cluster: once, cooldown: Duration::ZERO },
-        veto_window: Duration::ZERO,
+        announcement_lead_time: Duration::ZERO,
         steps: vec![Action::StartService { service: restart.service, timeout: START_DEADLINE }],
         verification: Verification {
             rules_to_clear: vec![rule],
@@ -46,7 +46,7 @@ pub(crate) fn build_service_start_playbook(restart: &InterruptedRestart<'_>) -> 
             stay_clear_duration: Duration::from_secs(20),
         },
         next_playbook_on_failure: None,
-        proof: PlaybookProof::LabTested {
+        test_evidence: PlaybookTestEvidence::LabTested {
             test_name: "drill::client_disconnect",
             success_rate: "10 times in every test run",
         },
@@ -76,12 +76,12 @@ fn evaluate(context: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> 
     let view = &context.view;
     let node = context.target_node;
     let run = context.playbook.interrupted_run_id.as_deref().unwrap_or_default();
-    let restart = match context.action_ledger.interrupted_restart(view.cluster, node, context.now) {
+    let restart = match context.run_history.interrupted_restart(view.cluster, node, context.now) {
         Some(restart) if restart.run_id == run => restart,
         _ => {
             return OWN_RESTART_CHECK.fail_with_blocker(
                 reason!("{run} is not defib's most recent action on {node}", run, node),
-                UnblockCondition::OperatorChange,
+                UnblockCondition::OperatorIntervention,
             );
         }
     };
@@ -94,10 +94,10 @@ fn evaluate(context: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> 
                 age,
                 within = MAX_RESTART_AGE
             ),
-            UnblockCondition::OperatorChange,
+            UnblockCondition::OperatorIntervention,
         );
     }
-    if restart.was_paused_since {
+    if restart.was_cluster_paused_since {
         return OWN_RESTART_CHECK.fail_with_blocker(
             reason!(
                 "{cluster} was paused after {run}, so an operator may be working on {node}. If not, run \
@@ -106,7 +106,7 @@ fn evaluate(context: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> 
                 run,
                 node
             ),
-            UnblockCondition::OperatorChange,
+            UnblockCondition::OperatorIntervention,
         );
     }
     check_machine_undisturbed(context, run, age)
@@ -125,13 +125,13 @@ fn check_machine_undisturbed(
             let cause = view.missing_data_reason(node, ProbeKind::MachineMetrics);
             return OWN_RESTART_CHECK.fail_with_blocker(
                 reason!("defib cannot tell whether {node} has rebooted since {run} ({why})", node, run, why = cause),
-                UnblockCondition::FreshProbe(ProbeKind::MachineMetrics),
+                UnblockCondition::ProbeReturnsResult(ProbeKind::MachineMetrics),
             );
         }
         Some(uptime) if uptime <= age => {
             return OWN_RESTART_CHECK.fail_with_blocker(
                 reason!("{node} booted {up} ago, after {run}", node, up = uptime, run),
-                UnblockCondition::OperatorChange,
+                UnblockCondition::OperatorIntervention,
             );
         }
         Some(_) => {}
@@ -142,13 +142,13 @@ fn check_machine_undisturbed(
         Ok(stage) => {
             return OWN_RESTART_CHECK.fail_with_blocker(
                 reason!("the Talos stage of {node} is {stage}", node, stage),
-                UnblockCondition::NodeStateChange,
+                UnblockCondition::TargetNodeStateChange,
             );
         }
         Err(cause) if stage_probed => {
             return OWN_RESTART_CHECK.fail_with_blocker(
                 reason!("defib cannot tell whether {node} is being upgraded or rebooted ({why})", node, why = cause),
-                UnblockCondition::FreshProbe(ProbeKind::BootStage),
+                UnblockCondition::ProbeReturnsResult(ProbeKind::BootStage),
             );
         }
         Err(_) => {}
@@ -166,17 +166,17 @@ fn check_machine_undisturbed(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::action::{ActionClass, RestartableService};
+    use crate::action::{ActionRiskLevel, RestartableService};
     use crate::diagnosis::machine::kubelet_left_stopped::find_interrupted_restart;
     use crate::interface::settings::{ClusterSettings, OperatingMode};
     use crate::observation::{
-        MachineMetrics, NodeService, NodeServices, Observation, ProbeData, ProbeOutcome, ProbePath,
+        MachineMetrics, NodeService, NodeServices, Observation, ProbeAccessRoute, ProbeData, ProbeOutcome,
     };
     use crate::platform::talos;
-    use crate::safety::ledger::{ActionLedger, Reservation, RunEffect, UnconfirmedRestart};
-    use crate::safety_check::GuardSet;
+    use crate::safety::action_ledger::{ActionLedger, RunEffectOnFinding, StepReservation, UnconfirmedRestart};
+    use crate::safety_check::EnabledSafetyGuards;
     use crate::state::store::ObservationStore;
-    use crate::state::view::{ClusterView, FleetContext};
+    use crate::state::view::{ClusterView, CrossClusterContext};
     use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
     const PROBE_KINDS: [ProbeKind; 2] = [ProbeKind::NodeServices, ProbeKind::MachineMetrics];
@@ -186,18 +186,18 @@ mod tests {
         NOW.wall.earlier_by(Duration::from_secs(seconds))
     }
 
-    fn reservation(run: &str, playbook: &str, age_s: u64, unconfirmed: Option<UnconfirmedRestart>) -> Reservation {
-        Reservation {
+    fn reservation(run: &str, playbook: &str, age_s: u64, unconfirmed: Option<UnconfirmedRestart>) -> StepReservation {
+        StepReservation {
             cluster: "prod".to_owned(),
             node: "cp1".to_owned(),
             playbook: playbook.to_owned(),
             run_id: run.to_owned(),
-            action_class: ActionClass::AffectsService,
+            action_class: ActionRiskLevel::AffectsOneService,
             reserved_at: ago(age_s),
-            age_when_loaded: Some(Duration::from_secs(age_s)),
-            run_effect: RunEffect::Unverified,
+            age_at_journal_load: Some(Duration::from_secs(age_s)),
+            run_effect: RunEffectOnFinding::Unverified,
             action_text: String::new(),
-            unconfirmed_restart: unconfirmed,
+            restart_with_unknown_outcome: unconfirmed,
             changed_nothing: false,
         }
     }
@@ -206,7 +206,7 @@ mod tests {
     fn observe_kubelet(state: &str, ran_ago_s: u64, uptime_s: u64) -> ObservationStore {
         let mut store = ObservationStore::default();
         let ran_at = Some(ago(ran_ago_s));
-        let kubelet = talos::with_role_and_state(NodeService {
+        let kubelet = talos::with_derived_role_and_state(NodeService {
             was_healthy_since_start: true,
             id: "kubelet".to_owned(),
             state_name: state.to_owned(),
@@ -224,7 +224,7 @@ mod tests {
             let at = NOW.monotonic;
             store.observe(Observation {
                 target,
-                path: ProbePath::TalosApi,
+                path: ProbeAccessRoute::TalosApi,
                 kind,
                 sent_at: at,
                 finished_at: at,
@@ -236,7 +236,7 @@ mod tests {
 
     /// Returns whether the kubelet counts as left stopped by R-7, and the result of the repair's own check.
     fn evaluate_repair(
-        reservations: Vec<Reservation>,
+        reservations: Vec<StepReservation>,
         state: &str,
         ran_ago_s: u64,
         uptime_s: u64,
@@ -253,34 +253,35 @@ mod tests {
         let view = ClusterView {
             cluster: &cluster,
             settings: &settings,
-            store: &store,
-            ledger: &ledger,
-            fleet: FleetContext::default(),
+            observations: &store,
+            action_ledger: &ledger,
+            fleet: CrossClusterContext::default(),
             now: NOW.monotonic,
             wall_clock_now: NOW.wall,
-            is_one_shot: false,
+            is_one_shot_check: false,
             enforce_freshness: true,
-            unverified_kernel_log: None,
+            unauthenticated_kernel_log: None,
         };
         let service = RestartableService::Kubelet;
         let stopped = find_interrupted_restart(&view, &node, service).unwrap();
-        let restart = InterruptedRestart { run_id: "R-7", service, age: Duration::ZERO, was_paused_since: false };
+        let restart =
+            InterruptedRestart { run_id: "R-7", service, age: Duration::ZERO, was_cluster_paused_since: false };
         let repair = build_service_start_playbook(&restart);
         let context = SafetyCheckContext {
-            nodes_with_same_finding: &[],
+            peers_with_simultaneous_finding: &[],
             view,
             playbook: &repair,
             target_node: &node,
-            enabled_guards: GuardSet::default(),
-            action_ledger: &ledger,
+            enabled_guards: EnabledSafetyGuards::default(),
+            run_history: &ledger,
             operating_mode: OperatingMode::Act,
             operator_request: None,
             active_pauses: &[],
             is_journal_available: true,
-            unacknowledged_regression: None,
+            unacknowledged_harmful_repair: None,
             other_active_run: None,
             now: NOW,
-            duration_argument: Duration::ZERO,
+            check_duration_argument: Duration::ZERO,
             required_probes: &[],
         };
         (
@@ -295,7 +296,7 @@ mod tests {
         let unconfirmed = UnconfirmedRestart {
             service: RestartableService::Kubelet,
             is_outcome_awaited: false,
-            was_paused_since: false,
+            was_cluster_paused_since: false,
         };
         let restart_aged = |age_s| reservation("R-7", "restart-kubelet", age_s, Some(unconfirmed));
         let is_repairable = |reservations, state, ran_ago_s, uptime_s| {
@@ -337,8 +338,8 @@ mod tests {
         ));
         // The restart is old, somebody paused the cluster, or the machine rebooted. Then the finding is open, and defib
         // leaves the repair to an operator.
-        let blocked_reason = |reservations: Vec<Reservation>, uptime_s| {
-            let exited_s = reservations[0].age_when_loaded.unwrap().as_secs() - 1;
+        let blocked_reason = |reservations: Vec<StepReservation>, uptime_s| {
+            let exited_s = reservations[0].age_at_journal_load.unwrap().as_secs() - 1;
             let (left_stopped, result) = evaluate_repair(reservations, "Finished", exited_s, uptime_s);
             (left_stopped, result.unwrap_err())
         };
@@ -349,7 +350,7 @@ mod tests {
             "R-7",
             "restart-kubelet",
             60,
-            Some(UnconfirmedRestart { was_paused_since: true, ..unconfirmed }),
+            Some(UnconfirmedRestart { was_cluster_paused_since: true, ..unconfirmed }),
         );
         assert!(
             matches!(blocked_reason(vec![paused], DAY), (true, reason) if reason.contains("prod was paused after R-7"))

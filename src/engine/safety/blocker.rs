@@ -10,14 +10,14 @@ use crate::time::{HumanDuration, MonotonicTime};
 
 /// The results of all checks for one playbook on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CheckResults {
+pub struct SafetyCheckResults {
     /// Each check that passed, with its message.
     pub passed_checks: Vec<(&'static str, ReasonMessage)>,
     /// Each check that did not pass.
     pub blockers: Vec<Blocker>,
 }
 
-impl CheckResults {
+impl SafetyCheckResults {
     /// Returns each check that passed, with its rendered message.
     pub fn passed_messages(&self) -> Vec<(&'static str, String)> {
         self.passed_checks.iter().map(|(check, reason)| (*check, reason.to_string())).collect()
@@ -25,18 +25,18 @@ impl CheckResults {
 }
 
 /// The guard that blocks until an operator allows the playbook.
-pub const AUTHORITY_GUARD: &str = "authority";
+pub const OPERATOR_PERMISSION_CHECK_NAME: &str = "authority";
 
 /// The guard that blocks while a limit is reached, or while the journal does not respond.
-pub const BUDGET_GUARD: &str = "budget";
+pub const RATE_LIMIT_CHECK_NAME: &str = "budget";
 
 /// Pseudo-check: no open finding triggers the playbook.
-pub const TRIGGER_CHECK_NAME: &str = "when";
+pub const TRIGGER_FINDING_CHECK_NAME: &str = "when";
 
 /// A check that did not pass, its reason, and the condition that unblocks it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocker {
-    /// The name of the check, or [`TRIGGER_CHECK_NAME`].
+    /// The name of the check, or [`TRIGGER_FINDING_CHECK_NAME`].
     pub check_name: &'static str,
     pub reason: ReasonMessage,
     pub unblock_condition: UnblockCondition,
@@ -45,7 +45,7 @@ pub struct Blocker {
 impl Blocker {
     /// Creates the blocker of a playbook that no open finding triggers.
     pub(crate) fn not_triggered(reason: ReasonMessage, unblock_condition: UnblockCondition) -> Blocker {
-        Blocker { check_name: TRIGGER_CHECK_NAME, reason, unblock_condition }
+        Blocker { check_name: TRIGGER_FINDING_CHECK_NAME, reason, unblock_condition }
     }
 }
 
@@ -61,9 +61,9 @@ pub enum UnblockCondition {
     /// At this time.
     AtTime(MonotonicTime),
     /// When this finding closes.
-    FindingCloses(&'static str),
+    WhenFindingResolves(&'static str),
     /// When this probe returns a result.
-    FreshProbe(ProbeKind),
+    ProbeReturnsResult(ProbeKind),
     /// When an operator configures a source for this probe.
     ProbeConfigured(ProbeKind),
     /// When the current run ends.
@@ -71,17 +71,17 @@ pub enum UnblockCondition {
     /// When the journal can be written again.
     JournalWritable,
     /// When an operator changes it.
-    OperatorChange,
+    OperatorIntervention,
     /// When an operator leaves the mode `observe`.
-    LeavesObserveMode,
+    ObserveModeDisabled,
     /// When an operator approves the proposed run.
     OperatorApproval,
     /// When an operator acknowledges it.
     OperatorAck,
     /// When the state of the target node changes; defib cannot be more specific.
-    NodeStateChange,
+    TargetNodeStateChange,
     /// Never: the playbook has nothing to do on this node.
-    NotApplicable,
+    NeverOnThisNode,
     /// When an operator allows the playbook.
     PlaybookAllowed,
 }
@@ -91,21 +91,21 @@ impl UnblockCondition {
     pub fn describe(&self, now: MonotonicTime) -> String {
         match self {
             UnblockCondition::AtTime(time) => format!("for another {}", HumanDuration(time.duration_since(now))),
-            UnblockCondition::FindingCloses(finding) => format!("until {finding} is resolved"),
-            UnblockCondition::FreshProbe(_) => "until a new probe result is available".to_owned(),
+            UnblockCondition::WhenFindingResolves(finding) => format!("until {finding} is resolved"),
+            UnblockCondition::ProbeReturnsResult(_) => "until a new probe result is available".to_owned(),
             UnblockCondition::ProbeConfigured(kind) => match kind.enabling_config_keys() {
                 Some(keys) => format!("until the configuration includes {keys}"),
                 None => "not supported in this version".to_owned(),
             },
             UnblockCondition::RunEnds => "until that run finishes".to_owned(),
             UnblockCondition::JournalWritable => "until the journal is writable".to_owned(),
-            UnblockCondition::OperatorChange | UnblockCondition::LeavesObserveMode => {
+            UnblockCondition::OperatorIntervention | UnblockCondition::ObserveModeDisabled => {
                 "until an operator intervenes".to_owned()
             }
             UnblockCondition::OperatorApproval => "until an operator approves it (defib approve)".to_owned(),
             UnblockCondition::OperatorAck => "until an operator acknowledges it (defib ack)".to_owned(),
-            UnblockCondition::NodeStateChange => "until this condition changes".to_owned(),
-            UnblockCondition::NotApplicable => "not applicable to this node".to_owned(),
+            UnblockCondition::TargetNodeStateChange => "until this condition changes".to_owned(),
+            UnblockCondition::NeverOnThisNode => "not applicable to this node".to_owned(),
             UnblockCondition::PlaybookAllowed => "until the playbook is allowed".to_owned(),
         }
     }

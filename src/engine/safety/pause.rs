@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::action::ActionClass;
+use crate::action::ActionRiskLevel;
 use crate::time::UnixMs;
 
 /// The longest pause, so that a forgotten pause ends by itself.
@@ -23,7 +23,7 @@ pub struct ClusterPause {
     /// When it ends; `None`: when the file is deleted.
     pub expires_at: Option<UnixMs>,
     /// Playbooks of this class or a riskier one are not started.
-    pub min_blocked_class: ActionClass,
+    pub min_blocked_action_class: ActionRiskLevel,
 }
 
 /// The source of a pause.

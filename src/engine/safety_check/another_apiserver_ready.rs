@@ -19,7 +19,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
         .nodes()
         .iter()
         .filter(|node| *node != ctx.target_node)
-        .map(|node| (ctx.view.node_target(node), PROBE))
+        .map(|node| (ctx.view.node_probe_target(node), PROBE))
         .collect()
 }
 

@@ -20,7 +20,9 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     match ctx.view.node_probe_data::<ApiserverStatus>(ctx.target_node) {
-        Ok(facts) if facts.is_ready => Ok(reason!("the API server on {node} is ready", node = ctx.target_node)),
+        Ok(apiserver_status) if apiserver_status.is_ready => {
+            Ok(reason!("the API server on {node} is ready", node = ctx.target_node))
+        }
         Ok(_) => {
             let reason =
                 reason!("this playbook requires the API server on {node}, which is not ready", node = ctx.target_node);

@@ -2,7 +2,7 @@
 //! unreachable than it can spare. If nothing responds, defib does not act.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
-use crate::diagnosis::observer::isolated::count_recent_probe_responses;
+use crate::diagnosis::defib_self::network_isolated::count_recent_probe_responses;
 use crate::observation::{NodeName, ProbeKind};
 use crate::reason::{ReasonMessage, reason};
 use crate::state::view::ClusterView;
@@ -24,14 +24,14 @@ fn is_unreachable(view: &ClusterView<'_>, node: &NodeName) -> bool {
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     let unreachable = view.nodes().iter().filter(|node| is_unreachable(view, node)).count();
-    let etcd_serves = view.nodes().iter().any(|node| view.is_etcd_serving(node));
+    let etcd_serves = view.nodes().iter().any(|node| view.etcd_serves_linearizable_reads(node));
     if etcd_serves && unreachable > view.voter_count().saturating_sub(view.quorum_size()) {
         let reason = reason!(
             "etcd has quorum although {mute} of the nodes cannot be reached, so defib has probably lost network \
              connectivity",
             mute = unreachable
         );
-        return CHECK.fail_with_blocker(reason, UnblockCondition::FindingCloses("machine-unreachable"));
+        return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves("machine-unreachable"));
     }
     if view.fleet.has_response_outside_cluster {
         return Ok(reason!("a network check address or another cluster is reachable"));
@@ -40,7 +40,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if responses > 0 {
         return Ok(reason!("{answers} of defib's probes got a response", answers = responses));
     }
-    let reason = match view.fleet.network_check_count {
+    let reason = match view.fleet.network_check_address_count {
         0 => reason!("no probe gets a response, so defib has probably lost network connectivity"),
         canaries => {
             reason!(
@@ -50,5 +50,5 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             )
         }
     };
-    CHECK.fail_with_blocker(reason, UnblockCondition::FindingCloses("observer-isolated"))
+    CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves("observer-isolated"))
 }

@@ -19,7 +19,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    if ctx.view.is_etcd_serving(ctx.target_node) {
+    if ctx.view.etcd_serves_linearizable_reads(ctx.target_node) {
         return Ok(reason!("etcd on {node} is serving reads", node = ctx.target_node));
     }
     let lookup = ctx.view.lookup_node_probe(ctx.target_node, PROBE);

@@ -1,7 +1,7 @@
 //! Requirement: every etcd member answers, and none reports corrupt data. If the members' data differs, a change to it
 //! may leave the wrong copy.
 
-use super::etcd_data_sound::check_no_etcd_alarm;
+use super::no_corruption_or_full_storage::check_no_etcd_alarm;
 use super::{Blocker, SafetyCheck, SafetyCheckContext};
 use crate::diagnosis::etcd::corrupt;
 use crate::observation::{EtcdStatus, ProbeKind, ProbeTarget};

@@ -30,7 +30,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                     Some(node) => cause.on_node(node),
                     None => cause,
                 };
-                return CHECK.fail_with_blocker(cause.into(), UnblockCondition::FreshProbe(*kind));
+                return CHECK.fail_with_blocker(cause.into(), UnblockCondition::ProbeReturnsResult(*kind));
             }
         }
     }

@@ -26,7 +26,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 "defib has no API token to control {node}'s VM. Set `act` under `hypervisors:`",
                 node = ctx.target_node
             );
-            return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorChange);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
         }
         Ok(VmPermissions::TokenRejected(message)) => {
             let reason = reason!(
@@ -34,16 +34,16 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 node = ctx.target_node,
                 said = message
             );
-            return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorChange);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
         }
-        Ok(VmPermissions::PowerOnly) if ctx.playbook.only_raises_cpu_share() => {
+        Ok(VmPermissions::StartAndStopOnly) if ctx.playbook.only_raises_cpu_weight() => {
             let reason = reason!(
                 "defib's `act` token is missing the VM.Config.CPU privilege on {node}'s VM",
                 node = ctx.target_node
             );
-            return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorChange);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
         }
-        Ok(VmPermissions::Full | VmPermissions::PowerOnly) | Err(_) => {}
+        Ok(VmPermissions::Full | VmPermissions::StartAndStopOnly) | Err(_) => {}
     }
     match ctx.view.node_probe_data::<VirtualMachine>(ctx.target_node) {
         Ok(vm) => Ok(reason!("{host} reports the state of {node}'s VM", host = vm.host, node = ctx.target_node)),

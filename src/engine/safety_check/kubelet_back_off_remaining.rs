@@ -28,7 +28,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 node = ctx.target_node,
                 state = kubelet.state_name
             );
-            return CHECK.fail_with_blocker(reason, UnblockCondition::FindingCloses("kubelet-down"));
+            return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves("kubelet-down"));
         }
         None => {
             let reason = reason!("defib cannot tell whether the kubelet on {node} is running", node = ctx.target_node);
@@ -41,7 +41,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 "the API server container on {node} may still be running, so there may be no restart backoff to skip",
                 node = ctx.target_node
             ),
-            UnblockCondition::NodeStateChange,
+            UnblockCondition::TargetNodeStateChange,
         );
     }
     let Some(back_off) = ctx.view.apiserver_back_off(ctx.target_node) else {
@@ -52,7 +52,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         };
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::KubeletLog));
     };
-    if back_off.remaining >= ctx.duration_argument {
+    if back_off.remaining >= ctx.check_duration_argument {
         return Ok(reason!(
             "the {length} restart backoff has {remaining} left",
             remaining = back_off.remaining,
@@ -63,8 +63,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         reason!(
             "the kubelet retries in {remaining}; defib restarts it only if at least {asked} of backoff is left",
             remaining = back_off.remaining,
-            asked = ctx.duration_argument
+            asked = ctx.check_duration_argument
         ),
-        UnblockCondition::NodeStateChange,
+        UnblockCondition::TargetNodeStateChange,
     )
 }

@@ -27,13 +27,13 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     if is_vip_ready(view) {
         let reason = reason!("another API server is ready, and this playbook runs only when none is ready");
-        return CHECK.fail_with_blocker(reason, UnblockCondition::NodeStateChange);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
     }
     for node in view.nodes() {
         let lookup = view.lookup_node_probe(node, PROBE);
         let ready = view.is_apiserver_ready(node);
         if ready && node == ctx.target_node {
-            let unblock_condition = UnblockCondition::FindingCloses(ctx.playbook.trigger.rule.name);
+            let unblock_condition = UnblockCondition::WhenFindingResolves(ctx.playbook.trigger.rule.name);
             return CHECK
                 .fail_with_blocker(reason!("the API server on {node} is ready again", node), unblock_condition);
         }
@@ -47,7 +47,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                     ),
                     UnblockCondition::AtTime(view.now + back_off.remaining),
                 ),
-                None => (reason!(""), UnblockCondition::NodeStateChange),
+                None => (reason!(""), UnblockCondition::TargetNodeStateChange),
             };
             let reason = reason!(
                 "the API server on {node} is ready, and this playbook runs only when none is ready{back}",
@@ -61,7 +61,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         {
             return CHECK.fail_with_blocker(
                 reason!("the readiness of the API server on {node} is unknown ({why})", node, why = cause),
-                UnblockCondition::FreshProbe(PROBE),
+                UnblockCondition::ProbeReturnsResult(PROBE),
             );
         }
         if let Some(failure) = lookup.failure()
@@ -72,7 +72,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 node,
                 failure = failure.to_string()
             );
-            return CHECK.fail_with_blocker(reason, UnblockCondition::FreshProbe(PROBE));
+            return CHECK.fail_with_blocker(reason, UnblockCondition::ProbeReturnsResult(PROBE));
         }
     }
     Ok(reason!("no API server is ready ({servers} checked)", servers = view.nodes().len()))

@@ -2,9 +2,9 @@
 //! can help.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::diagnosis::machine::host_starved::{RULE, cpu_starvation};
+use crate::diagnosis::machine::cpu_starved_by_host::{RULE, cpu_starvation};
 use crate::observation::{ProbeKind, ProbeTarget};
-use crate::reason::{ReasonMessage, UnknownReason, reason};
+use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "not-starved",
@@ -38,9 +38,11 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 percent = format_percent(percent),
                 clear = format_percent(clear_threshold)
             );
-            CHECK.fail_with_blocker(reason, UnblockCondition::FindingCloses(RULE.name))
+            CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(RULE.name))
         }
-        Err(_) if !view.settings.enabled_probes.contains(&PROBE) => Ok(UnknownReason::NotConfigured(PROBE).into()),
+        Err(_) if !view.settings.enabled_probes.contains(&PROBE) => {
+            Ok(UnknownVerdictReason::NotConfigured(PROBE).into())
+        }
         Err(cause) => {
             let reason = reason!("defib cannot tell whether {node} has enough CPU time ({why})", node, why = cause);
             CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))

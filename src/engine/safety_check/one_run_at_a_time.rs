@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::{Blocker, OtherActiveRun, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
-use crate::action::{Action, ActionClass, RestartableService};
+use crate::action::{Action, ActionRiskLevel, RestartableService};
 use crate::diagnosis::machine::{kubelet_down, kubelet_left_stopped};
 use crate::observation::NodeName;
 use crate::reason::{ReasonMessage, reason};
-use crate::safety::ledger::UNVERIFIED_STEP_WAIT;
+use crate::safety::action_ledger::UNVERIFIED_DISRUPTION_TIMEOUT;
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "one-at-a-time",
@@ -22,12 +22,13 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     // An earlier defib process may have started a step that was never verified. Wait as long as that step may take.
     let wait = ctx.playbook.steps.iter().map(Action::response_timeout).sum::<Duration>()
         + ctx.playbook.verification.max_duration();
-    let repaired_run = ctx.playbook.interrupted_run_id.as_deref();
+    let interrupted_run_id = ctx.playbook.interrupted_run_id.as_deref();
     // Wait longer after a step that takes a machine down.
-    for (class, wait) in
-        [(ActionClass::AffectsService, wait), (ActionClass::ModifiesEtcdData, wait.max(UNVERIFIED_STEP_WAIT))]
-    {
-        let unverified = ctx.action_ledger.unverified_step_age(ctx.view.cluster, class, repaired_run, ctx.now);
+    for (class, wait) in [
+        (ActionRiskLevel::AffectsOneService, wait),
+        (ActionRiskLevel::ModifiesEtcdData, wait.max(UNVERIFIED_DISRUPTION_TIMEOUT)),
+    ] {
+        let unverified = ctx.run_history.unverified_step_age(ctx.view.cluster, class, interrupted_run_id, ctx.now);
         if let Some(age) = unverified
             && age < wait
         {
@@ -37,13 +38,14 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         }
     }
     check_no_kubelet_left_stopped(ctx)?;
-    if ctx.playbook.action_class() >= ActionClass::Disruptive && ctx.view.fleet.is_other_cluster_disrupted {
+    if ctx.playbook.action_class() >= ActionRiskLevel::InterruptsMachine && ctx.view.fleet.has_disruptive_run_elsewhere
+    {
         let reason = reason!("a disruptive repair is in progress in another cluster");
         return CHECK.fail_with_blocker(reason, UnblockCondition::RunEnds);
     }
     match ctx.other_active_run {
         // A run that completes an interrupted run also ends that run.
-        Some(OtherActiveRun { id, playbook, node }) if repaired_run != Some(id) => {
+        Some(OtherActiveRun { id, playbook, node }) if interrupted_run_id != Some(id) => {
             let reason = reason!("{playbook} is running on {node} ({id})", playbook, node, id);
             CHECK.fail_with_blocker(reason, UnblockCondition::RunEnds)
         }
@@ -56,7 +58,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 fn check_no_kubelet_left_stopped(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let starts_kubelet =
         ctx.playbook.interrupted_run_id.is_some() || ctx.playbook.trigger.rule.name == kubelet_down::RULE.name;
-    if starts_kubelet || ctx.playbook.action_class() == ActionClass::ReadOnly {
+    if starts_kubelet || ctx.playbook.action_class() == ActionRiskLevel::ReadOnly {
         return Ok(());
     }
     let is_left_stopped = |node: &&NodeName| {
@@ -70,7 +72,7 @@ fn check_no_kubelet_left_stopped(ctx: &SafetyCheckContext<'_>) -> Result<(), Blo
                  first",
                 node
             );
-            CHECK.fail_with_blocker(reason, UnblockCondition::FindingCloses(kubelet_left_stopped::RULE.name))
+            CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(kubelet_left_stopped::RULE.name))
         }
         None => Ok(()),
     }

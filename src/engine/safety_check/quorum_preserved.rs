@@ -16,8 +16,8 @@
 use std::collections::BTreeSet;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::action::ActionClass;
-use crate::diagnosis::etcd::{quorum_lost, quorum_thin, voter_state};
+use crate::action::ActionRiskLevel;
+use crate::diagnosis::etcd::{no_failure_tolerance, quorum_lost, voter_state};
 use crate::observation::{EtcdMembers, EtcdStatus, NodeServices, ProbeKind, ProbeTarget, VirtualMachine};
 use crate::reason::{ReasonMessage, reason};
 
@@ -39,14 +39,14 @@ enum VoterCount {
 }
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    if ctx.playbook.is_read_only() || ctx.playbook.only_raises_cpu_share() {
+    if ctx.playbook.is_read_only() || ctx.playbook.only_raises_cpu_weight() {
         return Vec::new();
     }
     let mut kinds = vec![ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable];
     if ctx.playbook_disruption().stops_etcd {
         kinds.push(ProbeKind::EtcdMembers);
     }
-    let node_probes = |node| kinds.iter().map(move |&kind| (ctx.view.node_target(node), kind));
+    let node_probes = |node| kinds.iter().map(move |&kind| (ctx.view.node_probe_target(node), kind));
     let target_probes =
         [ProbeKind::NodeServices, ProbeKind::HypervisorVm].map(|kind| (ctx.target_node_probe_target(), kind));
     ctx.view.nodes().iter().flat_map(node_probes).chain(target_probes).collect()
@@ -57,13 +57,13 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return Ok(reason!("the playbook is read-only"));
     }
     // CPU-starved members lose quorum, and more CPU time restores it.
-    if ctx.playbook.only_raises_cpu_share() {
+    if ctx.playbook.only_raises_cpu_weight() {
         return Ok(reason!("this repair only gives the VM more CPU time and stops no etcd member"));
     }
     check_single_cluster(ctx)?;
     let view = &ctx.view;
     let configured = view.voter_count();
-    let serving = view.nodes().iter().filter(|node| view.is_etcd_serving(node)).count();
+    let serving = view.nodes().iter().filter(|node| view.etcd_serves_linearizable_reads(node)).count();
     if let Some(evidence) = prove_member_stopped(ctx, serving)? {
         return Ok(evidence);
     }
@@ -101,7 +101,7 @@ fn check_single_cluster(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
                 "the etcd members belong to {clusters} different clusters. First find out which cluster has the data",
                 clusters = clusters.len()
             ),
-            UnblockCondition::OperatorChange,
+            UnblockCondition::OperatorIntervention,
         );
     }
     Ok(())
@@ -124,7 +124,7 @@ fn prove_member_stopped(ctx: &SafetyCheckContext<'_>, serving: usize) -> Result<
                 "and Talos does not report whether etcd is running"
             };
             let reason = reason!("the etcd port on {node} is closed, {yet}", node = ctx.target_node, yet = caveat);
-            return CHECK.fail_with_blocker(reason, UnblockCondition::NodeStateChange);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
         }
     }
     // A member that responds is not on a stopped VM, whatever the VM's name. Without quorum, a paused VM may only be
@@ -132,9 +132,9 @@ fn prove_member_stopped(ctx: &SafetyCheckContext<'_>, serving: usize) -> Result<
     let takes_down = ctx.playbook_disruption().stops_etcd;
     if let Ok(vm) = view.node_probe_data::<VirtualMachine>(ctx.target_node)
         && (vm.state.is_off() || (vm.state.is_resumable() && !takes_down))
-        && ctx.playbook.action_class() != ActionClass::ModifiesEtcdData
-        && !status.is_process_alive()
-        && !view.is_etcd_serving(ctx.target_node)
+        && ctx.playbook.action_class() != ActionRiskLevel::ModifiesEtcdData
+        && !status.has_target_process_responded()
+        && !view.etcd_serves_linearizable_reads(ctx.target_node)
     {
         return Ok(Some(reason!(
             "etcd on {node} is already down ({host} reports the VM as {state})",
@@ -154,7 +154,7 @@ fn block_without_quorum(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, B
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::EtcdReadLinearizable));
     }
     let reason = reason!("etcd has no quorum, which this repair requires");
-    CHECK.fail_with_blocker(reason, UnblockCondition::FindingCloses(quorum_lost::RULE.name))
+    CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(quorum_lost::RULE.name))
 }
 
 /// Checks that a majority of the voters still serves once the target node's member is down.
@@ -165,7 +165,7 @@ fn check_quorum_without_target(ctx: &SafetyCheckContext<'_>, serving: usize) -> 
         VoterCount::Configured(voters) => (voters, " (the etcd member list is not monitored)"),
     };
     let quorum = voters / 2 + 1;
-    let remaining = serving - usize::from(view.is_etcd_serving(ctx.target_node));
+    let remaining = serving - usize::from(view.etcd_serves_linearizable_reads(ctx.target_node));
     if remaining < quorum {
         // Even if all others serve, they are too few: the cluster is small, or has members that are not configured.
         let never_enough = view.nodes().len().saturating_sub(1) < quorum;
@@ -190,9 +190,9 @@ fn check_quorum_without_target(ctx: &SafetyCheckContext<'_>, serving: usize) -> 
             ),
         };
         let unblock_condition = if never_enough {
-            UnblockCondition::OperatorChange
+            UnblockCondition::OperatorIntervention
         } else {
-            UnblockCondition::FindingCloses(quorum_thin::RULE.name)
+            UnblockCondition::WhenFindingResolves(no_failure_tolerance::RULE.name)
         };
         return CHECK.fail_with_blocker(reason, unblock_condition);
     }
@@ -214,7 +214,7 @@ fn count_voters(ctx: &SafetyCheckContext<'_>) -> Result<VoterCount, Blocker> {
     if let Some(learner) = learner_node {
         return CHECK.fail_with_blocker(
             reason!("{learner} is still joining etcd as a learner", learner),
-            UnblockCondition::NodeStateChange,
+            UnblockCondition::TargetNodeStateChange,
         );
     }
     if !view.settings.enabled_probes.contains(&ProbeKind::EtcdMembers) {
@@ -226,7 +226,7 @@ fn count_voters(ctx: &SafetyCheckContext<'_>) -> Result<VoterCount, Blocker> {
     let Some(first) = lists.iter().find(|list| !list.members.is_empty()) else {
         return CHECK.fail_with_blocker(
             reason!("defib could not read the etcd member list"),
-            UnblockCondition::FreshProbe(ProbeKind::EtcdMembers),
+            UnblockCondition::ProbeReturnsResult(ProbeKind::EtcdMembers),
         );
     };
     if lists.iter().any(|list| member_ids(list) != member_ids(first)) {
@@ -235,13 +235,13 @@ fn count_voters(ctx: &SafetyCheckContext<'_>) -> Result<VoterCount, Blocker> {
                 "the etcd members disagree on the member list. Compare the output of `talosctl -n ADDRESS etcd \
                  members` for each node"
             ),
-            UnblockCondition::OperatorChange,
+            UnblockCondition::OperatorIntervention,
         );
     }
     if let Some(learner) = first.members.iter().find(|member| member.is_learner) {
         return CHECK.fail_with_blocker(
             reason!("member {id} is still joining etcd as a learner", id = format!("{:x}", learner.id)),
-            UnblockCondition::NodeStateChange,
+            UnblockCondition::TargetNodeStateChange,
         );
     }
     Ok(VoterCount::Listed(first.members.len()))

@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::action::{Action, ActionClass, RebootMode, RestartableService, VmOperation};
+use crate::action::{Action, ActionRiskLevel, RebootMode, RestartableService, VmOperation};
 use crate::interface::settings::ClusterSettings;
 use crate::observation::{
     APISERVER_POD_NAME, BootStage, DiskError, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost,
     KernelLog, MachineIdentity, MachineMetrics, NodeService, NodeServices, Observation, OomKill, PodContainer,
-    ProbeData, ProbeFailure, ProbeOutcome, ProbePath, TimeoutStage, TlsFault, VirtualMachine, VmState,
+    ProbeAccessRoute, ProbeData, ProbeFailure, ProbeOutcome, TimeoutStage, TlsFault, VirtualMachine, VmState,
 };
 use crate::platform::talos;
 use crate::playbook::{PlaybookTrigger, Verification};
-use crate::safety::ledger::{Reservation, RunEffect};
-use crate::safety::limit::{PlaybookLimits, RateLimit};
-use crate::safety::proof::PlaybookProof;
+use crate::safety::action_ledger::{RunEffectOnFinding, StepReservation};
+use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
+use crate::safety::rate_limit::{PlaybookLimits, RateLimit};
 use crate::state::store::ObservationStore;
-use crate::state::view::FleetContext;
+use crate::state::view::CrossClusterContext;
 use crate::time::{MonotonicTime, UnixMs};
 
 const SECS_PER_DAY: u64 = 86_400;
@@ -26,10 +26,10 @@ fn reboot_playbook() -> Playbook {
     let limit = RateLimit { max_runs: 1, window: Duration::from_secs(3_600) };
     Playbook {
         name: "p".into(),
-        trigger: PlaybookTrigger { rule, min_open_duration: Duration::ZERO },
+        trigger: PlaybookTrigger { rule, min_finding_open_duration: Duration::ZERO },
         required_checks: Vec::new(),
         limits: PlaybookLimits { per_node: limit, per_cluster: limit, cooldown: Duration::from_secs(300) },
-        veto_window: Duration::ZERO,
+        announcement_lead_time: Duration::ZERO,
         steps: vec![Action::RebootNode { mode: RebootMode::Default, timeout: Duration::from_secs(60) }],
         verification: Verification {
             rules_to_clear: vec![rule],
@@ -37,14 +37,14 @@ fn reboot_playbook() -> Playbook {
             stay_clear_duration: Duration::from_secs(20),
         },
         next_playbook_on_failure: None,
-        proof: PlaybookProof::SimulatedOnly,
+        test_evidence: PlaybookTestEvidence::SimulatedOnly,
         source_yaml: String::new(),
         interrupted_run_id: None,
     }
 }
 
 fn talos_service(id: &str, state: &str, healthy: Option<bool>) -> NodeService {
-    talos::with_role_and_state(NodeService {
+    talos::with_derived_role_and_state(NodeService {
         was_healthy_since_start: true,
         id: id.to_owned(),
         state_name: state.to_owned(),
@@ -57,14 +57,14 @@ fn talos_service(id: &str, state: &str, healthy: Option<bool>) -> NodeService {
 
 /// Calls `f` with a context for `cp2` of three nodes, one day after the Unix epoch.
 fn with_cp2_context<T>(store: &ObservationStore, f: impl FnOnce(&SafetyCheckContext<'_>) -> T) -> T {
-    let sources: Vec<_> = ProbeKind::standard_kinds().collect();
-    with_context(store, FleetContext::default(), &sources, f)
+    let sources: Vec<_> = ProbeKind::kinds_without_optional_features().collect();
+    with_context(store, CrossClusterContext::default(), &sources, f)
 }
 
 /// Like `with_cp2_context`, with the given `fleet` and only these probe kinds.
 fn with_context<T>(
     store: &ObservationStore,
-    fleet: FleetContext,
+    fleet: CrossClusterContext,
     sources: &[ProbeKind],
     f: impl FnOnce(&SafetyCheckContext<'_>) -> T,
 ) -> T {
@@ -80,31 +80,31 @@ fn with_context<T>(
     let playbook = reboot_playbook();
     let ledger = ActionLedger::from_saved_reservations(Vec::new(), &[], now);
     f(&SafetyCheckContext {
-        nodes_with_same_finding: &[],
+        peers_with_simultaneous_finding: &[],
         view: ClusterView {
             cluster: &cluster,
             settings: &settings,
-            store,
-            ledger: &ledger,
+            observations: store,
+            action_ledger: &ledger,
             fleet,
             now: now.monotonic,
             wall_clock_now: now.wall,
-            is_one_shot: false,
+            is_one_shot_check: false,
             enforce_freshness: true,
-            unverified_kernel_log: None,
+            unauthenticated_kernel_log: None,
         },
         playbook: &playbook,
         target_node: &target_node,
-        enabled_guards: GuardSet::default(),
-        action_ledger: &ledger,
+        enabled_guards: EnabledSafetyGuards::default(),
+        run_history: &ledger,
         operating_mode: OperatingMode::Act,
         operator_request: None,
         active_pauses: &[],
         is_journal_available: true,
-        unacknowledged_regression: None,
+        unacknowledged_harmful_repair: None,
         other_active_run: None,
         now,
-        duration_argument: Duration::ZERO,
+        check_duration_argument: Duration::ZERO,
         required_probes: &[],
     })
 }
@@ -147,7 +147,7 @@ fn preflight_repeats_every_probe_a_requirement_reads() {
     assert_eq!(probes_of("memory-suffices"), ["cp2 talos.dmesg"]);
     assert_eq!(probes_of("pod-settled"), ["cp2 talos.containers"]);
     assert_eq!(probes_of("talos-reachable"), ["cp2 talos.services"]);
-    let without_probes = PLAYBOOK_REQUIREMENTS.iter().filter(|check| probes_of(check.name).is_empty());
+    let without_probes = OPT_IN_SAFETY_CHECKS.iter().filter(|check| probes_of(check.name).is_empty());
     assert_eq!(without_probes.count(), 0, "a requirement that reads nothing rests on nothing");
 }
 
@@ -172,7 +172,9 @@ fn store_with_recent_boot(ago_s: u64) -> ObservationStore {
 
 #[test]
 fn no_machine_is_taken_down_within_five_minutes_of_any_boot() {
-    let evaluate = |ago_s| with_cp2_context(&store_with_recent_boot(ago_s), |ctx| run_check(&undisturbed::CHECK, ctx));
+    let evaluate = |ago_s| {
+        with_cp2_context(&store_with_recent_boot(ago_s), |ctx| run_check(&no_maintenance_in_progress::CHECK, ctx))
+    };
     let blocker = evaluate(100).unwrap_err();
     assert_eq!(
         (blocker.text.as_str(), blocker.unblock_condition),
@@ -184,7 +186,7 @@ fn no_machine_is_taken_down_within_five_minutes_of_any_boot() {
 }
 
 #[test]
-fn curable_requires_logs_that_could_rule_out_the_repair() {
+fn unfixable_fault_guard_requires_logs() {
     let probes_of = |finding, steps: &[Action], runs| {
         let container =
             PodContainer { name: APISERVER_POD_NAME.to_owned(), is_running: runs, ..PodContainer::default() };
@@ -195,12 +197,12 @@ fn curable_requires_logs_that_could_rule_out_the_repair() {
             ProbeOutcome::Healthy(ProbeData::NodeContainers(vec![container])),
         ));
         let playbook = Playbook {
-            trigger: PlaybookTrigger { rule: finding, min_open_duration: Duration::ZERO },
+            trigger: PlaybookTrigger { rule: finding, min_finding_open_duration: Duration::ZERO },
             steps: steps.to_vec(),
             ..reboot_playbook()
         };
         let required = |required: &SafetyCheckContext<'_>| {
-            (curable_fault::CHECK.required_probes)(&SafetyCheckContext { playbook: &playbook, ..*required })
+            (no_unfixable_fault::CHECK.required_probes)(&SafetyCheckContext { playbook: &playbook, ..*required })
         };
         with_cp2_context(&store, required).into_iter().map(|(_, kind)| kind.name()).collect::<Vec<_>>()
     };
@@ -210,7 +212,7 @@ fn curable_requires_logs_that_could_rule_out_the_repair() {
     assert_eq!(probes_of(other_finding, &reboot, false), ["talos.dmesg"]);
     assert_eq!(probes_of(apiserver, &reboot, false), ["talos.dmesg", "talos.kubelet-log"]);
     assert_eq!(probes_of(apiserver, &reboot, true), ["talos.dmesg"]);
-    assert_eq!(probes_of(apiserver, &[Action::CollectEvidence], false), [""; 0]);
+    assert_eq!(probes_of(apiserver, &[Action::CollectDiagnostics], false), [""; 0]);
 }
 
 #[test]
@@ -225,13 +227,13 @@ fn unresponsive_leader_is_reprobed_and_unresponsive_follower_is_skipped() {
                 ProbeOutcome::Healthy(ProbeData::EtcdStatus(status)),
             ));
         }
-        with_cp2_context(&store, |ctx| run_check(&next_etcd_leader::CHECK, ctx)).unwrap_err().unblock_condition
+        with_cp2_context(&store, |ctx| run_check(&another_voter_can_lead::CHECK, ctx)).unwrap_err().unblock_condition
     };
-    let reprobe = UnblockCondition::FreshProbe(ProbeKind::EtcdStatus);
+    let reprobe = UnblockCondition::ProbeReturnsResult(ProbeKind::EtcdStatus);
     assert_eq!(unblock_condition(&[], 0), reprobe, "it may be the leader");
     assert_eq!(unblock_condition(&["cp1", "cp3"], 2), reprobe, "the others follow it");
-    assert_eq!(unblock_condition(&["cp1", "cp3"], 3), UnblockCondition::NotApplicable, "cp3 leads");
-    assert_eq!(unblock_condition(&["cp1", "cp3"], 0), UnblockCondition::NotApplicable, "nobody leads");
+    assert_eq!(unblock_condition(&["cp1", "cp3"], 3), UnblockCondition::NeverOnThisNode, "cp3 leads");
+    assert_eq!(unblock_condition(&["cp1", "cp3"], 0), UnblockCondition::NeverOnThisNode, "nobody leads");
 }
 
 #[test]
@@ -253,7 +255,7 @@ fn a_disk_of_another_node_matters_only_where_every_member_writes() {
     let evaluate = |steps: Vec<Action>| {
         let playbook = Playbook { steps, ..reboot_playbook() };
         with_cp2_context(&store, |ctx| {
-            run_check(&curable_fault::CHECK, &SafetyCheckContext { playbook: &playbook, ..*ctx }).is_ok()
+            run_check(&no_unfixable_fault::CHECK, &SafetyCheckContext { playbook: &playbook, ..*ctx }).is_ok()
         })
     };
     assert!(evaluate(reboot_playbook().steps), "only cp2 reboots");
@@ -263,18 +265,21 @@ fn a_disk_of_another_node_matters_only_where_every_member_writes() {
 #[test]
 fn missing_source_is_reported_as_unblock_condition() {
     let unblock_condition = |check, sources: &[ProbeKind]| {
-        with_context(&ObservationStore::default(), FleetContext::default(), sources, |ctx| run_check(check, ctx))
+        with_context(&ObservationStore::default(), CrossClusterContext::default(), sources, |ctx| run_check(check, ctx))
             .unwrap_err()
             .unblock_condition
     };
     let status = ProbeKind::EtcdStatus;
     let members = ProbeKind::EtcdMembers;
     assert_eq!(
-        unblock_condition(&machine_identity::CHECK, &[status]),
-        UnblockCondition::OperatorChange,
+        unblock_condition(&machine_identity_matches::CHECK, &[status]),
+        UnblockCondition::OperatorIntervention,
         "`talos` is not set, and no hypervisor knows the node"
     );
-    assert_eq!(unblock_condition(&etcd_member_lost::CHECK, &[status, members]), UnblockCondition::NodeStateChange);
+    assert_eq!(
+        unblock_condition(&etcd_member_lost::CHECK, &[status, members]),
+        UnblockCondition::TargetNodeStateChange
+    );
     assert_eq!(unblock_condition(&etcd_member_lost::CHECK, &[status]), UnblockCondition::ProbeConfigured(members));
 }
 
@@ -288,7 +293,7 @@ fn two_views_and_service_require_probes_only_for_disruptive_steps() {
         required_probes.map(|(target, kind)| (target.node().cloned(), kind)).collect::<BTreeSet<_>>()
     };
     let probe = |node: &str, kind| (Some(node.to_owned()), kind);
-    let views = probes_of(&two_views_agree::CHECK, reboot_playbook().steps);
+    let views = probes_of(&two_sources_confirm_fault::CHECK, reboot_playbook().steps);
     for expected in [
         probe("cp2", ProbeKind::NodeServices),
         probe("cp1", ProbeKind::EtcdStatus),
@@ -296,11 +301,14 @@ fn two_views_and_service_require_probes_only_for_disruptive_steps() {
     ] {
         assert!(views.contains(&expected), "{expected:?}: {views:?}");
     }
-    let service = probes_of(&service_preserved::CHECK, reboot_playbook().steps);
+    let service = probes_of(&api_availability_preserved::CHECK, reboot_playbook().steps);
     assert!(service.contains(&(None, ProbeKind::Vip)) && service.contains(&probe("cp1", ProbeKind::Apiserver)));
     let non_disruptive = || vec![Action::ReclaimEtcdSpace { timeout: Duration::from_secs(60) }];
     assert_eq!(
-        (probes_of(&two_views_agree::CHECK, non_disruptive()), probes_of(&service_preserved::CHECK, non_disruptive())),
+        (
+            probes_of(&two_sources_confirm_fault::CHECK, non_disruptive()),
+            probes_of(&api_availability_preserved::CHECK, non_disruptive())
+        ),
         Default::default()
     );
 }
@@ -315,7 +323,7 @@ fn observed(kind: ProbeKind, ago_s: u64, observed: ProbeOutcome) -> Observation 
 fn observation(node: &str, kind: ProbeKind, outcome: ProbeOutcome) -> Observation {
     let target = ProbeTarget::Node("prod".to_owned(), node.to_owned());
     let at = MonotonicTime(600_000);
-    Observation { target, path: ProbePath::NodeAddress, kind, sent_at: at, finished_at: at, outcome }
+    Observation { target, path: ProbeAccessRoute::NodeAddress, kind, sent_at: at, finished_at: at, outcome }
 }
 
 #[test]
@@ -337,7 +345,7 @@ fn only_a_fresh_response_proves_connectivity() {
     assert!(evaluate(&[observed(containers, age_s + 1, healthy()), observed(services, 0, timeout())]).is_err());
     // Neither shows that the network works now: defib reads its own files locally, and the kernel log is 30 s old.
     let credentials = Observation {
-        target: ProbeTarget::LocalCredentials("prod".to_owned()),
+        target: ProbeTarget::WholeCluster("prod".to_owned()),
         ..observed(ProbeKind::Credentials, 0, ProbeOutcome::Healthy(ProbeData::Credentials(Vec::new())))
     };
     let log = observed(ProbeKind::KernelLog, 30, ProbeOutcome::Healthy(ProbeData::KernelLog(KernelLog::default())));
@@ -352,7 +360,7 @@ fn isolated_if_more_nodes_are_unreachable_than_a_serving_quorum_can_spare() {
         unreachable.iter().for_each(|node| store.observe(observation(node, ProbeKind::Apiserver, timeout())));
         let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
         store.observe(observation("cp3", ProbeKind::EtcdReadLinearizable, if serves { read } else { timeout() }));
-        let fleet = FleetContext { has_response_outside_cluster: true, ..FleetContext::default() };
+        let fleet = CrossClusterContext { has_response_outside_cluster: true, ..CrossClusterContext::default() };
         with_context(&store, fleet, &ProbeKind::ALL, |ctx| run_check(&defib_not_isolated::CHECK, ctx))
     };
     let connected = Ok("a network check address or another cluster answers".to_owned());
@@ -360,13 +368,13 @@ fn isolated_if_more_nodes_are_unreachable_than_a_serving_quorum_can_spare() {
     assert_eq!(evaluate(&["cp1"], true), connected, "three voters spare one");
     let blocker = evaluate(&["cp1", "cp2"], true).unwrap_err();
     assert!(blocker.text.starts_with("2 nodes do not answer defib"), "{}", blocker.text);
-    assert_eq!(blocker.unblock_condition, UnblockCondition::FindingCloses("machine-unreachable"));
+    assert_eq!(blocker.unblock_condition, UnblockCondition::WhenFindingResolves("machine-unreachable"));
     assert_eq!(evaluate(&["cp1", "cp2"], false), connected, "nobody serves: they may well be dead");
 }
 
 #[test]
 fn a_machine_waits_for_a_disruptive_run_in_another_cluster_and_a_service_does_not() {
-    let fleet = FleetContext { is_other_cluster_disrupted: true, ..FleetContext::default() };
+    let fleet = CrossClusterContext { has_disruptive_run_elsewhere: true, ..CrossClusterContext::default() };
     let evaluate = |steps: Option<Vec<Action>>| {
         with_context(&ObservationStore::default(), fleet, &ProbeKind::ALL, |ctx| {
             let playbook = Playbook { steps: steps.unwrap_or(ctx.playbook.steps.clone()), ..ctx.playbook.clone() };
@@ -395,7 +403,7 @@ fn unhealthy_talos_service_counts_as_an_independent_view() {
             0,
             ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)),
         ));
-        with_cp2_context(&store, |ctx| run_check(&two_views_agree::CHECK, ctx))
+        with_cp2_context(&store, |ctx| run_check(&two_sources_confirm_fault::CHECK, ctx))
     };
     let both = "defib's probe etcd.status fails (response timed out); Talos reports etcd as unhealthy (defib does not check the hypervisor)";
     assert_eq!(evaluate(Some(false)), Ok(both.to_owned()));
@@ -417,7 +425,7 @@ fn cluster_wide_and_client_side_failures_do_not_count_as_a_view() {
         let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
         let timeout = ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response));
         store.observe(observation("cp3", ProbeKind::EtcdReadLinearizable, if another_serves { read } else { timeout }));
-        with_cp2_context(&store, |ctx| run_check(&two_views_agree::CHECK, ctx)).is_ok()
+        with_cp2_context(&store, |ctx| run_check(&two_sources_confirm_fault::CHECK, ctx)).is_ok()
     };
     let timeout = || ProbeFailure::Timeout(TimeoutStage::Response);
     assert!(evaluate(ProbeKind::EtcdReadLinearizable, timeout(), true));
@@ -437,7 +445,7 @@ fn cluster_wide_and_client_side_failures_do_not_count_as_a_view() {
 #[test]
 fn not_starved_passes_with_a_note_if_no_source_is_configured() {
     let evaluate = |sources: &[ProbeKind]| {
-        with_context(&ObservationStore::default(), FleetContext::default(), sources, |ctx| {
+        with_context(&ObservationStore::default(), CrossClusterContext::default(), sources, |ctx| {
             run_check(&not_cpu_starved::CHECK, ctx)
         })
     };
@@ -447,14 +455,14 @@ fn not_starved_passes_with_a_note_if_no_source_is_configured() {
 
 #[test]
 fn each_guard_can_be_disabled_individually_by_name() {
-    for guard in GUARDS {
-        let guards = GuardSet::all_except(guard.name).unwrap();
+    for guard in MANDATORY_SAFETY_CHECKS {
+        let guards = EnabledSafetyGuards::all_except(guard.name).unwrap();
         let names: Vec<_> = guards.enabled_guards().map(|check| check.name).collect();
-        assert_eq!(names.len(), GUARDS.len() - 1);
+        assert_eq!(names.len(), MANDATORY_SAFETY_CHECKS.len() - 1);
         assert!(!names.contains(&guard.name));
         assert_eq!(guards.requires_fresh_data(), guard.name != "fresh");
     }
-    assert!(GuardSet::all_except("no-such-guard").is_none());
+    assert!(EnabledSafetyGuards::all_except("no-such-guard").is_none());
 }
 
 /// Builds the observations of a node's etcd member. Member 2, on `cp2`, is the leader.
@@ -484,7 +492,7 @@ fn next_leader_is_first_voter_with_highest_applied_index() {
     };
     let chosen = |cp1, cp3| {
         with_cp2_context(&store_with(cp1, cp3), |ctx| {
-            next_etcd_leader::choose_next_etcd_leader(&ctx.view, ctx.target_node)
+            another_voter_can_lead::choose_next_etcd_leader(&ctx.view, ctx.target_node)
                 .cloned()
                 .map_err(|reason| reason.to_string())
         })
@@ -495,9 +503,12 @@ fn next_leader_is_first_voter_with_highest_applied_index() {
     assert_eq!(chosen(4_000, 3_999), Ok("cp1".to_owned()), "a thousand entries behind is near enough");
     let alone = with_cp2_context(&store_with(4_999, 4_999), |ctx| {
         let settings = ClusterSettings { nodes: vec!["cp2".to_owned()], ..ctx.view.settings.clone() };
-        next_etcd_leader::choose_next_etcd_leader(&ClusterView { settings: &settings, ..ctx.view }, ctx.target_node)
-            .map_err(|reason| reason.to_string())
-            .cloned()
+        another_voter_can_lead::choose_next_etcd_leader(
+            &ClusterView { settings: &settings, ..ctx.view },
+            ctx.target_node,
+        )
+        .map_err(|reason| reason.to_string())
+        .cloned()
     });
     assert_eq!(alone, Err("cp2 is the only voter of etcd".to_owned()));
     let no_candidate = "no other member of etcd can take over: cp1: 1001 entries behind; cp3: 1001 entries behind";
@@ -552,7 +563,7 @@ fn without_quorum_only_stopped_vms_are_started_and_paused_vms_resumed() {
             0,
             ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect)),
         ));
-        with_context(&store, FleetContext::default(), &ProbeKind::ALL, |ctx| {
+        with_context(&store, CrossClusterContext::default(), &ProbeKind::ALL, |ctx| {
             let playbook = Playbook { steps: vec![step], ..ctx.playbook.clone() };
             run_check(&quorum_preserved::CHECK, &SafetyCheckContext { playbook: &playbook, ..*ctx })
         })
@@ -573,7 +584,7 @@ fn requires_running_stage_and_a_known_stage_on_the_target_node() {
     let evaluate = |node: &str, reported: ProbeOutcome| {
         let mut store = store_with_recent_boot(7_200);
         store.observe(observation(node, ProbeKind::BootStage, reported));
-        with_cp2_context(&store, |ctx| run_check(&undisturbed::CHECK, ctx))
+        with_cp2_context(&store, |ctx| run_check(&no_maintenance_in_progress::CHECK, ctx))
     };
     let undisturbed_message = Ok("no maintenance is under way anywhere".to_owned());
     assert_eq!(evaluate("cp2", stage("running")), undisturbed_message);
@@ -586,7 +597,7 @@ fn requires_running_stage_and_a_known_stage_on_the_target_node() {
     }
     assert_eq!(
         evaluate("cp2", timeout()).unwrap_err().unblock_condition,
-        UnblockCondition::FreshProbe(ProbeKind::BootStage)
+        UnblockCondition::ProbeReturnsResult(ProbeKind::BootStage)
     );
     assert_eq!(evaluate("cp1", timeout()), undisturbed_message);
 }
@@ -608,9 +619,9 @@ fn store_with_identities(addresses: &[(&str, &str)]) -> ObservationStore {
 #[test]
 fn swapped_addresses_block_both_nodes_but_not_the_third() {
     let evaluate = |addresses: &[(&str, &str)], steps: Vec<Action>| {
-        with_context(&store_with_identities(addresses), FleetContext::default(), &ProbeKind::ALL, |ctx| {
+        with_context(&store_with_identities(addresses), CrossClusterContext::default(), &ProbeKind::ALL, |ctx| {
             let playbook = Playbook { steps, ..ctx.playbook.clone() };
-            run_check(&machine_identity::CHECK, &SafetyCheckContext { playbook: &playbook, ..*ctx })
+            run_check(&machine_identity_matches::CHECK, &SafetyCheckContext { playbook: &playbook, ..*ctx })
                 .map_err(|blocker| blocker.text)
         })
     };
@@ -632,7 +643,7 @@ fn swapped_addresses_block_both_nodes_but_not_the_third() {
     let unknown = evaluate(&[("cp2", "talos-7f3")], restart()).unwrap_err();
     assert!(unknown.ends_with("give the node the host name and the address of its machine in defib.yaml"), "{unknown}");
     assert!(evaluate(&[("cp1", "cp1")], restart()).is_err(), "who answers must be known");
-    assert_eq!(evaluate(&[], vec![Action::CollectEvidence]), Ok("it changes nothing".to_owned()));
+    assert_eq!(evaluate(&[], vec![Action::CollectDiagnostics]), Ok("it changes nothing".to_owned()));
 }
 
 #[test]
@@ -647,8 +658,8 @@ fn recent_identity_mismatch_blocks_for_five_minutes() {
             ago_s,
             ProbeOutcome::Healthy(ProbeData::MachineIdentity(machine)),
         ));
-        store.foreign_machines = earlier.foreign_machines;
-        with_cp2_context(&store, |ctx| run_check(&machine_identity::CHECK, ctx))
+        store.last_wrong_host_by_node = earlier.last_wrong_host_by_node;
+        with_cp2_context(&store, |ctx| run_check(&machine_identity_matches::CHECK, ctx))
     };
     let blocker = evaluate(299).unwrap_err();
     assert!(blocker.text.starts_with("cp3 answered at the address of cp2 4m59s ago"), "{}", blocker.text);
@@ -666,9 +677,9 @@ fn frozen_vm_skips_identity_only_for_hypervisor_actions() {
             0,
             ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))),
         ));
-        with_context(&store, FleetContext::default(), &ProbeKind::ALL, |ctx| {
-            let playbook = Playbook { steps: vec![Action::CollectEvidence, step], ..ctx.playbook.clone() };
-            run_check(&machine_identity::CHECK, &SafetyCheckContext { playbook: &playbook, ..*ctx }).is_ok()
+        with_context(&store, CrossClusterContext::default(), &ProbeKind::ALL, |ctx| {
+            let playbook = Playbook { steps: vec![Action::CollectDiagnostics, step], ..ctx.playbook.clone() };
+            run_check(&machine_identity_matches::CHECK, &SafetyCheckContext { playbook: &playbook, ..*ctx }).is_ok()
         })
     };
     let deadline = Duration::from_secs(60);
@@ -680,9 +691,9 @@ fn frozen_vm_skips_identity_only_for_hypervisor_actions() {
 
 #[test]
 fn etcd_status_relayed_by_talos_is_not_a_second_view() {
-    let evaluate = |path: ProbePath| {
+    let evaluate = |path: ProbeAccessRoute| {
         let mut store = ObservationStore::default();
-        let service = talos::with_role_and_state(NodeService {
+        let service = talos::with_derived_role_and_state(NodeService {
             was_healthy_since_start: true,
             id: "etcd".to_owned(),
             state_name: "Running".to_owned(),
@@ -696,9 +707,9 @@ fn etcd_status_relayed_by_talos_is_not_a_second_view() {
         let timed_out =
             observed(ProbeKind::EtcdStatus, 0, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
         store.observe(Observation { path, ..timed_out });
-        with_cp2_context(&store, |ctx| run_check(&two_views_agree::CHECK, ctx)).is_ok()
+        with_cp2_context(&store, |ctx| run_check(&two_sources_confirm_fault::CHECK, ctx)).is_ok()
     };
-    assert!(evaluate(ProbePath::NodeAddress) && !evaluate(ProbePath::TalosApi));
+    assert!(evaluate(ProbeAccessRoute::NodeAddress) && !evaluate(ProbeAccessRoute::TalosApi));
 }
 
 #[test]
@@ -713,22 +724,22 @@ fn two_oom_kills_strictly_after_a_run_block_for_an_hour() {
         };
         let log = KernelLog { oom_kills: kills_s.iter().map(kill).collect(), ..KernelLog::default() };
         store.observe(observed(ProbeKind::KernelLog, 0, ProbeOutcome::Healthy(ProbeData::KernelLog(log))));
-        with_context(&store, FleetContext::default(), &ProbeKind::ALL, |ctx| {
-            let run = Reservation {
+        with_context(&store, CrossClusterContext::default(), &ProbeKind::ALL, |ctx| {
+            let run = StepReservation {
                 cluster: "prod".to_owned(),
                 node: "cp2".to_owned(),
                 playbook: ctx.playbook.name.clone(),
                 run_id: "R-1".to_owned(),
-                action_class: ActionClass::AffectsService,
+                action_class: ActionRiskLevel::AffectsOneService,
                 reserved_at: UnixMs(0),
-                age_when_loaded: Some(Duration::from_secs(run_ago_s)),
-                run_effect: RunEffect::EndedWithoutFollowUp,
+                age_at_journal_load: Some(Duration::from_secs(run_ago_s)),
+                run_effect: RunEffectOnFinding::EndedWithoutEscalation,
                 action_text: String::new(),
-                unconfirmed_restart: None,
+                restart_with_unknown_outcome: None,
                 changed_nothing: false,
             };
             let ledger = ActionLedger::from_saved_reservations(vec![run], &[], ctx.now);
-            run_check(&memory_suffices::CHECK, &SafetyCheckContext { action_ledger: &ledger, ..*ctx })
+            run_check(&no_repeated_oom_kills::CHECK, &SafetyCheckContext { run_history: &ledger, ..*ctx })
         })
     };
     let blocker = evaluate(3_599, &[600, 100]).unwrap_err();
@@ -772,7 +783,7 @@ fn vm_counts_as_frozen_only_if_serving_peers_cannot_reach_it() {
                 store.observe(Observation { sent_at: at, finished_at: at, ..scrape });
             }
         }
-        with_context(&store, FleetContext::default(), sources, |ctx| run_check(&vm_hangs::CHECK, ctx))
+        with_context(&store, CrossClusterContext::default(), sources, |ctx| run_check(&vm_hangs::CHECK, ctx))
     };
     let all_kinds = &ProbeKind::ALL;
     let hangs = || Ok("cp2 runs and uses 0.4 % of its processors, and its etcd does not answer".to_owned());
@@ -782,7 +793,7 @@ fn vm_counts_as_frozen_only_if_serving_peers_cannot_reach_it() {
     let blocker = evaluate(None, all_kinds).unwrap_err();
     assert_eq!(
         (blocker.text.as_str(), blocker.unblock_condition),
-        ("defib has not checked etcd's metrics yet", UnblockCondition::FreshProbe(ProbeKind::EtcdMetrics))
+        ("defib has not checked etcd's metrics yet", UnblockCondition::ProbeReturnsResult(ProbeKind::EtcdMetrics))
     );
     // Metrics that have no source, or that a member does not report, do not block.
     let without_metrics: Vec<_> = all_kinds.iter().copied().filter(|kind| *kind != ProbeKind::EtcdMetrics).collect();
@@ -811,18 +822,18 @@ fn unresponsive_starved_vm_may_be_prioritised_but_not_reset() {
     let deadline = Duration::from_secs(30);
     let vm = VirtualMachine { host: "pve1".to_owned(), pressure_cpu_percent: Some(80.0), ..VirtualMachine::default() };
     let blocking_guards = |operation: VmOperation, vm: &VirtualMachine| -> Vec<&str> {
-        with_context(&store_with_unresponsive_vm(vm.clone()), FleetContext::default(), &ProbeKind::ALL, |ctx| {
+        with_context(&store_with_unresponsive_vm(vm.clone()), CrossClusterContext::default(), &ProbeKind::ALL, |ctx| {
             let playbook = Playbook {
                 steps: vec![Action::OperateVm { operation, location: None, timeout: deadline }],
                 ..ctx.playbook.clone()
             };
             let ctx = SafetyCheckContext { playbook: &playbook, ..*ctx };
             let guards = [
-                &machine_identity::CHECK,
-                &undisturbed::CHECK,
+                &machine_identity_matches::CHECK,
+                &no_maintenance_in_progress::CHECK,
                 &quorum_preserved::CHECK,
-                &service_preserved::CHECK,
-                &two_views_agree::CHECK,
+                &api_availability_preserved::CHECK,
+                &two_sources_confirm_fault::CHECK,
             ];
             guards.into_iter().filter(|guard| (guard.evaluate)(&ctx).is_err()).map(|guard| guard.name).collect()
         })
@@ -843,7 +854,7 @@ fn cpu_share_is_raised_only_if_that_helps_and_up_to_1024() {
         ..VirtualMachine::default()
     };
     let evaluate = |vm: VirtualMachine| {
-        with_context(&store_with_unresponsive_vm(vm), FleetContext::default(), &ProbeKind::ALL, |ctx| {
+        with_context(&store_with_unresponsive_vm(vm), CrossClusterContext::default(), &ProbeKind::ALL, |ctx| {
             run_check(&vm_cpu_starved::CHECK, ctx)
         })
     };

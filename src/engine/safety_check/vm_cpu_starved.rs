@@ -7,7 +7,7 @@
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::CONTROL_PLANE_CPU_WEIGHT;
-use crate::diagnosis::machine::host_starved::{CPU_PRESSURE_CLEAR_THRESHOLD, RULE};
+use crate::diagnosis::machine::cpu_starved_by_host::{CPU_PRESSURE_CLEAR_THRESHOLD, RULE};
 use crate::finding::{FindingSubject, RuleVerdict};
 use crate::observation::{ProbeKind, ProbeTarget, VirtualMachine};
 use crate::reason::{ReasonMessage, reason};
@@ -55,7 +55,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 pressure,
                 least = threshold
             );
-            return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicable);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::NeverOnThisNode);
         }
         None => {
             let reason = reason!("{host} does not report CPU pressure for {patient}'s VM", host, patient = target_node);
@@ -65,7 +65,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if !matches!((RULE.assess)(view, &FindingSubject::Node(target_node.clone()), true), RuleVerdict::Raised(_)) {
         return CHECK.fail_with_blocker(
             reason!("{patient} has enough CPU time", patient = target_node),
-            UnblockCondition::NodeStateChange,
+            UnblockCondition::TargetNodeStateChange,
         );
     }
     if let Some(limit) = vm.cpu_limit {
@@ -77,7 +77,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             patient = target_node,
             limit
         );
-        return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorChange);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
     }
     let units = raisable_cpu_units(ctx, vm)?;
     Ok(reason!(
@@ -107,9 +107,9 @@ fn raisable_cpu_units(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> Resu
             own = units,
             most = max_units
         );
-        return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorChange);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
     }
-    match ctx.action_ledger.cpu_share_raise_age(ctx.view.cluster, target_node, ctx.now) {
+    match ctx.run_history.cpu_share_raise_age(ctx.view.cluster, target_node, ctx.now) {
         Some(ago) => {
             let reason = reason!(
                 "defib set cpuunits to {most} on {patient}'s VM {ago} ago, and the value has since been changed to \
@@ -119,7 +119,7 @@ fn raisable_cpu_units(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> Resu
                 ago,
                 own = units
             );
-            CHECK.fail_with_blocker(reason, UnblockCondition::OperatorChange)
+            CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
         }
         None => Ok(units),
     }

@@ -6,8 +6,8 @@
 //! CPU-starved VM.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::diagnosis::host::busy;
-use crate::diagnosis::machine::host_starved::{self, CPU_PRESSURE_CLEAR_THRESHOLD};
+use crate::diagnosis::host::high_resource_usage;
+use crate::diagnosis::machine::cpu_starved_by_host::{self, CPU_PRESSURE_CLEAR_THRESHOLD};
 use crate::observation::{HypervisorHost, ProbeKind, ProbeTarget, VirtualMachine, VmState};
 use crate::reason::{ReasonMessage, reason};
 
@@ -21,11 +21,11 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-const PROBE: ProbeKind = ProbeKind::HypervisorVm;
+const VM_PROBE: ProbeKind = ProbeKind::HypervisorVm;
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     let target_probes =
-        [PROBE, ProbeKind::HypervisorHost].map(|kind| (ctx.target_node_probe_target(), kind)).into_iter();
+        [VM_PROBE, ProbeKind::HypervisorHost].map(|kind| (ctx.target_node_probe_target(), kind)).into_iter();
     let etcd_kinds = [ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics].into_iter();
     target_probes.chain(etcd_kinds.flat_map(|kind| ctx.probes_on_all_nodes(kind))).collect()
 }
@@ -38,15 +38,15 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         Err(cause) => {
             return CHECK.fail_with_blocker(
                 reason!("the state of {patient}'s VM is unknown ({why})", patient = target_node, why = cause),
-                ctx.unblock_condition_for_probe(PROBE),
+                ctx.unblock_condition_for_probe(VM_PROBE),
             );
         }
     };
     check_qemu_responds(ctx, vm)?;
-    if view.is_etcd_serving(target_node) {
+    if view.etcd_serves_linearizable_reads(target_node) {
         return CHECK.fail_with_blocker(
             reason!("etcd on {patient} is serving reads", patient = target_node),
-            UnblockCondition::NodeStateChange,
+            UnblockCondition::TargetNodeStateChange,
         );
     }
     check_cpu_not_starved(ctx, vm)?;
@@ -61,11 +61,11 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 host = vm.host,
                 patient = target_node
             );
-            CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
+            CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(VM_PROBE))
         }
         None => CHECK.fail_with_blocker(
             reason!("{host} reports that {patient}'s VM is running normally", host = vm.host, patient = target_node),
-            UnblockCondition::NodeStateChange,
+            UnblockCondition::TargetNodeStateChange,
         ),
     }
 }
@@ -85,7 +85,7 @@ fn check_qemu_responds(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> Res
                 host,
                 id
             ),
-            UnblockCondition::OperatorChange,
+            UnblockCondition::OperatorIntervention,
         ),
         (VmState::Running, None) => {
             let reason = reason!(
@@ -93,13 +93,13 @@ fn check_qemu_responds(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> Res
                 host,
                 patient = target_node
             );
-            CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
+            CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(VM_PROBE))
         }
         (state, _) => {
             let state = state.to_string();
             CHECK.fail_with_blocker(
                 reason!("{host} reports {patient}'s VM as {state}", host, patient = target_node, state),
-                UnblockCondition::NodeStateChange,
+                UnblockCondition::TargetNodeStateChange,
             )
         }
     }
@@ -118,7 +118,7 @@ fn check_cpu_not_starved(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
             patient = target_node,
             pressure = format_percent(pressure)
         );
-        return CHECK.fail_with_blocker(reason, UnblockCondition::FindingCloses(host_starved::RULE.name));
+        return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(cpu_starved_by_host::RULE.name));
     }
     let kind = ProbeKind::HypervisorHost;
     let host = match view.node_probe_data::<HypervisorHost>(target_node) {
@@ -138,14 +138,14 @@ fn check_cpu_not_starved(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
             );
             CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(kind))
         }
-        Some(percent) if percent >= view.threshold_value(&busy::USAGE_PERCENT_THRESHOLD) => {
+        Some(percent) if percent >= view.threshold_value(&high_resource_usage::CPU_RAISED_ABOVE_PERCENT) => {
             let reason = reason!(
                 "CPU usage on {host} is {cpu_percent}%, so {patient} may be slow rather than frozen",
                 host = host.name,
                 cpu_percent = format_percent(percent),
                 patient = target_node
             );
-            CHECK.fail_with_blocker(reason, UnblockCondition::NodeStateChange)
+            CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange)
         }
         Some(_) => Ok(()),
     }
@@ -156,20 +156,21 @@ fn check_cpu_not_starved(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
 fn check_peers_lost_contact(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let view = &ctx.view;
     let kind = ProbeKind::EtcdMetrics;
-    if view.leader_without_traffic_from(ctx.target_node).is_some() {
+    if view.leader_receiving_nothing_from(ctx.target_node).is_some() {
         return Ok(());
     }
-    for peer in view.nodes().iter().filter(|node| *node != ctx.target_node && view.is_etcd_serving(node)) {
+    for peer in view.nodes().iter().filter(|node| *node != ctx.target_node && view.etcd_serves_linearizable_reads(node))
+    {
         match view.etcd_metrics_window(peer).map(|window| window.peer_send_failure_count()) {
             Ok(Some(failures)) if failures > 0.0 => {}
             Ok(Some(_)) => {
                 return CHECK.fail_with_blocker(
                     reason!("etcd on {peer} can reach all other members", peer),
-                    UnblockCondition::NodeStateChange,
+                    UnblockCondition::TargetNodeStateChange,
                 );
             }
             Err(cause) if view.settings.enabled_probes.contains(&kind) => {
-                return CHECK.fail_with_blocker(cause.into(), UnblockCondition::FreshProbe(kind));
+                return CHECK.fail_with_blocker(cause.into(), UnblockCondition::ProbeReturnsResult(kind));
             }
             Ok(None) | Err(_) => {}
         }

@@ -24,11 +24,12 @@ pub struct ApiserverExits(BTreeMap<NodeName, (ContainerExit, MonotonicTime, bool
 impl ApiserverExits {
     /// Updates the exits from one observation.
     pub fn record(&mut self, observation: &Observation) {
-        let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(facts)) = (&observation.target, &observation.outcome)
+        let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(probe_data)) =
+            (&observation.target, &observation.outcome)
         else {
             return;
         };
-        match facts {
+        match probe_data {
             ProbeData::KubeletLog(KubeletLog { last_container_exit: Some(exit), .. }) => {
                 let repeats = match self.0.get(node) {
                     Some((previous, read_at, repeats))
@@ -75,22 +76,22 @@ impl ApiserverExits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::{ExitCause, ProbeKind, ProbePath};
+    use crate::observation::{ExitCause, ProbeAccessRoute, ProbeKind};
 
     #[test]
     fn exit_is_kept_until_ready_pod_change_or_one_hour() {
         let node = "cp1".to_owned();
-        let observation = |at_s: u64, facts: ProbeData| {
+        let observation = |at_s: u64, probe_data: ProbeData| {
             let target = ProbeTarget::Node("prod".to_owned(), node.clone());
             let at = MonotonicTime(at_s * 1_000);
             let kind = ProbeKind::KubeletLog;
             Observation {
                 target,
-                path: ProbePath::TalosApi,
+                path: ProbeAccessRoute::TalosApi,
                 kind,
                 sent_at: at,
                 finished_at: at,
-                outcome: ProbeOutcome::Healthy(facts),
+                outcome: ProbeOutcome::Healthy(probe_data),
             }
         };
         let log = |exit| ProbeData::KubeletLog(KubeletLog { last_container_exit: exit, ..KubeletLog::default() });

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::observation::{NodeName, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, UnknownCause};
-use crate::state::etcd_access_failures::is_etcd_readyz_check;
+use crate::observation::{NodeName, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, UnknownStateCause};
+use crate::state::apiserver_etcd_access_failures::is_etcd_readyz_check;
 use crate::time::MonotonicTime;
 
 /// A starting API server is not ready for some seconds. One that still fails a check after this time is stuck.
@@ -39,7 +39,7 @@ impl ApiserverFailure {
     }
 
     /// Returns the checks on which it was stuck until its last response, unless etcd was among them.
-    pub(crate) fn stuck_non_etcd_checks(&self) -> Option<String> {
+    pub(crate) fn stuck_non_etcd_readyz_checks(&self) -> Option<String> {
         let (first_at, last_at) = self.failing_span;
         if last_at.duration_since(first_at) < STUCK_AFTER || self.failed_etcd_check() || self.failing_checks.is_empty()
         {
@@ -75,7 +75,7 @@ impl ApiserverFailures {
                 failure.failing_span = (if is_ongoing { failure.failing_span.0 } else { at }, at);
                 failure.failing_checks.clone_from(&status.failing_checks);
             }
-            ProbeOutcome::Unknown(UnknownCause::NoCredential | UnknownCause::Unauthorized(_)) => {
+            ProbeOutcome::Unknown(UnknownStateCause::NoCredential | UnknownStateCause::Unauthorized(_)) => {
                 failure.last_ready_at = Some(at)
             }
             ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused) => failure.port_closed_at = Some(at),

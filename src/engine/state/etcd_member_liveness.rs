@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::observation::{
-    NodeName, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, TimeoutStage,
+    NodeName, Observation, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage,
 };
 use crate::time::MonotonicTime;
 
@@ -25,7 +25,7 @@ pub(crate) struct MemberLiveness {
     /// Since when reads through the member have succeeded without interruption.
     pub(crate) serving_since: Option<MonotonicTime>,
     /// A read through the member has succeeded at this address.
-    pub(crate) has_served_read: bool,
+    pub(crate) has_ever_served_read: bool,
 }
 
 impl MemberLivenessTracker {
@@ -48,7 +48,7 @@ impl MemberLivenessTracker {
             (ProbeKind::EtcdStatus, ProbeOutcome::Unhealthy(failure)) => {
                 // No response, but the preceding handshake completed.
                 let handshake_ok = *failure == ProbeFailure::Timeout(TimeoutStage::Response)
-                    && observation.path == ProbePath::NodeAddress;
+                    && observation.path == ProbeAccessRoute::NodeAddress;
                 state.has_current_process_responded = handshake_ok
                     || state.has_current_process_responded
                         && failure.proves_machine_up()
@@ -66,7 +66,7 @@ impl MemberLivenessTracker {
             }
             (ProbeKind::EtcdReadLinearizable, outcome) => {
                 state.serving_since = since(matches!(outcome, ProbeOutcome::Healthy(_)), state.serving_since);
-                state.has_served_read |= state.serving_since.is_some();
+                state.has_ever_served_read |= state.serving_since.is_some();
             }
             (_, ProbeOutcome::Healthy(ProbeData::NodeServices(services))) => {
                 state.has_current_process_responded &= services.etcd().is_none_or(|etcd| etcd.is_running());

@@ -22,7 +22,7 @@ pub struct EtcdMemberReport {
     /// It reported corrupt data.
     pub is_corrupt: bool,
     /// When it first reported these values.
-    pub first_reported_at: MonotonicTime,
+    pub values_unchanged_since: MonotonicTime,
 }
 
 /// A raft index never falls, but a member that crashes may forget which of its last entries were committed.
@@ -55,7 +55,7 @@ impl EtcdMembership {
                     raft_index: status.raft_index,
                     is_learner: status.is_learner,
                     is_corrupt: status.corrupt_members().next().is_some(),
-                    first_reported_at: observation.finished_at,
+                    values_unchanged_since: observation.finished_at,
                 };
                 self.detect_rollback(node, report);
                 match self.reports.get_mut(node) {
@@ -83,7 +83,7 @@ impl EtcdMembership {
         if let Some(old) = self.reports.get(node)
             && (is_other_cluster(old) || report.raft_index + MAX_INDEX_REGRESSION < old.raft_index)
         {
-            self.rollbacks.insert(node.clone(), (*old, report.first_reported_at));
+            self.rollbacks.insert(node.clone(), (*old, report.values_unchanged_since));
         }
         // A member that was replaced catches up with the others.
         if self

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::observation::{
-    KubeletLog, NodeName, Observation, PodStartFailure, PodStartProblem, ProbeData, ProbeOutcome, ProbeTarget,
+    KubeletLog, NodeName, Observation, PodStartFailure, PodStartFailureKind, ProbeData, ProbeOutcome, ProbeTarget,
     is_apiserver_running,
 };
 use crate::time::MonotonicTime;
@@ -20,19 +20,20 @@ pub struct PodStartFailures(BTreeMap<NodeName, (PodStartFailure, MonotonicTime)>
 impl PodStartFailures {
     /// Updates the failures from one observation.
     pub fn record(&mut self, observation: &Observation) {
-        let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(facts)) = (&observation.target, &observation.outcome)
+        let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(probe_data)) =
+            (&observation.target, &observation.outcome)
         else {
             return;
         };
-        match facts {
+        match probe_data {
             ProbeData::KubeletLog(KubeletLog { pod_start_failure: Some(failure), .. }) => {
                 self.0.insert(node.clone(), (failure.clone(), observation.sent_at));
             }
             // The kubelet waits to start an existing container, so it has made progress.
-            ProbeData::KubeletLog(KubeletLog { back_off: Some(_), .. }) => drop(self.0.remove(node)),
+            ProbeData::KubeletLog(KubeletLog { apiserver_back_off: Some(_), .. }) => drop(self.0.remove(node)),
             // The runtime also logs the end of a pull.
             ProbeData::KubeletLog(_)
-                if self.0.get(node).is_some_and(|(previous, _)| previous.kind == PodStartProblem::PullingImage) =>
+                if self.0.get(node).is_some_and(|(previous, _)| previous.kind == PodStartFailureKind::PullingImage) =>
             {
                 self.0.remove(node);
             }
@@ -53,40 +54,50 @@ impl PodStartFailures {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::{APISERVER_POD_NAME, CrashLoopBackOff, PodContainer, ProbeKind, ProbePath};
+    use crate::observation::{APISERVER_POD_NAME, CrashLoopBackOff, PodContainer, ProbeAccessRoute, ProbeKind};
 
-    fn observation(at_s: u64, facts: ProbeData) -> Observation {
+    fn observation(at_s: u64, probe_data: ProbeData) -> Observation {
         let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
         let at = MonotonicTime(at_s * 1_000);
         let kind = ProbeKind::KubeletLog;
         Observation {
             target,
-            path: ProbePath::TalosApi,
+            path: ProbeAccessRoute::TalosApi,
             kind,
             sent_at: at,
             finished_at: at,
-            outcome: ProbeOutcome::Healthy(facts),
+            outcome: ProbeOutcome::Healthy(probe_data),
         }
     }
 
     fn log(failure: Option<u64>, back_off: bool) -> ProbeData {
         let age = Duration::from_secs(failure.unwrap_or_default());
-        let failure =
-            failure.map(|_| PodStartFailure { kind: PodStartProblem::ImageUnavailable, message: String::new(), age });
+        let failure = failure.map(|_| PodStartFailure {
+            kind: PodStartFailureKind::ImageUnavailable,
+            message: String::new(),
+            age,
+        });
         let length = Duration::from_secs(10);
         let back_off = back_off.then_some(CrashLoopBackOff {
             wait_duration: length,
             first_log_line_age: age,
             last_log_line_age: age,
         });
-        ProbeData::KubeletLog(KubeletLog { pod_start_failure: failure, back_off, last_container_exit: None })
+        ProbeData::KubeletLog(KubeletLog {
+            pod_start_failure: failure,
+            apiserver_back_off: back_off,
+            last_container_exit: None,
+        })
     }
 
     #[test]
     fn failure_is_kept_until_progress_pod_start_or_expiry() {
-        let failure_age = |facts: Vec<ProbeData>, at_s: u64| {
+        let failure_age = |probe_data: Vec<ProbeData>, at_s: u64| {
             let mut failures = PodStartFailures::default();
-            facts.into_iter().zip(10..).for_each(|(facts, at_s)| failures.record(&observation(at_s, facts)));
+            probe_data
+                .into_iter()
+                .zip(10..)
+                .for_each(|(probe_data, at_s)| failures.record(&observation(at_s, probe_data)));
             failures.recent_failure(&"cp1".to_owned(), MonotonicTime(at_s * 1_000)).map(|(_, age)| age.as_secs())
         };
         let containers = |running| {

@@ -3,8 +3,10 @@
 
 use std::time::Duration;
 
-use crate::observation::{Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, UnknownCause};
-use crate::reason::{UnknownReason, reason};
+use crate::observation::{
+    Observation, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, UnknownStateCause,
+};
+use crate::reason::{UnknownVerdictReason, reason};
 use crate::time::MonotonicTime;
 
 /// The state of one kind of probe of one target.
@@ -30,11 +32,11 @@ impl<'a> ProbeLookup<'a> {
     }
 
     /// Whether the target responded: with facts, or by rejecting defib's credential, which proves that it is running.
-    pub fn is_process_alive(self) -> bool {
+    pub fn has_target_process_responded(self) -> bool {
         matches!(
             self,
             ProbeLookup::Fresh(Observation {
-                outcome: ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownCause::Unauthorized(_)),
+                outcome: ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(_)),
                 ..
             })
         )
@@ -44,7 +46,7 @@ impl<'a> ProbeLookup<'a> {
     pub fn is_port_open_without_credential(self) -> bool {
         matches!(
             self,
-            ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Unknown(UnknownCause::NoCredential), .. })
+            ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Unknown(UnknownStateCause::NoCredential), .. })
         )
     }
 
@@ -77,31 +79,33 @@ impl<'a> ProbeLookup<'a> {
     /// Whether the probe was proxied through the machine's Talos API. Talos waits for the proxied server, so a timeout
     /// does not mean that Talos itself hangs.
     pub fn is_via_talos(self) -> bool {
-        matches!(self, ProbeLookup::Fresh(Observation { path: ProbePath::TalosApi, .. }))
+        matches!(self, ProbeLookup::Fresh(Observation { path: ProbeAccessRoute::TalosApi, .. }))
     }
 
     /// Returns why nothing is known about the target, or `None` if it responded or failed.
-    pub fn unknown_reason(self, probe: ProbeKind) -> Option<UnknownReason> {
+    pub fn unknown_reason(self, probe: ProbeKind) -> Option<UnknownVerdictReason> {
         match self {
-            ProbeLookup::NotConfigured => Some(UnknownReason::NotConfigured(probe)),
-            _ if self.is_port_open_without_credential() => Some(UnknownReason::NotConfigured(probe)),
-            ProbeLookup::NoResultYet => Some(UnknownReason::NotObserved(probe)),
-            ProbeLookup::Stale(age) => Some(UnknownReason::Stale { probe, age }),
+            ProbeLookup::NotConfigured => Some(UnknownVerdictReason::NotConfigured(probe)),
+            _ if self.is_port_open_without_credential() => Some(UnknownVerdictReason::NotConfigured(probe)),
+            ProbeLookup::NoResultYet => Some(UnknownVerdictReason::NoResultYet(probe)),
+            ProbeLookup::Stale(age) => Some(UnknownVerdictReason::Stale { probe, age }),
             ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Unknown(cause), .. }) => {
-                Some(UnknownReason::DefibSideFailure { probe, cause: cause.clone() })
+                Some(UnknownVerdictReason::DefibSideFailure { probe, cause: cause.clone() })
             }
             ProbeLookup::Fresh(_) => None,
         }
     }
 
     /// Returns why this probe has no facts: nothing is known, or the target failed.
-    pub fn missing_data_reason(self, probe: ProbeKind) -> UnknownReason {
+    pub fn missing_data_reason(self, probe: ProbeKind) -> UnknownVerdictReason {
         if let Some(reason) = self.unknown_reason(probe) {
             return reason;
         }
         match self.failure() {
-            Some(failure) => UnknownReason::TargetFailed { probe, failure: failure.clone() },
-            None => UnknownReason::MissingData(probe, reason!("a probe returned an unexpected type of response")),
+            Some(failure) => UnknownVerdictReason::TargetFailed { probe, failure: failure.clone() },
+            None => {
+                UnknownVerdictReason::MissingData(probe, reason!("a probe returned an unexpected type of response"))
+            }
         }
     }
 }

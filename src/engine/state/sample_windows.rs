@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use crate::observation::{
     APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, CpuTimes, EtcdMetrics, EtcdStatus, HistogramSample,
-    MachineMetrics, NodeName, Observation, PodContainer, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath,
-    ProbeTarget, SCHEDULER_POD_NAME, VipStatus, VirtualMachine, VmState,
+    MachineMetrics, NodeName, Observation, PodContainer, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind,
+    ProbeOutcome, ProbeTarget, SCHEDULER_POD_NAME, VipStatus, VirtualMachine, VmState,
 };
 use crate::state::quantile::histogram_quantile;
 use crate::time::MonotonicTime;
@@ -49,12 +49,12 @@ pub struct SampleWindows {
     clock_jumps: BTreeMap<NodeName, MonotonicTime>,
     pod_starts: BTreeMap<NodeName, [PodStarts; TRACKED_PODS.len()]>,
     vip_certificates: VecDeque<(MonotonicTime, String)>,
-    certificates: BTreeMap<NodeName, String>,
-    ready_since: BTreeMap<NodeName, MonotonicTime>,
+    apiserver_certificate_fingerprints: BTreeMap<NodeName, String>,
+    apiserver_ready_since: BTreeMap<NodeName, MonotonicTime>,
     /// Whether each API server was ready at its last probe, and when that last changed.
     readiness: BTreeMap<NodeName, (bool, Option<MonotonicTime>)>,
     /// When the VIP last led to a closed port, or to an API server that was not ready.
-    pub(crate) vip_misrouted_at: Option<MonotonicTime>,
+    pub(crate) vip_hit_unready_apiserver_at: Option<MonotonicTime>,
     /// When the probe of the VIP last failed.
     pub(crate) vip_failed_at: Option<MonotonicTime>,
     /// When the hypervisor last reported CPU usage for a running VM.
@@ -88,7 +88,7 @@ impl<T: Clone> ProcessSamples<T> {
     }
 
     /// Returns the oldest sample no more than `within` before the newest, the newest, and the time between them.
-    fn endpoints(&self, within: Duration) -> Option<(&T, &T, Duration)> {
+    fn oldest_and_newest_within(&self, within: Duration) -> Option<(&T, &T, Duration)> {
         let (to, last) = self.0.back()?;
         let (from, first) = self.0.iter().find(|(at, _)| to.duration_since(*at) <= within)?;
         if from < to { Some((first, last, to.duration_since(*from))) } else { None }
@@ -195,8 +195,8 @@ impl SampleWindows {
     /// Records one observation. The caller must pass observations in order.
     pub fn observe(&mut self, observation: &Observation) {
         let at = observation.finished_at;
-        let is_balanced = matches!(observation.path, ProbePath::LoadBalancer(_));
-        self.observe_endpoint(observation, is_balanced);
+        let is_via_load_balancer = matches!(observation.path, ProbeAccessRoute::LoadBalancer(_));
+        self.observe_vip_probe(observation, is_via_load_balancer);
         self.observe_readiness(observation);
         let ProbeOutcome::Healthy(facts) = &observation.outcome else {
             self.observe_failure(observation);
@@ -221,17 +221,19 @@ impl SampleWindows {
                 self.elections.observe(at, status)
             }
             (ProbeTarget::Node(_, node), ProbeData::Apiserver(apiserver)) => {
-                let known = self.certificates.get(node);
+                let known = self.apiserver_certificate_fingerprints.get(node);
                 if !apiserver.certificate_sha256.is_empty() && known != Some(&apiserver.certificate_sha256) {
-                    self.certificates.insert(node.clone(), apiserver.certificate_sha256.clone());
+                    self.apiserver_certificate_fingerprints.insert(node.clone(), apiserver.certificate_sha256.clone());
                 }
                 if !apiserver.is_ready {
-                    self.ready_since.remove(node);
-                } else if !self.ready_since.contains_key(node) {
-                    self.ready_since.insert(node.clone(), at);
+                    self.apiserver_ready_since.remove(node);
+                } else if !self.apiserver_ready_since.contains_key(node) {
+                    self.apiserver_ready_since.insert(node.clone(), at);
                 }
             }
-            (ProbeTarget::Vip(_), ProbeData::Vip(vip)) if !is_balanced && !vip.certificate_sha256.is_empty() => {
+            (ProbeTarget::Vip(_), ProbeData::Vip(vip))
+                if !is_via_load_balancer && !vip.certificate_sha256.is_empty() =>
+            {
                 let same =
                     self.vip_certificates.back().is_some_and(|(_, fingerprint)| *fingerprint == vip.certificate_sha256);
                 if !same {
@@ -262,21 +264,21 @@ impl SampleWindows {
         }
     }
 
-    fn observe_endpoint(&mut self, observation: &Observation, is_balanced: bool) {
+    fn observe_vip_probe(&mut self, observation: &Observation, is_via_load_balancer: bool) {
         let at = observation.finished_at;
-        if is_balanced {
+        if is_via_load_balancer {
             // The certificate shows which backend answered, not which node holds the address.
             self.vip_certificates.clear();
         }
         let ProbeTarget::Vip(_) = &observation.target else { return };
         match &observation.outcome {
             ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused) => {
-                self.vip_misrouted_at = Some(at);
+                self.vip_hit_unready_apiserver_at = Some(at);
                 self.vip_failed_at = Some(at);
             }
             ProbeOutcome::Unhealthy(_) => self.vip_failed_at = Some(at),
             ProbeOutcome::Healthy(ProbeData::Vip(VipStatus { is_ready: false, .. })) => {
-                self.vip_misrouted_at = Some(at)
+                self.vip_hit_unready_apiserver_at = Some(at)
             }
             _ => {}
         }
@@ -326,13 +328,13 @@ impl SampleWindows {
 
     fn observe_failure(&mut self, observation: &Observation) {
         if let (ProbeTarget::Node(_, node), ProbeKind::Apiserver) = (&observation.target, observation.kind) {
-            self.ready_since.remove(node);
+            self.apiserver_ready_since.remove(node);
         }
     }
 
     /// The metrics of a node's member over its window; `None` before its second scrape.
     pub fn etcd_metrics_window(&self, node: &NodeName) -> Option<EtcdMetricsWindow<'_>> {
-        let (earlier, later, length) = self.etcd.get(node)?.endpoints(SAMPLE_WINDOW)?;
+        let (earlier, later, length) = self.etcd.get(node)?.oldest_and_newest_within(SAMPLE_WINDOW)?;
         Some(EtcdMetricsWindow { earlier, later, duration: length })
     }
 
@@ -347,13 +349,13 @@ impl SampleWindows {
 
     /// Returns a machine's recent CPU steal time in percent. `None` before the second sample, or if no time passed.
     pub fn cpu_steal_percent(&self, node: &NodeName) -> Option<f64> {
-        let (earlier, later, _) = self.machines.get(node)?.endpoints(CPU_STEAL_WINDOW)?;
+        let (earlier, later, _) = self.machines.get(node)?.oldest_and_newest_within(CPU_STEAL_WINDOW)?;
         cpu_percent(earlier, later, |cpu| cpu.steal_s)
     }
 
     /// Returns a machine's recent I/O wait time in percent.
     pub(crate) fn iowait_percent(&self, node: &NodeName) -> Option<f64> {
-        let (earlier, later, _) = self.machines.get(node)?.endpoints(CPU_STEAL_WINDOW)?;
+        let (earlier, later, _) = self.machines.get(node)?.oldest_and_newest_within(CPU_STEAL_WINDOW)?;
         cpu_percent(earlier, later, |cpu| cpu.iowait_s)
     }
 
@@ -364,7 +366,7 @@ impl SampleWindows {
         let steal = |earlier, later| cpu_percent(earlier, later, |cpu| cpu.steal_s);
         let pairs = samples.0.iter().zip(samples.0.iter().skip(1));
         let highest_rate = pairs.filter_map(|((_, previous), (_, next))| steal(previous, next)).reduce(f64::max)?;
-        let (earlier, later, length) = samples.endpoints(SAMPLE_WINDOW)?;
+        let (earlier, later, length) = samples.oldest_and_newest_within(SAMPLE_WINDOW)?;
         if highest_rate <= 0.0 {
             return None;
         }
@@ -415,7 +417,9 @@ impl SampleWindows {
     /// their certificates are known.
     pub fn is_vip_certificate_unrecognised(&self, nodes: &[NodeName]) -> bool {
         let Some((_, presented)) = self.vip_certificates.back() else { return false };
-        nodes.iter().all(|node| self.certificates.get(node).is_some_and(|known| known != presented))
+        nodes
+            .iter()
+            .all(|node| self.apiserver_certificate_fingerprints.get(node).is_some_and(|known| known != presented))
     }
 
     /// The nodes that held the VIP since `from`, one entry for each change, as far as the certificates show it. The
@@ -443,15 +447,18 @@ impl SampleWindows {
     }
 
     fn certificate_owner(&self, presented: &str) -> Option<&NodeName> {
-        let mut owners =
-            self.certificates.iter().filter(|(_, certificate)| *certificate == presented).map(|(node, _)| node);
+        let mut owners = self
+            .apiserver_certificate_fingerprints
+            .iter()
+            .filter(|(_, certificate)| *certificate == presented)
+            .map(|(node, _)| node);
         let first = owners.next()?;
         if owners.next().is_none() { Some(first) } else { None }
     }
 
     /// Since when a node's API server has been ready without interruption, as far as defib saw it.
     pub fn apiserver_ready_since(&self, node: &NodeName) -> Option<MonotonicTime> {
-        self.ready_since.get(node).copied()
+        self.apiserver_ready_since.get(node).copied()
     }
 }
 
@@ -502,7 +509,7 @@ fn push_bounded<T>(events: &mut VecDeque<T>, event: T) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::{CpuTimes, ProbeKind, ProbePath};
+    use crate::observation::{CpuTimes, ProbeAccessRoute, ProbeKind};
 
     fn feed(windows: &mut SampleWindows, at_s: u64, kind: ProbeKind, facts: ProbeData) {
         let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
@@ -510,7 +517,7 @@ mod tests {
         let at = MonotonicTime(at_s * 1_000);
         windows.observe(&Observation {
             target,
-            path: ProbePath::NodeAddress,
+            path: ProbeAccessRoute::NodeAddress,
             kind,
             sent_at: sent,
             finished_at: at,

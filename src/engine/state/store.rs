@@ -16,9 +16,9 @@ use crate::observation::{
     APISERVER_POD_NAME, BootStage, ClusterApiState, MachineReplacement, NodeName, Observation, PodContainer, ProbeData,
     ProbeKind, ProbeOutcome, ProbeTarget, ServiceState, VmState, VmStopInitiator,
 };
+use crate::state::apiserver_etcd_access_failures::EtcdAccessFailures;
 use crate::state::apiserver_exits::ApiserverExits;
 use crate::state::apiserver_failures::ApiserverFailures;
-use crate::state::etcd_access_failures::EtcdAccessFailures;
 use crate::state::etcd_member_liveness::MemberLivenessTracker;
 use crate::state::etcd_membership::EtcdMembership;
 use crate::state::pod_start_failures::PodStartFailures;
@@ -27,14 +27,14 @@ use crate::time::{ClockReading, MonotonicTime};
 
 /// The last Cluster API response stays valid for this long, because its objects may be stored in the cluster that is
 /// down.
-pub(crate) const CLUSTER_API_TTL: Duration = Duration::from_secs(3_600);
+pub(crate) const CLUSTER_API_STATE_TTL: Duration = Duration::from_secs(3_600);
 
 /// The newest observations of one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ObservationStore {
     /// By node, so that frequent look-ups need no [`ProbeTarget`].
     pub(crate) latest_by_node: BTreeMap<NodeName, BTreeMap<ProbeKind, Observation>>,
-    other_targets: BTreeMap<ProbeTarget, BTreeMap<ProbeKind, Observation>>,
+    latest_by_non_node_target: BTreeMap<ProbeTarget, BTreeMap<ProbeKind, Observation>>,
     pub(crate) apiserver_pods: BTreeMap<NodeName, ApiserverPodState>,
     /// The last known Cluster API state of each node, and when it was reported.
     cluster_api: BTreeMap<NodeName, (ClusterApiState, MonotonicTime)>,
@@ -48,7 +48,7 @@ pub struct ObservationStore {
     /// How the memory of each machine has changed.
     pub(crate) memory_histories: memory_history::MemoryHistories,
     /// Evidence that etcd members are alive.
-    pub(crate) member_liveness: MemberLivenessTracker,
+    pub(crate) etcd_member_liveness: MemberLivenessTracker,
     pub(crate) apiserver_failures: ApiserverFailures,
     /// When each machine was last seen shutting down on purpose: according to its stage, or because an operator stopped
     /// its VM.
@@ -59,7 +59,7 @@ pub struct ObservationStore {
     /// Each node's last readable kernel log from before a failed read.
     pub(crate) last_readable_kernel_logs: BTreeMap<NodeName, Observation>,
     /// The foreign machine that last responded at a node's address, and when.
-    pub(crate) foreign_machines: BTreeMap<NodeName, (String, MonotonicTime)>,
+    pub(crate) last_wrong_host_by_node: BTreeMap<NodeName, (String, MonotonicTime)>,
     /// Values that need more than one observation.
     pub sample_windows: SampleWindows,
     pub etcd_membership: EtcdMembership,
@@ -115,14 +115,14 @@ impl ObservationStore {
             if !unchanged && let ProbeData::NodeContainers(containers) = facts {
                 self.track_pod(node, containers, observation.finished_at);
             }
-            self.retain_facts(node, facts, observation.finished_at);
+            self.retain_last_known_state(node, facts, observation.finished_at);
         }
         self.change_tracker.observe(
             &observation,
             self.local_clock_jump_detector.last.unwrap_or_default(),
             &self.vm_ids,
         );
-        self.member_liveness.record(&observation);
+        self.etcd_member_liveness.record(&observation);
         self.apiserver_failures.record(&observation);
         self.host_history.observe(&observation);
         self.memory_histories.observe(&observation);
@@ -154,9 +154,9 @@ impl ObservationStore {
                 Some(kinds) => kinds,
                 None => self.latest_by_node.entry(node.clone()).or_default(),
             },
-            target => match self.other_targets.get_mut(target) {
+            target => match self.latest_by_non_node_target.get_mut(target) {
                 Some(kinds) => kinds,
-                None => self.other_targets.entry(target.clone()).or_default(),
+                None => self.latest_by_non_node_target.entry(target.clone()).or_default(),
             },
         };
         let log_unreadable =
@@ -173,7 +173,7 @@ impl ObservationStore {
 
     /// Drops the observations of these kinds, which defib no longer probes.
     pub fn forget_probe_kinds(&mut self, kinds: &BTreeSet<ProbeKind>) {
-        for known in self.latest_by_node.values_mut().chain(self.other_targets.values_mut()) {
+        for known in self.latest_by_node.values_mut().chain(self.latest_by_non_node_target.values_mut()) {
             known.retain(|kind, _| !kinds.contains(kind));
         }
         if kinds.contains(&ProbeKind::ClusterApi) {
@@ -189,11 +189,11 @@ impl ObservationStore {
     ) -> Option<(&ClusterApiState, Duration)> {
         let (state, reported_at) = self.cluster_api.get(node)?;
         let age = now.duration_since(*reported_at);
-        if age < CLUSTER_API_TTL { Some((state, age)) } else { None }
+        if age < CLUSTER_API_STATE_TTL { Some((state, age)) } else { None }
     }
 
     /// Stores the facts that remain relevant after the node stops reporting them.
-    fn retain_facts(&mut self, node: &NodeName, facts: &ProbeData, at: MonotonicTime) {
+    fn retain_last_known_state(&mut self, node: &NodeName, facts: &ProbeData, at: MonotonicTime) {
         match facts {
             ProbeData::BootStage(stage) => {
                 if self.last_boot_stages.get(node) != Some(stage) {
@@ -232,7 +232,7 @@ impl ObservationStore {
                     .insert(node.clone(), (ClusterApiState { replacement_reason: replacement, ..state.clone() }, at));
             }
             ProbeData::MachineIdentity(identity) if !identity.matches_node(node) => {
-                self.foreign_machines.insert(node.clone(), (identity.host_name.clone(), at));
+                self.last_wrong_host_by_node.insert(node.clone(), (identity.host_name.clone(), at));
             }
             _ => {}
         }
@@ -273,12 +273,12 @@ impl ObservationStore {
     pub fn latest_observation(&self, target: &ProbeTarget, kind: ProbeKind) -> Option<&Observation> {
         match target {
             ProbeTarget::Node(_, node) => self.latest_by_node.get(node)?.get(&kind),
-            other_target => self.other_targets.get(other_target)?.get(&kind),
+            other_target => self.latest_by_non_node_target.get(other_target)?.get(&kind),
         }
     }
 
     /// Iterates over the latest observations, in order.
     pub fn iter(&self) -> impl Iterator<Item = &Observation> {
-        self.latest_by_node.values().chain(self.other_targets.values()).flat_map(BTreeMap::values)
+        self.latest_by_node.values().chain(self.latest_by_non_node_target.values()).flat_map(BTreeMap::values)
     }
 }

@@ -15,13 +15,13 @@ use crate::finding::threshold::Threshold;
 use crate::interface::settings::ClusterSettings;
 use crate::observation::{
     ApiserverStatus, BootStage, ClusterApiState, ClusterId, ContainerExit, CredentialInfo, DiskError, EtcdMember,
-    EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, FromProbeData, KernelLog, KernelStall, KubeletLog,
+    EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, FromProbeData, KernelLog, KernelLogFault, KubeletLog,
     MachineMetrics, NodeName, Observation, OomKill, PodContainer, PodStartFailure, ProbeData, ProbeKind, ProbeOutcome,
     ProbeTarget, SnapshotStatus, VirtualMachine, VmState, WorkerPool, is_apiserver_running,
 };
-use crate::reason::{UnknownReason, reason};
-use crate::safety::ledger::{ActionLedger, WindowUsage};
-use crate::safety::limit::DisruptionLimits;
+use crate::reason::{UnknownVerdictReason, reason};
+use crate::safety::action_ledger::{ActionLedger, RateLimitWindowUsage};
+use crate::safety::rate_limit::DisruptionLimits;
 pub use crate::state::probe_lookup::ProbeLookup;
 use crate::state::sample_windows::EtcdMetricsWindow;
 use crate::state::store::{ApiserverPodState, ObservationStore};
@@ -43,9 +43,9 @@ const VM_IDLE_AFTER: Duration = Duration::from_secs(60);
 
 /// What defib knows of its own network and of all other clusters.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct FleetContext {
+pub struct CrossClusterContext {
     /// The number of configured network check addresses.
-    pub network_check_count: usize,
+    pub network_check_address_count: usize,
     /// How many of those addresses failed, according to fresh observations.
     pub failed_network_check_count: usize,
     /// A network check address or a target in another cluster responded, according to a fresh observation.
@@ -53,11 +53,11 @@ pub struct FleetContext {
     /// The recent delay of defib's own timers.
     pub timer_lag: Duration,
     /// A disruptive run is in progress in another cluster.
-    pub is_other_cluster_disrupted: bool,
+    pub has_disruptive_run_elsewhere: bool,
     /// How often machines may be rebooted.
     pub disruption_limits: DisruptionLimits,
     /// How much of the limit on disruptive runs all clusters have used, this one included.
-    pub disruption_usage: WindowUsage,
+    pub disruption_limit_usage: RateLimitWindowUsage,
 }
 
 /// One cluster at one time, for rules and checks to read.
@@ -66,22 +66,22 @@ pub struct ClusterView<'a> {
     pub cluster: &'a ClusterId,
     pub settings: &'a ClusterSettings,
     /// The cluster's observations.
-    pub store: &'a ObservationStore,
+    pub observations: &'a ObservationStore,
     /// The actions that defib has taken in the cluster.
-    pub ledger: &'a ActionLedger,
+    pub action_ledger: &'a ActionLedger,
     /// Observations from outside the cluster.
-    pub fleet: FleetContext,
+    pub fleet: CrossClusterContext,
     /// The time of the evaluation.
     pub now: MonotonicTime,
     /// The same time by the wall clock, for everything that expires on a date.
     pub wall_clock_now: UnixMs,
     /// A one-shot check: all probes are sent at once and evaluated after the last response, so nothing is stale.
-    pub is_one_shot: bool,
+    pub is_one_shot_check: bool,
     /// Whether observations become stale. `false` only in tests that disable the guard *fresh*.
     pub enforce_freshness: bool,
     /// Received log lines that substitute for one node's kernel log; `None` except within
     /// [`ClusterView::with_unverified_kernel_log`].
-    pub unverified_kernel_log: Option<&'a Observation>,
+    pub unauthenticated_kernel_log: Option<&'a Observation>,
 }
 
 impl<'a> ClusterView<'a> {
@@ -94,18 +94,18 @@ impl<'a> ClusterView<'a> {
         &self.settings.nodes
     }
 
-    pub fn node_target(&self, node: &NodeName) -> ProbeTarget {
+    pub fn node_probe_target(&self, node: &NodeName) -> ProbeTarget {
         ProbeTarget::Node(self.cluster.clone(), node.clone())
     }
 
     /// Looks up the latest result of one probe kind for a target.
     pub fn lookup_probe(&self, target: &ProbeTarget, kind: ProbeKind) -> ProbeLookup<'a> {
-        self.check_freshness(self.store.latest_observation(target, kind), kind)
+        self.check_freshness(self.observations.latest_observation(target, kind), kind)
     }
 
     /// Looks up the latest result of one probe kind for a node.
     pub fn lookup_node_probe(&self, node: &NodeName, kind: ProbeKind) -> ProbeLookup<'a> {
-        let latest = self.store.latest_by_node.get(node).and_then(|kinds| kinds.get(&kind));
+        let latest = self.observations.latest_by_node.get(node).and_then(|kinds| kinds.get(&kind));
         self.check_freshness(self.unverified_kernel_log_for(node, kind).or(latest), kind)
     }
 
@@ -113,7 +113,7 @@ impl<'a> ClusterView<'a> {
     ///
     /// # Errors
     /// Fails if no source is configured, nothing was observed, the result is stale, or the probe failed.
-    pub fn node_probe_data<T: FromProbeData>(&self, node: &NodeName) -> Result<&'a T, UnknownReason> {
+    pub fn node_probe_data<T: FromProbeData>(&self, node: &NodeName) -> Result<&'a T, UnknownVerdictReason> {
         let lookup = self.lookup_node_probe(node, T::KIND);
         lookup.probe_data().and_then(T::from_data).ok_or_else(|| lookup.missing_data_reason(T::KIND))
     }
@@ -125,7 +125,7 @@ impl<'a> ClusterView<'a> {
             None => ProbeLookup::NoResultYet,
             Some(observation) => {
                 let age = self.now.duration_since(observation.finished_at);
-                if age > kind.max_age() && !self.is_one_shot && self.enforce_freshness {
+                if age > kind.max_age() && !self.is_one_shot_check && self.enforce_freshness {
                     ProbeLookup::Stale(age)
                 } else {
                     ProbeLookup::Fresh(observation)
@@ -140,7 +140,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The value of a threshold as a whole number.
-    pub fn threshold_count(&self, threshold: &Threshold) -> u64 {
+    pub fn threshold_as_integer(&self, threshold: &Threshold) -> u64 {
         self.settings.threshold_overrides.value_as_count(threshold)
     }
 
@@ -151,7 +151,7 @@ impl<'a> ClusterView<'a> {
 
     /// Whether a linearizable read through this node's member succeeded: there is quorum, and this member is part of
     /// it.
-    pub fn is_etcd_serving(&self, node: &NodeName) -> bool {
+    pub fn etcd_serves_linearizable_reads(&self, node: &NodeName) -> bool {
         self.lookup_node_probe(node, ProbeKind::EtcdReadLinearizable).probe_data().is_some()
     }
 
@@ -183,7 +183,7 @@ impl<'a> ClusterView<'a> {
     /// The node of an etcd member, or the member's ID if its node is unknown.
     fn member_name(&self, id: Option<u64>) -> String {
         let Some(id) = id else { return "an unknown member".to_owned() };
-        let node = self.nodes().iter().find(|node| self.store.etcd_membership.member_id(node) == Some(id));
+        let node = self.nodes().iter().find(|node| self.observations.etcd_membership.member_id(node) == Some(id));
         node.cloned().unwrap_or_else(|| format!("member {id:x}"))
     }
 
@@ -191,16 +191,19 @@ impl<'a> ClusterView<'a> {
     ///
     /// # Errors
     /// Fails with the reason why the metrics are unknown.
-    pub fn etcd_metrics_window(&self, node: &NodeName) -> Result<EtcdMetricsWindow<'a>, UnknownReason> {
+    pub fn etcd_metrics_window(&self, node: &NodeName) -> Result<EtcdMetricsWindow<'a>, UnknownVerdictReason> {
         self.node_probe_data::<EtcdMetrics>(node)?;
-        self.store.sample_windows.etcd_metrics_window(node).ok_or(UnknownReason::SingleSample(ProbeKind::EtcdMetrics))
+        self.observations
+            .sample_windows
+            .etcd_metrics_window(node)
+            .ok_or(UnknownVerdictReason::SingleSample(ProbeKind::EtcdMetrics))
     }
 
     /// Returns the etcd leader if it received nothing from `node`'s member during the sample window. Send failures do
     /// not reveal this: as long as the kernel of a hung member accepts data, etcd 3.6 waits for a response forever
     /// (measured with a stopped member).
-    pub fn leader_without_traffic_from(&self, node: &NodeName) -> Option<&'a NodeName> {
-        let member = self.store.etcd_membership.member_id(node)?;
+    pub fn leader_receiving_nothing_from(&self, node: &NodeName) -> Option<&'a NodeName> {
+        let member = self.observations.etcd_membership.member_id(node)?;
         // A replaced member has another ID, and its messages are counted under that ID.
         let lists_member = |peer: &NodeName| {
             self.node_probe_data::<EtcdMembers>(peer)
@@ -210,9 +213,9 @@ impl<'a> ClusterView<'a> {
             let received = self.etcd_metrics_window(peer).ok()?.bytes_received_as_leader(member)?;
             Some(received <= 0.0 && lists_member(peer))
         };
-        self.nodes()
-            .iter()
-            .find(|peer| *peer != node && self.is_etcd_serving(peer) && received_nothing(peer) == Some(true))
+        self.nodes().iter().find(|peer| {
+            *peer != node && self.etcd_serves_linearizable_reads(peer) && received_nothing(peer) == Some(true)
+        })
     }
 
     /// Returns a node's kernel log if it is fresh, and the time since it was requested.
@@ -229,7 +232,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Returns the stalls in a node's kernel log with their ages.
-    pub fn kernel_stalls(&self, node: &NodeName) -> Option<Vec<(&'a KernelStall, Duration)>> {
+    pub fn kernel_log_faults(&self, node: &NodeName) -> Option<Vec<(&'a KernelLogFault, Duration)>> {
         let (log, elapsed) = self.fresh_kernel_log(node)?;
         Some(log.stalls.iter().map(|stall| (stall, stall.age + elapsed)).collect())
     }
@@ -237,10 +240,10 @@ impl<'a> ClusterView<'a> {
     /// Returns a disk error from a node's kernel log, and its age. Prefers a permanent error, then the newest. Uses the
     /// last readable log regardless of its age, because a disk does not repair itself.
     pub fn disk_error(&self, node: &NodeName) -> Option<(&'a DiskError, Duration)> {
-        let latest = self.store.latest_by_node.get(node).and_then(|kinds| kinds.get(&ProbeKind::KernelLog));
+        let latest = self.observations.latest_by_node.get(node).and_then(|kinds| kinds.get(&ProbeKind::KernelLog));
         let last_readable = match latest {
             Some(Observation { outcome: ProbeOutcome::Healthy(_), .. }) => latest,
-            _ => self.store.last_readable_kernel_logs.get(node),
+            _ => self.observations.last_readable_kernel_logs.get(node),
         };
         let observation = self.unverified_kernel_log_for(node, ProbeKind::KernelLog).or(last_readable)?;
         let ProbeOutcome::Healthy(ProbeData::KernelLog(log)) = &observation.outcome else { return None };
@@ -252,8 +255,8 @@ impl<'a> ClusterView<'a> {
 
     /// Returns why a node's kubelet does not run the API server pod, and how long ago it last logged the reason; `None`
     /// if unknown.
-    pub fn pod_start_failure(&self, node: &NodeName) -> Option<(&'a PodStartFailure, Duration)> {
-        self.store.pod_start_failures.recent_failure(node, self.now)
+    pub fn apiserver_pod_start_failure(&self, node: &NodeName) -> Option<(&'a PodStartFailure, Duration)> {
+        self.observations.pod_start_failures.recent_failure(node, self.now)
     }
 
     /// Returns why a node's API server last exited according to its log, and how long ago; `None` if it is running or
@@ -263,7 +266,7 @@ impl<'a> ClusterView<'a> {
             return None;
         }
         let pod_since = self.apiserver_pod(node).map(|pod| pod.first_seen_at);
-        self.store.apiserver_exits.last_exit(node, pod_since, self.now)
+        self.observations.apiserver_exits.last_exit(node, pod_since, self.now)
     }
 
     /// Returns the current time on a node's clock. A node that reports no clock is assumed to be accurate.
@@ -283,12 +286,13 @@ impl<'a> ClusterView<'a> {
     ///
     /// # Errors
     /// Fails with the reason why the filesystems are unknown.
-    pub fn filesystems(&self, node: &NodeName) -> Result<&'a [FilesystemUsage], UnknownReason> {
+    pub fn filesystems(&self, node: &NodeName) -> Result<&'a [FilesystemUsage], UnknownVerdictReason> {
         match self.node_probe_data::<MachineMetrics>(node).ok() {
             None => Err(self.missing_data_reason(node, ProbeKind::MachineMetrics)),
-            Some(machine) if machine.filesystems.is_empty() => {
-                Err(UnknownReason::MissingData(ProbeKind::MachineMetrics, reason!("Talos reports no filesystems")))
-            }
+            Some(machine) if machine.filesystems.is_empty() => Err(UnknownVerdictReason::MissingData(
+                ProbeKind::MachineMetrics,
+                reason!("Talos reports no filesystems"),
+            )),
             Some(machine) => Ok(&machine.filesystems),
         }
     }
@@ -297,7 +301,7 @@ impl<'a> ClusterView<'a> {
     ///
     /// # Errors
     /// Fails with the reason why the stage is unknown.
-    pub fn boot_stage(&self, node: &NodeName) -> Result<&'a BootStage, UnknownReason> {
+    pub fn boot_stage(&self, node: &NodeName) -> Result<&'a BootStage, UnknownVerdictReason> {
         match self.lookup_node_probe(node, ProbeKind::BootStage).probe_data() {
             Some(ProbeData::BootStage(stage)) => Ok(stage),
             _ => Err(self.missing_data_reason(node, ProbeKind::BootStage)),
@@ -306,7 +310,7 @@ impl<'a> ClusterView<'a> {
 
     /// The last known stage of a node's machine, whatever its age.
     pub fn last_known_boot_stage(&self, node: &NodeName) -> Option<&'a BootStage> {
-        self.store.last_boot_stages.get(node)
+        self.observations.last_boot_stages.get(node)
     }
 
     /// Describes why the hypervisor considers a node's VM unhealthy; `None` if the VM is healthy or its state is
@@ -316,7 +320,7 @@ impl<'a> ClusterView<'a> {
         if let Some(problem) = vm.describe_problem() {
             return Some(problem);
         }
-        let idle_for = self.now.duration_since(self.store.sample_windows.vm_last_used_cpu_at(node)?);
+        let idle_for = self.now.duration_since(self.observations.sample_windows.vm_last_used_cpu_at(node)?);
         let no_cpu_usage = vm.state == VmState::Running && vm.nonzero_cpu_percent().is_none();
         if !no_cpu_usage || idle_for < VM_IDLE_AFTER {
             return None;
@@ -326,20 +330,23 @@ impl<'a> ClusterView<'a> {
 
     /// Returns a node's unexpired Cluster API state and its age.
     pub fn cluster_api_state(&self, node: &NodeName) -> Option<(&'a ClusterApiState, Duration)> {
-        self.store.cluster_api_state(node, self.now)
+        self.observations.cluster_api_state(node, self.now)
     }
 
     /// Returns a node's CPU steal time over the last 30 seconds, in percent.
     ///
     /// # Errors
     /// Fails with the reason why the value is unknown.
-    pub fn cpu_steal_percent(&self, node: &NodeName) -> Result<f64, UnknownReason> {
+    pub fn cpu_steal_percent(&self, node: &NodeName) -> Result<f64, UnknownVerdictReason> {
         self.node_probe_data::<MachineMetrics>(node)?;
-        self.store.sample_windows.cpu_steal_percent(node).ok_or(UnknownReason::SingleSample(ProbeKind::MachineMetrics))
+        self.observations
+            .sample_windows
+            .cpu_steal_percent(node)
+            .ok_or(UnknownVerdictReason::SingleSample(ProbeKind::MachineMetrics))
     }
 
     /// Returns why this probe of a node yielded no facts: the result is unknown, or the probe failed.
-    pub fn missing_data_reason(&self, node: &NodeName, kind: ProbeKind) -> UnknownReason {
+    pub fn missing_data_reason(&self, node: &NodeName, kind: ProbeKind) -> UnknownVerdictReason {
         self.lookup_node_probe(node, kind).missing_data_reason(kind)
     }
 
@@ -347,8 +354,8 @@ impl<'a> ClusterView<'a> {
     ///
     /// # Errors
     /// Fails with the reason why the credentials are unknown.
-    pub fn credentials(&self) -> Result<&'a [CredentialInfo], UnknownReason> {
-        let lookup = self.lookup_probe(&ProbeTarget::LocalCredentials(self.cluster.clone()), ProbeKind::Credentials);
+    pub fn credentials(&self) -> Result<&'a [CredentialInfo], UnknownVerdictReason> {
+        let lookup = self.lookup_probe(&ProbeTarget::WholeCluster(self.cluster.clone()), ProbeKind::Credentials);
         match lookup.probe_data() {
             Some(ProbeData::Credentials(credentials)) => Ok(credentials),
             _ => Err(lookup.missing_data_reason(ProbeKind::Credentials)),
@@ -360,7 +367,7 @@ impl<'a> ClusterView<'a> {
     pub fn unreadable_credential(&self) -> Option<UnreadableCredential> {
         let as_unreadable = |credential: &CredentialInfo| {
             Some(UnreadableCredential {
-                purpose: credential.purpose.clone(),
+                purpose: credential.target_service.clone(),
                 reason: credential.unusable_reason.clone()?,
             })
         };
@@ -371,8 +378,8 @@ impl<'a> ClusterView<'a> {
     ///
     /// # Errors
     /// Fails with the reason why the workers are unknown.
-    pub fn workers(&self) -> Result<&'a WorkerPool, UnknownReason> {
-        let lookup = self.lookup_probe(&ProbeTarget::LocalCredentials(self.cluster.clone()), ProbeKind::Workers);
+    pub fn workers(&self) -> Result<&'a WorkerPool, UnknownVerdictReason> {
+        let lookup = self.lookup_probe(&ProbeTarget::WholeCluster(self.cluster.clone()), ProbeKind::Workers);
         match lookup.probe_data() {
             Some(ProbeData::Workers(workers)) => Ok(workers),
             _ => Err(lookup.missing_data_reason(ProbeKind::Workers)),
@@ -383,8 +390,8 @@ impl<'a> ClusterView<'a> {
     ///
     /// # Errors
     /// Fails with the reason why the snapshots are unknown.
-    pub fn etcd_snapshot_status(&self) -> Result<&'a SnapshotStatus, UnknownReason> {
-        let lookup = self.lookup_probe(&ProbeTarget::LocalCredentials(self.cluster.clone()), ProbeKind::Snapshots);
+    pub fn etcd_snapshot_status(&self) -> Result<&'a SnapshotStatus, UnknownVerdictReason> {
+        let lookup = self.lookup_probe(&ProbeTarget::WholeCluster(self.cluster.clone()), ProbeKind::Snapshots);
         match lookup.probe_data() {
             Some(ProbeData::Snapshots(snapshots)) => Ok(snapshots),
             _ => Err(lookup.missing_data_reason(ProbeKind::Snapshots)),
@@ -395,8 +402,8 @@ impl<'a> ClusterView<'a> {
     ///
     /// # Errors
     /// Fails with the reason why the value is unknown.
-    pub fn time_since_last_log(&self, node: &NodeName) -> Result<(Duration, bool), UnknownReason> {
-        let lookup = self.lookup_probe(&ProbeTarget::LocalCredentials(self.cluster.clone()), ProbeKind::Logs);
+    pub fn time_since_last_log(&self, node: &NodeName) -> Result<(Duration, bool), UnknownVerdictReason> {
+        let lookup = self.lookup_probe(&ProbeTarget::WholeCluster(self.cluster.clone()), ProbeKind::Logs);
         match lookup {
             ProbeLookup::Fresh(Observation {
                 outcome: ProbeOutcome::Healthy(ProbeData::Logs(logs)), sent_at, ..
@@ -414,7 +421,7 @@ impl<'a> ClusterView<'a> {
     }
 
     pub fn apiserver_pod(&self, node: &NodeName) -> Option<&'a ApiserverPodState> {
-        self.store.apiserver_pods.get(node)
+        self.observations.apiserver_pods.get(node)
     }
 
     /// Returns the kubelet's remaining back-off before it restarts the API server; `None` if there is no evidence of
@@ -423,7 +430,8 @@ impl<'a> ClusterView<'a> {
     pub fn apiserver_back_off(&self, node: &NodeName) -> Option<KubeletBackOff> {
         let lookup = self.lookup_node_probe(node, ProbeKind::KubeletLog);
         let ProbeLookup::Fresh(observation) = lookup else { return None };
-        let Some(ProbeData::KubeletLog(KubeletLog { back_off: Some(back_off), .. })) = lookup.probe_data() else {
+        let Some(ProbeData::KubeletLog(KubeletLog { apiserver_back_off: Some(back_off), .. })) = lookup.probe_data()
+        else {
             return None;
         };
         let since_probe = self.now.duration_since(observation.sent_at);
@@ -477,19 +485,19 @@ impl<'a> ClusterView<'a> {
 
     /// The listed voters that belong to no configured node. A member that was added and never started has no name.
     /// Empty unless the member ID of every configured node is known.
-    pub(crate) fn unconfigured_voters(&self) -> Vec<&'a EtcdMember> {
-        let configured_ids = self.nodes().iter().map(|node| self.store.etcd_membership.member_id(node));
+    pub(crate) fn voters_missing_from_config(&self) -> Vec<&'a EtcdMember> {
+        let configured_ids = self.nodes().iter().map(|node| self.observations.etcd_membership.member_id(node));
         let Some(configured_ids) = configured_ids.collect::<Option<BTreeSet<u64>>>() else { return Vec::new() };
         self.listed_voters().filter(|member| !configured_ids.contains(&member.id)).collect()
     }
 
-    /// Describes each voter in [`ClusterView::unconfigured_voters`].
-    pub fn unconfigured_voter_names(&self) -> Vec<String> {
+    /// Describes each voter in [`ClusterView::voters_missing_from_config`].
+    pub fn voter_names_missing_from_config(&self) -> Vec<String> {
         let describe = |member: &EtcdMember| match member.name.as_str() {
             "" => format!("member {:x}, never started", member.id),
             name => format!("{name}, not configured"),
         };
-        self.unconfigured_voters().into_iter().map(describe).collect()
+        self.voters_missing_from_config().into_iter().map(describe).collect()
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct FlapTracker {
     /// The start time of each flap. The newest may be ongoing.
     starts: VecDeque<MonotonicTime>,
     /// Whether the newest flap is ongoing.
-    is_pending: bool,
+    is_flap_ongoing: bool,
     /// Since when there have been [`FLAP_THRESHOLD`] flaps.
     open_since: Option<MonotonicTime>,
 }
@@ -33,17 +33,17 @@ impl FlapTracker {
     /// Updates the flaps from the debouncer's state after each verdict.
     pub(crate) fn update(&mut self, debouncer: &Debouncer, now: MonotonicTime) {
         let is_pending = debouncer.pending_since().is_some();
-        if is_pending && !self.is_pending {
+        if is_pending && !self.is_flap_ongoing {
             if self.starts.len() >= MAX_HISTORY {
                 self.starts.pop_front();
             }
             self.starts.push_back(now);
         }
         // A flap that opened the finding was not short.
-        if self.is_pending && debouncer.open_since().is_some() {
+        if self.is_flap_ongoing && debouncer.open_since().is_some() {
             self.starts.pop_back();
         }
-        self.is_pending = is_pending;
+        self.is_flap_ongoing = is_pending;
         while self.starts.front().is_some_and(|first| now.duration_since(*first) > FLAP_WINDOW) {
             self.starts.pop_front();
         }
@@ -56,7 +56,7 @@ impl FlapTracker {
 
     /// Forgets the flaps that began before this time, and have ended.
     pub(crate) fn forget_before(&mut self, at: MonotonicTime) {
-        let ended = self.starts.len().saturating_sub(self.is_pending.into());
+        let ended = self.starts.len().saturating_sub(self.is_flap_ongoing.into());
         self.starts.drain(..self.starts.partition_point(|began| *began < at).min(ended));
     }
 
@@ -72,7 +72,7 @@ impl FlapTracker {
 }
 
 /// A finding that has closed this often within `RECURRENCE_WINDOW` is recurring.
-pub const RECURRENCE_THRESHOLD: usize = 3;
+pub const FLAPPING_MIN_CLOSE_COUNT: usize = 3;
 /// Longer than two back-offs and a reboot in between.
 const RECURRENCE_WINDOW: Duration = Duration::from_secs(30 * 60);
 
@@ -95,7 +95,7 @@ impl RecurrenceTracker {
     /// Describes the recurrence count, or returns `None` below the threshold.
     pub(crate) fn describe_if_recurring(&self, now: MonotonicTime) -> Option<String> {
         let count = self.0.iter().filter(|at| now.duration_since(**at) <= RECURRENCE_WINDOW).count();
-        if count < RECURRENCE_THRESHOLD {
+        if count < FLAPPING_MIN_CLOSE_COUNT {
             return None;
         }
         Some(format!("{count} times in {}, but not at the moment", HumanDuration(RECURRENCE_WINDOW)))

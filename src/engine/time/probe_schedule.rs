@@ -67,7 +67,7 @@ impl ProbeSchedule {
     }
 
     /// Moves a probe's next round forward to `now`.
-    pub fn make_due_now(&mut self, index: usize, now: MonotonicTime) {
+    pub fn bring_forward_to(&mut self, index: usize, now: MonotonicTime) {
         if self.due.get(index).is_some_and(|due| *due > now) {
             self.reschedule(index, now);
         }
@@ -154,11 +154,11 @@ mod tests {
     fn expedite_never_delays_a_round() {
         let mut schedule = ProbeSchedule::new(vec![Duration::from_secs(5); 2], 1, MonotonicTime(0));
         while schedule.take_due_probe_index(MonotonicTime(1_000)).is_some() {}
-        schedule.make_due_now(1, MonotonicTime(1_200));
+        schedule.bring_forward_to(1, MonotonicTime(1_200));
         assert_eq!(schedule.next_due_at(), Some(MonotonicTime(1_200)));
-        schedule.make_due_now(1, MonotonicTime(1_500));
+        schedule.bring_forward_to(1, MonotonicTime(1_500));
         assert_eq!(schedule.next_due_at(), Some(MonotonicTime(1_200)));
-        schedule.make_due_now(9, MonotonicTime(1_500));
+        schedule.bring_forward_to(9, MonotonicTime(1_500));
     }
 
     #[test]

@@ -21,12 +21,12 @@ pub struct YamlReader<'a> {
     file: &'a Path,
     source: &'a str,
     errors: RefCell<Vec<YamlError>>,
-    omitted: Cell<usize>,
+    omitted_error_count: Cell<usize>,
     /// Misspelled keys, with the position of their map. They are not also reported as missing.
     misspelled: RefCell<BTreeSet<(SourcePosition, &'static str)>>,
     /// Every kind of map that was read, with its allowed keys and the keys that the file had.
     #[cfg(feature = "seen-keys")]
-    pub seen_keys: RefCell<SeenKeys>,
+    pub allowed_and_present_keys: RefCell<SeenKeys>,
 }
 
 #[cfg(feature = "seen-keys")]
@@ -54,10 +54,10 @@ impl<'a> YamlReader<'a> {
             file,
             source,
             errors: RefCell::default(),
-            omitted: Cell::default(),
+            omitted_error_count: Cell::default(),
             misspelled: RefCell::default(),
             #[cfg(feature = "seen-keys")]
-            seen_keys: RefCell::default(),
+            allowed_and_present_keys: RefCell::default(),
         }
     }
 
@@ -72,7 +72,7 @@ impl<'a> YamlReader<'a> {
         if self.errors.borrow().len() < MAX_ERRORS {
             self.errors.borrow_mut().push(YamlError::at_position(self.file, self.source, position, message));
         } else {
-            self.omitted.set(self.omitted.get() + 1);
+            self.omitted_error_count.set(self.omitted_error_count.get() + 1);
         }
     }
 
@@ -97,8 +97,8 @@ impl<'a> YamlReader<'a> {
             Some(value) if errors.is_empty() => Ok(value),
             _ => {
                 errors.sort_by_key(|error| (error.line, error.column));
-                if self.omitted.get() > 0 {
-                    let text = format!("too many errors; {} more not shown", self.omitted.get());
+                if self.omitted_error_count.get() > 0 {
+                    let text = format!("too many errors; {} more not shown", self.omitted_error_count.get());
                     errors.push(YamlError::without_position(self.file, text));
                 }
                 if errors.is_empty() {
@@ -130,7 +130,7 @@ impl<'a> YamlReader<'a> {
         }
         #[cfg(feature = "seen-keys")]
         {
-            let mut seen_keys = self.seen_keys.borrow_mut();
+            let mut seen_keys = self.allowed_and_present_keys.borrow_mut();
             let [known, written] = seen_keys.entry(label).or_default();
             known.extend(keys.iter().map(|key| (*key).to_owned()));
             written.extend(entries.iter().map(|entry| entry.key.clone()));

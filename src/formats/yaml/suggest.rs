@@ -33,7 +33,7 @@ pub fn unknown_value_message(input: &str, candidates: &[&str]) -> String {
 fn edit_distance(a: &str, b: &str) -> usize {
     let a: Vec<char> = a.chars().take(MAX_CHARS).collect();
     let b: Vec<char> = b.chars().take(MAX_CHARS).collect();
-    let mut before: Vec<usize> = Vec::new();
+    let mut two_rows_above: Vec<usize> = Vec::new();
     let mut above: Vec<usize> = (0..=b.len()).collect();
     for i in 1..=a.len() {
         let mut row = vec![i];
@@ -41,11 +41,11 @@ fn edit_distance(a: &str, b: &str) -> usize {
             let replaced = above[j - 1] + usize::from(a[i - 1] != b[j - 1]);
             let mut best = replaced.min(above[j] + 1).min(row[j - 1] + 1);
             if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                best = best.min(before[j - 2] + 1);
+                best = best.min(two_rows_above[j - 2] + 1);
             }
             row.push(best);
         }
-        before = std::mem::replace(&mut above, row);
+        two_rows_above = std::mem::replace(&mut above, row);
     }
     above[b.len()]
 }

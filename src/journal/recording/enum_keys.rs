@@ -1,17 +1,17 @@
 //! The keys under which a recording stores the variants of the engine's enums. A released key never changes.
 
-use defib_engine::action::{ActionClass, RestartableService};
-use defib_engine::interface::command::OperatorAction;
+use defib_engine::action::{ActionRiskLevel, RestartableService};
+use defib_engine::interface::command::OperatorCommandPayload;
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::interface::settings::{OperatingMode, VipProvider};
 use defib_engine::observation::{
-    DefibLocation, ExitCause, MachineReplacement, OomScope, PodStartProblem, ProbeData, ProbeFailure, ProbeKind,
-    ProbeOutcome, ProbePath, ProbeTarget, StallKind, TimeoutStage, TlsFault, TlsServer, UnknownCause, VmPermissions,
-    VmState,
+    DefibLocation, ExitCause, KernelLogFaultKind, MachineReplacement, OomScope, PodStartFailureKind, ProbeAccessRoute,
+    ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, TimeoutStage, TlsFault, TlsServer,
+    UnknownStateCause, VmPermissions, VmState,
 };
 use defib_engine::safety::pause::PauseKind;
-use defib_engine::safety::regression::RegressionKind;
+use defib_engine::safety::post_repair_regression::RegressionKind;
 use serde_json::Value;
 
 use super::codec::{DecodeError, RecordingCodec, decode_field, encode_variant, split_variant, variants};
@@ -20,10 +20,10 @@ variants! {
     ProbeTarget {
         Node(cluster: "cluster", node: "node"): "Node",
         Vip(cluster: "cluster"): "Vip",
-        LocalCredentials(cluster: "cluster"): "Own",
+        WholeCluster(cluster: "cluster"): "Own",
         NetworkCheck(address: "address"): "Canary",
     }
-    ProbePath {
+    ProbeAccessRoute {
         NodeAddress: "Direct",
         Vip: "Vip",
         LoadBalancer(port: "port"): "LoadBalancer",
@@ -31,14 +31,14 @@ variants! {
         Hypervisor: "Hypervisor",
         LocalDisk: "Own",
         ExternalAddress: "Outside",
-        TalosWatch: "Watch",
+        CachedByTalosWatch: "Watch",
     }
     ProbeOutcome {
         Healthy(data: "facts"): "Healthy",
         Unhealthy(failure: "failure"): "Unhealthy",
         Unknown(cause: "why"): "Unknown",
     }
-    UnknownCause {
+    UnknownStateCause {
         Unauthorized(detail: "detail"): "Unauthorized",
         LocalError(detail: "detail"): "OwnSide",
         NoCredential: "NoCredential",
@@ -141,7 +141,7 @@ variants! {
         Full: "Yes",
         NoWriteToken: "NoToken",
         TokenRejected(message: "said"): "Refuses",
-        PowerOnly: "OnlyPower",
+        StartAndStopOnly: "OnlyPower",
     }
     DefibLocation {
         Host: "Host",
@@ -173,7 +173,7 @@ variants! {
         Killed: "Killed",
     }
     OomScope { Machine: "Machine", Cgroup: "Cgroup", Pod: "Pod" }
-    StallKind {
+    KernelLogFaultKind {
         HungTask: "Task",
         CpuLockup: "Processor",
         ClockSource: "ClockSource",
@@ -181,7 +181,7 @@ variants! {
         ConntrackTableFull: "Conntrack",
         StaticPodController: "StaticPods",
     }
-    PodStartProblem {
+    PodStartFailureKind {
         ImageUnavailable: "Image",
         PullingImage: "Pulling",
         SandboxCreationFailed: "Sandbox",
@@ -191,10 +191,10 @@ variants! {
     }
     EngineEvent {
         ProbeCompleted(observation: "observation"): "Observed",
-        BatchStored { cluster: "cluster", batch_id: "batch", result: "result" }: "Stored",
+        JournalBatchStored { cluster: "cluster", batch_id: "batch", result: "result" }: "Stored",
         StepEnded { cluster: "cluster", step_id: "step", outcome: "outcome" }: "Ended",
         ConnectionLost { target: "target", probe_kind: "kind" }: "Suspected",
-        ObserverHealth(health: "health"): "Observer",
+        DefibProcessHealth(health: "health"): "Observer",
         CommandReceived(command: "command"): "Asked",
     }
     StepOutcome {
@@ -202,13 +202,13 @@ variants! {
         Failed(detail: "text"): "Failed",
         Refused(detail: "text"): "Refused",
         Unknown(detail: "text"): "Unknown",
-        Withdrawn(detail: "text"): "Withdrawn",
+        CancelledBeforeStart(detail: "text"): "Withdrawn",
     }
     RegressionKind { EtcdVotersLost { serving_before: "before", serving_now: "left" }: "Voters", ApiAvailabilityLost: "Service" }
-    OperatorAction {
+    OperatorCommandPayload {
         Pause { cluster: "cluster", reason: "reason", duration: "for_" }: "Pause",
         Resume { cluster: "cluster" }: "Resume",
-        Ack { cluster: "cluster", playbook: "playbook", node: "node" }: "Ack",
+        AckPlaybookFailures { cluster: "cluster", playbook: "playbook", node: "node" }: "Ack",
         Preview(request: "recover"): "Preview",
         Recover(request: "recover"): "Recover",
         Approve { cluster: "cluster", run_id: "run" }: "Approve",
@@ -220,11 +220,11 @@ variants! {
         Keepalived: "Keepalived",
         LoadBalancer: "LoadBalancer",
     }
-    ActionClass {
+    ActionRiskLevel {
         ReadOnly: "Harmless",
-        AffectsService: "Service",
+        AffectsOneService: "Service",
         ModifiesEtcdData: "Data",
-        Disruptive: "Disruptive",
+        InterruptsMachine: "Disruptive",
         ErasesMachine: "Erasing",
     }
     PauseKind { OperatorCommand: "Command", PauseFile: "File", MaintenanceWindow: "Window" }

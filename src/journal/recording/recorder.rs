@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use defib_engine::fleet::FleetSettings;
-use defib_engine::interface::command::OperatorAction;
+use defib_engine::interface::command::OperatorCommandPayload;
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::record::{IncidentState, JournalBatch, JournalRecord};
 use defib_engine::interface::saved_state::SavedState;
@@ -20,10 +20,10 @@ use serde_json::Value;
 
 use super::codec::RecordingCodec;
 use super::{
-    MAX_FILE_BYTES, RECORDINGS_DIR, RecordedBatch, RecordedIntent, RecordedRow, RecordedSettings, RecordedState,
+    MAX_FILE_BYTES, RECORDINGS_DIR, RecordedAction, RecordedBatch, RecordedRow, RecordedSettings, RecordedState,
     RecordingHeader, RecordingLine, RecordingWriter, numbered_checksummed_line, single_key_object,
 };
-use crate::{records, restore};
+use crate::{engine_output_to_rows, restore};
 
 /// How long lines are buffered. A pod counts as settled after five minutes, and a rate needs five minutes too.
 const BUFFER_DURATION: Duration = Duration::from_secs(420);
@@ -41,11 +41,11 @@ const MAX_RECORDING_DURATION: Duration = Duration::from_secs(6 * 3600);
 pub struct FlightRecorder {
     settings: FleetSettings,
     /// The clusters are simulated.
-    model: bool,
+    is_simulated: bool,
     writer: RecordingWriter,
     bytes_per_cluster: usize,
     /// When the current turn began.
-    now: ClockReading,
+    turn_started_at: ClockReading,
     rings: BTreeMap<ClusterId, RingBuffer>,
 }
 
@@ -53,25 +53,25 @@ pub struct FlightRecorder {
 #[derive(Debug)]
 struct RingBuffer {
     /// The engine's state right before the first buffered line.
-    saved: SavedState,
+    state_before_first_line: SavedState,
     /// The time of that state.
-    begins_at: ClockReading,
+    initial_state_at: ClockReading,
     /// No line was evicted since the process started.
-    from_start: bool,
+    begins_at_process_start: bool,
     lines: VecDeque<BufferedLine>,
     /// The number of the newest line.
-    last_number: u64,
+    last_line_number: u64,
     bytes: usize,
     /// Events of the current turn.
     events: Vec<Value>,
     /// Incidents that are open.
-    incidents: BTreeSet<String>,
+    open_incident_ids: BTreeSet<String>,
     recording: Option<ActiveRecording>,
 }
 
 #[derive(Debug)]
 struct BufferedLine {
-    now: ClockReading,
+    recorded_at: ClockReading,
     bytes: Vec<u8>,
     /// The line's batch, if any. Needed to update `saved` when the line is evicted.
     batch: Option<Box<JournalBatch>>,
@@ -98,10 +98,10 @@ impl FlightRecorder {
         let rings = settings.clusters.keys().map(|id| (id.clone(), RingBuffer::new(id, saved, now))).collect();
         FlightRecorder {
             settings: settings.clone(),
-            model,
+            is_simulated: model,
             writer,
             bytes_per_cluster: bytes_per_cluster(settings),
-            now,
+            turn_started_at: now,
             rings,
         }
     }
@@ -113,7 +113,7 @@ impl FlightRecorder {
         &mut self,
         settings: &FleetSettings,
         (saved, saved_at): (&SavedState, ClockReading),
-        successors: &BTreeSet<ClusterId>,
+        renamed_cluster_ids: &BTreeSet<ClusterId>,
     ) {
         for (id, ring) in &mut self.rings {
             if ring.recording.take().is_some() {
@@ -124,13 +124,14 @@ impl FlightRecorder {
                 ring.evict_oldest();
             }
             // An incident that is still open is recorded again, with the new settings.
-            ring.incidents.clear();
+            ring.open_incident_ids.clear();
         }
-        self.rings.retain(|id, _| !successors.contains(id));
+        self.rings.retain(|id, _| !renamed_cluster_ids.contains(id));
         for id in settings.clusters.keys() {
-            self.rings
-                .entry(id.clone())
-                .or_insert_with(|| RingBuffer { from_start: false, ..RingBuffer::new(id, saved, saved_at) });
+            self.rings.entry(id.clone()).or_insert_with(|| RingBuffer {
+                begins_at_process_start: false,
+                ..RingBuffer::new(id, saved, saved_at)
+            });
         }
         self.settings = settings.clone();
         self.bytes_per_cluster = bytes_per_cluster(settings);
@@ -153,12 +154,14 @@ impl FlightRecorder {
     /// Records an event before it goes into the engine.
     pub fn record_event(&mut self, event: &EngineEvent) {
         let cluster = match event {
-            EngineEvent::CommandReceived(command) if matches!(command.action, OperatorAction::Preview(_)) => return,
+            EngineEvent::CommandReceived(command) if matches!(command.action, OperatorCommandPayload::Preview(_)) => {
+                return;
+            }
             EngineEvent::ProbeCompleted(observation) => observation.target.cluster(),
             EngineEvent::ConnectionLost { target, .. } => target.cluster(),
-            EngineEvent::BatchStored { cluster, .. } | EngineEvent::StepEnded { cluster, .. } => Some(cluster),
+            EngineEvent::JournalBatchStored { cluster, .. } | EngineEvent::StepEnded { cluster, .. } => Some(cluster),
             EngineEvent::CommandReceived(command) => command.action.cluster(),
-            EngineEvent::ObserverHealth(_) => None,
+            EngineEvent::DefibProcessHealth(_) => None,
         };
         let value = event.encode();
         match cluster {
@@ -176,8 +179,8 @@ impl FlightRecorder {
     }
 
     /// Ends this turn's list of events. The engine evaluates the `due` clusters next.
-    pub fn record_turn<'a>(&mut self, now: ClockReading, mut due: impl Iterator<Item = &'a ClusterId>) {
-        self.now = now;
+    pub fn record_loop_iteration<'a>(&mut self, now: ClockReading, mut due: impl Iterator<Item = &'a ClusterId>) {
+        self.turn_started_at = now;
         let mut next = due.next();
         for (id, ring) in &mut self.rings {
             let is_due = next == Some(id);
@@ -190,7 +193,12 @@ impl FlightRecorder {
                     [("now".to_owned(), now.encode()), ("events".to_owned(), events)].into_iter().collect(),
                 );
                 let bytes = ring.next_line(single_key_object("turn", turn));
-                ring.push_line(id, &self.writer, self.bytes_per_cluster, BufferedLine { now, bytes, batch: None });
+                ring.push_line(
+                    id,
+                    &self.writer,
+                    self.bytes_per_cluster,
+                    BufferedLine { recorded_at: now, bytes, batch: None },
+                );
             }
             ring.stop_if_done(id, now, &self.writer);
         }
@@ -198,36 +206,40 @@ impl FlightRecorder {
 
     /// Records a batch that the engine wrote in this turn.
     pub fn record_batch(&mut self, batch: &JournalBatch) {
-        let now = self.now;
+        let now = self.turn_started_at;
         let Some(ring) = self.rings.get_mut(&batch.cluster) else { return };
-        let rows = records::to_write_batch(batch, None);
+        let rows = engine_output_to_rows::to_write_batch(batch, None);
         let line = RecordingLine::Batch(RecordedBatch {
             now,
             batch_number: batch.id,
             records: rows.records.iter().map(|row| RecordedRow::from(&row.body)).collect(),
             intents: rows
-                .intents
+                .action_intents
                 .into_iter()
-                .map(|row| RecordedIntent {
-                    step: row.step,
-                    run: row.run,
+                .map(|row| RecordedAction {
+                    step_id: row.step_id,
+                    run_id: row.run_id,
                     playbook: row.playbook,
                     node: row.node,
                     action: row.action,
                 })
                 .collect(),
         });
-        let buffered = BufferedLine { now, bytes: ring.next_line(line.encode()), batch: Some(Box::new(batch.clone())) };
+        let buffered = BufferedLine {
+            recorded_at: now,
+            bytes: ring.next_line(line.encode()),
+            batch: Some(Box::new(batch.clone())),
+        };
         ring.push_line(&batch.cluster, &self.writer, self.bytes_per_cluster, buffered);
         for record in &batch.records {
             let JournalRecord::IncidentChanged { incident_id: incident, state, .. } = record else { continue };
             if *state == IncidentState::Closed {
-                ring.incidents.remove(incident);
+                ring.open_incident_ids.remove(incident);
                 continue;
             }
-            let opens = ring.incidents.insert(incident.clone());
+            let opens = ring.open_incident_ids.insert(incident.clone());
             if opens && ring.recording.is_none() {
-                ring.start_recording(&batch.cluster, incident, now, &self.settings, self.model, &self.writer);
+                ring.start_recording(&batch.cluster, incident, now, &self.settings, self.is_simulated, &self.writer);
             }
         }
     }
@@ -236,26 +248,26 @@ impl FlightRecorder {
 impl RingBuffer {
     fn new(id: &ClusterId, saved: &SavedState, now: ClockReading) -> RingBuffer {
         RingBuffer {
-            saved: state_for_cluster(saved, id),
-            begins_at: now,
-            from_start: true,
+            state_before_first_line: state_for_cluster(saved, id),
+            initial_state_at: now,
+            begins_at_process_start: true,
             lines: VecDeque::new(),
-            last_number: 0,
+            last_line_number: 0,
             bytes: 0,
             events: Vec::new(),
-            incidents: BTreeSet::new(),
+            open_incident_ids: BTreeSet::new(),
             recording: None,
         }
     }
 
     fn next_line(&mut self, value: Value) -> Vec<u8> {
-        self.last_number += 1;
-        numbered_checksummed_line(value, self.last_number)
+        self.last_line_number += 1;
+        numbered_checksummed_line(value, self.last_line_number)
     }
 
     /// Builds the last line of a recording. It is not buffered, so its number is reused.
     fn end_line(&self, reason: &str) -> Vec<u8> {
-        numbered_checksummed_line(RecordingLine::End(reason.to_owned()).encode(), self.last_number + 1)
+        numbered_checksummed_line(RecordingLine::End(reason.to_owned()).encode(), self.last_line_number + 1)
     }
 
     /// Buffers a line, evicts lines that are too old or too many, and appends the line to the active recording.
@@ -268,10 +280,11 @@ impl RingBuffer {
                 self.recording = None;
             }
         }
-        let now = buffered.now;
+        let now = buffered.recorded_at;
         self.bytes += buffered.bytes.len();
         self.lines.push_back(buffered);
-        let is_expired = |first: &BufferedLine| now.monotonic.duration_since(first.now.monotonic) > BUFFER_DURATION;
+        let is_expired =
+            |first: &BufferedLine| now.monotonic.duration_since(first.recorded_at.monotonic) > BUFFER_DURATION;
         while let Some(first) = self.lines.front()
             && (self.bytes > max_bytes || is_expired(first))
         {
@@ -282,13 +295,13 @@ impl RingBuffer {
     /// Evicts the first turn, with its batches.
     fn evict_oldest(&mut self) {
         while let Some(first) = self.lines.pop_front() {
-            self.from_start = false;
+            self.begins_at_process_start = false;
             self.bytes -= first.bytes.len();
-            let elapsed = first.now.monotonic.duration_since(self.begins_at.monotonic);
-            self.begins_at = first.now;
+            let elapsed = first.recorded_at.monotonic.duration_since(self.initial_state_at.monotonic);
+            self.initial_state_at = first.recorded_at;
             match first.batch {
-                Some(batch) => restore::apply_batch(&mut self.saved, &batch, elapsed),
-                None => restore::advance_ages(&mut self.saved, elapsed),
+                Some(batch) => restore::apply_batch(&mut self.state_before_first_line, &batch, elapsed),
+                None => restore::advance_ages(&mut self.state_before_first_line, elapsed),
             }
             if self.lines.front().is_none_or(|next| next.batch.is_none()) {
                 break;
@@ -312,8 +325,8 @@ impl RingBuffer {
             cluster: id.to_owned(),
             incident: incident.to_owned(),
             incident_opened_at: now,
-            first_turn_at: self.begins_at,
-            begins_at_process_start: self.from_start,
+            first_iteration_at: self.initial_state_at,
+            begins_at_process_start: self.begins_at_process_start,
             mode: settings.mode,
             settings: RecordedSettings {
                 cluster: settings.clusters.get(id).cloned().unwrap_or_default(),
@@ -325,11 +338,11 @@ impl RingBuffer {
                 .iter()
                 .map(|playbook| (playbook.name.clone(), playbook.source_yaml.clone()))
                 .collect(),
-            initial_state: RecordedState(self.saved.clone()),
+            initial_state: RecordedState(self.state_before_first_line.clone()),
         };
         let mut bytes = numbered_checksummed_line(
             RecordingLine::Header(Box::new(header)).encode(),
-            self.last_number - self.lines.len() as u64,
+            self.last_line_number - self.lines.len() as u64,
         );
         for line in &self.lines {
             bytes.extend_from_slice(&line.bytes);
@@ -345,7 +358,8 @@ impl RingBuffer {
     /// Ends the recording if the cluster has been quiet for long enough, or if the recording is too long.
     fn stop_if_done(&mut self, id: &str, now: ClockReading, writer: &RecordingWriter) {
         let Some(recording) = &mut self.recording else { return };
-        recording.quiet_since = if self.incidents.is_empty() { recording.quiet_since.or(Some(now)) } else { None };
+        recording.quiet_since =
+            if self.open_incident_ids.is_empty() { recording.quiet_since.or(Some(now)) } else { None };
         let quiet =
             recording.quiet_since.is_some_and(|since| now.monotonic.duration_since(since.monotonic) >= QUIET_PERIOD);
         let reason = if quiet {
@@ -386,15 +400,25 @@ fn state_for_cluster(saved: &SavedState, id: &ClusterId) -> SavedState {
         }
     }
     SavedState {
-        reservations: saved.reservations.iter().filter(|reservation| reservation.cluster == *id).cloned().collect(),
+        rate_limit_reservations: saved
+            .rate_limit_reservations
+            .iter()
+            .filter(|reservation| reservation.cluster == *id)
+            .cloned()
+            .collect(),
         last_incident_number: only_cluster(&saved.last_incident_number, id),
         last_run_number: only_cluster(&saved.last_run_number, id),
         api_routes: only_cluster(&saved.api_routes, id),
-        pauses: only_cluster(&saved.pauses, id),
+        per_cluster_pauses: only_cluster(&saved.per_cluster_pauses, id),
         global_pauses: only_cluster(&saved.global_pauses, id),
-        playbook_acks: saved.playbook_acks.iter().filter(|ack| ack.value.cluster == *id).cloned().collect(),
+        exhausted_playbook_acks: saved
+            .exhausted_playbook_acks
+            .iter()
+            .filter(|ack| ack.value.cluster == *id)
+            .cloned()
+            .collect(),
         open_incidents: only_cluster(&saved.open_incidents, id),
-        unresolved_findings: only_cluster(&saved.unresolved_findings, id),
+        findings_unresolved_by_runs: only_cluster(&saved.findings_unresolved_by_runs, id),
         unacknowledged_regressions: only_cluster(&saved.unacknowledged_regressions, id),
     }
 }

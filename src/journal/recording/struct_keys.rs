@@ -1,24 +1,25 @@
 //! The keys under which a recording stores the fields of the engine's structs. A released key never changes.
 
 use defib_engine::interface::command::{OperatorCommand, RecoveryRequest};
-use defib_engine::interface::event::ObserverHealth;
-use defib_engine::interface::record::UnresolvedFindings;
+use defib_engine::interface::event::DefibProcessHealth;
+use defib_engine::interface::record::FindingsLeftOpenByPlaybook;
 use defib_engine::interface::saved_state::{OpenIncident, SavedState};
 use defib_engine::interface::settings::ClusterSettings;
 use defib_engine::observation::{
-    ApiserverStatus, ClusterApiState, ContainerExit, CpuTimes, CrashLoopBackOff, CredentialInfo, DiskError, DiskStats,
-    EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, GuestUsage, HistogramSample, HostTask,
-    HypervisorHost, KernelLog, KernelStall, KubeletLog, LeaderElectionLeases, MachineIdentity, MachineMetrics,
-    MemoryConsumer, NewWorkloads, NodeLeases, NodeService, NodeServices, Observation, OomKill, OomReport, PodContainer,
-    PodStartFailure, ProbeKind, ServerCertificate, ShippedLogs, SnapshotInfo, SnapshotStatus, StartedHostTask,
-    SubsystemHealth, VipStatus, VirtualMachine, VmPermissions, WorkerMachine, WorkerNode, WorkerPool, WorkerVm,
+    ApiserverStatus, ClusterApiState, ContainerExit, CpuTimes, CrashLoopBackOff, CredentialInfo, DefibSubsystemHealth,
+    DiskError, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, GuestUsage,
+    HistogramSample, HostTask, HypervisorHost, KernelLog, KernelLogFault, KubeletLog, LeaderElectionLeases,
+    MachineIdentity, MachineMetrics, MemoryConsumer, NewWorkloads, NodeLeases, NodeService, NodeServices, Observation,
+    OomKill, OomReport, PodContainer, PodStartFailure, ProbeKind, ServerCertificate, ShippedLogs, SnapshotInfo,
+    SnapshotStatus, StartedHostTask, VipStatus, VirtualMachine, VmPermissions, WorkerNode, WorkerPool,
+    WorkerTalosReport, WorkerVm,
 };
 use defib_engine::platform::{Platform, talos};
-use defib_engine::safety::ledger::{PlaybookAck, Reservation, UnconfirmedRestart};
-use defib_engine::safety::maintenance::MaintenanceWindow;
+use defib_engine::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, UnconfirmedRestart};
+use defib_engine::safety::maintenance_window::MaintenanceWindow;
 use defib_engine::safety::pause::ClusterPause;
-use defib_engine::safety::regression::Regression;
-use defib_engine::state::api_route::ApiRoute;
+use defib_engine::safety::post_repair_regression::PostRepairRegression;
+use defib_engine::state::apiserver_route::ApiRoute;
 use serde_json::{Map, Value};
 
 use super::codec::{DecodeError, RecordingCodec, decode_field, fields};
@@ -46,7 +47,7 @@ fields! {
         started_or_exited_at: "ran_at",
         last_event_message: "said" or String::new(),
         was_healthy_since_start: "was_healthy" or false;
-        role, state => talos::with_role_and_state
+        role, state => talos::with_derived_role_and_state
     }
     PodContainer {
         name: "name",
@@ -55,7 +56,7 @@ fields! {
         id: "id",
         is_running: "running",
     }
-    KubeletLog { back_off: "back_off", pod_start_failure: "trouble", last_container_exit: "ended" }
+    KubeletLog { apiserver_back_off: "back_off", pod_start_failure: "trouble", last_container_exit: "ended" }
     ContainerExit { cause: "cause", log_line: "said", age: "ago" }
     KernelLog {
         oom_kills: "oom_kills",
@@ -63,12 +64,12 @@ fields! {
         stalls: "stalls",
         machine_config_applied_at: "configured",
     }
-    KernelStall { kind: "what", log_line: "line", age: "ago" }
+    KernelLogFault { kind: "what", log_line: "line", age: "ago" }
     PodStartFailure { kind: "what", message: "said", age: "ago" }
     OomKill { process_name: "process", rss_bytes: "rss_bytes", age: "ago", kernel_report: "report" }
     OomReport {
         scope: "ran_out",
-        limit_bytes: "limit_bytes",
+        exhausted_memory_size_bytes: "limit_bytes",
         used_bytes: "used_bytes",
         top_consumers: "users",
         kill_order: "first",
@@ -95,10 +96,10 @@ fields! {
     }
     EtcdMembers { cluster_id: "cluster_id", members: "members", probed_address: "asked_at" }
     NodeLeases {
-        tracked_count: "moved",
-        stopped_count: "stopped",
-        stopped_duration: "still_for",
-        stopped_node_names: "names",
+        renewing_or_stopped_count: "moved",
+        stale_lease_count: "stopped",
+        time_since_renewals_stopped: "still_for",
+        nodes_with_stale_lease: "names",
     }
     WorkerPool {
         total_count: "all",
@@ -113,16 +114,16 @@ fields! {
         kubelet_version: "version",
         is_lost: "lost",
         readiness_change_count: "changes",
-        last_change_age: "changed_ago",
-        machine: "machine",
+        last_readiness_change_age: "changed_ago",
+        talos_report: "machine",
         vm: "vm",
     }
-    WorkerMachine {
+    WorkerTalosReport {
         memory_total_bytes: "memory_total_bytes",
         memory_available_bytes: "memory_available_bytes",
         uptime: "booted_ago",
         oom_kills: "oom_kills",
-        first_and_latest_status_versions: "status_versions",
+        node_status_resource_version_range: "status_versions",
     }
     WorkerVm {
         id: "id",
@@ -186,7 +187,7 @@ fields! {
         ksm_shared_bytes: "memory_shared_bytes",
         busiest_guests: "guests",
         running_tasks: "tasks",
-        defib_location: "defib",
+        defib_location_on_host: "defib",
         vm_permissions: "obeys" or VmPermissions::Full,
         host_cluster_lacks_quorum: "no_quorum" or false,
         scrubbing_pool: "scanned_pool",
@@ -269,16 +270,16 @@ fields! {
         has_no_matching_machine: "unlisted" or false,
     }
     StartedHostTask { kind: "kind", guest_id: "guest", user: "user", started_at: "at" }
-    NewWorkloads { names: "named", unnamed_count: "more", max_age: "within" }
+    NewWorkloads { names: "named", omitted_name_count: "more", created_within: "within" }
     MachineIdentity {
         host_name: "host_name",
-        certificate_name: "certificate_name",
+        certificate_common_name: "certificate_name",
         etcd_member_id: "member_id",
         holds_vip: "holds_vip",
         firmware_uuid: "uuid",
     }
     CredentialInfo {
-        purpose: "what",
+        target_service: "what",
         not_after: "not_after",
         unusable_reason: "problem",
         groups: "groups",
@@ -288,7 +289,7 @@ fields! {
         ca_file: "authority_file",
         ca_not_after: "authority_not_after",
         validity_period: "lifetime";
-        node_access => talos::with_node_access
+        node_api_access_level => talos::with_node_access_from_roles
     }
     ServerCertificate {
         server: "server",
@@ -298,16 +299,16 @@ fields! {
     }
     SnapshotStatus { interval: "every", newest_snapshot: "newest", last_error: "failed" }
     SnapshotInfo { taken_at: "at", size_bytes: "bytes" }
-    SubsystemHealth { problems: "broken" }
+    DefibSubsystemHealth { problems: "broken" }
     ShippedLogs { listening_duration: "listening_for", last_line_age: "silent_for", unverified_kernel_logs: "kernel" }
-    ObserverHealth { timer_lag: "late", pause_file_reason: "pause_file" }
+    DefibProcessHealth { timer_lag: "late", pause_reason_from_file: "pause_file" }
     OperatorCommand { request_id: "id", requested_by: "by", action: "ask" }
     RecoveryRequest {
         cluster: "cluster",
         playbook: "playbook",
         node: "node",
         plan_fingerprint: "plan",
-        skip_wait: "waive_for",
+        skip_trigger_wait: "waive_for",
         ignore_limits: "pass_limits",
     }
     ClusterSettings {
@@ -326,43 +327,43 @@ fields! {
         duration: "length",
         utc_offset_minutes: "offset_minutes",
         utc_offset_transitions: "shifts" or Vec::new(),
-        min_blocked_class: "holds",
+        min_blocked_action_class: "holds",
         description: "words",
     }
     SavedState {
-        reservations: "reservations",
+        rate_limit_reservations: "reservations",
         last_incident_number: "last_incident",
         last_run_number: "last_run",
         api_routes: "routes",
-        pauses: "pauses",
+        per_cluster_pauses: "pauses",
         global_pauses: "paused_with_all" or Default::default(),
-        playbook_acks: "acks",
+        exhausted_playbook_acks: "acks",
         open_incidents: "incidents",
-        unresolved_findings: "left",
+        findings_unresolved_by_runs: "left",
         unacknowledged_regressions: "harm",
     }
     OpenIncident { id: "id", root_cause: "root", findings: "findings" }
-    UnresolvedFindings { playbook: "playbook", node: "node", findings: "findings" }
-    Regression { run_id: "run", playbook: "playbook", node: "node", kind: "loss" }
-    Reservation {
+    FindingsLeftOpenByPlaybook { playbook: "playbook", node: "node", findings: "findings" }
+    PostRepairRegression { run_id: "run", playbook: "playbook", node: "node", kind: "loss" }
+    StepReservation {
         cluster: "cluster",
         node: "node",
         playbook: "playbook",
         run_id: "run",
         action_class: "class",
         reserved_at: "at",
-        age_when_loaded: "age",
+        age_at_journal_load: "age",
         run_effect: "ended",
         action_text: "action",
-        unconfirmed_restart: "unheard",
+        restart_with_unknown_outcome: "unheard",
         changed_nothing: "changed_nothing" or false,
     }
-    UnconfirmedRestart { service: "service", is_outcome_awaited: "awaited", was_paused_since: "paused" }
+    UnconfirmedRestart { service: "service", is_outcome_awaited: "awaited", was_cluster_paused_since: "paused" }
     ApiRoute {
         bypasses_vip: "direct",
         bypasses_vip_since: "direct_since",
-        ready_nodes: "ready",
-        suspect_nodes: "suspect",
+        ready_apiserver_nodes: "ready",
+        nodes_failing_last_probe: "suspect",
     }
     ClusterPause {
         kind: "kind",
@@ -370,7 +371,7 @@ fields! {
         reason: "reason",
         started_at: "since",
         expires_at: "until",
-        min_blocked_class: "holds",
+        min_blocked_action_class: "holds",
     }
-    PlaybookAck { cluster: "cluster", playbook: "playbook", node: "node" }
+    ExhaustedPlaybookAck { cluster: "cluster", playbook: "playbook", node: "node" }
 }

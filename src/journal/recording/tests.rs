@@ -4,24 +4,24 @@
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
-use defib_engine::action::{Action, ActionClass};
+use defib_engine::action::{Action, ActionRiskLevel};
 use defib_engine::finding::FindingKey;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::record::{
-    IncidentState, JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent,
+    IncidentState, JournalBatch, JournalRecord, PlaybookStepId, RecordedCommand, StepIntent,
 };
 use defib_engine::observation::{BootStage, NodeName, ProbeKind};
 use defib_engine::time::{MonotonicTime, UnixMs};
-use defib_simulator::fault::{BASIC_FAULTS, Fault};
-use defib_simulator::vip::VipMode;
-use defib_simulator::world::{MODEL_CLUSTER_NAME, SimulatedWorld};
+use defib_simulator::fault::{Fault, NON_HYPERVISOR_FAULTS};
+use defib_simulator::vip::SimulatedVipProvider;
+use defib_simulator::world::{SIMULATED_CLUSTER_NAME, SimulatedWorld};
 use defib_simulator::{ClusterModel, world};
 
 use super::*;
 
 fn settings() -> FleetSettings {
     let playbooks = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
-    world::model_settings(3, OperatingMode::Act, playbooks)
+    world::simulated_fleet_settings(3, OperatingMode::Act, playbooks)
 }
 
 fn now(seconds: u64) -> ClockReading {
@@ -34,11 +34,11 @@ fn now(seconds: u64) -> ClockReading {
 /// Returns every probe result of a simulated cluster while each basic fault is injected.
 fn model_events() -> Vec<EngineEvent> {
     let settings = settings();
-    let mut world = SimulatedWorld::new(&settings, ClusterModel::healthy(3, VipMode::KubeVip, 7), 7);
+    let mut world = SimulatedWorld::new(&settings, ClusterModel::healthy(3, SimulatedVipProvider::KubeVip, 7), 7);
     let mut events = Vec::new();
     for second in 0..240_u64 {
         let index = usize::try_from(second / 8).unwrap();
-        if let (Some((kind, _)), 0) = (BASIC_FAULTS.get(index), second % 8) {
+        if let (Some((kind, _)), 0) = (NON_HYPERVISOR_FAULTS.get(index), second % 8) {
             world.model.inject_fault(&Fault { kind: *kind, node: format!("cp{}", second % 3 + 1) });
         }
         events.extend(world.advance_to(MonotonicTime(second * 1_000), true));
@@ -49,16 +49,16 @@ fn model_events() -> Vec<EngineEvent> {
 /// Hypervisor probe results, which this model does not produce.
 fn hypervisor_events() -> Vec<EngineEvent> {
     use defib_engine::observation::{
-        ClusterApiState, DefibLocation, GuestUsage, HostTask, HypervisorHost, Observation, ProbeData, ProbeOutcome,
-        ProbePath, ProbeTarget, VirtualMachine, VmState, VmStopInitiator,
+        ClusterApiState, DefibLocation, GuestUsage, HostTask, HypervisorHost, Observation, ProbeAccessRoute, ProbeData,
+        ProbeOutcome, ProbeTarget, VirtualMachine, VmState, VmStopInitiator,
     };
     let observed = |kind, facts| {
-        let target = ProbeTarget::Node(MODEL_CLUSTER_NAME.to_owned(), "cp1".to_owned());
+        let target = ProbeTarget::Node(SIMULATED_CLUSTER_NAME.to_owned(), "cp1".to_owned());
         let sent = MonotonicTime(1_000);
         let at = MonotonicTime(1_002);
         EngineEvent::ProbeCompleted(Observation {
             target,
-            path: ProbePath::Hypervisor,
+            path: ProbeAccessRoute::Hypervisor,
             kind,
             sent_at: sent,
             finished_at: at,
@@ -79,7 +79,7 @@ fn hypervisor_events() -> Vec<EngineEvent> {
         allocated_vcpus: Some(80),
         busiest_guests: vec![guest],
         running_tasks: vec![HostTask { kind: "vzdump".to_owned(), guest_id: None }],
-        defib_location: Some(DefibLocation::Vm { id: 120, name: "tools".to_owned() }),
+        defib_location_on_host: Some(DefibLocation::Vm { id: 120, name: "tools".to_owned() }),
         ..HypervisorHost::default()
     };
     let vm = |(state, stopped_by): (VmState, VmStopInitiator)| VirtualMachine {
@@ -122,8 +122,8 @@ fn hypervisor_events() -> Vec<EngineEvent> {
 /// Probe results for a snapshot directory, a log listener and subsystem health, which the model does not produce.
 fn optional_probe_events() -> [EngineEvent; 3] {
     use defib_engine::observation::{
-        Observation, ProbeData, ProbeOutcome, ProbePath, ProbeTarget, ShippedLogs, SnapshotInfo, SnapshotStatus,
-        SubsystemHealth,
+        DefibSubsystemHealth, Observation, ProbeAccessRoute, ProbeData, ProbeOutcome, ProbeTarget, ShippedLogs,
+        SnapshotInfo, SnapshotStatus,
     };
     let newest = Some(SnapshotInfo { taken_at: UnixMs(1_771_286_400_000), size_bytes: 40_000_000 });
     let facts = SnapshotStatus {
@@ -140,15 +140,15 @@ fn optional_probe_events() -> [EngineEvent; 3] {
     };
     let subsystems = (
         ProbeKind::SafetyNets,
-        ProbeData::SafetyNets(SubsystemHealth { problems: vec!["the port is taken".to_owned()] }),
+        ProbeData::SafetyNets(DefibSubsystemHealth { problems: vec!["the port is taken".to_owned()] }),
     );
     [(ProbeKind::Snapshots, ProbeData::Snapshots(facts)), (ProbeKind::Logs, ProbeData::Logs(logs)), subsystems].map(
         |(kind, facts)| {
-            let target = ProbeTarget::LocalCredentials(MODEL_CLUSTER_NAME.to_owned());
+            let target = ProbeTarget::WholeCluster(SIMULATED_CLUSTER_NAME.to_owned());
             let outcome = ProbeOutcome::Healthy(facts);
             EngineEvent::ProbeCompleted(Observation {
                 target,
-                path: ProbePath::LocalDisk,
+                path: ProbeAccessRoute::LocalDisk,
                 kind,
                 sent_at: MonotonicTime(1_000),
                 finished_at: MonotonicTime(1_002),
@@ -167,14 +167,14 @@ fn sample_recording() -> Vec<u8> {
     let header = RecordingHeader {
         defib_version: "0.1.0".to_owned(),
         simulated: false,
-        cluster: MODEL_CLUSTER_NAME.to_owned(),
+        cluster: SIMULATED_CLUSTER_NAME.to_owned(),
         incident: "I-1".to_owned(),
         incident_opened_at: now(2),
-        first_turn_at: now(0),
+        first_iteration_at: now(0),
         begins_at_process_start: true,
         mode: OperatingMode::Act,
         settings: RecordedSettings {
-            cluster: settings.clusters[MODEL_CLUSTER_NAME].clone(),
+            cluster: settings.clusters[SIMULATED_CLUSTER_NAME].clone(),
             disruption_limits: settings.disruption_limits,
         },
         network_check_addresses: settings.network_check_addresses,
@@ -184,7 +184,10 @@ fn sample_recording() -> Vec<u8> {
     let records = vec![RecordedRow { kind: "run".to_owned(), body: serde_json::json!({"run": "R-1"}) }];
     let lines = [
         RecordingLine::Header(Box::new(header)),
-        RecordingLine::Turn(RecordedTurn { now: now(1), events: model_events().into_iter().take(3).collect() }),
+        RecordingLine::EngineInput(RecordedEngineInput {
+            now: now(1),
+            events: model_events().into_iter().take(3).collect(),
+        }),
         RecordingLine::Batch(RecordedBatch { now: now(1), batch_number: 1, records, intents: Vec::new() }),
         RecordingLine::End("it is quiet".to_owned()),
     ];
@@ -199,9 +202,9 @@ fn every_event_round_trips() {
         let is_of_kind = |event: &&EngineEvent| matches!(event, EngineEvent::ProbeCompleted(observation) if observation.kind == kind);
         assert!(events.iter().any(|event| is_of_kind(&event)), "nothing was asked by {}", kind.name());
     }
-    let turn = RecordedTurn { now: now(3), events };
-    let line = RecordingLine::Turn(turn.clone()).to_bytes();
-    assert_eq!(RecordingLine::parse(line.trim_ascii_end()), Ok(RecordingLine::Turn(turn)));
+    let turn = RecordedEngineInput { now: now(3), events };
+    let line = RecordingLine::EngineInput(turn.clone()).to_bytes();
+    assert_eq!(RecordingLine::parse(line.trim_ascii_end()), Ok(RecordingLine::EngineInput(turn)));
 }
 
 #[test]
@@ -241,7 +244,7 @@ fn reads_truncated_file_and_rejects_corrupted_file() {
 }
 
 #[test]
-fn header_model_flag_defaults_to_false() {
+fn header_simulated_defaults_to_false() {
     let whole = sample_recording();
     let end = whole.iter().position(|byte| *byte == b'\n').unwrap();
     let mut head = parse_checksummed_line(&whole[..end]).unwrap();
@@ -300,7 +303,7 @@ fn incident_batch(at: ClockReading, id: &str, state: IncidentState) -> JournalBa
     };
     JournalBatch {
         id: 1,
-        cluster: MODEL_CLUSTER_NAME.to_owned(),
+        cluster: SIMULATED_CLUSTER_NAME.to_owned(),
         timestamp: at.wall,
         records: vec![record],
         ..JournalBatch::default()
@@ -312,22 +315,24 @@ fn records_minutes_before_incident_with_earlier_state() {
     let dir = tempfile::tempdir().unwrap();
     let writer = RecordingWriter::start(dir.path()).unwrap();
     let mut recorder = FlightRecorder::new(&settings(), &SavedState::default(), now(0), true, writer);
-    let cluster = MODEL_CLUSTER_NAME.to_owned();
+    let cluster = SIMULATED_CLUSTER_NAME.to_owned();
     let node: NodeName = "cp1".to_owned();
     for second in 1..=3_000 {
-        recorder.record_event(&EngineEvent::ObserverHealth(defib_engine::interface::event::ObserverHealth::default()));
-        recorder.record_turn(now(second), std::iter::once(&cluster));
+        recorder.record_event(&EngineEvent::DefibProcessHealth(
+            defib_engine::interface::event::DefibProcessHealth::default(),
+        ));
+        recorder.record_loop_iteration(now(second), std::iter::once(&cluster));
         if second == 600 {
             let intent = StepIntent {
-                step_id: StepId("model/R-4/1".to_owned()),
+                step_id: PlaybookStepId("model/R-4/1".to_owned()),
                 run_id: "R-4".to_owned(),
                 incident_id: None,
                 cluster: cluster.clone(),
                 playbook: "restart-kubelet".to_owned(),
-                action: Action::CollectEvidence,
-                action_class: ActionClass::AffectsService,
+                action: Action::CollectDiagnostics,
+                action_class: ActionRiskLevel::AffectsOneService,
                 node: node.clone(),
-                reserved_at: now(second).wall,
+                rate_limit_reserved_at: now(second).wall,
             };
             let command = RecordedCommand::Pause {
                 reason: "at work".to_owned(),
@@ -359,19 +364,21 @@ fn records_minutes_before_incident_with_earlier_state() {
         (header.incident.as_str(), header.incident_opened_at, header.begins_at_process_start),
         ("I-9", now(2_000), false)
     );
-    let before = header.incident_opened_at.monotonic.duration_since(header.first_turn_at.monotonic);
+    let before = header.incident_opened_at.monotonic.duration_since(header.first_iteration_at.monotonic);
     assert!((420..=422).contains(&before.as_secs()), "{before:?}");
-    let SavedState { reservations, pauses, last_run_number: last_run, .. } = &header.initial_state.0;
-    let age = header.first_turn_at.monotonic.duration_since(MonotonicTime(600_000));
+    let SavedState {
+        rate_limit_reservations: reservations, per_cluster_pauses: pauses, last_run_number: last_run, ..
+    } = &header.initial_state.0;
+    let age = header.first_iteration_at.monotonic.duration_since(MonotonicTime(600_000));
     assert_eq!(
         reservations
             .iter()
-            .map(|reservation| (reservation.run_id.as_str(), reservation.age_when_loaded))
+            .map(|reservation| (reservation.run_id.as_str(), reservation.age_at_journal_load))
             .collect::<Vec<_>>(),
         [("R-4", Some(age))]
     );
-    assert_eq!((pauses[MODEL_CLUSTER_NAME].age, last_run[MODEL_CLUSTER_NAME]), (Some(age), 4));
+    assert_eq!((pauses[SIMULATED_CLUSTER_NAME].age, last_run[SIMULATED_CLUSTER_NAME]), (Some(age), 4));
     assert_eq!(recording.end_reason.as_deref(), Some("the cluster has been quiet for a minute"));
-    let Some(RecordingLine::Turn(last)) = recording.lines.last() else { panic!("{:?}", recording.lines.last()) };
+    let Some(RecordingLine::EngineInput(last)) = recording.lines.last() else { panic!("{:?}", recording.lines.last()) };
     assert_eq!(last.now, now(2_161), "a minute after the first turn without it");
 }

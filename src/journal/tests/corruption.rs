@@ -21,7 +21,7 @@ fn reports_corruption_and_deletes_nothing() {
     let opened = open_journal(intact.path());
     let many = (0..3_000).map(|number| test_record(number, NOW.0)).collect();
     write_batch(&opened.journal, record_batch(many)).unwrap();
-    write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0)])).unwrap();
+    write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s1", NOW.0)])).unwrap();
     drop(opened);
     let bytes = fs::read(intact.path().join(JOURNAL_FILE)).unwrap();
     let middle = bytes.len() / 2 / 4096 * 4096;
@@ -36,7 +36,7 @@ fn reports_corruption_and_deletes_nothing() {
         assert!(error.to_string().contains(&file.display().to_string()));
         // A reader may find readable rows, or report an error.
         if let Ok(reader) = JournalReader::open(dir.path()) {
-            drop((reader.recent_records(10_000, None, &[]), reader.recent_intents(10)));
+            drop((reader.recent_records(10_000, None, &[]), reader.recent_step_intents(10)));
         }
         assert_eq!(damaged, fs::read(&file).unwrap());
     }
@@ -49,7 +49,7 @@ fn reports_corruption_and_deletes_nothing() {
 fn corrupt_rows_are_counted_and_intent_still_counts_toward_limits() {
     let dir = temp_journal_dir();
     let opened = open_journal(dir.path());
-    write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0)])).unwrap();
+    write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s1", NOW.0)])).unwrap();
     write_batch(&opened.journal, record_batch((0..5).map(|number| test_record(number, NOW.0)).collect())).unwrap();
     drop(opened);
     let connection = Connection::open(dir.path().join(JOURNAL_FILE)).unwrap();
@@ -65,8 +65,8 @@ fn corrupt_rows_are_counted_and_intent_still_counts_toward_limits() {
     drop(connection);
     let opened = open_journal(dir.path());
     assert_eq!(
-        (opened.startup_state.damaged_intents.count, opened.startup_state.intents[0].outcome),
-        (1, Some(IntentOutcome::Unknown))
+        (opened.startup_state.damaged_step_intents.count, opened.startup_state.intents[0].outcome),
+        (1, Some(StepIntentOutcome::Unknown))
     );
     let reader = JournalReader::open(dir.path()).unwrap();
     let page = reader.recent_records(10, None, &[]).unwrap();
@@ -75,10 +75,10 @@ fn corrupt_rows_are_counted_and_intent_still_counts_toward_limits() {
         (&UnreadableRows { count: 4, newest_row_ids: vec![4, 3, 2, 1] }, 1)
     );
     assert_eq!(page.unreadable_rows.describe("record", "seq").unwrap(), "4 of `record` (seq 4, 3, 2, 1)");
-    let page = reader.recent_intents(10).unwrap();
+    let page = reader.recent_step_intents(10).unwrap();
     assert_eq!(
         (&page.unreadable_rows, page.rows[0].outcome),
-        (&UnreadableRows { count: 1, newest_row_ids: vec![1] }, Some(IntentOutcome::Unknown))
+        (&UnreadableRows { count: 1, newest_row_ids: vec![1] }, Some(StepIntentOutcome::Unknown))
     );
     assert_eq!(UnreadableRows::default().describe("record", "seq"), None);
     let many = UnreadableRows { count: 9, newest_row_ids: vec![9, 8, 7, 6, 5] };
@@ -89,8 +89,8 @@ fn corrupt_rows_are_counted_and_intent_still_counts_toward_limits() {
 fn bit_flip_is_reported_and_intent_still_counts_toward_limits() {
     let intact = temp_journal_dir();
     let opened = open_journal(intact.path());
-    write_batch(&opened.journal, intent_batch(vec![intent_row("lab/R-1/1", NOW.0)])).unwrap();
-    write_batch(&opened.journal, outcome_batch("lab/R-1/1")).unwrap();
+    write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("lab/R-1/1", NOW.0)])).unwrap();
+    write_batch(&opened.journal, step_outcome_batch("lab/R-1/1")).unwrap();
     write_batch(&opened.journal, record_batch(vec![test_record(0, NOW.0)])).unwrap();
     drop(opened);
     let bytes = fs::read(intact.path().join(JOURNAL_FILE)).unwrap();
@@ -107,12 +107,16 @@ fn bit_flip_is_reported_and_intent_still_counts_toward_limits() {
         damaged[offset_of(needle)] ^= bit;
         fs::write(dir.path().join(JOURNAL_FILE), &damaged).unwrap();
         let opened = open_journal(dir.path());
-        let found = (opened.startup_state.damaged_intents.count, opened.startup_state.damaged_records.count);
+        let found = (opened.startup_state.damaged_step_intents.count, opened.startup_state.damaged_records.count);
         assert_eq!(found, bad, "{needle}");
-        assert_eq!(restore::load_saved_state(&opened, None).reservations.len(), 1, "{needle}: it stays spent");
+        assert_eq!(
+            restore::load_saved_state(&opened, None).rate_limit_reservations.len(),
+            1,
+            "{needle}: it stays spent"
+        );
         let reader = JournalReader::open(dir.path()).unwrap();
         let reported = (
-            reader.recent_intents(10).unwrap().unreadable_rows.count,
+            reader.recent_step_intents(10).unwrap().unreadable_rows.count,
             reader.recent_records(10, None, &[]).unwrap().unreadable_rows.count,
         );
         assert_eq!(reported, bad, "{needle}");
@@ -123,18 +127,19 @@ fn bit_flip_is_reported_and_intent_still_counts_toward_limits() {
 fn outcome_does_not_hide_corrupt_intent() {
     let dir = temp_journal_dir();
     let opened = open_journal(dir.path());
-    write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0), intent_row("s2", NOW.0)])).unwrap();
+    write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s1", NOW.0), step_intent_row("s2", NOW.0)]))
+        .unwrap();
     let connection = Connection::open(dir.path().join(JOURNAL_FILE)).unwrap();
     connection.execute("UPDATE intent SET node = 'cp2' WHERE step = 's1'", []).unwrap();
-    write_batch(&opened.journal, outcome_batch("s1")).unwrap();
+    write_batch(&opened.journal, step_outcome_batch("s1")).unwrap();
     drop((opened, connection));
     // The next start closes the intact open intent.
     assert_eq!(
-        open_journal(dir.path()).startup_state.damaged_intents,
+        open_journal(dir.path()).startup_state.damaged_step_intents,
         UnreadableRows { count: 1, newest_row_ids: vec![1] }
     );
     assert_eq!(
-        open_journal(dir.path()).startup_state.damaged_intents,
+        open_journal(dir.path()).startup_state.damaged_step_intents,
         UnreadableRows { count: 1, newest_row_ids: vec![1] }
     );
 }

@@ -46,12 +46,14 @@ fn rejects_symlink_owned_by_another_user() {
 }
 
 /// Opens a journal and writes one pause and one intent.
-fn open_with_restrictions(dir: &Path) -> OpenedJournal {
+fn open_with_pause_and_action(dir: &Path) -> OpenedJournal {
     let opened = open_journal(dir);
-    let pause =
-        NewRecord { body: RecordBody::from_columns("command", &json!({"command": "pause"})), ..test_record(0, NOW.0) };
+    let pause = UnsavedRecord {
+        body: RecordBody::from_columns("command", &json!({"command": "pause"})),
+        ..test_record(0, NOW.0)
+    };
     write_batch(&opened.journal, record_batch(vec![pause])).unwrap();
-    write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0)])).unwrap();
+    write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s1", NOW.0)])).unwrap();
     opened
 }
 
@@ -83,9 +85,10 @@ const TAMPERINGS: [FileTampering; 9] = [
 fn writes_fail_after_files_are_removed_or_replaced() {
     for (case, tamper) in TAMPERINGS {
         let dir = temp_journal_dir();
-        let opened = open_with_restrictions(dir.path());
+        let opened = open_with_pause_and_action(dir.path());
         tamper(dir.path());
-        let error = write_batch(&opened.journal, intent_batch(vec![intent_row("s2", NOW.0)])).expect_err(case);
+        let error =
+            write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s2", NOW.0)])).expect_err(case);
         assert!(error.requires_restart(), "{case}: {error}");
         write_batch(&opened.journal, record_batch(vec![test_record(0, NOW.0)])).expect_err(case);
         drop(opened);
@@ -93,7 +96,7 @@ fn writes_fail_after_files_are_removed_or_replaced() {
         // The next start either recovers both durable entries or refuses to open until an operator intervenes.
         match Journal::open(dir.path(), NOW) {
             Ok(next) => {
-                assert!(next.startup_state.intents.iter().any(|intent| intent.step == "s1"), "{case}");
+                assert!(next.startup_state.intents.iter().any(|intent| intent.step_id == "s1"), "{case}");
                 assert_eq!(next.startup_state.records_to_replay.len(), 1, "{case}");
             }
             Err(JournalError::Lost { .. } | JournalError::Corrupt { .. }) => {}
@@ -110,10 +113,10 @@ fn lost_journal_requires_operator_acknowledgement() {
     drop(open_journal(dir.path()));
     fs::remove_file(&file).unwrap();
     drop(open_journal(dir.path()));
-    drop(open_with_restrictions(dir.path()));
+    drop(open_with_pause_and_action(dir.path()));
     fs::copy(&file, &old).unwrap();
     let opened = open_journal(dir.path());
-    write_batch(&opened.journal, intent_batch(vec![intent_row("s2", NOW.0)])).unwrap();
+    write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s2", NOW.0)])).unwrap();
     drop(opened);
     let current = fs::read(&file).unwrap();
 
@@ -149,7 +152,7 @@ fn lost_journal_requires_operator_acknowledgement() {
     assert_eq!(loss, Some(JournalLoss::OutdatedCopy { found_entries: 2, expected_entries: 3 }));
     let opened = open_journal(dir.path());
     assert_eq!(opened.startup_state.intents.len(), 1);
-    write_batch(&opened.journal, intent_batch(vec![intent_row("s3", NOW.0)])).unwrap();
+    write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s3", NOW.0)])).unwrap();
     drop(opened);
     let page = JournalReader::open(dir.path()).unwrap().recent_records(1, None, &["journal"]).unwrap();
     assert_eq!(page.rows[0].raw_body["by"], "kim@ops1");
@@ -161,7 +164,7 @@ fn lost_journal_requires_operator_acknowledgement() {
 fn fails_if_marker_is_unreadable_or_unwritable() {
     let dir = temp_journal_dir();
     let marker = dir.parent.path().join("journal.mark");
-    drop(open_with_restrictions(dir.path()));
+    drop(open_with_pause_and_action(dir.path()));
     let text = fs::read_to_string(&marker).unwrap();
     fs::write(&marker, "x").unwrap();
     let error = Journal::open(dir.path(), NOW).unwrap_err();
@@ -170,7 +173,7 @@ fn fails_if_marker_is_unreadable_or_unwritable() {
     let opened = open_journal(dir.path());
     fs::remove_file(&marker).unwrap();
     fs::create_dir_all(marker.join("in the way")).unwrap();
-    let error = write_batch(&opened.journal, intent_batch(vec![intent_row("s2", NOW.0)])).unwrap_err();
+    let error = write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s2", NOW.0)])).unwrap_err();
     assert!(matches!(error, JournalError::HighWaterMarkUnwritable { .. }), "{error}");
     drop(opened);
     assert!(Journal::open(dir.path(), NOW).is_err());

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use defib_engine::interface::record::{JournalRecord, RecordedCommand};
-use defib_engine::safety::ledger::MAX_LIMIT_WINDOW;
-use defib_engine::safety::regression::{Regression, RegressionKind};
+use defib_engine::safety::action_ledger::MAX_RATE_LIMIT_WINDOW;
+use defib_engine::safety::post_repair_regression::{PostRepairRegression, RegressionKind};
 use defib_system::clock::BootRelativeTime;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -14,19 +14,26 @@ use super::*;
 
 #[test]
 fn prunes_rows_over_the_limit_incrementally() {
-    let limits = RetentionLimits { max_records: 50, max_commands: 10, max_intents: 20, ..RetentionLimits::default() };
+    let limits = RetentionLimits {
+        max_records: 50,
+        max_operator_commands: 10,
+        max_step_intents: 20,
+        ..RetentionLimits::default()
+    };
     let dir = temp_journal_dir();
     let opened = open_with_limits(dir.path(), NOW, limits);
     write_batch(&opened.journal, record_batch((0..600).map(|number| test_record(number, NOW.0)).collect())).unwrap();
-    let finished =
-        |number| IntentRow { outcome: Some(IntentOutcome::Done), ..intent_row(&format!("s{number}"), NOW.0) };
-    write_batch(&opened.journal, intent_batch((0..600).map(finished).collect())).unwrap();
+    let finished = |number| StepIntentRow {
+        outcome: Some(StepIntentOutcome::Done),
+        ..step_intent_row(&format!("s{number}"), NOW.0)
+    };
+    write_batch(&opened.journal, step_intent_batch((0..600).map(finished).collect())).unwrap();
     drop(opened);
     (0..2).for_each(|_| drop(open_with_limits(dir.path(), NOW, limits)));
     let reader = JournalReader::open(dir.path()).unwrap();
     assert_eq!(reader.recent_records(1_000, None, &[]).unwrap().rows.len(), 50);
-    let remaining = reader.recent_intents(1_000).unwrap().rows;
-    assert_eq!((remaining.len(), remaining[0].step.as_str()), (20, "s599"), "the newest stay");
+    let remaining = reader.recent_step_intents(1_000).unwrap().rows;
+    assert_eq!((remaining.len(), remaining[0].step_id.as_str()), (20, "s599"), "the newest stay");
 }
 
 #[test]
@@ -34,7 +41,7 @@ fn nearly_full_file_is_pruned_for_new_rows() {
     let dir = temp_journal_dir();
     let opened = open_with_limits(dir.path(), NOW, RetentionLimits { max_pages: 400, ..RetentionLimits::default() });
     for number in 0..2_000 {
-        let row = NewRecord {
+        let row = UnsavedRecord {
             body: raw_body("finding", json!({ "number": number, "fill": "x".repeat(1_000) })),
             ..test_record(number, NOW.0)
         };
@@ -50,15 +57,18 @@ fn nearly_full_file_is_pruned_for_new_rows() {
 fn a_clock_that_is_ahead_hides_no_reservation_of_another_boot() {
     let dir = temp_journal_dir();
     let opened = open_journal(dir.path());
-    let row = |run: &str, at_ms| IntentRow { run: run.to_owned(), ..intent_row(run, at_ms) };
+    let row = |run: &str, at_ms| StepIntentRow { run_id: run.to_owned(), ..step_intent_row(run, at_ms) };
     // A VM keeps its priority until it is removed explicitly.
-    let vm_priority = IntentRow { action: "prioritise-vm".to_owned(), ..row("R-0", NOW.0 - 400 * DAY_MS) };
-    write_batch(&opened.journal, intent_batch(vec![vm_priority, row("R-1", NOW.0 - 40 * DAY_MS), row("R-2", NOW.0)]))
-        .unwrap();
+    let vm_priority = StepIntentRow { action: "prioritise-vm".to_owned(), ..row("R-0", NOW.0 - 400 * DAY_MS) };
+    write_batch(
+        &opened.journal,
+        step_intent_batch(vec![vm_priority, row("R-1", NOW.0 - 40 * DAY_MS), row("R-2", NOW.0)]),
+    )
+    .unwrap();
     drop(opened);
     let restored_runs = |now: i64| {
         let saved = restore::load_saved_state(&Journal::open(dir.path(), UnixMs(now)).unwrap(), None);
-        saved.reservations.iter().map(|reservation| reservation.run_id.clone()).collect::<Vec<_>>()
+        saved.rate_limit_reservations.iter().map(|reservation| reservation.run_id.clone()).collect::<Vec<_>>()
     };
     assert_eq!(restored_runs(NOW.0 + 300 * DAY_MS), ["R-0", "R-2"]);
     assert_eq!(restored_runs(NOW.0 - 300 * DAY_MS), ["R-0", "R-1", "R-2"]);
@@ -75,8 +85,8 @@ enum JournalTestEvent {
     Reserve(u8),
     Pause(u8),
     Resume(u8),
-    Harm(u8),
-    Acknowledge(u8),
+    RecordRegression(u8),
+    AcknowledgeRegression(u8),
     /// This many findings are written.
     Flood(usize),
     /// The process restarts.
@@ -90,8 +100,8 @@ fn arb_event() -> impl Strategy<Value = JournalTestEvent> {
         3 => (0_u8..3).prop_map(JournalTestEvent::Reserve),
         2 => (0_u8..3).prop_map(JournalTestEvent::Pause),
         1 => (0_u8..3).prop_map(JournalTestEvent::Resume),
-        2 => (0_u8..3).prop_map(JournalTestEvent::Harm),
-        1 => (0_u8..3).prop_map(JournalTestEvent::Acknowledge),
+        2 => (0_u8..3).prop_map(JournalTestEvent::RecordRegression),
+        1 => (0_u8..3).prop_map(JournalTestEvent::AcknowledgeRegression),
         1 => (256_usize..300).prop_map(JournalTestEvent::Flood),
         3 => Just(JournalTestEvent::Restart),
     ]
@@ -105,7 +115,7 @@ struct ExpectedState {
     clock_skew_days: i64,
     reserved: Vec<(String, u64)>,
     paused: BTreeSet<String>,
-    harmed: BTreeSet<String>,
+    clusters_with_regression: BTreeSet<String>,
 }
 
 impl ExpectedState {
@@ -121,20 +131,24 @@ impl ExpectedState {
     fn assert_restored(&self, opened: &OpenedJournal) {
         let saved = restore::load_saved_state(opened, Some(&self.boot()));
         let restored: BTreeSet<&str> =
-            saved.reservations.iter().map(|reservation| reservation.run_id.as_str()).collect();
+            saved.rate_limit_reservations.iter().map(|reservation| reservation.run_id.as_str()).collect();
         for (run, at) in &self.reserved {
-            let counts = Duration::from_secs((self.hours - at) * 3_600) <= MAX_LIMIT_WINDOW;
+            let counts = Duration::from_secs((self.hours - at) * 3_600) <= MAX_RATE_LIMIT_WINDOW;
             assert_eq!(restored.contains(run.as_str()), counts, "{run}, of hour {at}, at hour {}", self.hours);
         }
-        assert_eq!(saved.pauses.keys().cloned().collect::<BTreeSet<_>>(), self.paused, "pauses");
-        assert_eq!(saved.unacknowledged_regressions.keys().cloned().collect::<BTreeSet<_>>(), self.harmed, "harms");
+        assert_eq!(saved.per_cluster_pauses.keys().cloned().collect::<BTreeSet<_>>(), self.paused, "pauses");
+        assert_eq!(
+            saved.unacknowledged_regressions.keys().cloned().collect::<BTreeSet<_>>(),
+            self.clusters_with_regression,
+            "harms"
+        );
     }
 
     fn apply(&mut self, journal: &Journal, event: &JournalTestEvent) {
         let at = self.wall_time();
         let boot = self.boot();
         let write_record = |cluster: u8, entry: &JournalRecord| {
-            let row = records::to_row(entry, &format!("c{cluster}"), at, Some(&boot));
+            let row = engine_output_to_rows::to_row(entry, &format!("c{cluster}"), at, Some(&boot));
             write_batch(journal, record_batch(vec![row])).unwrap();
             format!("c{cluster}")
         };
@@ -146,13 +160,13 @@ impl ExpectedState {
             JournalTestEvent::AdvanceHours(hours) => self.hours += hours,
             JournalTestEvent::Reserve(cluster) => {
                 let run = format!("R-{}", self.reserved.len() + 1);
-                let row = IntentRow {
-                    run: run.clone(),
+                let row = StepIntentRow {
+                    run_id: run.clone(),
                     cluster: format!("c{cluster}"),
                     reserved_at_uptime: Some(boot),
-                    ..intent_row(&format!("c{cluster}/{run}/1"), at.0)
+                    ..step_intent_row(&format!("c{cluster}/{run}/1"), at.0)
                 };
-                write_batch(journal, intent_batch(vec![row])).unwrap();
+                write_batch(journal, step_intent_batch(vec![row])).unwrap();
                 self.reserved.push((run, self.hours));
             }
             JournalTestEvent::Pause(cluster) => {
@@ -166,13 +180,18 @@ impl ExpectedState {
             JournalTestEvent::Resume(cluster) => {
                 self.paused.remove(&write_record(cluster, &command(RecordedCommand::Resume)));
             }
-            JournalTestEvent::Harm(cluster) => {
-                let harm =
-                    Regression { run_id: "R-1".to_owned(), playbook, node, kind: RegressionKind::ApiAvailabilityLost };
-                self.harmed.insert(write_record(cluster, &JournalRecord::HarmfulRepair(harm)));
+            JournalTestEvent::RecordRegression(cluster) => {
+                let harm = PostRepairRegression {
+                    run_id: "R-1".to_owned(),
+                    playbook,
+                    node,
+                    kind: RegressionKind::ApiAvailabilityLost,
+                };
+                self.clusters_with_regression.insert(write_record(cluster, &JournalRecord::PostStepRegression(harm)));
             }
-            JournalTestEvent::Acknowledge(cluster) => {
-                self.harmed.remove(&write_record(cluster, &command(RecordedCommand::Ack { playbook, node })));
+            JournalTestEvent::AcknowledgeRegression(cluster) => {
+                self.clusters_with_regression
+                    .remove(&write_record(cluster, &command(RecordedCommand::Ack { playbook, node })));
             }
             JournalTestEvent::Flood(count) => {
                 write_batch(journal, record_batch((0..count).map(|number| test_record(number, at.0)).collect()))
@@ -188,7 +207,7 @@ proptest! {
 
     #[test]
     fn active_restrictions_survive_clock_changes(events in vec(arb_event(), 1..40)) {
-        let limits = RetentionLimits { max_records: 30, max_commands: 2, max_intents: 1_000, ..RetentionLimits::default() };
+        let limits = RetentionLimits { max_records: 30, max_operator_commands: 2, max_step_intents: 1_000, ..RetentionLimits::default() };
         let (dir, mut expected) = (temp_journal_dir(), ExpectedState::default());
         let mut opened = open_with_limits(dir.path(), NOW, limits);
         for event in events {

@@ -1,9 +1,11 @@
 //! Tests the state that the next process recovers from the journal.
 
 use defib_engine::finding::FindingKey;
-use defib_engine::interface::record::{IncidentState, JournalRecord, RecordedCommand, RunOutcome, UnresolvedFindings};
+use defib_engine::interface::record::{
+    FindingsLeftOpenByPlaybook, IncidentState, JournalRecord, RecordedCommand, RunOutcome,
+};
 use defib_engine::interface::saved_state::SavedState;
-use defib_engine::safety::ledger::RunEffect;
+use defib_engine::safety::action_ledger::RunEffectOnFinding;
 
 use super::*;
 
@@ -11,48 +13,50 @@ use super::*;
 fn intents_survive_reopening() {
     let dir = temp_journal_dir();
     let opened = open_journal(dir.path());
-    assert!(opened.startup_state.intents.is_empty() && opened.startup_state.interrupted_intents.is_empty());
-    write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0)])).unwrap();
-    write_batch(&opened.journal, outcome_batch("s1")).unwrap();
+    assert!(opened.startup_state.intents.is_empty() && opened.startup_state.interrupted_step_intents.is_empty());
+    write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s1", NOW.0)])).unwrap();
+    write_batch(&opened.journal, step_outcome_batch("s1")).unwrap();
     drop(opened);
 
     let opened = open_journal(dir.path());
-    assert!(opened.startup_state.interrupted_intents.is_empty());
+    assert!(opened.startup_state.interrupted_step_intents.is_empty());
     let row = &opened.startup_state.intents[0];
-    assert_eq!((row.outcome, row.outcome_detail.as_deref()), (Some(IntentOutcome::Done), Some("ok")));
+    assert_eq!((row.outcome, row.outcome_detail.as_deref()), (Some(StepIntentOutcome::Done), Some("ok")));
     assert_eq!(row.ended_at_ms, Some(NOW.0));
 }
 
 #[test]
 fn only_runs_with_an_end_record_are_ended_after_restart() {
-    let live = temp_journal_dir();
-    let opened = open_journal(live.path());
-    let second_intent = IntentRow { run: "run-2".to_owned(), ..intent_row("s2", NOW.0 - 2_000) };
-    write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0 - 5_000), second_intent])).unwrap();
-    write_batch(&opened.journal, outcome_batch("s1")).unwrap();
-    write_batch(&opened.journal, outcome_batch("s2")).unwrap();
+    let original_journal_dir = temp_journal_dir();
+    let opened = open_journal(original_journal_dir.path());
+    let second_intent = StepIntentRow { run_id: "run-2".to_owned(), ..step_intent_row("s2", NOW.0 - 2_000) };
+    write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s1", NOW.0 - 5_000), second_intent])).unwrap();
+    write_batch(&opened.journal, step_outcome_batch("s1")).unwrap();
+    write_batch(&opened.journal, step_outcome_batch("s2")).unwrap();
     let end_record = |cluster: &str, run: &str| {
         let body = json!({"run": run, "state": "failed", "text": "apiserver-down cp1 is not gone"});
-        NewRecord { cluster: cluster.to_owned(), body: raw_body("run", body), ..test_record(0, NOW.0) }
+        UnsavedRecord { cluster: cluster.to_owned(), body: raw_body("run", body), ..test_record(0, NOW.0) }
     };
     write_batch(&opened.journal, record_batch(vec![end_record("lab", "run-1"), end_record("home", "run-2")])).unwrap();
     drop(opened);
-    let saved = restore::load_saved_state(&open_journal(live.path()), None);
+    let saved = restore::load_saved_state(&open_journal(original_journal_dir.path()), None);
     let run_ended: Vec<_> = saved
-        .reservations
+        .rate_limit_reservations
         .iter()
-        .map(|reservation| (reservation.run_id.as_str(), reservation.run_effect == RunEffect::EndedWithoutFollowUp))
+        .map(|reservation| {
+            (reservation.run_id.as_str(), reservation.run_effect == RunEffectOnFinding::EndedWithoutEscalation)
+        })
         .collect();
     assert_eq!(run_ended, [("run-1", true), ("run-2", false)], "the run of another cluster is another");
 }
 
 #[test]
 fn unfinished_run_is_reported_to_next_process_only() {
-    let live = temp_journal_dir();
-    let opened = open_journal(live.path());
+    let original_journal_dir = temp_journal_dir();
+    let opened = open_journal(original_journal_dir.path());
     let run_record = |cluster: &str, kind: &str, run: &str| {
         let body = json!({"run": run, "state": "recovered", "text": "gone"});
-        NewRecord { cluster: cluster.to_owned(), body: raw_body(kind, body), ..test_record(0, NOW.0) }
+        UnsavedRecord { cluster: cluster.to_owned(), body: raw_body(kind, body), ..test_record(0, NOW.0) }
     };
     let start = || run_record("", "start", "");
     let unfinished_runs = |opened: &OpenedJournal| {
@@ -73,11 +77,11 @@ fn unfinished_run_is_reported_to_next_process_only() {
     write_batch(&opened.journal, record_batch(begun.into())).unwrap();
     write_batch(&opened.journal, record_batch(vec![run_record("lab", "run", "R-1"), test_record(1, NOW.0)])).unwrap();
     drop(opened);
-    let opened = open_journal(live.path());
+    let opened = open_journal(original_journal_dir.path());
     assert_eq!(unfinished_runs(&opened), "home/R-1 lab/R-2");
     write_batch(&opened.journal, record_batch(vec![start()])).unwrap();
     drop(opened);
-    assert_eq!(unfinished_runs(&open_journal(live.path())), "");
+    assert_eq!(unfinished_runs(&open_journal(original_journal_dir.path())), "");
 }
 
 #[test]
@@ -96,7 +100,7 @@ fn restores_open_incidents_and_unresolved_runs() {
         run_id: "R-1".to_owned(),
         outcome: RunOutcome::Failed,
         text: String::new(),
-        unresolved_findings: Some(UnresolvedFindings {
+        unresolved_findings: Some(FindingsLeftOpenByPlaybook {
             playbook: playbook.to_owned(),
             node: node.to_owned(),
             findings: [key.clone()].into(),
@@ -113,26 +117,26 @@ fn restores_open_incidents_and_unresolved_runs() {
         failed_run("another", "cp2", &hung),
         JournalRecord::OperatorCommand { operator: "kim".to_owned(), command: ack },
     ];
-    let live = temp_journal_dir();
-    let opened = open_journal(live.path());
-    let row = |record: &JournalRecord| records::to_row(record, "lab", NOW, None);
+    let original_journal_dir = temp_journal_dir();
+    let opened = open_journal(original_journal_dir.path());
+    let row = |record: &JournalRecord| engine_output_to_rows::to_row(record, "lab", NOW, None);
     write_batch(&opened.journal, record_batch(history.iter().map(row).collect())).unwrap();
     // Malformed rows and rows with an unknown finding are skipped.
     let malformed = json!({"incident": "I-3", "root": "gone", "findings": 7});
-    let malformed = NewRecord { body: raw_body("incident", malformed), ..row(&history[0]) };
+    let malformed = UnsavedRecord { body: raw_body("incident", malformed), ..row(&history[0]) };
     write_batch(&opened.journal, record_batch(vec![malformed])).unwrap();
     drop(opened);
-    let saved = restore::load_saved_state(&open_journal(live.path()), None);
+    let saved = restore::load_saved_state(&open_journal(original_journal_dir.path()), None);
     let open_incidents = saved.open_incidents.get("lab").unwrap();
     let finding_counts: Vec<_> = open_incidents.iter().map(|open| (open.id.as_str(), open.findings.len())).collect();
     assert_eq!(finding_counts, [("I-1", 2)]);
     let unresolved_playbooks = |saved: &SavedState| {
-        saved.unresolved_findings.get("lab").into_iter().flatten().map(|run| run.playbook.clone()).collect()
+        saved.findings_unresolved_by_runs.get("lab").into_iter().flatten().map(|run| run.playbook.clone()).collect()
     };
     let found: Vec<String> = unresolved_playbooks(&saved);
     assert_eq!(found, ["restart-kubelet"], "an acknowledgement ends the whole escalation on its node");
     // The unresolved run is dropped when its finding clears.
-    let opened = open_journal(live.path());
+    let opened = open_journal(original_journal_dir.path());
     let cleared = JournalRecord::FindingChanged {
         key: down,
         is_open: false,
@@ -144,15 +148,16 @@ fn restores_open_incidents_and_unresolved_runs() {
     };
     write_batch(&opened.journal, record_batch(vec![row(&cleared)])).unwrap();
     drop(opened);
-    let found: Vec<String> = unresolved_playbooks(&restore::load_saved_state(&open_journal(live.path()), None));
+    let found: Vec<String> =
+        unresolved_playbooks(&restore::load_saved_state(&open_journal(original_journal_dir.path()), None));
     assert!(found.is_empty(), "{found:?}");
 }
 
 #[test]
 fn opens_journal_with_numeric_run_id() {
-    let live = temp_journal_dir();
-    let opened = open_journal(live.path());
-    let malformed = ["run", "incident", "announced", "command", "finding", "route"].map(|kind| NewRecord {
+    let original_journal_dir = temp_journal_dir();
+    let opened = open_journal(original_journal_dir.path());
+    let malformed = ["run", "incident", "announced", "command", "finding", "route"].map(|kind| UnsavedRecord {
         body: raw_body(
             kind,
             json!({"run": 7, "incident": 8.5, "command": 9, "finding": {}, "change": "cleared", "left": [1]}),
@@ -161,50 +166,52 @@ fn opens_journal_with_numeric_run_id() {
     });
     write_batch(&opened.journal, record_batch(malformed.to_vec())).unwrap();
     drop(opened);
-    let saved = restore::load_saved_state(&open_journal(live.path()), None);
-    assert!(saved.open_incidents.is_empty() && saved.unresolved_findings.is_empty(), "{saved:?}");
+    let saved = restore::load_saved_state(&open_journal(original_journal_dir.path()), None);
+    assert!(saved.open_incidents.is_empty() && saved.findings_unresolved_by_runs.is_empty(), "{saved:?}");
 }
 
 #[test]
-fn crash_leaves_counted_intent_with_unknown_outcome() {
-    let live = temp_journal_dir();
-    let opened = open_journal(live.path());
-    write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0 - 5_000)])).unwrap();
-    let copy = copy_as_after_crash(live.path());
+fn crash_leaves_step_outcome_unknown() {
+    let original_journal_dir = temp_journal_dir();
+    let opened = open_journal(original_journal_dir.path());
+    write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s1", NOW.0 - 5_000)])).unwrap();
+    let copy = copy_as_after_crash(original_journal_dir.path());
 
     let reopened = open_journal(copy.path());
-    assert_eq!(reopened.startup_state.interrupted_intents.len(), 1);
-    assert_eq!(reopened.startup_state.intents, reopened.startup_state.interrupted_intents);
-    assert_eq!(reopened.startup_state.interrupted_intents[0].outcome, Some(IntentOutcome::Unknown));
-    assert_eq!(reopened.startup_state.interrupted_intents[0].reserved_at_ms, NOW.0 - 5_000);
-    assert!(reopened.startup_state.interrupted_intents[0].outcome_detail.as_deref().unwrap().contains("ended before"));
+    assert_eq!(reopened.startup_state.interrupted_step_intents.len(), 1);
+    assert_eq!(reopened.startup_state.intents, reopened.startup_state.interrupted_step_intents);
+    assert_eq!(reopened.startup_state.interrupted_step_intents[0].outcome, Some(StepIntentOutcome::Unknown));
+    assert_eq!(reopened.startup_state.interrupted_step_intents[0].reserved_at_ms, NOW.0 - 5_000);
+    assert!(
+        reopened.startup_state.interrupted_step_intents[0].outcome_detail.as_deref().unwrap().contains("ended before")
+    );
     // A late outcome does not change an intent that was already closed.
     assert!(
-        matches!(write_batch(&reopened.journal, outcome_batch("s1")), Err(JournalError::NoOpenIntent(step)) if step == "s1")
+        matches!(write_batch(&reopened.journal, step_outcome_batch("s1")), Err(JournalError::StepNotInProgress(step)) if step == "s1")
     );
     drop(reopened);
-    assert!(open_journal(copy.path()).startup_state.interrupted_intents.is_empty());
+    assert!(open_journal(copy.path()).startup_state.interrupted_step_intents.is_empty());
 }
 
 #[test]
 fn interrupted_steps_are_reported_until_next_start_record() {
-    let live = temp_journal_dir();
-    let opened = open_journal(live.path());
+    let original_journal_dir = temp_journal_dir();
+    let opened = open_journal(original_journal_dir.path());
     let body = raw_body("decision", json!({"run": "run-1"}));
-    let decided = NewRecord { cluster: "lab".to_owned(), body, ..test_record(0, NOW.0) };
-    let batch = WriteBatch { records: vec![decided], ..intent_batch(vec![intent_row("s1", NOW.0 - 5_000)]) };
+    let decided = UnsavedRecord { cluster: "lab".to_owned(), body, ..test_record(0, NOW.0) };
+    let batch = WriteBatch { records: vec![decided], ..step_intent_batch(vec![step_intent_row("s1", NOW.0 - 5_000)]) };
     write_batch(&opened.journal, batch).unwrap();
-    let copy = copy_as_after_crash(live.path());
+    let copy = copy_as_after_crash(original_journal_dir.path());
 
     let steps = |opened: &OpenedJournal| {
-        opened.startup_state.interrupted_intents.iter().map(|row| row.step.clone()).collect::<Vec<_>>()
+        opened.startup_state.interrupted_step_intents.iter().map(|row| row.step_id.clone()).collect::<Vec<_>>()
     };
     assert_eq!(steps(&open_journal(copy.path())), ["s1"]);
     let reopened = open_journal(copy.path());
     assert_eq!(steps(&reopened), ["s1"], "the first told nobody");
     write_batch(
         &reopened.journal,
-        record_batch(vec![NewRecord { body: raw_body("start", json!({})), ..test_record(0, NOW.0) }]),
+        record_batch(vec![UnsavedRecord { body: raw_body("start", json!({})), ..test_record(0, NOW.0) }]),
     )
     .unwrap();
     drop(reopened);

@@ -18,18 +18,18 @@ fn every_acknowledged_batch_survives_a_crash() {
 fn batches_are_atomic_and_fail_independently() {
     let dir = temp_journal_dir();
     let opened = open_journal(dir.path());
-    write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0)])).unwrap();
+    write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s1", NOW.0)])).unwrap();
     let (sender, replies) = mpsc::channel();
     let duplicate = WriteBatch {
         records: vec![test_record(7, NOW.0)],
-        ..intent_batch(vec![intent_row("s2", NOW.0), intent_row("s1", NOW.0)])
+        ..step_intent_batch(vec![step_intent_row("s2", NOW.0), step_intent_row("s1", NOW.0)])
     };
     let batches = [
         record_batch(vec![test_record(1, NOW.0)]),
-        outcome_batch("nothing"),
+        step_outcome_batch("nothing"),
         record_batch(vec![test_record(2, NOW.0)]),
         duplicate,
-        outcome_batch("s1"),
+        step_outcome_batch("s1"),
     ];
     for (number, batch) in batches.into_iter().enumerate() {
         let sender = sender.clone();
@@ -41,7 +41,7 @@ fn batches_are_atomic_and_fail_independently() {
     assert_eq!(results, [(0, true), (1, false), (2, true), (3, false), (4, true)]);
     let reader = JournalReader::open(dir.path()).unwrap();
     assert_eq!(reader.recent_records(10, None, &[]).unwrap().rows.len(), 2);
-    assert_eq!(reader.recent_intents(10).unwrap().rows.len(), 1);
+    assert_eq!(reader.recent_step_intents(10).unwrap().rows.len(), 1);
 }
 
 #[test]
@@ -74,11 +74,11 @@ fn full_queue_returns_error_without_blocking() {
 fn full_disk_rejects_whole_batches_and_keeps_earlier_ones() {
     let dir = temp_journal_dir();
     let opened = open_with_limits(dir.path(), NOW, RetentionLimits { max_pages: 40, ..RetentionLimits::default() });
-    let large = || NewRecord { body: raw_body("finding", json!("x".repeat(3_000))), ..test_record(0, NOW.0) };
+    let large = || UnsavedRecord { body: raw_body("finding", json!("x".repeat(3_000))), ..test_record(0, NOW.0) };
     let mut written = 0;
     let error = loop {
         let step = format!("s{written}");
-        let batch = WriteBatch { records: vec![large()], ..intent_batch(vec![intent_row(&step, NOW.0)]) };
+        let batch = WriteBatch { records: vec![large()], ..step_intent_batch(vec![step_intent_row(&step, NOW.0)]) };
         match write_batch(&opened.journal, batch) {
             Ok(()) => written += 1,
             Err(error) => break error,
@@ -99,12 +99,12 @@ fn rejects_oversized_body_and_truncates_long_detail() {
     let dir = temp_journal_dir();
     let opened = open_journal(dir.path());
     let body = raw_body("finding", json!("x".repeat(writer::MAX_BODY_BYTES)));
-    let result = write_batch(&opened.journal, record_batch(vec![NewRecord { body, ..test_record(0, NOW.0) }]));
+    let result = write_batch(&opened.journal, record_batch(vec![UnsavedRecord { body, ..test_record(0, NOW.0) }]));
     assert!(matches!(result, Err(JournalError::RecordTooLarge { .. })));
-    write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0)])).unwrap();
-    let long = OutcomeRow {
-        step: "s1".to_owned(),
-        outcome: IntentOutcome::Failed,
+    write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s1", NOW.0)])).unwrap();
+    let long = StepOutcomeRow {
+        step_id: "s1".to_owned(),
+        outcome: StepIntentOutcome::Failed,
         detail: "ä".repeat(5_000),
         ended_at_ms: NOW.0,
     };

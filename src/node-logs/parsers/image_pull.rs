@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{APISERVER_POD_NAME, KubeletLog, PodStartFailure, PodStartProblem};
+use defib_engine::observation::{APISERVER_POD_NAME, KubeletLog, PodStartFailure, PodStartFailureKind};
 use defib_formats::sanitize::sanitize_server_text;
 use serde_json::Value;
 
@@ -29,14 +29,16 @@ pub fn merge_runtime_log(kubelet_log: KubeletLog, runtime_log: &str, now_unix_ms
         return kubelet_log;
     };
     let pull_is_newer = kubelet_log.pod_start_failure.as_ref().is_none_or(|pod_error| pull.ago < pod_error.age);
-    let in_backoff = kubelet_log.back_off.as_ref().is_some_and(|backoff| backoff.last_log_line_age < pull.ago);
+    let in_backoff =
+        kubelet_log.apiserver_back_off.as_ref().is_some_and(|backoff| backoff.last_log_line_age < pull.ago);
     let is_image_error = kubelet_log
         .pod_start_failure
         .as_ref()
-        .is_some_and(|pod_error| pod_error.kind == PodStartProblem::ImageUnavailable);
+        .is_some_and(|pod_error| pod_error.kind == PodStartFailureKind::ImageUnavailable);
     match (pull.finished, pull_is_newer) {
         (false, true) if !in_backoff => {
-            let pod_error = PodStartFailure { kind: PodStartProblem::PullingImage, message: pull.image, age: pull.ago };
+            let pod_error =
+                PodStartFailure { kind: PodStartFailureKind::PullingImage, message: pull.image, age: pull.ago };
             KubeletLog { pod_start_failure: Some(pod_error), ..kubelet_log }
         }
         (true, true) if is_image_error => KubeletLog { pod_start_failure: None, ..kubelet_log },
@@ -79,7 +81,7 @@ mod tests {
     fn image_error_log(ago_s: u64) -> KubeletLog {
         let ago = Duration::from_secs(ago_s);
         let pod_error = PodStartFailure {
-            kind: PodStartProblem::ImageUnavailable,
+            kind: PodStartFailureKind::ImageUnavailable,
             message: "Back-off pulling image".to_owned(),
             age: ago,
         };
@@ -92,7 +94,7 @@ mod tests {
         let image = "registry.k8s.io/kube-apiserver:v1.34.2";
         assert_eq!(
             (pod_error.kind, pod_error.message.as_str(), pod_error.age.as_secs()),
-            (PodStartProblem::PullingImage, image, 59)
+            (PodStartFailureKind::PullingImage, image, 59)
         );
         assert_eq!(
             merge_runtime_log(KubeletLog::default(), &format!("{PULL_STARTED}\n{PULL_FINISHED}"), NOW),
@@ -107,7 +109,7 @@ mod tests {
         assert_eq!(merge_runtime_log(image_error_log(10), PULL_STARTED, NOW), image_error_log(10));
         assert_eq!(
             merge_runtime_log(image_error_log(600), PULL_STARTED, NOW).pod_start_failure.unwrap().kind,
-            PodStartProblem::PullingImage
+            PodStartFailureKind::PullingImage
         );
         assert_eq!(merge_runtime_log(image_error_log(600), PULL_FINISHED, NOW), KubeletLog::default());
         assert_eq!(merge_runtime_log(image_error_log(10), PULL_FINISHED, NOW), image_error_log(10));

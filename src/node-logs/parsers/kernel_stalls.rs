@@ -7,25 +7,28 @@
 
 use std::collections::BTreeMap;
 
-use defib_engine::observation::{KernelStall, StallKind};
+use defib_engine::observation::{KernelLogFault, KernelLogFaultKind};
 use defib_formats::sanitize::sanitize_server_text;
 
 use super::log_time::{age_at, parse_dmesg_line, parse_rfc3339_ms};
 
 /// The substrings that identify each kind of stall. A TSC that is unsynchronized between CPUs at boot is excluded,
 /// because the kernel then uses another clock source from the start.
-const STALL_PATTERNS: [(StallKind, &[&str]); 5] = [
-    (StallKind::HungTask, &[" blocked for more than "]),
+const STALL_PATTERNS: [(KernelLogFaultKind, &[&str]); 5] = [
+    (KernelLogFaultKind::HungTask, &[" blocked for more than "]),
     (
-        StallKind::CpuLockup,
+        KernelLogFaultKind::CpuLockup,
         &["soft lockup - CPU#", "detected hard LOCKUP", "self-detected stall on CPU", " stalls on CPUs/tasks"],
     ),
-    (StallKind::ClockSource, &["as unstable because the skew is too large", "unstable due to clocksource watchdog"]),
     (
-        StallKind::NetworkCard,
+        KernelLogFaultKind::ClockSource,
+        &["as unstable because the skew is too large", "unstable due to clocksource watchdog"],
+    ),
+    (
+        KernelLogFaultKind::NetworkCard,
         &["Detected Hardware Unit Hang", "NETDEV WATCHDOG: ", "Reset adapter", "Detected Tx Unit Hang"],
     ),
-    (StallKind::ConntrackTableFull, &["nf_conntrack: table full"]),
+    (KernelLogFaultKind::ConntrackTableFull, &["nf_conntrack: table full"]),
 ];
 
 /// The controllers of Talos that write the control plane's static pods and their files.
@@ -54,12 +57,12 @@ fn parse_static_pod_failure(line: &str) -> Option<(i64, &str)> {
 
 /// Collects the newest kernel log line for each kind of stall.
 #[derive(Clone, Debug, Default)]
-pub struct KernelStallCollector(BTreeMap<StallKind, (String, i64)>);
+pub struct KernelStallCollector(BTreeMap<KernelLogFaultKind, (String, i64)>);
 
 impl KernelStallCollector {
     pub fn push_line(&mut self, line: &str) {
         if let Some((at_ms, error)) = parse_static_pod_failure(line) {
-            self.0.insert(StallKind::StaticPodController, (sanitize_server_text(error), at_ms));
+            self.0.insert(KernelLogFaultKind::StaticPodController, (sanitize_server_text(error), at_ms));
         }
         let Some((at_ms, message)) = parse_dmesg_line(line) else { return };
         let matched =
@@ -75,8 +78,8 @@ impl KernelStallCollector {
     }
 
     /// Returns the stalls, with ages relative to `now_unix_ms`.
-    pub fn finish(self, now_unix_ms: i64) -> Vec<KernelStall> {
-        let stall = |(kind, (line, at_ms))| KernelStall { kind, log_line: line, age: age_at(at_ms, now_unix_ms) };
+    pub fn finish(self, now_unix_ms: i64) -> Vec<KernelLogFault> {
+        let stall = |(kind, (line, at_ms))| KernelLogFault { kind, log_line: line, age: age_at(at_ms, now_unix_ms) };
         self.0.into_iter().map(stall).collect()
     }
 }
@@ -88,7 +91,7 @@ mod tests {
     /// 2024-05-13T15:14:11Z.
     const NOW: i64 = 1_715_613_251_000;
 
-    fn parse_messages(messages: &[&str]) -> Vec<(StallKind, u64)> {
+    fn parse_messages(messages: &[&str]) -> Vec<(KernelLogFaultKind, u64)> {
         let mut stalls = KernelStallCollector::default();
         for (message, second) in messages.iter().zip(10..) {
             stalls.push_line(&format!("kern:     err: [2024-05-13T15:13:{second}.99476118Z]: {message}\n"));
@@ -99,26 +102,26 @@ mod tests {
     #[test]
     fn parses_all_watchdogs_and_kernel_versions() {
         for (message, kind) in [
-            ("INFO: task etcd:2735 blocked for more than 122 seconds.", StallKind::HungTask),
-            ("INFO: task jbd2/sda1-8:412 blocked for more than 120 seconds.", StallKind::HungTask),
-            ("watchdog: BUG: soft lockup - CPU#1 stuck for 22s! [etcd:2735]", StallKind::CpuLockup),
-            ("NMI watchdog: BUG: soft lockup - CPU#0 stuck for 23s! [kworker/0:1:17]", StallKind::CpuLockup),
-            ("watchdog: Watchdog detected hard LOCKUP on cpu 3", StallKind::CpuLockup),
-            ("rcu: INFO: rcu_preempt self-detected stall on CPU", StallKind::CpuLockup),
-            ("rcu: INFO: rcu_sched detected stalls on CPUs/tasks:", StallKind::CpuLockup),
+            ("INFO: task etcd:2735 blocked for more than 122 seconds.", KernelLogFaultKind::HungTask),
+            ("INFO: task jbd2/sda1-8:412 blocked for more than 120 seconds.", KernelLogFaultKind::HungTask),
+            ("watchdog: BUG: soft lockup - CPU#1 stuck for 22s! [etcd:2735]", KernelLogFaultKind::CpuLockup),
+            ("NMI watchdog: BUG: soft lockup - CPU#0 stuck for 23s! [kworker/0:1:17]", KernelLogFaultKind::CpuLockup),
+            ("watchdog: Watchdog detected hard LOCKUP on cpu 3", KernelLogFaultKind::CpuLockup),
+            ("rcu: INFO: rcu_preempt self-detected stall on CPU", KernelLogFaultKind::CpuLockup),
+            ("rcu: INFO: rcu_sched detected stalls on CPUs/tasks:", KernelLogFaultKind::CpuLockup),
             (
                 "clocksource: timekeeping watchdog on CPU1: Marking clocksource 'tsc' as unstable because the skew is too large:",
-                StallKind::ClockSource,
+                KernelLogFaultKind::ClockSource,
             ),
-            ("tsc: Marking TSC unstable due to clocksource watchdog", StallKind::ClockSource),
-            ("e1000e 0000:00:1f.6 eno1: Detected Hardware Unit Hang:", StallKind::NetworkCard),
-            ("e1000e 0000:00:1f.6 eno1: Reset adapter unexpectedly", StallKind::NetworkCard),
-            ("NETDEV WATCHDOG: enp2s0 (r8169): transmit queue 0 timed out", StallKind::NetworkCard),
+            ("tsc: Marking TSC unstable due to clocksource watchdog", KernelLogFaultKind::ClockSource),
+            ("e1000e 0000:00:1f.6 eno1: Detected Hardware Unit Hang:", KernelLogFaultKind::NetworkCard),
+            ("e1000e 0000:00:1f.6 eno1: Reset adapter unexpectedly", KernelLogFaultKind::NetworkCard),
+            ("NETDEV WATCHDOG: enp2s0 (r8169): transmit queue 0 timed out", KernelLogFaultKind::NetworkCard),
             (
                 "virtio_net virtio2 eth0: NETDEV WATCHDOG: CPU: 1: transmit queue 0 timed out 5120 ms",
-                StallKind::NetworkCard,
+                KernelLogFaultKind::NetworkCard,
             ),
-            ("nf_conntrack: nf_conntrack: table full, dropping packet", StallKind::ConntrackTableFull),
+            ("nf_conntrack: nf_conntrack: table full, dropping packet", KernelLogFaultKind::ConntrackTableFull),
         ] {
             assert_eq!(parse_messages(&[message]), [(kind, 60)], "{message}");
         }
@@ -138,7 +141,7 @@ mod tests {
         let writer = "RenderSecretsStaticPodController";
         assert_eq!(
             parse("controller failed", writer),
-            (true, Some((StallKind::StaticPodController, "no file".to_owned())))
+            (true, Some((KernelLogFaultKind::StaticPodController, "no file".to_owned())))
         );
         assert_eq!(parse("controller failed", "KubeletStaticPodController"), (false, None));
         assert_eq!(parse("restarting controller in 289ms", writer), (false, None));
@@ -149,7 +152,7 @@ mod tests {
         let task = "INFO: task etcd:2735 blocked for more than 122 seconds.";
         assert_eq!(
             parse_messages(&[task, "tsc: Marking TSC unstable due to clocksource watchdog", task]),
-            [(StallKind::HungTask, 58), (StallKind::ClockSource, 59)]
+            [(KernelLogFaultKind::HungTask, 58), (KernelLogFaultKind::ClockSource, 59)]
         );
         let other_messages = [
             "clocksource: Switched to clocksource kvm-clock",

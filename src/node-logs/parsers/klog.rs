@@ -12,8 +12,8 @@ use std::time::Duration;
 use defib_engine::observation::{CrashLoopBackOff, KubeletLog, PodStartFailure};
 use serde_json::Value;
 
+use super::apiserver_pod_errors::{self, PodLogEvent};
 use super::log_time::age_at;
-use super::pod_errors::{self, PodLogEvent};
 
 /// Longer lines are ignored. The relevant kubelet lines have about 400 bytes.
 const MAX_LINE_BYTES: usize = 16 * 1024;
@@ -55,18 +55,24 @@ pub fn parse_kubelet_log(text: &str, now_unix_ms: i64) -> KubeletLog {
         }
         let Some(length) = line.back_off else { continue };
         match &mut backoff {
-            Some(backoff) if backoff.is_continued_by(length, line.at_ms) => backoff.last_ms = line.at_ms,
-            _ => backoff = Some(BackoffSpan { length, first_ms: line.at_ms, last_ms: line.at_ms }),
+            Some(backoff) if backoff.is_continued_by(length, line.at_ms) => backoff.last_line_at_ms = line.at_ms,
+            _ => {
+                backoff = Some(BackoffSpan {
+                    wait_duration: length,
+                    first_line_at_ms: line.at_ms,
+                    last_line_at_ms: line.at_ms,
+                })
+            }
         }
     }
     // If the node's clock is ahead, every probe would start a new back-off. Ignore lines too far in the future.
     let is_plausible = |at_ms: i64| at_ms <= now_unix_ms.saturating_add(MAX_CLOCK_SKEW_MS);
     let ago = |at_ms: i64| age_at(at_ms, now_unix_ms);
     let back_off = match backoff {
-        Some(span) if is_plausible(span.last_ms) => Some(CrashLoopBackOff {
-            wait_duration: span.length,
-            first_log_line_age: ago(span.first_ms),
-            last_log_line_age: ago(span.last_ms),
+        Some(span) if is_plausible(span.last_line_at_ms) => Some(CrashLoopBackOff {
+            wait_duration: span.wait_duration,
+            first_log_line_age: ago(span.first_line_at_ms),
+            last_log_line_age: ago(span.last_line_at_ms),
         }),
         _ => None,
     };
@@ -74,19 +80,19 @@ pub fn parse_kubelet_log(text: &str, now_unix_ms: i64) -> KubeletLog {
         Some((failure, at_ms)) if is_plausible(at_ms) => Some(PodStartFailure { age: ago(at_ms), ..failure }),
         _ => None,
     };
-    KubeletLog { back_off, pod_start_failure: pod_failure, last_container_exit: None }
+    KubeletLog { apiserver_back_off: back_off, pod_start_failure: pod_failure, last_container_exit: None }
 }
 
 /// The time span of the lines about one back-off.
 struct BackoffSpan {
-    length: Duration,
-    first_ms: i64,
-    last_ms: i64,
+    wait_duration: Duration,
+    first_line_at_ms: i64,
+    last_line_at_ms: i64,
 }
 
 impl BackoffSpan {
     fn is_continued_by(&self, length: Duration, at_ms: i64) -> bool {
-        self.length == length && u128::from(at_ms.abs_diff(self.first_ms)) <= length.as_millis()
+        self.wait_duration == length && u128::from(at_ms.abs_diff(self.first_line_at_ms)) <= length.as_millis()
     }
 }
 
@@ -106,7 +112,7 @@ impl KubeletLogLine {
             let ts = line.get("ts")?.as_f64()?;
             let text = |key: &str| line.get(key).and_then(Value::as_str).unwrap_or_default();
             let msg = text("msg");
-            let pod_event = pod_errors::parse_klog_json_line(msg, &line);
+            let pod_event = apiserver_pod_errors::parse_klog_json_line(msg, &line);
             #[expect(
                 clippy::cast_possible_truncation,
                 reason = "a float cast saturates, and any timestamp is acceptable"
@@ -127,7 +133,7 @@ impl KubeletLogLine {
             at_ms,
             is_kubelet_start,
             back_off: parse_apiserver_backoff(message),
-            pod_event: pod_errors::parse_klog_text_line(message),
+            pod_event: apiserver_pod_errors::parse_klog_text_line(message),
         })
     }
 }
@@ -212,7 +218,7 @@ fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::observation::PodStartProblem;
+    use defib_engine::observation::PodStartFailureKind;
 
     use super::*;
 
@@ -226,7 +232,7 @@ mod tests {
     }
 
     fn parse_backoff(lines: &[String], now: i64) -> Option<(u64, u64, u64)> {
-        let backoff = super::parse_kubelet_log(&lines.join("\n"), now).back_off?;
+        let backoff = super::parse_kubelet_log(&lines.join("\n"), now).apiserver_back_off?;
         Some((
             backoff.wait_duration.as_secs(),
             backoff.first_log_line_age.as_secs(),
@@ -313,7 +319,7 @@ mod tests {
         let full_error = failed("00:03:00", &format!("{image}: ErrImagePull: connection refused"));
         let log = [full_error, failed("00:04:15", image)].join("\n");
         let pod_error = super::parse_kubelet_log(&log, NOW).pod_start_failure.unwrap();
-        assert_eq!((pod_error.kind, pod_error.age.as_secs()), (PodStartProblem::ImageUnavailable, 44));
+        assert_eq!((pod_error.kind, pod_error.age.as_secs()), (PodStartFailureKind::ImageUnavailable, 44));
         assert!(pod_error.message.ends_with("ErrImagePull: connection refused"), "{}", pod_error.message);
         let crashed = [log.clone(), backoff_line("00:04:30", "10s")].join("\n");
         assert_eq!(super::parse_kubelet_log(&crashed, NOW).pod_start_failure, None);
@@ -324,7 +330,7 @@ mod tests {
             NOW - 5_000
         );
         let pod_error = super::parse_kubelet_log(&json, NOW).pod_start_failure.unwrap();
-        assert_eq!((pod_error.kind, pod_error.age.as_secs()), (PodStartProblem::SandboxCreationFailed, 5));
+        assert_eq!((pod_error.kind, pod_error.age.as_secs()), (PodStartFailureKind::SandboxCreationFailed, 5));
     }
 
     #[test]

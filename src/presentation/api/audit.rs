@@ -11,14 +11,15 @@ use defib_engine::interface::status::{ClusterStatus, Finding};
 use serde::Serialize;
 
 use super::headline::{finding_title, outstanding_next_steps};
-use super::{ClusterTextContext, group_by_key};
+use super::{ClusterWithOperatingMode, group_by_key};
 
 /// One recommendation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename = "Advice")]
 pub struct AdviceJson {
     /// The finding.
-    pub finding: &'static str,
+    #[serde(rename = "finding")]
+    pub rule_name: &'static str,
     /// The affected nodes; empty: the whole cluster.
     pub nodes: Vec<String>,
     /// What is wrong, in a sentence.
@@ -98,7 +99,7 @@ const IAC_SNIPPETS: &[(&str, &[IacSnippet])] = &[
 ];
 
 /// Returns the recommendations, most serious first. Excludes current cluster faults.
-pub(crate) fn build_advice(context: ClusterTextContext<'_>, status: &ClusterStatus) -> Vec<AdviceJson> {
+pub(crate) fn build_advice(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> Vec<AdviceJson> {
     let is_included = |class: Severity, layer: StackLayer| {
         class == Severity::Advice || layer == StackLayer::Host && class == Severity::Risk
     };
@@ -111,7 +112,7 @@ pub(crate) fn build_advice(context: ClusterTextContext<'_>, status: &ClusterStat
 
 /// Merges the open findings of one rule into one recommendation.
 fn advice_for_rule(
-    context: ClusterTextContext<'_>,
+    context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     rule: &'static str,
     findings: &[&Finding],
@@ -132,7 +133,7 @@ fn advice_for_rule(
         None => Vec::new(),
     };
     AdviceJson {
-        finding: rule,
+        rule_name: rule,
         nodes: keys.iter().filter_map(|key| key.subject.node().cloned()).collect(),
         title: finding_title(&keys),
         evidence,
@@ -143,7 +144,7 @@ fn advice_for_rule(
     }
 }
 
-const LOGS_NOT_SHIPPED: &str = "logs-not-shipped";
+const LOGS_NOT_SHIPPED_FINDING: &str = "logs-not-shipped";
 
 /// Adds the Talos log shipping patch to the advice, for nodes that stopped sending logs and nodes without any received
 /// line (`has_lines`). `receiver` is the address at which the nodes reach defib's receiver.
@@ -153,13 +154,13 @@ pub fn add_log_shipping_advice(
     has_lines: impl Fn(&NodeConfig) -> bool,
     receiver: SocketAddr,
 ) {
-    let open = advice.extract_if(.., |item| item.finding == LOGS_NOT_SHIPPED).next();
+    let open = advice.extract_if(.., |item| item.rule_name == LOGS_NOT_SHIPPED_FINDING).next();
     let stopped_sending = |node: &NodeConfig| open.as_ref().is_some_and(|open| open.nodes.contains(&node.name));
     let nodes: Vec<&NodeConfig> = nodes.iter().filter(|node| stopped_sending(node) || !has_lines(node)).collect();
     if nodes.is_empty() {
         return;
     }
-    let Some(rule) = defib_engine::diagnosis::find_rule(LOGS_NOT_SHIPPED) else { return };
+    let Some(rule) = defib_engine::diagnosis::find_rule(LOGS_NOT_SHIPPED_FINDING) else { return };
     let addresses = nodes.iter().map(|node| node.address.to_string()).collect::<Vec<_>>().join(",");
     let services_patch = format!(
         "'{{machine: {{logging: {{destinations: [{{endpoint: \"tcp://{receiver}/\", format: json_lines}}]}}}}}}'"
@@ -185,7 +186,7 @@ pub fn add_log_shipping_advice(
         "Apply this patch once with your admin talosconfig (no reboot required):".to_owned(),
     ]);
     advice.push(AdviceJson {
-        finding: LOGS_NOT_SHIPPED,
+        rule_name: LOGS_NOT_SHIPPED_FINDING,
         nodes: nodes.iter().map(|node| node.name.clone()).collect(),
         title: rule.render_title(&nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>()),
         evidence: match open {

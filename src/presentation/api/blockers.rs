@@ -5,18 +5,19 @@ use std::cmp::Reverse;
 use defib_engine::diagnosis::ETCD_QUORUM_LOST_FINDING;
 use defib_engine::interface::status::{ClusterStatus, PlaybookDecision};
 use defib_engine::observation::ProbeKind;
-use defib_engine::safety::blocker::AUTHORITY_GUARD;
-use defib_engine::safety::proof::PlaybookProof;
+use defib_engine::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
+use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_engine::time::MonotonicTime;
 
-use super::{BlockerJson, PlaybookPlanJson, UnblockCategory, UnblockConditionJson, decision_to_json};
+use super::{BlockerJson, PlaybookDecisionJson, UnblockCategory, UnblockConditionJson, decision_to_json};
 
 /// Returns every playbook that an open finding triggers, closest to running first.
-pub(super) fn plans_by_readiness(status: &ClusterStatus, now: MonotonicTime) -> Vec<PlaybookPlanJson> {
+pub(super) fn plans_by_readiness(status: &ClusterStatus, now: MonotonicTime) -> Vec<PlaybookDecisionJson> {
     let to_plan = |decision| {
         let converted = decision_to_json(decision, now);
-        PlaybookPlanJson {
-            is_inapplicable: decision.proof == PlaybookProof::Harmless || is_inapplicable(&converted.blockers),
+        PlaybookDecisionJson {
+            is_inapplicable_or_read_only: decision.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly
+                || is_inapplicable(&converted.blockers),
             ..converted
         }
     };
@@ -27,12 +28,12 @@ pub(super) fn plans_by_readiness(status: &ClusterStatus, now: MonotonicTime) -> 
             .iter()
             .any(|finding| finding.key == decision.trigger_finding && !finding.explained_by.is_empty())
     };
-    let mut plans: Vec<(bool, PlaybookPlanJson)> =
+    let mut plans: Vec<(bool, PlaybookDecisionJson)> =
         status.playbook_decisions.iter().map(|decision| (is_consequence(decision), to_plan(decision))).collect();
     plans.sort_by_key(|(is_consequence, plan)| {
         (
-            plan.is_inapplicable,
-            !plan.lacks_only_permission,
+            plan.is_inapplicable_or_read_only,
+            !plan.lacks_only_operator_permission,
             count_blockers_by_category(&plan.blockers),
             *is_consequence,
             longest_wait_ms(&plan.blockers),
@@ -76,7 +77,7 @@ pub fn distinct_blockers(blockers: &[BlockerJson]) -> Vec<&BlockerJson> {
     };
     let no_quorum = blockers.iter().any(waits_for_quorum);
     let mut distinct: Vec<(&str, &BlockerJson)> = Vec::new();
-    for blocker in blockers.iter().filter(|blocker| blocker.check != AUTHORITY_GUARD) {
+    for blocker in blockers.iter().filter(|blocker| blocker.safety_check_name != OPERATOR_PERMISSION_CHECK_NAME) {
         let cause = blocker_cause(blocker, no_quorum);
         if !distinct.iter().any(|(known, _)| *known == cause) {
             distinct.push((cause, blocker));
@@ -113,7 +114,7 @@ fn blocker_cause(blocker: &BlockerJson, no_quorum: bool) -> &str {
         UnblockConditionJson::ProbeSucceeds { probe } | UnblockConditionJson::ProbeConfigured { probe } => {
             probe.split('.').next().unwrap_or(probe)
         }
-        _ => &blocker.check,
+        _ => &blocker.safety_check_name,
     }
 }
 
@@ -135,30 +136,30 @@ mod tests {
 
     #[test]
     fn checks_with_the_same_cause_count_as_one_blocker() {
-        let read = UnblockCondition::FreshProbe(ProbeKind::EtcdReadLinearizable);
+        let read = UnblockCondition::ProbeReturnsResult(ProbeKind::EtcdReadLinearizable);
         let kubelet = make_blockers(&[
             ("when", UnblockCondition::AtTime(MonotonicTime(8_000))),
-            ("quorum", UnblockCondition::FindingCloses(ETCD_QUORUM_LOST_FINDING)),
+            ("quorum", UnblockCondition::WhenFindingResolves(ETCD_QUORUM_LOST_FINDING)),
             ("etcd-member-serving", read.clone()),
         ]);
         assert_eq!(
-            distinct_blockers(&kubelet).iter().map(|blocker| blocker.check.as_str()).collect::<Vec<_>>(),
+            distinct_blockers(&kubelet).iter().map(|blocker| blocker.safety_check_name.as_str()).collect::<Vec<_>>(),
             ["quorum", "when"]
         );
         let vip = make_blockers(&[
-            ("quorum", UnblockCondition::FindingCloses(ETCD_QUORUM_LOST_FINDING)),
-            ("apiserver-ready", UnblockCondition::FreshProbe(ProbeKind::Apiserver)),
+            ("quorum", UnblockCondition::WhenFindingResolves(ETCD_QUORUM_LOST_FINDING)),
+            ("apiserver-ready", UnblockCondition::ProbeReturnsResult(ProbeKind::Apiserver)),
         ]);
         assert!(count_blockers_by_category(&kubelet) < count_blockers_by_category(&vip), "time passes by itself");
         assert_eq!(
             count_blockers_by_category(&make_blockers(&[
-                ("authority", UnblockCondition::OperatorChange),
+                ("authority", UnblockCondition::OperatorIntervention),
                 ("etcd-member-serving", read)
             ])),
             [0, 1, 0]
         );
         let unresponsive = [ProbeKind::NodeServices, ProbeKind::MachineIdentity, ProbeKind::MachineMetrics];
-        let unresponsive = unresponsive.map(|kind| ("identity", UnblockCondition::FreshProbe(kind)));
+        let unresponsive = unresponsive.map(|kind| ("identity", UnblockCondition::ProbeReturnsResult(kind)));
         assert_eq!(distinct_blockers(&make_blockers(&unresponsive)).len(), 1, "one machine that does not answer");
     }
 
@@ -166,11 +167,11 @@ mod tests {
     fn disallowed_or_other_node_playbook_is_inapplicable() {
         assert!(
             is_inapplicable(&make_blockers(&[("authority", UnblockCondition::PlaybookAllowed)]))
-                && is_inapplicable(&make_blockers(&[("heir", UnblockCondition::NotApplicable)]))
+                && is_inapplicable(&make_blockers(&[("heir", UnblockCondition::NeverOnThisNode)]))
         );
         assert!(!is_inapplicable(&make_blockers(&[
-            ("authority", UnblockCondition::OperatorChange),
-            ("quorum", UnblockCondition::NodeStateChange)
+            ("authority", UnblockCondition::OperatorIntervention),
+            ("quorum", UnblockCondition::TargetNodeStateChange)
         ])));
     }
 }

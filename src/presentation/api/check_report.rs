@@ -5,7 +5,7 @@ use defib_engine::observation::{Observation, ProbeOutcome};
 use serde::Serialize;
 
 use super::{
-    AdviceJson, ClusterStateContext, ClusterStateJson, ClusterStateSource, ClusterTextContext, MissingCredential,
+    AdviceJson, ClusterStateContext, ClusterStateJson, ClusterStateSource, ClusterWithOperatingMode, MissingCredential,
     audit, build_cluster_state, headline,
 };
 
@@ -53,7 +53,7 @@ pub struct ProbeResultJson {
 
 /// Builds the result of a one-off check. The engine's clock must have started with the check.
 pub fn build_check_report(
-    context: ClusterTextContext<'_>,
+    context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     probes: &[&Observation],
     missing: Vec<MissingCredential>,
@@ -68,8 +68,8 @@ pub fn build_check_report(
         ..build_cluster_state(state_context, Some(status))
     };
     // A check prints its own follow-up command.
-    state.headline.next_steps.retain(|step| !step.starts_with(super::RECOVER_STEP_PREFIX));
-    state.headline.defib_activity = headline::describe_one_off_plan(context, status);
+    state.headline.next_steps.retain(|step| !step.starts_with(super::RECOVER_SUGGESTION_PREFIX));
+    state.headline.current_activity_text = headline::describe_single_check_plan(context, status);
     CheckReport {
         state,
         at_ms: status.evaluated_at.wall.0,

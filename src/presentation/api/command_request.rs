@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub const API_PATH_PREFIX: &str = "/api/v1/";
 
 /// The hint shown if the responding process does not know a configured cluster.
-pub const CONFIG_MISMATCH_HINT: &str = "run `defib reload` to load the current configuration";
+pub const RELOAD_CONFIG_HINT: &str = "run `defib reload` to load the current configuration";
 
 /// The socket of the process that uses this journal.
 pub fn control_socket_path(journal: &Path) -> PathBuf {

@@ -25,9 +25,9 @@ pub struct CommandResponse {
     pub text: String,
     /// The run that was started.
     #[serde(rename = "run")]
-    pub started_run: Option<String>,
+    pub started_run_id: Option<String>,
     /// The plans, closest to running first; empty if the command did not request plans.
-    pub plans: Vec<OfferedPlanJson>,
+    pub plans: Vec<OnDemandPlanJson>,
 }
 
 /// The kind of a command response.
@@ -60,7 +60,7 @@ pub enum CommandOutcome {
 /// What one playbook would do on one node, or what blocks it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Offer")]
-pub struct OfferedPlanJson {
+pub struct OnDemandPlanJson {
     /// The playbook.
     pub playbook: String,
     /// The node.
@@ -79,7 +79,7 @@ pub struct OfferedPlanJson {
     /// The playbook has never been tested on real components.
     #[serde(default)]
     #[serde(rename = "unproven")]
-    pub is_playbook_unproven: bool,
+    pub is_only_tested_in_simulation: bool,
     /// The checks that passed.
     #[serde(rename = "passed")]
     pub passed_checks: Vec<PassedCheckJson>,
@@ -104,7 +104,7 @@ impl CommandResponse {
             simulated: false,
             outcome,
             text: text.to_owned(),
-            started_run: None,
+            started_run_id: None,
             plans: Vec::new(),
         };
         let with_plans = |outcome, text: &str, preview: &RecoveryPreview| CommandResponse {
@@ -116,7 +116,7 @@ impl CommandResponse {
             CommandReply::NothingToDo(text) => without_plans(CommandOutcome::NothingToDo, text),
             CommandReply::Refused(text) => without_plans(CommandOutcome::Refused, text),
             CommandReply::RunStarted { run_id: run } => CommandResponse {
-                started_run: Some(run.clone()),
+                started_run_id: Some(run.clone()),
                 ..without_plans(CommandOutcome::RunStarted, &format!("run {run} is in progress"))
             },
             CommandReply::Preview(preview) => with_plans(CommandOutcome::Preview, "", preview),
@@ -131,31 +131,31 @@ impl CommandResponse {
 }
 
 /// Converts all plans of a preview, in order.
-pub fn recovery_preview_to_json(preview: &RecoveryPreview, now: MonotonicTime) -> Vec<OfferedPlanJson> {
+pub fn recovery_preview_to_json(preview: &RecoveryPreview, now: MonotonicTime) -> Vec<OnDemandPlanJson> {
     preview.plans.iter().map(|plan| plan_to_json(plan, now)).collect()
 }
 
-fn plan_to_json(plan: &RecoveryPlan, now: MonotonicTime) -> OfferedPlanJson {
+fn plan_to_json(plan: &RecoveryPlan, now: MonotonicTime) -> OnDemandPlanJson {
     let RecoveryPlan {
         playbook,
         node,
         trigger_finding: trigger,
         steps,
         action_class: class,
-        proof,
+        playbook_test_evidence: proof,
         check_results,
-        remaining_limits_text: limits,
+        remaining_runs_text: limits,
         verification_text: verify,
         fingerprint,
     } = plan;
-    OfferedPlanJson {
+    OnDemandPlanJson {
         playbook: playbook.clone(),
         node: node.clone(),
         trigger_finding: trigger.as_ref().map(FindingKeyJson::from),
         steps: steps.clone(),
         action_class: class.to_string(),
-        is_runnable: plan.would_run(),
-        is_playbook_unproven: !proof.is_sufficient_to_arm(),
+        is_runnable: plan.has_no_blockers(),
+        is_only_tested_in_simulation: !proof.is_tested_or_harmless(),
         passed_checks: check_results.passed_checks.iter().map(super::passed_check_to_json).collect(),
         blockers: check_results.blockers.iter().map(|blocker| super::blocker_to_json(blocker, now)).collect(),
         remaining_runs_text: limits.clone(),

@@ -8,10 +8,12 @@ mod next_steps;
 mod state_sentence;
 
 use activity::describe_defib_activity;
-pub(super) use activity::{describe_one_off_plan, describe_run_phase};
+pub(super) use activity::{describe_run_phase, describe_single_check_plan};
 pub use cause::CauseConfidence;
 use cause::describe_cause;
-pub(crate) use cause::{CAUSE_HINT_SEPARATOR, CAUSE_NOT_IDENTIFIED, is_awaiting_confirmation, is_only_symptom};
+pub(crate) use cause::{
+    CAUSE_HINT_SEPARATOR, CAUSE_NOT_IDENTIFIED, is_within_debounce_delay, only_restates_cluster_state,
+};
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode};
 use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::incident::Incident;
@@ -20,14 +22,14 @@ use defib_engine::observation::ProbeKind;
 pub(crate) use impact::UNKNOWN_IMPACT_TEXT;
 use impact::describe_impact;
 use next_steps::build_next_steps;
-pub use next_steps::{RECOVER_STEP_PREFIX, next_steps_for_finding};
-pub(super) use next_steps::{next_steps_if_present, outstanding_next_steps};
+pub use next_steps::{RECOVER_SUGGESTION_PREFIX, next_steps_for_finding};
+pub(super) use next_steps::{next_steps_unless_risk_absent, outstanding_next_steps};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use state_sentence::describe_state;
 
 use super::health_level::HealthLevel;
-use super::{ClusterTextContext, group_by_key};
+use super::{ClusterWithOperatingMode, group_by_key};
 
 /// The summary at the top of a cluster's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -51,7 +53,8 @@ pub struct ClusterHeadline {
     pub recent_outage: Option<OutagePeriodJson>,
     /// A fault in a healthy cluster that has not lasted long enough to be confirmed, or null.
     #[serde(default)]
-    pub confirming: Option<String>,
+    #[serde(rename = "confirming")]
+    pub unconfirmed_fault: Option<String>,
     /// The root cause with the affected nodes and the evidence, or null if the cluster is healthy.
     #[serde(default)]
     #[serde(rename = "cause")]
@@ -66,7 +69,7 @@ pub struct ClusterHeadline {
     pub recent_changes: Option<String>,
     /// What defib is doing, or why it is not acting.
     #[serde(rename = "doing")]
-    pub defib_activity: String,
+    pub current_activity_text: String,
     /// Other problems that the root cause does not explain, one sentence per finding.
     #[serde(default)]
     #[serde(rename = "also")]
@@ -100,7 +103,7 @@ impl ClusterHeadline {
     /// Returns the level, title and sentence to display. A cluster is not shown as healthy while defib confirms a
     /// fault.
     pub fn level_title_and_sentence(&self) -> (HealthLevel, &'static str, &str) {
-        match self.confirming.as_deref() {
+        match self.unconfirmed_fault.as_deref() {
             Some(fault) if self.health_level == HealthLevel::Healthy => (HealthLevel::Unknown, "Confirming", fault),
             _ => (self.health_level, self.health_level.display_name(), &self.state_description),
         }
@@ -125,7 +128,7 @@ impl ClusterHeadline {
 const MAX_OTHER_PROBLEMS: usize = 2;
 
 /// Builds a cluster's headline. `status` is `None` if the cluster has not been evaluated yet.
-pub fn build_headline(context: ClusterTextContext<'_>, status: Option<&ClusterStatus>) -> ClusterHeadline {
+pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&ClusterStatus>) -> ClusterHeadline {
     let Some(status) = status else {
         return ClusterHeadline {
             health_level: HealthLevel::Unknown,
@@ -133,11 +136,11 @@ pub fn build_headline(context: ClusterTextContext<'_>, status: Option<&ClusterSt
             impact: None,
             since_ms: None,
             recent_outage: None,
-            confirming: None,
+            unconfirmed_fault: None,
             cause_description: None,
             cause_confidence: None,
             recent_changes: None,
-            defib_activity: "is monitoring.".to_owned(),
+            current_activity_text: "is monitoring.".to_owned(),
             other_problems: Vec::new(),
             next_steps: Vec::new(),
             owner_contact: context.cluster.owner_contact.clone(),
@@ -164,14 +167,14 @@ pub fn build_headline(context: ClusterTextContext<'_>, status: Option<&ClusterSt
             began_at_ms: outage.started_at.0,
             ended_at_ms: outage.ended_at.map(|at| at.0),
         }),
-        confirming: if state == HealthLevel::Healthy { pending_fault(status) } else { None },
+        unconfirmed_fault: if state == HealthLevel::Healthy { pending_fault(status) } else { None },
         cause_description: cause,
         cause_confidence: confidence.map(|confidence| confidence.name().to_owned()),
-        recent_changes: crate::recent_changes::summarize_changes(status, root, began),
-        defib_activity: context.qualify_commands_in_text(&describe_defib_activity(context, status)),
+        recent_changes: crate::changes_before_fault::summarize_changes(status, root, began),
+        current_activity_text: context.add_cluster_flag_to_commands(&describe_defib_activity(context, status)),
         next_steps: build_next_steps(context, (state, status), root, &other_problems)
             .iter()
-            .map(|step| context.qualify_commands_in_text(step))
+            .map(|step| context.add_cluster_flag_to_commands(step))
             .collect(),
         other_problems: other_problems.iter().map(|keys| finding_title(keys)).chain(worker_fault(status)).collect(),
         owner_contact: context.cluster.owner_contact.clone(),
@@ -202,12 +205,12 @@ fn pending_fault(status: &ClusterStatus) -> Option<String> {
 
 /// Returns the root cause of the worst incident, or the first risk if there is no incident.
 fn root_cause(status: &ClusterStatus) -> Option<&FindingKey> {
-    status.root_cause().or_else(|| ranked_risks(status).first().map(|finding| &finding.key))
+    status.root_cause().or_else(|| risk_findings_by_priority(status).first().map(|finding| &finding.key))
 }
 
 /// Ranks the open risks; the title, cause and steps describe the first. Worker faults affect pods now, so they rank
 /// above control plane risks. Then present findings rank first, and causes above their symptoms.
-fn ranked_risks(status: &ClusterStatus) -> Vec<&Finding> {
+fn risk_findings_by_priority(status: &ClusterStatus) -> Vec<&Finding> {
     let mut risks: Vec<&Finding> =
         status.findings.iter().filter(|finding| finding.severity == Severity::Risk).collect();
     risks.sort_by_key(|finding| {
@@ -219,7 +222,7 @@ fn ranked_risks(status: &ClusterStatus) -> Vec<&Finding> {
         let affects_pods = worker_rule.is_some_and(|rule| rule.name != "nodes-flapping");
         (
             !affects_pods,
-            status.absent_flapping_findings.contains(&finding.key),
+            status.currently_clear_flapping_findings.contains(&finding.key),
             !finding.explained_by.is_empty(),
             rule_index,
         )
@@ -230,9 +233,9 @@ fn ranked_risks(status: &ClusterStatus) -> Vec<&Finding> {
 /// A known fault of workers beside an incident. It explains why pods are affected, and its steps can wait.
 fn worker_fault(status: &ClusterStatus) -> Option<String> {
     status.root_cause()?;
-    let first = *ranked_risks(status).first()?;
+    let first = *risk_findings_by_priority(status).first()?;
     let rule = diagnosis::find_rule(first.key.rule_name)?;
-    let is_known_worker_fault = is_worker_rule(rule) && rule.failure_mode == FailureMode::NoCauseOrEffect;
+    let is_known_worker_fault = is_worker_rule(rule) && rule.failure_mode == FailureMode::UnrelatedToOtherFindings;
     if is_known_worker_fault { Some(rule.render_title(&[])) } else { None }
 }
 
@@ -291,7 +294,7 @@ fn problem_start_ms(state: HealthLevel, status: &ClusterStatus) -> Option<i64> {
         return status
             .latest_outage
             .map(|outage| outage.started_at)
-            .or(status.outage_evidence_since())
+            .or(status.outage_observed_since())
             .map(|began| began.0);
     }
     // What is new after an action is an incident of its own, but the cluster has been unhealthy for longer.

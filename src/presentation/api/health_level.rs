@@ -85,7 +85,7 @@ impl HealthLevel {
     }
 
     /// Returns the level of an open finding, or `None` for advice and for unknown rules.
-    pub fn from_rule(rule: &str) -> Option<HealthLevel> {
+    pub fn from_rule_name(rule: &str) -> Option<HealthLevel> {
         match diagnosis::find_rule(rule)?.severity {
             Severity::Outage => Some(HealthLevel::Outage),
             Severity::Degraded(_) => Some(HealthLevel::Degraded),
@@ -100,14 +100,14 @@ impl HealthLevel {
     /// the API servers are monitored.
     pub fn from_status(status: &ClusterStatus) -> HealthLevel {
         let is_unknown = status
-            .unknown_conditions
+            .findings_with_unknown_state
             .iter()
             .any(|unknown| unknown.severity == Severity::Outage && !unknown.is_not_configured())
             || !status.is_layer_monitored(StackLayer::Etcd) && !status.is_layer_monitored(StackLayer::Apiserver);
-        if status.is_defib_isolated {
+        if status.is_own_network_down {
             // defib's own network is broken, so its failed probes show nothing about the cluster.
             HealthLevel::Unknown
-        } else if status.outage_evidence_since().is_some() {
+        } else if status.outage_observed_since().is_some() {
             HealthLevel::Outage
         } else if is_unknown {
             HealthLevel::Unknown
@@ -146,7 +146,7 @@ pub(super) fn failed_apiserver_nodes(status: &ClusterStatus) -> BTreeSet<&NodeNa
 pub(super) fn has_unknown_apiserver(status: &ClusterStatus) -> bool {
     let failed = failed_apiserver_nodes(status);
     let unknown = status
-        .unknown_conditions
+        .findings_with_unknown_state
         .iter()
         .filter(|finding| finding.severity == Severity::Degraded(NodeImpact::LosesApiServer));
     unknown.filter_map(|finding| finding.key.subject.node()).any(|node| !failed.contains(node))
@@ -163,9 +163,9 @@ mod tests {
     use std::collections::BTreeMap;
 
     use defib_engine::finding::{FindingKey, FindingSubject};
-    use defib_engine::interface::status::{Finding, NodeMetrics, UnknownCondition};
+    use defib_engine::interface::status::{Finding, NodeMetrics, UnevaluableRule};
     use defib_engine::observation::ProbeKind;
-    use defib_engine::reason::UnknownReason;
+    use defib_engine::reason::UnknownVerdictReason;
 
     use super::*;
 
@@ -175,26 +175,26 @@ mod tests {
             rule_name: rule,
             subject: if node.is_empty() { FindingSubject::Cluster } else { FindingSubject::Node(node.to_owned()) },
         };
-        let class = |rule| diagnosis::find_rule(rule).expect("a rule").severity;
+        let severity_of = |rule| diagnosis::find_rule(rule).expect("a rule").severity;
         let finding = |&(rule, node): &(&'static str, &str)| Finding {
             key: key(rule, node),
             layer: StackLayer::Etcd,
-            severity: class(rule),
+            severity: severity_of(rule),
             started_at: Default::default(),
-            last_seen_if_stale: None,
+            last_observed_at_if_stale: None,
             evidence_text: String::new(),
             explained_by: Vec::new(),
         };
-        let unknown = |&rule: &&'static str| UnknownCondition {
+        let unknown = |&rule: &&'static str| UnevaluableRule {
             key: key(rule, ""),
             layer: StackLayer::Etcd,
-            severity: class(rule),
-            reason: UnknownReason::NotObserved(ProbeKind::EtcdStatus),
+            severity: severity_of(rule),
+            reason: UnknownVerdictReason::NoResultYet(ProbeKind::EtcdStatus),
         };
         let nodes = ["cp1", "cp2", "cp3"].map(|node| (node.to_owned(), NodeMetrics::default()));
         ClusterStatus {
             findings: open.iter().map(finding).collect(),
-            unknown_conditions: unknown_rules.iter().map(unknown).collect(),
+            findings_with_unknown_state: unknown_rules.iter().map(unknown).collect(),
             node_metrics: BTreeMap::from(nodes),
             ..ClusterStatus::default()
         }
@@ -224,9 +224,9 @@ mod tests {
     fn flapping_outage_counts_only_while_present() {
         let mut status = status_with(&[("etcd-quorum-lost", ""), ("apiserver-down", "cp1")], &[]);
         assert_eq!(HealthLevel::from_status(&status), HealthLevel::Outage);
-        let cut_off = ClusterStatus { is_defib_isolated: true, ..status.clone() };
+        let cut_off = ClusterStatus { is_own_network_down: true, ..status.clone() };
         assert_eq!(HealthLevel::from_status(&cut_off), HealthLevel::Unknown, "it fails on our side");
-        status.absent_flapping_findings.insert(status.findings[0].key.clone());
+        status.currently_clear_flapping_findings.insert(status.findings[0].key.clone());
         assert_eq!(HealthLevel::from_status(&status), HealthLevel::Degraded);
     }
 

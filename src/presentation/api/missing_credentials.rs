@@ -1,6 +1,6 @@
 //! What defib could do with credentials that the configuration does not name.
 
-use defib_engine::observation::ProbeRequirement;
+use defib_engine::observation::ProbeConfigPrerequisite;
 use serde::Serialize;
 
 /// A credential that is not configured.
@@ -12,28 +12,28 @@ pub struct MissingCredential {
     pub config_key: &'static str,
     /// What defib could find out or do with it.
     #[serde(rename = "adds")]
-    pub enabled_features: &'static str,
+    pub features_it_would_enable: &'static str,
 }
 
-const OPTIONAL_CREDENTIALS: [(ProbeRequirement, MissingCredential); 3] = [
+const OPTIONAL_CREDENTIALS: [(ProbeConfigPrerequisite, MissingCredential); 3] = [
     (
-        ProbeRequirement::KubernetesCredential,
-        MissingCredential { config_key: "kubernetes", enabled_features: "API server readiness checks" },
+        ProbeConfigPrerequisite::KubernetesCredential,
+        MissingCredential { config_key: "kubernetes", features_it_would_enable: "API server readiness checks" },
     ),
     (
-        ProbeRequirement::EtcdCredential,
+        ProbeConfigPrerequisite::EtcdCredential,
         MissingCredential {
             config_key: "etcd",
-            enabled_features: "direct etcd quorum checks, disk metrics and snapshots",
+            features_it_would_enable: "direct etcd quorum checks, disk metrics and snapshots",
         },
     ),
     (
-        ProbeRequirement::TalosCredential,
-        MissingCredential { config_key: "talos", enabled_features: "API server exit reasons and repairs" },
+        ProbeConfigPrerequisite::TalosCredential,
+        MissingCredential { config_key: "talos", features_it_would_enable: "API server exit reasons and repairs" },
     ),
 ];
 
 /// The credentials that are not configured, the most useful first.
-pub fn missing_credentials(is_configured: impl Fn(ProbeRequirement) -> bool) -> Vec<MissingCredential> {
+pub fn missing_credentials(is_configured: impl Fn(ProbeConfigPrerequisite) -> bool) -> Vec<MissingCredential> {
     OPTIONAL_CREDENTIALS.into_iter().filter(|(needs, _)| !is_configured(*needs)).map(|(_, missing)| missing).collect()
 }

@@ -102,5 +102,5 @@ pub struct ReportStatement {
     pub text: String,
     /// The numbers of the journal's rows that prove it: at least one. Of many rows, only the first and the last.
     #[serde(rename = "rows")]
-    pub cited_row_seqs: Vec<i64>,
+    pub cited_journal_row_numbers: Vec<i64>,
 }

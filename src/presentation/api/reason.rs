@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use defib_engine::observation::ProbeKind;
-use defib_engine::reason::{MessageValue, ReasonMessage, UnknownReason};
+use defib_engine::reason::{MessageValue, ReasonMessage, UnknownVerdictReason};
 use defib_engine::safety::blocker::UnblockCondition;
 use defib_engine::time::MonotonicTime;
 use schemars::JsonSchema;
@@ -89,7 +89,7 @@ pub enum UnknownReasonJson {
     },
     /// Another reason, with its values.
     #[serde(rename = "untold")]
-    Described {
+    Inconclusive {
         /// The values, by name.
         #[serde(rename = "figures")]
         values: Value,
@@ -97,7 +97,7 @@ pub enum UnknownReasonJson {
     /// A reason from a different version of defib.
     #[default]
     #[serde(other)]
-    Other,
+    Unrecognized,
 }
 
 impl UnknownReasonJson {
@@ -110,38 +110,38 @@ impl UnknownReasonJson {
     }
 }
 
-impl From<&UnknownReason> for UnknownReasonJson {
-    fn from(reason: &UnknownReason) -> UnknownReasonJson {
+impl From<&UnknownVerdictReason> for UnknownReasonJson {
+    fn from(reason: &UnknownVerdictReason) -> UnknownReasonJson {
         let name = |probe: &ProbeKind| probe.name().to_owned();
         match reason {
-            UnknownReason::NotConfigured(probe) => {
+            UnknownVerdictReason::NotConfigured(probe) => {
                 UnknownReasonJson::ProbeNotConfigured { probe: name(probe), text: None }
             }
-            UnknownReason::DefibSideFailure { probe, cause } if reason.unconfigured_probe().is_some() => {
+            UnknownVerdictReason::DefibSideFailure { probe, cause } if reason.unconfigured_probe().is_some() => {
                 UnknownReasonJson::ProbeNotConfigured { probe: name(probe), text: Some(cause.to_string()) }
             }
-            UnknownReason::NotObserved(probe) => UnknownReasonJson::NotObserved { probe: name(probe) },
-            UnknownReason::Stale { probe, age } => {
+            UnknownVerdictReason::NoResultYet(probe) => UnknownReasonJson::NotObserved { probe: name(probe) },
+            UnknownVerdictReason::Stale { probe, age } => {
                 UnknownReasonJson::Stale { probe: name(probe), age_ms: to_ms(*age), limit_ms: to_ms(probe.max_age()) }
             }
-            UnknownReason::DefibSideFailure { probe, cause } => {
+            UnknownVerdictReason::DefibSideFailure { probe, cause } => {
                 UnknownReasonJson::LocalError { probe: name(probe), text: cause.to_string() }
             }
-            UnknownReason::TargetFailed { probe, failure } => UnknownReasonJson::ProbeFailed {
+            UnknownVerdictReason::TargetFailed { probe, failure } => UnknownReasonJson::ProbeFailed {
                 probe: name(probe),
                 failure: failure.name().to_owned(),
                 text: failure.to_string(),
             },
-            UnknownReason::SingleSample(probe) => UnknownReasonJson::SingleSample { probe: name(probe) },
-            UnknownReason::PendingDebounce(_) => UnknownReasonJson::TooEarly,
-            UnknownReason::MissingData(probe, message) => {
+            UnknownVerdictReason::SingleSample(probe) => UnknownReasonJson::SingleSample { probe: name(probe) },
+            UnknownVerdictReason::PendingDebounce(_) => UnknownReasonJson::TooEarly,
+            UnknownVerdictReason::MissingData(probe, message) => {
                 UnknownReasonJson::MissingValue { probe: name(probe), values: message_values_to_json(message) }
             }
-            UnknownReason::OnNode(node, inner) => {
+            UnknownVerdictReason::OnNode(node, inner) => {
                 UnknownReasonJson::ForNode { node: node.clone(), reason: Box::new(inner.as_ref().into()) }
             }
-            UnknownReason::Inconclusive(message) => {
-                UnknownReasonJson::Described { values: message_values_to_json(message) }
+            UnknownVerdictReason::Inconclusive(message) => {
+                UnknownReasonJson::Inconclusive { values: message_values_to_json(message) }
             }
         }
     }
@@ -184,7 +184,7 @@ pub enum UnblockConditionJson {
     JournalWritable,
     /// An operator makes a manual repair.
     #[serde(rename = "person")]
-    Operator,
+    OperatorIntervenes,
     /// An operator approves the repair.
     Approval,
     /// An operator checks the node and runs `defib ack`.
@@ -210,10 +210,10 @@ impl UnblockConditionJson {
             UnblockCondition::AtTime(tick) => {
                 UnblockConditionJson::TimePasses { remaining_ms: to_ms(tick.duration_since(now)) }
             }
-            UnblockCondition::FindingCloses(finding) => {
+            UnblockCondition::WhenFindingResolves(finding) => {
                 UnblockConditionJson::FindingClears { finding: (*finding).to_owned() }
             }
-            UnblockCondition::FreshProbe(probe) => {
+            UnblockCondition::ProbeReturnsResult(probe) => {
                 UnblockConditionJson::ProbeSucceeds { probe: probe.name().to_owned() }
             }
             UnblockCondition::ProbeConfigured(probe) => {
@@ -221,11 +221,13 @@ impl UnblockConditionJson {
             }
             UnblockCondition::RunEnds => UnblockConditionJson::RunEnds,
             UnblockCondition::JournalWritable => UnblockConditionJson::JournalWritable,
-            UnblockCondition::OperatorChange | UnblockCondition::LeavesObserveMode => UnblockConditionJson::Operator,
+            UnblockCondition::OperatorIntervention | UnblockCondition::ObserveModeDisabled => {
+                UnblockConditionJson::OperatorIntervenes
+            }
             UnblockCondition::OperatorApproval => UnblockConditionJson::Approval,
             UnblockCondition::OperatorAck => UnblockConditionJson::Acknowledgement,
-            UnblockCondition::NodeStateChange => UnblockConditionJson::NodeChanges,
-            UnblockCondition::NotApplicable => UnblockConditionJson::RequiresAnotherNode,
+            UnblockCondition::TargetNodeStateChange => UnblockConditionJson::NodeChanges,
+            UnblockCondition::NeverOnThisNode => UnblockConditionJson::RequiresAnotherNode,
             UnblockCondition::PlaybookAllowed => UnblockConditionJson::PlaybookAllowed,
         }
     }
@@ -257,11 +259,12 @@ mod tests {
 
     #[test]
     fn serializes_reasons_as_structured_values() {
-        let stale = UnknownReason::Stale { probe: ProbeKind::EtcdStatus, age: Duration::from_millis(61_500) };
+        let stale = UnknownVerdictReason::Stale { probe: ProbeKind::EtcdStatus, age: Duration::from_millis(61_500) };
         let value = json!(UnknownReasonJson::from(&stale.on_node(&"cp1".to_owned())));
         assert_eq!(value["kind"], "of-node");
         assert_eq!((&value["reason"]["probe"], &value["reason"]["age_ms"]), (&json!("etcd.status"), &json!(61_500)));
-        let failed = UnknownReason::TargetFailed { probe: ProbeKind::Vip, failure: ProbeFailure::ConnectionRefused };
+        let failed =
+            UnknownVerdictReason::TargetFailed { probe: ProbeKind::Vip, failure: ProbeFailure::ConnectionRefused };
         let message = ReasonMessage::new(
             "{node} waits {left}: {why}",
             vec![

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub struct RestorePlanJson {
     /// What to do before restoring anything, in a sentence.
     #[serde(rename = "first")]
-    pub preliminary_step: String,
+    pub step_before_restore: String,
     /// Each voting member's copy of the data, highest raft index first.
     pub copies: Vec<EtcdDataCopyJson>,
     /// The node to restore from, or null if `refused` gives a reason.
@@ -36,7 +36,8 @@ pub struct EtcdDataCopyJson {
     /// The member's node.
     pub node: String,
     /// The last raft index that the member reported, or null if it never responded.
-    pub index: Option<u64>,
+    #[serde(rename = "index")]
+    pub last_raft_index: Option<u64>,
     /// When it reported the index; Unix milliseconds.
     #[serde(rename = "heard_ms")]
     pub reported_ms: Option<i64>,
@@ -62,14 +63,14 @@ pub(crate) fn build_restore_plan(
 ) -> RestorePlanJson {
     let to_json = |copy: &etcd_restore_plan::EtcdDataCopy| EtcdDataCopyJson {
         node: copy.node.clone(),
-        index: copy.last_raft_index.map(|(index, _)| index),
+        last_raft_index: copy.last_raft_index.map(|(index, _)| index),
         reported_ms: copy.last_raft_index.map(|(_, at)| at.0),
         source: copy.readable_from.name().to_owned(),
     };
     let best =
         plan.source_node.as_ref().ok().and_then(|source| plan.data_copies.iter().find(|copy| copy.node == *source));
     RestorePlanJson {
-        preliminary_step: describe_first_step(plan),
+        step_before_restore: describe_first_step(plan),
         copies: plan.data_copies.iter().map(to_json).collect(),
         source_node: best.map(|best| best.node.clone()),
         refusal: plan.source_node.as_ref().err().cloned(),
@@ -170,14 +171,14 @@ impl RestorePlanJson {
 
     /// Renders the plan without the commands.
     pub fn render_without_commands(&self, format_time: impl Fn(i64) -> String) -> Vec<String> {
-        let mut lines = vec![format!("defib never restores etcd automatically. {}", self.preliminary_step)];
+        let mut lines = vec![format!("defib never restores etcd automatically. {}", self.step_before_restore)];
         for copy in &self.copies {
             let source = match copy.source.as_str() {
                 "member" => "etcd responds",
                 "machine" => "etcd is not responding, but the node is reachable",
                 _ => "neither etcd nor the node responds",
             };
-            let last_report = match (copy.index, copy.reported_ms) {
+            let last_report = match (copy.last_raft_index, copy.reported_ms) {
                 (Some(index), Some(reported_ms)) => format!("raft index {index} at {}", format_time(reported_ms)),
                 _ => "raft index unknown".to_owned(),
             };
@@ -243,9 +244,9 @@ mod tests {
         ];
         assert_eq!(step, expected);
         assert!(
-            from_member.preliminary_step.starts_with("Repair cp2 or cp3; one is enough."),
+            from_member.step_before_restore.starts_with("Repair cp2 or cp3; one is enough."),
             "{}",
-            from_member.preliminary_step
+            from_member.step_before_restore
         );
         assert!(from_member.commands.iter().filter(|step| step.purpose.starts_with("ERASES")).count() == 3);
 

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use defib_engine::incident::Incident;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{ClusterStatus, Finding};
-use defib_engine::safety::ledger::LimitUsage;
+use defib_engine::safety::action_ledger::RateLimitUsage;
 use defib_engine::safety::pause::ClusterPause;
 use defib_engine::time::{ClockReading, MonotonicTime};
-use defib_journal::body::PauseEntry;
-use defib_journal::{NewRecord, NoticeAck, RECORD_VERSION, RecordBody, body};
+use defib_journal::record_body::PauseEntry;
+use defib_journal::{NotificationAck, RECORD_VERSION, RecordBody, UnsavedRecord, record_body};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    API_VERSION, ClusterHeadline, ClusterTextContext, FindingKeyJson, HealthLevel, NodeMetricsJson, PlaybookPlanJson,
-    RestorePlanJson, UnknownFindingJson, WatchedCluster, build_headline, build_restore_plan,
+    API_VERSION, ClusterHeadline, ClusterWithOperatingMode, FindingKeyJson, HealthLevel, MonitoredClusterInfo,
+    NodeMetricsJson, PlaybookDecisionJson, RestorePlanJson, UnevaluatedFindingJson, build_headline, build_restore_plan,
 };
 
 /// The state of one cluster.
@@ -27,7 +27,7 @@ pub struct ClusterStateJson {
     /// The ID of the defib process, which changes on restart. A one-time check has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[serde(rename = "process")]
-    pub process_id: String,
+    pub daemon_instance_id: String,
     /// The cluster.
     pub cluster: String,
     /// The cluster is simulated.
@@ -42,7 +42,7 @@ pub struct ClusterStateJson {
     /// `healthy`, `outage` or `unknown`: an older scale for scripts, in which degraded counts as an outage. defib
     /// itself reads `state`.
     #[serde(rename = "verdict")]
-    pub legacy_verdict: String,
+    pub legacy_health_level: String,
     /// When the main loop last ran, in Unix milliseconds.
     #[serde(rename = "as_of_ms")]
     pub evaluated_at_ms: i64,
@@ -82,10 +82,10 @@ pub struct ClusterStateJson {
     pub workers: Option<super::WorkersJson>,
     /// Conditions whose state is unknown.
     #[serde(rename = "unknown")]
-    pub unknown_findings: Vec<UnknownFindingJson>,
+    pub unknown_findings: Vec<UnevaluatedFindingJson>,
     /// What each playbook would do or what blocks it, closest to running first.
     #[serde(rename = "decisions")]
-    pub playbook_plans: Vec<PlaybookPlanJson>,
+    pub playbook_evaluations: Vec<PlaybookDecisionJson>,
     /// Every window of every playbook's limits; empty without a journal, because then the past runs are unknown.
     #[serde(default)]
     #[serde(rename = "limits")]
@@ -108,7 +108,7 @@ pub struct ClusterStateJson {
     /// Who acknowledged this outage, or null if it is unacknowledged.
     #[serde(default)]
     #[serde(rename = "seen")]
-    pub outage_ack: Option<NoticeAck>,
+    pub outage_ack: Option<NotificationAck>,
     /// The active pauses.
     pub pauses: Vec<PauseEntry>,
     /// The VIP, or null if none is configured.
@@ -137,12 +137,12 @@ pub enum ClusterStateSource {
     /// A one-off check, which cannot know when a problem began.
     OneOffCheck,
     /// The journal, with the daemon's last published state. Older versions did not record that state.
-    Journal(Option<Box<body::ClusterStateBody>>),
+    Journal(Option<Box<record_body::ClusterStateBody>>),
 }
 
 impl ClusterStateJson {
     /// Returns the daemon's last published state, if this state comes from the journal.
-    pub(crate) fn state_from_journal(&self) -> Option<&body::ClusterStateBody> {
+    pub(crate) fn state_from_journal(&self) -> Option<&record_body::ClusterStateBody> {
         if let ClusterStateSource::Journal(recorded) = &self.source { recorded.as_deref() } else { None }
     }
 
@@ -155,7 +155,7 @@ impl ClusterStateJson {
 
     /// Returns whether no failure is known but one cannot be ruled out.
     pub fn is_inconclusive(&self) -> bool {
-        let is_unanswered = |unknown: &UnknownFindingJson| {
+        let is_unanswered = |unknown: &UnevaluatedFindingJson| {
             unknown.is_degraded_or_worse() && super::status_cell::unconfigured_probe(unknown).is_none()
         };
         let unknown =
@@ -167,7 +167,10 @@ impl ClusterStateJson {
     pub(crate) fn with_legacy_verdict(self) -> ClusterStateJson {
         let known =
             if self.open_findings.iter().any(OpenFindingJson::is_degraded_or_worse) { "outage" } else { "healthy" };
-        ClusterStateJson { legacy_verdict: if self.is_inconclusive() { "unknown" } else { known }.to_owned(), ..self }
+        ClusterStateJson {
+            legacy_health_level: if self.is_inconclusive() { "unknown" } else { known }.to_owned(),
+            ..self
+        }
     }
 }
 
@@ -209,7 +212,7 @@ pub struct RunLimitJson {
     pub retry_after_ms: Option<u64>,
     /// An operator must check the node before the next run, regardless of the window.
     #[serde(rename = "exhausted")]
-    pub needs_operator_ack: bool,
+    pub is_exhausted_until_acknowledged: bool,
 }
 
 /// An open incident.
@@ -257,7 +260,7 @@ pub struct OpenFindingJson {
     /// It is flapping, and currently absent.
     #[serde(default)]
     #[serde(rename = "passing")]
-    pub is_flapping_and_absent: bool,
+    pub is_flapping_and_currently_clear: bool,
 }
 
 impl OpenFindingJson {
@@ -326,8 +329,8 @@ pub struct ApiRouteJson {
 impl ApiRouteJson {
     /// Converts the engine's route.
     pub(super) fn from_route(
-        context: ClusterTextContext<'_>,
-        route: &defib_engine::state::api_route::ApiRoute,
+        context: ClusterWithOperatingMode<'_>,
+        route: &defib_engine::state::apiserver_route::ApiRoute,
     ) -> ApiRouteJson {
         let server = |node: &String| {
             let index = context.cluster.nodes.iter().position(|name| name == node)?;
@@ -336,8 +339,8 @@ impl ApiRouteJson {
         ApiRouteJson {
             bypasses_vip: route.bypasses_vip,
             vip_bypassed_since_ms: route.bypasses_vip_since.map(|since| since.0),
-            ready_apiservers: route.ready_nodes.clone(),
-            server: route.ready_nodes.first().and_then(server),
+            ready_apiservers: route.ready_apiserver_nodes.clone(),
+            server: route.ready_apiserver_nodes.first().and_then(server),
         }
     }
 
@@ -377,7 +380,7 @@ pub struct ClusterStateContext {
     /// The ID of the process that evaluated the cluster.
     pub process_id: String,
     /// The cluster's configuration.
-    pub cluster: WatchedCluster,
+    pub cluster: MonitoredClusterInfo,
     /// Whether the cluster is simulated.
     pub simulated: bool,
     /// The global mode.
@@ -394,7 +397,7 @@ pub struct ClusterStateContext {
 
 impl ClusterStateContext {
     /// Creates the context for a state that does not come from a daemon.
-    pub fn without_daemon(context: ClusterTextContext<'_>, now: ClockReading) -> ClusterStateContext {
+    pub fn without_daemon(context: ClusterWithOperatingMode<'_>, now: ClockReading) -> ClusterStateContext {
         let cluster = context.cluster.clone();
         let mode = context.mode;
         ClusterStateContext {
@@ -413,7 +416,7 @@ const STALE_AFTER_MS: u64 = 5_000;
 /// Builds a cluster's state. A cluster that has not been evaluated is unknown.
 pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&ClusterStatus>) -> ClusterStateJson {
     let evaluated = status.is_some();
-    let context = state_context.cluster.text_context(state_context.mode);
+    let context = state_context.cluster.context_for_output_text(state_context.mode);
     let mut headline = build_headline(context, status);
     let empty_status = ClusterStatus::default();
     let status = status.unwrap_or(&empty_status);
@@ -431,19 +434,19 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         .as_ref()
         .map(|plan| build_restore_plan(plan, &addresses, state_context.cluster.platform));
     let proposal = proposal_to_json(context, status);
-    let harm = harm_to_json(&state_context.cluster.name, status);
+    let harm = harmful_repair_to_json(&state_context.cluster.name, status);
     let route = ApiRouteJson::from_route(context, &status.api_route);
     let vip = state_context.cluster.control_plane_endpoint(status);
     let has_journal = state_context.no_journal_reason.is_none();
     let limits = if has_journal { limits_to_json(status, state_context.now) } else { Vec::new() };
     ClusterStateJson {
         version: API_VERSION,
-        process_id: state_context.process_id,
+        daemon_instance_id: state_context.process_id,
         headline,
         cluster: state_context.cluster.name,
         simulated: state_context.simulated,
         nodes: state_context.cluster.nodes,
-        legacy_verdict: String::new(),
+        legacy_health_level: String::new(),
         evaluated_at_ms: state_context.evaluated_at_ms,
         evaluation_age_ms: state_context.evaluation_age_ms,
         mode: state_context.mode.to_string(),
@@ -451,14 +454,14 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         run_limits: limits,
         no_journal_reason: state_context.no_journal_reason,
         observe_only_reason: status.unreadable_credentials.as_ref().map(ToString::to_string),
-        is_defib_isolated: status.is_defib_isolated,
+        is_defib_isolated: status.is_own_network_down,
         root_cause: status.root_cause().map(FindingKeyJson::from),
         incidents: status.open_incidents.iter().map(incident_to_json).collect(),
         open_findings: findings,
         node_metrics: super::node_metrics::metrics_by_node(status),
         workers: status.workers.as_ref().and_then(super::WorkersJson::from_worker_pool),
-        unknown_findings: status.unknown_conditions.iter().map(super::unknown_finding_to_json).collect(),
-        playbook_plans: super::blockers::plans_by_readiness(status, state_context.now),
+        unknown_findings: status.findings_with_unknown_state.iter().map(super::unknown_finding_to_json).collect(),
+        playbook_evaluations: super::blockers::plans_by_readiness(status, state_context.now),
         active_run: run_to_json(status),
         proposed_run: proposal,
         etcd_restore_plan: restore_plan,
@@ -475,7 +478,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
 }
 
 /// Converts the open findings, lowest layer first.
-fn findings_to_json(context: ClusterTextContext<'_>, status: &ClusterStatus) -> Vec<OpenFindingJson> {
+fn findings_to_json(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> Vec<OpenFindingJson> {
     let mut findings: Vec<_> = status.findings.iter().collect();
     findings.sort_by_key(|finding| (finding.layer, finding.key.clone()));
     let to_json = |finding: &Finding| OpenFindingJson {
@@ -484,9 +487,9 @@ fn findings_to_json(context: ClusterTextContext<'_>, status: &ClusterStatus) -> 
         severity: finding.severity.name().to_owned(),
         opened_at_ms: finding.started_at.0,
         evidence: finding.evidence_with_age(status.evaluated_at).into_owned(),
-        next_steps: super::headline::next_steps_if_present(context, status, finding),
+        next_steps: super::headline::next_steps_unless_risk_absent(context, status, finding),
         explained_by: finding.explained_by.iter().map(FindingKeyJson::from).collect(),
-        is_flapping_and_absent: status.absent_flapping_findings.contains(&finding.key),
+        is_flapping_and_currently_clear: status.currently_clear_flapping_findings.contains(&finding.key),
     };
     findings.into_iter().map(to_json).collect()
 }
@@ -503,7 +506,7 @@ fn incident_to_json(incident: &Incident) -> IncidentJson {
 fn pause_to_json(pause: &ClusterPause) -> PauseEntry {
     PauseEntry {
         kind: pause.kind.name().to_owned(),
-        lowest_blocked_class: pause.min_blocked_class.to_string(),
+        lowest_blocked_action_class: pause.min_blocked_action_class.to_string(),
         requested_by: pause.paused_by.clone(),
         reason: pause.reason.clone(),
         since_ms: pause.started_at.0,
@@ -511,19 +514,19 @@ fn pause_to_json(pause: &ClusterPause) -> PauseEntry {
     }
 }
 
-fn proposal_to_json(context: ClusterTextContext<'_>, status: &ClusterStatus) -> Option<ProposedRunJson> {
+fn proposal_to_json(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> Option<ProposedRunJson> {
     let proposal = status.proposed_run.as_ref()?;
     Some(ProposedRunJson {
         run: proposal.run_id.clone(),
         playbook: proposal.playbook.clone(),
         node: proposal.node.clone(),
         expires_at_ms: proposal.expires_at.0,
-        approve_command: context.qualify_command(&format!("defib approve {}", proposal.run_id)),
+        approve_command: context.add_cluster_flag_if_needed(&format!("defib approve {}", proposal.run_id)),
     })
 }
 
-fn harm_to_json(cluster: &str, status: &ClusterStatus) -> Option<HarmfulRepairJson> {
-    let harm = status.unacknowledged_regression.as_ref()?;
+fn harmful_repair_to_json(cluster: &str, status: &ClusterStatus) -> Option<HarmfulRepairJson> {
+    let harm = status.unacknowledged_repair_regression.as_ref()?;
     Some(HarmfulRepairJson {
         run: harm.run_id.clone(),
         playbook: harm.playbook.clone(),
@@ -545,7 +548,7 @@ fn run_to_json(status: &ClusterStatus) -> Option<ActiveRunJson> {
 }
 
 fn limits_to_json(status: &ClusterStatus, now: MonotonicTime) -> Vec<RunLimitJson> {
-    let to_json = |usage: &LimitUsage| RunLimitJson {
+    let to_json = |usage: &RateLimitUsage| RunLimitJson {
         playbook: usage.playbook.clone(),
         scope: usage.subject.to_string(),
         runs_in_window: usage.run_count,
@@ -554,13 +557,13 @@ fn limits_to_json(status: &ClusterStatus, now: MonotonicTime) -> Vec<RunLimitJso
         retry_after_ms: usage
             .available_at
             .map(|at| u64::try_from(at.duration_since(now).as_millis()).unwrap_or(u64::MAX)),
-        needs_operator_ack: usage.is_playbook_exhausted,
+        is_exhausted_until_acknowledged: usage.needs_ack_after_repeated_runs,
     };
-    status.limit_usage.iter().map(to_json).collect()
+    status.rate_limit_usage.iter().map(to_json).collect()
 }
 
 /// Converts a journal record for clients that follow the event stream.
-pub fn record_to_json(revision: u64, record: &NewRecord) -> EventRecordJson {
+pub fn record_to_json(revision: u64, record: &UnsavedRecord) -> EventRecordJson {
     EventRecordJson {
         revision,
         at_ms: record.at_ms,

@@ -10,7 +10,7 @@ use defib_engine::diagnosis::{self, Component};
 use defib_engine::finding::StackLayer;
 
 use super::{
-    ClusterStateJson, ClusterStateSource, HealthLevel, OpenFindingJson, UnknownFindingJson, UnknownReasonJson,
+    ClusterStateJson, ClusterStateSource, HealthLevel, OpenFindingJson, UnevaluatedFindingJson, UnknownReasonJson,
 };
 
 /// While one of these is open, no etcd member works: a working member would prove that there is quorum.
@@ -48,12 +48,13 @@ impl fmt::Display for StatusCell {
 
 impl ClusterStateJson {
     /// Returns the per-node layers, lowest first. Includes the host layer if a hypervisor is probed.
-    pub fn per_node_layers(&self) -> Vec<StackLayer> {
+    pub fn per_node_stack_layers(&self) -> Vec<StackLayer> {
         let host = StackLayer::Host.name();
-        let has_hypervisor = self.state_from_journal().is_some_and(|recorded| recorded.grid_cells.contains_key(host))
-            || self.node_metrics.values().any(|metrics| metrics.vm_id.is_some())
-            || self.open_findings.iter().any(|finding| finding.layer == host)
-            || self.unknown_findings.iter().any(|unknown| unknown.layer == host);
+        let has_hypervisor =
+            self.state_from_journal().is_some_and(|recorded| recorded.health_by_layer_and_scope.contains_key(host))
+                || self.node_metrics.values().any(|metrics| metrics.vm_id.is_some())
+                || self.open_findings.iter().any(|finding| finding.layer == host)
+                || self.unknown_findings.iter().any(|unknown| unknown.layer == host);
         let mut layers = vec![StackLayer::Machine, StackLayer::Etcd, StackLayer::Apiserver];
         if has_hypervisor {
             layers.insert(0, StackLayer::Host);
@@ -63,8 +64,9 @@ impl ClusterStateJson {
 
     /// The state of a layer on a node, or for `cluster`.
     pub fn status_cell(&self, layer: StackLayer, scope: &str) -> StatusCell {
-        if let Some((level, label)) =
-            self.state_from_journal().and_then(|recorded| recorded.grid_cells.get(layer.name())?.get(scope))
+        if let Some((level, label)) = self
+            .state_from_journal()
+            .and_then(|recorded| recorded.health_by_layer_and_scope.get(layer.name())?.get(scope))
         {
             let label = if label == LEGACY_NOT_MONITORED { NOT_MONITORED } else { label.as_str() };
             return StatusCell::new(HealthLevel::from_name(level).unwrap_or(HealthLevel::Unknown), label, "");
@@ -96,27 +98,28 @@ impl ClusterStateJson {
     /// Returns the cell for the worst finding. Ties go to the deepest cause: an unresponsive host before a busy host.
     fn finding_cell(&self, layer: StackLayer, scope: &str) -> Option<StatusCell> {
         let in_scope = self.open_findings.iter().filter(|finding| finding.key.scope == scope);
-        let in_scope =
-            in_scope.filter(|finding| finding.layer == layer.name() || is_layer_fault(&finding.key.finding, layer));
+        let in_scope = in_scope
+            .filter(|finding| finding.layer == layer.name() || is_finding_in_layer(&finding.key.finding, layer));
         let depth =
             |finding: &OpenFindingJson| diagnosis::ALL_RULES.iter().position(|rule| rule.name == finding.key.finding);
         let levels = in_scope.filter_map(|finding| Some((finding_level(finding)?, finding)));
-        let (level, finding) =
-            levels.max_by_key(|(level, finding)| (*level, !finding.is_flapping_and_absent, Reverse(depth(finding))))?;
+        let (level, finding) = levels.max_by_key(|(level, finding)| {
+            (*level, !finding.is_flapping_and_currently_clear, Reverse(depth(finding)))
+        })?;
         Some(StatusCell::new(
             level,
-            if finding.is_flapping_and_absent { "flapping" } else { short_name(layer, &finding.key.finding) },
+            if finding.is_flapping_and_currently_clear { "flapping" } else { short_name(layer, &finding.key.finding) },
             &finding.evidence,
         ))
     }
 
     /// Returns the cell for a failure that cannot be ruled out. Ignores those that need another, unconfigured probe.
     fn unknown_cell(&self, layer: StackLayer, scope: &str) -> Option<StatusCell> {
-        let in_scope = |unknown: &&UnknownFindingJson| {
+        let in_scope = |unknown: &&UnevaluatedFindingJson| {
             unknown.layer == layer.name() && unknown.key.scope == scope && unknown.is_degraded_or_worse()
         };
-        let is_relevant = |unknown: &&UnknownFindingJson| {
-            unconfigured_probe(unknown).is_none_or(|probe| probe == layer.primary_probe().name())
+        let is_relevant = |unknown: &&UnevaluatedFindingJson| {
+            unconfigured_probe(unknown).is_none_or(|probe| probe == layer.layer_health_probe().name())
         };
         let unknown = self
             .unknown_findings
@@ -133,10 +136,9 @@ impl ClusterStateJson {
 
     /// Returns the cell for a layer that responds and has no finding of its own.
     fn responding_cell(&self, layer: StackLayer, scope: &str) -> StatusCell {
-        let leaderless = self
-            .open_findings
-            .iter()
-            .find(|finding| NO_LEADER_FINDINGS.contains(&&*finding.key.finding) && !finding.is_flapping_and_absent);
+        let leaderless = self.open_findings.iter().find(|finding| {
+            NO_LEADER_FINDINGS.contains(&&*finding.key.finding) && !finding.is_flapping_and_currently_clear
+        });
         match (layer, leaderless, self.node_metrics.get(scope).and_then(|metrics| metrics.vm_id)) {
             (StackLayer::Etcd, Some(finding), _) => {
                 StatusCell::new(HealthLevel::Outage, "no leader", &finding.evidence)
@@ -151,8 +153,10 @@ impl ClusterStateJson {
 
     /// Returns a healthy cell, unless the layer was the root cause and its effects persist.
     fn healthy_cell(&self, layer: StackLayer, scope: &str, label: &str) -> StatusCell {
-        let is_root =
-            self.root_cause.as_ref().is_some_and(|root| root.scope == scope && is_layer_fault(&root.finding, layer));
+        let is_root = self
+            .root_cause
+            .as_ref()
+            .is_some_and(|root| root.scope == scope && is_finding_in_layer(&root.finding, layer));
         if is_root && self.headline.health_level >= HealthLevel::Degraded {
             StatusCell::new(HealthLevel::Risk, "was root cause", "resolved, but its effects persist")
         } else {
@@ -163,19 +167,20 @@ impl ClusterStateJson {
 
 /// Returns whether a finding is a fault of this layer. CPU starvation is measured on the machine but caused by its
 /// host.
-pub(crate) fn is_layer_fault(finding: &str, layer: StackLayer) -> bool {
+pub(crate) fn is_finding_in_layer(finding: &str, layer: StackLayer) -> bool {
     diagnosis::find_rule(finding)
         .is_some_and(|rule| rule.layer() == layer || (rule.component, layer) == (Component::Cpu, StackLayer::Host))
 }
 
 /// Returns a finding's level, or `None` for advice. A flapping finding that is currently absent is at most a risk.
 fn finding_level(finding: &OpenFindingJson) -> Option<HealthLevel> {
-    let level = HealthLevel::from_rule(&finding.key.finding).or_else(|| HealthLevel::from_name(&finding.severity))?;
-    Some(if finding.is_flapping_and_absent { level.min(HealthLevel::Risk) } else { level })
+    let level =
+        HealthLevel::from_rule_name(&finding.key.finding).or_else(|| HealthLevel::from_name(&finding.severity))?;
+    Some(if finding.is_flapping_and_currently_clear { level.min(HealthLevel::Risk) } else { level })
 }
 
 /// The probe that is not configured, if that is the reason.
-pub(super) fn unconfigured_probe(unknown: &UnknownFindingJson) -> Option<&str> {
+pub(super) fn unconfigured_probe(unknown: &UnevaluatedFindingJson) -> Option<&str> {
     if let UnknownReasonJson::ProbeNotConfigured { probe, .. } = unknown.reason.without_node_wrapper() {
         Some(probe)
     } else {

@@ -7,7 +7,7 @@ use defib_engine::platform::Platform;
 
 /// The facts about a watched cluster that come from its configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct WatchedCluster {
+pub struct MonitoredClusterInfo {
     /// The cluster's name.
     pub name: String,
     /// Its nodes, in the configuration's order.
@@ -30,7 +30,7 @@ pub struct WatchedCluster {
     pub runbook: Option<String>,
 }
 
-impl WatchedCluster {
+impl MonitoredClusterInfo {
     pub(super) fn node_address(&self, node: &str) -> Option<&str> {
         self.node_addresses.get(self.nodes.iter().position(|name| name == node)?).map(String::as_str)
     }
@@ -59,8 +59,8 @@ impl WatchedCluster {
     }
 
     /// Combines the cluster with the global mode. Output text depends on both.
-    pub fn text_context(&self, mode: OperatingMode) -> ClusterTextContext<'_> {
-        ClusterTextContext { cluster: self, mode }
+    pub fn context_for_output_text(&self, mode: OperatingMode) -> ClusterWithOperatingMode<'_> {
+        ClusterWithOperatingMode { cluster: self, mode }
     }
 }
 
@@ -70,17 +70,17 @@ fn split_port(address: &str) -> (&str, Option<u16>) {
 
 /// The cluster that a text describes, and the global mode.
 #[derive(Clone, Copy, Debug)]
-pub struct ClusterTextContext<'a> {
-    pub(crate) cluster: &'a WatchedCluster,
+pub struct ClusterWithOperatingMode<'a> {
+    pub(crate) cluster: &'a MonitoredClusterInfo,
     pub mode: OperatingMode,
 }
 
 /// The commands that apply to one cluster. With several clusters they need its name.
 const SINGLE_CLUSTER_COMMANDS: [&str; 4] = ["ack", "approve", "recover", "snapshot"];
 
-impl ClusterTextContext<'_> {
+impl ClusterWithOperatingMode<'_> {
     /// Completes a command so that it works as typed: adds the cluster's name if the command needs it.
-    pub(crate) fn qualify_command(&self, command: &str) -> String {
+    pub(crate) fn add_cluster_flag_if_needed(&self, command: &str) -> String {
         let mut args = command.split(' ');
         let is_single_cluster =
             args.next() == Some("defib") && args.next().is_some_and(|arg| SINGLE_CLUSTER_COMMANDS.contains(&arg));
@@ -90,10 +90,10 @@ impl ClusterTextContext<'_> {
     }
 
     /// Completes the commands in backticks in a text.
-    pub(crate) fn qualify_commands_in_text(&self, text: &str) -> String {
+    pub(crate) fn add_cluster_flag_to_commands(&self, text: &str) -> String {
         let parts = text.split('`').enumerate();
-        let parts =
-            parts.map(|(index, part)| if index % 2 == 1 { self.qualify_command(part) } else { part.to_owned() });
+        let parts = parts
+            .map(|(index, part)| if index % 2 == 1 { self.add_cluster_flag_if_needed(part) } else { part.to_owned() });
         parts.collect::<Vec<_>>().join("`")
     }
 }
@@ -104,10 +104,10 @@ mod tests {
 
     #[test]
     fn adds_cluster_flag_if_several_clusters_are_watched() {
-        let single = WatchedCluster { name: "prod".to_owned(), ..WatchedCluster::default() };
-        let several = WatchedCluster { has_other_clusters: true, ..single.clone() };
-        let qualify = |cluster: &WatchedCluster, text: &str| {
-            cluster.text_context(OperatingMode::Ask).qualify_commands_in_text(text)
+        let single = MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() };
+        let several = MonitoredClusterInfo { has_other_clusters: true, ..single.clone() };
+        let qualify = |cluster: &MonitoredClusterInfo, text: &str| {
+            cluster.context_for_output_text(OperatingMode::Ask).add_cluster_flag_to_commands(text)
         };
         assert_eq!(
             qualify(&several, "Run `defib snapshot`, or `defib check`."),

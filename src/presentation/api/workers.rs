@@ -15,7 +15,8 @@ pub struct WorkersJson {
     #[serde(rename = "all")]
     pub total: u64,
     /// The number of workers that are reporting.
-    pub reporting: u64,
+    #[serde(rename = "reporting")]
+    pub reporting_count: u64,
     /// The names of the workers that are not reporting, at most 32.
     #[serde(rename = "lost")]
     pub lost_workers: Vec<String>,
@@ -34,9 +35,13 @@ impl WorkersJson {
         let name = |worker: &WorkerNode| worker.name.clone();
         Some(WorkersJson {
             total,
-            reporting: total.saturating_sub(workers.lost_count),
+            reporting_count: total.saturating_sub(workers.lost_count),
             lost_workers: workers.lost_workers().map(name).collect(),
-            recovered_workers: workers.unstable_workers().filter(|worker| !worker.is_lost).map(name).collect(),
+            recovered_workers: workers
+                .lost_or_recently_changed_workers()
+                .filter(|worker| !worker.is_lost)
+                .map(name)
+                .collect(),
         })
     }
 
@@ -49,7 +54,7 @@ impl WorkersJson {
         };
         format!(
             "{} of {} reporting{}{}",
-            self.reporting,
+            self.reporting_count,
             self.total,
             names("Lost", &self.lost_workers),
             names("Recovered", &self.recovered_workers)

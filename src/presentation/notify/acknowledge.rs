@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use defib_config::NotificationReceiverConfig;
 use defib_formats::sanitize::escape_invisible_chars;
-use defib_journal::NoticeBody;
+use defib_journal::NotificationBody;
 use ring::hmac::{HMAC_SHA256, Key, sign};
 use ring::rand::SystemRandom;
 use serde::Deserialize;
@@ -26,9 +26,9 @@ use crate::status_hub::StatusHub;
 pub const ACK_BUTTON_LABEL: &str = "Acknowledge";
 /// The link's path, before the ticket.
 pub const ACK_PATH_PREFIX: &str = "/seen/";
-const TICKET_BYTES: usize = 12;
+const ACK_TOKEN_BYTES: usize = 12;
 /// Maximum number of tickets in a grouped notification. Clusters that fail together share one.
-const MAX_TICKETS: usize = 16;
+const MAX_ACK_TOKENS: usize = 16;
 const MAX_NAME_CHARS: usize = 32;
 /// How often the listener checks for an open ticket.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -43,23 +43,23 @@ pub(super) fn new_ack_token(at_ms: i64, summary: &str) -> String {
     let secret = SECRET.get_or_init(|| Key::generate(HMAC_SHA256, &SystemRandom::new()).ok());
     let Some(key) = secret else { return String::new() };
     let signature = sign(key, format!("{at_ms} {summary}").as_bytes());
-    super::to_hex(&signature.as_ref()[..TICKET_BYTES])
+    super::to_hex(&signature.as_ref()[..ACK_TOKEN_BYTES])
 }
 
 /// Joins the tickets of these notifications into one string, which [`StatusHub::acknowledge_outages`] splits again.
-pub(super) fn join_ack_tokens(notices: &[NoticeBody]) -> String {
+pub(super) fn join_ack_tokens(notices: &[NotificationBody]) -> String {
     let tickets: BTreeSet<&str> = notices.iter().filter_map(pending_ack_token).collect();
-    Vec::from_iter(tickets.into_iter().take(MAX_TICKETS)).join("-")
+    Vec::from_iter(tickets.into_iter().take(MAX_ACK_TOKENS)).join("-")
 }
 
 /// Returns the notification's ticket, if its outage can still be acknowledged.
-pub(super) fn pending_ack_token(notice: &NoticeBody) -> Option<&str> {
-    let is_open = !notice.ends_thread() && notice.ack.is_none() && !notice.ack_token.is_empty();
+pub(super) fn pending_ack_token(notice: &NotificationBody) -> Option<&str> {
+    let is_open = !notice.is_final_notice() && notice.ack.is_none() && !notice.ack_token.is_empty();
     if is_open { Some(notice.ack_token.as_str()) } else { None }
 }
 
 /// Returns the acknowledgement link, if a reverse proxy for the dashboard is configured.
-pub(super) fn ack_link(receiver: &NotificationReceiverConfig, notice: &NoticeBody) -> Option<String> {
+pub(super) fn ack_link(receiver: &NotificationReceiverConfig, notice: &NotificationBody) -> Option<String> {
     Some(format!("https://{}{ACK_PATH_PREFIX}{}", receiver.ack_link_host.as_ref()?, pending_ack_token(notice)?))
 }
 

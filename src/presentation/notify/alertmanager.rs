@@ -7,11 +7,11 @@
 use std::time::Duration;
 
 use defib_engine::time::UnixMs;
-use defib_journal::{NoticeBody, NoticeEvent};
+use defib_journal::{NotificationBody, NotificationEvent};
 use defib_system::wall_clock::format_utc_date_time;
 use serde_json::json;
 
-use super::http::ReceiverRequest;
+use super::http::NotificationHttpRequest;
 
 pub(super) const RESEND_INTERVAL: Duration = Duration::from_secs(60);
 /// An alert expires after this time unless defib resends it.
@@ -29,22 +29,22 @@ pub(super) fn base_url(address: &str) -> String {
     format!("{}{query}", stripped.unwrap_or(url))
 }
 
-pub(super) fn build_request(notice: &NoticeBody, now: UnixMs) -> ReceiverRequest {
+pub(super) fn build_request(notice: &NotificationBody, now: UnixMs) -> NotificationHttpRequest {
     // Messages from older journals lack `critical`.
-    let critical = notice.is_critical || notice.is_outage() || notice.event == NoticeEvent::NeedsOperator;
-    let starts_at = UnixMs(notice.thread_started_at_ms.min(now.0));
+    let critical = notice.is_critical || notice.is_outage() || notice.event == NotificationEvent::NeedsOperator;
+    let starts_at = UnixMs(notice.outage_started_at_ms.min(now.0));
     let alert = |severity: &str, firing: bool| {
         let ends_at = match notice.event {
             _ if !firing => now.earlier_by(RESOLVE_BACKDATE),
-            NoticeEvent::Recovered => now.earlier_by(RESOLVE_BACKDATE),
-            NoticeEvent::Test => now.later_by(RESEND_INTERVAL),
+            NotificationEvent::Recovered => now.earlier_by(RESOLVE_BACKDATE),
+            NotificationEvent::Test => now.later_by(RESEND_INTERVAL),
             _ => now.later_by(ALERT_TTL),
         };
         json!({
             "labels": {
                 "alertname": "ControlPlane",
-                "cluster": notice.original_cluster_name(),
-                "incident": notice.thread_id,
+                "cluster": notice.cluster_name_at_outage_start(),
+                "incident": notice.outage_id,
                 "severity": severity,
             },
             "annotations": { "summary": notice.title, "description": notice.text },
@@ -53,7 +53,7 @@ pub(super) fn build_request(notice: &NoticeBody, now: UnixMs) -> ReceiverRequest
         })
     };
     let alerts = json!([alert("critical", critical), alert("warning", !critical)]);
-    ReceiverRequest { path: ALERTS_PATH, ..ReceiverRequest::json(&alerts) }
+    NotificationHttpRequest { path: ALERTS_PATH, ..NotificationHttpRequest::json(&alerts) }
 }
 
 #[cfg(test)]
@@ -66,19 +66,19 @@ mod tests {
     fn later_notification_keeps_critical_alert_firing() {
         let now = UnixMs(1_800_000_000_000);
         let firing = |event, critical| {
-            let notice = NoticeBody {
+            let notice = NotificationBody {
                 event,
                 is_critical: critical,
                 health_level: "degraded".to_owned(),
-                ..NoticeBody::default()
+                ..NotificationBody::default()
             };
             let alerts: Vec<Value> = serde_json::from_str(&build_request(&notice, now).body).unwrap();
             let firing = alerts.iter().filter(|alert| alert["endsAt"].as_str() > Some(&format_utc_date_time(now.0)));
             firing.map(|alert| alert["labels"]["severity"].clone()).collect::<Vec<_>>()
         };
-        assert_eq!(firing(NoticeEvent::Degraded, false), ["warning"]);
-        assert_eq!(firing(NoticeEvent::NeedsOperator, false), ["critical"]);
-        assert_eq!(firing(NoticeEvent::Reminder, true), ["critical"]);
-        assert_eq!(firing(NoticeEvent::Recovered, true), [""; 0]);
+        assert_eq!(firing(NotificationEvent::Degraded, false), ["warning"]);
+        assert_eq!(firing(NotificationEvent::NeedsOperator, false), ["critical"]);
+        assert_eq!(firing(NotificationEvent::Reminder, true), ["critical"]);
+        assert_eq!(firing(NotificationEvent::Recovered, true), [""; 0]);
     }
 }

@@ -3,15 +3,15 @@
 //! The title is the message's content, which a phone's notification shows. The text is an embed, because content has
 //! only 2,000 characters. Both are Markdown.
 
-use defib_journal::{NoticeBody, NoticeEvent};
+use defib_journal::{NotificationBody, NotificationEvent};
 use serde_json::json;
 
 use super::acknowledge::ACK_BUTTON_LABEL;
-use super::http::ReceiverRequest;
+use super::http::NotificationHttpRequest;
 use super::text::{TextSpan, parse_spans, to_ascii_href, truncate, truncate_lines};
 
 const MAX_CONTENT_LEN: usize = 2_000;
-const MAX_DESCRIPTION_LEN: usize = 4_096;
+const MAX_EMBED_DESCRIPTION_LEN: usize = 4_096;
 const SUPPRESS_NOTIFICATIONS: u32 = 1 << 12;
 /// Discord may block a request whose user agent has another form.
 const USER_AGENT: &str = concat!("DiscordBot (defib, ", env!("CARGO_PKG_VERSION"), ")");
@@ -22,7 +22,7 @@ pub(super) fn base_url(address: &str) -> String {
     address.replacen("/api/webhooks/", "/api/v10/webhooks/", 1)
 }
 
-pub(super) fn build_request(notice: &NoticeBody, quiet: bool, link: Option<&str>) -> ReceiverRequest {
+pub(super) fn build_request(notice: &NotificationBody, quiet: bool, link: Option<&str>) -> NotificationHttpRequest {
     let span = |span: TextSpan<'_>| match span {
         TextSpan::Plain(text) => escape_markdown(text),
         TextSpan::Code(text) => format!("`{text}`"),
@@ -31,9 +31,9 @@ pub(super) fn build_request(notice: &NoticeBody, quiet: bool, link: Option<&str>
     let lines: Vec<String> =
         notice.text.lines().map(|line| parse_spans(line).into_iter().map(span).collect()).collect();
     let link = link.map_or_else(String::new, |url| format!("\n[{ACK_BUTTON_LABEL}]({url})"));
-    let description = truncate_lines(&lines.join("\n"), MAX_DESCRIPTION_LEN - link.len()) + &link;
+    let description = truncate_lines(&lines.join("\n"), MAX_EMBED_DESCRIPTION_LEN - link.len()) + &link;
     let color = match notice.event {
-        NoticeEvent::Recovered | NoticeEvent::Test => 0x002e_7d32,
+        NotificationEvent::Recovered | NotificationEvent::Test => 0x002e_7d32,
         _ if notice.is_outage() => 0x00c6_2828,
         _ => 0x00f9_a825,
     };
@@ -44,7 +44,8 @@ pub(super) fn build_request(notice: &NoticeBody, quiet: bool, link: Option<&str>
         "flags": if quiet { SUPPRESS_NOTIFICATIONS } else { 0 },
     });
     // Without this, Discord reports no error for a message that it has not saved.
-    let mut request = ReceiverRequest { query: "wait=true".to_owned(), ..ReceiverRequest::json(&message) };
+    let mut request =
+        NotificationHttpRequest { query: "wait=true".to_owned(), ..NotificationHttpRequest::json(&message) };
     request.headers.push(("user-agent", USER_AGENT.to_owned()));
     request
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use defib_config::{CommandInputFormat, NotificationReceiverConfig};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_journal::NoticeBody;
+use defib_journal::NotificationBody;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
@@ -32,7 +32,7 @@ const MAX_ENCODED_WORD_BYTES: usize = 39;
 /// Runs the receiver's command and returns the start of its output.
 pub(super) async fn run_notify_command(
     receiver: &NotificationReceiverConfig,
-    notice: &NoticeBody,
+    notice: &NotificationBody,
     quiet: bool,
     link: Option<&str>,
 ) -> Result<String, NotificationSendError> {

@@ -5,23 +5,24 @@
 //! timestamp whose titles differ only in the cluster name and the root cause. The same records therefore produce the
 //! same notification after a crash. Alertmanager and PagerDuty group alerts themselves, and get each one separately.
 
-use defib_journal::NoticeBody;
+use defib_journal::NotificationBody;
 
 use super::acknowledge::join_ack_tokens;
-use super::text::{CAUSE_SEPARATOR, LineKind, MAX_TEXT_BYTES, truncate_lines};
+use super::text::{CAUSE_SEPARATOR, MAX_TEXT_BYTES, NotificationLineKind, truncate_lines};
 
 /// Maximum number of clusters named in a title. The text names all of them.
 const MAX_CLUSTERS_IN_TITLE: usize = 4;
 /// Replaces the next steps of the individual clusters.
-const SHARED_STEP: &str = "Next step → Check shared power, network and storage. `defib status` shows each cluster.";
+const GROUP_NEXT_STEP_LINE: &str =
+    "Next step → Check shared power, network and storage. `defib status` shows each cluster.";
 
 /// Sorts notifications so that those to be grouped are adjacent.
-pub(super) fn sort_notices_for_grouping(notices: &mut [NoticeBody]) {
+pub(super) fn sort_notices_for_grouping(notices: &mut [NotificationBody]) {
     notices.sort_by(|a, b| split_title(a).0.cmp(split_title(b).0));
 }
 
 /// Merges adjacent notifications that belong to one group.
-pub(super) fn group_notices(notices: &[NoticeBody]) -> Vec<NoticeBody> {
+pub(super) fn group_notices(notices: &[NotificationBody]) -> Vec<NotificationBody> {
     notices
         .chunk_by(|notice, next| notice.at_ms == next.at_ms && split_title(notice).0 == split_title(next).0)
         .filter_map(merge_group)
@@ -29,19 +30,19 @@ pub(super) fn group_notices(notices: &[NoticeBody]) -> Vec<NoticeBody> {
 }
 
 /// The title without the cluster.
-fn title_suffix(notice: &NoticeBody) -> &str {
+fn title_suffix(notice: &NotificationBody) -> &str {
     notice.title.strip_prefix(&notice.cluster).unwrap_or(&notice.title)
 }
 
 /// Splits the title without the cluster into the state and the root cause.
-fn split_title(notice: &NoticeBody) -> (&str, Option<&str>) {
+fn split_title(notice: &NotificationBody) -> (&str, Option<&str>) {
     let title = title_suffix(notice);
     title.split_once(CAUSE_SEPARATOR).map_or((title, None), |(state, cause)| (state, Some(cause)))
 }
 
 /// Returns the lines of all clusters except their steps. A line that all clusters share appears once, and any other
 /// line starts with its cluster. If the root causes differ, they move from the titles into the text.
-fn merge_lines(group: &[NoticeBody], same_cause: bool) -> Vec<String> {
+fn merge_lines(group: &[NotificationBody], same_cause: bool) -> Vec<String> {
     let is_shared = |line: &str| group.iter().all(|notice| notice.text.lines().any(|other| other == line));
     let (mut shared, mut own) = (Vec::new(), Vec::new());
     for (index, notice) in group.iter().enumerate() {
@@ -49,7 +50,8 @@ fn merge_lines(group: &[NoticeBody], same_cause: bool) -> Vec<String> {
         if !same_cause {
             own.extend(split_title(notice).1.map(|cause| format!("[{cluster}] {cause}")));
         }
-        for line in notice.text.lines().filter(|line| LineKind::of(line) != LineKind::Step) {
+        for line in notice.text.lines().filter(|line| NotificationLineKind::of(line) != NotificationLineKind::NextStep)
+        {
             if !is_shared(line) {
                 own.push(format!("[{cluster}] {line}"));
             } else if index == 0 {
@@ -60,7 +62,7 @@ fn merge_lines(group: &[NoticeBody], same_cause: bool) -> Vec<String> {
     [shared, own].concat()
 }
 
-fn merge_group(group: &[NoticeBody]) -> Option<NoticeBody> {
+fn merge_group(group: &[NotificationBody]) -> Option<NotificationBody> {
     let (first, others) = group.split_first()?;
     let Some(last) = others.last() else { return Some(first.clone()) };
     let names = group.iter().map(|notice| notice.cluster.as_str()).collect::<Vec<_>>().join(", ");
@@ -68,16 +70,16 @@ fn merge_group(group: &[NoticeBody]) -> Option<NoticeBody> {
     let same_cause = others.iter().all(|notice| title_suffix(notice) == title_suffix(first));
     let summary = if same_cause { title_suffix(first) } else { split_title(first).0 };
     let mut lines = vec![format!("{count}: {names}.")];
-    if !first.ends_thread() {
-        lines.push(SHARED_STEP.to_owned());
+    if !first.is_final_notice() {
+        lines.push(GROUP_NEXT_STEP_LINE.to_owned());
     }
     lines.extend(merge_lines(group, same_cause));
-    Some(NoticeBody {
+    Some(NotificationBody {
         // A receiver that accepted the last notification has accepted the earlier ones.
         idempotency_key: last.idempotency_key.clone(),
-        merged_cluster_threads: others
+        other_clusters_outage_ids: others
             .iter()
-            .map(|notice| (notice.cluster.clone(), notice.thread_id.clone()))
+            .map(|notice| (notice.cluster.clone(), notice.outage_id.clone()))
             .collect(),
         title: format!("{}{}", if group.len() > MAX_CLUSTERS_IN_TITLE { count } else { names }, summary),
         text: truncate_lines(&lines.join("\n"), MAX_TEXT_BYTES),
@@ -92,15 +94,15 @@ fn merge_group(group: &[NoticeBody]) -> Option<NoticeBody> {
 mod tests {
     use super::*;
 
-    fn notice(cluster: &str, summary: &str, at_ms: i64) -> NoticeBody {
-        NoticeBody {
+    fn notice(cluster: &str, summary: &str, at_ms: i64) -> NotificationBody {
+        NotificationBody {
             idempotency_key: format!("{cluster}/I-1/{at_ms}"),
             cluster: cluster.to_owned(),
-            thread_id: format!("I-{}", cluster.len()),
+            outage_id: format!("I-{}", cluster.len()),
             at_ms,
             title: format!("{cluster}: {summary}"),
             text: format!("The Kubernetes API is down.\nEvidence: {cluster} timed out.\nNext step → Check the nodes."),
-            ..NoticeBody::default()
+            ..NotificationBody::default()
         }
     }
 
@@ -122,10 +124,13 @@ mod tests {
             ("edge/I-1/1", "prod"),
             "the last one's key"
         );
-        assert_eq!(both.merged_cluster_threads.iter().collect::<Vec<_>>(), [(&"edge".to_owned(), &"I-4".to_owned())]);
+        assert_eq!(
+            both.other_clusters_outage_ids.iter().collect::<Vec<_>>(),
+            [(&"edge".to_owned(), &"I-4".to_owned())]
+        );
         let lines = [
             "2 clusters: prod, edge.",
-            SHARED_STEP,
+            GROUP_NEXT_STEP_LINE,
             "The Kubernetes API is down.",
             "[prod] Evidence: prod timed out.",
             "[edge] Evidence: edge timed out.",
@@ -139,19 +144,20 @@ mod tests {
     fn title_has_the_root_cause_only_if_all_clusters_share_it() {
         let merge = |cause: &str| {
             let due = [notice("prod", "Outage - cp1 is off", 1), notice("edge", &format!("Outage - {cause}"), 1)];
-            let [grouped]: [NoticeBody; 1] = group_notices(&due).try_into().unwrap();
+            let [grouped]: [NotificationBody; 1] = group_notices(&due).try_into().unwrap();
             grouped
         };
         assert_eq!(merge("cp1 is off").title, "prod, edge: Outage - cp1 is off");
-        let NoticeBody { title, text, .. } = merge("cp2 is off");
+        let NotificationBody { title, text, .. } = merge("cp2 is off");
         assert_eq!(title, "prod, edge: Outage");
         assert!(text.contains("\n[prod] cp1 is off\n") && text.contains("\n[edge] cp2 is off\n"), "{text}");
     }
 
     #[test]
     fn large_group_names_all_clusters_within_size_limit() {
-        let due: Vec<NoticeBody> = (10..99).map(|number| notice(&format!("edge-{number}"), "Outage", 1)).collect();
-        let [grouped]: [NoticeBody; 1] = group_notices(&due).try_into().unwrap();
+        let due: Vec<NotificationBody> =
+            (10..99).map(|number| notice(&format!("edge-{number}"), "Outage", 1)).collect();
+        let [grouped]: [NotificationBody; 1] = group_notices(&due).try_into().unwrap();
         assert_eq!((grouped.title.as_str(), grouped.text.len() < 4_096), ("89 clusters: Outage", true));
         assert!(due.iter().all(|member| grouped.text.contains(&member.cluster)));
         assert!(grouped.text.ends_with(". …"), "in whole lines: {}", grouped.text);

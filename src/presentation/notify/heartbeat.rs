@@ -13,7 +13,7 @@ use defib_system::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use tokio::task::JoinSet;
 
 use super::ReceiverConfigWatch;
-use super::http::ReceiverRequest;
+use super::http::NotificationHttpRequest;
 use super::outbox::append_records;
 use super::receiver::{NotificationSendError, send_request};
 use crate::status_hub::StatusHub;
@@ -25,8 +25,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(15);
 /// The main loop iterates every second, so it counts as hung if its last iteration is older than this.
 const MAX_LOOP_LAG: Duration = Duration::from_secs(10);
 
-pub(super) fn build_request(path: &'static str, body: String) -> ReceiverRequest {
-    ReceiverRequest { path, body, ..ReceiverRequest::default() }
+pub(super) fn build_request(path: &'static str, body: String) -> NotificationHttpRequest {
+    NotificationHttpRequest { path, body, ..NotificationHttpRequest::default() }
 }
 
 /// Pings every heartbeat receiver until the future is dropped. A receiver unchanged by a reload keeps its schedule.
@@ -60,7 +60,7 @@ async fn ping_loop(receiver: NotificationReceiverConfig, hub: Arc<StatusHub>, jo
         tokio::time::sleep(delay_after(path, result.as_ref().err())).await;
         path = loop {
             let journal_ok = append_records(&journal, Vec::new()).await;
-            if let Some(path) = ping_path(hub.loop_iteration_age(), journal_ok) {
+            if let Some(path) = ping_path(hub.time_since_main_loop_ran(), journal_ok) {
                 break path;
             }
             tokio::time::sleep(Duration::from_secs(1)).await;

@@ -46,7 +46,7 @@ const MAX_CA_BUNDLE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The request that one kind of receiver expects.
 #[derive(Debug, Default)]
-pub(super) struct ReceiverRequest {
+pub(super) struct NotificationHttpRequest {
     /// Appended to the configured URL's path.
     pub(super) path: &'static str,
     /// Appended to the configured URL's query.
@@ -55,12 +55,12 @@ pub(super) struct ReceiverRequest {
     pub(super) body: String,
 }
 
-impl ReceiverRequest {
-    pub(super) fn json(body: &Value) -> ReceiverRequest {
-        ReceiverRequest {
+impl NotificationHttpRequest {
+    pub(super) fn json(body: &Value) -> NotificationHttpRequest {
+        NotificationHttpRequest {
             headers: vec![("content-type", "application/json".to_owned())],
             body: body.to_string(),
-            ..ReceiverRequest::default()
+            ..NotificationHttpRequest::default()
         }
     }
 }
@@ -86,7 +86,7 @@ impl ReceiverEndpoint {
     }
 
     /// Returns the URL's path and query, extended by those of the request.
-    fn path_and_query(&self, request: &ReceiverRequest) -> String {
+    fn path_and_query(&self, request: &NotificationHttpRequest) -> String {
         let fields = [self.uri.query().unwrap_or_default(), &request.query];
         let query = Vec::from_iter(fields.into_iter().filter(|part| !part.is_empty())).join("&");
         let base_path = self.uri.path();
@@ -95,7 +95,7 @@ impl ReceiverEndpoint {
     }
 
     /// Sends the request and returns the start of the response body.
-    pub(super) async fn post(&self, request: ReceiverRequest) -> Result<String, NotificationSendError> {
+    pub(super) async fn post(&self, request: NotificationHttpRequest) -> Result<String, NotificationSendError> {
         timeout(REQUEST_TIMEOUT, self.send(Method::POST, request, read_response))
             .await
             .unwrap_or(Err(NotificationSendError::Timeout))
@@ -104,7 +104,7 @@ impl ReceiverEndpoint {
     /// Sends the request as a GET and passes each line of the response to `on_line`, until the stream ends.
     pub(super) async fn stream_lines(
         &self,
-        request: ReceiverRequest,
+        request: NotificationHttpRequest,
         on_line: impl FnMut(&[u8]),
     ) -> Result<(), NotificationSendError> {
         let (started_tx, started_rx) = tokio::sync::oneshot::channel();
@@ -121,7 +121,7 @@ impl ReceiverEndpoint {
     async fn send<T, Read: Future<Output = Result<T, NotificationSendError>>>(
         &self,
         method: Method,
-        spec: ReceiverRequest,
+        spec: NotificationHttpRequest,
         read: impl FnOnce(Response<Incoming>) -> Read,
     ) -> Result<T, NotificationSendError> {
         let host = self.uri.authority().map(|authority| authority.as_str().to_owned()).unwrap_or_default();

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::time::{ClockReading, HumanDuration, UnixMs};
-use defib_journal::body::FindingRef;
-use defib_journal::{NoticeAck, NoticeBody, NoticeEvent, RecordBody};
+use defib_journal::record_body::FindingRef;
+use defib_journal::{NotificationAck, NotificationBody, NotificationEvent, RecordBody};
 
 use super::acknowledge;
-use super::recovery::RecoverySummary;
+use super::recovery_summary::RecoverySummary;
 use super::text::{self, MAX_TEXT_BYTES};
 use crate::api::{ClusterStateJson, HealthLevel};
-use crate::history::NotableEvent;
+use crate::journal_replay::RecordSignificance;
 use crate::report::finding_title;
 
 /// Milliseconds on the monotonic clock. Negative values are before the process started.
@@ -30,11 +30,11 @@ const HOUR: MonotonicMs = 60 * MINUTE;
 const OUTAGE_DELAY: MonotonicMs = 3 * SECOND + SECOND / 2;
 const DEGRADED_DELAY: MonotonicMs = 5 * MINUTE;
 /// After a restart, defib's probes complete within seconds.
-const UNKNOWN_DELAY: MonotonicMs = MINUTE;
+const UNKNOWN_HEALTH_NOTICE_DELAY: MonotonicMs = MINUTE;
 /// How long an improvement must last before it is reported. Each relapse quadruples this, at most three times.
 const RECOVERY_DELAY: MonotonicMs = 30 * SECOND;
 /// A notification due within this time can be grouped with an identical one about another cluster.
-const GROUP_WINDOW: MonotonicMs = 3 * SECOND;
+const CROSS_CLUSTER_GROUPING_WINDOW: MonotonicMs = 3 * SECOND;
 /// A new root cause is reported after it has lasted this long, at most twice per thread.
 const CAUSE_CHANGE_DELAY: MonotonicMs = 10 * SECOND;
 const MAX_CAUSE_CHANGES: u32 = 2;
@@ -47,13 +47,13 @@ const THREAD_REOPEN_WINDOW: MonotonicMs = HOUR;
 /// Minimum time between the last notification and one that reports the actions since then. It doubles each time.
 const ACTION_REPORT_DELAY: MonotonicMs = 30 * SECOND;
 /// Older actions are not reported.
-const MAX_UPDATE_AGE: MonotonicMs = 10 * MINUTE;
+const MAX_ACTION_UPDATE_AGE: MonotonicMs = 10 * MINUTE;
 
 /// A cluster's notification state and its unreported events, rebuilt from journal records.
 #[derive(Clone, Debug, Default)]
-pub struct NotificationThread {
+pub struct ClusterNotificationState {
     /// The newest message, and when it was written.
-    last_notice: Option<(MonotonicMs, NoticeBody)>,
+    last_notice: Option<(MonotonicMs, NotificationBody)>,
     /// When the first message of the current thread was written.
     started_at: MonotonicMs,
     /// Number of deteriorations reported in this thread.
@@ -63,30 +63,36 @@ pub struct NotificationThread {
     /// Number of notifications about actions.
     action_reports: u32,
     /// Unreported actions and their results, one per line.
-    pending_updates: Option<(NoticeEvent, String)>,
+    unreported_action_updates: Option<(NotificationEvent, String)>,
     /// The cluster's state, and since when.
-    level: Option<(HealthLevel, MonotonicMs)>,
+    health_level_and_since: Option<(HealthLevel, MonotonicMs)>,
     /// The root cause, and since when.
     root_cause: (Option<FindingRef>, MonotonicMs),
     recovery: RecoverySummary,
 }
 
-impl NotificationThread {
+impl ClusterNotificationState {
     /// Applies a journal record written at `at`. `update` is what the history replay derived from the record.
-    pub fn apply_record(&mut self, body: &RecordBody, update: Option<NotableEvent>, at: MonotonicMs, now: MonotonicMs) {
-        let acted = matches!(update, Some(NotableEvent::ActionTaken | NotableEvent::RunFailed));
+    pub fn apply_record(
+        &mut self,
+        body: &RecordBody,
+        update: Option<RecordSignificance>,
+        at: MonotonicMs,
+        now: MonotonicMs,
+    ) {
+        let acted = matches!(update, Some(RecordSignificance::ActionTaken | RecordSignificance::RunFailed));
         self.recovery.apply_record(body, acted.then_some(at));
         let event = match (body, update) {
             (RecordBody::Notification(notice), _) => return self.replay_notice(at, notice),
-            (_, Some(NotableEvent::ActionTaken)) => NoticeEvent::ActionTaken,
-            (_, Some(NotableEvent::RunFailed)) => NoticeEvent::RepairFailed,
-            (_, Some(NotableEvent::NeedsOperator)) => NoticeEvent::NeedsOperator,
-            (_, Some(NotableEvent::FindingRaised { .. }) | None) => return,
+            (_, Some(RecordSignificance::ActionTaken)) => NotificationEvent::ActionTaken,
+            (_, Some(RecordSignificance::RunFailed)) => NotificationEvent::RepairFailed,
+            (_, Some(RecordSignificance::NeedsOperator)) => NotificationEvent::NeedsOperator,
+            (_, Some(RecordSignificance::FindingRaised { .. }) | None) => return,
         };
-        if now - at <= MAX_UPDATE_AGE
+        if now - at <= MAX_ACTION_UPDATE_AGE
             && let Some(line) = text::action_update_line(body)
         {
-            self.pending_updates = Some(match self.pending_updates.take() {
+            self.unreported_action_updates = Some(match self.unreported_action_updates.take() {
                 Some((pending, text)) if text.len() < MAX_TEXT_BYTES => (pending.max(event), text + "\n" + &line),
                 Some((pending, _)) => (pending.max(event), line),
                 None => (event, line),
@@ -95,7 +101,7 @@ impl NotificationThread {
     }
 
     /// Applies a notification from the journal. After a restart, it is the only source of the root cause.
-    fn replay_notice(&mut self, at: MonotonicMs, notice: &NoticeBody) {
+    fn replay_notice(&mut self, at: MonotonicMs, notice: &NotificationBody) {
         let is_known =
             self.last_notice.as_ref().is_some_and(|(_, last)| last.idempotency_key == notice.idempotency_key);
         if !is_known && let Some(FindingRef { finding, scope }) = &notice.root_cause {
@@ -106,9 +112,9 @@ impl NotificationThread {
     }
 
     /// Returns the latest notification, unless the thread is resolved.
-    pub(super) fn unresolved_notice(&self) -> Option<&NoticeBody> {
+    pub(super) fn unresolved_notice(&self) -> Option<&NotificationBody> {
         let (_, notice) = self.last_notice.as_ref()?;
-        if notice.ends_thread() { None } else { Some(notice) }
+        if notice.is_final_notice() { None } else { Some(notice) }
     }
 
     /// Continues the thread under the cluster's new name.
@@ -121,12 +127,12 @@ impl NotificationThread {
 
     /// Returns the final notification of an open thread whose cluster is no longer watched. Nothing else would resolve
     /// its alert.
-    pub(super) fn close_with_final_notice(&mut self, now: ClockReading) -> Option<NoticeBody> {
+    pub(super) fn close_with_final_notice(&mut self, now: ClockReading) -> Option<NotificationBody> {
         let open = self.unresolved_notice()?;
         let cluster = &open.cluster;
-        let notice = NoticeBody {
-            idempotency_key: format!("{}/{}/{}", open.original_cluster_name(), open.thread_id, now.wall.0),
-            event: NoticeEvent::Recovered,
+        let notice = NotificationBody {
+            idempotency_key: format!("{}/{}/{}", open.cluster_name_at_outage_start(), open.outage_id, now.wall.0),
+            event: NotificationEvent::Recovered,
             at_ms: now.wall.0,
             health_level: HealthLevel::Unknown.name().to_owned(),
             root_cause: None,
@@ -144,25 +150,26 @@ impl NotificationThread {
     /// Whether the cluster is still healthy and there is nothing to report.
     pub(super) fn is_idle(&self, level: HealthLevel) -> bool {
         let same = self
-            .level
+            .health_level_and_since
             .is_some_and(|(known, _)| known == HealthLevel::Healthy && paging_level(level) == HealthLevel::Healthy);
-        same && self.pending_updates.is_none() && self.unresolved_notice().is_none()
+        same && self.unreported_action_updates.is_none() && self.unresolved_notice().is_none()
     }
 
-    /// Returns the notification that is due now, or due soon with an event in `group_events`, and records it as sent.
-    pub fn take_due_notice(
+    /// Returns the notification that is due now, or due soon with an event in `other_clusters_due_events`, and records
+    /// it as sent.
+    pub fn take_due_notification(
         &mut self,
         state: &ClusterStateJson,
         now: ClockReading,
-        group_events: &[NoticeEvent],
-    ) -> Option<NoticeBody> {
+        other_clusters_due_events: &[NotificationEvent],
+    ) -> Option<NotificationBody> {
         let at = MonotonicMs::try_from(now.monotonic.0).unwrap_or(MonotonicMs::MAX);
         let level = paging_level(state.headline.health_level);
-        if self.level.is_none_or(|(known, _)| known != level) {
-            self.level = Some((level, at));
+        if self.health_level_and_since.is_none_or(|(known, _)| known != level) {
+            self.health_level_and_since = Some((level, at));
         }
         let root = state.root_cause.as_ref();
-        match root.zip(text::root_title(state)) {
+        match root.zip(text::root_cause_title(state)) {
             _ if level == HealthLevel::Healthy && self.unresolved_notice().is_none() => self.recovery.forget_cause(),
             Some((root, title)) => self.recovery.note_cause(&root.finding, title, level == HealthLevel::Outage),
             None => {}
@@ -174,8 +181,8 @@ impl NotificationThread {
         let event = match self.due_event(state, at) {
             Some(event) => event,
             None => {
-                let due_soon = self.due_event(state, at + GROUP_WINDOW)?;
-                if !group_events.contains(&due_soon) {
+                let due_soon = self.due_event(state, at + CROSS_CLUSTER_GROUPING_WINDOW)?;
+                if !other_clusters_due_events.contains(&due_soon) {
                     return None;
                 }
                 due_soon
@@ -186,8 +193,8 @@ impl NotificationThread {
         Some(notice)
     }
 
-    fn due_event(&self, state: &ClusterStateJson, now: MonotonicMs) -> Option<NoticeEvent> {
-        let (level, since) = self.level?;
+    fn due_event(&self, state: &ClusterStateJson, now: MonotonicMs) -> Option<NotificationEvent> {
+        let (level, since) = self.health_level_and_since?;
         let open = self.unresolved_notice();
         let reported = open
             .and_then(|notice| HealthLevel::from_name(&notice.health_level))
@@ -198,53 +205,53 @@ impl NotificationThread {
         let unacknowledged = open.is_some_and(|notice| notice.ack.is_none());
 
         let mut due = Vec::new();
-        if is_stable && reported != level && level_event != NoticeEvent::Recovered {
+        if is_stable && reported != level && level_event != NotificationEvent::Recovered {
             due.push(level_event);
         }
-        if let Some(event) = self.due_update(now) {
+        if let Some(event) = self.due_action_update_event(now) {
             due.push(event);
         }
         if self.has_new_proposal(state) {
-            due.push(NoticeEvent::RunProposed);
+            due.push(NotificationEvent::RunProposed);
         }
         if unhealthy && self.is_cause_change_due(now) {
-            due.push(NoticeEvent::CauseChanged);
+            due.push(NotificationEvent::CauseChanged);
         }
         // A new outage gets its own notification, which needs a new acknowledgement.
         let is_new_outage = level == HealthLevel::Outage && reported != level;
         if unacknowledged && state.outage_ack.is_some() && !is_new_outage {
-            due.push(NoticeEvent::Acknowledged);
+            due.push(NotificationEvent::Acknowledged);
         }
         if unhealthy && unacknowledged && self.is_reminder_due(now) {
-            due.push(NoticeEvent::Reminder);
+            due.push(NotificationEvent::Reminder);
         }
         // Actions are reported before the recovery, or together with it.
-        if due.is_empty() && is_stable && level_event == NoticeEvent::Recovered && open.is_some() {
-            return Some(NoticeEvent::Recovered);
+        if due.is_empty() && is_stable && level_event == NotificationEvent::Recovered && open.is_some() {
+            return Some(NotificationEvent::Recovered);
         }
         due.into_iter().max()
     }
 
     /// Returns the event that reports a change from `reported` to `level`, and how long `level` must last first.
-    fn event_and_delay(&self, level: HealthLevel, reported: HealthLevel) -> (NoticeEvent, MonotonicMs) {
+    fn event_and_delay(&self, level: HealthLevel, reported: HealthLevel) -> (NotificationEvent, MonotonicMs) {
         let with_backoff = |base: MonotonicMs| base << (2 * self.deteriorations.saturating_sub(1)).min(6);
         match level {
-            HealthLevel::Healthy | HealthLevel::Risk => (NoticeEvent::Recovered, with_backoff(RECOVERY_DELAY)),
-            HealthLevel::Outage => (NoticeEvent::Outage, OUTAGE_DELAY),
+            HealthLevel::Healthy | HealthLevel::Risk => (NotificationEvent::Recovered, with_backoff(RECOVERY_DELAY)),
+            HealthLevel::Outage => (NotificationEvent::Outage, OUTAGE_DELAY),
             HealthLevel::Degraded if reported == HealthLevel::Outage => {
-                (NoticeEvent::Degraded, with_backoff(RECOVERY_DELAY))
+                (NotificationEvent::Degraded, with_backoff(RECOVERY_DELAY))
             }
-            HealthLevel::Degraded => (NoticeEvent::Degraded, with_backoff(DEGRADED_DELAY)),
-            HealthLevel::Unknown => (NoticeEvent::HealthUnknown, with_backoff(UNKNOWN_DELAY)),
+            HealthLevel::Degraded => (NotificationEvent::Degraded, with_backoff(DEGRADED_DELAY)),
+            HealthLevel::Unknown => (NotificationEvent::HealthUnknown, with_backoff(UNKNOWN_HEALTH_NOTICE_DELAY)),
         }
     }
 
     /// Returns the event of the unreported updates. Actions alone wait if a notification was sent recently.
-    fn due_update(&self, now: MonotonicMs) -> Option<NoticeEvent> {
-        let (event, _) = self.pending_updates.as_ref()?;
+    fn due_action_update_event(&self, now: MonotonicMs) -> Option<NotificationEvent> {
+        let (event, _) = self.unreported_action_updates.as_ref()?;
         let delay = ACTION_REPORT_DELAY << self.action_reports.min(6);
         let sent_recently = self.last_notice.as_ref().is_some_and(|(at, _)| now - at < delay);
-        if *event == NoticeEvent::ActionTaken && sent_recently { None } else { Some(*event) }
+        if *event == NotificationEvent::ActionTaken && sent_recently { None } else { Some(*event) }
     }
 
     fn has_new_proposal(&self, state: &ClusterStateJson) -> bool {
@@ -265,20 +272,26 @@ impl NotificationThread {
     }
 
     /// Returns the latest notification, if one sent at `at` would continue its thread.
-    fn continued_notice(&self, at: MonotonicMs) -> Option<&NoticeBody> {
+    fn continued_notice(&self, at: MonotonicMs) -> Option<&NotificationBody> {
         let (sent_at, notice) = self.last_notice.as_ref()?;
-        if notice.ends_thread() && at - sent_at > THREAD_REOPEN_WINDOW { None } else { Some(notice) }
+        if notice.is_final_notice() && at - sent_at > THREAD_REOPEN_WINDOW { None } else { Some(notice) }
     }
 
-    fn build_notice(&self, event: NoticeEvent, state: &ClusterStateJson, at: MonotonicMs, wall: UnixMs) -> NoticeBody {
+    fn build_notice(
+        &self,
+        event: NotificationEvent,
+        state: &ClusterStateJson,
+        at: MonotonicMs,
+        wall: UnixMs,
+    ) -> NotificationBody {
         let previous = self.continued_notice(at);
         let incident = state.incidents.iter().find(|incident| Some(&incident.root_cause) == state.root_cause.as_ref());
         let thread = match (previous, incident) {
-            (Some(notice), _) => notice.thread_id.clone(),
+            (Some(notice), _) => notice.outage_id.clone(),
             (None, Some(incident)) => incident.incident.clone(),
             (None, None) => "unknown".to_owned(),
         };
-        let since_ms = previous.map(|notice| notice.thread_started_at_ms).or(state.headline.since_ms).unwrap_or(wall.0);
+        let since_ms = previous.map(|notice| notice.outage_started_at_ms).or(state.headline.since_ms).unwrap_or(wall.0);
         let outage = state.headline.recent_outage.as_ref();
         let ongoing_since_ms = match outage {
             Some(outage) if outage.ended_at_ms.is_none() => Some(outage.began_at_ms),
@@ -287,42 +300,45 @@ impl NotificationThread {
         let outage_since_ms = self.unresolved_notice().and_then(|open| open.api_failed_at_ms).or(ongoing_since_ms);
         let proposal = state.proposed_run.as_ref().map(|proposal| proposal.run.clone());
         let between = |from_ms: i64, until_ms: i64| HumanDuration(UnixMs(until_ms).duration_since(UnixMs(from_ms)));
-        let level_since_ms = wall.0 - self.level.map_or(0, |(_, since)| at - since);
-        let is_severe = state.headline.health_level == HealthLevel::Outage || event == NoticeEvent::NeedsOperator;
+        let level_since_ms = wall.0 - self.health_level_and_since.map_or(0, |(_, since)| at - since);
+        let is_severe = state.headline.health_level == HealthLevel::Outage || event == NotificationEvent::NeedsOperator;
         let critical = is_severe || self.unresolved_notice().is_some_and(|open| open.is_critical);
         // Acknowledging a degraded cluster does not acknowledge its outage.
-        let same_ticket =
+        let notice_sharing_ack_token =
             self.unresolved_notice().filter(|open| open.is_critical == critical && !open.ack_token.is_empty());
-        let ack = same_ticket.and_then(|open| open.ack.clone().or_else(|| state.outage_ack.clone()));
+        let ack = notice_sharing_ack_token.and_then(|open| open.ack.clone().or_else(|| state.outage_ack.clone()));
         let suffix = match event {
-            NoticeEvent::Reminder => format!(" for {}", between(state.headline.since_ms.unwrap_or(since_ms), wall.0)),
-            NoticeEvent::Recovered => match (outage_since_ms, outage.and_then(|outage| outage.ended_at_ms)) {
+            NotificationEvent::Reminder => {
+                format!(" for {}", between(state.headline.since_ms.unwrap_or(since_ms), wall.0))
+            }
+            NotificationEvent::Recovered => match (outage_since_ms, outage.and_then(|outage| outage.ended_at_ms)) {
                 (Some(began), Some(ended)) => format!(", recovered after an outage of {}", between(began, ended)),
                 _ => format!(", recovered after {}", between(since_ms, level_since_ms)),
             },
             _ => event_suffix(event, ack.as_ref(), proposal.as_deref()),
         };
-        let updates = self.pending_updates.as_ref().map_or("", |(_, text)| text);
-        let (cause, text) = if event == NoticeEvent::Recovered {
+        let updates = self.unreported_action_updates.as_ref().map_or("", |(_, text)| text);
+        let (cause, text) = if event == NotificationEvent::Recovered {
             (String::new(), text::render_recovery(state, self.recovery.lines(), updates))
         } else {
-            (text::title_cause(state), text::render_notice_text(state, ack.as_ref(), updates))
+            (text::title_cause_suffix(state), text::render_notice_text(state, ack.as_ref(), updates))
         };
         let summary = format!("{}{suffix}{cause}", state.headline.health_level.display_name());
         // Replaying a rehearsal gives the same times and incidents, so the key must include the process name.
-        let (rehearsal, run) = if state.simulated { ("REHEARSAL ", state.process_id.as_str()) } else { ("", "") };
+        let (rehearsal, run) =
+            if state.simulated { ("REHEARSAL ", state.daemon_instance_id.as_str()) } else { ("", "") };
         let renamed_from = self.unresolved_notice().and_then(|open| open.renamed_from.clone());
-        let ack_token = match same_ticket {
+        let ack_token = match notice_sharing_ack_token {
             Some(open) => open.ack_token.clone(),
             None => acknowledge::new_ack_token(wall.0, &summary),
         };
-        NoticeBody {
+        NotificationBody {
             idempotency_key: format!("{run}{}/{thread}/{}", renamed_from.as_ref().unwrap_or(&state.cluster), wall.0),
             event,
             cluster: state.cluster.clone(),
             renamed_from,
-            thread_id: thread,
-            thread_started_at_ms: since_ms,
+            outage_id: thread,
+            outage_started_at_ms: since_ms,
             api_failed_at_ms: outage_since_ms,
             at_ms: wall.0,
             health_level: state.headline.health_level.name().to_owned(),
@@ -330,53 +346,53 @@ impl NotificationThread {
             proposed_run: proposal,
             title: format!("{rehearsal}{}: {summary}", state.cluster),
             text,
-            merged_cluster_threads: BTreeMap::new(),
+            other_clusters_outage_ids: BTreeMap::new(),
             is_critical: critical,
             ack_token,
             ack,
         }
     }
 
-    fn record_sent(&mut self, at: MonotonicMs, notice: &NoticeBody) {
+    fn record_sent(&mut self, at: MonotonicMs, notice: &NotificationBody) {
         let opens = self.unresolved_notice().is_none();
-        if self.last_notice.as_ref().is_none_or(|(_, last)| last.thread_started_at_ms != notice.thread_started_at_ms) {
+        if self.last_notice.as_ref().is_none_or(|(_, last)| last.outage_started_at_ms != notice.outage_started_at_ms) {
             self.started_at = at;
             self.deteriorations = 0;
             self.cause_changes = 0;
             self.action_reports = 0;
         }
-        if notice.ends_thread() {
+        if notice.is_final_notice() {
             self.recovery.forget_cause();
             self.recovery.forget_actions(MonotonicMs::MAX);
         } else if opens {
-            self.recovery.forget_actions(at - MAX_UPDATE_AGE);
+            self.recovery.forget_actions(at - MAX_ACTION_UPDATE_AGE);
         }
         self.deteriorations +=
-            u32::from(opens || matches!(notice.event, NoticeEvent::Outage | NoticeEvent::HealthUnknown));
-        self.cause_changes += u32::from(notice.event == NoticeEvent::CauseChanged);
-        self.action_reports += u32::from(notice.event == NoticeEvent::ActionTaken);
-        self.pending_updates = None;
+            u32::from(opens || matches!(notice.event, NotificationEvent::Outage | NotificationEvent::HealthUnknown));
+        self.cause_changes += u32::from(notice.event == NotificationEvent::CauseChanged);
+        self.action_reports += u32::from(notice.event == NotificationEvent::ActionTaken);
+        self.unreported_action_updates = None;
         self.last_notice = Some((at, notice.clone()));
     }
 }
 
 /// Returns what a title says after the state, for the events without a duration.
-fn event_suffix(event: NoticeEvent, ack: Option<&NoticeAck>, proposal: Option<&str>) -> String {
+fn event_suffix(event: NotificationEvent, ack: Option<&NotificationAck>, proposal: Option<&str>) -> String {
     match event {
-        NoticeEvent::CauseChanged => ", root cause updated".to_owned(),
-        NoticeEvent::ActionTaken => ", defib took action".to_owned(),
-        NoticeEvent::Acknowledged => {
+        NotificationEvent::CauseChanged => ", root cause updated".to_owned(),
+        NotificationEvent::ActionTaken => ", defib took action".to_owned(),
+        NotificationEvent::Acknowledged => {
             format!(", acknowledged by {}", ack.map_or("an operator", |ack| &ack.operator_name))
         }
-        NoticeEvent::RepairFailed => ", repair failed".to_owned(),
-        NoticeEvent::RunProposed => format!(", {} needs approval", proposal.unwrap_or("a repair")),
-        NoticeEvent::NeedsOperator => ", manual action required".to_owned(),
-        NoticeEvent::Test
-        | NoticeEvent::Outage
-        | NoticeEvent::Degraded
-        | NoticeEvent::HealthUnknown
-        | NoticeEvent::Reminder
-        | NoticeEvent::Recovered => String::new(),
+        NotificationEvent::RepairFailed => ", repair failed".to_owned(),
+        NotificationEvent::RunProposed => format!(", {} needs approval", proposal.unwrap_or("a repair")),
+        NotificationEvent::NeedsOperator => ", manual action required".to_owned(),
+        NotificationEvent::Test
+        | NotificationEvent::Outage
+        | NotificationEvent::Degraded
+        | NotificationEvent::HealthUnknown
+        | NotificationEvent::Reminder
+        | NotificationEvent::Recovered => String::new(),
     }
 }
 

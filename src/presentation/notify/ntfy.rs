@@ -1,34 +1,34 @@
 //! ntfy push notifications: <https://docs.ntfy.sh/publish/>.
 
-use defib_journal::{NoticeBody, NoticeEvent};
+use defib_journal::{NotificationBody, NotificationEvent};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
 use super::acknowledge::{ACK_BUTTON_LABEL, pending_ack_token};
-use super::http::ReceiverRequest;
+use super::http::NotificationHttpRequest;
 
 /// Builds the acknowledgement buttons, which publish the ticket to `topic`. Without a topic, one button opens `link`.
 pub(super) fn ack_buttons(
-    notice: &NoticeBody,
+    notice: &NotificationBody,
     link: Option<&str>,
     topic: Option<&str>,
     operators: &[String],
 ) -> Vec<Value> {
-    let (Some(ticket), Some(topic)) = (pending_ack_token(notice), topic) else {
+    let (Some(ack_token), Some(topic)) = (pending_ack_token(notice), topic) else {
         return Vec::from_iter(link.map(|url| json!({ "action": "view", "label": ACK_BUTTON_LABEL, "url": url })));
     };
     // defib's token is never in a button: everybody who reads the topic would have it.
     let button = |label: &str, body: &str| json!({ "action": "http", "label": label, "url": topic, "body": body, "clear": true });
     match operators {
-        [] => vec![button(ACK_BUTTON_LABEL, ticket)],
+        [] => vec![button(ACK_BUTTON_LABEL, ack_token)],
         operators => operators
             .iter()
-            .map(|name| button(&format!("Acknowledge as {name}"), &format!("{ticket} {name}")))
+            .map(|name| button(&format!("Acknowledge as {name}"), &format!("{ack_token} {name}")))
             .collect(),
     }
 }
 
-pub(super) fn build_request(notice: &NoticeBody, quiet: bool, buttons: &[Value]) -> ReceiverRequest {
+pub(super) fn build_request(notice: &NotificationBody, quiet: bool, buttons: &[Value]) -> NotificationHttpRequest {
     // 5 keeps ringing, 3 rings once, 2 makes no sound.
     let priority = match notice.event {
         _ if quiet => "2",
@@ -36,9 +36,9 @@ pub(super) fn build_request(notice: &NoticeBody, quiet: bool, buttons: &[Value])
         _ => "3",
     };
     let tag = match notice.event {
-        NoticeEvent::Recovered => "white_check_mark",
-        NoticeEvent::HealthUnknown => "question",
-        NoticeEvent::Acknowledged => "eyes",
+        NotificationEvent::Recovered => "white_check_mark",
+        NotificationEvent::HealthUnknown => "question",
+        NotificationEvent::Acknowledged => "eyes",
         _ if notice.is_urgent() => "rotating_light",
         _ => "warning",
     };
@@ -52,5 +52,5 @@ pub(super) fn build_request(notice: &NoticeBody, quiet: bool, buttons: &[Value])
     if !buttons.is_empty() {
         headers.push(("actions", json!(buttons).to_string()));
     }
-    ReceiverRequest { headers, body: notice.text.clone(), ..ReceiverRequest::default() }
+    NotificationHttpRequest { headers, body: notice.text.clone(), ..NotificationHttpRequest::default() }
 }

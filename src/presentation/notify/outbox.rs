@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use defib_config::{NotificationReceiverConfig, NotificationReceiverKind};
 use defib_engine::time::UnixMs;
-use defib_journal::{Journal, NewRecord, NoticeBody, NoticeDeliveredBody, RecordBody, RecordRow, WriteBatch};
+use defib_journal::{
+    Journal, NotificationBody, NotificationDeliveredBody, RecordBody, RecordRow, UnsavedRecord, WriteBatch,
+};
 use defib_system::clock::Clock;
 use defib_system::subsystem_health;
 use defib_system::subsystem_health::SubsystemHealthReporter;
@@ -20,8 +22,8 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::alertmanager::RESEND_INTERVAL;
+use super::delivery_confirmation::DeliveryConfirmationError;
 use super::receiver::{NotificationSendError, send_notification};
-use super::response::DeliveryConfirmationError;
 use super::{acknowledge, grouping};
 use crate::status_hub::StatusHub;
 
@@ -42,7 +44,7 @@ pub(super) struct NotificationOutbox {
     journal: Weak<Journal>,
     clock: Clock,
     /// Each receiver with its queue and its delivery task.
-    queues: Vec<(NotificationReceiverConfig, mpsc::Sender<NoticeBody>, JoinSet<()>)>,
+    queues: Vec<(NotificationReceiverConfig, mpsc::Sender<NotificationBody>, JoinSet<()>)>,
     cluster_names: Vec<String>,
 }
 
@@ -73,7 +75,7 @@ impl NotificationOutbox {
         &mut self,
         receivers: &[NotificationReceiverConfig],
         rows: &[RecordRow],
-        open: &[NoticeBody],
+        open: &[NotificationBody],
         hub: &Arc<StatusHub>,
     ) {
         let mut cursors = Vec::new();
@@ -106,12 +108,12 @@ impl NotificationOutbox {
     }
 
     /// Writes messages to the journal, and sends them.
-    pub(super) async fn enqueue(&self, mut notices: Vec<NoticeBody>) {
+    pub(super) async fn enqueue(&self, mut notices: Vec<NotificationBody>) {
         if notices.is_empty() {
             return;
         }
         grouping::sort_notices_for_grouping(&mut notices);
-        let to_record = |notice: &NoticeBody| NewRecord {
+        let to_record = |notice: &NotificationBody| UnsavedRecord {
             at_ms: notice.at_ms,
             cluster: notice.cluster.clone(),
             body: RecordBody::Notification(notice.clone()),
@@ -135,7 +137,7 @@ impl NotificationOutbox {
 
 /// Groups the notifications for this receiver, unless it is Alertmanager or PagerDuty, which keep one alert per
 /// cluster.
-fn group_for_receiver(receiver: &NotificationReceiverConfig, notices: Vec<NoticeBody>) -> Vec<NoticeBody> {
+fn group_for_receiver(receiver: &NotificationReceiverConfig, notices: Vec<NotificationBody>) -> Vec<NotificationBody> {
     if matches!(receiver.kind, NotificationReceiverKind::Alertmanager | NotificationReceiverKind::PagerDuty) {
         notices
     } else {
@@ -144,7 +146,7 @@ fn group_for_receiver(receiver: &NotificationReceiverConfig, notices: Vec<Notice
 }
 
 /// Appends records to the journal. Returns whether they reached the disk.
-pub(super) async fn append_records(journal: &Weak<Journal>, records: Vec<NewRecord>) -> bool {
+pub(super) async fn append_records(journal: &Weak<Journal>, records: Vec<UnsavedRecord>) -> bool {
     let Some(journal) = journal.upgrade() else { return false };
     let (done_tx, done_rx) = oneshot::channel();
     journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| {
@@ -154,17 +156,17 @@ pub(super) async fn append_records(journal: &Weak<Journal>, records: Vec<NewReco
     matches!(timeout(JOURNAL_WRITE_TIMEOUT, done_rx).await, Ok(Ok(true)))
 }
 
-fn delivery_record(receiver: &str, key: &str, clock: Clock) -> NewRecord {
-    let body = RecordBody::NotificationDelivered(NoticeDeliveredBody {
+fn delivery_record(receiver: &str, key: &str, clock: Clock) -> UnsavedRecord {
+    let body = RecordBody::NotificationDelivered(NotificationDeliveredBody {
         receiver: receiver.to_owned(),
         idempotency_key: key.to_owned(),
     });
-    NewRecord { at_ms: clock.now().wall.0, cluster: String::new(), body }
+    UnsavedRecord { at_ms: clock.now().wall.0, cluster: String::new(), body }
 }
 
 /// The messages that a receiver has not accepted yet; `None` if the receiver is new.
-fn undelivered_notices(rows: &[RecordRow], receiver: &str) -> Option<Vec<NoticeBody>> {
-    let mut pending = Vec::<NoticeBody>::new();
+fn undelivered_notices(rows: &[RecordRow], receiver: &str) -> Option<Vec<NotificationBody>> {
+    let mut pending = Vec::<NotificationBody>::new();
     let mut known = false;
     for row in rows {
         match &row.body {
@@ -186,15 +188,15 @@ fn undelivered_notices(rows: &[RecordRow], receiver: &str) -> Option<Vec<NoticeB
 }
 
 /// Identifies the alert of an outage, also after its cluster was renamed.
-fn alert_key(notice: &NoticeBody) -> String {
-    format!("{}/{}", notice.original_cluster_name(), notice.thread_id)
+fn alert_key(notice: &NotificationBody) -> String {
+    format!("{}/{}", notice.cluster_name_at_outage_start(), notice.outage_id)
 }
 
 /// Sends notifications in order. Alertmanager alerts are resent periodically until they resolve.
 async fn delivery_loop(
     receiver: NotificationReceiverConfig,
-    mut queue: mpsc::Receiver<NoticeBody>,
-    mut open_alerts: BTreeMap<String, NoticeBody>,
+    mut queue: mpsc::Receiver<NotificationBody>,
+    mut open_alerts: BTreeMap<String, NotificationBody>,
     journal: Weak<Journal>,
     clock: Clock,
 ) {
@@ -208,7 +210,7 @@ async fn delivery_loop(
                 let Some(notice) = notice else { return };
                 send_with_retry(&receiver, &notice, &health, clock).await;
                 append_records(&journal, vec![delivery_record(&receiver.name, &notice.idempotency_key, clock)]).await;
-                if notice.ends_thread() {
+                if notice.is_final_notice() {
                     open_alerts.remove(&alert_key(&notice));
                 } else if receiver.kind == NotificationReceiverKind::Alertmanager {
                     open_alerts.insert(alert_key(&notice), notice);
@@ -226,7 +228,7 @@ async fn delivery_loop(
 /// Retries a notification until it is accepted, permanently rejected, probably delivered, or too old.
 async fn send_with_retry(
     receiver: &NotificationReceiverConfig,
-    notice: &NoticeBody,
+    notice: &NotificationBody,
     health: &SubsystemHealthReporter,
     clock: Clock,
 ) {
@@ -243,7 +245,7 @@ async fn send_with_retry(
         }
         let error = match send_once(receiver, notice, health, now).await {
             Ok(body) => {
-                if let Some(warning) = DeliveryConfirmationError::find_non_fatal(receiver.kind, &body) {
+                if let Some(warning) = DeliveryConfirmationError::find_warning_only_error(receiver.kind, &body) {
                     tracing::warn!(to = receiver.name, key = notice.idempotency_key, doubt = %warning, "unexpected response; \
                         assuming that the notification was delivered");
                 }
@@ -276,7 +278,7 @@ async fn send_with_retry(
 /// Sends a notification once. After a failure, the receiver is unhealthy until it accepts one.
 async fn send_once(
     receiver: &NotificationReceiverConfig,
-    notice: &NoticeBody,
+    notice: &NotificationBody,
     health: &SubsystemHealthReporter,
     now: UnixMs,
 ) -> Result<String, NotificationSendError> {

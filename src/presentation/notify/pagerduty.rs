@@ -3,39 +3,43 @@
 //! An outage is an open alert until the cluster recovers. Further triggers of an open alert only add to its log and
 //! page nobody. So when a degraded cluster fails, it gets a second, critical alert, and the first is resolved.
 
-use defib_journal::{NoticeBody, NoticeEvent};
+use defib_journal::{NotificationBody, NotificationEvent};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
 use super::acknowledge::ACK_BUTTON_LABEL;
-use super::http::ReceiverRequest;
+use super::http::NotificationHttpRequest;
 use super::text::{TextSpan, parse_spans, to_ascii_href, truncate};
 
 const MAX_SUMMARY_LEN: usize = 1_024;
 
-pub(super) fn build_requests(notice: &NoticeBody, link: Option<&str>, routing_key: &str) -> Vec<ReceiverRequest> {
+pub(super) fn build_requests(
+    notice: &NotificationBody,
+    link: Option<&str>,
+    routing_key: &str,
+) -> Vec<NotificationHttpRequest> {
     // The key without its timestamp identifies the cluster and the thread, and distinguishes rehearsals.
     let thread = notice.idempotency_key.rsplit_once('/').map_or(notice.idempotency_key.as_str(), |(thread, _)| thread);
     let event = |action: &str, critical: bool| {
-        let key = digest(&SHA256, format!("{thread}/{}/{critical}", notice.thread_started_at_ms).as_bytes());
+        let key = digest(&SHA256, format!("{thread}/{}/{critical}", notice.outage_started_at_ms).as_bytes());
         json!({ "routing_key": routing_key, "event_action": action, "dedup_key": super::to_hex(key.as_ref()) })
     };
     let trigger = || add_trigger_payload(event("trigger", notice.is_critical), notice, link);
     let mut events = match notice.event {
-        NoticeEvent::Recovered => vec![event("resolve", true), event("resolve", false)],
-        NoticeEvent::Acknowledged => Vec::new(),
+        NotificationEvent::Recovered => vec![event("resolve", true), event("resolve", false)],
+        NotificationEvent::Acknowledged => Vec::new(),
         _ if notice.is_critical => vec![trigger(), event("resolve", false)],
         _ => vec![trigger()],
     };
-    if notice.ack.is_some() && !notice.ends_thread() {
+    if notice.ack.is_some() && !notice.is_final_notice() {
         events.push(event("acknowledge", notice.is_critical));
     }
-    events.iter().map(ReceiverRequest::json).collect()
+    events.iter().map(NotificationHttpRequest::json).collect()
 }
 
-fn add_trigger_payload(mut event: Value, notice: &NoticeBody, link: Option<&str>) -> Value {
+fn add_trigger_payload(mut event: Value, notice: &NotificationBody, link: Option<&str>) -> Value {
     let severity = match notice.event {
-        NoticeEvent::Test => "info",
+        NotificationEvent::Test => "info",
         _ if notice.is_critical => "critical",
         _ => "warning",
     };
@@ -55,7 +59,7 @@ fn add_trigger_payload(mut event: Value, notice: &NoticeBody, link: Option<&str>
         "source": if notice.cluster.is_empty() { "defib" } else { &notice.cluster },
         "severity": severity,
         "component": "control plane",
-        "custom_details": { "message": notice.text, "incident": notice.thread_id },
+        "custom_details": { "message": notice.text, "incident": notice.outage_id },
     });
     event
 }

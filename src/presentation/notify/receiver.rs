@@ -6,20 +6,20 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_config::{CREDENTIALS_DIR_VAR, NotificationReceiverConfig, NotificationReceiverKind};
+use defib_config::{NotificationReceiverConfig, NotificationReceiverKind, SYSTEMD_CREDENTIALS_DIR_VAR};
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::sanitize_server_text;
-use defib_journal::NoticeBody;
+use defib_journal::NotificationBody;
 use defib_system::secret;
 use defib_system::secret::SecretKind;
 use defib_transport::ProbeError;
 use thiserror::Error;
 
 use super::connect::ProxySettings;
-use super::http::{BasicAuth, ReceiverEndpoint, ReceiverRequest};
-use super::response::{DeliveryConfirmationError, find_confirmation_error};
+use super::delivery_confirmation::{DeliveryConfirmationError, find_confirmation_error};
+use super::http::{BasicAuth, NotificationHttpRequest, ReceiverEndpoint};
 use super::{
-    acknowledge, alertmanager, discord, external_command, heartbeat, http, length, ntfy, pagerduty, slack, teams,
+    acknowledge, alertmanager, discord, external_command, heartbeat, http, length_limit, ntfy, pagerduty, slack, teams,
     telegram, webhook,
 };
 
@@ -153,7 +153,7 @@ impl NotificationSendError {
 /// [`NotificationSendError`]. The receiver may have accepted the message all the same.
 pub async fn send_notification(
     receiver: &NotificationReceiverConfig,
-    notice: &NoticeBody,
+    notice: &NotificationBody,
     now: UnixMs,
 ) -> Result<String, NotificationSendError> {
     let quiet = should_send_silently(receiver, notice);
@@ -164,14 +164,14 @@ pub async fn send_notification(
         NotificationReceiverKind::Command => external_command::ack_line(link).chars().count(),
         _ => acknowledge::ACK_BUTTON_LABEL.len(),
     });
-    let notice = &length::fit(notice, link_chars);
+    let notice = &length_limit::fit_to_message_limit(notice, link_chars);
     let secrets = ReceiverSecrets::load(receiver).await?;
     let requests = match receiver.kind {
         NotificationReceiverKind::Command => {
             return external_command::run_notify_command(receiver, notice, quiet, link).await;
         }
         NotificationReceiverKind::Webhook => {
-            vec![webhook::build_request(notice, quiet, link, secrets.secret.as_deref())]
+            vec![webhook::build_request(notice, quiet, link, secrets.signing_secret.as_deref())]
         }
         NotificationReceiverKind::Ntfy => {
             // Send the notification even without its button. `acknowledge::listen_for_acks` reports an unusable file.
@@ -179,7 +179,7 @@ pub async fn send_notification(
             vec![ntfy::build_request(
                 notice,
                 quiet,
-                &ntfy::ack_buttons(notice, link, topic, &receiver.ack_button_people),
+                &ntfy::ack_buttons(notice, link, topic, &receiver.ack_button_user_names),
             )]
         }
         NotificationReceiverKind::Alertmanager => vec![alertmanager::build_request(notice, now)],
@@ -198,7 +198,7 @@ pub async fn send_notification(
 }
 
 /// Whether to deliver silently: the notification falls in quiet hours and is not urgent.
-fn should_send_silently(receiver: &NotificationReceiverConfig, notice: &NoticeBody) -> bool {
+fn should_send_silently(receiver: &NotificationReceiverConfig, notice: &NotificationBody) -> bool {
     let quiet =
         receiver.quiet_hours.as_ref().is_some_and(|hours| hours.remaining_duration(UnixMs(notice.at_ms)).is_some());
     quiet && !notice.is_urgent()
@@ -206,7 +206,7 @@ fn should_send_silently(receiver: &NotificationReceiverConfig, notice: &NoticeBo
 
 pub(super) async fn send_request(
     receiver: &NotificationReceiverConfig,
-    request: ReceiverRequest,
+    request: NotificationHttpRequest,
 ) -> Result<String, NotificationSendError> {
     ReceiverSecrets::load(receiver).await?.send(receiver, vec![request]).await
 }
@@ -214,12 +214,12 @@ pub(super) async fn send_request(
 /// Returns the endpoint of a receiver's acknowledgement topic, and the request that reads it.
 pub(super) async fn ack_topic_request(
     receiver: &NotificationReceiverConfig,
-) -> Result<(ReceiverEndpoint, ReceiverRequest), NotificationSendError> {
+) -> Result<(ReceiverEndpoint, NotificationHttpRequest), NotificationSendError> {
     let secrets = ReceiverSecrets::load(receiver).await?;
     let authorization = secrets.authorization(receiver.kind)?;
     let mut topic = secrets.ack_url?;
     let origin = |url: &str| http::parse_url(url).map(|(uri, _)| (uri.scheme().cloned(), uri.authority().cloned()));
-    let mut request = ReceiverRequest { path: "/json", ..ReceiverRequest::default() };
+    let mut request = NotificationHttpRequest { path: "/json", ..NotificationHttpRequest::default() };
     // Send credentials only to their own server. A token in the query belongs to the button, and may be write-only.
     if let Some(authorization) = authorization
         && origin(&topic).ok() == origin(&secrets.url).ok()
@@ -234,7 +234,7 @@ pub(super) async fn ack_topic_request(
 struct ReceiverSecrets {
     /// Empty for a command.
     url: String,
-    secret: Option<String>,
+    signing_secret: Option<String>,
     token: Option<String>,
     ack_url: Result<String, NotificationSendError>,
 }
@@ -249,9 +249,9 @@ impl ReceiverSecrets {
                 .map(Option::unwrap_or_default);
             Ok(ReceiverSecrets {
                 url: read(receiver.url_file, "url-file", SecretKind::UnicodeText)?.unwrap_or_default(),
-                secret: receiver.signing_secret_file.as_deref().map(read_signing_secret).transpose()?,
+                signing_secret: receiver.signing_secret_file.as_deref().map(read_signing_secret).transpose()?,
                 token: read(receiver.token_file, "token-file", SecretKind::HttpHeaderToken)?,
-                ack_url: ack_url.and_then(|url| find_ack_topic_error(&url).map_or(Ok(url), Err)),
+                ack_url: ack_url.and_then(|url| find_ntfy_ack_topic_error(&url).map_or(Ok(url), Err)),
             })
         })
         .await
@@ -271,7 +271,7 @@ impl ReceiverSecrets {
     async fn send(
         &self,
         receiver: &NotificationReceiverConfig,
-        requests: Vec<ReceiverRequest>,
+        requests: Vec<NotificationHttpRequest>,
     ) -> Result<String, NotificationSendError> {
         let base = match receiver.kind {
             NotificationReceiverKind::Alertmanager => alertmanager::base_url(&self.url),
@@ -292,7 +292,7 @@ impl ReceiverSecrets {
             })?;
             last_body = self.redact(&response);
             if let Some(cause) = find_confirmation_error(receiver.kind, &response)
-                && DeliveryConfirmationError::find_non_fatal(receiver.kind, &response).is_none()
+                && DeliveryConfirmationError::find_warning_only_error(receiver.kind, &response).is_none()
             {
                 return Err(NotificationSendError::DeliveryUnconfirmed { cause, body: last_body });
             }
@@ -305,7 +305,7 @@ impl ReceiverSecrets {
         let parts = self.url.split(['/', '?', '&', '=']).skip(3);
         let login = BasicAuth::from_url(&self.url);
         let parts = login.iter().flat_map(|login| [login.base64_credentials.as_str(), &login.password]).chain(parts);
-        let secrets = parts.chain(self.secret.as_deref()).chain(self.token.as_deref());
+        let secrets = parts.chain(self.signing_secret.as_deref()).chain(self.token.as_deref());
         let secrets = secrets.filter(|secret| secret.len() >= MIN_SECRET_BYTES);
         sanitize_server_text(&secrets.fold(body.to_owned(), |text, secret| text.replace(secret, "…")))
     }
@@ -355,7 +355,7 @@ pub fn find_url_error(receiver: &NotificationReceiverConfig, address: &str) -> O
 }
 
 /// Returns the error in the URL of ntfy's acknowledgement topic, if any. Sends nothing.
-pub fn find_ack_topic_error(address: &str) -> Option<NotificationSendError> {
+pub fn find_ntfy_ack_topic_error(address: &str) -> Option<NotificationSendError> {
     http::parse_url(address)
         .err()
         .or_else(|| BasicAuth::from_url(address).map(|_| NotificationSendError::PasswordInButton))
@@ -379,19 +379,19 @@ pub fn find_ca_file_error(ca: &Path) -> Option<NotificationSendError> {
 /// Reads the signing secret verbatim. Any text can be a key, so surrounding quotes only cause a warning.
 fn read_signing_secret(file: &Path) -> Result<String, NotificationSendError> {
     let key = "secret-file";
-    check_available(file, key)?;
+    check_systemd_credential_available(file, key)?;
     defib_system::input_file::read_first_line(file)
         .map_err(|error| NotificationSendError::UnreadableFile { key, reason: error.to_string() })
 }
 
 fn read_first_line(file: &Path, key: &'static str, usage: SecretKind) -> Result<String, NotificationSendError> {
-    check_available(file, key)?;
+    check_systemd_credential_available(file, key)?;
     secret::read_secret(file, usage)
         .map_err(|error| NotificationSendError::UnreadableFile { key, reason: error.to_string() })
 }
 
-fn check_available(file: &Path, key: &'static str) -> Result<(), NotificationSendError> {
-    if file.starts_with(CREDENTIALS_DIR_VAR) {
+fn check_systemd_credential_available(file: &Path, key: &'static str) -> Result<(), NotificationSendError> {
+    if file.starts_with(SYSTEMD_CREDENTIALS_DIR_VAR) {
         let reason = "systemd provides this credential only to the service; see `defib notify test --help`".to_owned();
         return Err(NotificationSendError::UnreadableFile { key, reason });
     }

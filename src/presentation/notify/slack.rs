@@ -2,16 +2,16 @@
 //!
 //! The text is a `rich_text` block. Slack renders its elements verbatim, without parsing mentions or links.
 
-use defib_journal::NoticeBody;
+use defib_journal::NotificationBody;
 use serde_json::{Value, json};
 
 use super::acknowledge::ACK_BUTTON_LABEL;
-use super::http::ReceiverRequest;
+use super::http::NotificationHttpRequest;
 use super::text::{TextSpan, parse_spans, to_ascii_href, truncate};
 
 const MAX_HEADER_LEN: usize = 150;
 
-pub(super) fn build_request(notice: &NoticeBody, link: Option<&str>) -> ReceiverRequest {
+pub(super) fn build_request(notice: &NotificationBody, link: Option<&str>) -> NotificationHttpRequest {
     let plain = |text: &str| json!({ "type": "text", "text": text });
     let element = |piece: TextSpan<'_>| match piece {
         TextSpan::Plain(text) => plain(text),
@@ -23,7 +23,7 @@ pub(super) fn build_request(notice: &NoticeBody, link: Option<&str>) -> Receiver
     // A button would need an app that answers Slack's request about each click.
     elements.extend(link.map(|url| json!({ "type": "link", "url": url, "text": ACK_BUTTON_LABEL })));
     let header = json!({ "type": "plain_text", "text": truncate(&notice.title, MAX_HEADER_LEN), "emoji": false });
-    ReceiverRequest::json(&json!({
+    NotificationHttpRequest::json(&json!({
         // A phone's notification shows this.
         "text": notice.title.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),
         "mrkdwn": false,

@@ -3,14 +3,14 @@
 //!
 //! All text is in `TextRun`s, in which Teams reads no Markdown. The card lists no `entities`, so it mentions nobody.
 
-use defib_journal::{NoticeBody, NoticeEvent};
+use defib_journal::{NotificationBody, NotificationEvent};
 use serde_json::{Value, json};
 
 use super::acknowledge::ACK_BUTTON_LABEL;
-use super::http::ReceiverRequest;
+use super::http::NotificationHttpRequest;
 use super::text::{TextSpan, parse_spans, to_ascii_href};
 
-pub(super) fn build_request(notice: &NoticeBody, link: Option<&str>) -> ReceiverRequest {
+pub(super) fn build_request(notice: &NotificationBody, link: Option<&str>) -> NotificationHttpRequest {
     let open_url = |title: &str, url: &str| json!({ "type": "Action.OpenUrl", "title": title, "url": url });
     let text_run = |piece: TextSpan<'_>| match piece {
         TextSpan::Plain(text) => json!({ "type": "TextRun", "text": text }),
@@ -21,7 +21,7 @@ pub(super) fn build_request(notice: &NoticeBody, link: Option<&str>) -> Receiver
     };
     let block = |inlines: Vec<Value>| json!({ "type": "RichTextBlock", "inlines": inlines });
     let color = match notice.event {
-        NoticeEvent::Recovered | NoticeEvent::Test => "Good",
+        NotificationEvent::Recovered | NotificationEvent::Test => "Good",
         _ if notice.is_outage() => "Attention",
         _ => "Warning",
     };
@@ -37,7 +37,7 @@ pub(super) fn build_request(notice: &NoticeBody, link: Option<&str>) -> Receiver
         "actions": Vec::from_iter(link.map(|url| open_url(ACK_BUTTON_LABEL, url))),
         "msteams": { "width": "Full" },
     });
-    ReceiverRequest::json(&json!({
+    NotificationHttpRequest::json(&json!({
         "type": "message",
         "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card }],
     }))

@@ -2,18 +2,18 @@
 //!
 //! Telegram finds mentions, commands and host names in any text but code. So such words are sent as code.
 
-use defib_journal::NoticeBody;
+use defib_journal::NotificationBody;
 use serde_json::json;
 
 use super::acknowledge::ACK_BUTTON_LABEL;
-use super::http::ReceiverRequest;
+use super::http::NotificationHttpRequest;
 use super::text::{TextSpan, parse_spans, to_ascii_href, truncate};
 
 const SEND_MESSAGE_PATH: &str = "/sendMessage";
 /// A message has 4,096 characters at most, without its tags.
 const MAX_TITLE_LEN: usize = 500;
 /// Telegram ignores further tags, and the link is the last one. A text that needs more is sent as code as a whole.
-const MAX_TAGS: usize = 100;
+const MAX_HTML_TAGS: usize = 100;
 
 /// Strips the method from the bot's URL: [`build_request`] appends it, and users often configure it too.
 pub(super) fn base_url(address: &str) -> String {
@@ -21,7 +21,12 @@ pub(super) fn base_url(address: &str) -> String {
     format!("{}{query}", url.trim_end_matches('/').trim_end_matches(SEND_MESSAGE_PATH))
 }
 
-pub(super) fn build_request(notice: &NoticeBody, quiet: bool, link: Option<&str>, chat: &str) -> ReceiverRequest {
+pub(super) fn build_request(
+    notice: &NotificationBody,
+    quiet: bool,
+    link: Option<&str>,
+    chat: &str,
+) -> NotificationHttpRequest {
     let anchor = |url: &str, text: &str| format!("<a href=\"{}\">{}</a>", escape_html(url), escape_html(text));
     let span = |span: TextSpan<'_>| match span {
         TextSpan::Plain(text) => text.split(' ').map(format_word).collect::<Vec<_>>().join(" "),
@@ -30,7 +35,7 @@ pub(super) fn build_request(notice: &NoticeBody, quiet: bool, link: Option<&str>
     };
     let mut lines = vec![format!("<b>{}</b>", escape_html(&truncate(&notice.title, MAX_TITLE_LEN)))];
     lines.extend(notice.text.lines().map(|line| parse_spans(line).into_iter().map(span).collect::<String>()));
-    if lines.concat().matches("</").count() >= MAX_TAGS {
+    if lines.concat().matches("</").count() >= MAX_HTML_TAGS {
         lines.truncate(1);
         lines.push(code_tag(&notice.text));
     }
@@ -42,7 +47,7 @@ pub(super) fn build_request(notice: &NoticeBody, quiet: bool, link: Option<&str>
         "link_preview_options": { "is_disabled": true },
         "disable_notification": quiet,
     });
-    ReceiverRequest { path: SEND_MESSAGE_PATH, ..ReceiverRequest::json(&message) }
+    NotificationHttpRequest { path: SEND_MESSAGE_PATH, ..NotificationHttpRequest::json(&message) }
 }
 
 /// Escapes a word, and marks it as code if Telegram would turn it into a link.

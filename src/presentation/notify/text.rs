@@ -4,16 +4,16 @@
 //! [`defang`] once, here, so that no receiver, not even one behind a `command`, renders it as a mention or link.
 
 use defib_formats::sanitize::escape_invisible_chars;
-use defib_journal::{IntentOutcome, NoticeAck, RecordBody};
+use defib_journal::{NotificationAck, RecordBody, StepIntentOutcome};
 use defib_system::wall_clock;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
-use super::length::MAX_MESSAGE_CHARS;
+use super::length_limit::MAX_MESSAGE_CHARS;
 use crate::api::{
-    CAUSE_HINT_SEPARATOR, CAUSE_NOT_IDENTIFIED, CauseConfidence, ClusterStateJson, HealthLevel, RECOVER_STEP_PREFIX,
-    SIMULATION_NOTICE, is_only_symptom,
+    CAUSE_HINT_SEPARATOR, CAUSE_NOT_IDENTIFIED, CauseConfidence, ClusterStateJson, HealthLevel,
+    RECOVER_SUGGESTION_PREFIX, SIMULATION_NOTICE, only_restates_cluster_state,
 };
-use crate::report::{finding_title, record_line};
+use crate::report::{finding_title, journal_record_line};
 
 /// The limit for accumulated lines, before `length` selects among them.
 pub(super) const MAX_TEXT_BYTES: usize = 3_000;
@@ -25,45 +25,45 @@ const RUNBOOK_PREFIX: &str = "Runbook: ";
 /// Separates the state from the root cause in a title.
 pub(super) const CAUSE_SEPARATOR: &str = " - ";
 /// The next step if there is no other, or if it is too long.
-pub(super) const FALLBACK_STEP: &str = "Next step → Run `defib status` for details.";
+pub(super) const FALLBACK_NEXT_STEP: &str = "Next step → Run `defib status` for details.";
 
 /// What a line of a notification is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LineKind {
+pub(super) enum NotificationLineKind {
     /// The state of the cluster, or the cause and the fix of an outage that has ended.
     Summary,
-    Simulation,
+    SimulationNotice,
     Acknowledgement,
     Impact,
     Evidence,
-    Step,
-    Activity,
+    NextStep,
+    DefibActivity,
     /// An action that defib completed.
-    Done,
+    CompletedAction,
     /// An action that failed or is unconfirmed, or the reason why defib stopped.
     Failure,
     OtherProblem,
-    Changes,
+    RecentChanges,
     Contact,
 }
 
-impl LineKind {
+impl NotificationLineKind {
     /// Classifies a line by its label.
-    pub(super) fn of(line: &str) -> LineKind {
+    pub(super) fn of(line: &str) -> NotificationLineKind {
         let line = without_cluster(line);
         match line.split_once(": ").map_or("", |(label, _)| label) {
-            _ if line == SIMULATION_NOTICE => LineKind::Simulation,
-            "Acknowledged" => LineKind::Acknowledgement,
-            "Impact" => LineKind::Impact,
-            "Evidence" => LineKind::Evidence,
-            _ if line.starts_with("Next step") => LineKind::Step,
-            _ if line.starts_with("defib") => LineKind::Activity,
-            "Done" => LineKind::Done,
-            "Unconfirmed" | "Failed" | "Stopped" => LineKind::Failure,
-            "Other problem" => LineKind::OtherProblem,
-            "Recent changes" => LineKind::Changes,
-            "Owner" | "Runbook" => LineKind::Contact,
-            _ => LineKind::Summary,
+            _ if line == SIMULATION_NOTICE => NotificationLineKind::SimulationNotice,
+            "Acknowledged" => NotificationLineKind::Acknowledgement,
+            "Impact" => NotificationLineKind::Impact,
+            "Evidence" => NotificationLineKind::Evidence,
+            _ if line.starts_with("Next step") => NotificationLineKind::NextStep,
+            _ if line.starts_with("defib") => NotificationLineKind::DefibActivity,
+            "Done" => NotificationLineKind::CompletedAction,
+            "Unconfirmed" | "Failed" | "Stopped" => NotificationLineKind::Failure,
+            "Other problem" => NotificationLineKind::OtherProblem,
+            "Recent changes" => NotificationLineKind::RecentChanges,
+            "Owner" | "Runbook" => NotificationLineKind::Contact,
+            _ => NotificationLineKind::Summary,
         }
     }
 }
@@ -74,7 +74,7 @@ fn without_cluster(line: &str) -> &str {
 }
 
 /// Describes the root cause on every node that has it. Contains no text from the cluster.
-pub(super) fn root_title(state: &ClusterStateJson) -> Option<String> {
+pub(super) fn root_cause_title(state: &ClusterStateJson) -> Option<String> {
     let root = state.root_cause.as_ref()?;
     let same_rule = state
         .open_findings
@@ -89,11 +89,11 @@ pub(super) fn root_title(state: &ClusterStateJson) -> Option<String> {
 }
 
 /// Returns the end of the title: the root cause, with defib's confidence unless it is certain.
-pub(super) fn title_cause(state: &ClusterStateJson) -> String {
+pub(super) fn title_cause_suffix(state: &ClusterStateJson) -> String {
     let has_confidence =
         |confidence: CauseConfidence| state.headline.cause_confidence.as_deref() == Some(confidence.name());
-    let only_symptom = state.root_cause.as_ref().is_some_and(|root| is_only_symptom(&root.finding));
-    let cause = match (state.headline.health_level, root_title(state)) {
+    let only_symptom = state.root_cause.as_ref().is_some_and(|root| only_restates_cluster_state(&root.finding));
+    let cause = match (state.headline.health_level, root_cause_title(state)) {
         (HealthLevel::Healthy, _) | (HealthLevel::Risk, None) => return String::new(),
         (HealthLevel::Unknown, None) => "defib cannot determine cluster health".to_owned(),
         (_, None) => "root cause unknown".to_owned(),
@@ -106,10 +106,10 @@ pub(super) fn title_cause(state: &ClusterStateJson) -> String {
 }
 
 /// Renders the notification text for `state`. `updates` holds lines about actions and their results.
-pub(super) fn render_notice_text(state: &ClusterStateJson, ack: Option<&NoticeAck>, updates: &str) -> String {
+pub(super) fn render_notice_text(state: &ClusterStateJson, ack: Option<&NotificationAck>, updates: &str) -> String {
     let headline = &state.headline;
     let mut lines = Vec::new();
-    if let Some(NoticeAck { operator_name: name, at_ms }) = ack {
+    if let Some(NotificationAck { operator_name: name, at_ms }) = ack {
         lines.push(format!(
             "Acknowledged: {name} at {}. Reminders have stopped.",
             wall_clock::format_utc_time_of_day(*at_ms)
@@ -118,8 +118,8 @@ pub(super) fn render_notice_text(state: &ClusterStateJson, ack: Option<&NoticeAc
     if headline.health_level != HealthLevel::Healthy {
         lines.extend(headline.impact.iter().map(|affected| format!("Impact: {affected}")));
         lines.extend(evidence(state).map(|evidence| format!("Evidence: {}", defang(&evidence))));
-        lines.push(headline.next_steps.first().map_or_else(|| FALLBACK_STEP.to_owned(), |step| step_line(step)));
-        lines.push(defang(&activity_sentence(&headline.defib_activity)));
+        lines.push(headline.next_steps.first().map_or_else(|| FALLBACK_NEXT_STEP.to_owned(), |step| step_line(step)));
+        lines.push(defang(&defib_activity_sentence(&headline.current_activity_text)));
     }
     lines.extend(updates.lines().map(defang));
     lines.extend(headline.other_problems.iter().map(|problem| format!("Other problem: {}", defang(problem))));
@@ -144,7 +144,7 @@ fn join_below_summary(state: &ClusterStateJson, details: Vec<String>) -> String 
 fn evidence(state: &ClusterStateJson) -> Option<String> {
     let cause = state.headline.cause_description.as_deref()?;
     let cause = cause.rsplit_once(CAUSE_HINT_SEPARATOR).map_or(cause, |(cause, _)| cause);
-    let title = root_title(state).unwrap_or_default();
+    let title = root_cause_title(state).unwrap_or_default();
     let evidence = [CAUSE_NOT_IDENTIFIED, title.as_str()].into_iter().fold(cause, |text, prefix| {
         text.strip_prefix(prefix).map_or(text, |rest| rest.trim_start_matches([':', ';', '.', ' ']))
     });
@@ -157,7 +157,7 @@ fn evidence(state: &ClusterStateJson) -> Option<String> {
 }
 
 /// Gives the headline's activity its subject, or a label if it has another subject.
-pub(crate) fn activity_sentence(activity: &str) -> String {
+pub(crate) fn defib_activity_sentence(activity: &str) -> String {
     let verb = activity.split(' ').next().unwrap_or_default();
     let is_predicate = ["is", "has", "takes", "took", "cannot", "stopped"].contains(&verb);
     format!("defib{} {activity}", if is_predicate { "" } else { ":" })
@@ -166,7 +166,7 @@ pub(crate) fn activity_sentence(activity: &str) -> String {
 /// Labels a step. The step that starts a playbook is reduced to its command, because it refers to the steps after it.
 fn step_line(step: &str) -> String {
     match step.rsplit('`').nth(1) {
-        Some(command) if step.starts_with(RECOVER_STEP_PREFIX) => {
+        Some(command) if step.starts_with(RECOVER_SUGGESTION_PREFIX) => {
             format!("Next step → Run `{command}` to let defib repair the cluster.")
         }
         _ => format!("Next step → {step}"),
@@ -176,7 +176,7 @@ fn step_line(step: &str) -> String {
 /// Returns the line for a journal record about an action or its result.
 pub(super) fn action_update_line(body: &RecordBody) -> Option<String> {
     let text = match body {
-        RecordBody::StepOutcome(outcome) if outcome.outcome() == Some(IntentOutcome::Done) => {
+        RecordBody::StepOutcome(outcome) if outcome.outcome() == Some(StepIntentOutcome::Done) => {
             format!("Done: defib {} ({}).", describe_action(&outcome.action), outcome.run)
         }
         RecordBody::StepOutcome(outcome) => {
@@ -188,9 +188,11 @@ pub(super) fn action_update_line(body: &RecordBody) -> Option<String> {
             )
         }
         RecordBody::RunEnd(run) => format!("Failed: {} ({})", run.text, run.run),
-        RecordBody::HarmfulRepair(harm) => format!("Stopped: after {} on {}, {}", harm.playbook, harm.node, harm.text),
+        RecordBody::PostStepRegression(harm) => {
+            format!("Stopped: after {} on {}, {}", harm.playbook, harm.node, harm.text)
+        }
         RecordBody::Incident(incident) => format!("Stopped: {} ({})", incident.text, incident.incident),
-        _ => format!("Stopped: {}", record_line::render_record_line(body)?.text),
+        _ => format!("Stopped: {}", journal_record_line::render_record_line(body)?.text),
     };
     Some(single_line(&text))
 }
@@ -296,14 +298,14 @@ pub(super) fn parse_spans(line: &str) -> Vec<TextSpan<'_>> {
 #[cfg(test)]
 mod tests {
     use defib_engine::action::VmOperation;
-    use defib_journal::NoticeBody;
+    use defib_journal::NotificationBody;
 
-    use super::super::length;
+    use super::super::length_limit;
     use super::*;
-    use crate::api::{self, ClusterHeadline, ClusterStateContext, FindingKeyJson, WatchedCluster};
+    use crate::api::{self, ClusterHeadline, ClusterStateContext, FindingKeyJson, MonitoredClusterInfo};
 
     fn outage(cause: &str, steps: usize) -> ClusterStateJson {
-        let watched = WatchedCluster { name: "prod".to_owned(), ..WatchedCluster::default() };
+        let watched = MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() };
         let state =
             api::build_cluster_state(ClusterStateContext { cluster: watched, ..ClusterStateContext::default() }, None);
         let headline = ClusterHeadline {
@@ -313,7 +315,7 @@ mod tests {
             cause_description: Some(cause.to_owned()),
             cause_confidence: Some("likely".to_owned()),
             next_steps: vec!["Run `kubectl -s https://192.0.2.1:6443 get nodes`.".to_owned(); steps],
-            defib_activity: "is monitoring.".to_owned(),
+            current_activity_text: "is monitoring.".to_owned(),
             owner_contact: Some("@platform".to_owned()),
             runbook: Some("https://wiki.example/prod".to_owned()),
             ..state.headline
@@ -328,10 +330,11 @@ mod tests {
         let start = "The Kubernetes API is down.\nImpact: Running pods are not affected.\nEvidence: cp1 is off";
         let expected = |step: &str| format!("{start}\n{step}\ndefib is monitoring.\n{contacts}");
         assert_eq!(render_notice_text(&outage("cp1 is off", 3), None, ""), expected(step));
-        assert_eq!(render_notice_text(&outage("cp1 is off", 0), None, ""), expected(FALLBACK_STEP));
+        assert_eq!(render_notice_text(&outage("cp1 is off", 0), None, ""), expected(FALLBACK_NEXT_STEP));
         let text = render_notice_text(&outage(&"é".repeat(9_000), 200), None, "");
         assert!(text.len() <= MAX_TEXT_BYTES);
-        let sent = length::fit(&NoticeBody { text, ..NoticeBody::default() }, 0).text;
+        let sent =
+            length_limit::fit_to_message_limit(&NotificationBody { text, ..NotificationBody::default() }, 0).text;
         assert!(sent.contains(step) && sent.ends_with(contacts), "{sent}");
     }
 
@@ -339,9 +342,9 @@ mod tests {
     fn root_cause_is_in_the_title_and_its_evidence_in_the_text() {
         let title = finding_title("kubelet-down", &["cp1"]);
         let mut state = outage(&format!("{title}: connection refused{CAUSE_HINT_SEPARATOR}read its log"), 1);
-        assert_eq!(title_cause(&state), " - root cause unknown");
+        assert_eq!(title_cause_suffix(&state), " - root cause unknown");
         state.root_cause = Some(FindingKeyJson { finding: "kubelet-down".to_owned(), scope: "cp1".to_owned() });
-        assert_eq!(title_cause(&state), format!(" - {title} (likely cause)"));
+        assert_eq!(title_cause_suffix(&state), format!(" - {title} (likely cause)"));
         assert_eq!(evidence(&state).as_deref(), Some("connection refused"));
         state.headline.cause_description = Some(title);
         assert_eq!(evidence(&state), None);
@@ -349,7 +352,8 @@ mod tests {
 
     #[test]
     fn playbook_step_is_reduced_to_its_command() {
-        let step = format!("{RECOVER_STEP_PREFIX} It restarts `kubelet`. Approve it: `defib approve R-3`. Or read on.");
+        let step =
+            format!("{RECOVER_SUGGESTION_PREFIX} It restarts `kubelet`. Approve it: `defib approve R-3`. Or read on.");
         assert_eq!(step_line(&step), "Next step → Run `defib approve R-3` to let defib repair the cluster.");
     }
 

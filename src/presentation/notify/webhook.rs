@@ -1,10 +1,10 @@
 //! Generic webhook receiver: the notification as signed JSON, with an idempotency key.
 
-use defib_journal::NoticeBody;
+use defib_journal::NotificationBody;
 use ring::hmac::{HMAC_SHA256, Key, sign};
 use serde::Serialize;
 
-use super::http::ReceiverRequest;
+use super::http::NotificationHttpRequest;
 use crate::api::API_VERSION;
 
 /// The body of the request. Within a version, fields may be added, but never renamed or removed.
@@ -12,25 +12,28 @@ use crate::api::API_VERSION;
 struct WebhookPayload<'a> {
     version: u32,
     /// The receiver is in its quiet hours, so the notification should make no sound.
-    quiet: bool,
+    #[serde(rename = "quiet")]
+    is_quiet_hours: bool,
     /// The acknowledgement link.
     #[serde(skip_serializing_if = "Option::is_none")]
-    seen_link: Option<&'a str>,
+    #[serde(rename = "seen_link")]
+    ack_link: Option<&'a str>,
     #[serde(flatten)]
-    notice: &'a NoticeBody,
+    notice: &'a NotificationBody,
 }
 
-pub(super) fn json_payload(notice: &NoticeBody, quiet: bool, seen_link: Option<&str>) -> String {
+pub(super) fn json_payload(notice: &NotificationBody, quiet: bool, seen_link: Option<&str>) -> String {
     // Cannot fail: all keys are strings and all values are JSON types.
-    serde_json::to_string(&WebhookPayload { version: API_VERSION, quiet, seen_link, notice }).unwrap_or_default()
+    serde_json::to_string(&WebhookPayload { version: API_VERSION, is_quiet_hours: quiet, ack_link: seen_link, notice })
+        .unwrap_or_default()
 }
 
 pub(super) fn build_request(
-    notice: &NoticeBody,
+    notice: &NotificationBody,
     quiet: bool,
     link: Option<&str>,
     secret: Option<&str>,
-) -> ReceiverRequest {
+) -> NotificationHttpRequest {
     let body = json_payload(notice, quiet, link);
     let mut headers =
         vec![("content-type", "application/json".to_owned()), ("idempotency-key", notice.idempotency_key.clone())];
@@ -38,7 +41,7 @@ pub(super) fn build_request(
         let signature = sign(&Key::new(HMAC_SHA256, secret.as_bytes()), body.as_bytes());
         headers.push(("x-defib-signature", format!("sha256={}", super::to_hex(signature.as_ref()))));
     }
-    ReceiverRequest { headers, body, ..ReceiverRequest::default() }
+    NotificationHttpRequest { headers, body, ..NotificationHttpRequest::default() }
 }
 
 #[cfg(test)]
@@ -52,12 +55,12 @@ mod tests {
         if !defib_harness::has_program_or_skip("openssl") {
             return;
         }
-        let notice = NoticeBody {
+        let notice = NotificationBody {
             idempotency_key: "prod/I-1/5".to_owned(),
             cluster: "prod".to_owned(),
-            ..NoticeBody::default()
+            ..NotificationBody::default()
         };
-        let ReceiverRequest { headers, body, .. } = build_request(&notice, true, None, Some("secret"));
+        let NotificationHttpRequest { headers, body, .. } = build_request(&notice, true, None, Some("secret"));
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("body");
         std::fs::write(&file, &body).unwrap();
@@ -73,7 +76,7 @@ mod tests {
             (&1.into(), &true.into(), &"prod".into())
         );
         assert!(
-            !build_request(&NoticeBody::default(), false, None, None)
+            !build_request(&NotificationBody::default(), false, None, None)
                 .headers
                 .iter()
                 .any(|(name, _)| name.contains("signature"))

@@ -39,7 +39,7 @@ pub(crate) struct BlockedPlaybook<'a> {
 pub(crate) fn group_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> Vec<BlockedPlaybook<'a>> {
     let entries = entries.map(|(playbook, node, all_blockers)| {
         let blockers = distinct_blockers(all_blockers);
-        let checks: Vec<&str> = blockers.iter().map(|blocker| blocker.check.as_str()).collect();
+        let checks: Vec<&str> = blockers.iter().map(|blocker| blocker.safety_check_name.as_str()).collect();
         ((playbook, checks), (node, blockers))
     });
     // For a change of the cluster, the text already says what must change.

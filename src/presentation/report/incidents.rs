@@ -5,18 +5,18 @@ use std::collections::BTreeSet;
 
 use defib_engine::diagnosis;
 use defib_engine::finding::{NodeImpact, Severity};
-use defib_journal::body::FindingRef;
+use defib_journal::record_body::FindingRef;
 use defib_journal::{JournalError, JournalReader, RecordFilter, RecordRow, UnreadableRows};
 
 use super::postmortem::CHANGE_LOOKBACK_MS;
-use crate::history::JournalHistory;
+use crate::journal_replay::JournalHistory;
 
 /// Maximum number of incident records to search.
 const MAX_INCIDENT_ROWS: usize = 50_000;
 /// Maximum number of records read for one incident. The newest are kept.
 pub const MAX_ROWS_READ_PER_REPORT: usize = 50_000;
 /// How long after the end of an incident its runs may still be watched.
-const TRAILING_WINDOW_MS: i64 = 15 * 60 * 1_000;
+const POST_INCIDENT_WINDOW_MS: i64 = 15 * 60 * 1_000;
 
 /// An incident found in the journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,13 +24,13 @@ pub struct IncidentListEntry {
     /// The current name of its cluster.
     pub cluster: String,
     /// The names that its cluster had during the incident, the oldest first.
-    pub stored_cluster_names: Vec<String>,
+    pub cluster_names_during_incident: Vec<String>,
     pub id: String,
     /// Sequence number of its newest record.
-    seq: i64,
+    last_record_seq: i64,
     /// The time of its first row, Unix milliseconds.
     pub first_record_at_ms: i64,
-    last_ms: i64,
+    last_record_at_ms: i64,
     closed: bool,
     /// The cluster, or a part of it, was unusable.
     pub had_outage: bool,
@@ -72,17 +72,17 @@ pub fn list_incidents(
                 stored_names.iter().rev().filter(|stored| stored.after_seq < last.seq && first.seq < stored.before_seq);
             incidents.push(IncidentListEntry {
                 cluster: name.clone(),
-                stored_cluster_names: during.map(|stored| stored.name.clone()).collect(),
+                cluster_names_during_incident: during.map(|stored| stored.name.clone()).collect(),
                 id: id.clone(),
-                seq: last.seq,
+                last_record_seq: last.seq,
                 first_record_at_ms: first.at_ms,
-                last_ms: last.at_ms,
+                last_record_at_ms: last.at_ms,
                 closed: !history.open_incidents.contains_key(id),
                 had_outage: rows.iter().any(|(_, record)| is_outage(&record.open_findings, nodes)),
             });
         }
     }
-    incidents.sort_by_key(|incident| Reverse(incident.seq));
+    incidents.sort_by_key(|incident| Reverse(incident.last_record_seq));
     Ok((incidents, page.unreadable_rows))
 }
 
@@ -106,19 +106,19 @@ pub fn read_incident_records(
 ) -> Result<IncidentRecords, JournalError> {
     // The first row of an incident is written seconds after its first finding.
     let from_ms = incident.first_record_at_ms - CHANGE_LOOKBACK_MS - 60_000;
-    let until_ms = if incident.closed { Some(incident.last_ms + TRAILING_WINDOW_MS) } else { None };
+    let until_ms = if incident.closed { Some(incident.last_record_at_ms + POST_INCIDENT_WINDOW_MS) } else { None };
     let filter =
-        RecordFilter { cluster: Some(&incident.cluster), include_process_records: true, ..RecordFilter::default() };
+        RecordFilter { cluster: Some(&incident.cluster), include_clusterless_records: true, ..RecordFilter::default() };
     let recent = reader.query_records(
         MAX_ROWS_READ_PER_REPORT,
-        &RecordFilter { since_with_state_kinds: Some((from_ms, &[])), until_ms, ..filter },
+        &RecordFilter { since_ms_and_lookback_kinds: Some((from_ms, &[])), until_ms, ..filter },
     )?;
     let truncated = recent.rows.len() == MAX_ROWS_READ_PER_REPORT;
     let kinds = &["finding", "start"];
     let since = Some((from_ms, &["start"][..]));
     let earlier = reader.query_records(
         MAX_ROWS_READ_PER_REPORT,
-        &RecordFilter { kinds, since_with_state_kinds: since, until_ms: Some(from_ms), ..filter },
+        &RecordFilter { kinds, since_ms_and_lookback_kinds: since, until_ms: Some(from_ms), ..filter },
     )?;
     let mut rows: Vec<RecordRow> = earlier.rows.into_iter().chain(recent.rows).collect();
     rows.sort_by_key(|row| row.seq);

@@ -7,9 +7,9 @@
 mod action_items;
 mod actions;
 mod changes;
+mod chronology;
 mod logs;
 mod markdown;
-mod narrative;
 mod state_periods;
 mod time_format;
 mod would_have_run;
@@ -23,7 +23,7 @@ use defib_engine::incident;
 use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
-use defib_journal::{RecordBody, RecordRow, body, restore};
+use defib_journal::{RecordBody, RecordRow, record_body, restore};
 pub use logs::node_log_statements;
 pub use markdown::render_markdown;
 use state_periods::{ClusterStatePeriod, OutageSpan};
@@ -32,10 +32,10 @@ use time_format::{format_duration, format_timestamp, pluralize};
 use super::is_underlying_cause;
 use super::status_screen::{CauseTree, finding_title};
 use crate::api::{
-    self, ClusterStateContext, ClusterStateJson, ClusterTextContext, FindingKeyJson, HealthLevel, IncidentKeyFacts,
-    IncidentReport, ReportStatement,
+    self, ClusterStateContext, ClusterStateJson, ClusterWithOperatingMode, FindingKeyJson, HealthLevel,
+    IncidentKeyFacts, IncidentReport, ReportStatement,
 };
-use crate::history::{self, ClusterHistory, JournalHistory, RaisedFinding};
+use crate::journal_replay::{self, ClusterHistory, JournalHistory, RaisedFinding};
 
 /// How long before the incident the report looks for changes.
 pub const CHANGE_LOOKBACK_MS: i64 = 60 * 60 * 1_000;
@@ -48,13 +48,13 @@ const AVAILABILITY_UNKNOWN: &str = "The journal does not show whether the cluste
 #[derive(Clone, Copy, Debug)]
 pub struct PostmortemInput<'a> {
     /// The cluster's configuration.
-    pub context: ClusterTextContext<'a>,
+    pub context: ClusterWithOperatingMode<'a>,
     pub incident: &'a str,
     /// The records of the cluster and of defib itself, oldest first: all records from one hour before the incident
     /// onwards, and only findings from before that.
     pub rows: &'a [RecordRow],
     /// Sequence numbers of records that could not be read.
-    pub unreadable_seqs: &'a [i64],
+    pub unreadable_journal_row_ids: &'a [i64],
     /// The end of the time that the journal covers, in Unix milliseconds.
     pub journal_end_ms: i64,
     pub daemon_running: bool,
@@ -72,17 +72,17 @@ struct PostmortemBuilder<'a> {
     /// The cluster after the last row.
     history: &'a ClusterHistory,
     /// The first and the last row of the incident.
-    first_and_last_seq: [i64; 2],
+    first_and_last_row_seq: [i64; 2],
     /// The last record of the incident.
-    last_record: &'a body::IncidentBody,
-    began_at_ms: i64,
+    last_incident_record: &'a record_body::IncidentRecordBody,
+    incident_began_at_ms: i64,
     /// `None` while the incident is open.
     ended_at_ms: Option<i64>,
     root_cause: Option<FindingKeyJson>,
     /// Its findings, each with the row that first raised it.
     findings: BTreeMap<FindingKey, RaisedFinding>,
     /// The pairs of findings that were open at the same time: only those can explain each other.
-    concurrent: BTreeSet<(FindingKey, FindingKey)>,
+    concurrent_finding_pairs: BTreeSet<(FindingKey, FindingKey)>,
 }
 
 /// Builds the postmortem. `None` if no record mentions the incident.
@@ -91,17 +91,17 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
     let mut builder = PostmortemBuilder::new(input, replayed.cluster(&input.context.cluster.name))?;
     let periods = state_periods::build_state_periods(input);
     // An outage begins with its first evidence, before any finding opens.
-    let first = periods.iter().rfind(|period| period.from_ms <= builder.began_at_ms);
+    let first = periods.iter().rfind(|period| period.from_ms <= builder.incident_began_at_ms);
     if let Some(outage) = first
         && outage.level == Some(HealthLevel::Outage)
     {
-        builder.began_at_ms = outage.from_ms;
+        builder.incident_began_at_ms = outage.from_ms;
     }
-    let periods = state_periods::clip_periods(&periods, builder.began_at_ms, builder.report_end_ms());
+    let periods = state_periods::clip_periods(&periods, builder.incident_began_at_ms, builder.report_end_ms());
     let outages = state_periods::find_outages(&periods);
-    let runs = actions::runs_since(builder.history, builder.began_at_ms, input.read_only_playbooks);
+    let runs = actions::runs_since(builder.history, builder.incident_began_at_ms, input.read_only_playbooks);
     let action_items = builder.action_items();
-    let brief = builder.brief(&periods, &outages, &runs);
+    let brief = builder.key_facts(&periods, &outages, &runs);
     let worst = periods.iter().map(|period| period.level.unwrap_or(HealthLevel::Unknown)).max();
     Some(IncidentReport {
         api_version: api::API_VERSION,
@@ -109,7 +109,7 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
         cluster: input.context.cluster.name.clone(),
         incident: input.incident.to_owned(),
         worst_level: worst.unwrap_or(HealthLevel::Unknown),
-        began_at_ms: builder.began_at_ms,
+        began_at_ms: builder.incident_began_at_ms,
         ended_at_ms: builder.ended_at_ms,
         outage_duration_ms: u64::try_from(outages.iter().map(|outage| outage.downtime_ms).sum::<i64>()).unwrap_or(0),
         root_cause: builder.root_cause.clone(),
@@ -121,19 +121,19 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
         preceding_changes: builder.preceding_events(),
         timeline: builder.timeline(&periods, &outages),
         node_logs: Vec::new(),
-        actions_taken: actions::run_statements(&runs, input.incident, builder.first_and_last_seq),
+        actions_taken: actions::run_statements(&runs, input.incident, builder.first_and_last_row_seq),
         playbooks_lacking_permission: would_have_run::would_have_run_statements(
             builder.history,
-            (builder.began_at_ms, builder.report_end_ms()),
+            (builder.incident_began_at_ms, builder.report_end_ms()),
             input.read_only_playbooks,
         ),
         blocked_playbooks: actions::blocked_playbook_statements(
             builder.history,
-            (builder.began_at_ms, builder.report_end_ms()),
+            (builder.incident_began_at_ms, builder.report_end_ms()),
             input.read_only_playbooks,
         ),
         follow_ups: action_items,
-        journal_gaps: builder.gaps(&periods),
+        journal_gaps: builder.journal_gap_statements(&periods),
     })
 }
 
@@ -148,22 +148,22 @@ fn summary(brief: &IncidentKeyFacts, action_items: &[ReportStatement]) -> Vec<Re
     statements.extend(resolution);
     if let Some(first) = action_items.first() {
         let points = pluralize(action_items.iter().filter(|item| item.indent_level == 0).count() as u64, "action item");
-        statements.push(statement_citing_rows(
+        statements.push(statement_citing_journal_rows(
             format!("Follow-up: {points} at the end of this report"),
-            first.cited_row_seqs.clone(),
+            first.cited_journal_row_numbers.clone(),
         ));
     }
     statements
 }
 
 /// Builds a sentence that cites `rows`. Of many rows, only the first few and the last are kept.
-fn statement_citing_rows(text: String, rows: impl IntoIterator<Item = i64>) -> ReportStatement {
+fn statement_citing_journal_rows(text: String, rows: impl IntoIterator<Item = i64>) -> ReportStatement {
     let mut rows = Vec::from_iter(BTreeSet::from_iter(rows));
     if rows.len() > MAX_CITED_ROWS {
         rows.drain(MAX_CITED_ROWS - 1..rows.len() - 1);
     }
     let text = if text.ends_with(['.', '!', '?']) { text } else { text + "." };
-    ReportStatement { text, cited_row_seqs: rows, ..ReportStatement::default() }
+    ReportStatement { text, cited_journal_row_numbers: rows, ..ReportStatement::default() }
 }
 
 impl<'a> PostmortemBuilder<'a> {
@@ -182,8 +182,10 @@ impl<'a> PostmortemBuilder<'a> {
             replayed.apply_row(row);
             let open = || replayed.cluster(&input.context.cluster.name).open_findings();
             match &row.body {
-                RecordBody::Finding(record) if record.change == body::ConditionChange::Raised => {
-                    let Some(key) = restore::parse_finding_key(&record.finding, &record.scope) else { continue };
+                RecordBody::Finding(record) if record.change == record_body::ConditionChange::Raised => {
+                    let Some(key) = restore::parse_finding_key(&record.finding, &record.node_or_cluster) else {
+                        continue;
+                    };
                     open().keys().for_each(|other_key| mark_concurrent(&key, other_key));
                 }
                 RecordBody::Incident(record) if record.incident == input.incident => {
@@ -194,7 +196,8 @@ impl<'a> PostmortemBuilder<'a> {
                     let keys: Vec<FindingKey> = keys.collect();
                     let open = open();
                     // For a finding that was raised before the journal begins, this row is the earliest evidence.
-                    let fallback = RaisedFinding { seq: row.seq, raised_at_ms: row.at_ms, ..RaisedFinding::default() };
+                    let fallback =
+                        RaisedFinding { journal_row_seq: row.seq, raised_at_ms: row.at_ms, ..RaisedFinding::default() };
                     for key in &keys {
                         if !open.contains_key(key) {
                             for other_key in &keys {
@@ -206,9 +209,9 @@ impl<'a> PostmortemBuilder<'a> {
                     // The incident's first row is written seconds after its first finding. A risk that explains it may
                     // be years older.
                     began_ms = began_ms.or_else(|| {
-                        let severe = findings
-                            .iter()
-                            .filter(|(key, _)| HealthLevel::from_rule(key.rule_name) >= Some(HealthLevel::Degraded));
+                        let severe = findings.iter().filter(|(key, _)| {
+                            HealthLevel::from_rule_name(key.rule_name) >= Some(HealthLevel::Degraded)
+                        });
                         Some(severe.map(|(_, raised)| raised.raised_at_ms).fold(row.at_ms, i64::min))
                     });
                 }
@@ -227,13 +230,13 @@ impl<'a> PostmortemBuilder<'a> {
         Some(PostmortemBuilder {
             input,
             history,
-            first_and_last_seq: [first.seq, last_stamp.seq],
-            last_record: last,
-            began_at_ms: began_ms.unwrap_or(first.at_ms),
+            first_and_last_row_seq: [first.seq, last_stamp.seq],
+            last_incident_record: last,
+            incident_began_at_ms: began_ms.unwrap_or(first.at_ms),
             ended_at_ms: if is_over { Some(last_stamp.at_ms) } else { None },
             root_cause: root,
             findings,
-            concurrent,
+            concurrent_finding_pairs: concurrent,
         })
     }
 
@@ -243,14 +246,18 @@ impl<'a> PostmortemBuilder<'a> {
     }
 
     fn format_time(&self, ms: i64) -> String {
-        format_timestamp(ms, self.began_at_ms)
+        format_timestamp(ms, self.incident_began_at_ms)
     }
 
     /// The rows that raised this finding; if there are none, the incident's own rows.
-    fn seqs_that_raised(&self, finding: &str) -> Vec<i64> {
-        let rows: Vec<i64> =
-            self.findings.iter().filter(|(key, _)| key.rule_name == finding).map(|(_, raised)| raised.seq).collect();
-        if rows.is_empty() { self.first_and_last_seq.to_vec() } else { rows }
+    fn row_seqs_that_raised_finding(&self, finding: &str) -> Vec<i64> {
+        let rows: Vec<i64> = self
+            .findings
+            .iter()
+            .filter(|(key, _)| key.rule_name == finding)
+            .map(|(_, raised)| raised.journal_row_seq)
+            .collect();
+        if rows.is_empty() { self.first_and_last_row_seq.to_vec() } else { rows }
     }
 
     /// What is wrong at the root, on every node that had it.
@@ -261,7 +268,7 @@ impl<'a> PostmortemBuilder<'a> {
         finding_title(&root.finding, &if nodes.is_empty() { vec![first] } else { nodes })
     }
 
-    fn brief(
+    fn key_facts(
         &self,
         periods: &[ClusterStatePeriod],
         outages: &[OutageSpan],
@@ -273,46 +280,51 @@ impl<'a> PostmortemBuilder<'a> {
                     .iter()
                     .max_by_key(|outage| outage.downtime_ms)
                     .map_or("", OutageSpan::longest_state_description);
-                let rows = first.cited_row_seqs.iter().take(1).chain(last.cited_row_seqs.last());
-                statement_citing_rows(
+                let rows = first.cited_journal_row_numbers.iter().take(1).chain(last.cited_journal_row_numbers.last());
+                statement_citing_journal_rows(
                     format!("{}: {}", self.describe_outage(&OutageSpan::merge(outages)), quoted(longest)),
                     rows.copied(),
                 )
             }
             _ => match longest_period(periods, HealthLevel::Degraded) {
-                Some(period) => statement_citing_rows(
+                Some(period) => statement_citing_journal_rows(
                     format!("No outage, but the cluster was degraded: {}", quoted(&period.state_description)),
-                    period.cited_row_seqs.clone(),
+                    period.cited_journal_row_numbers.clone(),
                 ),
-                None if was_observed(periods) => statement_citing_rows("No outage".to_owned(), self.first_and_last_seq),
-                None => statement_citing_rows(AVAILABILITY_UNKNOWN.to_owned(), self.first_and_last_seq),
+                None if was_observed(periods) => {
+                    statement_citing_journal_rows("No outage".to_owned(), self.first_and_last_row_seq)
+                }
+                None => statement_citing_journal_rows(AVAILABILITY_UNKNOWN.to_owned(), self.first_and_last_row_seq),
             },
         };
-        let affected = super::longest_lasting_impact(self.input.rows, self.began_at_ms..=self.report_end_ms());
+        let affected = super::longest_lasting_impact(self.input.rows, self.incident_began_at_ms..=self.report_end_ms());
         let cause = |root: &FindingKeyJson| super::cause_text(&root.finding, self.root_cause_title(root));
         IncidentKeyFacts {
             what_happened,
-            impact: affected.map(|(who, seq)| statement_citing_rows(who.to_owned(), [seq])),
-            cause: self
-                .root_cause
-                .as_ref()
-                .map(|root| statement_citing_rows(cause(root), self.seqs_that_raised(&root.finding))),
+            impact: affected.map(|(who, seq)| statement_citing_journal_rows(who.to_owned(), [seq])),
+            cause: self.root_cause.as_ref().map(|root| {
+                statement_citing_journal_rows(cause(root), self.row_seqs_that_raised_finding(&root.finding))
+            }),
             suspect_change: self.suspect_change_statement(),
-            resolution: vec![actions::summarize_runs(runs, self.first_and_last_seq), self.closing_statement(periods)],
+            resolution: vec![
+                actions::summarize_runs(runs, self.first_and_last_row_seq),
+                self.closing_statement(periods),
+            ],
         }
     }
 
     /// Whether the incident is over, and the last state of the cluster.
     fn closing_statement(&self, periods: &[ClusterStatePeriod]) -> ReportStatement {
         if let Some(ended_ms) = self.ended_at_ms {
-            return statement_citing_rows(
+            return statement_citing_journal_rows(
                 format!("The incident was resolved by {} UTC", self.format_time(ended_ms)),
-                [self.first_and_last_seq[1]],
+                [self.first_and_last_row_seq[1]],
             );
         }
         let last = periods.iter().rfind(|period| period.level.is_some());
-        let (sentence, rows) =
-            last.map_or(("", &[][..]), |period| (period.state_description.as_str(), period.cited_row_seqs.as_slice()));
+        let (sentence, rows) = last.map_or(("", &[][..]), |period| {
+            (period.state_description.as_str(), period.cited_journal_row_numbers.as_slice())
+        });
         let when = if self.input.daemon_running {
             String::new()
         } else {
@@ -323,9 +335,9 @@ impl<'a> PostmortemBuilder<'a> {
         } else {
             "Not resolved"
         };
-        statement_citing_rows(
+        statement_citing_journal_rows(
             format!("{verdict}{when}. {sentence}").trim_end().to_owned(),
-            rows.iter().copied().chain([self.first_and_last_seq[1]]),
+            rows.iter().copied().chain([self.first_and_last_row_seq[1]]),
         )
     }
 
@@ -345,23 +357,23 @@ impl<'a> PostmortemBuilder<'a> {
     fn impact(&self, periods: &[ClusterStatePeriod], outages: &[OutageSpan]) -> Vec<ReportStatement> {
         let lines = outages.iter().take(MAX_LISTED_OUTAGES);
         let lines = lines.map(|outage| {
-            statement_citing_rows(
+            statement_citing_journal_rows(
                 format!("{}: {}", self.describe_outage(outage), quoted(outage.longest_state_description())),
-                outage.cited_row_seqs.clone(),
+                outage.cited_journal_row_numbers.clone(),
             )
         });
         let mut lines: Vec<ReportStatement> = lines.collect();
         if outages.len() > MAX_LISTED_OUTAGES {
             let merged = OutageSpan::merge(&outages[MAX_LISTED_OUTAGES..]);
-            lines.push(statement_citing_rows(
+            lines.push(statement_citing_journal_rows(
                 format!("Not listed individually: {}", self.describe_outage(&merged)),
-                merged.cited_row_seqs,
+                merged.cited_journal_row_numbers,
             ));
         }
         let flaps = self.findings.iter().filter(|(key, raised)| raised.is_flapping && fails_requests(key));
-        let flaps: Vec<i64> = flaps.map(|(_, raised)| raised.seq).collect();
+        let flaps: Vec<i64> = flaps.map(|(_, raised)| raised.journal_row_seq).collect();
         if outages.is_empty() && !flaps.is_empty() {
-            lines.push(statement_citing_rows(
+            lines.push(statement_citing_journal_rows(
                 "No sustained outage, but requests repeatedly failed for a few seconds".to_owned(),
                 flaps,
             ));
@@ -369,9 +381,9 @@ impl<'a> PostmortemBuilder<'a> {
             let gaps =
                 if periods.iter().any(|period| period.level.is_none()) { " while defib was monitoring it" } else { "" };
             let available = format!("The cluster remained available{gaps}");
-            lines.push(statement_citing_rows(
+            lines.push(statement_citing_journal_rows(
                 if was_observed(periods) { available } else { AVAILABILITY_UNKNOWN.to_owned() },
-                self.first_and_last_seq,
+                self.first_and_last_row_seq,
             ));
         }
         let degraded = periods.iter().filter(|period| period.level == Some(HealthLevel::Degraded));
@@ -382,19 +394,22 @@ impl<'a> PostmortemBuilder<'a> {
                 format_duration(degraded_ms),
                 quoted(&period.state_description)
             );
-            lines.push(statement_citing_rows(text, period.cited_row_seqs.clone()));
+            lines.push(statement_citing_journal_rows(text, period.cited_journal_row_numbers.clone()));
         }
         lines
     }
 
     /// Builds a state with all the incident's findings, each with the causes that were open at the same time.
-    fn merged_state(&self) -> ClusterStateJson {
-        let graph = history::causal_graph(&self.findings, self.input.context);
-        let were_concurrent =
-            |key: &FindingKey, cause: &FindingKey| self.concurrent.contains(&(key.clone(), cause.clone()));
+    fn state_with_all_findings(&self) -> ClusterStateJson {
+        let graph = journal_replay::causal_graph(&self.findings, self.input.context);
+        let were_concurrent = |key: &FindingKey, cause: &FindingKey| {
+            self.concurrent_finding_pairs.contains(&(key.clone(), cause.clone()))
+        };
         let explained = |key| graph.causes(key).iter().filter(|cause| were_concurrent(key, cause)).cloned().collect();
-        let findings =
-            self.findings.iter().filter_map(|(key, raised)| history::to_engine_finding(key, raised, explained(key)));
+        let findings = self
+            .findings
+            .iter()
+            .filter_map(|(key, raised)| journal_replay::to_engine_finding(key, raised, explained(key)));
         let root = self.root_cause.as_ref().and_then(|root| restore::parse_finding_key(&root.finding, &root.scope));
         let status = ClusterStatus {
             findings: findings.collect(),
@@ -402,7 +417,7 @@ impl<'a> PostmortemBuilder<'a> {
                 .map(|root| synthetic_incident(root, self.findings.keys().cloned().collect()))
                 .into_iter()
                 .collect(),
-            ..history::empty_status(self.input.context, self.began_at_ms)
+            ..journal_replay::empty_status(self.input.context, self.incident_began_at_ms)
         };
         api::build_cluster_state(
             ClusterStateContext::without_daemon(self.input.context, status.evaluated_at),
@@ -413,18 +428,19 @@ impl<'a> PostmortemBuilder<'a> {
     /// The root with its evidence.
     fn cause(&self) -> ReportStatement {
         let Some(root) = &self.root_cause else {
-            return statement_citing_rows(
+            return statement_citing_journal_rows(
                 "The root cause is no longer in the journal".to_owned(),
-                self.first_and_last_seq,
+                self.first_and_last_row_seq,
             );
         };
-        let cause = self.merged_state().headline.cause_description.unwrap_or_else(|| self.root_cause_title(root));
-        statement_citing_rows(cause, self.seqs_that_raised(&root.finding))
+        let cause =
+            self.state_with_all_findings().headline.cause_description.unwrap_or_else(|| self.root_cause_title(root));
+        statement_citing_journal_rows(cause, self.row_seqs_that_raised_finding(&root.finding))
     }
 
     /// The tree of causes; empty if there is only one finding.
     fn cause_chain(&self) -> Vec<ReportStatement> {
-        let state = self.merged_state();
+        let state = self.state_with_all_findings();
         let keys: Vec<FindingKeyJson> = self.findings.keys().map(FindingKeyJson::from).collect();
         let trees = state.cause_trees(&keys);
         let mut lines = Vec::new();
@@ -438,24 +454,27 @@ impl<'a> PostmortemBuilder<'a> {
         let text = format!("{because}{}{above}", subtree.title);
         lines.push(ReportStatement {
             indent_level: depth,
-            ..statement_citing_rows(text, self.seqs_that_raised(subtree.finding))
+            ..statement_citing_journal_rows(text, self.row_seqs_that_raised_finding(subtree.finding))
         });
         subtree.causes.iter().for_each(|cause| self.push_subtree(cause, depth + 1, lines));
     }
 
     /// The times and rows that are missing in the journal.
-    fn gaps(&self, periods: &[ClusterStatePeriod]) -> Vec<ReportStatement> {
+    fn journal_gap_statements(&self, periods: &[ClusterStatePeriod]) -> Vec<ReportStatement> {
         let mut lines = Vec::new();
         for period in periods.iter().filter(|period| period.level.is_none()) {
             let from = self.format_time(period.from_ms);
             let until = self.format_time(period.until_ms);
             let text = format!("defib has no data from {from} to {until} UTC");
-            lines.push(statement_citing_rows(text, period.cited_row_seqs.clone()));
+            lines.push(statement_citing_journal_rows(text, period.cited_journal_row_numbers.clone()));
         }
-        if !self.input.unreadable_seqs.is_empty() {
+        if !self.input.unreadable_journal_row_ids.is_empty() {
             let text =
                 "These journal rows are corrupt and were skipped. Run `defib history` to see the surrounding rows";
-            lines.push(statement_citing_rows(text.to_owned(), self.input.unreadable_seqs.iter().copied()));
+            lines.push(statement_citing_journal_rows(
+                text.to_owned(),
+                self.input.unreadable_journal_row_ids.iter().copied(),
+            ));
         }
         lines
     }

@@ -20,16 +20,16 @@ use defib_system::wall_clock;
 use super::blocked_playbooks;
 use super::terminal_page::{TerminalPage, TitledList};
 use crate::api::{
-    CheckReport, ClusterStateJson, ClusterStateSource, FindingKeyJson, HealthLevel, OpenFindingJson, PlaybookPlanJson,
-    RestorePlanJson, SIMULATION_NOTICE, UnknownFindingJson, UnknownReasonJson, group_by_key,
+    CheckReport, ClusterStateJson, ClusterStateSource, FindingKeyJson, HealthLevel, OpenFindingJson,
+    PlaybookDecisionJson, RestorePlanJson, SIMULATION_NOTICE, UnevaluatedFindingJson, UnknownReasonJson, group_by_key,
 };
-use crate::report::record_line;
+use crate::report::journal_record_line;
 
 const MAX_CHECK_SCREEN_LINES: usize = 30;
 /// The column at which the text after a label begins.
 const TEXT_COLUMN: usize = 10;
 /// Number of steps that a full screen always keeps. `explain` shows all of them.
-const MIN_STEPS: usize = 2;
+const MIN_NEXT_STEPS_SHOWN: usize = 2;
 /// How many of the risks that a one-shot check cannot evaluate are named.
 const MAX_UNCHECKED_NAMED: usize = 6;
 
@@ -57,7 +57,7 @@ impl ClusterStateJson {
             page.push_line(SIMULATION_NOTICE);
         }
         page.push_line(&self.status_line());
-        if let Some(note) = self.status_note() {
+        if let Some(note) = self.summary_after_status_line() {
             page.push_with_hanging_indent(&with_label("note", note, invocation), TEXT_COLUMN);
         }
         if let Some(affected) = &self.headline.impact {
@@ -67,7 +67,7 @@ impl ClusterStateJson {
             let labels = std::iter::once("why").chain(std::iter::repeat(""));
             labels.zip(form).map(|(label, text)| with_label(label, text, invocation)).collect()
         };
-        page.push_forms(self.cause_forms().iter().map(labeled).collect(), TEXT_COLUMN);
+        page.push_longest_fitting_variant(self.cause_texts_longest_first().iter().map(labeled).collect(), TEXT_COLUMN);
         for problem in &self.headline.other_problems {
             page.push_with_hanging_indent(&with_label("also", problem, invocation), TEXT_COLUMN);
         }
@@ -80,13 +80,13 @@ impl ClusterStateJson {
                 if numbered { format!("{number}.") } else { String::new() }
             );
             let text = with_label(&label, step, invocation);
-            if number <= MIN_STEPS {
+            if number <= MIN_NEXT_STEPS_SHOWN {
                 page.push_with_hanging_indent(&text, TEXT_COLUMN);
             } else {
                 further_steps.push_with_hanging_indent(&text, TEXT_COLUMN);
             }
         }
-        page.push_priority_list(further_steps);
+        page.push_list_truncated_last(further_steps);
     }
 
     /// Returns a one-line summary of the workers, if any is lost or recently was.
@@ -128,14 +128,17 @@ impl ClusterStateJson {
             }
         };
         if visible {
-            page.push_with_hanging_indent(&with_label("defib", &self.headline.defib_activity, invocation), TEXT_COLUMN);
+            page.push_with_hanging_indent(
+                &with_label("defib", &self.headline.current_activity_text, invocation),
+                TEXT_COLUMN,
+            );
         }
     }
 
     /// The findings from the root to the outage. The first line already names the outages.
-    pub fn intermediate_findings(&self) -> Vec<FindingKeyJson> {
+    pub fn findings_between_root_and_outage(&self) -> Vec<FindingKeyJson> {
         if let Some(recorded) = self.state_from_journal() {
-            return recorded.intermediate_findings.iter().map(FindingKeyJson::from).collect();
+            return recorded.findings_between_root_and_outage.iter().map(FindingKeyJson::from).collect();
         }
         let is_intermediate = |key: &&FindingKeyJson| {
             self.open_findings.iter().any(|finding| finding.key == **key && finding.severity != "outage")
@@ -187,7 +190,7 @@ impl ClusterStateJson {
         let mut list = TitledList::new(heading, noun);
         let matching = self.open_findings.iter().filter(|finding| filter(finding));
         let groups = group_by_key(
-            matching.map(|finding| ((finding.key.finding.as_str(), finding.is_flapping_and_absent), finding)),
+            matching.map(|finding| ((finding.key.finding.as_str(), finding.is_flapping_and_currently_clear), finding)),
         );
         for ((name, intermittent), group) in groups {
             let Some(first) = group.first() else { continue };
@@ -201,7 +204,7 @@ impl ClusterStateJson {
                 }
                 _ => String::new(),
             };
-            let sign = if intermittent { "!" } else { class_symbol(&first.severity) };
+            let sign = if intermittent { "!" } else { severity_symbol(&first.severity) };
             let title = finding_title(name, &nodes);
             // The first lines already have the root's evidence.
             let text = if self.is_root(first) { String::new() } else { format!(": {}", first.evidence) };
@@ -255,20 +258,20 @@ impl ClusterStateJson {
 
     fn unchecked_list(&self) -> TitledList {
         let mut list = TitledList::new("", "findings that could not be checked");
-        self.unchecked_outages().iter().for_each(|text| list.push(&format!("  ? {text}")));
+        self.outages_not_ruled_out().iter().for_each(|text| list.push(&format!("  ? {text}")));
         list
     }
 
     /// Returns the outages that cannot be ruled out, one text per reason.
-    pub(crate) fn unchecked_outages(&self) -> Vec<String> {
+    pub(crate) fn outages_not_ruled_out(&self) -> Vec<String> {
         if let Some(recorded) = self.state_from_journal() {
-            return recorded.unchecked_outages.clone();
+            return recorded.outages_not_ruled_out.clone();
         }
         if self.is_defib_isolated {
             return vec!["no checks can run while defib has no network connectivity".to_owned()];
         }
         let unknowns = self.unknown_findings.iter().filter(|unknown| unknown.is_degraded_or_worse());
-        let text = |(reason, group): (&str, Vec<&UnknownFindingJson>)| {
+        let text = |(reason, group): (&str, Vec<&UnevaluatedFindingJson>)| {
             let scopes: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.scope.as_str()).collect();
             let findings: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.finding.as_str()).collect();
             let scopes = scopes.into_iter().map(|scope| if scope == "cluster" { "the cluster" } else { scope });
@@ -283,21 +286,22 @@ impl ClusterStateJson {
 
     fn playbook_list(&self) -> TitledList {
         let mut list = TitledList::new("PLAYBOOKS", "groups of playbooks");
-        self.playbook_lines().iter().for_each(|text| list.push(&format!("  {text}")));
+        self.playbook_decision_lines().iter().for_each(|text| list.push(&format!("  {text}")));
         list
     }
 
     /// Playbooks that would run, and what blocks the others: the nearest first.
-    pub(crate) fn playbook_lines(&self) -> Vec<String> {
+    pub(crate) fn playbook_decision_lines(&self) -> Vec<String> {
         if let Some(recorded) = self.state_from_journal() {
-            return recorded.playbook_lines.clone();
+            return recorded.playbook_decision_lines.clone();
         }
         let mut lines = Vec::new();
-        let is_running = |plan: &&PlaybookPlanJson| {
+        let is_running = |plan: &&PlaybookDecisionJson| {
             self.active_run.as_ref().is_some_and(|run| (&run.playbook, &run.node) == (&plan.playbook, &plan.node))
         };
-        let expected = || self.playbook_plans.iter().filter(|plan| !plan.is_inapplicable && !is_running(plan));
-        let ready = expected().filter(|plan| plan.lacks_only_permission).map(|plan| {
+        let expected =
+            || self.playbook_evaluations.iter().filter(|plan| !plan.is_inapplicable_or_read_only && !is_running(plan));
+        let ready = expected().filter(|plan| plan.lacks_only_operator_permission).map(|plan| {
             let blockers: Vec<_> = plan.blockers.iter().map(|blocker| blocker.text.as_str()).collect();
             ((plan.playbook.as_str(), blockers.join("; ")), plan.node.as_str())
         });
@@ -305,7 +309,7 @@ impl ClusterStateJson {
             let blockers = if blockers.is_empty() { blockers } else { format!(", but {blockers}") };
             lines.push(format!("ready    {playbook} on {}{blockers}", nodes.join(", ")));
         }
-        let blocked_plans = expected().filter(|plan| !plan.lacks_only_permission);
+        let blocked_plans = expected().filter(|plan| !plan.lacks_only_operator_permission);
         let blocked_plans =
             blocked_plans.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
         lines.extend(
@@ -344,7 +348,7 @@ pub fn render_check_screen(report: &CheckReport, invocation: &str, daemon_runnin
     }
     for missing in &report.missing_credentials {
         page.push_with_hanging_indent(
-            &format!("? Add `{}` to defib.yaml to enable {}.", missing.config_key, missing.enabled_features),
+            &format!("? Add `{}` to defib.yaml to enable {}.", missing.config_key, missing.features_it_would_enable),
             TEXT_COLUMN,
         );
     }
@@ -378,7 +382,7 @@ pub fn render_status_screen(
             .as_ref()
             .map(|_| " If that is not possible, run `defib explain` for the restore procedure.");
         page.push_with_hanging_indent(
-            &with_label("etcd", &format!("{}{}", plan.preliminary_step, hint.unwrap_or_default()), invocation),
+            &with_label("etcd", &format!("{}{}", plan.step_before_restore, hint.unwrap_or_default()), invocation),
             TEXT_COLUMN,
         );
     }
@@ -447,7 +451,8 @@ fn push_restore_plan(plan: &RestorePlanJson, page: &mut TerminalPage) {
 
 impl ClusterStateJson {
     fn causes_and_effects(&self, invocation: &str) -> TitledList {
-        let is_relevant = |finding: &OpenFindingJson| finding.is_degraded_or_worse() || self.explains_loss(finding);
+        let is_relevant =
+            |finding: &OpenFindingJson| finding.is_degraded_or_worse() || self.causes_degradation_or_outage(finding);
         self.findings_list(invocation, "CAUSAL CHAIN (lowest layer first)", "findings", is_relevant)
     }
 
@@ -463,7 +468,8 @@ impl ClusterStateJson {
 
     /// Risks that explain no loss, and advice.
     fn risks_and_advice(&self, invocation: &str) -> [TitledList; 2] {
-        let risk = |finding: &OpenFindingJson| finding.severity == "risk" && !self.explains_loss(finding);
+        let risk =
+            |finding: &OpenFindingJson| finding.severity == "risk" && !self.causes_degradation_or_outage(finding);
         [
             self.findings_list(invocation, "RISKS", "risks", risk),
             self.findings_list(invocation, "RECOMMENDATIONS", "recommendations", |finding| {
@@ -473,7 +479,7 @@ impl ClusterStateJson {
     }
 
     /// Whether a risk explains a loss. Such a risk is listed with the causes.
-    fn explains_loss(&self, risk: &OpenFindingJson) -> bool {
+    fn causes_degradation_or_outage(&self, risk: &OpenFindingJson) -> bool {
         let mut lost = self.open_findings.iter().filter(|finding| finding.is_degraded_or_worse());
         let same_rule = |cause: &FindingKeyJson| cause.finding == risk.key.finding;
         risk.severity == "risk" && lost.any(|finding| finding.explained_by.iter().any(same_rule))
@@ -493,7 +499,7 @@ fn next_command(report: &CheckReport, daemon_running: bool) -> (&'static str, bo
             ("run", false, "monitors the cluster while you repair it and reports when it recovers")
         }
         HealthLevel::Outage | HealthLevel::Degraded
-            if report.state.playbook_plans.iter().any(|plan| plan.lacks_only_permission) =>
+            if report.state.playbook_evaluations.iter().any(|plan| plan.lacks_only_operator_permission) =>
         {
             ("recover", true, "shows the repair plan and asks for confirmation")
         }
@@ -541,7 +547,7 @@ fn push_unchecked_risks(report: &CheckReport, page: &mut TerminalPage) {
 }
 
 /// The reason why a condition is unknown, without the probe: a target that does not answer fails every probe alike.
-fn common_reason(unknown: &UnknownFindingJson) -> &str {
+fn common_reason(unknown: &UnevaluatedFindingJson) -> &str {
     match unknown.reason.without_node_wrapper() {
         UnknownReasonJson::ProbeNotConfigured { text, .. } => {
             text.as_deref().unwrap_or("defib.yaml has no credentials for these checks")
@@ -560,7 +566,7 @@ fn common_reason(unknown: &UnknownFindingJson) -> &str {
     }
 }
 
-fn class_symbol(class: &str) -> &'static str {
+fn severity_symbol(class: &str) -> &'static str {
     match class {
         "outage" | "degraded" => "✗",
         "risk" => "!",
@@ -583,7 +589,7 @@ pub fn finding_title(finding: &str, nodes: &[&str]) -> String {
     let nodes: Vec<&str> = nodes.iter().copied().filter(|node| !node.is_empty()).collect();
     match diagnosis::find_rule(finding) {
         Some(rule) => rule.render_title(&nodes),
-        None => record_line::finding_label(
+        None => journal_record_line::finding_label(
             finding,
             if nodes.is_empty() { "cluster".to_owned() } else { nodes.join(" ") }.as_str(),
         ),

@@ -87,7 +87,7 @@ impl TerminalPage {
     }
 
     /// Adds paragraphs in several forms, the longest first. A shorter form is used if nothing else can go.
-    pub(crate) fn push_forms(&mut self, forms: Vec<Vec<String>>, indent: usize) {
+    pub(crate) fn push_longest_fitting_variant(&mut self, forms: Vec<Vec<String>>, indent: usize) {
         let wrap_form =
             |form: &Vec<String>| form.iter().flat_map(|text| wrap_words(text, indent, TERMINAL_COLUMNS)).collect();
         self.parts.push(PagePart::ShrinkLast(forms.iter().rev().map(wrap_form).collect()));
@@ -117,7 +117,7 @@ impl TerminalPage {
     }
 
     /// Adds a list that loses entries only after everything else has been shortened.
-    pub(crate) fn push_priority_list(&mut self, list: TitledList) {
+    pub(crate) fn push_list_truncated_last(&mut self, list: TitledList) {
         self.push_list(TitledList { truncate_last: true, ..list });
     }
 

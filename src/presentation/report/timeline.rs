@@ -11,13 +11,13 @@ use std::time::Duration;
 use defib_engine::diagnosis;
 use defib_engine::finding::{Severity, StackLayer};
 use defib_engine::interface::record::{IncidentState, RunOutcome};
-use defib_engine::safety::blocker::AUTHORITY_GUARD;
+use defib_engine::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
 use defib_engine::time::{HumanDuration, UnixMs};
-use defib_journal::body::{BlockerBody, ConditionChange, RunDecisionBody, RunEndBody};
-use defib_journal::{NewRecord, RecordBody, RecordRow};
+use defib_journal::record_body::{BlockerRecordBody, ConditionChange, RunEndBody, RunSelectedBody};
+use defib_journal::{RecordBody, RecordRow, UnsavedRecord};
 
-use crate::history::{JournalHistory, NotableEvent, RecordSeqAndTime};
-use crate::report::{finding_title, record_line};
+use crate::journal_replay::{JournalHistory, RecordSeqAndTime, RecordSignificance};
+use crate::report::{finding_title, journal_record_line};
 
 /// How long an entry stays pending, so that later facts can amend it.
 const SETTLE_DELAY: Duration = Duration::from_secs(5);
@@ -46,7 +46,7 @@ pub struct TimelineBuilder {
     /// Sequence number of the record being applied.
     current_seq: Option<i64>,
     /// Sentences since the last cue. They may appear again after the next cue.
-    since_cue: BTreeSet<String>,
+    reported_since_scenario_event: BTreeSet<String>,
     /// The findings, causes, guards and runs that the timeline already mentions.
     reported: BTreeSet<String>,
     /// The longest back-off reported so far.
@@ -58,7 +58,7 @@ pub struct TimelineBuilder {
     /// Number of entries about the API route.
     route_entries: u8,
     /// Playbooks that change nothing. The timeline mentions each once.
-    harmless: BTreeSet<String>,
+    read_only_playbooks: BTreeSet<String>,
     /// Whether every blocker gets an entry.
     show_blockers: bool,
     /// What is open after the rows so far.
@@ -72,7 +72,7 @@ pub struct TimelineBuilder {
 struct PendingEntry {
     at: UnixMs,
     event: TimelineEvent,
-    rows: Vec<i64>,
+    cited_row_seqs: Vec<i64>,
 }
 
 /// The content of a pending entry.
@@ -97,7 +97,7 @@ enum TimelineEvent {
 impl TimelineBuilder {
     /// `harmless` lists the playbooks that change nothing. `show_blockers` shows all blockers too.
     pub fn new(harmless: BTreeSet<String>, show_blockers: bool) -> TimelineBuilder {
-        TimelineBuilder { harmless, show_blockers, ..TimelineBuilder::default() }
+        TimelineBuilder { read_only_playbooks: harmless, show_blockers, ..TimelineBuilder::default() }
     }
 
     /// Removes and returns the entries that have settled by `now`.
@@ -124,7 +124,7 @@ impl TimelineBuilder {
     /// Records that the rehearsal broke or repaired something. The effects count as new events, even if they occurred
     /// before.
     pub fn on_scenario_event(&mut self, at: UnixMs, breaks: bool, text: &str) {
-        self.since_cue.clear();
+        self.reported_since_scenario_event.clear();
         if breaks {
             self.cause_layer = None;
         }
@@ -138,11 +138,11 @@ impl TimelineBuilder {
         match self.retract(&TimelineEvent::ApiLost) {
             None => self
                 .push(at, TimelineEvent::Text("cluster", format!("✓ the API is back up at the VIP, served by {node}"))),
-            Some(since) if self.since_cue.insert("moment".to_owned()) => {
+            Some(since) if self.reported_since_scenario_event.insert("moment".to_owned()) => {
                 let text = format!("✗ the API was down at the VIP for {}", HumanDuration(at.duration_since(since)));
                 self.insert(since, TimelineEvent::Text("cluster", text));
             }
-            Some(since) if self.since_cue.insert("moments".to_owned()) => {
+            Some(since) if self.reported_since_scenario_event.insert("moments".to_owned()) => {
                 let text = "✗ the API at the VIP is failing intermittently".to_owned();
                 self.insert(since, TimelineEvent::Text("cluster", text));
             }
@@ -178,7 +178,7 @@ impl TimelineBuilder {
     }
 
     /// Applies a record that has no sequence number yet.
-    pub fn apply_new_record(&mut self, record: &NewRecord) {
+    pub fn apply_new_record(&mut self, record: &UnsavedRecord) {
         self.current_seq = None;
         self.apply(RecordSeqAndTime { seq: 0, at_ms: record.at_ms }, &record.cluster, &record.body);
     }
@@ -191,7 +191,7 @@ impl TimelineBuilder {
 
     fn apply(&mut self, stamp: RecordSeqAndTime, cluster: &str, body: &RecordBody) {
         let at = UnixMs(stamp.at_ms);
-        let event = self.history.apply_and_prune(stamp, cluster, body);
+        let event = self.history.apply_and_prune_finished(stamp, cluster, body);
         match body {
             // Advice does not belong to an outage.
             RecordBody::Finding(finding)
@@ -199,14 +199,14 @@ impl TimelineBuilder {
             {
                 self.omitted_event_count += 1;
             }
-            RecordBody::Finding(finding) if matches!(event, Some(NotableEvent::FindingRaised { .. })) => {
-                self.on_finding(at, &finding.finding, &finding.scope, finding.flapping)
+            RecordBody::Finding(finding) if matches!(event, Some(RecordSignificance::FindingRaised { .. })) => {
+                self.on_finding(at, &finding.finding, &finding.node_or_cluster, finding.flapping)
             }
             RecordBody::Incident(incident) if !incident.has_state(IncidentState::Closed) => {
                 // A root that is only the symptom, or explains nothing, gets the sentence of an ordinary finding.
                 if let (Some(root), Some(scope)) = (&incident.root_finding, &incident.root_scope)
                     && incident.open_findings.iter().any(|named| named.finding != *root)
-                    && !crate::api::is_only_symptom(root)
+                    && !crate::api::only_restates_cluster_state(root)
                 {
                     self.on_root_cause(at, root, scope);
                 }
@@ -230,9 +230,9 @@ impl TimelineBuilder {
             }
             RecordBody::RunAnnounced(announced) => self
                 .push_defib(at, format!("scheduled {} on {}: {}", announced.playbook, announced.node, announced.text)),
-            RecordBody::RunDecision(decision) => self.on_decision(at, decision),
+            RecordBody::RunSelected(decision) => self.on_decision(at, decision),
             RecordBody::RunEnd(run) => self.on_run_end(at, run),
-            RecordBody::HarmfulRepair(harm) => {
+            RecordBody::PostStepRegression(harm) => {
                 self.push_defib(at, format!("stopped acting because the cluster got worse: {}", harm.text))
             }
             RecordBody::ApiRoute(route) => {
@@ -249,7 +249,7 @@ impl TimelineBuilder {
                 self.push_if_first(is_first, at, text);
             }
             RecordBody::OperatorCommand(_) => {
-                let text = record_line::render_record_line(body).map_or_else(String::new, |line| line.text);
+                let text = journal_record_line::render_record_line(body).map_or_else(String::new, |line| line.text);
                 self.push(at, TimelineEvent::Text("user", text));
             }
             _ => self.omitted_event_count += 1,
@@ -264,7 +264,7 @@ impl TimelineBuilder {
             | TimelineEvent::RootCause(_, name, nodes)
                 if name == finding =>
             {
-                Some((nodes, &mut entry.rows))
+                Some((nodes, &mut entry.cited_row_seqs))
             }
             _ => None,
         });
@@ -301,7 +301,7 @@ impl TimelineBuilder {
                 if name == finding =>
             {
                 nodes.clone_from(finding_nodes);
-                rows.extend(&entry.rows);
+                rows.extend(&entry.cited_row_seqs);
                 false
             }
             _ => true,
@@ -315,13 +315,13 @@ impl TimelineBuilder {
         self.pending.push(PendingEntry {
             at,
             event: TimelineEvent::RootCause(phrase, finding.to_owned(), nodes),
-            rows,
+            cited_row_seqs: rows,
         });
     }
 
-    fn on_decision(&mut self, at: UnixMs, record: &RunDecisionBody) {
-        let RunDecisionBody { playbook, node, passed_checks: passed, .. } = record;
-        if !self.harmless.contains(playbook) {
+    fn on_decision(&mut self, at: UnixMs, record: &RunSelectedBody) {
+        let RunSelectedBody { playbook, node, passed_checks: passed, .. } = record;
+        if !self.read_only_playbooks.contains(playbook) {
             self.reported.insert(record.run.clone());
             // A guard that let defib act once needs no explanation later.
             self.reported.extend(passed.iter().map(|result| result.check.clone()));
@@ -339,7 +339,7 @@ impl TimelineBuilder {
         let text = match run.outcome() {
             Some(RunOutcome::Recovered) => format!("verified: {}", run.text),
             Some(RunOutcome::PartiallyRecovered) => format!("partially fixed the problem: {}", run.text),
-            Some(RunOutcome::InstructionsIssued) => return,
+            Some(RunOutcome::ReadOnlyStepsDispatched) => return,
             _ => format!("did not fix the problem ({}): {}", run.outcome_name, run.text),
         };
         let is_first = self.reported.contains(&run.run);
@@ -348,13 +348,13 @@ impl TimelineBuilder {
 
     /// Whether a playbook lacks only a permission and would otherwise run now. The timeline reports that once. The
     /// entry stays pending, because another record with the same time may add a blocker.
-    fn on_permission_blocker(&mut self, at: UnixMs, cluster: &str, blocker: &BlockerBody) -> bool {
-        let BlockerBody { playbook, node, .. } = blocker;
-        if self.harmless.contains(playbook) {
+    fn on_permission_blocker(&mut self, at: UnixMs, cluster: &str, blocker: &BlockerRecordBody) -> bool {
+        let BlockerRecordBody { playbook, node, .. } = blocker;
+        if self.read_only_playbooks.contains(playbook) {
             return false;
         }
         let reason = match self.history.cluster(cluster).blockers_for(playbook, node)[..] {
-            [only] if only.check == AUTHORITY_GUARD => Some(only.text.clone()),
+            [only] if only.check == OPERATOR_PERMISSION_CHECK_NAME => Some(only.text.clone()),
             _ => None,
         };
         let key = format!("would {playbook}");
@@ -388,13 +388,13 @@ impl TimelineBuilder {
     }
 
     fn push(&mut self, at: UnixMs, event: TimelineEvent) {
-        self.pending.push(PendingEntry { at, event, rows: self.current_seq.into_iter().collect() });
+        self.pending.push(PendingEntry { at, event, cited_row_seqs: self.current_seq.into_iter().collect() });
     }
 
     /// Inserts an entry at the time its event began.
     fn insert(&mut self, at: UnixMs, event: TimelineEvent) {
         let index = self.pending.iter().position(|entry| entry.at > at).unwrap_or(self.pending.len());
-        self.pending.insert(index, PendingEntry { at, event, rows: Vec::new() });
+        self.pending.insert(index, PendingEntry { at, event, cited_row_seqs: Vec::new() });
     }
 
     /// Removes a pending entry whose event is already over. Returns when the event began.
@@ -405,7 +405,7 @@ impl TimelineBuilder {
 }
 
 /// Renders a pending entry.
-fn render_entry(PendingEntry { at, event, rows }: PendingEntry) -> TimelineEntry {
+fn render_entry(PendingEntry { at, event, cited_row_seqs: rows }: PendingEntry) -> TimelineEntry {
     let title = |finding: &str, nodes: &[String]| {
         let nodes: BTreeSet<&str> = nodes.iter().map(String::as_str).collect();
         finding_title(finding, &Vec::from_iter(nodes))
@@ -441,8 +441,8 @@ mod tests {
         entries.into_iter().map(|entry| format!("{} {}", entry.actor, entry.text)).collect()
     }
 
-    fn record(at: i64, kind: &str, body: Value) -> NewRecord {
-        NewRecord { at_ms: at, cluster: "prod".to_owned(), body: RecordBody::from_columns(kind, &body) }
+    fn record(at: i64, kind: &str, body: Value) -> UnsavedRecord {
+        UnsavedRecord { at_ms: at, cluster: "prod".to_owned(), body: RecordBody::from_columns(kind, &body) }
     }
 
     #[test]

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use defib_engine::interface::command::{OperatorAction, RecoveryRequest};
+use defib_engine::interface::command::{OperatorCommandPayload, RecoveryRequest};
 use defib_formats::sanitize::escape_invisible_chars;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full};
@@ -36,14 +36,14 @@ use tokio::sync::mpsc;
 
 use super::blocking_pool::BlockingPool;
 use crate::api::{
-    self, API_PATH_PREFIX, CONFIG_MISMATCH_HINT, ClusterStateJson, CommandOutcome, CommandResponse,
-    OperatorCommandRequest,
+    self, API_PATH_PREFIX, ClusterStateJson, CommandOutcome, CommandResponse, OperatorCommandRequest,
+    RELOAD_CONFIG_HINT,
 };
 use crate::status_hub::{CommandReplyError, StatusHub};
 
 pub const MAX_COMMAND_BYTES: usize = 16 * 1024;
 /// An event stream sends an event at least this often.
-const BEAT_INTERVAL: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// An event stream ends after this time and the client must reconnect, so that no slot is held forever.
 const MAX_STREAM_AGE: Duration = Duration::from_secs(10 * 60);
 
@@ -73,10 +73,10 @@ pub(super) async fn handle_get(
                 node: query.get("node").cloned(),
                 ..RecoveryRequest::default()
             };
-            submit_command(hub, user, OperatorAction::Preview(recover)).await
+            submit_command(hub, user, OperatorCommandPayload::Preview(recover)).await
         }
         ["history"] => {
-            let records = hub.records_after(after().unwrap_or(0));
+            let records = hub.records_after_revision(after().unwrap_or(0));
             let shared_hub = Arc::clone(hub);
             let records = move || {
                 records.iter().map(|(revision, record)| api::record_to_json(*revision, record)).collect::<Vec<_>>()
@@ -84,7 +84,7 @@ pub(super) async fn handle_get(
             on_worker(hub, workers, move || json_response(&shared_hub, &records())).await
         }
         ["openapi.json"] => super::openapi::openapi_response(),
-        ["events"] => stream_events(hub, after().unwrap_or_else(|| hub.latest_revision(""))),
+        ["events"] => stream_events(hub, after().unwrap_or_else(|| hub.latest_status_revision(""))),
         _ => not_found(hub),
     }
 }
@@ -99,13 +99,13 @@ async fn on_worker(
 }
 
 fn status_response(hub: &StatusHub, cluster: Option<&str>) -> ApiResponse {
-    let Some(name) = cluster else { return json_response(hub, &all_states(hub)) };
+    let Some(name) = cluster else { return json_response(hub, &all_cluster_states(hub)) };
     match cluster_state(hub, name) {
         Some(state) => json_response(hub, &[state]),
         None => error_response(
             hub,
             StatusCode::NOT_FOUND,
-            format!("the daemon does not monitor {name}: {CONFIG_MISMATCH_HINT}"),
+            format!("the daemon does not monitor {name}: {RELOAD_CONFIG_HINT}"),
         ),
     }
 }
@@ -128,7 +128,7 @@ fn parse_command(
     hub: &StatusHub,
     name: &str,
     request: OperatorCommandRequest,
-) -> Result<Option<OperatorAction>, String> {
+) -> Result<Option<OperatorCommandPayload>, String> {
     let config = hub.settings();
     let watched = &config.clusters;
     if let Some(cluster) = &request.cluster
@@ -146,18 +146,18 @@ fn parse_command(
     };
     let required = |field: &str, value: Option<String>| value.ok_or_else(|| format!("{field} is required"));
     Ok(Some(match name {
-        "pause" => OperatorAction::Pause {
+        "pause" => OperatorCommandPayload::Pause {
             cluster: request.cluster,
             reason: required("a reason", request.reason)?,
             duration: Duration::from_millis(request.pause_duration_ms.ok_or("a duration is required")?),
         },
-        "resume" => OperatorAction::Resume { cluster: request.cluster },
-        "ack" => OperatorAction::Ack {
+        "resume" => OperatorCommandPayload::Resume { cluster: request.cluster },
+        "ack" => OperatorCommandPayload::AckPlaybookFailures {
             cluster: resolve_cluster(request.cluster)?,
             playbook: required("a playbook", request.playbook)?,
             node: required("a node", request.node)?,
         },
-        "approve" => OperatorAction::Approve {
+        "approve" => OperatorCommandPayload::Approve {
             cluster: resolve_cluster(request.cluster)?,
             run_id: required("a run ID", request.run)?,
         },
@@ -167,16 +167,20 @@ fn parse_command(
                 playbook: request.playbook,
                 node: request.node,
                 plan_fingerprint: request.plan_fingerprint,
-                skip_wait: request.skip_trigger_wait,
+                skip_trigger_wait: request.skip_trigger_wait,
                 ignore_limits: request.ignore_limits,
             };
-            if request.is_preview { OperatorAction::Preview(recover) } else { OperatorAction::Recover(recover) }
+            if request.is_preview {
+                OperatorCommandPayload::Preview(recover)
+            } else {
+                OperatorCommandPayload::Recover(recover)
+            }
         }
         _ => return Ok(None),
     }))
 }
 
-async fn submit_command(hub: &Arc<StatusHub>, user: String, command: OperatorAction) -> ApiResponse {
+async fn submit_command(hub: &Arc<StatusHub>, user: String, command: OperatorCommandPayload) -> ApiResponse {
     command_response(hub, hub.send_command(user, command).await)
 }
 
@@ -205,7 +209,7 @@ fn command_response(
 }
 
 /// Returns the state of every cluster.
-pub fn all_states(hub: &StatusHub) -> Vec<ClusterStateJson> {
+pub fn all_cluster_states(hub: &StatusHub) -> Vec<ClusterStateJson> {
     hub.settings().clusters.iter().map(|watched| hub.cluster_state(watched)).collect()
 }
 
@@ -233,14 +237,14 @@ fn message_response(hub: &StatusHub, status: StatusCode, outcome: CommandOutcome
         outcome,
         text,
         simulated,
-        started_run: None,
+        started_run_id: None,
         plans: Vec::new(),
     };
     raw_json_response(status, &serde_json::to_string(&answer).unwrap_or_default())
 }
 
 /// A link, or the reason why there is none.
-pub(super) fn link_response(hub: &StatusHub, link: Result<Option<String>, &str>) -> ApiResponse {
+pub(super) fn login_link_response(hub: &StatusHub, link: Result<Option<String>, &str>) -> ApiResponse {
     match link {
         Ok(Some(link)) => message_response(hub, StatusCode::OK, CommandOutcome::Done, link),
         Ok(None) => {
@@ -287,10 +291,10 @@ fn stream_events(hub: &Arc<StatusHub>, mut after: u64) -> ApiResponse {
         let mut sent_revisions: BTreeMap<String, u64> = BTreeMap::new();
         while tokio::time::Instant::now() < until {
             let text = pending_events(&hub, &mut after, &mut sent_revisions);
-            if sender.send_timeout(Bytes::from(text), 2 * BEAT_INTERVAL).await.is_err() {
+            if sender.send_timeout(Bytes::from(text), 2 * HEARTBEAT_INTERVAL).await.is_err() {
                 return;
             }
-            let _ = tokio::time::timeout(BEAT_INTERVAL, changes.changed()).await;
+            let _ = tokio::time::timeout(HEARTBEAT_INTERVAL, changes.changed()).await;
         }
     });
     let mut response = Response::new(ApiEventStream(events).boxed());
@@ -307,7 +311,7 @@ fn pending_events(hub: &StatusHub, after: &mut u64, sent_revisions: &mut BTreeMa
             escape_invisible_chars(&value.unwrap_or_default())
         ));
     };
-    for (revision, record) in hub.records_after(*after) {
+    for (revision, record) in hub.records_after_revision(*after) {
         event("record", revision, serde_json::to_string(&api::record_to_json(revision, &record)));
         *after = revision;
     }
@@ -317,7 +321,7 @@ fn pending_events(hub: &StatusHub, after: &mut u64, sent_revisions: &mut BTreeMa
             event("status", revision, serde_json::to_string(&hub.cluster_state(watched)));
         }
     }
-    let late_ms = u64::try_from(hub.loop_iteration_age().as_millis()).unwrap_or(u64::MAX);
+    let late_ms = u64::try_from(hub.time_since_main_loop_ran().as_millis()).unwrap_or(u64::MAX);
     let beat = serde_json::json!({"at_ms": hub.clock().now().wall.0, "late_ms": late_ms});
     event("beat", *after, Ok(beat.to_string()));
     text

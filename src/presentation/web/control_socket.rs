@@ -82,7 +82,7 @@ impl ControlSocket {
                 return tracing::error!(%error, "cannot serve the control socket, so commands cannot reach this daemon");
             }
         };
-        let state = Arc::new(SocketState { hub, logins, workers: BlockingPool::default() });
+        let state = Arc::new(SocketState { hub, login_tokens: logins, workers: BlockingPool::default() });
         let mut connections = ConnectionLimiter::new(MAX_CONNECTIONS);
         let mut file_check = tokio::time::interval(FILE_CHECK_INTERVAL);
         file_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -131,7 +131,7 @@ impl ControlSocket {
 /// State shared by the socket's request handlers.
 struct SocketState {
     hub: Arc<StatusHub>,
-    logins: Option<Arc<LoginTokens>>,
+    login_tokens: Option<Arc<LoginTokens>>,
     workers: BlockingPool,
 }
 
@@ -164,13 +164,13 @@ impl Drop for ControlSocket {
 }
 
 async fn respond(state: &SocketState, username: String, request: Request<Incoming>) -> api_routes::ApiResponse {
-    let SocketState { hub, logins, workers } = state;
+    let SocketState { hub, login_tokens: logins, workers } = state;
     let (head, body) = request.into_parts();
     let path = head.uri.path();
     match head.method {
         Method::POST if path.strip_prefix(api::API_PATH_PREFIX) == Some("dashboard") => {
             let absent = "this daemon does not serve the dashboard";
-            api_routes::link_response(
+            api_routes::login_link_response(
                 hub,
                 logins.as_ref().map(|logins| logins.issue_login_link(&username)).ok_or(absent),
             )

@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_engine::interface::command::{CommandReply, OperatorAction, RecoveryRequest};
+use defib_engine::interface::command::{CommandReply, OperatorCommandPayload, RecoveryRequest};
 use defib_formats::sanitize;
 use defib_journal::{JournalError, JournalReader, RecordFilter, RecordRow};
 use http_body_util::{BodyExt, Limited};
@@ -33,7 +33,7 @@ use tokio::sync::Semaphore;
 
 use super::blocking_pool::BlockingPool;
 use super::forms::{self, FormSubmissionLog, RecoverOptions};
-use super::layer_history::{self, HistoryWindow};
+use super::layer_health_history::{self, HistoryWindow};
 use super::login::LoginTokens;
 use super::long_term_history::{self, LastOutageReportCache};
 use super::page::{
@@ -43,7 +43,7 @@ use super::page::{
 use super::request_guard::{self, FormData, RequestGuard, RequestRejection, url_decode, url_encode};
 use super::server_sent_events::{self, PageUpdateStream};
 use super::{HttpResponse, MonitoringEndpoints, api_routes, assets, text_response};
-use crate::api::{HealthLevel, WatchedCluster};
+use crate::api::{HealthLevel, MonitoredClusterInfo};
 use crate::report::postmortem;
 use crate::status_hub::{StatusHub, StatusHubSettings};
 
@@ -59,7 +59,7 @@ const RESULT_EXPIRED_TEXT: &str = "The request was submitted. See Events below f
 /// How many rows are read for the timeline.
 const MAX_TIMELINE_ROWS: usize = 400;
 /// How many rows are read for the strips: more than a day with a change every five seconds.
-const MAX_STRIP_ROWS: usize = 20_000;
+const MAX_LAYER_HISTORY_ROWS: usize = 20_000;
 /// With more clusters, the overview omits the uptime strips: a live page gets the whole list on every change.
 const MAX_CLUSTERS_WITH_UPTIME: usize = 24;
 /// The kinds of row in the timeline.
@@ -71,13 +71,13 @@ const TIMELINE_KINDS: [&str; 11] =
 pub struct DashboardSite {
     hub: Arc<StatusHub>,
     monitoring: Arc<MonitoringEndpoints>,
-    journal: PathBuf,
+    journal_dir: PathBuf,
     guard: RequestGuard,
     logins: Arc<LoginTokens>,
     submissions: FormSubmissionLog,
     last_outages: LastOutageReportCache,
     /// Pages are rendered on these threads.
-    workers: BlockingPool,
+    render_pool: BlockingPool,
     /// Permits for event streams.
     stream_permits: Arc<Semaphore>,
 }
@@ -89,11 +89,11 @@ pub(super) struct PageSubscription {
     pub(super) cluster: String,
     pub(super) window: HistoryWindow,
     /// The browser may act.
-    pub(super) can_act: bool,
+    pub(super) can_submit_commands: bool,
 }
 
 /// Rows of the journal: for the strips, and for the timeline.
-type PageRows = Result<(Vec<RecordRow>, Vec<RecordRow>), String>;
+type LayerHistoryAndTimelineRows = Result<(Vec<RecordRow>, Vec<RecordRow>), String>;
 
 impl DashboardSite {
     /// Called once, before the listener serves. `journal` is the journal directory.
@@ -107,7 +107,17 @@ impl DashboardSite {
         let submissions = FormSubmissionLog::default();
         let last_outages = LastOutageReportCache::default();
         let workers = BlockingPool::default();
-        DashboardSite { hub, monitoring, journal, guard, logins, submissions, last_outages, workers, stream_permits }
+        DashboardSite {
+            hub,
+            monitoring,
+            journal_dir: journal,
+            guard,
+            logins,
+            submissions,
+            last_outages,
+            render_pool: workers,
+            stream_permits,
+        }
     }
 
     pub(super) async fn respond(self: &Arc<Self>, request: Request<Incoming>) -> HttpResponse {
@@ -144,7 +154,10 @@ impl DashboardSite {
         }
         match path.split('/').collect::<Vec<_>>().as_slice() {
             ["", ""] => self.render_on_worker(DashboardSite::index_page).await,
-            ["", "findings"] => html_response(StatusCode::OK, page::findings(&self.tabs(), self.age())),
+            ["", "findings"] => html_response(
+                StatusCode::OK,
+                page::render_reference_page(&self.cluster_summaries(), self.page_timestamps()),
+            ),
             ["", "open"] => self.redeem_login_link(query.get_or_empty("key")),
             ["", "events"] => {
                 let cluster = query.get_or_empty("cluster").to_owned();
@@ -152,14 +165,14 @@ impl DashboardSite {
                 self.event_stream(PageSubscription {
                     cluster,
                     window,
-                    can_act: self.logins.session_user(headers).is_some(),
+                    can_submit_commands: self.logins.session_user(headers).is_some(),
                 })
             }
             // Other clients follow the events over the socket.
             ["", "api", "v1", rest @ ..] if rest != ["events"] => {
                 api_routes::handle_get(
                     &self.hub,
-                    &self.workers,
+                    &self.render_pool,
                     "dashboard".to_owned(),
                     path,
                     &api_routes::parse_query(raw_query),
@@ -181,7 +194,7 @@ impl DashboardSite {
                 let window = HistoryWindow::from_name(query.get_or_empty("window"));
                 let flash = query.get_or_empty("said").to_owned();
                 let token = self.form_token(headers);
-                let view = PageSubscription { cluster: url_decode(name), window, can_act: token.is_some() };
+                let view = PageSubscription { cluster: url_decode(name), window, can_submit_commands: token.is_some() };
                 self.render_on_worker(move |site| site.cluster_page(&view, &flash, token.as_ref())).await
             }
             _ => self.not_found(),
@@ -194,7 +207,7 @@ impl DashboardSite {
         render: impl FnOnce(&DashboardSite) -> HttpResponse + Send + 'static,
     ) -> HttpResponse {
         let site = Arc::clone(self);
-        let page = self.workers.run(move || render(&site)).await;
+        let page = self.render_pool.run(move || render(&site)).await;
         page.unwrap_or_else(|| self.plain_error(StatusCode::INTERNAL_SERVER_ERROR, "failed to render the page"))
     }
 
@@ -202,15 +215,18 @@ impl DashboardSite {
         if let [only] = self.hub.settings().clusters.as_slice() {
             return redirect(&format!("/clusters/{}", url_encode(&only.name)));
         }
-        html_response(StatusCode::OK, page::overview(&self.tabs(), &self.uptime_days(), self.age()))
+        html_response(
+            StatusCode::OK,
+            page::render_overview_page(&self.cluster_summaries(), &self.uptime_days(), self.page_timestamps()),
+        )
     }
 
     /// The last days of every cluster, as far as the journal can be read.
     fn uptime_days(&self) -> DailyUptimeByCluster {
         let config = self.hub.settings();
-        let now_ms = self.age().evaluated_at_ms;
+        let now_ms = self.page_timestamps().evaluated_at_ms;
         let mut days_by_cluster = DailyUptimeByCluster::new();
-        let Ok(reader) = JournalReader::open(&self.journal) else { return days_by_cluster };
+        let Ok(reader) = JournalReader::open(&self.journal_dir) else { return days_by_cluster };
         if config.clusters.len() > MAX_CLUSTERS_WITH_UPTIME {
             return days_by_cluster;
         }
@@ -224,11 +240,11 @@ impl DashboardSite {
 
     fn incident_page(&self, name: &str, id: &str, markdown: bool) -> HttpResponse {
         let config = self.hub.settings();
-        let age = self.age();
+        let age = self.page_timestamps();
         let Some(watched) = config.clusters.iter().find(|watched| watched.name == name) else {
             return self.not_found();
         };
-        let read = JournalReader::open(&self.journal).and_then(|reader| {
+        let read = JournalReader::open(&self.journal_dir).and_then(|reader| {
             let incidents = long_term_history::read_incidents(&reader, watched)?;
             let Some(entry) = incidents.iter().find(|entry| entry.id.eq_ignore_ascii_case(id)) else { return Ok(None) };
             Ok(long_term_history::build_incident_report(&reader, (watched, &config), entry, age.evaluated_at_ms)?
@@ -249,7 +265,12 @@ impl DashboardSite {
             }
             Ok(Some((report, incidents))) => html_response(
                 StatusCode::OK,
-                page::incident((watched, config.mode), (&self.tabs(), age), &report, &incidents),
+                page::render_incident_page(
+                    (watched, config.mode),
+                    (&self.cluster_summaries(), age),
+                    &report,
+                    &incidents,
+                ),
             ),
             Ok(None) => {
                 let message = format!(
@@ -268,11 +289,11 @@ impl DashboardSite {
     /// Reads the history shown on the page of a usable cluster.
     fn uptime_history(
         &self,
-        watched: &WatchedCluster,
+        watched: &MonitoredClusterInfo,
         config: &StatusHubSettings,
     ) -> Result<UptimeHistory, JournalError> {
-        let reader = JournalReader::open(&self.journal)?;
-        let now_ms = self.age().evaluated_at_ms;
+        let reader = JournalReader::open(&self.journal_dir)?;
+        let now_ms = self.page_timestamps().evaluated_at_ms;
         let last_outage = self.last_outages.get_or_build(&reader, (watched, config), now_ms)?;
         Ok(UptimeHistory {
             daily_uptime: long_term_history::read_daily_uptime(&reader, &watched.name, now_ms)?,
@@ -280,8 +301,8 @@ impl DashboardSite {
         })
     }
 
-    fn tabs(&self) -> Vec<ClusterSummary> {
-        let tab = |watched: &WatchedCluster| {
+    fn cluster_summaries(&self) -> Vec<ClusterSummary> {
+        let tab = |watched: &MonitoredClusterInfo| {
             page::summarize_cluster(
                 watched,
                 self.hub.settings().mode,
@@ -291,13 +312,13 @@ impl DashboardSite {
         self.hub.settings().clusters.iter().map(tab).collect()
     }
 
-    fn age(&self) -> PageTimestamps {
-        let loop_lag = self.hub.loop_iteration_age();
+    fn page_timestamps(&self) -> PageTimestamps {
+        let loop_lag = self.hub.time_since_main_loop_ran();
         let now = self.hub.clock().now();
         PageTimestamps {
             evaluated_at_ms: now.wall.earlier_by(loop_lag).0,
             loop_iteration_age: loop_lag,
-            engine_time: now.monotonic,
+            monotonic_now: now.monotonic,
             simulated: self.hub.settings().simulated,
         }
     }
@@ -356,9 +377,14 @@ impl DashboardSite {
         let page = move || {
             let config = site.hub.settings();
             let watched = config.clusters.iter().find(|watched| watched.name == cluster)?;
-            page::logs::render_log_page(&site.journal, (watched, &node), &grep, (&site.tabs(), site.age()))
+            page::logs::render_log_page(
+                &site.journal_dir,
+                (watched, &node),
+                &grep,
+                (&site.cluster_summaries(), site.page_timestamps()),
+            )
         };
-        match self.workers.run(page).await {
+        match self.render_pool.run(page).await {
             Some(Some(page)) => html_response(StatusCode::OK, page),
             _ => self.not_found(),
         }
@@ -369,14 +395,21 @@ impl DashboardSite {
         let site = Arc::clone(&self);
         let render = move || {
             if view.cluster.is_empty() {
-                Some(page::overview_update(&site.tabs(), &site.uptime_days(), site.age()))
+                Some(page::render_overview_update(
+                    &site.cluster_summaries(),
+                    &site.uptime_days(),
+                    site.page_timestamps(),
+                ))
             } else {
                 site.with_page_context(&view, |ctx| {
-                    page::render_cluster_page_update(&ClusterPageContext { is_updated_by_script: true, ..ctx })
+                    page::render_cluster_page_update(&ClusterPageContext {
+                        has_times_updated_by_javascript: true,
+                        ..ctx
+                    })
                 })
             }
         };
-        self.workers.run(render).await?
+        self.render_pool.run(render).await?
     }
 
     /// Builds a cluster's page context and passes it to `render`. `None` if there is no such cluster. Reads the
@@ -389,29 +422,29 @@ impl DashboardSite {
         let config = self.hub.settings();
         let watched = config.clusters.iter().find(|watched| watched.name == view.cluster)?;
         let rows = self.read_rows(&watched.name, view.window);
-        let (strip_rows, records) = match &rows {
-            Ok((strips, records)) => (Ok(strips.as_slice()), records.as_slice()),
+        let (layer_history_rows, records) = match &rows {
+            Ok((layer_history_rows, records)) => (Ok(layer_history_rows.as_slice()), records.as_slice()),
             Err(message) => (Err(message.as_str()), &[][..]),
         };
         let state = self.hub.cluster_state(watched);
         // If the journal cannot be read, the strips say why.
         let is_usable = matches!(state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk);
         let history = if is_usable { self.uptime_history(watched, &config).ok() } else { None };
-        let link = |node: &str| page::logs::log_url_and_time(&self.journal, &watched.name, node);
+        let link = |node: &str| page::logs::log_url_and_time(&self.journal_dir, &watched.name, node);
         let logs: Vec<_> = watched.nodes.iter().filter_map(|node| Some((node, link(node)?))).collect();
         Some(render(ClusterPageContext {
             cluster: watched,
             state: &state,
             uptime_history: history.as_ref(),
             mode: config.mode,
-            timestamps: self.age(),
+            timestamps: self.page_timestamps(),
             history_window: view.window,
-            layer_history_rows: strip_rows,
+            layer_health_history_rows: layer_history_rows,
             timeline_rows: records,
             node_log_links: &logs,
-            cluster_summaries: &self.tabs(),
-            can_submit_commands: view.can_act,
-            is_updated_by_script: false,
+            cluster_summaries: &self.cluster_summaries(),
+            can_submit_commands: view.can_submit_commands,
+            has_times_updated_by_javascript: false,
             form_token: None,
             form_result_message: None,
         }))
@@ -431,27 +464,29 @@ impl DashboardSite {
         };
         let token = self.form_token(headers);
         let options = forms::RecoverOptions::from_form(query);
-        let RecoverOptions { skip_trigger_wait: waive_for, ignore_limits: pass_limits } = options;
+        let RecoverOptions { skip_trigger_wait, ignore_limits } = options;
         let request = RecoveryRequest {
             cluster: name.to_owned(),
-            skip_wait: waive_for,
-            ignore_limits: pass_limits,
+            skip_trigger_wait,
+            ignore_limits,
             ..RecoveryRequest::default()
         };
-        let result =
-            self.hub.send_command(forms::DASHBOARD_USER_SUFFIX.to_owned(), OperatorAction::Preview(request)).await;
+        let result = self
+            .hub
+            .send_command(forms::DASHBOARD_USER_SUFFIX.to_owned(), OperatorCommandPayload::Preview(request))
+            .await;
         let preview = match &result {
             Ok(CommandReply::Preview(preview)) => Ok(preview),
             Ok(reply) => Err(forms::reply_text(reply)),
             Err(error) => Err(error.to_string()),
         };
         let (_, status) = self.hub.latest_status(name);
-        let tabs = self.tabs();
-        let age = self.age();
+        let tabs = self.cluster_summaries();
+        let age = self.page_timestamps();
         let preview = preview.as_ref().map(|preview| *preview).map_err(String::as_str);
         html_response(
             StatusCode::OK,
-            page::recovery_review(
+            page::render_recovery_page(
                 (watched, &*config),
                 (&tabs, age),
                 status.as_deref(),
@@ -510,19 +545,24 @@ impl DashboardSite {
     }
 
     /// The rows for the strips and the timeline, and no others.
-    fn read_rows(&self, cluster: &str, window: HistoryWindow) -> PageRows {
+    fn read_rows(&self, cluster: &str, window: HistoryWindow) -> LayerHistoryAndTimelineRows {
         let since_ms = self.hub.clock().now().wall.0.saturating_sub(window.max_duration_ms());
-        let reader = JournalReader::open(&self.journal).map_err(|error| error.to_string())?;
-        let filter = RecordFilter { cluster: Some(cluster), include_process_records: true, ..RecordFilter::default() };
+        let reader = JournalReader::open(&self.journal_dir).map_err(|error| error.to_string())?;
+        let filter =
+            RecordFilter { cluster: Some(cluster), include_clusterless_records: true, ..RecordFilter::default() };
         let read = |limit, wanted| reader.query_records(limit, &wanted).map_err(|error| error.to_string());
-        let since = Some((since_ms, layer_history::INITIAL_STATE_RECORD_KINDS));
-        let strips = read(
-            MAX_STRIP_ROWS,
-            RecordFilter { kinds: &layer_history::LAYER_HISTORY_RECORD_KINDS, since_with_state_kinds: since, ..filter },
+        let since = Some((since_ms, layer_health_history::INITIAL_STATE_RECORD_KINDS));
+        let layer_history_rows = read(
+            MAX_LAYER_HISTORY_ROWS,
+            RecordFilter {
+                kinds: &layer_health_history::LAYER_HISTORY_RECORD_KINDS,
+                since_ms_and_lookback_kinds: since,
+                ..filter
+            },
         )?
         .rows;
         let records = read(MAX_TIMELINE_ROWS, RecordFilter { kinds: &TIMELINE_KINDS, ..filter })?.rows;
-        Ok((strips, records))
+        Ok((layer_history_rows, records))
     }
 
     fn event_stream(self: &Arc<Self>, view: PageSubscription) -> HttpResponse {

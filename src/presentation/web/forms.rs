@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use defib_engine::interface::command::{CommandReply, OperatorAction, RecoveryRequest};
+use defib_engine::interface::command::{CommandReply, OperatorCommandPayload, RecoveryRequest};
 
 use super::request_guard::FormData;
 
@@ -83,7 +83,11 @@ impl RecoverOptions {
 ///
 /// # Errors
 /// A message for the user about what is missing.
-pub(super) fn parse_command_form(action: &str, cluster: &str, form: &FormData) -> Result<OperatorAction, String> {
+pub(super) fn parse_command_form(
+    action: &str,
+    cluster: &str,
+    form: &FormData,
+) -> Result<OperatorCommandPayload, String> {
     let field = |name: &str| match form.get_or_empty(name) {
         "" => None,
         text => Some(text.to_owned()),
@@ -93,9 +97,9 @@ pub(super) fn parse_command_form(action: &str, cluster: &str, form: &FormData) -
         "pause" => {
             let reason = field("reason").ok_or("enter a reason for the pause, so that other operators know why")?;
             let duration = parse_duration(form.get_or_empty("for"))?;
-            Ok(OperatorAction::Pause { cluster: Some(cluster), reason, duration })
+            Ok(OperatorCommandPayload::Pause { cluster: Some(cluster), reason, duration })
         }
-        "resume" => Ok(OperatorAction::Resume { cluster: Some(cluster) }),
+        "resume" => Ok(OperatorCommandPayload::Resume { cluster: Some(cluster) }),
         "recover" => {
             let playbook = field("playbook").ok_or("no playbook was specified")?;
             let node = field("node").ok_or("no node was specified")?;
@@ -103,18 +107,17 @@ pub(super) fn parse_command_form(action: &str, cluster: &str, form: &FormData) -
             if form.get_or_empty("confirm") != node {
                 return Err(format!("to confirm, type the node name ({node}) next to the button"));
             }
-            let RecoverOptions { skip_trigger_wait: waive_for, ignore_limits: pass_limits } =
-                RecoverOptions::from_form(form);
+            let RecoverOptions { skip_trigger_wait, ignore_limits } = RecoverOptions::from_form(form);
             let playbook = Some(playbook);
             let node = Some(node);
             let plan = Some(plan);
-            Ok(OperatorAction::Recover(RecoveryRequest {
+            Ok(OperatorCommandPayload::Recover(RecoveryRequest {
                 cluster,
                 playbook,
                 node,
                 plan_fingerprint: plan,
-                skip_wait: waive_for,
-                ignore_limits: pass_limits,
+                skip_trigger_wait,
+                ignore_limits,
             }))
         }
         _ => Err("unknown action".to_owned()),
@@ -173,7 +176,7 @@ mod tests {
         let duration = Duration::from_secs(1800);
         assert_eq!(
             parse("reason=x&for=30m"),
-            Ok(OperatorAction::Pause { cluster: Some("prod".into()), reason: "x".into(), duration })
+            Ok(OperatorCommandPayload::Pause { cluster: Some("prod".into()), reason: "x".into(), duration })
         );
     }
 
@@ -183,11 +186,13 @@ mod tests {
         assert!(parse("playbook=p&node=cp1&plan=f").unwrap_err().contains("type the node's name"));
         assert!(parse("playbook=p&node=cp1&plan=f&confirm=cp2").is_err());
         assert!(parse("playbook=p&node=cp1&confirm=cp1").unwrap_err().contains("plan"));
-        let Ok(OperatorAction::Recover(recover)) = parse("playbook=p&node=cp1&plan=f&confirm=cp1&waive_for=yes") else {
+        let Ok(OperatorCommandPayload::Recover(recover)) =
+            parse("playbook=p&node=cp1&plan=f&confirm=cp1&waive_for=yes")
+        else {
             panic!("it is a recovery");
         };
         assert_eq!(
-            (recover.plan_fingerprint.as_deref(), recover.skip_wait, recover.ignore_limits),
+            (recover.plan_fingerprint.as_deref(), recover.skip_trigger_wait, recover.ignore_limits),
             (Some("f"), true, false)
         );
         assert!(super::parse_command_form("erase", "prod", &FormData::default()).is_err());

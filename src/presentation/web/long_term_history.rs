@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use defib_journal::{DailyUptime, JournalError, JournalReader};
+use defib_journal::{DailyClusterAvailability, JournalError, JournalReader};
 
-use crate::api::{IncidentReport, WatchedCluster};
+use crate::api::{IncidentReport, MonitoredClusterInfo};
 use crate::report::incidents::{self, IncidentListEntry};
 use crate::report::postmortem::{self, PostmortemInput};
 use crate::status_hub::StatusHubSettings;
@@ -20,7 +20,7 @@ pub(super) fn read_daily_uptime(
     reader: &JournalReader,
     cluster: &str,
     now_ms: i64,
-) -> Result<Vec<DailyUptime>, JournalError> {
+) -> Result<Vec<DailyClusterAvailability>, JournalError> {
     let today = now_ms.div_euclid(DAY_MS);
     let mut days = reader.daily_uptime_since(cluster, today - UPTIME_DAYS_SHOWN + 1)?;
     // A clock that was set back has left days in the future.
@@ -31,7 +31,7 @@ pub(super) fn read_daily_uptime(
 /// The incidents of a cluster, the newest first.
 pub(super) fn read_incidents(
     reader: &JournalReader,
-    watched: &WatchedCluster,
+    watched: &MonitoredClusterInfo,
 ) -> Result<Vec<IncidentListEntry>, JournalError> {
     Ok(incidents::list_incidents(reader, Some(&watched.name), |_| Some(watched.nodes.len()))?.0)
 }
@@ -39,16 +39,16 @@ pub(super) fn read_incidents(
 /// Builds the report that `defib report` would write at `now_ms`.
 pub(super) fn build_incident_report(
     reader: &JournalReader,
-    (watched, config): (&WatchedCluster, &StatusHubSettings),
+    (watched, config): (&MonitoredClusterInfo, &StatusHubSettings),
     incident: &IncidentListEntry,
     now_ms: i64,
 ) -> Result<Option<IncidentReport>, JournalError> {
     let records = incidents::read_incident_records(reader, incident)?;
     Ok(postmortem::build_postmortem(PostmortemInput {
-        context: watched.text_context(config.mode),
+        context: watched.context_for_output_text(config.mode),
         incident: &incident.id,
         rows: &records.rows,
-        unreadable_seqs: &records.unreadable_rows.newest_row_ids,
+        unreadable_journal_row_ids: &records.unreadable_rows.newest_row_ids,
         journal_end_ms: records.rows.last().map_or(now_ms, |row| row.at_ms.max(now_ms)),
         daemon_running: true,
         simulated: config.simulated,
@@ -77,7 +77,7 @@ impl LastOutageReportCache {
     pub(super) fn get_or_build(
         &self,
         reader: &JournalReader,
-        (watched, config): (&WatchedCluster, &StatusHubSettings),
+        (watched, config): (&MonitoredClusterInfo, &StatusHubSettings),
         now_ms: i64,
     ) -> Result<OptionalIncidentReport, JournalError> {
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);

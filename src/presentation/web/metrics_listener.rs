@@ -53,7 +53,9 @@ pub async fn serve_metrics(listen: MetricsListenerConfig, endpoints: Arc<Monitor
 
 impl MetricsListener {
     async fn handle_connection(self: Arc<MetricsListener>, stream: TcpStream) {
-        let Some(MetricsAuth { tls_config: tls, bearer_token: token }) = self.load_keys().await else { return };
+        let Some(MetricsAuth { tls_config: tls, bearer_token: token }) = self.load_tls_and_token().await else {
+            return;
+        };
         let handler = move |request: Request<Incoming>| {
             std::future::ready(handle_request(&self.endpoints, token.as_deref(), &request))
         };
@@ -67,7 +69,7 @@ impl MetricsListener {
     }
 
     /// Reads the current keys from their files. Logs the error and returns `None` if a file is unusable.
-    async fn load_keys(&self) -> Option<MetricsAuth> {
+    async fn load_tls_and_token(&self) -> Option<MetricsAuth> {
         let listen = self.listen.clone();
         let read =
             timeout(HEADER_READ_TIMEOUT, self.workers.run(move || metrics_auth::load_metrics_auth(&listen))).await;

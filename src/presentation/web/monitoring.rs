@@ -43,7 +43,7 @@ impl MonitoringEndpoints {
             (&Method::GET, "/metrics") => {
                 text_response(StatusCode::OK, "text/plain; version=0.0.4", self.render_metrics())
             }
-            (&Method::GET, "/healthz") => match self.hub.loop_iteration_age() {
+            (&Method::GET, "/healthz") => match self.hub.time_since_main_loop_ran() {
                 lag if lag <= STUCK_AFTER => text_response(StatusCode::OK, "text/plain", "ok\n".to_owned()),
                 lag => {
                     let message = format!("the main loop has been stalled for {} s\n", lag.as_secs());

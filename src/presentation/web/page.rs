@@ -6,6 +6,7 @@
 //! `defib status` and `defib explain`. No state is shown by color alone. Data access and authorization are not handled
 //! here.
 
+mod action_description;
 mod blocked_playbooks;
 mod causes;
 mod components;
@@ -14,14 +15,13 @@ mod findings_reference;
 mod forms;
 mod headline;
 mod incident;
+mod last_outage_and_risks;
 mod layer_history_chart;
 mod layout;
 pub(super) mod logs;
 mod next_steps;
 mod node_metrics;
-mod outlook;
 mod overview;
-mod plan_description;
 mod recovery;
 mod run_limits;
 mod status_grid;
@@ -36,20 +36,18 @@ use std::time::Duration;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
-use defib_journal::{DailyUptime, RecordRow};
-pub(super) use findings_reference::render_reference_page as findings;
+use defib_journal::{DailyClusterAvailability, RecordRow};
+pub(super) use findings_reference::render_reference_page;
 pub(super) use forms::FormToken;
-pub(super) use incident::render_incident_page as incident;
+pub(super) use incident::render_incident_page;
 pub(super) use layout::render_message_page;
 use maud::{Markup, html};
-pub(super) use overview::{
-    DailyUptimeByCluster, render_overview_page as overview, render_overview_update as overview_update,
-};
-pub(super) use recovery::render_recovery_page as recovery_review;
+pub(super) use overview::{DailyUptimeByCluster, render_overview_page, render_overview_update};
+pub(super) use recovery::render_recovery_page;
 
-use super::layer_history::HistoryWindow;
+use super::layer_health_history::HistoryWindow;
 use super::long_term_history::OptionalIncidentReport;
-use crate::api::{ClusterHeadline, ClusterStateJson, HealthLevel, WatchedCluster, build_headline};
+use crate::api::{ClusterHeadline, ClusterStateJson, HealthLevel, MonitoredClusterInfo, build_headline};
 
 /// One cluster's summary, for the navigation and the overview.
 #[derive(Clone, Debug)]
@@ -67,7 +65,7 @@ pub(super) struct ClusterSummary {
 #[derive(Debug)]
 pub(super) struct UptimeHistory {
     /// The last days that defib watched, the oldest first.
-    pub(super) daily_uptime: Vec<DailyUptime>,
+    pub(super) daily_uptime: Vec<DailyClusterAvailability>,
     pub(super) last_outage_report: OptionalIncidentReport,
 }
 
@@ -79,7 +77,7 @@ pub(super) struct PageTimestamps {
     /// How long ago that was.
     pub(super) loop_iteration_age: Duration,
     /// The same time on the engine's clock.
-    pub(super) engine_time: MonotonicTime,
+    pub(super) monotonic_now: MonotonicTime,
     /// The cluster and its clock are simulated.
     pub(super) simulated: bool,
 }
@@ -87,7 +85,7 @@ pub(super) struct PageTimestamps {
 /// Everything that one cluster's page shows.
 #[derive(Debug)]
 pub(super) struct ClusterPageContext<'a> {
-    pub(super) cluster: &'a WatchedCluster,
+    pub(super) cluster: &'a MonitoredClusterInfo,
     /// The state that every screen of defib shows.
     pub(super) state: &'a ClusterStateJson,
     /// `None` while the cluster is unhealthy, or if the journal cannot be read.
@@ -97,7 +95,7 @@ pub(super) struct ClusterPageContext<'a> {
     pub(super) timestamps: PageTimestamps,
     pub(super) history_window: HistoryWindow,
     /// Records for the strips, newest first, or the error message if the journal cannot be read.
-    pub(super) layer_history_rows: Result<&'a [RecordRow], &'a str>,
+    pub(super) layer_health_history_rows: Result<&'a [RecordRow], &'a str>,
     /// Rows for the timeline, newest first.
     pub(super) timeline_rows: &'a [RecordRow],
     /// The nodes that have sent log lines, each with the address of their page and the time of the last one.
@@ -107,7 +105,7 @@ pub(super) struct ClusterPageContext<'a> {
     /// Whether this browser may submit commands.
     pub(super) can_submit_commands: bool,
     /// Whether the script displays this and updates the times itself.
-    pub(super) is_updated_by_script: bool,
+    pub(super) has_times_updated_by_javascript: bool,
     /// For the page's forms. `None` in sections that the script replaces, and for a read-only browser.
     pub(super) form_token: Option<&'a FormToken>,
     /// The result of a form that was sent from this page.
@@ -124,7 +122,7 @@ pub(super) struct PageUpdate {
 }
 
 /// Renders a cluster page from `state` alone, without history, tabs or forms.
-pub fn render_state_only_page(watched: &WatchedCluster, state: &ClusterStateJson) -> String {
+pub fn render_state_only_page(watched: &MonitoredClusterInfo, state: &ClusterStateJson) -> String {
     render_cluster_page(&ClusterPageContext {
         cluster: watched,
         state,
@@ -133,16 +131,16 @@ pub fn render_state_only_page(watched: &WatchedCluster, state: &ClusterStateJson
         timestamps: PageTimestamps {
             evaluated_at_ms: state.evaluated_at_ms,
             loop_iteration_age: Duration::ZERO,
-            engine_time: MonotonicTime(0),
+            monotonic_now: MonotonicTime(0),
             simulated: false,
         },
         history_window: HistoryWindow::default(),
-        layer_history_rows: Ok(&[]),
+        layer_health_history_rows: Ok(&[]),
         timeline_rows: &[],
         node_log_links: &[],
         cluster_summaries: &[],
         can_submit_commands: false,
-        is_updated_by_script: false,
+        has_times_updated_by_javascript: false,
         form_token: None,
         form_result_message: None,
     })
@@ -155,28 +153,29 @@ pub(super) fn render_cluster_page(ctx: &ClusterPageContext<'_>) -> String {
     let run_finished = run.is_some() && run != next_steps::current_run_id(ctx);
     let flash = if run_finished { None } else { ctx.form_result_message };
     let sections = sections(ctx);
-    let pick = |ids: &[&str]| html! { @for (id, section) in &sections { @if ids.contains(id) { (section) } } };
+    let sections_with_ids =
+        |ids: &[&str]| html! { @for (id, section) in &sections { @if ids.contains(id) { (section) } } };
     let main = html! {
         @if let Some(flash) = flash { p.said role="status" data-said-of=[run] { (flash) } }
-        (pick(&["headline", "pauses"]))
+        (sections_with_ids(&["headline", "pauses"]))
         div.split {
             div.lead {
-                div.card.to-do { (pick(&["cause", next_steps::SECTION_ID])) }
-                div.card.quiet-day { (pick(&["days", "outlook"])) }
+                div.card.to-do { (sections_with_ids(&["cause", next_steps::SECTION_ID])) }
+                div.card.quiet-day { (sections_with_ids(&["days", "outlook"])) }
             }
-            div.side { (pick(&["grid", "strips"])) }
+            div.side { (sections_with_ids(&["grid", "strips"])) }
         }
-        div.folds { (pick(&["restoration", "why", "figures", "blocked", "limits", "advice", "timeline"])) }
+        div.folds { (sections_with_ids(&["restoration", "why", "figures", "blocked", "limits", "advice", "timeline"])) }
         (forms::render_section(ctx))
     };
     let mode = if ctx.state.observe_only_reason.is_some() { OperatingMode::Observe } else { ctx.mode };
-    let open = layout::PageUpdateScope { cluster: &ctx.cluster.name, history_window: ctx.history_window };
+    let update_scope = layout::PageUpdateScope { cluster: &ctx.cluster.name, history_window: ctx.history_window };
     layout::render_page(
         &ctx.cluster.name,
         ctx.cluster_summaries,
         Some((ctx.cluster, mode)),
         ctx.timestamps,
-        Some(open),
+        Some(update_scope),
         &main,
     )
 }
@@ -195,7 +194,7 @@ fn sections(ctx: &ClusterPageContext<'_>) -> Vec<(&'static str, Markup)> {
         ("cause", next_steps::render_cause_section(ctx)),
         (next_steps::SECTION_ID, next_steps::render_section(ctx)),
         ("days", uptime::render_section(ctx)),
-        ("outlook", outlook::render_section(ctx)),
+        ("outlook", last_outage_and_risks::render_section(ctx)),
         ("grid", status_grid::render_section(ctx)),
         ("strips", layer_history_chart::render_section(ctx)),
         ("restoration", etcd_restore::render_section(ctx)),
@@ -210,13 +209,13 @@ fn sections(ctx: &ClusterPageContext<'_>) -> Vec<(&'static str, Markup)> {
 
 /// Summarizes a cluster for the cluster list.
 pub(super) fn summarize_cluster(
-    watched: &WatchedCluster,
+    watched: &MonitoredClusterInfo,
     mode: OperatingMode,
     status: Option<&ClusterStatus>,
 ) -> ClusterSummary {
     let ClusterHeadline {
         health_level: level, state_description: sentence, cause_description: cause, since_ms, ..
-    } = build_headline(watched.text_context(mode), status);
+    } = build_headline(watched.context_for_output_text(mode), status);
     ClusterSummary { name: watched.name.clone(), level, state_description: sentence, cause, since_ms }
 }
 
@@ -231,7 +230,7 @@ fn auto_updated_section(id: &str, heading: &str, content: &Markup) -> Markup {
 }
 
 /// Like [`auto_updated_section`], but collapsed.
-fn auto_updated_details(id: &str, summary: &Markup, content: &Markup) -> Markup {
+fn auto_updated_collapsed_section(id: &str, summary: &Markup, content: &Markup) -> Markup {
     html! { section id=(id) data-live="" { (collapsed_details(&format!("{id}-fold"), summary, content)) } }
 }
 

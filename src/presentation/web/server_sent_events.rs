@@ -22,7 +22,7 @@ use crate::status_hub::StatusHub;
 
 pub(super) const MAX_EVENT_STREAMS: usize = 16;
 /// Much shorter than the time after which a page calls itself stale.
-const BEAT_INTERVAL: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a beat waits for the page to render. A slower result is sent with the next beat.
 const RENDER_WAIT: Duration = Duration::from_millis(500);
 /// The timeline strips advance even if nothing changes.
@@ -52,7 +52,7 @@ impl PageUpdateStream {
             let mut newest: Option<(u64, Instant)> = None;
             let mut rendering = None;
             while Instant::now() < deadline {
-                let revision = hub.latest_revision(&view.cluster);
+                let revision = hub.latest_status_revision(&view.cluster);
                 let due = newest.is_none_or(|(known, at)| known != revision || at.elapsed() >= REFRESH_INTERVAL);
                 if due && rendering.is_none() {
                     newest = Some((revision, Instant::now()));
@@ -64,12 +64,12 @@ impl PageUpdateStream {
                     rendering = None;
                     text.extend(parts.map(|parts| sent.diff_event(&parts)));
                 }
-                text.push_str(&beat_event(&hub));
+                text.push_str(&heartbeat_event(&hub));
                 // If the channel is full, the client has not taken the last event: it is too slow for live updates.
                 if sender.try_send(Bytes::from(std::mem::take(&mut text))).is_err() {
                     break;
                 }
-                tokio::time::sleep(BEAT_INTERVAL).await;
+                tokio::time::sleep(HEARTBEAT_INTERVAL).await;
             }
             drop(permit);
         });
@@ -77,8 +77,8 @@ impl PageUpdateStream {
     }
 }
 
-fn beat_event(hub: &StatusHub) -> String {
-    let lag = hub.loop_iteration_age();
+fn heartbeat_event(hub: &StatusHub) -> String {
+    let lag = hub.time_since_main_loop_ran();
     let as_of_ms = hub.clock().now().wall.earlier_by(lag).0;
     format!("event: beat\ndata: {{\"as_of_ms\":{as_of_ms},\"late_ms\":{}}}\n\n", lag.as_millis())
 }
@@ -90,10 +90,10 @@ struct SentSections(BTreeMap<&'static str, u64>);
 impl SentSections {
     /// Returns the event with everything that changed since the last call, or an empty string.
     fn diff_event(&mut self, parts: &PageUpdate) -> String {
-        let chrome_changed = self.changed("", &parts.browser_tab_markup);
+        let browser_tab_changed = self.changed("", &parts.browser_tab_markup);
         let sections = parts.sections.iter().filter(|(id, text)| self.changed(id, text));
         let sections: String = sections.map(|(_, text)| text.as_str()).collect();
-        if !chrome_changed && sections.is_empty() {
+        if !browser_tab_changed && sections.is_empty() {
             return String::new();
         }
         let lines = format!("{}{sections}", parts.browser_tab_markup)

@@ -22,7 +22,7 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Virtual seconds in which allocations are counted.
-const COUNTED_S: u64 = 20;
+const MEASUREMENT_DURATION_S: u64 = 20;
 
 /// The JSON output.
 #[derive(Default, Serialize)]
@@ -30,14 +30,16 @@ struct AllocationOutput {
     /// Bytes that the engine holds at the end.
     heap_bytes: usize,
     /// Observations that produced no engine output.
-    quiet: QuietPathCounts,
+    #[serde(rename = "quiet")]
+    observations_without_output: NoOutputAllocationCounts,
 }
 
 /// Observations without output, by path: identical to the previous one, with new values to store, or coinciding with
 /// the cluster's once-a-second evaluation.
 #[derive(Default, Serialize)]
-struct QuietPathCounts {
-    same: AllocationCounter,
+struct NoOutputAllocationCounts {
+    #[serde(rename = "same")]
+    unchanged: AllocationCounter,
     #[serde(rename = "kept")]
     stored: AllocationCounter,
     #[serde(rename = "judged")]
@@ -48,14 +50,15 @@ struct QuietPathCounts {
 #[derive(Default, Serialize)]
 struct AllocationCounter {
     observations: usize,
-    that_allocate: usize,
+    #[serde(rename = "that_allocate")]
+    allocating_observations: usize,
     allocations: usize,
 }
 
 impl AllocationCounter {
     fn record(&mut self, allocations: usize) {
         self.observations += 1;
-        self.that_allocate += usize::from(allocations > 0);
+        self.allocating_observations += usize::from(allocations > 0);
         self.allocations += allocations;
     }
 }
@@ -77,7 +80,7 @@ fn measure() -> Result<AllocationOutput, defib_formats::yaml::YamlErrors> {
     let (mut world, mut fleet) = bench_environment::new_environment_and_engine()?;
     let mut output = AllocationOutput::default();
     let mut last_outcomes = BTreeMap::new();
-    for second in 1..=WARMUP_S + COUNTED_S {
+    for second in 1..=WARMUP_S + MEASUREMENT_DURATION_S {
         for (at, event) in world.events_until(MonotonicTime(0) + Duration::from_secs(second)) {
             let now = bench_environment::clock_reading_at(at);
             let same = is_repeat(&mut last_outcomes, &event);
@@ -88,9 +91,9 @@ fn measure() -> Result<AllocationOutput, defib_formats::yaml::YamlErrors> {
             let stats = region.change();
             if second > WARMUP_S && !has_output {
                 let path = match (due, same) {
-                    (true, _) => &mut output.quiet.evaluated,
-                    (false, true) => &mut output.quiet.same,
-                    (false, false) => &mut output.quiet.stored,
+                    (true, _) => &mut output.observations_without_output.evaluated,
+                    (false, true) => &mut output.observations_without_output.unchanged,
+                    (false, false) => &mut output.observations_without_output.stored,
                 };
                 path.record(stats.allocations + stats.reallocations);
             }

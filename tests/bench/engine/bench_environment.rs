@@ -13,7 +13,7 @@ use defib_engine::playbook::Playbook;
 use defib_engine::time::probe_schedule::ProbeSchedule;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_simulator::ClusterModel;
-use defib_simulator::vip::VipMode;
+use defib_simulator::vip::SimulatedVipProvider;
 
 /// The number from design §16.
 pub(crate) const CLUSTER_COUNT: usize = 500;
@@ -47,7 +47,7 @@ pub(crate) fn poll_until_idle(fleet: &mut FleetEngine, now: ClockReading) -> boo
     while let Some(ready) = fleet.poll(now) {
         has_output = true;
         if let Some(batch) = ready.journal_batch {
-            let stored = EngineEvent::BatchStored { cluster: batch.cluster, batch_id: batch.id, result: Ok(()) };
+            let stored = EngineEvent::JournalBatchStored { cluster: batch.cluster, batch_id: batch.id, result: Ok(()) };
             fleet.handle_event(stored, now);
         }
     }
@@ -58,7 +58,7 @@ pub(crate) fn poll_until_idle(fleet: &mut FleetEngine, now: ClockReading) -> boo
 fn settings(clusters: usize, playbooks: Vec<Playbook>) -> FleetSettings {
     let cluster = ClusterSettings {
         nodes: NODES.map(str::to_owned).to_vec(),
-        enabled_probes: ProbeKind::standard_kinds().collect::<BTreeSet<_>>(),
+        enabled_probes: ProbeKind::kinds_without_optional_features().collect::<BTreeSet<_>>(),
         ..ClusterSettings::default()
     };
     let named = |number: usize| (format!("cluster-{number:03}"), cluster.clone());
@@ -88,7 +88,11 @@ impl BenchEnvironment {
         }
         let intervals = probes.iter().map(|(_, kind)| kind.interval()).collect();
         let schedule = ProbeSchedule::new(intervals, SEED, MonotonicTime(0));
-        BenchEnvironment { model: ClusterModel::healthy(NODES.len() as u64, VipMode::Talos, SEED), probes, schedule }
+        BenchEnvironment {
+            model: ClusterModel::healthy(NODES.len() as u64, SimulatedVipProvider::Talos, SEED),
+            probes,
+            schedule,
+        }
     }
 
     /// Returns the observations up to `end` with their times, in order.

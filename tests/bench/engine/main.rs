@@ -28,7 +28,8 @@ struct TimingOutput {
     #[serde(rename = "judged")]
     evaluations: usize,
     /// Polls that found none due.
-    idle: usize,
+    #[serde(rename = "idle")]
+    idle_poll_count: usize,
     /// Nanoseconds to ingest one observation.
     #[serde(rename = "fold_ns")]
     ingest_ns: Vec<f64>,
@@ -36,7 +37,8 @@ struct TimingOutput {
     #[serde(rename = "judge_ns")]
     evaluate_ns: Vec<f64>,
     /// Nanoseconds for a poll that evaluates no cluster.
-    idle_ns: Vec<f64>,
+    #[serde(rename = "idle_ns")]
+    idle_poll_ns: Vec<f64>,
     /// Percent of a core, all three together.
     #[serde(rename = "share")]
     cpu_percent: Vec<f64>,
@@ -96,10 +98,10 @@ fn measure() -> Result<TimingOutput, defib_formats::yaml::YamlErrors> {
         if second > WARMUP_S {
             output.observations += ingesting.count;
             output.evaluations += evaluating.count;
-            output.idle += idling.count;
+            output.idle_poll_count += idling.count;
             output.ingest_ns.extend(ingesting.mean_ns());
             output.evaluate_ns.extend(evaluating.mean_ns());
-            output.idle_ns.extend(idling.mean_ns());
+            output.idle_poll_ns.extend(idling.mean_ns());
             output.cpu_percent.push((ingesting.took + evaluating.took + idling.took).as_secs_f64() * 100.0);
         }
     }

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use defib_engine::time::RECURRENCE_THRESHOLD;
+use defib_engine::time::FLAPPING_MIN_CLOSE_COUNT;
 use defib_journal::JournalReader;
-use defib_journal::body::{ConditionChange, FindingBody, RecordBody};
+use defib_journal::record_body::{ConditionChange, FindingBody, RecordBody};
 use defib_lab::Lab;
 use defib_lab::layout::{API_SERVER_PORT, GATEWAY_ADDRESS, LabLayout, LabNode, VIP};
 use nix::sys::signal::{Signal, kill};
@@ -44,7 +44,7 @@ pub(crate) fn defib_binary() -> Result<PathBuf, BenchError> {
 }
 
 /// Writes a configuration for a bare lab: mode observe, no Talos.
-pub(crate) fn write_bare_lab_config(layout: &LabLayout) -> Result<PathBuf, BenchError> {
+pub(crate) fn write_config_without_talos(layout: &LabLayout) -> Result<PathBuf, BenchError> {
     let nodes: String = LabNode::CONTROL_PLANES
         .iter()
         .map(|node| format!("      - {{ name: {node}, address: {} }}\n", node.address()))
@@ -139,7 +139,7 @@ pub(crate) struct FindingReader {
     reader: JournalReader,
     last_seq: i64,
     open: BTreeSet<(String, String)>,
-    direct: bool,
+    route_bypasses_vip: bool,
     /// How often each finding was raised.
     raise_counts: BTreeMap<(String, String), usize>,
     /// A finding has flapped so often that defib may keep it open and report no further recurrence.
@@ -157,7 +157,7 @@ impl FindingReader {
             reader,
             last_seq: 0,
             open: BTreeSet::new(),
-            direct: false,
+            route_bypasses_vip: false,
             raise_counts: BTreeMap::new(),
             is_flapping: false,
         })
@@ -173,17 +173,23 @@ impl FindingReader {
             let event = match row.body {
                 RecordBody::ApiRoute(route) => {
                     // A route that stays direct is written again when the order of the API servers changes.
-                    if route.bypasses_vip != std::mem::replace(&mut self.direct, route.bypasses_vip) {
+                    if route.bypasses_vip != std::mem::replace(&mut self.route_bypasses_vip, route.bypasses_vip) {
                         let name = row.kind;
                         let scope = "cluster".to_owned();
                         events.push(FindingEvent { at_ms: row.at_ms, name, scope, is_raised: route.bypasses_vip });
                     }
                     continue;
                 }
-                RecordBody::Finding(FindingBody { finding: name, scope, change, flapping: passes, .. }) => {
+                RecordBody::Finding(FindingBody {
+                    finding: name,
+                    node_or_cluster: scope,
+                    change,
+                    flapping: is_flapping,
+                    ..
+                }) => {
                     let count = self.raise_counts.entry((name.clone(), scope.clone())).or_default();
                     *count += usize::from(change == ConditionChange::Raised);
-                    self.is_flapping |= passes || *count >= RECURRENCE_THRESHOLD;
+                    self.is_flapping |= is_flapping || *count >= FLAPPING_MIN_CLOSE_COUNT;
                     FindingEvent { at_ms: row.at_ms, name, scope, is_raised: change == ConditionChange::Raised }
                 }
                 _ => continue,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use defib_lab::layout::{LabComponent, LabNamespace, LabNode, NETWORK_DEVICE, VIP};
 use defib_lab::{Lab, LabFault, LabUpOptions};
 
-use crate::daemon::{DaemonProcess, FindingEvent, FindingReader, now_ms, write_bare_lab_config};
+use crate::daemon::{DaemonProcess, FindingEvent, FindingReader, now_ms, write_config_without_talos};
 use crate::error::{BenchError, poll_until};
 use crate::measurement::{Measurement, MeasurementGoal};
 
@@ -25,9 +25,9 @@ const SETTLE_TIME: Duration = Duration::from_millis(1_200);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause between kinds of fault, and between kills of an API server, which returns within six seconds. A target
 /// gets at most three bursts in ten seconds, and earlier faults must not use up those of the next.
-const BURST_COOLDOWN: Duration = Duration::from_secs(11);
+const PROBE_BURST_COOLDOWN: Duration = Duration::from_secs(11);
 /// The route is measured in one of this many API server kill rounds, each about 14 s.
-const ROUTE_EVERY: usize = 3;
+const ROUNDS_PER_VIP_BYPASS_MEASUREMENT: usize = 3;
 /// The node that holds the VIP. No round kills its API server.
 const VIP_HOLDER: LabNode = LabNode::Cp3;
 
@@ -74,8 +74,8 @@ impl InjectedFault {
 
     fn heal(self, lab: &Lab) -> Result<(), BenchError> {
         match self {
-            Self::EtcdKill(node) => lab.start_bare_component(node, LabComponent::Etcd)?,
-            Self::ApiKill(node) => lab.start_bare_component(node, LabComponent::KubeApiserver)?,
+            Self::EtcdKill(node) => lab.start_component_without_kubelet(node, LabComponent::Etcd)?,
+            Self::ApiKill(node) => lab.start_component_without_kubelet(node, LabComponent::KubeApiserver)?,
             Self::EtcdHang(node) => lab.remove_fault(LabFault::Hang(node, Some(LabComponent::Etcd)))?,
             Self::ApiHang(node) => lab.remove_fault(LabFault::Hang(node, Some(LabComponent::KubeApiserver)))?,
             Self::CutOff(node) => lab.remove_fault(LabFault::FreezeAndDisconnect(node))?,
@@ -114,9 +114,9 @@ fn set_vip(lab: &Lab, verb: &str) -> Result<(), BenchError> {
 struct Detection {
     fault: InjectedFault,
     after_ms: f64,
-    name: Option<String>,
+    finding_name: Option<String>,
     /// For a lost VIP, the time until the route bypassed it.
-    route_ms: Option<f64>,
+    vip_bypass_ms: Option<f64>,
 }
 
 /// Selects the faults that belong to a measurement.
@@ -162,7 +162,7 @@ fn measure_on(
     let mut first = true;
     for kind in FAULT_KINDS.into_iter().filter(|kind| only.is_none_or(|only| only == *kind)) {
         if !std::mem::take(&mut first) {
-            std::thread::sleep(BURST_COOLDOWN);
+            std::thread::sleep(PROBE_BURST_COOLDOWN);
         }
         match kind {
             "etcd-death" => {
@@ -178,11 +178,11 @@ fn measure_on(
                     let mut faults = vec![InjectedFault::ApiKill(LabNode::Cp1), InjectedFault::ApiKill(LabNode::Cp2)];
                     // The route reverts only after the VIP has been healthy for 30 s, so only an occasional loss can
                     // measure it.
-                    if round % ROUTE_EVERY == ROUTE_EVERY - 1 {
+                    if round % ROUNDS_PER_VIP_BYPASS_MEASUREMENT == ROUNDS_PER_VIP_BYPASS_MEASUREMENT - 1 {
                         faults.push(InjectedFault::VipLoss);
                     }
                     bench.run_round(&faults)?;
-                    std::thread::sleep(BURST_COOLDOWN.saturating_sub(began.elapsed()));
+                    std::thread::sleep(PROBE_BURST_COOLDOWN.saturating_sub(began.elapsed()));
                 }
             }
             "silence" => {
@@ -223,7 +223,7 @@ impl DaemonSession {
         // The first time there is nothing to remove.
         let _ = (std::fs::remove_dir_all(&journal), std::fs::remove_file(journal.with_extension("mark")));
         let mut daemon =
-            DaemonProcess::start_in_lab(lab, &write_bare_lab_config(lab.layout())?, &run.join("bench-defib.log"))?;
+            DaemonProcess::start_in_lab(lab, &write_config_without_talos(lab.layout())?, &run.join("bench-defib.log"))?;
         let findings = FindingReader::await_journal(&journal, &mut daemon)?;
         std::thread::sleep(SETTLE_TIME * 4);
         Ok(DaemonSession { daemon, findings })
@@ -266,7 +266,12 @@ impl DetectionBench<'_> {
             let after_ms = event.map_or(DETECTION_DEADLINE.as_secs_f64() * 1_000.0, |event| elapsed_ms(event, at_ms));
             let route = events.iter().find(|event| event.name == "route" && event.is_raised && event.at_ms >= at_ms);
             let route_ms = route.filter(|_| fault == InjectedFault::VipLoss).map(|event| elapsed_ms(event, at_ms));
-            detections.push(Detection { fault, after_ms, name: event.map(|event| event.name.clone()), route_ms });
+            detections.push(Detection {
+                fault,
+                after_ms,
+                finding_name: event.map(|event| event.name.clone()),
+                vip_bypass_ms: route_ms,
+            });
         }
         self.detections.extend(detections);
         for fault in faults {
@@ -321,7 +326,7 @@ impl DetectionBench<'_> {
             let mut samples = DetectionSeries::default();
             for detection in self.detections.iter().filter(|detection| filter(&detection.fault)) {
                 samples.samples.push(detection.after_ms);
-                match &detection.name {
+                match &detection.finding_name {
                     Some(name) => drop(samples.names.insert(name.clone())),
                     None => samples.missed += 1,
                 }
@@ -334,7 +339,8 @@ impl DetectionBench<'_> {
             measurements.push(Measurement::from_samples(name, "ms", samples.samples, goal).with_note(note));
         }
         let lost = self.detections.iter().filter(|detection| detection.fault == InjectedFault::VipLoss);
-        let routes: Vec<f64> = lost.filter_map(|detection| Some(detection.route_ms? - detection.after_ms)).collect();
+        let routes: Vec<f64> =
+            lost.filter_map(|detection| Some(detection.vip_bypass_ms? - detection.after_ms)).collect();
         if !routes.is_empty() {
             measurements.push(Measurement::from_samples(
                 "VIP finding -> direct route",

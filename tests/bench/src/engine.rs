@@ -18,12 +18,14 @@ struct TimingReport {
     observations: usize,
     #[serde(rename = "judged")]
     evaluations: usize,
-    idle: usize,
+    #[serde(rename = "idle")]
+    idle_poll_count: usize,
     #[serde(rename = "fold_ns")]
     ingest_ns: Vec<f64>,
     #[serde(rename = "judge_ns")]
     evaluate_ns: Vec<f64>,
-    idle_ns: Vec<f64>,
+    #[serde(rename = "idle_ns")]
+    idle_poll_ns: Vec<f64>,
     #[serde(rename = "share")]
     cpu_percent: Vec<f64>,
 }
@@ -32,14 +34,16 @@ struct TimingReport {
 #[derive(Deserialize)]
 struct AllocationReport {
     heap_bytes: usize,
-    quiet: QuietPathReport,
+    #[serde(rename = "quiet")]
+    observations_without_output: NoOutputAllocationReport,
 }
 
 /// Observations without output: identical to the previous one, with new values to store, or coinciding with an
 /// evaluation.
 #[derive(Deserialize)]
-struct QuietPathReport {
-    same: AllocationCounts,
+struct NoOutputAllocationReport {
+    #[serde(rename = "same")]
+    unchanged: AllocationCounts,
     #[serde(rename = "kept")]
     stored: AllocationCounts,
     #[serde(rename = "judged")]
@@ -49,26 +53,37 @@ struct QuietPathReport {
 #[derive(Deserialize)]
 struct AllocationCounts {
     observations: usize,
-    that_allocate: usize,
+    #[serde(rename = "that_allocate")]
+    allocating_observations: usize,
     allocations: usize,
 }
 
 impl AllocationCounts {
     fn to_measurement(&self, name: &str, goal: Option<MeasurementGoal>) -> Measurement {
-        let percent = 100.0 * self.that_allocate as f64 / self.observations.max(1) as f64;
-        let each = self.allocations as f64 / self.that_allocate.max(1) as f64;
-        Measurement::from_samples(name, "%", vec![percent], goal)
-            .with_note(format!("{} of {}; each of those {each:.0} times", self.that_allocate, self.observations))
+        let percent = 100.0 * self.allocating_observations as f64 / self.observations.max(1) as f64;
+        let each = self.allocations as f64 / self.allocating_observations.max(1) as f64;
+        Measurement::from_samples(name, "%", vec![percent], goal).with_note(format!(
+            "{} of {}; each of those {each:.0} times",
+            self.allocating_observations, self.observations
+        ))
     }
 }
 
 /// Runs both binaries in turn. Each takes at most about twenty seconds of one core.
 pub(crate) fn measure_engine(progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
     progress("lets the engine judge 500 modelled clusters");
-    let TimingReport { clusters, observations, evaluations, idle, ingest_ns, evaluate_ns, idle_ns, cpu_percent } =
-        run_and_parse(TIMING_BINARY)?;
+    let TimingReport {
+        clusters,
+        observations,
+        evaluations,
+        idle_poll_count: idle,
+        ingest_ns,
+        evaluate_ns,
+        idle_poll_ns: idle_ns,
+        cpu_percent,
+    } = run_and_parse(TIMING_BINARY)?;
     progress("counts what that takes from the allocator");
-    let AllocationReport { heap_bytes, quiet } = run_and_parse(ALLOCATION_BINARY)?;
+    let AllocationReport { heap_bytes, observations_without_output: quiet } = run_and_parse(ALLOCATION_BINARY)?;
     let means = "means of a virtual second";
     Ok(vec![
         Measurement::from_samples("engine: an observation folded in", "ns", ingest_ns, None)
@@ -90,7 +105,7 @@ pub(crate) fn measure_engine(progress: fn(&str)) -> Result<Vec<Measurement>, Ben
             Some(MeasurementGoal::MedianAtMost(64.0)),
         ),
         quiet
-            .same
+            .unchanged
             .to_measurement("engine: seen again, the same: that allocate", Some(MeasurementGoal::MedianAtMost(0.0))),
         quiet.stored.to_measurement("engine: seen again, with figures to keep: that allocate", None),
         quiet.evaluated.to_measurement("engine: seen when the cluster is judged again: that allocate", None),

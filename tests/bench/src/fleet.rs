@@ -16,8 +16,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use defib_journal::JournalReader;
-use defib_journal::body::{ConditionChange, FindingBody, RecordBody};
-use mock_fleet::{ClusterShape, MockFleet};
+use defib_journal::record_body::{ConditionChange, FindingBody, RecordBody};
+use mock_fleet::{ClusterNodeCounts, MockFleet};
 
 use crate::daemon::{DaemonProcess, defib_binary};
 use crate::error::{BenchError, poll_until};
@@ -31,7 +31,7 @@ const STARTUP_DEADLINE: Duration = Duration::from_secs(180);
 /// The timeout of a request to the daemon.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of recent findings that are read.
-const MAX_ROWS: usize = 10_000;
+const MAX_FINDING_RECORDS: usize = 10_000;
 /// The number of timed requests per endpoint.
 const TIMED_REQUESTS: usize = 10;
 
@@ -41,13 +41,17 @@ pub(crate) fn measure_fleet_cost(
     span: Duration,
     progress: fn(&str),
 ) -> Result<Vec<Measurement>, BenchError> {
-    let dir = BenchDir::new()?;
-    let mock = MockFleet::start(&dir.0, clusters, ClusterShape::DEFAULT)?;
+    let dir = BenchTempDir::new()?;
+    let mock = MockFleet::start(&dir.0, clusters, ClusterNodeCounts::DEFAULT)?;
     progress(&format!("lets defib run watch {clusters} clusters on the loopback"));
     let began = Instant::now();
     let daemon = start_daemon(&dir, &mock, ("\"verdict\":\"healthy\"", clusters))?;
-    let known = began.elapsed();
-    progress(&format!("all are known after {:.0} s; measures for {} s", known.as_secs_f64(), span.as_secs()));
+    let time_until_all_healthy = began.elapsed();
+    progress(&format!(
+        "all are known after {:.0} s; measures for {} s",
+        time_until_all_healthy.as_secs_f64(),
+        span.as_secs()
+    ));
     let unhealthy = count_unhealthy_probes()?;
     let daemon_cpu = procfs::cpu_time(daemon.pid())?;
     let mock_cpu = procfs::cpu_time(std::process::id())?;
@@ -73,7 +77,7 @@ pub(crate) fn measure_fleet_cost(
     Ok(vec![
         single("false findings since the start", "findings", raised.values().sum::<usize>() as f64, 0.0)
             .with_note(summary),
-        single("start -> every one known", "s", known.as_secs_f64(), 60.0),
+        single("start -> every one known", "s", time_until_all_healthy.as_secs_f64(), 60.0),
         single("processor", "% of a core", daemon_cpu, 50.0).with_note(format!("the swarm beside it: {mock_cpu:.0}")),
         single("resident", "MB", memory, 512.0),
         single("probes that were not healthy", "probes", unhealthy as f64, 0.0),
@@ -89,7 +93,11 @@ pub(crate) fn measure_fleet_cost(
 }
 
 /// Starts a daemon and waits until its status contains `needle` exactly `times` times.
-fn start_daemon(dir: &BenchDir, mock: &MockFleet, (needle, times): (&str, u16)) -> Result<DaemonProcess, BenchError> {
+fn start_daemon(
+    dir: &BenchTempDir,
+    mock: &MockFleet,
+    (needle, times): (&str, u16),
+) -> Result<DaemonProcess, BenchError> {
     let config = dir.0.join("defib.yaml");
     std::fs::write(&config, mock.render_defib_config(LISTEN_ADDRESS.into())).map_err(BenchError::for_file(&config))?;
     let mut daemon = DaemonProcess::start_from_command(Command::new(defib_binary()?), &config, &dir.0.join("log"))?;
@@ -101,9 +109,9 @@ fn start_daemon(dir: &BenchDir, mock: &MockFleet, (needle, times): (&str, u16)) 
 }
 
 /// A temporary directory for the journal and the certificates, removed on drop.
-struct BenchDir(PathBuf);
+struct BenchTempDir(PathBuf);
 
-impl BenchDir {
+impl BenchTempDir {
     fn new() -> Result<Self, BenchError> {
         let path = std::env::temp_dir().join(format!("defib-bench-{}", std::process::id()));
         std::fs::create_dir_all(&path).map_err(BenchError::for_file(&path))?;
@@ -111,7 +119,7 @@ impl BenchDir {
     }
 }
 
-impl Drop for BenchDir {
+impl Drop for BenchTempDir {
     fn drop(&mut self) {
         // Leftovers are harmless in the temporary directory.
         let _ = std::fs::remove_dir_all(&self.0);
@@ -144,9 +152,9 @@ fn time_requests(path: &str) -> Result<Vec<f64>, BenchError> {
 /// Counts how often the journal shows each finding raised. Ignores advice, because the mock has no watchdogs.
 fn count_raised_findings(journal: &Path) -> Result<BTreeMap<String, usize>, BenchError> {
     let mut raised = BTreeMap::new();
-    for row in JournalReader::open(journal)?.recent_records(MAX_ROWS, None, &["finding"])?.rows {
+    for row in JournalReader::open(journal)?.recent_records(MAX_FINDING_RECORDS, None, &["finding"])?.rows {
         if let RecordBody::Finding(FindingBody { finding, change: ConditionChange::Raised, .. }) = row.body
-            && defib_presentation::api::HealthLevel::from_rule(&finding).is_some()
+            && defib_presentation::api::HealthLevel::from_rule_name(&finding).is_some()
         {
             *raised.entry(finding).or_default() += 1;
         }
@@ -158,7 +166,7 @@ fn count_raised_findings(journal: &Path) -> Result<BTreeMap<String, usize>, Benc
 mod tests {
     use std::sync::Arc;
 
-    use defib_clusters::observe::ClusterObserver;
+    use defib_clusters::probing::ClusterObserver;
     use defib_engine::observation::ProbeOutcome;
     use defib_system::clock::Clock;
 
@@ -166,12 +174,12 @@ mod tests {
 
     #[test]
     fn every_probe_of_the_mock_fleet_is_healthy() {
-        let dir = BenchDir::new().expect("a folder");
-        let mock =
-            MockFleet::start(&dir.0, 3, ClusterShape { worker_count: 200, ..ClusterShape::DEFAULT }).expect("a swarm");
+        let dir = BenchTempDir::new().expect("a folder");
+        let mock = MockFleet::start(&dir.0, 3, ClusterNodeCounts { worker_count: 200, ..ClusterNodeCounts::DEFAULT })
+            .expect("a swarm");
         let config = dir.0.join("defib.yaml");
         std::fs::write(&config, mock.render_defib_config(LISTEN_ADDRESS.into())).expect("a file");
-        let read = defib::fleet_settings::load_config_and_playbooks(&config, |playbook_dir| {
+        let read = defib::engine_settings_from_config::load_config_and_playbooks(&config, |playbook_dir| {
             defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, playbook_dir)
         });
         let (config, _) = read.expect("a configuration");

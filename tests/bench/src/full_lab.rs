@@ -71,8 +71,8 @@ fn resource_usage(daemon: &DaemonProcess, cores: f64) -> Result<Vec<Measurement>
 
 /// Writes the lab's configuration with a separate journal.
 fn write_config(layout: &LabLayout) -> Result<PathBuf, BenchError> {
-    let text = std::fs::read_to_string(layout.observe_config_file())
-        .map_err(BenchError::for_file(layout.observe_config_file()))?;
+    let text = std::fs::read_to_string(layout.observe_mode_config_file())
+        .map_err(BenchError::for_file(layout.observe_mode_config_file()))?;
     let text = text.replace("\njournal: journal\n", "\njournal: bench-run\n");
     let path = layout.run_dir().join("bench-run.yaml");
     std::fs::write(&path, text).map_err(BenchError::for_file(&path))?;

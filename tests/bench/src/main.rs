@@ -58,7 +58,8 @@ struct BenchReport {
     version: &'static str,
     at_ms: i64,
     machine: String,
-    load_before: f64,
+    #[serde(rename = "load_before")]
+    initial_load_average: f64,
     quick: bool,
     #[serde(rename = "figures")]
     measurements: Vec<Measurement>,
@@ -117,8 +118,14 @@ fn run(cli: BenchArgs) -> Result<(), BenchError> {
     }
     println!("\n{}", render_table(&measurements));
     let at_ms = daemon::now_ms();
-    let report =
-        BenchReport { version: env!("CARGO_PKG_VERSION"), at_ms, machine, load_before, quick: cli.quick, measurements };
+    let report = BenchReport {
+        version: env!("CARGO_PKG_VERSION"),
+        at_ms,
+        machine,
+        initial_load_average: load_before,
+        quick: cli.quick,
+        measurements,
+    };
     let text =
         serde_json::to_vec_pretty(&report).map_err(std::io::Error::from).map_err(BenchError::for_file(&cli.json))?;
     if let Some(dir) = cli.json.parent() {

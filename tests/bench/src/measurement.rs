@@ -23,7 +23,8 @@ pub(crate) struct Measurement {
     /// The goal, if there is one.
     pub(crate) goal: Option<MeasurementGoal>,
     /// Whether the goal is met. `None` without a goal.
-    pub(crate) met: Option<bool>,
+    #[serde(rename = "met")]
+    pub(crate) is_goal_met: Option<bool>,
     /// Every value, from the smallest to the largest.
     pub(crate) samples: Vec<f64>,
     /// Additional information, such as the findings that were counted.
@@ -59,7 +60,18 @@ impl Measurement {
             MeasurementGoal::P99AtMost(bound) => p99 <= bound,
             MeasurementGoal::MedianAtMost(bound) => p50 <= bound,
         });
-        Self { name: name.into(), n: samples.len(), p50, p99, max, unit, goal, met, samples, note: String::new() }
+        Self {
+            name: name.into(),
+            n: samples.len(),
+            p50,
+            p99,
+            max,
+            unit,
+            goal,
+            is_goal_met: met,
+            samples,
+            note: String::new(),
+        }
     }
 
     pub(crate) fn with_note(mut self, note: impl Into<String>) -> Self {
@@ -84,7 +96,7 @@ pub(crate) fn render_table(measurements: &[Measurement]) -> String {
             Some(MeasurementGoal::MedianAtMost(bound)) => format!("p50 ≤ {bound}"),
             None => String::new(),
         };
-        let met = match measurement.met {
+        let met = match measurement.is_goal_met {
             Some(true) => "met",
             Some(false) => "MISSED",
             None => "",
@@ -141,7 +153,8 @@ mod tests {
 
     #[test]
     fn goal_is_met_missed_or_undecided_without_samples() {
-        let met = |samples: &[f64], goal| Measurement::from_samples("x", "ms", samples.to_vec(), Some(goal)).met;
+        let met =
+            |samples: &[f64], goal| Measurement::from_samples("x", "ms", samples.to_vec(), Some(goal)).is_goal_met;
         assert_eq!(met(&[1.0, 2.0], MeasurementGoal::P99AtMost(2.0)), Some(true));
         assert_eq!(met(&[1.0, 3.0], MeasurementGoal::P99AtMost(2.0)), Some(false));
         assert_eq!(met(&[1.0, 3.0], MeasurementGoal::MedianAtMost(1.0)), Some(true));

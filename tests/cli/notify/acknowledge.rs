@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 
-use super::fake_services::{FakeServices, SERVICE_NAMES};
+use super::fake_services::{FakeNotificationServices, SERVICE_NAMES};
 use super::{CliTestEnv, ReceivedRequest, read_request, wait_until};
 use crate::{send_raw_http, send_raw_http_to_port};
 
@@ -16,9 +16,9 @@ const TOKEN: &str = "tk_of-defib";
 /// `seen`; everything else needs the token.
 #[derive(Default)]
 struct FakeNtfy {
-    outages: Vec<ReceivedRequest>,
+    outages_topic_requests: Vec<ReceivedRequest>,
     /// The messages of `seen`, and its subscribers.
-    cached: Vec<String>,
+    seen_topic_messages: Vec<String>,
     subscribers: Vec<TcpStream>,
 }
 
@@ -38,19 +38,20 @@ impl FakeNtfy {
     }
 
     fn handle(&mut self, sent: ReceivedRequest, mut stream: TcpStream) -> std::io::Result<()> {
-        let line = json!({ "id": format!("id{}", self.cached.len()), "event": "message", "message": sent.body });
+        let line =
+            json!({ "id": format!("id{}", self.seen_topic_messages.len()), "event": "message", "message": sent.body });
         if sent.path != "/seen" && sent.headers.get("authorization") != Some(&format!("Bearer {TOKEN}")) {
             return write!(stream, "HTTP/1.1 403 Forbidden\r\n\r\n{{\"code\":40301,\"error\":\"forbidden\"}}");
         }
         write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n")?;
         match sent.path.as_str() {
-            "/outages" => self.outages.push(sent),
+            "/outages" => self.outages_topic_requests.push(sent),
             "/seen" => {
                 self.subscribers.retain_mut(|stream| writeln!(stream, "{line}").is_ok());
-                self.cached.push(format!("{line}\n"));
+                self.seen_topic_messages.push(format!("{line}\n"));
             }
             path => {
-                write!(stream, "{{\"id\":\"open\",\"event\":\"open\"}}\n{}", self.cached.concat())?;
+                write!(stream, "{{\"id\":\"open\",\"event\":\"open\"}}\n{}", self.seen_topic_messages.concat())?;
                 if path.starts_with("/seen/json?since=") {
                     self.subscribers.push(stream);
                 }
@@ -66,23 +67,23 @@ fn post(port: u16, path: &str, host: &str, body: &str) -> String {
     send_raw_http_to_port(port, &format!("{head}\r\n\r\n{body}"))
 }
 
-fn acknowledged_by(stage: &CliTestEnv) -> Value {
-    stage.run_defib_json(&["status", "--output", "json"]).1["clusters"][0]["seen"]["by"].clone()
+fn acknowledged_by(test_env: &CliTestEnv) -> Value {
+    test_env.run_defib_json(&["status", "--output", "json"]).1["clusters"][0]["seen"]["by"].clone()
 }
 
 #[test]
 fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
-    let stage = CliTestEnv::with_outage();
+    let test_env = CliTestEnv::with_outage();
     let (ntfy, port) = FakeNtfy::start();
     for topic in ["outages", "seen"] {
-        std::fs::write(stage.path_in_temp_dir(topic), format!("http://127.0.0.1:{port}/{topic}")).unwrap();
+        std::fs::write(test_env.path_in_temp_dir(topic), format!("http://127.0.0.1:{port}/{topic}")).unwrap();
     }
-    std::fs::write(stage.path_in_temp_dir("token"), TOKEN).unwrap();
-    stage.append_config(
+    std::fs::write(test_env.path_in_temp_dir("token"), TOKEN).unwrap();
+    test_env.append_config(
         "notify: [{ name: phone, to: ntfy, url-file: outages, token-file: token, seen-url-file: seen, people: [Kim, Zoë] }]\n",
     );
-    let notifications = || ntfy.lock().unwrap().outages.clone();
-    let daemon = stage.start_daemon();
+    let notifications = || ntfy.lock().unwrap().outages_topic_requests.clone();
+    let daemon = test_env.start_daemon();
     wait_until("the phone rings", || !notifications().is_empty());
     let actions = &notifications()[0].headers["actions"];
     let buttons: Value = serde_json::from_str(actions).unwrap();
@@ -99,49 +100,49 @@ fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
     });
     let last = notifications().pop().unwrap();
     assert!(last.body.contains("\nSeen: by Zoë at ") && !last.headers.contains_key("actions"), "{last:#?}");
-    assert!(stage.run_defib(&["status"]).1.contains("seen    by Zoë at "));
-    assert!(stage.pauses_from_status().is_empty());
+    assert!(test_env.run_defib(&["status"]).1.contains("seen    by Zoë at "));
+    assert!(test_env.pauses_from_status().is_empty());
 
     assert_eq!(daemon.terminate().1, 0);
-    ntfy.lock().unwrap().cached.clear();
-    let _daemon = stage.start_daemon();
-    wait_until("the next process knows it", || acknowledged_by(&stage) == "Zoë");
+    ntfy.lock().unwrap().seen_topic_messages.clear();
+    let _daemon = test_env.start_daemon();
+    wait_until("the next process knows it", || acknowledged_by(&test_env) == "Zoë");
 
-    let (code, stdout, _) = stage.run_defib(&["notify", "test"]);
+    let (code, stdout, _) = test_env.run_defib(&["notify", "test"]);
     assert!(code == 0 && stdout.contains("defib can read the topic"), "{stdout}");
     // The token is not sent to another server's name.
-    std::fs::write(stage.path_in_temp_dir("seen"), format!("http://localhost:{port}/seen")).unwrap();
-    let (code, stdout, _) = stage.run_defib(&["notify", "test"]);
+    std::fs::write(test_env.path_in_temp_dir("seen"), format!("http://localhost:{port}/seen")).unwrap();
+    let (code, stdout, _) = test_env.run_defib(&["notify", "test"]);
     assert!(code == 4 && stdout.contains("cannot read the topic") && stdout.contains("403"), "{stdout}");
 }
 
 #[test]
 fn link_survives_previews_and_a_restart_and_works_once() {
-    let stage = CliTestEnv::with_outage();
-    let services = FakeServices::start(false);
-    stage.append_config(&format!("names: [ops.example]\n{}", services.write_receiver_config(&stage)));
-    let daemon = stage.start_daemon();
+    let test_env = CliTestEnv::with_outage();
+    let services = FakeNotificationServices::start(false);
+    test_env.append_config(&format!("names: [ops.example]\n{}", services.write_receiver_config(&test_env)));
+    let daemon = test_env.start_daemon();
     wait_until("the chat is told", || !services.accepted_bodies("slack").is_empty());
     let message = services.accepted_bodies("slack").remove(0);
     let path = message.split_once("https://ops.example").unwrap().1.split('"').next().unwrap();
     let get = |path: &str| {
-        send_raw_http(&stage, &format!("GET {path} HTTP/1.1\r\nHost: ops.example\r\nConnection: close\r\n\r\n"))
+        send_raw_http(&test_env, &format!("GET {path} HTTP/1.1\r\nHost: ops.example\r\nConnection: close\r\n\r\n"))
     };
     for _preview in 0..2 {
         assert!(get(path).contains("Do you take care of prod?"), "{}", get(path));
     }
     assert_eq!(daemon.terminate().1, 0);
-    let _daemon = stage.start_daemon();
+    let _daemon = test_env.start_daemon();
     wait_until("the link still works", || get(path).contains("<form"));
 
-    assert!(post(stage.daemon_port, "/seen/0123", "ops.example", "name=Eve").starts_with("HTTP/1.1 410"));
-    assert!(post(stage.daemon_port, path, "other.example", "name=Eve").starts_with("HTTP/1.1 421"));
-    assert_eq!(acknowledged_by(&stage), Value::Null);
+    assert!(post(test_env.daemon_port, "/seen/0123", "ops.example", "name=Eve").starts_with("HTTP/1.1 410"));
+    assert!(post(test_env.daemon_port, path, "other.example", "name=Eve").starts_with("HTTP/1.1 421"));
+    assert_eq!(acknowledged_by(&test_env), Value::Null);
     for form in ["name=%40Kim+%3CLee%3E", "name=Ann"] {
-        let page = post(stage.daemon_port, path, "ops.example", form);
+        let page = post(test_env.daemon_port, path, "ops.example", form);
         assert!(page.contains("Kim Lee has seen the outage of prod") && !page.contains("<form"), "{page}");
     }
-    wait_until("the state has it", || acknowledged_by(&stage) == "Kim Lee");
+    wait_until("the state has it", || acknowledged_by(&test_env) == "Kim Lee");
     assert!(get("/clusters/prod").contains("Kim Lee"));
     for name in &SERVICE_NAMES[..4] {
         wait_until(name, || services.accepted_bodies(name).concat().contains("Seen: by Kim Lee"));

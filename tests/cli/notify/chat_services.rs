@@ -1,15 +1,17 @@
 //! Notifications to chat services, PagerDuty and external commands.
 
-use defib_journal::{NoticeAck, NoticeBody, NoticeEvent};
+use defib_journal::{NotificationAck, NotificationBody, NotificationEvent};
 use serde_json::{Value, json};
 
-use super::fake_services::{FakeServices, RETRY_AFTER_S, SERVICE_NAMES, SERVICE_SECRET, fake_service_response};
+use super::fake_services::{
+    FakeNotificationServices, RETRY_AFTER_S, SERVICE_NAMES, SERVICE_SECRET, fake_service_response,
+};
 use super::{CliTestEnv, ReceivedRequest, wait_until, wall_clock_now};
 use crate::read_file;
 
 /// Sends a notification to every configured receiver.
-fn notify_all(stage: &CliTestEnv, notice: &NoticeBody) {
-    let config = defib_config::load_config_without_clusters(&stage.path_in_temp_dir("defib.yaml")).unwrap();
+fn notify_all(test_env: &CliTestEnv, notice: &NotificationBody) {
+    let config = defib_config::load_config_without_clusters(&test_env.path_in_temp_dir("defib.yaml")).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     for receiver in &config.notification_receivers {
         runtime
@@ -24,38 +26,44 @@ fn collapse_whitespace(text: &str) -> String {
 
 #[test]
 fn every_service_accepts_a_test_and_rejections_leak_no_secret() {
-    let stage = CliTestEnv::new();
-    let services = FakeServices::start(false);
-    stage.append_config(&services.write_receiver_config(&stage));
-    let (code, stdout, _) = stage.run_defib(&["notify", "test"]);
+    let test_env = CliTestEnv::new();
+    let services = FakeNotificationServices::start(false);
+    test_env.append_config(&services.write_receiver_config(&test_env));
+    let (code, stdout, _) = test_env.run_defib(&["notify", "test"]);
     assert_eq!((code, stdout.matches(" took it").count()), (0, 5), "{stdout}");
     assert_eq!(services.pagerduty_alerts(), ["info triggered"]);
     for file in ["slack", "discord", "teams", "telegram", "key"] {
         std::fs::write(
-            stage.path_in_temp_dir(file),
-            read_file(&stage.path_in_temp_dir(file)).replace(SERVICE_SECRET, "withdrawn"),
+            test_env.path_in_temp_dir(file),
+            read_file(&test_env.path_in_temp_dir(file)).replace(SERVICE_SECRET, "withdrawn"),
         )
         .unwrap();
     }
-    let (code, stdout, _) = stage.run_defib(&["notify", "test"]);
+    let (code, stdout, _) = test_env.run_defib(&["notify", "test"]);
     assert_eq!((code, stdout.matches("did not take it").count()), (4, 5), "{stdout}");
     assert!(!stdout.contains("withdrawn"), "{stdout}");
 }
 
 #[test]
 fn extreme_messages_are_accepted_and_invalid_ones_rejected() {
-    let stage = CliTestEnv::new();
-    let services = FakeServices::start(false);
-    stage.append_config(&format!("names: [ops.example]\n{}", services.write_receiver_config(&stage)));
+    let test_env = CliTestEnv::new();
+    let services = FakeNotificationServices::start(false);
+    test_env.append_config(&format!("names: [ops.example]\n{}", services.write_receiver_config(&test_env)));
     let markup = "Why: <b>&amp; **a** @kim a.example <!channel> \\` `x<y` 😀\nWhy: `a<b` *c* &\n\nRunbook: https://wiki.example/?a=1&b=2";
     for text in
         [markup.to_owned(), "*".repeat(3_000), "😀".repeat(750), "You: `a` b `c`\n".repeat(100), "<&>".repeat(1_000)]
     {
         let title = format!("{}: <Outage>", "é".repeat(1_100));
-        let ticket = "ab".repeat(12);
+        let ack_token = "ab".repeat(12);
         notify_all(
-            &stage,
-            &NoticeBody { title, text, ack_token: ticket, event: NoticeEvent::Outage, ..NoticeBody::default() },
+            &test_env,
+            &NotificationBody {
+                title,
+                text,
+                ack_token,
+                event: NotificationEvent::Outage,
+                ..NotificationBody::default()
+            },
         );
     }
     for (name, pointer, invalid) in [
@@ -81,10 +89,10 @@ fn extreme_messages_are_accepted_and_invalid_ones_rejected() {
 
 #[test]
 fn rate_limited_request_is_retried_after_the_given_delay() {
-    let stage = CliTestEnv::with_outage();
-    let services = FakeServices::start(true);
-    stage.append_config(&services.write_receiver_config(&stage));
-    let _daemon = stage.start_daemon();
+    let test_env = CliTestEnv::with_outage();
+    let services = FakeNotificationServices::start(true);
+    test_env.append_config(&services.write_receiver_config(&test_env));
+    let _daemon = test_env.start_daemon();
     for name in SERVICE_NAMES {
         wait_until(name, || !services.accepted_bodies(name).is_empty());
         let requests = services.requests_with_status(name);
@@ -98,19 +106,19 @@ fn rate_limited_request_is_retried_after_the_given_delay() {
 
 #[test]
 fn pagerduty_triggers_again_when_a_degraded_cluster_fails() {
-    let stage = CliTestEnv::new();
-    let services = FakeServices::start(false);
-    stage.append_config(&services.write_receiver_config(&stage));
+    let test_env = CliTestEnv::new();
+    let services = FakeNotificationServices::start(false);
+    test_env.append_config(&services.write_receiver_config(&test_env));
     let mut at_ms = 0;
-    let mut alerts_after = |event: NoticeEvent, critical: bool, acknowledged: bool| {
+    let mut alerts_after = |event: NotificationEvent, critical: bool, acknowledged: bool| {
         at_ms += 1;
         let key = format!("prod/I-1/{at_ms}");
-        let acknowledged = acknowledged.then(NoticeAck::default);
+        let acknowledged = acknowledged.then(NotificationAck::default);
         let title = "prod".to_owned();
         let text = "Why: a".to_owned();
         notify_all(
-            &stage,
-            &NoticeBody {
+            &test_env,
+            &NotificationBody {
                 idempotency_key: key,
                 event,
                 is_critical: critical,
@@ -118,40 +126,40 @@ fn pagerduty_triggers_again_when_a_degraded_cluster_fails() {
                 title,
                 text,
                 at_ms,
-                ..NoticeBody::default()
+                ..NotificationBody::default()
             },
         );
         services.pagerduty_alerts()
     };
-    assert_eq!(alerts_after(NoticeEvent::Degraded, false, false), ["warning triggered"]);
-    assert_eq!(alerts_after(NoticeEvent::Acknowledged, false, true), ["warning acknowledged"]);
-    assert_eq!(alerts_after(NoticeEvent::Outage, true, false), ["warning resolved", "critical triggered"]);
-    assert_eq!(alerts_after(NoticeEvent::Degraded, true, true), ["warning resolved", "critical acknowledged"]);
-    assert_eq!(alerts_after(NoticeEvent::Recovered, true, true), ["warning resolved", "critical resolved"]);
+    assert_eq!(alerts_after(NotificationEvent::Degraded, false, false), ["warning triggered"]);
+    assert_eq!(alerts_after(NotificationEvent::Acknowledged, false, true), ["warning acknowledged"]);
+    assert_eq!(alerts_after(NotificationEvent::Outage, true, false), ["warning resolved", "critical triggered"]);
+    assert_eq!(alerts_after(NotificationEvent::Degraded, true, true), ["warning resolved", "critical acknowledged"]);
+    assert_eq!(alerts_after(NotificationEvent::Recovered, true, true), ["warning resolved", "critical resolved"]);
 }
 
 #[test]
 fn command_receiver_gets_its_input_format_without_a_shell() {
-    let stage = CliTestEnv::new();
+    let test_env = CliTestEnv::new();
     let tee_receiver = |input: &str| {
-        let file = stage.path_in_temp_dir(input).display().to_string();
+        let file = test_env.path_in_temp_dir(input).display().to_string();
         format!("  - {{ name: {input}, to: command, command: [tee, \"{file}\", \"{file} $HOME;\"], input: {input} }}\n")
     };
     let variables = "  - { name: env, to: command, command: [printenv, DEFIB_TITLE, DEFIB_JSON] }\n";
-    stage.append_config(&format!("notify:\n{}{variables}", ["text", "json", "mail"].map(tee_receiver).concat()));
-    let (code, stdout, _) = stage.run_defib(&["notify", "test"]);
+    test_env.append_config(&format!("notify:\n{}{variables}", ["text", "json", "mail"].map(tee_receiver).concat()));
+    let (code, stdout, _) = test_env.run_defib(&["notify", "test"]);
     let stdout = collapse_whitespace(&stdout);
     assert!(code == 0 && stdout.contains("env (command) took it, and says: defib: a test {"), "{stdout}");
-    assert!(read_file(&stage.path_in_temp_dir("text $HOME;")).starts_with("defib: a test\nThis is a test"));
-    assert_eq!(serde_json::from_str::<Value>(&read_file(&stage.path_in_temp_dir("json"))).unwrap()["event"], "test");
-    let mail = read_file(&stage.path_in_temp_dir("mail"));
+    assert!(read_file(&test_env.path_in_temp_dir("text $HOME;")).starts_with("defib: a test\nThis is a test"));
+    assert_eq!(serde_json::from_str::<Value>(&read_file(&test_env.path_in_temp_dir("json"))).unwrap()["event"], "test");
+    let mail = read_file(&test_env.path_in_temp_dir("mail"));
     assert!(mail.starts_with("Subject: defib: a test\n") && mail.contains("\n\nThis is a test"), "{mail}");
 
-    stage.append_config("  - { name: fails, to: command, command: [\"false\"] }\n  - { name: gone, to: command, command: [bin/gone] }\n");
-    let (code, stdout, _) = stage.run_defib(&["notify", "test"]);
+    test_env.append_config("  - { name: fails, to: command, command: [\"false\"] }\n  - { name: gone, to: command, command: [bin/gone] }\n");
+    let (code, stdout, _) = test_env.run_defib(&["notify", "test"]);
     let stdout = collapse_whitespace(&stdout);
     assert!(code == 4 && stdout.contains("ended with exit code 1") && stdout.contains("cannot be started"), "{stdout}");
-    let (_, stdout, stderr) = stage.run_defib(&["config", "check"]);
+    let (_, stdout, stderr) = test_env.run_defib(&["config", "check"]);
     assert!(
         collapse_whitespace(&(stdout + &stderr)).contains("notify gone: its program cannot be started"),
         "{stderr}"
@@ -160,18 +168,18 @@ fn command_receiver_gets_its_input_format_without_a_shell() {
 
 #[test]
 fn rehearsed_outage_reaches_every_service_as_readable_text() {
-    let stage = CliTestEnv::new();
-    let services = FakeServices::start(false);
+    let test_env = CliTestEnv::new();
+    let services = FakeNotificationServices::start(false);
     let command_receiver = format!(
         "  - {{ name: log, to: command, command: [tee, -a, \"{}\"] }}\n",
-        stage.path_in_temp_dir("log").display()
+        test_env.path_in_temp_dir("log").display()
     );
     std::fs::write(
-        stage.path_in_temp_dir("defib.yaml"),
-        format!("names: [ops.example]\n{}{command_receiver}", services.write_receiver_config(&stage)),
+        test_env.path_in_temp_dir("defib.yaml"),
+        format!("names: [ops.example]\n{}{command_receiver}", services.write_receiver_config(&test_env)),
     )
     .unwrap();
-    let (code, stdout, stderr) = stage.run_defib(&["rehearse", "vip-lost", "--notify"]);
+    let (code, stdout, stderr) = test_env.run_defib(&["rehearse", "vip-lost", "--notify"]);
     assert_eq!(code, 0, "{stdout}{stderr}");
     for name in SERVICE_NAMES {
         assert!(
@@ -184,19 +192,22 @@ fn rehearsed_outage_reaches_every_service_as_readable_text() {
         assert!(name == "pagerduty" || services.accepted_bodies(name).concat().contains("recovered after"), "{name}");
     }
     assert_eq!(services.pagerduty_alerts(), ["critical resolved"]);
-    let log = read_file(&stage.path_in_temp_dir("log"));
+    let log = read_file(&test_env.path_in_temp_dir("log"));
     assert!(log.contains("\nDone: defib restarted kube-vip on cp") && !log.contains("done: stopped"), "{log}");
     assert!(!log.contains("ops.example"), "the proxy leads to the real defib: {log}");
 }
 
 #[test]
 fn non_ascii_runbook_url_is_a_link_at_every_service() {
-    let stage = CliTestEnv::new();
-    let services = FakeServices::start(false);
-    stage.append_config(&services.write_receiver_config(&stage));
+    let test_env = CliTestEnv::new();
+    let services = FakeNotificationServices::start(false);
+    test_env.append_config(&services.write_receiver_config(&test_env));
     let title = "prod: Outage".to_owned();
     let text = "Runbook: https://wiki.example/Ausfälle?a=%20".to_owned();
-    notify_all(&stage, &NoticeBody { title, text, event: NoticeEvent::Outage, ..NoticeBody::default() });
+    notify_all(
+        &test_env,
+        &NotificationBody { title, text, event: NotificationEvent::Outage, ..NotificationBody::default() },
+    );
     for name in SERVICE_NAMES {
         let body = &services.accepted_bodies(name)[0];
         assert!(body.contains("https://wiki.example/Ausf%C3%A4lle?a=%20"), "{name}: {body}");

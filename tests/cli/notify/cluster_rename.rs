@@ -5,25 +5,25 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
-use super::fake_services::FakeServices;
+use super::fake_services::FakeNotificationServices;
 use super::{CliTestEnv, MockReceiver, reserve_port, wait_until, wall_clock_now};
 use crate::{read_file, send_raw_http};
 
-fn edit_config(stage: &CliTestEnv, from: &str, to: &str) {
-    let text = read_file(&stage.path_in_temp_dir("defib.yaml"));
+fn edit_config(env: &CliTestEnv, from: &str, to: &str) {
+    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
     assert!(text.contains(from), "{from}: {text}");
-    std::fs::write(stage.path_in_temp_dir("defib.yaml"), text.replace(from, to)).unwrap();
+    std::fs::write(env.path_in_temp_dir("defib.yaml"), text.replace(from, to)).unwrap();
 }
 
-fn edit_and_reload(stage: &CliTestEnv, from: &str, to: &str) {
-    edit_config(stage, from, to);
-    let (code, _, errors) = stage.run_defib(&["reload"]);
+fn edit_and_reload(env: &CliTestEnv, from: &str, to: &str) {
+    edit_config(env, from, to);
+    let (code, _, errors) = env.run_defib(&["reload"]);
     assert_eq!(code, 0, "{errors}");
 }
 
 /// The cluster and the ID of each incident in the journal, in the order of their first rows.
-fn incident_names(stage: &CliTestEnv) -> Vec<String> {
-    let (_, history) = stage.run_defib_json(&["history", "--limit", "1000", "--output", "json"]);
+fn incident_names(env: &CliTestEnv) -> Vec<String> {
+    let (_, history) = env.run_defib_json(&["history", "--limit", "1000", "--output", "json"]);
     let rows = history["records"].as_array().unwrap().iter().filter(|row| row["kind"] == "incident");
     let name =
         |row: &Value| format!("{} {}", row["cluster"].as_str().unwrap(), row["body"]["incident"].as_str().unwrap());
@@ -34,39 +34,38 @@ fn incident_names(stage: &CliTestEnv) -> Vec<String> {
 
 #[test]
 fn an_alert_continues_under_a_new_name_and_is_resolved_when_the_cluster_is_removed() {
-    let stage = CliTestEnv::with_outage();
-    let services = FakeServices::start(false);
+    let env = CliTestEnv::with_outage();
+    let services = FakeNotificationServices::start(false);
     let inbox = MockReceiver::new(200);
-    stage.append_config(&services.write_receiver_config(&stage));
+    env.append_config(&services.write_receiver_config(&env));
     for kind in ["webhook", "alertmanager"] {
-        std::fs::write(stage.path_in_temp_dir(kind), format!("http://127.0.0.1:{}/{kind}", inbox.port)).unwrap();
-        stage.append_config(&format!("  - {{ name: {kind}, to: {kind}, url-file: {kind} }}\n"));
+        std::fs::write(env.path_in_temp_dir(kind), format!("http://127.0.0.1:{}/{kind}", inbox.port)).unwrap();
+        env.append_config(&format!("  - {{ name: {kind}, to: {kind}, url-file: {kind} }}\n"));
     }
     let bodies =
         |path| -> Vec<Value> { inbox.requests_to(path).iter().map(|sent| sent.body.parse().unwrap()).collect() };
-    let daemon = stage.start_daemon();
+    let daemon = env.start_daemon();
     wait_until("the alert is open", || {
         services.pagerduty_alerts() == ["critical triggered"] && bodies("/webhook").len() == 1
     });
-    wait_until("the incident is recorded", || incident_names(&stage) == ["prod I-1"]);
+    wait_until("the incident is recorded", || incident_names(&env) == ["prod I-1"]);
     let assert_continues = || {
-        let open = || {
-            stage.run_defib_json(&["status", "--output", "json"]).1["clusters"][0]["incidents"][0]["incident"].clone()
-        };
+        let open =
+            || env.run_defib_json(&["status", "--output", "json"]).1["clusters"][0]["incidents"][0]["incident"].clone();
         wait_until("the outage is known again", || !open().is_null());
         assert_eq!(open(), "I-1");
     };
-    edit_and_reload(&stage, "name: prod\n", "name: production\n");
+    edit_and_reload(&env, "name: prod\n", "name: production\n");
     assert_continues();
     assert_eq!(daemon.terminate().1, 0);
 
-    edit_config(&stage, "name: production\n", "name: main\n");
-    let _daemon = stage.start_daemon();
+    edit_config(&env, "name: production\n", "name: main\n");
+    let _daemon = env.start_daemon();
     assert_continues();
     assert_eq!(services.pagerduty_alerts(), ["critical triggered"]);
-    edit_and_reload(&stage, "name: main\n", "name: again\n");
-    edit_config(&stage, "name: again\n", "name: other\n");
-    edit_and_reload(&stage, "address: 127.0.0.1 }", "address: 127.0.0.2 }");
+    edit_and_reload(&env, "name: main\n", "name: again\n");
+    edit_config(&env, "name: again\n", "name: other\n");
+    edit_and_reload(&env, "address: 127.0.0.1 }", "address: 127.0.0.2 }");
     wait_until("the alert is resolved", || services.pagerduty_alerts()[0] == "critical resolved");
 
     let last_message = || bodies("/webhook").into_iter().find(|body| body["event"] == "recovered");
@@ -82,61 +81,59 @@ fn an_alert_continues_under_a_new_name_and_is_resolved_when_the_cluster_is_remov
 
 #[test]
 fn incidents_and_received_logs_open_under_the_new_name_and_the_old_name() {
-    let stage = CliTestEnv::with_outage();
+    let env = CliTestEnv::with_outage();
     let listen = format!("127.0.0.1:{}", reserve_port());
-    stage.append_config(&format!("logs: {{ listen: {listen} }}\n"));
+    env.append_config(&format!("logs: {{ listen: {listen} }}\n"));
     let receive = |node: &str, text: &str| {
         let line = json!({ "msg": text, "talos-level": "warn", "talos-service": "kubelet" });
         wait_until(text, || {
             let _ = TcpStream::connect(&listen).and_then(|mut stream| writeln!(stream, "{line}"));
-            stage.run_defib(&["logs", node]).1.contains(text)
+            env.run_defib(&["logs", node]).1.contains(text)
         });
     };
-    let daemon = stage.start_daemon();
+    let daemon = env.start_daemon();
     receive("cp1", "before the rename");
-    wait_until("the incident has the line", || {
-        stage.run_defib(&["evidence", "--full"]).1.contains("before the rename")
-    });
-    let (_, before) = stage.run_defib_json(&["report", "I-1", "--output", "json"]);
+    wait_until("the incident has the line", || env.run_defib(&["evidence", "--full"]).1.contains("before the rename"));
+    let (_, before) = env.run_defib_json(&["report", "I-1", "--output", "json"]);
     let renamed_ms = wall_clock_now().0;
 
     let assert_readable = |cluster: &str, node: &str| {
-        wait_until("the logs have moved", || stage.run_defib(&["logs", node]).1.contains("before the rename"));
+        wait_until("the logs have moved", || env.run_defib(&["logs", node]).1.contains("before the rename"));
         for selection in [&[][..], &["--cluster", cluster], &["--cluster", "prod"]] {
-            let (_, report) = stage.run_defib_json(&[&["report", "I-1", "--output", "json"], selection].concat());
+            let (_, report) = env.run_defib_json(&[&["report", "I-1", "--output", "json"], selection].concat());
             assert_eq!((&report["cluster"], &report["began_ms"]), (&json!(cluster), &before["began_ms"]));
-            let evidence = stage.run_defib(&[&["evidence", "I-1"], selection].concat()).1;
+            let evidence = env.run_defib(&[&["evidence", "I-1"], selection].concat()).1;
             assert!(evidence.contains("/prod-I-1-") && evidence.contains("received log lines, cp1"), "{evidence}");
             let (_, history) =
-                stage.run_defib_json(&[&["history", "--limit", "1000", "--output", "json"], selection].concat());
+                env.run_defib_json(&[&["history", "--limit", "1000", "--output", "json"], selection].concat());
             let first = history["records"].as_array().unwrap().iter().find(|row| row["kind"] == "finding").unwrap();
             assert!(first["at_ms"].as_i64().unwrap() < renamed_ms, "{first}");
         }
         let request = format!("GET /clusters/{cluster}/incidents/I-1 HTTP/1.1\r\nHost: localhost\r\nConnection: close");
-        assert!(send_raw_http(&stage, &format!("{request}\r\n\r\n")).starts_with("HTTP/1.1 200"));
+        assert!(send_raw_http(&env, &format!("{request}\r\n\r\n")).starts_with("HTTP/1.1 200"));
     };
-    edit_and_reload(&stage, "name: prod\n", "name: production\n");
+    edit_and_reload(&env, "name: prod\n", "name: production\n");
     assert_readable("production", "cp1");
     receive("cp1", "after the rename");
     assert_eq!(daemon.terminate().1, 0);
 
-    edit_config(&stage, "name: production\n", "name: main\n");
-    edit_config(&stage, "name: cp1", "name: first");
-    let _daemon = stage.start_daemon();
+    edit_config(&env, "name: production\n", "name: main\n");
+    edit_config(&env, "name: cp1", "name: first");
+    let _daemon = env.start_daemon();
     assert_readable("main", "first");
-    assert_eq!(stage.run_defib(&["history", "--cluster", "never"]).0, 2);
+    assert_eq!(env.run_defib(&["history", "--cluster", "never"]).0, 2);
 }
 
 #[test]
 fn incident_numbers_continue_also_when_a_cluster_returns_to_its_first_name() {
-    let stage = CliTestEnv::with_outage();
-    let _daemon = stage.start_daemon();
-    wait_until("the first incident opens", || incident_names(&stage) == ["prod I-1"]);
+    let env = CliTestEnv::with_outage();
+    let _daemon = env.start_daemon();
+    wait_until("the first incident opens", || incident_names(&env) == ["prod I-1"]);
     // An incident about another node is a new one.
-    edit_config(&stage, "name: cp1", "name: cp2");
-    edit_and_reload(&stage, "name: prod\n", "name: production\n");
-    wait_until("the second incident opens", || incident_names(&stage).contains(&"production I-2".to_owned()));
-    edit_config(&stage, "name: cp2", "name: cp3");
-    edit_and_reload(&stage, "name: production\n", "name: prod\n");
-    wait_until("the third incident opens", || incident_names(&stage).contains(&"prod I-3".to_owned()));
+    edit_config(&env, "name: cp1", "name: cp2");
+    edit_and_reload(&env, "name: prod\n", "name: production\n");
+    wait_until("the second incident opens", || incident_names(&env).contains(&"production I-2".to_owned()));
+    edit_config(&env, "name: cp2", "name: cp3");
+    edit_and_reload(&env, "name: production\n", "name: prod\n");
+    wait_until("the third incident opens", || incident_names(&env).contains(&"prod I-3".to_owned()));
 }

@@ -121,7 +121,7 @@ fn validate_pagerduty(event: &Value) -> Validation {
 }
 
 /// Returns the status, extra headers and body of the response. A `busy` service responds with 429.
-pub(super) fn fake_service_response(sent: &ReceivedRequest, busy: bool) -> (u16, String, String) {
+pub(super) fn fake_service_response(sent: &ReceivedRequest, rate_limited: bool) -> (u16, String, String) {
     let body: Value = serde_json::from_str(&sent.body).unwrap_or_default();
     let is_json = sent.headers.get("content-type").is_some_and(|kind| kind == "application/json");
     let is_bot = sent.headers.get("user-agent").is_some_and(|agent| agent.starts_with("DiscordBot ("));
@@ -131,13 +131,13 @@ pub(super) fn fake_service_response(sent: &ReceivedRequest, busy: bool) -> (u16,
     let retry_header = format!("retry-after: {RETRY_AFTER_S}\r\n");
     let json = |status, body: Value| plain(status, &body.to_string());
     match sent.path.replace(SERVICE_SECRET, "SECRET").as_str() {
-        "/slack/SECRET" | "/teams/invoke?sig=SECRET" | "/pagerduty/v2/enqueue" if busy => {
+        "/slack/SECRET" | "/teams/invoke?sig=SECRET" | "/pagerduty/v2/enqueue" if rate_limited => {
             (429, retry_header, String::new())
         }
         "/slack/SECRET" => validate(validate_slack).map_or_else(|error| plain(400, error), |()| plain(200, "ok")),
         path if path.starts_with("/discord/") && !is_bot => json(403, json!({ "code": 40_333 })),
         "/discord/api/v10/webhooks/1/SECRET?wait=true" => match validate(validate_discord) {
-            _ if busy => json(
+            _ if rate_limited => json(
                 429,
                 json!({ "message": "You are being rate limited.", "retry_after": RETRY_AFTER_S as f64 + 0.25 }),
             ),
@@ -147,7 +147,7 @@ pub(super) fn fake_service_response(sent: &ReceivedRequest, busy: bool) -> (u16,
         "/teams/invoke?sig=SECRET" => validate(validate_teams)
             .map_or_else(|error| json(400, json!({ "error": { "code": error } })), |()| plain(202, "")),
         "/telegram/bot1:SECRET/sendMessage" => match validate(validate_telegram) {
-            _ if busy => {
+            _ if rate_limited => {
                 json(429, json!({ "ok": false, "error_code": 429, "parameters": { "retry_after": RETRY_AFTER_S } }))
             }
             Ok(()) => json(200, json!({ "ok": true, "result": { "message_id": 1 } })),
@@ -163,24 +163,25 @@ pub(super) fn fake_service_response(sent: &ReceivedRequest, busy: bool) -> (u16,
 
 /// All fake services on one port.
 #[derive(Clone)]
-pub(super) struct FakeServices {
+pub(super) struct FakeNotificationServices {
     port: u16,
     /// Each request with the status of its response.
     requests: Arc<Mutex<Vec<(u16, ReceivedRequest)>>>,
 }
 
-impl FakeServices {
+impl FakeNotificationServices {
     /// If `busy`, each service responds to its first request with status 429.
-    pub(super) fn start(busy: bool) -> FakeServices {
+    pub(super) fn start(rate_limited: bool) -> FakeNotificationServices {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let services = FakeServices { port: listener.local_addr().unwrap().port(), requests: Arc::default() };
+        let services =
+            FakeNotificationServices { port: listener.local_addr().unwrap().port(), requests: Arc::default() };
         let requests = Arc::clone(&services.requests);
         let mut seen_paths = BTreeSet::new();
         std::thread::spawn(move || {
             for mut reader in listener.incoming().flatten().map(BufReader::new) {
                 let Ok(Some(sent)) = read_request(&mut reader) else { continue };
                 let (status, headers, body) =
-                    fake_service_response(&sent, busy && seen_paths.insert(sent.path.clone()));
+                    fake_service_response(&sent, rate_limited && seen_paths.insert(sent.path.clone()));
                 requests.lock().unwrap().push((status, sent));
                 let head =
                     format!("HTTP/1.1 {status} x\r\n{headers}content-length: {}\r\nconnection: close", body.len());
@@ -191,14 +192,14 @@ impl FakeServices {
     }
 
     /// Writes the services' URL files, and returns their configuration lines.
-    pub(super) fn write_receiver_config(&self, stage: &CliTestEnv) -> String {
+    pub(super) fn write_receiver_config(&self, env: &CliTestEnv) -> String {
         let paths = ["SECRET", "api/webhooks/1/SECRET", "invoke?sig=SECRET", "bot1:SECRET", "v2/enqueue"];
         let keys = ["", "", "", ", chat: \"-1001\"", ", token-file: key"];
-        std::fs::write(stage.path_in_temp_dir("key"), SERVICE_SECRET).unwrap();
+        std::fs::write(env.path_in_temp_dir("key"), SERVICE_SECRET).unwrap();
         let mut text = "notify:\n".to_owned();
         for ((name, path), keys) in SERVICE_NAMES.iter().zip(paths).zip(keys) {
             let address = format!("http://127.0.0.1:{}/{name}/{}", self.port, path.replace("SECRET", SERVICE_SECRET));
-            std::fs::write(stage.path_in_temp_dir(name), address).unwrap();
+            std::fs::write(env.path_in_temp_dir(name), address).unwrap();
             text.push_str(&format!("  - {{ name: {name}, to: {name}, url-file: {name}{keys} }}\n"));
         }
         text

@@ -48,24 +48,24 @@ fn start_proxy(host: &str) -> (u16, String, Receiver<ReceivedRequest>) {
 fn a_message_passes_the_proxy_and_trusts_ssl_cert_file() {
     let inbox = MockReceiver::new(200);
     let (port, certificate, requests) = start_proxy("receiver.invalid");
-    let stage = env_with_receivers(&inbox, &[("webhook", ""), ("ntfy", "/topic")]);
-    std::fs::write(stage.path_in_temp_dir("webhook"), "https://receiver.invalid/hook").unwrap();
-    std::fs::write(stage.path_in_temp_dir("ca.pem"), certificate).unwrap();
-    let mut test = stage.defib_command(&["notify", "test"]);
+    let env = env_with_receivers(&inbox, &[("webhook", ""), ("ntfy", "/topic")]);
+    std::fs::write(env.path_in_temp_dir("webhook"), "https://receiver.invalid/hook").unwrap();
+    std::fs::write(env.path_in_temp_dir("ca.pem"), certificate).unwrap();
+    let mut test = env.defib_command(&["notify", "test"]);
     for name in ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY"] {
         test.env(name, format!("http://kim:s3cret@127.0.0.1:{port}"));
     }
     test.env_remove("NO_PROXY").env_remove("no_proxy").env_remove("SSL_CERT_DIR");
-    let (code, output) = run_flattened(test.env("SSL_CERT_FILE", stage.path_in_temp_dir("ca.pem")));
+    let (code, output) = run_flattened(test.env("SSL_CERT_FILE", env.path_in_temp_dir("ca.pem")));
     assert_eq!((code, inbox.requests_to("/topic").len()), (0, 1), "{output}");
     let [connect, message]: [ReceivedRequest; 2] = Vec::from_iter(requests.try_iter()).try_into().unwrap();
     assert_eq!((connect.path.as_str(), message.path.as_str()), ("receiver.invalid:443", "/hook"));
     assert_eq!(connect.headers["proxy-authorization"], "Basic a2ltOnMzY3JldA==");
     assert!(!message.headers.contains_key("proxy-authorization"));
 
-    let (code, output) = run_flattened(test.env("SSL_CERT_FILE", stage.path_in_temp_dir("missing.pem")));
+    let (code, output) = run_flattened(test.env("SSL_CERT_FILE", env.path_in_temp_dir("missing.pem")));
     assert!(code == 4 && output.contains("SSL_CERT_FILE"), "{output}");
-    let mut check = stage.defib_command(&["config", "check"]);
+    let mut check = env.defib_command(&["config", "check"]);
     let (_, output) = run_flattened(check.env("HTTPS_PROXY", "socks5://127.0.0.1").env("NO_PROXY", "other.invalid"));
     assert!(output.contains("warning: notify webhook: HTTPS_PROXY") && !output.contains("notify ntfy"), "{output}");
 }
@@ -73,24 +73,24 @@ fn a_message_passes_the_proxy_and_trusts_ssl_cert_file() {
 #[test]
 fn a_password_in_the_address_is_sent_as_basic_authentication_and_never_shown() {
     let inbox = MockReceiver::new(200);
-    let stage = env_with_receivers(&inbox, &[("alertmanager", "")]);
+    let env = env_with_receivers(&inbox, &[("alertmanager", "")]);
     let address = format!("http://kim:s3cret%2F@127.0.0.1:{}", inbox.port);
-    std::fs::write(stage.path_in_temp_dir("alertmanager"), &address).unwrap();
+    std::fs::write(env.path_in_temp_dir("alertmanager"), &address).unwrap();
     *inbox.response_body_override.lock().unwrap() = Some("{\"echo\":\"s3cret/ a2ltOnMzY3JldC8=\"}");
-    let (code, output) = run_flattened(&mut stage.defib_command(&["notify", "test"]));
+    let (code, output) = run_flattened(&mut env.defib_command(&["notify", "test"]));
     assert!(code == 0 && output.contains("echo") && !output.contains("s3cret") && !output.contains("a2lt"), "{output}");
     let headers = &inbox.requests_to("/api/v2/alerts")[0].headers;
     assert_eq!(headers["authorization"], "Basic a2ltOnMzY3JldC8=");
     assert_eq!(headers["host"], format!("127.0.0.1:{}", inbox.port));
 
-    std::fs::write(stage.path_in_temp_dir("token"), "tk_abc123").unwrap();
-    std::fs::write(stage.path_in_temp_dir("plain"), format!("http://127.0.0.1:{}/topic", inbox.port)).unwrap();
-    stage.append_config(
+    std::fs::write(env.path_in_temp_dir("token"), "tk_abc123").unwrap();
+    std::fs::write(env.path_in_temp_dir("plain"), format!("http://127.0.0.1:{}/topic", inbox.port)).unwrap();
+    env.append_config(
         "  - { name: both, to: webhook, url-file: alertmanager, token-file: token }\n  \
          - { name: button, to: ntfy, url-file: plain, seen-url-file: alertmanager }\n",
     );
     for command in [["config", "check"], ["notify", "test"]] {
-        let (_, output) = run_flattened(&mut stage.defib_command(&command));
+        let (_, output) = run_flattened(&mut env.defib_command(&command));
         assert!(output.contains("remove one of them") && output.contains("the button would show"), "{output}");
     }
     assert!(!inbox.requests_to("/topic")[0].headers.contains_key("actions"));
@@ -99,12 +99,12 @@ fn a_password_in_the_address_is_sent_as_basic_authentication_and_never_shown() {
 #[test]
 fn quoted_secret_signs_verbatim_with_a_warning() {
     let inbox = MockReceiver::new(200);
-    let stage = CliTestEnv::new();
-    std::fs::write(stage.path_in_temp_dir("url"), format!("http://127.0.0.1:{}/hook", inbox.port)).unwrap();
-    std::fs::write(stage.path_in_temp_dir("secret"), "\"s3cret\"\n").unwrap();
-    stage.append_config("notify: [{ name: hook, to: webhook, url-file: url, secret-file: secret }]\n");
+    let env = CliTestEnv::new();
+    std::fs::write(env.path_in_temp_dir("url"), format!("http://127.0.0.1:{}/hook", inbox.port)).unwrap();
+    std::fs::write(env.path_in_temp_dir("secret"), "\"s3cret\"\n").unwrap();
+    env.append_config("notify: [{ name: hook, to: webhook, url-file: url, secret-file: secret }]\n");
     for command in [["config", "check"], ["notify", "test"]] {
-        let (code, output) = run_flattened(&mut stage.defib_command(&command));
+        let (code, output) = run_flattened(&mut env.defib_command(&command));
         assert!(code == 0 && output.contains("warning: notify hook:") && output.contains("in quotes"), "{output}");
     }
     let sent = &inbox.requests_to("/hook")[0];
@@ -117,21 +117,21 @@ fn quoted_secret_signs_verbatim_with_a_warning() {
 #[test]
 fn plain_ok_counts_as_accepted_with_a_warning() {
     let inbox = MockReceiver::new(200);
-    let stage = env_with_receivers(&inbox, &[("alertmanager", ""), ("ntfy", "/topic")]);
+    let env = env_with_receivers(&inbox, &[("alertmanager", ""), ("ntfy", "/topic")]);
     *inbox.response_body_override.lock().unwrap() = Some("ok\n");
-    let (code, output) = run_flattened(&mut stage.defib_command(&["notify", "test"]));
+    let (code, output) = run_flattened(&mut env.defib_command(&["notify", "test"]));
     assert_eq!((code, output.matches(" took it").count(), output.matches("warning").count()), (0, 2, 2), "{output}");
 }
 
 #[test]
 fn unexpected_response_ends_retries_and_receiver_stays_reported() {
     let inbox = MockReceiver::new(200);
-    let stage = env_with_receivers(&inbox, &[("slack", "/hook")]);
+    let env = env_with_receivers(&inbox, &[("slack", "/hook")]);
     *inbox.response_body_override.lock().unwrap() = Some("thanks");
-    let _daemon = stage.start_daemon();
+    let _daemon = env.start_daemon();
     let is_settled = || {
         let rows =
-            defib_journal::JournalReader::open(&stage.journal_dir()).unwrap().recent_records(9, None, &["delivered"]);
+            defib_journal::JournalReader::open(&env.journal_dir()).unwrap().recent_records(9, None, &["delivered"]);
         let mut bodies = rows.unwrap().rows.into_iter().map(|row| row.body);
         bodies.any(|body| matches!(body, defib_journal::RecordBody::NotificationDelivered(delivered) if !delivered.idempotency_key.is_empty()))
     };
@@ -139,6 +139,6 @@ fn unexpected_response_ends_retries_and_receiver_stays_reported() {
     let sent = inbox.requests_to("/hook");
     assert_eq!(sent.iter().filter(|copy| copy.body == sent[0].body).count(), 3);
     wait_until("the receiver is reported", || {
-        stage.run_defib(&["status", "--output", "json"]).1.contains("does not answer as slack does")
+        env.run_defib(&["status", "--output", "json"]).1.contains("does not answer as slack does")
     });
 }

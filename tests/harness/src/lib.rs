@@ -10,4 +10,4 @@ mod time_limit;
 pub use ports::{reserve_address, reserve_port};
 pub use result::{RESULTS_FILE_VAR, TestOutcome, TestResult};
 pub use skip::{find_python_or_skip, has_any_program_or_skip, has_program_or_skip, has_root_or_skip, is_ci};
-pub use time_limit::{are_time_limits_checked, assert_nightly_time_limit};
+pub use time_limit::{are_timing_assertions_enabled, assert_time_limit_if_enabled};

@@ -6,7 +6,7 @@ use std::time::Duration;
 const TIME_LIMITS_VARIABLE: &str = "CHECK_TIME_LIMITS";
 
 /// Whether this run checks time limits. Such a run gives each test the whole machine.
-pub fn are_time_limits_checked() -> bool {
+pub fn are_timing_assertions_enabled() -> bool {
     std::env::var_os(TIME_LIMITS_VARIABLE).is_some_and(|value| value == "1")
 }
 
@@ -16,6 +16,6 @@ pub fn are_time_limits_checked() -> bool {
 /// # Panics
 /// If the limit is checked and exceeded.
 #[track_caller]
-pub fn assert_nightly_time_limit(took: Duration, limit: Duration) {
-    assert!(!are_time_limits_checked() || took <= limit, "this took {took:?}, and the limit is {limit:?}");
+pub fn assert_time_limit_if_enabled(took: Duration, limit: Duration) {
+    assert!(!are_timing_assertions_enabled() || took <= limit, "this took {took:?}, and the limit is {limit:?}");
 }

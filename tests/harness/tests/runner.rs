@@ -32,7 +32,7 @@ fn fixture() {
     match std::env::var(FIXTURE_VARIABLE).as_deref() {
         Ok("fail") => panic!("the reason of the failure"),
         Ok("skip") => assert!(!defib_harness::has_program_or_skip("no-such-program")),
-        Ok("slow") => defib_harness::assert_nightly_time_limit(Duration::from_secs(2), Duration::from_secs(1)),
+        Ok("slow") => defib_harness::assert_time_limit_if_enabled(Duration::from_secs(2), Duration::from_secs(1)),
         _ => assert!(std::env::var("PROPTEST_RNG_SEED").unwrap().parse::<u64>().is_ok()),
     }
 }

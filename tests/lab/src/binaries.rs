@@ -78,7 +78,7 @@ pub enum ProvideBinaryError {
 
 /// A binary that is available to the lab.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct ProvidedBinary {
+pub struct AvailableLabBinary {
     pub name: String,
     /// The version, without a leading `v`.
     pub version: String,
@@ -89,50 +89,50 @@ pub struct ProvidedBinary {
 }
 
 /// Finds every binary that a lab runs, and builds the missing ones. Reports findings and build progress to `report`.
-pub fn provide_lab_binaries(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
-    provide_families(&LAB_BINARIES, report)
+pub fn provide_lab_binaries(report: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+    provide_binary_groups(&LAB_BINARIES, report)
 }
 
 /// Provides the reference clients that only tests use to check the lab: the real `talosctl`.
-pub fn provide_talosctl(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
-    provide_families(&TALOSCTL_BINARIES, report)
+pub fn ensure_talosctl_installed(report: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+    provide_binary_groups(&TALOSCTL_BINARIES, report)
 }
 
 /// Provides `kubectl`, `kubeadm`, `crictl`, `etcdctl` and `etcdutl`.
-pub fn provide_kubernetes_and_etcd_clis(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
-    provide_families(&KUBERNETES_AND_ETCD_CLIS, report)
+pub fn provide_kubernetes_and_etcd_clis(report: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+    provide_binary_groups(&KUBERNETES_AND_ETCD_CLIS, report)
 }
 
 /// Provides the binaries of real Talos nodes. The directory of `machined` also holds Talos's configuration files.
 /// `machined` is not executable, because outside its container it reboots the machine.
-pub fn provide_talos_node_binaries(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
-    provide_families(&TALOS_NODE_BINARIES, report)
+pub fn provide_talos_node_binaries(report: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+    provide_binary_groups(&TALOS_NODE_BINARIES, report)
 }
 
 /// Provides the Proxmox VE clients that check the lab's simulation: first `lab-proxmox`, which uses go-proxmox, then
 /// the directory of the Python clients.
-pub fn provide_proxmox_clients(report: &dyn Fn(&str)) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
-    let mut clients = provide_families(&PROXMOX_CLIENT_BINARIES, report)?;
+pub fn fetch_or_build_proxmox_clients(report: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+    let mut clients = provide_binary_groups(&PROXMOX_CLIENT_BINARIES, report)?;
     clients.push(pypi::provide_python_proxmox_clients(report)?);
     Ok(clients)
 }
 
-fn provide_families(
-    families: &[BinaryGroup],
+fn provide_binary_groups(
+    groups: &[BinaryGroup],
     report: &dyn Fn(&str),
-) -> Result<Vec<ProvidedBinary>, ProvideBinaryError> {
+) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
     let mut binaries = Vec::new();
-    for family in families {
+    for group in groups {
         let mut installed = None;
-        for spec in family.binaries {
-            let binary = match family.find_existing(spec, report) {
+        for spec in group.binaries {
+            let binary = match group.find_existing(spec, report) {
                 Some(binary) => binary,
                 None => {
                     let installation = match &installed {
                         Some(installation) => installation,
-                        None => installed.insert(family.install(report)?),
+                        None => installed.insert(group.install(report)?),
                     };
-                    ProvidedBinary {
+                    AvailableLabBinary {
                         name: spec.name.to_owned(),
                         version: installation.version.to_owned(),
                         path: installation.directory.join(spec.name),
@@ -152,39 +152,43 @@ fn provide_families(
 }
 
 /// The binaries of one family in the cache.
-struct FamilyInstallation {
+struct BinaryGroupInstallation {
     directory: PathBuf,
     version: &'static str,
-    /// See [`ProvidedBinary::origin`].
+    /// See [`AvailableLabBinary::origin`].
     source: &'static str,
 }
 
 impl BinaryGroup {
     /// Installs the binaries from conda-forge if possible. Otherwise builds them with Go.
-    fn install(&self, report: &dyn Fn(&str)) -> Result<FamilyInstallation, ProvideBinaryError> {
+    fn install(&self, report: &dyn Fn(&str)) -> Result<BinaryGroupInstallation, ProvideBinaryError> {
         if let Some(environment) = &self.conda_environment {
             match environment.ensure_installed(report) {
                 Ok(Some(directory)) => {
-                    return Ok(FamilyInstallation { directory, version: environment.version, source: "conda-forge" });
+                    return Ok(BinaryGroupInstallation {
+                        directory,
+                        version: environment.version,
+                        source: "conda-forge",
+                    });
                 }
                 Ok(None) => {}
                 Err(error) => report(&format!("{error}; using Go instead")),
             }
         }
         let (directory, source) = self.build_cached(report)?;
-        Ok(FamilyInstallation { directory, version: self.version, source })
+        Ok(BinaryGroupInstallation { directory, version: self.version, source })
     }
 
-    fn find_existing(&self, spec: &BinarySpec, report: &dyn Fn(&str)) -> Option<ProvidedBinary> {
-        let external = self.accepted_preinstalled_versions.as_ref()?;
+    fn find_existing(&self, spec: &BinarySpec, report: &dyn Fn(&str)) -> Option<AvailableLabBinary> {
+        let supported_versions = self.accepted_preinstalled_versions.as_ref()?;
         let assets = std::env::var_os("KUBEBUILDER_ASSETS").map(|directory| PathBuf::from(directory).join(spec.name));
         let candidates =
             [(assets.filter(|file| is_executable(file)), "KUBEBUILDER_ASSETS"), (find_in_path(spec.name), "PATH")];
         for (path, source) in candidates {
             let Some(path) = path else { continue };
-            match self.check_version(external, &path) {
+            match self.check_version(supported_versions, &path) {
                 Ok(version) => {
-                    return Some(ProvidedBinary {
+                    return Some(AvailableLabBinary {
                         name: spec.name.to_owned(),
                         version,
                         path,
@@ -198,23 +202,27 @@ impl BinaryGroup {
     }
 
     /// Returns the binary's version, or why the lab does not accept it.
-    fn check_version(&self, external: &SupportedVersions, path: &Path) -> Result<String, String> {
+    fn check_version(&self, supported_versions: &SupportedVersions, path: &Path) -> Result<String, String> {
         let output = Command::new(path).arg("--version").stdin(Stdio::null()).output();
         let output = output.map_err(|e| format!("it does not run: {e}"))?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let Some((version, major, minor)) = find_version(&text) else {
             return Err("it does not say its version".to_owned());
         };
-        if !(external.accepts_major_minor)(major, minor) {
-            return Err(format!("it is {} {version}, and the lab is written for {}", self.name, external.description));
+        if !(supported_versions.accepts_major_minor)(major, minor) {
+            return Err(format!(
+                "it is {} {version}, and the lab is written for {}",
+                self.name, supported_versions.description
+            ));
         }
         Ok(version)
     }
 
     /// Builds the binaries unless they are cached. Returns their directory, and `cache` or `built`.
     fn build_cached(&self, report: &dyn Fn(&str)) -> Result<(PathBuf, &'static str), ProvideBinaryError> {
-        let files =
-            [("go.mod", self.go_mod), ("go.sum", self.go_sum)].into_iter().chain(self.own_source_files.iter().copied());
+        let files = [("go.mod", self.go_mod), ("go.sum", self.go_sum)]
+            .into_iter()
+            .chain(self.lab_go_source_files.iter().copied());
         let mut input = Vec::new();
         let tags = (!self.build_tags.is_empty()).then_some(self.build_tags);
         let packages = self.binaries.iter().map(|spec| spec.go_package);
@@ -227,7 +235,7 @@ impl BinaryGroup {
         let directory = cache.join(&hash);
         let is_built = |spec: &BinarySpec| {
             let file = directory.join(spec.name);
-            if spec.is_safe_to_run { is_executable(&file) } else { file.is_file() }
+            if spec.is_safe_outside_container { is_executable(&file) } else { file.is_file() }
         };
         if self.binaries.iter().all(is_built) {
             return Ok((directory, "cache"));
@@ -249,7 +257,7 @@ impl BinaryGroup {
         }
         for spec in self.binaries {
             self.build(&go, spec, &work_dir, report)?;
-            if !spec.is_safe_to_run {
+            if !spec.is_safe_outside_container {
                 let built = output_dir.join(spec.name);
                 std::fs::set_permissions(&built, std::fs::Permissions::from_mode(0o600)).map_err(file_error(&built))?;
             }

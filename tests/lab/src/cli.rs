@@ -111,7 +111,7 @@ enum LabCommand {
     /// Play an outage many times, with defib and without, and sum up
     Repeat(RepeatArgs),
     /// Have defib restart kubelets, take it away in the middle, and see whether they run again
-    LostCaller(LostCallerArgs),
+    LostCaller(ClientDisconnectDrillArgs),
     /// Run a program on a node or on the defib host
     Exec {
         /// Count as this part of the node
@@ -121,7 +121,7 @@ enum LabCommand {
         #[arg(long, hide = true)]
         detach: bool,
         /// cp1, cp2, cp3, worker1, worker2, pve1, pve2, ops or bridge
-        #[arg(value_parser = parse_place)]
+        #[arg(value_parser = parse_namespace)]
         place: LabNamespace,
         /// The program and its arguments
         #[arg(last = true, required = true)]
@@ -139,7 +139,7 @@ enum LabCommand {
     #[command(hide = true)]
     Neighbour {
         id: u64,
-        #[arg(value_parser = parse_work)]
+        #[arg(value_parser = parse_guest_workload)]
         work: GuestWorkload,
     },
     #[command(hide = true)]
@@ -207,7 +207,7 @@ struct DrillArgs {
 #[derive(Args)]
 struct RepeatArgs {
     /// Which one
-    #[arg(value_parser = [drill::BACK_OFF_DRILL, drill::HOST_STARVED_DRILL, drill::INCIDENT_A_DRILL, drill::INCIDENT_B_DRILL])]
+    #[arg(value_parser = [drill::BACK_OFF_DRILL, drill::HOST_STARVED_DRILL, drill::STARVATION_AND_FREEZE_DRILL, drill::APISERVER_OOM_DRILL])]
     name: String,
     /// How often with defib (with --append: 0 if not given)
     #[arg(
@@ -237,7 +237,7 @@ struct RepeatArgs {
 }
 
 #[derive(Args)]
-struct LostCallerArgs {
+struct ClientDisconnectDrillArgs {
     /// How many rounds, of half a minute each
     #[arg(long, value_name = "N", default_value_t = 10)]
     rounds: u64,
@@ -253,7 +253,7 @@ fn parse_node(text: &str) -> Result<LabNode, ParseNodeError> {
     text.parse()
 }
 
-fn parse_place(text: &str) -> Result<LabNamespace, ParseNamespaceError> {
+fn parse_namespace(text: &str) -> Result<LabNamespace, ParseNamespaceError> {
     text.parse()
 }
 
@@ -261,7 +261,7 @@ fn parse_fault(text: &str) -> Result<LabFaultKind, ParseFaultError> {
     text.parse()
 }
 
-fn parse_work(text: &str) -> Result<GuestWorkload, String> {
+fn parse_guest_workload(text: &str) -> Result<GuestWorkload, String> {
     GuestWorkload::ALL.into_iter().find(|work| work.name() == text).ok_or_else(|| format!("there is no work {text:?}"))
 }
 
@@ -302,12 +302,12 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn build_binaries(json: bool, judges: bool) -> Result<(), CliError> {
-    let mut programs = defib_lab::provide_programs(&print_progress)?;
+    let mut programs = defib_lab::provide_lab_binaries(&print_progress)?;
     if judges {
-        programs.extend(defib_lab::provide_talosctl(&print_progress)?);
+        programs.extend(defib_lab::ensure_talosctl_installed(&print_progress)?);
         programs.extend(defib_lab::provide_kubernetes_and_etcd_clis(&print_progress)?);
         programs.extend(defib_lab::provide_talos_node_binaries(&print_progress)?);
-        programs.extend(defib_lab::provide_proxmox_clients(&print_progress)?);
+        programs.extend(defib_lab::fetch_or_build_proxmox_clients(&print_progress)?);
         programs.push(defib_lab::provide_axe_core(&print_progress)?);
     }
     print_result(json, &programs, "every program is there");
@@ -344,7 +344,7 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         LabCommand::Heal { state } => {
             match state {
                 Some(state) => drop(InventoryFile::new(state).update(ProxmoxInventory::heal)?),
-                None => Lab::attach()?.heal()?,
+                None => Lab::attach()?.clear_faults_and_recover()?,
             }
             print_result(json, &serde_json::json!({ "healed": true }), "all is mended and serves");
         }
@@ -359,7 +359,7 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         }
         LabCommand::Drill(args) => return run_drill(args, json),
         LabCommand::Repeat(args) => return run_repeat(args, json),
-        LabCommand::LostCaller(args) => return run_lost_caller(args, json),
+        LabCommand::LostCaller(args) => return run_client_disconnect(args, json),
         LabCommand::Exec { part, detach, place, line } => {
             let (program, arguments) = line.split_first().ok_or("no program is named")?;
             return Err(defib_lab::exec_at_target(
@@ -371,14 +371,14 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         }
         LabCommand::Relay { port } => defib_lab::run_port_relay(port)?,
         LabCommand::Proxmox(args) => serve_standalone_proxmox(args, json)?,
-        LabCommand::ProxmoxHosts => proxmox::serve_lab_hosts()?,
-        LabCommand::Collector => drill::run_log_collector()?,
-        LabCommand::Neighbour { id, work } => proxmox::run_neighbour(id, work)?,
-        LabCommand::Join { node } => defib_lab::run_join(node)?,
+        LabCommand::ProxmoxHosts => proxmox::serve_mock_proxmox_hosts()?,
+        LabCommand::Collector => drill::run_memory_holding_log_collector()?,
+        LabCommand::Neighbour { id, work } => proxmox::run_workload(id, work)?,
+        LabCommand::Join { node } => defib_lab::rejoin_as_learner(node)?,
         LabCommand::Machined { node } => defib_lab::run_machined(node, &defib_lab::find_lab_binary()?)?,
-        LabCommand::TalosImages => defib_lab::serve_images()?,
+        LabCommand::TalosImages => defib_lab::serve_registry()?,
         LabCommand::TalosNode { node } => {
-            return Err(defib_lab::become_talos_node(node).err().ok_or("it has ended")?.into());
+            return Err(defib_lab::exec_machined(node).err().ok_or("it has ended")?.into());
         }
         LabCommand::VipAgent { node } => defib_lab::vip_agent::run_vip_agent(vip_agent_options(node))?,
     }
@@ -472,8 +472,8 @@ fn run_repeat(args: RepeatArgs, json: bool) -> Result<ExitCode, CliError> {
     Ok(if summary.has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn run_lost_caller(args: LostCallerArgs, json: bool) -> Result<ExitCode, CliError> {
-    let LostCallerArgs { rounds, defib, keep } = args;
+fn run_client_disconnect(args: ClientDisconnectDrillArgs, json: bool) -> Result<ExitCode, CliError> {
+    let ClientDisconnectDrillArgs { rounds, defib, keep } = args;
     let options = drill::ClientDisconnectOptions { round_count: rounds, defib_binary: defib, artifacts_dir: keep };
     let result =
         drill::run_client_disconnect_drill(&options, if json { print_progress } else { |line| println!("{line}") })?;
@@ -524,7 +524,7 @@ The nodes are virtual machines of a Proxmox VE: https://{pve1}:{PROXMOX_PORT} an
 Logs: {run}/cpN/*.log; calls of each machined: {run}/cpN/calls.jsonl; certificates: {pki}
 ",
         nodes = nodes.join(", "),
-        config = layout.observe_config_file().display(),
+        config = layout.observe_mode_config_file().display(),
         talos = layout.talosconfig_file().display(),
         own = LabNode::Cp1.address(),
         kube = layout.kubeconfig_file().display(),

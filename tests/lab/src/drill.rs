@@ -5,20 +5,20 @@
 //! are read from the machineds' call logs, and availability from the lab's own probes. Faults are always healed at the
 //! end. A drill knows nothing about how defib decides.
 
+mod api_fallback_client;
 mod artifacts;
-mod back_off;
 mod brief_timeline;
 mod client_disconnect;
 mod clock;
 mod context;
+mod cpu_starvation_and_frozen_machine;
+mod crash_loop_back_off;
 mod defib_process;
-mod fallback_client;
 mod host_starvation_common;
 mod host_starved;
-mod incident_a;
-mod incident_b;
 mod journal;
 mod kubelet_log;
+mod oom_outage;
 mod readyz_probes;
 mod series;
 mod series_summary;
@@ -38,14 +38,14 @@ pub use client_disconnect::{
 pub use clock::WaitTimeoutError;
 use context::DrillContext;
 pub use defib_process::DefibProcessError;
-pub use incident_b::{MemoryVerdict, run_log_collector};
 pub use journal::DrillJournalError;
+pub use oom_outage::{OomDrillVerdict, run_memory_holding_log_collector};
 pub use readyz_probes::LabProbeError;
 pub use series::{DrillRunResult, DrillSeries, DrillSeriesOptions, run_series};
 pub use series_summary::DrillSummaryError;
 pub use timeline::TimelineOutput;
 use timeline::{DrillTimeline, TimelineSource};
-pub use verdict::{BlockerSummary, DrillVerdict, FallbackVerdict, PerformedAction};
+pub use verdict::{DrillVerdict, FailedSafetyCheckSummary, FallbackClientVerdict, PerformedAction};
 
 use crate::https::LabHttpsError;
 use crate::proxmox::InventoryError;
@@ -53,15 +53,15 @@ use crate::{Lab, LabError};
 
 /// The names of all drills.
 pub const DRILL_NAMES: [&str; 5] =
-    [BACK_OFF_DRILL, vip_lost::NAME, HOST_STARVED_DRILL, INCIDENT_A_DRILL, INCIDENT_B_DRILL];
+    [BACK_OFF_DRILL, vip_lost::NAME, HOST_STARVED_DRILL, STARVATION_AND_FREEZE_DRILL, APISERVER_OOM_DRILL];
 /// The drill of incident A's end.
-pub const BACK_OFF_DRILL: &str = back_off::NAME;
+pub const BACK_OFF_DRILL: &str = crash_loop_back_off::NAME;
 /// The drill of incident A's beginning, where defib may help at once.
 pub const HOST_STARVED_DRILL: &str = host_starved::NAME;
 /// The drill of the whole of incident A.
-pub const INCIDENT_A_DRILL: &str = incident_a::NAME;
+pub const STARVATION_AND_FREEZE_DRILL: &str = cpu_starvation_and_frozen_machine::NAME;
 /// The drill of incident B. It starts its own lab.
-pub const INCIDENT_B_DRILL: &str = incident_b::NAME;
+pub const APISERVER_OOM_DRILL: &str = oom_outage::NAME;
 
 /// Which drill to run, and how to report it.
 #[derive(Clone, Debug)]
@@ -138,7 +138,9 @@ pub fn run_named_drill(options: &DrillOptions) -> Result<DrillVerdict, DrillErro
         if options.with_defib { Some(defib_process::find_defib_binary(options.defib_binary.clone())?) } else { None };
     let timeline = Arc::new(DrillTimeline::new(options.timeline_output));
     let (lab, started_lab) = match options.name.as_str() {
-        INCIDENT_B_DRILL => (context::start_dedicated_lab(INCIDENT_B_DRILL, incident_b::lab_options, &timeline)?, true),
+        APISERVER_OOM_DRILL => {
+            (context::start_dedicated_lab(APISERVER_OOM_DRILL, oom_outage::lab_options, &timeline)?, true)
+        }
         _ => context::attach_or_start_lab(&timeline)?,
     };
     let claim = lab.lock_exclusively()?;
@@ -154,7 +156,7 @@ pub fn run_named_drill(options: &DrillOptions) -> Result<DrillVerdict, DrillErro
         lab.tear_down_self()
     } else {
         timeline.log(TimelineSource::Lab, "heals the lab and restarts its kubelets, so that no back-off is left");
-        lab.heal()
+        lab.clear_faults_and_recover()
     };
     if let Ok(verdict) = &verdict {
         timeline.append_raw(&verdict_table::render_table(verdict, options.with_defib));
@@ -188,8 +190,8 @@ fn perform(
     match name {
         vip_lost::NAME => vip_lost::run_drill(&mut context),
         host_starved::NAME => host_starved::run_drill(&mut context),
-        incident_a::NAME => incident_a::run_drill(&mut context),
-        incident_b::NAME => incident_b::run_drill(&mut context),
-        _ => back_off::run_drill(&mut context),
+        cpu_starvation_and_frozen_machine::NAME => cpu_starvation_and_frozen_machine::run_drill(&mut context),
+        oom_outage::NAME => oom_outage::run_drill(&mut context),
+        _ => crash_loop_back_off::run_drill(&mut context),
     }
 }

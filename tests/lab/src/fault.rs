@@ -14,9 +14,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::lab::{Lab, LabError};
-use crate::layout::{
-    LabComponent, LabLayout, LabNamespace, LabNode, TALOS_PORT, VIP, lab_name as lab_cgroup, node_cgroup,
-};
+use crate::layout::{LabComponent, LabLayout, LabNamespace, LabNode, TALOS_PORT, VIP, lab_name, node_cgroup};
 use crate::proxmox::{self, HypervisorFault, InventoryFile};
 use crate::system::cgroup::{CgroupError, CgroupHierarchies};
 use crate::system::cgroup_limits::{self, ThrottleError};
@@ -24,10 +22,10 @@ use crate::system::network::{self, LabNetworkError};
 use crate::system::process;
 
 /// A starved node's share of one CPU, in percent: about a third of its idle usage.
-const STARVED_PERCENT: u32 = 4;
+const STARVED_NODE_CPU_PERCENT: u32 = 4;
 
 /// A starved defib host's share of one CPU, in percent, for everything that runs there.
-const STARVED_OPS_PERCENT: u32 = 20;
+const STARVED_DEFIB_HOST_CPU_PERCENT: u32 = 20;
 
 /// The writes per second of an etcd with a slow disk: its fsyncs then take half a second.
 const SLOW_WRITES_PER_S: u32 = 10;
@@ -57,7 +55,7 @@ pub enum LabFault {
     /// The defib host is disconnected.
     IsolateDefibHost,
     /// The defib host has a fifth of a CPU.
-    StarveDefibHost,
+    StarveDefibHostCpu,
     /// A hypervisor fault, of a node's VM or, for `None`, of the hosts.
     Hypervisor(HypervisorFault, Option<LabNode>),
 }
@@ -87,10 +85,10 @@ pub enum FaultError {
 
 /// The text is not the name of a fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a fault: freeze, hang, starve, slow-disk, no-talos, lose-vip, clock, clock=MS, isolate-ops, starve-ops, kill- or hang- with a part ({parts}), or beneath the nodes {beneath}", parts = parts(), beneath = HypervisorFault::format_all_names())]
+#[error("{0:?} is not a fault: freeze, hang, starve, slow-disk, no-talos, lose-vip, clock, clock=MS, isolate-ops, starve-ops, kill- or hang- with a part ({parts}), or beneath the nodes {beneath}", parts = component_names(), beneath = HypervisorFault::format_all_names())]
 pub struct ParseFaultError(pub String);
 
-fn parts() -> String {
+fn component_names() -> String {
     LabComponent::ALL.map(LabComponent::name).join(", ")
 }
 
@@ -102,21 +100,21 @@ pub enum LabFaultKind {
     /// `hang-PART`, or `hang` for `None`.
     Hang(Option<LabComponent>),
     /// `freeze`
-    Freeze,
+    FreezeAndDisconnect,
     /// `starve`
-    Starve,
+    StarveCpu,
     /// `slow-disk`
     SlowDisk,
     /// `clock=MS`, or `clock`
-    Clock(i64),
+    SkewClock(i64),
     /// `no-talos`
-    NoTalos,
+    CloseTalosPort,
     /// `lose-vip`
     LoseVip,
     /// `isolate-ops`
-    IsolateOps,
+    IsolateDefibHost,
     /// `starve-ops`
-    StarveOps,
+    StarveDefibHost,
     /// `hang-qemu` and others
     Hypervisor(HypervisorFault),
 }
@@ -125,19 +123,19 @@ impl LabFaultKind {
     /// Returns the fault of this kind on a node; `None` if it needs a node and none is given.
     pub fn to_fault_on_node(self, node: Option<LabNode>) -> Option<LabFault> {
         match (self, node) {
-            (Self::IsolateOps, _) => Some(LabFault::IsolateDefibHost),
-            (Self::StarveOps, _) => Some(LabFault::StarveDefibHost),
+            (Self::IsolateDefibHost, _) => Some(LabFault::IsolateDefibHost),
+            (Self::StarveDefibHost, _) => Some(LabFault::StarveDefibHostCpu),
             (Self::Hypervisor(fault), node) if fault.needs_node() => {
                 node.map(|node| LabFault::Hypervisor(fault, Some(node)))
             }
             (Self::Hypervisor(fault), _) => Some(LabFault::Hypervisor(fault, None)),
             (Self::Kill(component), Some(node)) => Some(LabFault::Kill(node, component)),
             (Self::Hang(component), Some(node)) => Some(LabFault::Hang(node, component)),
-            (Self::Freeze, Some(node)) => Some(LabFault::FreezeAndDisconnect(node)),
-            (Self::Starve, Some(node)) => Some(LabFault::StarveCpu(node)),
+            (Self::FreezeAndDisconnect, Some(node)) => Some(LabFault::FreezeAndDisconnect(node)),
+            (Self::StarveCpu, Some(node)) => Some(LabFault::StarveCpu(node)),
             (Self::SlowDisk, Some(node)) => Some(LabFault::SlowDisk(node)),
-            (Self::Clock(skew_ms), Some(node)) => Some(LabFault::SkewClock(node, skew_ms)),
-            (Self::NoTalos, Some(node)) => Some(LabFault::CloseTalosPort(node)),
+            (Self::SkewClock(skew_ms), Some(node)) => Some(LabFault::SkewClock(node, skew_ms)),
+            (Self::CloseTalosPort, Some(node)) => Some(LabFault::CloseTalosPort(node)),
             (Self::LoseVip, Some(node)) => Some(LabFault::LoseVip(node)),
             (_, None) => None,
         }
@@ -151,21 +149,21 @@ impl FromStr for LabFaultKind {
         let find_component =
             |name: &str| LabComponent::ALL.into_iter().find(|find_component| find_component.name() == name);
         match text {
-            "freeze" => Some(Self::Freeze),
+            "freeze" => Some(Self::FreezeAndDisconnect),
             "hang" => Some(Self::Hang(None)),
-            "starve" => Some(Self::Starve),
+            "starve" => Some(Self::StarveCpu),
             "slow-disk" => Some(Self::SlowDisk),
-            "clock" => Some(Self::Clock(DEFAULT_CLOCK_SKEW_MS)),
-            "no-talos" => Some(Self::NoTalos),
+            "clock" => Some(Self::SkewClock(DEFAULT_CLOCK_SKEW_MS)),
+            "no-talos" => Some(Self::CloseTalosPort),
             "lose-vip" => Some(Self::LoseVip),
-            "isolate-ops" => Some(Self::IsolateOps),
-            "starve-ops" => Some(Self::StarveOps),
+            "isolate-ops" => Some(Self::IsolateDefibHost),
+            "starve-ops" => Some(Self::StarveDefibHost),
             _ => {
                 if let Some(fault) = HypervisorFault::from_name(text) {
                     return Ok(Self::Hypervisor(fault));
                 }
                 if let Some(skew_ms) = text.strip_prefix("clock=") {
-                    return skew_ms.parse().map(Self::Clock).map_err(|_| ParseFaultError(text.to_owned()));
+                    return skew_ms.parse().map(Self::SkewClock).map_err(|_| ParseFaultError(text.to_owned()));
                 }
                 let killed = text.strip_prefix("kill-").and_then(find_component).map(Self::Kill);
                 killed.or_else(|| {
@@ -190,7 +188,7 @@ impl fmt::Display for LabFault {
             Self::CloseTalosPort(node) => write!(f, "no-talos {node}"),
             Self::LoseVip(node) => write!(f, "lose-vip {node}"),
             Self::IsolateDefibHost => f.write_str("isolate-ops"),
-            Self::StarveDefibHost => f.write_str("starve-ops"),
+            Self::StarveDefibHostCpu => f.write_str("starve-ops"),
             Self::Hypervisor(fault, Some(node)) => write!(f, "{fault} {node}"),
             Self::Hypervisor(fault, None) => write!(f, "{fault}"),
         }
@@ -217,7 +215,7 @@ pub(crate) fn inject_fault(fault: LabFault, lab: &Lab) -> Result<(), FaultError>
             Ok(cgroups.freeze(&node_cgroup(node, None))?)
         }
         LabFault::StarveCpu(node) => {
-            Ok(cgroup_limits::set_cpu_quota(cgroups, &node_cgroup(node, None), Some(STARVED_PERCENT))?)
+            Ok(cgroup_limits::set_cpu_quota(cgroups, &node_cgroup(node, None), Some(STARVED_NODE_CPU_PERCENT))?)
         }
         LabFault::SlowDisk(node) => {
             let etcd = node_cgroup(node, Some(LabComponent::Etcd));
@@ -234,10 +232,10 @@ pub(crate) fn inject_fault(fault: LabFault, lab: &Lab) -> Result<(), FaultError>
             Ok(network::remove_address(layout, LabNamespace::Node(node), VIP)?)
         }
         LabFault::IsolateDefibHost => Ok(network::set_link_up(layout, LabNamespace::DefibHost, false)?),
-        LabFault::StarveDefibHost => {
+        LabFault::StarveDefibHostCpu => {
             // The cgroup may not exist yet.
-            cgroups.create(&ops_cgroup())?;
-            Ok(cgroup_limits::set_cpu_quota(cgroups, &ops_cgroup(), Some(STARVED_OPS_PERCENT))?)
+            cgroups.create(&defib_host_cgroup())?;
+            Ok(cgroup_limits::set_cpu_quota(cgroups, &defib_host_cgroup(), Some(STARVED_DEFIB_HOST_CPU_PERCENT))?)
         }
         LabFault::Hypervisor(fault, node) => set_hypervisor_fault(fault, node, lab, true),
     }
@@ -285,8 +283,8 @@ pub(crate) fn remove_fault(fault: LabFault, lab: &Lab) -> Result<(), FaultError>
             Ok(network::set_port_closed(layout, LabNamespace::Node(node), TALOS_PORT, false)?)
         }
         LabFault::IsolateDefibHost => Ok(network::set_link_up(layout, LabNamespace::DefibHost, true)?),
-        LabFault::StarveDefibHost if !cgroup_limits::has_cpu_quota(cgroups, &ops_cgroup()) => Ok(()),
-        LabFault::StarveDefibHost => Ok(cgroup_limits::set_cpu_quota(cgroups, &ops_cgroup(), None)?),
+        LabFault::StarveDefibHostCpu if !cgroup_limits::has_cpu_quota(cgroups, &defib_host_cgroup()) => Ok(()),
+        LabFault::StarveDefibHostCpu => Ok(cgroup_limits::set_cpu_quota(cgroups, &defib_host_cgroup(), None)?),
         LabFault::Hypervisor(fault, node) => set_hypervisor_fault(fault, node, lab, false),
     }
 }
@@ -321,8 +319,8 @@ pub(crate) fn active_faults(layout: &LabLayout, cgroups: &CgroupHierarchies) -> 
     if !network::is_link_up(layout, LabNamespace::DefibHost)? {
         faults.push(LabFault::IsolateDefibHost);
     }
-    if cgroup_limits::has_cpu_quota(cgroups, &ops_cgroup()) {
-        faults.push(LabFault::StarveDefibHost);
+    if cgroup_limits::has_cpu_quota(cgroups, &defib_host_cgroup()) {
+        faults.push(LabFault::StarveDefibHostCpu);
     }
     // A lab of etcds and API servers alone has no Proxmox.
     if let Ok(inventory) = InventoryFile::new(layout.proxmox_inventory_file()).read() {
@@ -336,8 +334,8 @@ pub(crate) fn active_faults(layout: &LabLayout, cgroups: &CgroupHierarchies) -> 
 }
 
 /// The cgroup of all that runs on the defib host.
-fn ops_cgroup() -> String {
-    format!("{}/{}", lab_cgroup(), LabNamespace::DefibHost.name())
+fn defib_host_cgroup() -> String {
+    format!("{}/{}", lab_name(), LabNamespace::DefibHost.name())
 }
 
 /// Returns whether any process of a component runs on a node.

@@ -45,7 +45,7 @@ pub enum KubeApiError {
 /// A client for one API server.
 pub(crate) struct KubeApiClient {
     client: LabHttpsClient,
-    ops_namespace: PathBuf,
+    defib_host_namespace_file: PathBuf,
     address: SocketAddr,
 }
 
@@ -54,7 +54,7 @@ impl KubeApiClient {
         let ca = layout.certificate_file("kubernetes-ca");
         let certificate = layout.certificate_file("admin");
         let client = LabHttpsClient::new(&ca, &certificate, &layout.key_file("admin"))?;
-        Ok(Self { client, ops_namespace: layout.namespace_file(LabNamespace::DefibHost), address })
+        Ok(Self { client, defib_host_namespace_file: layout.namespace_file(LabNamespace::DefibHost), address })
     }
 
     /// Creates an object, given as JSON, in the collection at `path`. Succeeds if it already exists.
@@ -82,7 +82,7 @@ impl KubeApiClient {
     }
 
     fn call(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Vec<u8>, KubeApiError> {
-        let response = namespace::run_in_namespace(&self.ops_namespace, || -> Result<_, KubeApiError> {
+        let response = namespace::run_in_namespace(&self.defib_host_namespace_file, || -> Result<_, KubeApiError> {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let request = self.client.send_with_body_limit(
                 self.address,

@@ -12,7 +12,8 @@ use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
 
-use crate::binaries::{self, ProvideBinaryError, ProvidedBinary};
+use crate::binaries::{self, AvailableLabBinary, ProvideBinaryError};
+use crate::client_config_files::{self, ClientConfigFilesError};
 use crate::fault::{self, FaultError, LabFault};
 use crate::kube_api::KubeApiError;
 use crate::layout::{self, LAB_NAME_VAR, LabComponent, LabLayout, LabNamespace, LabNode, node_cgroup};
@@ -28,7 +29,6 @@ use crate::system::network::{self, LabNetworkError};
 use crate::system::process::{ProcessError, find_in_path, is_executable, spawn_detached};
 use crate::talos::TalosLabError;
 use crate::teardown::{self, HostStateBeforeLab, TeardownError};
-use crate::user_files::{self, UserFilesError};
 use crate::{node_power, workers};
 
 /// Where distributions put the CNI plugins.
@@ -85,13 +85,13 @@ pub enum LabError {
     ComponentNotRunning { component: LabComponent, node: LabNode },
     /// A file could not be made.
     #[error("cannot write {}", path.display())]
-    File { path: PathBuf, source: std::io::Error },
+    FileWrite { path: PathBuf, source: std::io::Error },
     /// A call log could not be read.
     #[error("cannot read the call log of {node}")]
-    CallLog { node: LabNode, source: std::io::Error },
+    TalosCallLog { node: LabNode, source: std::io::Error },
     /// The control plane binaries could not be provided.
     #[error(transparent)]
-    Programs(#[from] ProvideBinaryError),
+    ProvideBinaries(#[from] ProvideBinaryError),
     /// Certificates.
     #[error(transparent)]
     Pki(#[from] LabPkiError),
@@ -103,10 +103,10 @@ pub enum LabError {
     Image(#[from] ImageBuildError),
     /// A node's files.
     #[error(transparent)]
-    Files(#[from] NodeFileError),
+    NodeFiles(#[from] NodeFileError),
     /// The user's files.
     #[error(transparent)]
-    UserFiles(#[from] UserFilesError),
+    UserFiles(#[from] ClientConfigFilesError),
     /// The network.
     #[error(transparent)]
     Network(#[from] LabNetworkError),
@@ -121,7 +121,7 @@ pub enum LabError {
     Process(#[from] ProcessError),
     /// The lab did not become ready.
     #[error(transparent)]
-    Ready(#[from] LabReadyError),
+    NotReady(#[from] LabReadyError),
     /// An API server did not do what the lab asked for.
     #[error(transparent)]
     Api(#[from] KubeApiError),
@@ -181,7 +181,7 @@ pub struct LabMetadata {
     pub cgroup_version: String,
     /// The binaries that the lab runs.
     #[serde(rename = "programs")]
-    pub binaries: Vec<ProvidedBinary>,
+    pub binaries: Vec<AvailableLabBinary>,
     /// See [`LabUpOptions::back_off_cap_s`].
     pub back_off_cap_s: Option<u64>,
 }
@@ -230,12 +230,12 @@ impl Lab {
     /// network. Also returns the lock.
     pub(crate) fn prepare_files_and_network(
         options: &LabUpOptions,
-    ) -> Result<(Self, Vec<ProvidedBinary>, File), LabError> {
+    ) -> Result<(Self, Vec<AvailableLabBinary>, File), LabError> {
         let cni = check_tools()?;
-        let lab = Self::attach_unchecked()?;
+        let lab = Self::attach_even_if_down()?;
         let mut programs = binaries::provide_lab_binaries(&options.on_progress)?;
         if options.uses_real_talos {
-            programs.extend(binaries::provide_talosctl(&options.on_progress)?);
+            programs.extend(binaries::ensure_talosctl_installed(&options.on_progress)?);
             programs.extend(binaries::provide_talos_node_binaries(&options.on_progress)?);
         }
         let lock = lock_lab(&lab.layout)?;
@@ -252,7 +252,7 @@ impl Lab {
     }
 
     /// Records that the lab started completely.
-    pub(crate) fn mark_ready(&self, programs: Vec<ProvidedBinary>, options: &LabUpOptions) -> Result<(), LabError> {
+    pub(crate) fn mark_ready(&self, programs: Vec<AvailableLabBinary>, options: &LabUpOptions) -> Result<(), LabError> {
         let cgroups = self.cgroups.version().to_owned();
         let metadata = LabMetadata {
             ready_at_ms: now_unix_ms(),
@@ -263,7 +263,7 @@ impl Lab {
         let marker = self.layout.ready_marker_file();
         let text = serde_json::to_vec_pretty(&metadata).map_err(std::io::Error::from);
         let written = text.and_then(|text| std::fs::write(&marker, text));
-        written.map_err(|source| LabError::File { path: marker, source })
+        written.map_err(|source| LabError::FileWrite { path: marker, source })
     }
 
     pub(crate) fn cgroups(&self) -> &CgroupHierarchies {
@@ -277,7 +277,7 @@ impl Lab {
 
     /// Attaches to the running lab.
     pub fn attach() -> Result<Self, LabError> {
-        let lab = Self::attach_unchecked()?;
+        let lab = Self::attach_even_if_down()?;
         if lab.is_up() { Ok(lab) } else { Err(LabError::NotUp) }
     }
 
@@ -338,7 +338,7 @@ impl Lab {
     /// is booted again if its machined is dead, or if an interrupted restart left its kubelet stopped; a rebooting node
     /// is waited for. Every machine then reports that it booted ten minutes earlier, because one of defib's guards
     /// waits for five minutes after a boot.
-    pub fn heal(&self) -> Result<(), LabError> {
+    pub fn clear_faults_and_recover(&self) -> Result<(), LabError> {
         let _lock = lock_lab(&self.layout)?;
         // A lab of only etcds and API servers has no Proxmox.
         if self.layout.proxmox_inventory_file().exists() {
@@ -358,7 +358,7 @@ impl Lab {
             self.backdate_boot_time(node)?;
         }
         self.remove_fault(LabFault::IsolateDefibHost)?;
-        self.remove_fault(LabFault::StarveDefibHost)?;
+        self.remove_fault(LabFault::StarveDefibHostCpu)?;
         for node in self.layout.nodes() {
             let _power = node_power::lock_node_power(&self.layout, node)?;
             if !self.is_component_running(node, LabComponent::Machined)
@@ -389,11 +389,12 @@ impl Lab {
 
     /// Returns the calls that a node's machined has received, in the order of its responses.
     pub fn read_talos_calls(&self, node: LabNode) -> Result<Vec<TalosCallRecord>, LabError> {
-        machined::read_calls(&self.layout.call_log_file(node)).map_err(|source| LabError::CallLog { node, source })
+        machined::read_call_log(&self.layout.talos_call_log_file(node))
+            .map_err(|source| LabError::TalosCallLog { node, source })
     }
 
     /// The lab of this machine, whatever its state.
-    pub(crate) fn attach_unchecked() -> Result<Self, LabError> {
+    pub(crate) fn attach_even_if_down() -> Result<Self, LabError> {
         check_preconditions()?;
         Ok(Self { layout: LabLayout::default(), cgroups: CgroupHierarchies::detect()?, binary: find_lab_binary()? })
     }
@@ -404,28 +405,28 @@ impl Lab {
         self.layout.ready_marker_file().exists() && !self.cgroups.process_ids(layout::lab_name()).is_empty()
     }
 
-    fn write_files(&self, programs: &[ProvidedBinary], cni: &Path, options: &LabUpOptions) -> Result<(), LabError> {
+    fn write_files(&self, programs: &[AvailableLabBinary], cni: &Path, options: &LabUpOptions) -> Result<(), LabError> {
         let layout = &self.layout;
         for dir in [layout.pki_dir(), layout.run_dir().join("namespaces"), layout.run_dir().join("programs")] {
-            std::fs::create_dir_all(&dir).map_err(|source| LabError::File { path: dir, source })?;
+            std::fs::create_dir_all(&dir).map_err(|source| LabError::FileWrite { path: dir, source })?;
         }
         for program in programs {
             let link = layout.binary_symlink(&program.name);
             let linked = std::os::unix::fs::symlink(&program.path, &link);
-            linked.map_err(|source| LabError::File { path: link, source })?;
+            linked.map_err(|source| LabError::FileWrite { path: link, source })?;
         }
         let loopback = cni.join("loopback");
         let link = layout.binary_symlink("cni-loopback");
         let linked = std::os::unix::fs::symlink(loopback, &link);
-        linked.map_err(|source| LabError::File { path: link, source })?;
+        linked.map_err(|source| LabError::FileWrite { path: link, source })?;
         let recorded = HostStateBeforeLab::save();
-        recorded.map_err(|source| LabError::File { path: teardown::HOST_STATE_FILE.into(), source })?;
+        recorded.map_err(|source| LabError::FileWrite { path: teardown::HOST_STATE_FILE.into(), source })?;
         pki::generate_credentials(layout)?;
         image::write_image_archive(&layout.container_image_file())?;
         for node in LabNode::all().filter(|node| options.has_workers || !node.is_worker()) {
             node_components::write_config_files(layout, node, cni, options)?;
         }
-        Ok(user_files::write_kubeconfig_and_defib_configs(layout)?)
+        Ok(client_config_files::write_kubeconfig_and_defib_configs(layout)?)
     }
 
     /// Waits at most `timeout` for a component to have a process. Returns whether it has one.
@@ -458,8 +459,8 @@ impl Lab {
 
     /// Makes a node's machine report from now on that it booted ten minutes earlier.
     pub(crate) fn backdate_boot_time(&self, node: LabNode) -> Result<(), LabError> {
-        let path = self.layout.backdate_boot_marker_file(node);
-        std::fs::write(&path, "").map_err(|source| LabError::File { path, source })
+        let path = self.layout.boot_time_backdating_flag_file(node);
+        std::fs::write(&path, "").map_err(|source| LabError::FileWrite { path, source })
     }
 
     /// Boots a node: starts machined, which starts the rest, and the VIP agent.
@@ -529,7 +530,7 @@ fn check_tools() -> Result<PathBuf, LabError> {
 
 /// Takes the lab's lock, which is held until it is dropped or the process exits.
 fn lock_lab(layout: &LabLayout) -> Result<File, LabError> {
-    let to_error = |source| LabError::File { path: layout.lock_file(), source };
+    let to_error = |source| LabError::FileWrite { path: layout.lock_file(), source };
     let file = File::options().create(true).truncate(false).write(true).open(layout.lock_file()).map_err(to_error)?;
     match file.try_lock() {
         Ok(()) => Ok(file),

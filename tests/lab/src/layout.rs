@@ -32,7 +32,7 @@ pub const NETWORK_DEVICE: &str = "eth0";
 /// The bridge's device, in the bridge's namespace.
 pub const BRIDGE_DEVICE: &str = "br0";
 /// The address of defib's API fallback, on the defib host.
-pub const API_FALLBACK_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 16443);
+pub const FALLBACK_API_PROXY_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 16443);
 /// The port of an API server.
 pub const API_SERVER_PORT: u16 = 6443;
 /// The port of a simulated machined.
@@ -366,21 +366,21 @@ impl LabLayout {
     }
 
     /// defib's configuration, in observe mode.
-    pub fn observe_config_file(&self) -> PathBuf {
+    pub fn observe_mode_config_file(&self) -> PathBuf {
         self.run_dir.join("defib.yaml")
     }
 
     /// defib's configuration for drills: act mode, with its own journal and playbooks.
-    pub fn drill_config_file(&self) -> PathBuf {
+    pub fn outage_drill_config_file(&self) -> PathBuf {
         self.run_dir.join("defib-drill.yaml")
     }
 
-    /// The journal directory that [`LabLayout::drill_config_file`] names.
+    /// The journal directory that [`LabLayout::outage_drill_config_file`] names.
     pub fn drill_journal_dir(&self) -> PathBuf {
         self.run_dir.join("drill-journal")
     }
 
-    /// The playbooks that [`LabLayout::drill_config_file`] names.
+    /// The playbooks that [`LabLayout::outage_drill_config_file`] names.
     pub fn drill_playbooks_dir(&self) -> PathBuf {
         self.run_dir.join("drill-playbooks")
     }
@@ -441,7 +441,7 @@ impl LabLayout {
     }
 
     /// The calls that a node's machined received, one JSON object per line: [`crate::TalosCallRecord`].
-    pub fn call_log_file(&self, node: LabNode) -> PathBuf {
+    pub fn talos_call_log_file(&self, node: LabNode) -> PathBuf {
         self.node_dir(node).join("calls.jsonl")
     }
 
@@ -451,12 +451,12 @@ impl LabLayout {
     }
 
     /// If this file exists, the node's machined reports a boot time ten minutes earlier than the real one.
-    pub fn backdate_boot_marker_file(&self, node: LabNode) -> PathBuf {
+    pub fn boot_time_backdating_flag_file(&self, node: LabNode) -> PathBuf {
         self.node_dir(node).join("settled")
     }
 
     /// If this file exists, the next service restart request to the node's machined is lost, and the file is removed.
-    pub fn drop_restart_marker_file(&self, node: LabNode) -> PathBuf {
+    pub fn lose_next_restart_marker_file(&self, node: LabNode) -> PathBuf {
         self.node_dir(node).join("lose-a-restart")
     }
 

@@ -7,9 +7,10 @@
 //!
 //! The lab tests defib, so it deliberately shares no code with it.
 
-mod bare;
 mod binaries;
+mod client_config_files;
 pub mod drill;
+mod etcd_and_apiservers_only;
 mod etcd_rejoin;
 mod exec;
 pub mod fault;
@@ -29,15 +30,14 @@ mod system;
 mod talos;
 mod teardown;
 pub mod traffic;
-mod user_files;
 pub mod vip_agent;
 mod workers;
 
 pub use binaries::{
-    ProvideBinaryError, ProvidedBinary, provide_axe_core, provide_kubernetes_and_etcd_clis,
-    provide_lab_binaries as provide_programs, provide_proxmox_clients, provide_talos_node_binaries, provide_talosctl,
+    AvailableLabBinary, ProvideBinaryError, ensure_talosctl_installed, fetch_or_build_proxmox_clients,
+    provide_axe_core, provide_kubernetes_and_etcd_clis, provide_lab_binaries, provide_talos_node_binaries,
 };
-pub use etcd_rejoin::{EtcdJoinError, rejoin_as_learner as run_join};
+pub use etcd_rejoin::{EtcdJoinError, rejoin_as_learner};
 pub use exec::{ExecError, ExecTarget, exec_at_target};
 pub use fault::LabFault;
 pub use https::LabHttpsError;
@@ -46,6 +46,6 @@ pub use lab::{ExclusiveLabLock, Lab, LabError, LabMetadata, LabUpOptions, find_l
 pub use layout::{LabComponent, LabLayout, LabNamespace, LabNode};
 pub use machined::{MachinedError, TalosCallRecord, run_machined};
 pub use port_relay::{PortRelayError, run_port_relay};
-pub use talos::image_registry::serve_registry as serve_images;
-pub use talos::node_init::exec_machined as become_talos_node;
+pub use talos::image_registry::serve_registry;
+pub use talos::node_init::exec_machined;
 pub use talos::{ImageRegistryError, TalosLabError, TalosNodeInitError};

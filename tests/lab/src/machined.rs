@@ -15,10 +15,10 @@ pub(crate) mod kmsg;
 mod logs;
 mod machine_stats;
 mod node_routing;
-mod polling_streams;
 mod server;
 mod services;
 mod supervisor;
+mod watch_and_log_streams;
 
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -27,7 +27,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 pub use call_log::TalosCallRecord;
-pub(crate) use call_log::read_call_log as read_calls;
+pub(crate) use call_log::read_call_log;
 use cosi_resources::CosiResourceStore;
 use health_checks::ServiceHealthCheck;
 use machine_stats::NodeStatsReader;
@@ -126,7 +126,7 @@ pub fn run_machined(node: LabNode, binary: &Path) -> Result<(), MachinedError> {
         let acceptor = tls_acceptor(&layout, node)?;
         let proxy = apid::ApidProxy::new(&layout, node)?;
         let etcd = etcd::EtcdGatewayClient::new(&layout, node).map_err(MachinedError::Etcd)?;
-        let path = layout.call_log_file(node);
+        let path = layout.talos_call_log_file(node);
         let calls = call_log::TalosCallLog::open(&path).map_err(|e| MachinedError::File { path, source: e.into() })?;
         let services = NodeServices::boot(process_services(&layout, node, binary, &etcd));
         let stats = NodeStatsReader::new(&layout, node, CgroupHierarchies::detect()?);
@@ -160,7 +160,7 @@ fn process_services(
     binary: &Path,
     etcd: &etcd::EtcdGatewayClient,
 ) -> Vec<SupervisedService> {
-    let plan = |component: LabComponent, command: Vec<String>, runner, health| ServiceDefinition {
+    let service_definition = |component: LabComponent, command: Vec<String>, runner, health| ServiceDefinition {
         command_line: [
             binary.display().to_string(),
             "exec".into(),
@@ -180,7 +180,7 @@ fn process_services(
         pre_start_done: OnceCell::new(),
     };
     let health = ServiceHealthCheck::Cri(layout.containerd_socket(node));
-    let cri = plan(
+    let cri = service_definition(
         LabComponent::Containerd,
         node_components::containerd::command_line(layout, node),
         ServiceRunner::Process,
@@ -189,7 +189,7 @@ fn process_services(
     let cri = SupervisedService::new("cri", cri);
 
     let health = ServiceHealthCheck::Kubelet(([127, 0, 0, 1], 10248).into());
-    let mut kubelet = plan(
+    let mut kubelet = service_definition(
         LabComponent::Kubelet,
         node_components::kubelet::command_line(layout, node),
         ServiceRunner::Container,
@@ -202,8 +202,12 @@ fn process_services(
         return vec![cri, SupervisedService::new("kubelet", kubelet)];
     }
     let health = ServiceHealthCheck::Etcd(etcd.clone());
-    let mut member =
-        plan(LabComponent::Etcd, node_components::etcd::command_line(layout, node), ServiceRunner::Container, health);
+    let mut member = service_definition(
+        LabComponent::Etcd,
+        node_components::etcd::command_line(layout, node),
+        ServiceRunner::Container,
+        health,
+    );
     if etcd_rejoin::must_rejoin_etcd(layout, node) {
         member.pre_start_command =
             Some([&binary.display().to_string(), "join", node.name()].map(str::to_owned).to_vec());

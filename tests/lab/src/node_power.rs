@@ -43,7 +43,7 @@ impl Lab {
         self.cut_power(node)?;
         if erase {
             etcd_rejoin::wipe_etcd_data(self.layout(), node)
-                .map_err(|(path, source)| LabError::File { path, source })?;
+                .map_err(|(path, source)| LabError::FileWrite { path, source })?;
         }
         self.restore_power(node)
     }
@@ -53,7 +53,7 @@ impl Lab {
         self.cgroups().kill_all(&node_cgroup(node, None))?;
         network::remove_address(self.layout(), LabNamespace::Node(node), VIP)?;
         // From its next boot on, the machine reports its real boot time.
-        let _ = std::fs::remove_file(self.layout().backdate_boot_marker_file(node));
+        let _ = std::fs::remove_file(self.layout().boot_time_backdating_flag_file(node));
         Ok(teardown::clear_volatile_state(&self.layout().node_dir(node))?)
     }
 
@@ -70,7 +70,7 @@ pub(crate) fn lock_node_power(layout: &LabLayout, node: LabNode) -> Result<File,
         let file = File::options().create(true).truncate(false).write(true).open(&path)?;
         file.lock().map(|()| file)
     };
-    open().map_err(|source| LabError::File { path: path.clone(), source })
+    open().map_err(|source| LabError::FileWrite { path: path.clone(), source })
 }
 
 /// Spawns a process outside the node that reboots it, optionally erasing its data. Called by the node's own machined.

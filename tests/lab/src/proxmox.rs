@@ -19,15 +19,15 @@ mod guest_endpoints;
 mod host_endpoints;
 mod https_server;
 mod inventory;
-mod neighbour_guests;
+mod non_node_guests;
 mod real_guests;
 mod release;
 mod request;
+mod resource_usage_source;
 mod response;
 mod route;
 mod statistics;
 mod task;
-mod usage_backend;
 mod usage_simulation;
 mod vm_operation;
 
@@ -48,12 +48,12 @@ pub use self::inventory::{
     GUEST_RUNNING, GUEST_STOPPED, GuestKind, HaResource, HostReachability, InventoryError, InventoryFile, ProxmoxGuest,
     ProxmoxHostState, ProxmoxInventory,
 };
-pub use self::neighbour_guests::{GuestWorkload, run_workload as run_neighbour};
+pub use self::non_node_guests::{GuestWorkload, run_workload};
 pub(crate) use self::real_guests::{start_proxmox, update_and_apply_inventory};
 pub use self::release::ProxmoxRelease;
+use self::resource_usage_source::ProxmoxUsageBackend;
 use self::statistics::StatisticsCache;
 use self::task::TaskHistory;
-use self::usage_backend::ProxmoxUsageBackend;
 use self::usage_simulation::UsageSimulation;
 use crate::lab::{Lab, LabError};
 use crate::layout::{LabHypervisorHost, LabNamespace, PROXMOX_PORT};
@@ -143,8 +143,8 @@ pub fn run_standalone(
 ///
 /// # Errors
 /// Startup failed.
-pub fn serve_lab_hosts() -> Result<(), MockProxmoxError> {
-    let lab = Lab::attach_unchecked()?;
+pub fn serve_mock_proxmox_hosts() -> Result<(), MockProxmoxError> {
+    let lab = Lab::attach_even_if_down()?;
     let bind = |host: LabHypervisorHost| {
         let address = SocketAddr::from((host.address(), PROXMOX_PORT));
         let bound =
@@ -205,7 +205,7 @@ fn run_server(
     let cluster = Arc::new(ProxmoxCluster {
         inventory_file: inventory,
         lab,
-        usage_backend: backend,
+        resource_usage_source: backend,
         release,
         host_servers,
         statistics,
@@ -235,7 +235,7 @@ struct ProxmoxCluster {
     inventory_file: InventoryFile,
     /// The running lab, or `None` if the guests are simulated.
     lab: Option<Lab>,
-    usage_backend: ProxmoxUsageBackend,
+    resource_usage_source: ProxmoxUsageBackend,
     release: ProxmoxRelease,
     host_servers: [HostServer; 2],
     statistics: StatisticsCache,

@@ -96,9 +96,9 @@ pub(crate) fn wait_until_ready(layout: &LabLayout, log: &dyn Fn(&str)) -> Result
             let _ = tokio::time::timeout(READY_TIMEOUT.saturating_sub(started.elapsed()), join_all).await;
         })
     };
-    let ops = layout.namespace_file(LabNamespace::DefibHost);
+    let defib_host_namespace = layout.namespace_file(LabNamespace::DefibHost);
     std::thread::scope(|scope| {
-        let prober = scope.spawn(move || namespace::run_in_namespace(&ops, probe_all));
+        let prober = scope.spawn(move || namespace::run_in_namespace(&defib_host_namespace, probe_all));
         for name in ready_rx {
             log(&format!("{name} is ready after {:.1} s", started.elapsed().as_secs_f64()));
             targets.remove(&name);

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 pub use image_registry::ImageRegistryError;
 pub use node_init::TalosNodeInitError;
 
-use crate::binaries::ProvidedBinary;
+use crate::binaries::AvailableLabBinary;
 use crate::exec::ExecTarget;
 use crate::lab::{Lab, LabError};
 use crate::layout::{LabComponent, LabLayout, LabNamespace, LabNode, node_cgroup};
@@ -66,7 +66,7 @@ pub enum TalosLabError {
 /// Builds the root file system and the machine config, serves the images, starts the nodes, and bootstraps etcd.
 pub(crate) fn start_cluster(
     lab: &Lab,
-    programs: &[ProvidedBinary],
+    programs: &[AvailableLabBinary],
     progress: &dyn Fn(&str),
 ) -> Result<(), TalosLabError> {
     let layout = lab.layout();
@@ -120,8 +120,10 @@ pub(crate) fn talosctl(layout: &LabLayout, node: LabNode, arguments: &[&str]) ->
     let config = config.to_string_lossy().into_owned();
     let address = node.address().to_string();
     let flags = ["--talosconfig", &config, "--context", "admin", "-e", &address, "-n", &address];
-    let ops_namespace = layout.namespace_file(LabNamespace::DefibHost);
-    Ok(namespace::run_in_namespace(&ops_namespace, || run_for_stdout(&program, &[&flags[..], arguments].concat()))??)
+    let defib_host_namespace = layout.namespace_file(LabNamespace::DefibHost);
+    Ok(namespace::run_in_namespace(&defib_host_namespace, || {
+        run_for_stdout(&program, &[&flags[..], arguments].concat())
+    })??)
 }
 
 impl Lab {
@@ -145,7 +147,7 @@ impl Lab {
     /// Starts a lab of real Talos nodes.
     pub(crate) fn start_talos_cluster(
         &self,
-        programs: &[ProvidedBinary],
+        programs: &[AvailableLabBinary],
         progress: &dyn Fn(&str),
     ) -> Result<(), LabError> {
         Ok(start_cluster(self, programs, progress)?)
@@ -153,5 +155,5 @@ impl Lab {
 }
 
 /// Where the image server runs.
-pub(crate) const BRIDGE_EXEC_TARGET: ExecTarget =
+pub(crate) const IMAGE_REGISTRY_EXEC_TARGET: ExecTarget =
     ExecTarget { namespace: LabNamespace::Bridge, component: None, detaches_from_terminal: true };

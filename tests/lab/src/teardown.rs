@@ -15,7 +15,7 @@ use crate::system::cgroup::{CgroupError, CgroupHierarchies};
 use crate::system::mount::{MountError, unmount_below};
 
 /// Where the kubelet puts links to the logs of containers, whatever its configuration says.
-const KUBELET_LINKS: &str = "/var/log/containers";
+const CONTAINER_LOG_LINKS_DIR: &str = "/var/log/containers";
 
 /// The reason why a teardown is incomplete.
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +37,7 @@ pub(crate) fn tear_down(layout: &LabLayout, cgroups: &CgroupHierarchies) -> Resu
     }
     // This ends the namespaces: only a mount keeps each alive.
     unmount_below(layout.run_dir())?;
-    for link in entries(Path::new(KUBELET_LINKS)) {
+    for link in entries(Path::new(CONTAINER_LOG_LINKS_DIR)) {
         if std::fs::read_link(&link).is_ok_and(|target| target.starts_with(layout.run_dir())) {
             ignore_not_found(std::fs::remove_file(&link), &link)?;
         }
@@ -104,7 +104,8 @@ pub(crate) struct HostStateBeforeLab {
     #[serde(rename = "tunables")]
     sysctls: BTreeMap<String, String>,
     /// The entries of [`KUBELET_DIRS`] that did not exist.
-    absent: BTreeSet<String>,
+    #[serde(rename = "absent")]
+    absent_kubelet_dirs: BTreeSet<String>,
 }
 
 impl HostStateBeforeLab {
@@ -120,7 +121,7 @@ impl HostStateBeforeLab {
         let absent = |dir: &&str| !Path::new(dir).exists();
         let snapshot = Self {
             sysctls: SYSCTLS.into_iter().filter_map(found).collect(),
-            absent: KUBELET_DIRS.into_iter().filter(absent).map(str::to_owned).collect(),
+            absent_kubelet_dirs: KUBELET_DIRS.into_iter().filter(absent).map(str::to_owned).collect(),
         };
         file.write_all(&serde_json::to_vec(&snapshot)?)
     }
@@ -146,7 +147,7 @@ impl HostStateBeforeLab {
                 let _ = std::fs::write(&path, value);
             }
         }
-        for dir in KUBELET_DIRS.into_iter().filter(|dir| snapshot.absent.contains(*dir)) {
+        for dir in KUBELET_DIRS.into_iter().filter(|dir| snapshot.absent_kubelet_dirs.contains(*dir)) {
             ignore_not_found(std::fs::remove_dir_all(dir), Path::new(dir))?;
         }
         file.set_len(0).map_err(file_error)

@@ -3,8 +3,8 @@
 //!
 //! A [`TrafficFixture`] creates and deletes the objects. A [`ListWatchClientPool`] holds [`POOL_CONNECTION_COUNT`]
 //! connections to one address, half of them watches. Every list response is compared with the first one, and every
-//! watch must report every [`TrafficFixture::create_marker`]. Does not cover HTTP/2, which a TCP proxy does not see,
-//! and does not judge speed.
+//! watch must report every [`TrafficFixture::create_watch_marker_object`]. Does not cover HTTP/2, which a TCP proxy
+//! does not see, and does not judge speed.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -111,7 +111,7 @@ impl TrafficFixture {
     ///
     /// # Errors
     /// The object could not be created.
-    pub async fn create_marker(&self, mark: usize) -> Result<(), TrafficError> {
+    pub async fn create_watch_marker_object(&self, mark: usize) -> Result<(), TrafficError> {
         self.create_object("bell", mark, 0).await
     }
 
@@ -202,7 +202,7 @@ impl ListWatchClientPool {
             });
         }
         let pool = Self { address, list_connections, progress, _watch_tasks: watch_tasks };
-        pool.wait_for_marker(0).await?;
+        pool.wait_for_watch_marker(0).await?;
         Ok(pool)
     }
 
@@ -210,7 +210,7 @@ impl ListWatchClientPool {
     ///
     /// # Errors
     /// Some watches have not reported it after a minute.
-    pub async fn wait_for_marker(&self, marker: usize) -> Result<(), TrafficError> {
+    pub async fn wait_for_watch_marker(&self, marker: usize) -> Result<(), TrafficError> {
         let has_reported = |latest: &&Option<usize>| latest.is_some_and(|number| number >= marker);
         let mut progress = self.progress.clone();
         let wait = progress.wait_for(|progress| progress.markers.iter().filter(has_reported).count() == WATCH_COUNT);

@@ -111,7 +111,7 @@ impl VipAgent {
 
     /// Makes one attempt, which is cancelled at the renew deadline.
     async fn attempt_with_deadline(&mut self) {
-        let deadline = match self.candidate.holds_until() {
+        let deadline = match self.candidate.lease_held_until() {
             Some(until) => self.started + until,
             None => Instant::now() + self.timing.renew_deadline,
         };
@@ -136,7 +136,7 @@ impl VipAgent {
         };
         match self.api.write(found.as_ref(), &proposal).await.map_err(|e| error_chain(&e))? {
             LeaseWriteOutcome::Stored => {
-                self.candidate.on_stored(proposal, attempt_start, self.now());
+                self.candidate.on_lease_stored(proposal, attempt_start, self.now());
                 self.claim_vip().await
             }
             LeaseWriteOutcome::Rejected(reason) => Err(reason),

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use serde_json::json;
 
-use crate::binaries::ProvidedBinary;
+use crate::binaries::AvailableLabBinary;
 use crate::kube_api::{KubeApiClient, KubeApiError};
 use crate::lab::{COMPONENT_STARTUP_TIMEOUT, Lab, LabError, PROCESS_POLL_INTERVAL};
 use crate::layout::{LabLayout, LabNode, node_cgroup};
@@ -21,7 +21,7 @@ const RBAC_API: &str = "/apis/rbac.authorization.k8s.io/v1";
 
 /// Loads the binaries into the page cache before a node starts one. All nodes share these pages, and the kernel charges
 /// them to the first reader. A node with a memory limit would evict them for everybody.
-pub(crate) fn preload_binaries(programs: &[ProvidedBinary]) {
+pub(crate) fn preload_binaries(programs: &[AvailableLabBinary]) {
     let system_binaries = ["containerd", "containerd-shim-runc-v2", "runc"].into_iter().filter_map(find_in_path);
     for path in programs.iter().map(|program| program.path.clone()).chain(system_binaries) {
         // An unreadable binary fails later, at its start, with a better message.
@@ -32,7 +32,7 @@ pub(crate) fn preload_binaries(programs: &[ProvidedBinary]) {
 /// Starts the workers of a lab whose control planes serve, and waits until every node is Ready.
 pub(crate) fn start_workers(lab: &Lab) -> Result<(), LabError> {
     let api = KubeApiClient::new(lab.layout(), LabNode::Cp1.api_server_address())?;
-    grant_node_access(&api)?;
+    grant_rbac_on_nodes(&api)?;
     for worker in LabNode::WORKERS {
         lab.backdate_boot_time(worker)?;
         lab.boot_node(worker)?;
@@ -48,7 +48,7 @@ pub(crate) fn start_workers(lab: &Lab) -> Result<(), LabError> {
 }
 
 /// Lets the node controller change nodes, and defib read them. The lab's controller manager uses no service accounts.
-fn grant_node_access(api: &KubeApiClient) -> Result<(), KubeApiError> {
+fn grant_rbac_on_nodes(api: &KubeApiClient) -> Result<(), KubeApiError> {
     let rule = json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": ["get", "list"] });
     api.create(&format!("{RBAC_API}/clusterroles"), &json!({ "metadata": { "name": "defib" }, "rules": [rule] }))?;
     for (user, role) in [("system:kube-controller-manager", "system:controller:node-controller"), ("defib", "defib")] {

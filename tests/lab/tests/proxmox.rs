@@ -16,14 +16,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use defib_lab::proxmox::{HypervisorFault, InventoryFile};
-use defib_lab::{LabNode, ProvidedBinary, provide_proxmox_clients};
+use defib_lab::{AvailableLabBinary, LabNode, fetch_or_build_proxmox_clients};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use serde_json::{Value, json};
 
 const ROOT_TOKEN: &str = "root@pam!lab";
-const WATCH_TOKEN: &str = "defib@pve!watch";
-const ACT_TOKEN: &str = "defib@pve!act";
+const READ_ONLY_TOKEN: &str = "defib@pve!watch";
+const VM_CONTROL_TOKEN: &str = "defib@pve!act";
 
 /// A standalone simulated Proxmox that runs until dropped.
 struct StandaloneProxmox {
@@ -83,9 +83,9 @@ impl Drop for StandaloneProxmox {
 }
 
 /// Returns the third-party clients. `make test-lab` has fetched them already, but these tests also run on their own.
-fn reference_clients() -> &'static [ProvidedBinary] {
-    static CLIENTS: OnceLock<Vec<ProvidedBinary>> = OnceLock::new();
-    CLIENTS.get_or_init(|| provide_proxmox_clients(&|line| eprintln!("lab: {line}")).unwrap())
+fn reference_clients() -> &'static [AvailableLabBinary] {
+    static CLIENTS: OnceLock<Vec<AvailableLabBinary>> = OnceLock::new();
+    CLIENTS.get_or_init(|| fetch_or_build_proxmox_clients(&|line| eprintln!("lab: {line}")).unwrap())
 }
 
 /// Runs `command` with JSON on stdin, and parses its JSON output.
@@ -165,8 +165,11 @@ fn proxmoxer_reads_everything() {
     assert_eq!(find_row(&rows, "qemu/401")["hastate"], "started");
     assert_eq!(find_row(&rows, "node/pve1")["cgroup-mode"], 2);
     assert_eq!(find_row(&rows, "storage/pve2/local")["status"], "available");
-    let restricted =
-        proxmox.call(ProxmoxCall { token: ACT_TOKEN, parameters: json!({ "type": "vm" }), ..get("cluster/resources") });
+    let restricted = proxmox.call(ProxmoxCall {
+        token: VM_CONTROL_TOKEN,
+        parameters: json!({ "type": "vm" }),
+        ..get("cluster/resources")
+    });
     let visible: Vec<&Value> = restricted["data"].as_array().unwrap().iter().map(|row| &row["vmid"]).collect();
     assert_eq!(visible, [101, 102, 103], "a token sees what it has rights on");
 }
@@ -174,21 +177,21 @@ fn proxmoxer_reads_everything() {
 #[test]
 fn proxmoxer_changes_a_machine_and_awaits_its_tasks() {
     let proxmox = StandaloneProxmox::start("acts", &[]);
-    let with_act_token = |call: ProxmoxCall| ProxmoxCall { token: ACT_TOKEN, ..call };
+    let with_vm_control_token = |call: ProxmoxCall| ProxmoxCall { token: VM_CONTROL_TOKEN, ..call };
     let responses = proxmox.call_all(&[
-        with_act_token(put("nodes/pve1/qemu/101/config", json!({ "cpuunits": 1024 }))),
+        with_vm_control_token(put("nodes/pve1/qemu/101/config", json!({ "cpuunits": 1024 }))),
         get("nodes/pve1/qemu/101/config"),
-        with_act_token(post_task("nodes/pve1/qemu/101/status/reset")),
-        with_act_token(post_task("nodes/pve1/qemu/101/status/start")),
+        with_vm_control_token(post_task("nodes/pve1/qemu/101/status/reset")),
+        with_vm_control_token(post_task("nodes/pve1/qemu/101/status/start")),
         post_task("nodes/pve1/qemu/101/status/suspend"),
-        with_act_token(post_task("nodes/pve1/qemu/101/status/reset")),
+        with_vm_control_token(post_task("nodes/pve1/qemu/101/status/reset")),
         get("nodes/pve1/qemu/101/status/current"),
-        with_act_token(post_task("nodes/pve1/qemu/101/status/resume")),
+        with_vm_control_token(post_task("nodes/pve1/qemu/101/status/resume")),
         get("nodes/pve1/qemu/101/status/current"),
         post_task("nodes/pve1/qemu/101/status/stop"),
         get("nodes/pve1/qemu/101/status/current"),
-        with_act_token(post_task("nodes/pve1/qemu/101/status/reset")),
-        with_act_token(post_task("nodes/pve1/qemu/101/status/start")),
+        with_vm_control_token(post_task("nodes/pve1/qemu/101/status/reset")),
+        with_vm_control_token(post_task("nodes/pve1/qemu/101/status/start")),
         ProxmoxCall { parameters: json!({ "vmid": 101, "source": "all" }), ..get("nodes/pve1/tasks") },
     ]);
     let exit_status = |index: usize| {
@@ -217,7 +220,7 @@ fn errors_match_real_proxmox() {
     let reset = ProxmoxCall { wait_for_task: false, ..post_task("nodes/pve1/qemu/101/status/reset") };
     let table = [
         (ProxmoxCall { token: "none@pve!x", ..get("version") }, 401, "Authentication failed!", 3000),
-        (ProxmoxCall { token: WATCH_TOKEN, ..reset }, 403, "Permission check failed (/vms/101, VM.PowerMgmt)", 0),
+        (ProxmoxCall { token: READ_ONLY_TOKEN, ..reset }, 403, "Permission check failed (/vms/101, VM.PowerMgmt)", 0),
         (put("nodes/pve1/qemu/101/config", json!({ "cpuunits": 0 })), 400, "Parameter verification failed.", 0),
         (
             put("nodes/pve1/qemu/101/config", json!({ "cpuunits": 9, "digest": "0" })),
@@ -429,10 +432,10 @@ fn an_idle_connection_is_closed_after_five_seconds() {
     let name = ServerName::try_from("pve1").unwrap();
     let client = rustls::ClientConnection::new(Arc::new(config), name).unwrap();
     let mut stream = rustls::StreamOwned::new(client, TcpStream::connect(proxmox.address("pve1")).unwrap());
-    let secret = proxmox.info["tokens"][WATCH_TOKEN].as_str().unwrap();
+    let secret = proxmox.info["tokens"][READ_ONLY_TOKEN].as_str().unwrap();
     write!(
         stream,
-        "GET /api2/json/version HTTP/1.1\r\nHost: pve1\r\nAuthorization: PVEAPIToken={WATCH_TOKEN}={secret}\r\n\r\n"
+        "GET /api2/json/version HTTP/1.1\r\nHost: pve1\r\nAuthorization: PVEAPIToken={READ_ONLY_TOKEN}={secret}\r\n\r\n"
     )
     .unwrap();
     let mut response = Vec::new();

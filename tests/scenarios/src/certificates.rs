@@ -19,7 +19,12 @@ pub(crate) struct SimCertificates(Vec<(TlsServer, UnixMs)>);
 
 impl SimCertificates {
     /// Applies a clause such as `etcd: certificate ends in 3d`. Returns whether the clause is about a certificate.
-    pub(crate) fn apply_clause(&mut self, component: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
+    pub(crate) fn apply_scenario_clause(
+        &mut self,
+        component: &str,
+        clause: &str,
+        now: MonotonicTime,
+    ) -> Result<bool, String> {
         let Some((qualifier, time)) = clause.split_once("certificate ends in ") else { return Ok(false) };
         let server = match (component, qualifier) {
             ("apiserver", "") => TlsServer::Apiserver,

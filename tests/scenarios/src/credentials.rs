@@ -2,7 +2,8 @@
 //! (`config::ClusterConfig::enabled_probes`).
 
 use defib_engine::observation::{
-    CredentialInfo, NodeAccess, ProbeFailure, ProbeOutcome, ProbeRequirement, TimeoutStage, UnknownCause,
+    CredentialInfo, NodeAccessLevel, ProbeConfigPrerequisite, ProbeFailure, ProbeOutcome, TimeoutStage,
+    UnknownStateCause,
 };
 use defib_engine::time::UnixMs;
 
@@ -24,21 +25,21 @@ pub(crate) fn parse_credentials(names: &[&str]) -> Result<CredentialSet, String>
 }
 
 /// Whether these credentials suffice for a probe with these `needs`.
-pub(crate) fn meet_probe_requirement(names: &[&str], needs: ProbeRequirement) -> bool {
+pub(crate) fn meet_probe_requirement(names: &[&str], needs: ProbeConfigPrerequisite) -> bool {
     let has = |name| names.contains(&name);
     match needs {
-        ProbeRequirement::AnyCredential => CREDENTIAL_NAMES.into_iter().any(has),
-        ProbeRequirement::KubernetesCredential => has("kubernetes"),
-        ProbeRequirement::TalosCredential => has("talos"),
-        ProbeRequirement::EtcdCredential | ProbeRequirement::EtcdMetricsPort => has("etcd"),
-        ProbeRequirement::EtcdOrTalosCredential => has("etcd") || has("talos"),
-        ProbeRequirement::KubernetesOrEtcdCredential => has("kubernetes") || has("etcd"),
-        ProbeRequirement::Hypervisor => has("hypervisor"),
-        ProbeRequirement::AddressOnly
-        | ProbeRequirement::RunningDaemon
-        | ProbeRequirement::SnapshotSchedule
-        | ProbeRequirement::LogReceiver
-        | ProbeRequirement::ClusterApi => true,
+        ProbeConfigPrerequisite::AnyCredential => CREDENTIAL_NAMES.into_iter().any(has),
+        ProbeConfigPrerequisite::KubernetesCredential => has("kubernetes"),
+        ProbeConfigPrerequisite::TalosCredential => has("talos"),
+        ProbeConfigPrerequisite::EtcdCredential | ProbeConfigPrerequisite::EtcdMetricsPort => has("etcd"),
+        ProbeConfigPrerequisite::EtcdOrTalosCredential => has("etcd") || has("talos"),
+        ProbeConfigPrerequisite::KubernetesOrEtcdCredential => has("kubernetes") || has("etcd"),
+        ProbeConfigPrerequisite::Hypervisor => has("hypervisor"),
+        ProbeConfigPrerequisite::AddressOnly
+        | ProbeConfigPrerequisite::DefibDaemonRunning
+        | ProbeConfigPrerequisite::SnapshotSchedule
+        | ProbeConfigPrerequisite::LogReceiver
+        | ProbeConfigPrerequisite::ClusterApiManagementCluster => true,
     }
 }
 
@@ -48,7 +49,7 @@ pub(crate) fn port_only_outcome(outcome: ProbeOutcome) -> ProbeOutcome {
         ProbeOutcome::Unhealthy(
             ProbeFailure::ConnectionRefused | ProbeFailure::Unreachable | ProbeFailure::Timeout(TimeoutStage::Connect),
         ) => outcome,
-        _ => ProbeOutcome::Unknown(UnknownCause::NoCredential),
+        _ => ProbeOutcome::Unknown(UnknownStateCause::NoCredential),
     }
 }
 
@@ -77,9 +78,9 @@ pub(crate) fn etcd_response_through_talos(talos: SimResponse, etcd: SimResponse,
 /// Returns the initial state of each credential.
 pub(crate) fn initial_credentials(names: &[&'static str]) -> Vec<CredentialInfo> {
     let credential = |name: &str| CredentialInfo {
-        purpose: name.to_owned(),
+        target_service: name.to_owned(),
         not_after: Some(UnixMs(START_UNIX_MS).later_by(YEAR)),
-        node_access: if name == "talos" { Some(NodeAccess::Operate) } else { None },
+        node_api_access_level: if name == "talos" { Some(NodeAccessLevel::RestartAndReboot) } else { None },
         groups: if name == "talos" { vec!["os:operator".to_owned()] } else { Vec::new() },
         server_port: match name {
             "kubernetes" => Some(6_443),

@@ -101,9 +101,9 @@ impl SimHypervisors {
                     can_be_cpu_limited: true,
                 });
             }
-            ["defib", location @ ..] => host.defib_location = parse_defib_location(location)?,
+            ["defib", location @ ..] => host.defib_location_on_host = parse_defib_location(location)?,
             [token @ ("no" | "has"), "quorum"] => host.host_cluster_lacks_quorum = *token == "no",
-            ["acting", "token", "only", "switches"] => host.vm_permissions = VmPermissions::PowerOnly,
+            ["acting", "token", "only", "switches"] => host.vm_permissions = VmPermissions::StartAndStopOnly,
             ["takes", "orders"] => host.vm_permissions = VmPermissions::Full,
             ["no", "acting", "token"] => host.vm_permissions = VmPermissions::NoWriteToken,
             ["acting", "token", "lacks", right, "on", path] => {

@@ -7,9 +7,13 @@ use defib_engine::observation::NodeLeases;
 use defib_engine::time::MonotonicTime;
 
 /// Builds the node leases from the number that stopped, the total that were being renewed, and the time they stopped.
-pub(super) fn node_leases((stopped, total, since): (u64, u64, MonotonicTime), sent: MonotonicTime) -> NodeLeases {
+pub(super) fn node_leases(
+    (stopped, total, since): (u64, u64, MonotonicTime),
+    probe_sent_at: MonotonicTime,
+) -> NodeLeases {
     let names: Vec<String> = (1..=total).rev().map(|number| format!("node{number}")).collect();
-    let ago = |index: usize| if (index as u64) < stopped { sent.duration_since(since) } else { Duration::ZERO };
+    let ago =
+        |index: usize| if (index as u64) < stopped { probe_sent_at.duration_since(since) } else { Duration::ZERO };
     NodeLeases::from_renewal_ages(names.iter().enumerate().map(|(index, name)| (ago(index), name.as_str())))
 }
 
@@ -17,9 +21,9 @@ pub(super) fn node_leases((stopped, total, since): (u64, u64, MonotonicTime), se
 /// changed.
 pub(super) fn leader_lease_age(
     replicas: impl Iterator<Item = (Option<bool>, MonotonicTime)>,
-    sent: MonotonicTime,
+    probe_sent_at: MonotonicTime,
 ) -> Option<Duration> {
-    let ago =
-        replicas.filter_map(|(runs, since)| Some(if runs? { Duration::ZERO } else { sent.duration_since(since) }));
+    let ago = replicas
+        .filter_map(|(runs, since)| Some(if runs? { Duration::ZERO } else { probe_sent_at.duration_since(since) }));
     ago.min()
 }

@@ -2,32 +2,32 @@
 //!
 //! This is a separate crate so that Cargo can optimize it: a test run plays several hundred virtual hours.
 
-mod address_overrides;
 mod certificates;
 mod credentials;
-mod edge_cases;
 mod hypervisor;
+mod input_synonyms;
 mod leases;
 mod logs;
 mod metrics;
 mod node;
 mod probe_response;
+mod rare_node_states;
 mod render;
 mod runner;
 mod script;
-mod synonyms;
 mod workers;
 mod world;
+mod wrong_machine_at_address;
 
 use std::sync::Mutex;
 
 pub use runner::ScenarioRunner;
 
 /// Plays the scenario `name`, and returns its text with the actual output filled in.
-pub fn play(name: &str, text: &str) -> Result<String, String> {
+pub fn run_scenario_file(name: &str, text: &str) -> Result<String, String> {
     let script = script::ScenarioScript::parse(text)?;
     let (runner, output) =
-        run_script(&script, "", render::FullTextSelection::for_scenario(name, &script.opening_comment)?)?;
+        run_script(&script, "", render::VerboseFindingsAndChecks::for_scenario(name, &script.opening_comment)?)?;
     if let Some(last) = script.inputs.last() {
         runner
             .check_nothing_pending()
@@ -37,8 +37,8 @@ pub fn play(name: &str, text: &str) -> Result<String, String> {
 }
 
 /// Plays a file with extra `clauses` for its cluster, and returns the runner in its final state.
-pub fn play_to_end(text: &str, clauses: &str) -> Result<ScenarioRunner, String> {
-    run_script(&script::ScenarioScript::parse(text)?, clauses, render::FullTextSelection::default())
+pub fn run_scenario_with_cluster_clauses(text: &str, clauses: &str) -> Result<ScenarioRunner, String> {
+    run_script(&script::ScenarioScript::parse(text)?, clauses, render::VerboseFindingsAndChecks::default())
         .map(|(runner, _)| runner)
 }
 
@@ -49,7 +49,7 @@ pub fn play_to_transcript(text: &str) -> Result<Vec<String>, String> {
     let mut clauses = script.inputs.iter().take(1).flat_map(|cluster| cluster.command.split("; "));
     let names_mode = clauses.any(|clause| ["observe", "ask", "act"].contains(&clause));
     let defaults = if names_mode { "" } else { "; act; armed everything" };
-    let (runner, output) = run_script(&script, defaults, render::FullTextSelection::everything())?;
+    let (runner, output) = run_script(&script, defaults, render::VerboseFindingsAndChecks::everything())?;
     let mut lines = Vec::new();
     for (input, events) in script.inputs.iter().zip(output) {
         lines.push(format!("> {}", input.command));
@@ -58,7 +58,7 @@ pub fn play_to_transcript(text: &str) -> Result<Vec<String>, String> {
     lines.push(String::new());
     lines.extend(runner.status_screen_lines());
     let acts: Vec<String> =
-        runner.mutating_step_intents().iter().map(|act| format!("{} {}", act.playbook, act.node)).collect();
+        runner.started_mutating_steps().iter().map(|act| format!("{} {}", act.playbook, act.node)).collect();
     lines.push(format!("ACTS {acts:?}"));
     Ok(lines)
 }
@@ -67,9 +67,9 @@ pub fn play_to_transcript(text: &str) -> Result<Vec<String>, String> {
 fn run_script(
     script: &script::ScenarioScript,
     clauses: &str,
-    verbose: render::FullTextSelection,
+    verbose: render::VerboseFindingsAndChecks,
 ) -> Result<(ScenarioRunner, Vec<Vec<String>>), String> {
-    let mut inputs = script.inputs.iter().map(|input| (input, synonyms::normalize(&input.command)));
+    let mut inputs = script.inputs.iter().map(|input| (input, input_synonyms::normalize(&input.command)));
     let at_line = |input: &script::ScenarioInput, error: String| format!("line {}: {error}", input.line_number);
     let (first, cluster) = inputs.next().ok_or("there is no input line")?;
     let mut runner =
@@ -82,7 +82,7 @@ fn run_script(
 }
 
 /// Plays all items in parallel, and returns the results in order.
-pub fn play_in_parallel<T: Sync, R: Send>(
+pub fn map_in_parallel<T: Sync, R: Send>(
     items: &[T],
     play: impl Fn(&T) -> Result<R, String> + Sync,
 ) -> Result<Vec<R>, String> {

@@ -8,7 +8,7 @@ use defib_engine::time::MonotonicTime;
 use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
 use defib_node_logs::parsers::dmesg::OomKillCollector;
 use defib_node_logs::parsers::kernel_stalls::KernelStallCollector;
-use defib_node_logs::parsers::{exit_logs, image_pull, klog};
+use defib_node_logs::parsers::{apiserver_exit_reason, image_pull, klog};
 
 use super::world::{parse_duration, wall_clock_at};
 
@@ -26,7 +26,7 @@ pub(crate) struct NodeLogs {
     /// The kernel's lines.
     kernel: Vec<(String, MonotonicTime)>,
     /// Kernel lines received from the node's address. They need not be in its kernel log.
-    sent_kernel_lines: Vec<(String, MonotonicTime)>,
+    forwarded_kernel_lines: Vec<(String, MonotonicTime)>,
 }
 
 impl NodeLogs {
@@ -34,7 +34,7 @@ impl NodeLogs {
     pub(crate) fn apply_clause(&mut self, component: &str, clause: &str, now: MonotonicTime) -> bool {
         match (component, clause) {
             ("kernel", _) => self.kernel.push((clause.to_owned(), now)),
-            ("sends", _) => self.sent_kernel_lines.push((clause.to_owned(), now)),
+            ("sends", _) => self.forwarded_kernel_lines.push((clause.to_owned(), now)),
             ("apiserver", _) => {
                 self.last_container_line = clause.strip_prefix("says ").map(|line| (line.to_owned(), now))
             }
@@ -50,10 +50,10 @@ impl NodeLogs {
     }
 
     /// Renders the kubelet's and the runtime's lines about the API server's pod, and parses them.
-    pub(crate) fn kubelet_log(&self, sent: MonotonicTime) -> KubeletLog {
+    pub(crate) fn kubelet_log(&self, probe_sent_at: MonotonicTime) -> KubeletLog {
         let line = self.kubelet_reason.as_ref().map(|(reason, since)| {
             // The kubelet retries about once a minute.
-            let at = log_timestamp(sent - Duration::from_secs(sent.duration_since(*since).as_secs() % 75));
+            let at = log_timestamp(probe_sent_at - Duration::from_secs(probe_sent_at.duration_since(*since).as_secs() % 75));
             let month = &at[5..7];
 let day = &at[8..10];
 let time = &at[11..19];
@@ -72,24 +72,24 @@ let time = &at[11..19];
             let image = r#"PullImage \"registry.k8s.io/kube-apiserver:v1.34.4\""#;
             format!(r#"{{"level":"info","msg":"{image}","time":"{}"}}"#, log_timestamp(since))
         });
-        let now = wall_clock_at(sent).0;
+        let now = wall_clock_at(probe_sent_at).0;
         let last =
             self.last_container_line.as_ref().map(|(line, at)| format!("{} stderr F {line}", log_timestamp(*at)));
         let exit_code =
             self.last_container_line.as_ref().and_then(|(line, _)| line.strip_prefix("nothing, and exits with "));
         let event = exit_code.map_or_else(String::new, |code| format!("exit event c0ffee c0ffee exit_status:{code} "));
-        let exit = last.and_then(|line| exit_logs::parse_container_exit(&line, now));
-        let exit = exit.map(|last_exit| exit_logs::apply_exit_code(last_exit, "c0ffee", &event));
+        let exit = last.and_then(|line| apiserver_exit_reason::parse_container_exit(&line, now));
+        let exit = exit.map(|last_exit| apiserver_exit_reason::correct_cause_by_exit_code(last_exit, "c0ffee", &event));
         let log = KubeletLog { last_container_exit: exit, ..klog::parse_kubelet_log(&line.unwrap_or_default(), now) };
         image_pull::merge_runtime_log(log, &pull.unwrap_or_default(), now)
     }
 
     /// Parses the kernel lines received within the last hour. `None` if there are none.
-    pub(crate) fn received_kernel_log(&self, sent: MonotonicTime) -> Option<KernelLog> {
+    pub(crate) fn forwarded_kernel_log(&self, probe_sent_at: MonotonicTime) -> Option<KernelLog> {
         let kernel = self
-            .sent_kernel_lines
+            .forwarded_kernel_lines
             .iter()
-            .filter(|(_, at)| sent.duration_since(*at).as_secs() < 3_600)
+            .filter(|(_, at)| probe_sent_at.duration_since(*at).as_secs() < 3_600)
             .cloned()
             .collect();
         let received = NodeLogs { kernel, ..NodeLogs::default() };
@@ -98,12 +98,12 @@ let time = &at[11..19];
             .kernel
             .iter()
             .for_each(|(message, at)| kills.push_line(&format!("kern: err: [{}]: {message}", log_timestamp(*at))));
-        let oom_kills = kills.finish(&[], wall_clock_at(sent).0).oom_kills;
-        (!received.kernel.is_empty()).then(|| KernelLog { oom_kills, ..received.kernel_log(sent) })
+        let oom_kills = kills.finish(&[], wall_clock_at(probe_sent_at).0).oom_kills;
+        (!received.kernel.is_empty()).then(|| KernelLog { oom_kills, ..received.kernel_log(probe_sent_at) })
     }
 
     /// Parses the node's kernel log.
-    pub(crate) fn kernel_log(&self, sent: MonotonicTime) -> KernelLog {
+    pub(crate) fn kernel_log(&self, probe_sent_at: MonotonicTime) -> KernelLog {
         let mut disks = DiskErrorCollector::default();
         let mut stalls = KernelStallCollector::default();
         for (message, at) in &self.kernel {
@@ -112,7 +112,7 @@ let time = &at[11..19];
             disks.push_line(&line);
             stalls.push_line(&line);
         }
-        let now = wall_clock_at(sent).0;
+        let now = wall_clock_at(probe_sent_at).0;
         KernelLog { disk_errors: disks.finish(now), stalls: stalls.finish(now), ..KernelLog::default() }
     }
 }

@@ -18,18 +18,18 @@ const WRITES_PER_S: f64 = 10.0;
 /// A counter: its value when its rate was set, and that rate.
 #[derive(Clone, Copy, Default)]
 struct RateCounter {
-    base: f64,
+    value_at_rate_change: f64,
     per_s: f64,
-    since: MonotonicTime,
+    rate_changed_at: MonotonicTime,
 }
 
 impl RateCounter {
     fn at(&self, now: MonotonicTime) -> f64 {
-        self.base + self.per_s * now.duration_since(self.since).as_secs_f64()
+        self.value_at_rate_change + self.per_s * now.duration_since(self.rate_changed_at).as_secs_f64()
     }
 
-    fn set(&mut self, per_s: f64, now: MonotonicTime) {
-        *self = RateCounter { base: self.at(now), per_s, since: now };
+    fn set_rate(&mut self, per_s: f64, now: MonotonicTime) {
+        *self = RateCounter { value_at_rate_change: self.at(now), per_s, rate_changed_at: now };
     }
 }
 
@@ -44,7 +44,7 @@ impl LatencyHistogram {
 
     fn set(&mut self, latency: Duration, now: MonotonicTime) {
         for (counter, bound) in self.0.iter_mut().zip(LatencyHistogram::bounds()) {
-            counter.set(if latency.as_secs_f64() <= bound { WRITES_PER_S } else { 0.0 }, now);
+            counter.set_rate(if latency.as_secs_f64() <= bound { WRITES_PER_S } else { 0.0 }, now);
         }
     }
 
@@ -68,25 +68,25 @@ pub(crate) struct SimNodeMetrics {
     /// A member whose received-bytes counter grows.
     active_peer: Option<u64>,
     leaderless: bool,
-    started: MonotonicTime,
+    etcd_started_at: MonotonicTime,
     /// Used, size and quota of the database.
     pub(crate) db_used_size_quota_mib: (f64, f64, f64),
-    pub(crate) memory_percent: u64,
+    pub(crate) memory_available_percent: u64,
     /// The node's total memory.
-    memory_mib: u64,
-    etcd_mib: Option<f64>,
+    memory_total_mib: u64,
+    etcd_resident_mib: Option<f64>,
     /// The scope in the kernel's OOM reports. `None` if it writes no reports.
     oom_scope: Option<OomScope>,
     /// Available disk space.
-    disk_percent: u64,
-    watchdog: bool,
-    pub(crate) clock_ms: i64,
+    disk_available_percent: u64,
+    has_hardware_watchdog: bool,
+    pub(crate) clock_offset_ms: i64,
     steal: RateCounter,
     iowait: RateCounter,
-    busy: RateCounter,
-    booted: MonotonicTime,
+    idle_cpu_seconds: RateCounter,
+    restarted_at: MonotonicTime,
     /// When a boot was observed from outside. `None` means long ago.
-    pub(crate) booted_at: Option<MonotonicTime>,
+    pub(crate) observed_boot_at: Option<MonotonicTime>,
 }
 
 impl SimNodeMetrics {
@@ -100,24 +100,24 @@ impl SimNodeMetrics {
             stalled_peer: None,
             active_peer: None,
             leaderless: false,
-            started: MonotonicTime(0),
+            etcd_started_at: MonotonicTime(0),
             db_used_size_quota_mib: (40.0, 60.0, 2_048.0),
-            memory_percent: 50,
-            memory_mib: 4_096,
-            etcd_mib: None,
+            memory_available_percent: 50,
+            memory_total_mib: 4_096,
+            etcd_resident_mib: None,
             oom_scope: None,
-            disk_percent: 60,
-            watchdog: true,
-            clock_ms: 0,
+            disk_available_percent: 60,
+            has_hardware_watchdog: true,
+            clock_offset_ms: 0,
             steal: RateCounter::default(),
             iowait: RateCounter::default(),
-            busy: RateCounter::default(),
-            booted: MonotonicTime(0),
-            booted_at: None,
+            idle_cpu_seconds: RateCounter::default(),
+            restarted_at: MonotonicTime(0),
+            observed_boot_at: None,
         };
         metrics.fsync.set(Duration::from_millis(2), MonotonicTime(0));
         metrics.commit.set(Duration::from_millis(4), MonotonicTime(0));
-        metrics.busy.set(1.0, MonotonicTime(0));
+        metrics.idle_cpu_seconds.set_rate(1.0, MonotonicTime(0));
         metrics
     }
 
@@ -126,35 +126,35 @@ impl SimNodeMetrics {
         match tokens {
             ["fsync", latency] => self.fsync.set(super::world::parse_duration(latency)?, now),
             ["commit", latency] => self.commit.set(super::world::parse_duration(latency)?, now),
-            ["heartbeats", "late", "1/s"] => self.late_heartbeats.set(1.0, now),
-            ["messages", "fail", "1/s"] => self.failed_sends.set(1.0, now),
-            ["messages", "arrive"] => self.failed_sends.set(0.0, now),
+            ["heartbeats", "late", "1/s"] => self.late_heartbeats.set_rate(1.0, now),
+            ["messages", "fail", "1/s"] => self.failed_sends.set_rate(1.0, now),
+            ["messages", "arrive"] => self.failed_sends.set_rate(0.0, now),
             ["hears", "nothing", "from", node] => {
                 let number = node.strip_prefix("cp").and_then(|number| number.parse().ok());
                 self.stalled_peer = Some(number.ok_or_else(|| format!("{node} names no node"))?);
             }
             ["hears", node] => self.active_peer = node.strip_prefix("cp").and_then(|number| number.parse().ok()),
             ["metrics", "say", "no", "leader"] => self.leaderless = true,
-            ["heartbeats", "in", "time"] => self.late_heartbeats.set(0.0, now),
+            ["heartbeats", "in", "time"] => self.late_heartbeats.set_rate(0.0, now),
             ["restarts"] => {
                 *self = SimNodeMetrics {
                     steal: self.steal,
                     iowait: self.iowait,
-                    busy: self.busy,
-                    booted: self.booted,
-                    memory_mib: self.memory_mib,
+                    idle_cpu_seconds: self.idle_cpu_seconds,
+                    restarted_at: self.restarted_at,
+                    memory_total_mib: self.memory_total_mib,
                     ..SimNodeMetrics::new()
                 };
-                self.started = now;
+                self.etcd_started_at = now;
                 for counter in self.fsync.0.iter_mut().chain(&mut self.commit.0) {
-                    counter.since = now;
+                    counter.rate_changed_at = now;
                 }
             }
             ["database", used, "of", size, "MiB"] => {
                 (self.db_used_size_quota_mib.0, self.db_used_size_quota_mib.1) =
                     (parse_number(used)?, parse_number(size)?);
             }
-            ["uses", size, "MiB"] => self.etcd_mib = Some(parse_number(size)?),
+            ["uses", size, "MiB"] => self.etcd_resident_mib = Some(parse_number(size)?),
             ["quota", quota, "MiB"] => self.db_used_size_quota_mib.2 = parse_number(quota)?,
             _ => return Ok(false),
         }
@@ -166,29 +166,29 @@ impl SimNodeMetrics {
         match tokens {
             ["steal", percent, "%"] => {
                 let share = parse_number(percent)? / 100.0;
-                self.steal.set(share, now);
-                self.busy.set(1.0 - share - self.iowait.per_s, now);
+                self.steal.set_rate(share, now);
+                self.idle_cpu_seconds.set_rate(1.0 - share - self.iowait.per_s, now);
             }
             ["iowait", percent, "%"] => {
-                self.iowait.set(parse_number(percent)? / 100.0, now);
-                self.busy.set(1.0 - self.steal.per_s - self.iowait.per_s, now);
+                self.iowait.set_rate(parse_number(percent)? / 100.0, now);
+                self.idle_cpu_seconds.set_rate(1.0 - self.steal.per_s - self.iowait.per_s, now);
             }
-            ["watchdog", state @ ("off" | "on")] => self.watchdog = *state == "on",
-            ["disk", percent, "%"] => self.disk_percent = parse_number(percent)? as u64,
-            ["memory", percent, "%"] => self.memory_percent = parse_number(percent)? as u64,
-            ["has", size, "MiB"] => self.memory_mib = parse_number(size)? as u64,
+            ["watchdog", state @ ("off" | "on")] => self.has_hardware_watchdog = *state == "on",
+            ["disk", percent, "%"] => self.disk_available_percent = parse_number(percent)? as u64,
+            ["memory", percent, "%"] => self.memory_available_percent = parse_number(percent)? as u64,
+            ["has", size, "MiB"] => self.memory_total_mib = parse_number(size)? as u64,
             ["kills", "list", "tasks"] => self.oom_scope = Some(OomScope::Cgroup),
             ["kills", "at", "the", "pod's", "limit"] => self.oom_scope = Some(OomScope::Pod),
-            ["clock", "ahead", by] => self.clock_ms = super::world::parse_duration(by)?.as_millis() as i64,
-            ["clock", "behind", by] => self.clock_ms = -(super::world::parse_duration(by)?.as_millis() as i64),
-            ["clock", "right"] => self.clock_ms = 0,
+            ["clock", "ahead", by] => self.clock_offset_ms = super::world::parse_duration(by)?.as_millis() as i64,
+            ["clock", "behind", by] => self.clock_offset_ms = -(super::world::parse_duration(by)?.as_millis() as i64),
+            ["clock", "right"] => self.clock_offset_ms = 0,
             ["restarts"] => {
                 self.steal = RateCounter::default();
-                self.busy = RateCounter::default();
-                self.booted = now;
-                self.steal.since = now;
+                self.idle_cpu_seconds = RateCounter::default();
+                self.restarted_at = now;
+                self.steal.rate_changed_at = now;
                 self.iowait = RateCounter::default();
-                self.busy.set(1.0, now);
+                self.idle_cpu_seconds.set_rate(1.0, now);
             }
             _ => return Ok(false),
         }
@@ -213,8 +213,8 @@ impl SimNodeMetrics {
             quota_bytes: Some(self.db_used_size_quota_mib.2 * MIB),
             db_size_bytes: Some(self.db_used_size_quota_mib.1 * MIB),
             db_in_use_bytes: Some(self.db_used_size_quota_mib.0 * MIB),
-            process_start_time_s: Some(self.started.0 as f64 / 1000.0),
-            resident_bytes: self.etcd_mib.map(|mib| mib * MIB),
+            process_start_time_s: Some(self.etcd_started_at.0 as f64 / 1000.0),
+            resident_bytes: self.etcd_resident_mib.map(|mib| mib * MIB),
             ..EtcdMetrics::default()
         }
     }
@@ -229,7 +229,7 @@ impl SimNodeMetrics {
         let users = vec![user(process, 1_470, 827), user("prometheus", 600, 932), user("kubelet", 110, -450)];
         let report = self.oom_scope.map(|ran_out| OomReport {
             scope: ran_out,
-            limit_bytes: Some(if ran_out == OomScope::Pod { 1_536 << 20 } else { 2_800 << 20 }),
+            exhausted_memory_size_bytes: Some(if ran_out == OomScope::Pod { 1_536 << 20 } else { 2_800 << 20 }),
             used_bytes: 2_700 << 20,
             kill_order: users.clone(),
             top_consumers: users,
@@ -239,24 +239,26 @@ impl SimNodeMetrics {
 
     /// Returns one sample of the machine's metrics.
     pub(crate) fn sample_machine_metrics(&self, sent: MonotonicTime) -> MachineMetrics {
-        let total = self.memory_mib << 20;
+        let total = self.memory_total_mib << 20;
         MachineMetrics {
             filesystems: vec![FilesystemUsage {
                 mount_point: "/var".to_owned(),
                 size_bytes: 100 * GIB,
-                available_bytes: self.disk_percent * GIB,
+                available_bytes: self.disk_available_percent * GIB,
             }],
-            has_hardware_watchdog: Some(self.watchdog),
+            has_hardware_watchdog: Some(self.has_hardware_watchdog),
             memory_total_bytes: total,
-            memory_available_bytes: total / 100 * self.memory_percent,
-            boot_time_s: self.booted_at.map_or(self.booted.0 / 1000, |at| (wall_clock_at(at).0 / 1000).unsigned_abs()),
+            memory_available_bytes: total / 100 * self.memory_available_percent,
+            boot_time_s: self
+                .observed_boot_at
+                .map_or(self.restarted_at.0 / 1000, |at| (wall_clock_at(at).0 / 1000).unsigned_abs()),
             cpu_times: CpuTimes {
-                idle_s: self.busy.at(sent),
+                idle_s: self.idle_cpu_seconds.at(sent),
                 iowait_s: self.iowait.at(sent),
                 steal_s: self.steal.at(sent),
                 ..CpuTimes::default()
             },
-            clock_offset_ms: Some(self.clock_ms),
+            clock_offset_ms: Some(self.clock_offset_ms),
             clock_uncertainty_ms: 1,
             ..MachineMetrics::default()
         }

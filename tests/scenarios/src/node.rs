@@ -11,21 +11,21 @@ use defib_engine::observation::{
 use defib_engine::platform::talos;
 use defib_engine::time::MonotonicTime;
 
-use super::address_overrides::AddressOverrides;
 use super::certificates::SimCertificates;
-use super::edge_cases::NodeEdgeCases;
 use super::leases;
 use super::logs::{NodeLogs, last_service_event, parse_back_off, parse_talos_service_state};
 use super::metrics::SimNodeMetrics;
 use super::probe_response::{SimResponse, parse_response};
+use super::rare_node_states::NodeEdgeCases;
 use super::world::{RESPONSE_LATENCY, ScenarioWorld, parse_duration, wall_clock_at};
+use super::wrong_machine_at_address::MachineIdentityOverrides;
 
 pub(super) struct SimNode {
     /// From 1, in the configuration's order; also the member's id.
     pub(super) number: u64,
     pub(super) is_unreachable: bool,
     /// Unreachable from defib only.
-    pub(super) is_unreachable_from_defib: bool,
+    pub(super) is_unreachable_only_from_defib: bool,
     /// The probe kinds that do not get a healthy response.
     pub(super) unhealthy_responses: BTreeMap<ProbeKind, SimResponse>,
     /// The Talos state of each service.
@@ -39,29 +39,29 @@ pub(super) struct SimNode {
     metrics: SimNodeMetrics,
     /// The Talos machine stage.
     stage: String,
-    address: AddressOverrides,
+    identity_overrides: MachineIdentityOverrides,
     cluster_api: ClusterApiState,
     has_leader: bool,
     /// The member that it follows while there is a leader.
-    follows: u64,
+    followed_leader_number: u64,
     term: u64,
     /// The etcd alarm that it reports, and the member that raised it.
     alarm: Option<(String, u64)>,
     /// The numbers of the members that it no longer lists.
-    unlisted: BTreeSet<u64>,
+    unlisted_member_numbers: BTreeSet<u64>,
     /// Number of extra voters that it lists: members that never started.
     extra_voters: u64,
-    latency: Duration,
+    readyz_latency: Duration,
     certificates: SimCertificates,
     learner: bool,
     cluster_id: u64,
     /// The raft index.
-    index: u64,
-    failing: Vec<String>,
-    container_runs: bool,
-    containers: u64,
-    pods: u64,
-    back_off: Option<(Duration, MonotonicTime)>,
+    raft_index: u64,
+    failing_readyz_checks: Vec<String>,
+    is_apiserver_container_running: bool,
+    apiserver_container_count: u64,
+    apiserver_pod_count: u64,
+    apiserver_back_off: Option<(Duration, MonotonicTime)>,
     /// What its logs say about pods that do not run, and about disks.
     pub(crate) logs: NodeLogs,
     /// OOM kills: the process and the time.
@@ -72,9 +72,9 @@ pub(super) struct SimNode {
     /// Likewise for the other static pods. `starts` counts how often each was started.
     controller_manager: Option<bool>,
     scheduler: Option<bool>,
-    starts: [u64; 2],
+    controller_and_scheduler_start_counts: [u64; 2],
     /// When each of them last started or exited.
-    changed_at: [MonotonicTime; 2],
+    controller_and_scheduler_changed_at: [MonotonicTime; 2],
     /// When its last log line arrived, if the logs have stopped. Time zero means that none ever arrived.
     pub(super) last_log_line_at: Option<MonotonicTime>,
 }
@@ -85,7 +85,7 @@ impl SimNode {
         SimNode {
             number,
             is_unreachable: false,
-            is_unreachable_from_defib: false,
+            is_unreachable_only_from_defib: false,
             unhealthy_responses: BTreeMap::new(),
             service_states: ["containerd", "etcd", "kubelet"].into_iter().map(running).collect(),
             kubelet_changed_at: MonotonicTime(0),
@@ -94,42 +94,42 @@ impl SimNode {
             member_id: number,
             metrics: SimNodeMetrics::new(),
             stage: "running".to_owned(),
-            address: AddressOverrides::default(),
+            identity_overrides: MachineIdentityOverrides::default(),
             cluster_api: ClusterApiState::default(),
             has_leader: true,
-            follows: 1,
+            followed_leader_number: 1,
             term: 7,
             alarm: None,
-            unlisted: BTreeSet::new(),
+            unlisted_member_numbers: BTreeSet::new(),
             extra_voters: 0,
-            latency: RESPONSE_LATENCY,
+            readyz_latency: RESPONSE_LATENCY,
             certificates: SimCertificates::default(),
             learner: false,
             cluster_id: 42,
-            index: 1_000,
-            failing: Vec::new(),
-            container_runs: true,
-            containers: 1,
-            pods: 1,
-            back_off: None,
+            raft_index: 1_000,
+            failing_readyz_checks: Vec::new(),
+            is_apiserver_container_running: true,
+            apiserver_container_count: 1,
+            apiserver_pod_count: 1,
+            apiserver_back_off: None,
             logs: NodeLogs::default(),
             oom_kills: Vec::new(),
             edge_cases: NodeEdgeCases::default(),
             kube_vip: None,
             controller_manager: Some(true),
             scheduler: Some(true),
-            starts: [1; 2],
-            changed_at: [MonotonicTime(0); 2],
+            controller_and_scheduler_start_counts: [1; 2],
+            controller_and_scheduler_changed_at: [MonotonicTime(0); 2],
             last_log_line_at: None,
         }
     }
 
     /// Restores health, but keeps the history: container and pod counts, and the log contents.
     pub(super) fn heal(&mut self) {
-        self.set_container(true);
-        let containers = self.containers;
-        let pods = self.pods;
-        let back_off = self.back_off;
+        self.set_apiserver_container_running(true);
+        let containers = self.apiserver_container_count;
+        let pods = self.apiserver_pod_count;
+        let back_off = self.apiserver_back_off;
         let term = self.term;
         let metrics = self.metrics.clone();
         let name = self.name.clone();
@@ -138,32 +138,32 @@ impl SimNode {
         *self = SimNode {
             kubelet_changed_at,
             oom_kills,
-            containers,
-            pods,
-            back_off,
+            apiserver_container_count: containers,
+            apiserver_pod_count: pods,
+            apiserver_back_off: back_off,
             term,
             metrics,
             ..SimNode::new(self.number, &name)
         };
     }
 
-    fn set_container(&mut self, runs: bool) {
-        if runs && !self.container_runs {
-            self.containers += 1;
+    fn set_apiserver_container_running(&mut self, runs: bool) {
+        if runs && !self.is_apiserver_container_running {
+            self.apiserver_container_count += 1;
         }
-        self.container_runs = runs;
+        self.is_apiserver_container_running = runs;
     }
 
     /// Applies a clause. Returns `false` if it is not recognized.
     pub(super) fn apply_clause(&mut self, component: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
-        if self.certificates.apply_clause(component, clause, now)?
+        if self.certificates.apply_scenario_clause(component, clause, now)?
             || self.edge_cases.apply_clause(component, clause, now)
         {
             return Ok(true);
         }
         match (component, clause) {
             ("machine", _) if clause.starts_with("stage ") => self.stage = clause["stage ".len()..].to_owned(),
-            ("address", _) => return self.address.apply_clause(clause),
+            ("address", _) => return self.identity_overrides.apply_clause(clause),
             ("cluster-api", "unmarked") => self.cluster_api = ClusterApiState::default(),
             ("cluster-api", "about to replace it") => self.cluster_api.is_remediation_requested = true,
             ("cluster-api", "deleting") => self.cluster_api.replacement_reason = Some(MachineReplacement::Deleting),
@@ -183,10 +183,10 @@ impl SimNode {
             ("logs", "come") => self.last_log_line_at = None,
             ("logs", "end") => self.last_log_line_at = Some(now),
             ("logs", "never came") => self.last_log_line_at = Some(MonotonicTime(0)),
-            ("machine", "boots") => self.metrics.booted_at = Some(now),
+            ("machine", "boots") => self.metrics.observed_boot_at = Some(now),
             ("machine", "unreachable" | "hidden" | "well") => {
                 self.is_unreachable = clause != "well";
-                self.is_unreachable_from_defib = clause == "hidden";
+                self.is_unreachable_only_from_defib = clause == "hidden";
             }
             ("machine", _) => return self.metrics.apply_machine_clause(&clause.split(' ').collect::<Vec<_>>(), now),
             ("containerd", state) => drop(self.service_states.insert("containerd", parse_talos_service_state(state)?)),
@@ -198,18 +198,20 @@ impl SimNode {
                 }
                 self.service_states.insert("kubelet", parse_talos_service_state(state)?);
             }
-            ("talos", _) => self.set_responses("talos.", clause)?,
+            ("talos", _) => self.set_responses_by_prefix("talos.", clause)?,
             ("etcd", _) => self.apply_etcd(clause, now)?,
             ("kube-vip", "runs" | "dead") => self.kube_vip = Some(clause == "runs"),
             ("controller-manager", "runs" | "dead") => {
-                self.starts[0] += u64::from(clause == "runs" && self.controller_manager != Some(true));
+                self.controller_and_scheduler_start_counts[0] +=
+                    u64::from(clause == "runs" && self.controller_manager != Some(true));
                 self.controller_manager = Some(clause == "runs");
-                self.changed_at[0] = now;
+                self.controller_and_scheduler_changed_at[0] = now;
             }
             ("scheduler", "runs" | "dead") => {
-                self.starts[1] += u64::from(clause == "runs" && self.scheduler != Some(true));
+                self.controller_and_scheduler_start_counts[1] +=
+                    u64::from(clause == "runs" && self.scheduler != Some(true));
                 self.scheduler = Some(clause == "runs");
-                self.changed_at[1] = now;
+                self.controller_and_scheduler_changed_at[1] = now;
             }
             ("controller-manager", "is not here") => self.controller_manager = None,
             ("scheduler", "is not here") => self.scheduler = None,
@@ -230,9 +232,10 @@ impl SimNode {
             "no leader" => self.has_leader = false,
             "learner" => self.learner = true,
             "of another cluster" => self.cluster_id = 43,
-            "leads" => self.follows = self.number,
+            "leads" => self.followed_leader_number = self.number,
             _ if clause.starts_with("follows cp") => {
-                self.follows = clause["follows cp".len()..].parse().map_err(|_| format!("{clause} names no node"))?;
+                self.followed_leader_number =
+                    clause["follows cp".len()..].parse().map_err(|_| format!("{clause} names no node"))?;
             }
             "another election" => self.term += 1,
             "alarm NOSPACE" | "alarm CORRUPT" => self.alarm = Some((clause["alarm ".len()..].to_owned(), 1)),
@@ -242,10 +245,10 @@ impl SimNode {
             }
             _ if clause.starts_with("lists no cp") => {
                 let member = clause["lists no cp".len()..].parse();
-                self.unlisted.insert(member.map_err(|_| format!("{clause} names no node"))?);
+                self.unlisted_member_numbers.insert(member.map_err(|_| format!("{clause} names no node"))?);
             }
             _ if clause.starts_with("index ") => {
-                self.index = clause["index ".len()..].parse().map_err(|_| format!("{clause} is no index"))?;
+                self.raft_index = clause["index ".len()..].parse().map_err(|_| format!("{clause} is no index"))?;
             }
             "one more voter" => self.extra_voters += 1,
             _ if clause.starts_with("named ") => self.member_name = clause["named ".len()..].to_owned(),
@@ -258,17 +261,17 @@ impl SimNode {
                 self.service_states.insert("etcd", parse_talos_service_state(&clause["service ".len()..])?);
             }
             "well" => {
-                self.set_responses("etcd.", clause)?;
+                self.set_responses_by_prefix("etcd.", clause)?;
                 self.has_leader = true;
                 self.learner = false;
                 self.cluster_id = 42;
-                self.follows = 1;
+                self.followed_leader_number = 1;
                 self.alarm = None;
                 self.extra_voters = 0;
-                self.unlisted.clear();
+                self.unlisted_member_numbers.clear();
                 self.service_states.insert("etcd", "Running".to_owned());
             }
-            _ => self.set_responses("etcd.", clause)?,
+            _ => self.set_responses_by_prefix("etcd.", clause)?,
         }
         Ok(())
     }
@@ -276,24 +279,24 @@ impl SimNode {
     /// Applies a clause about the API server.
     fn apply_apiserver(&mut self, clause: &str, now: MonotonicTime) -> Result<(), String> {
         match clause {
-            "container dead" => self.set_container(false),
-            "container runs" => self.set_container(true),
-            "pod changed" => self.pods += 1,
-            _ if clause.starts_with("takes ") => self.latency = parse_duration(&clause["takes ".len()..])?,
+            "container dead" => self.set_apiserver_container_running(false),
+            "container runs" => self.set_apiserver_container_running(true),
+            "pod changed" => self.apiserver_pod_count += 1,
+            _ if clause.starts_with("takes ") => self.readyz_latency = parse_duration(&clause["takes ".len()..])?,
             "killed" => self.oom_kills.push(("kube-apiserver", now)),
             _ if clause.starts_with("says ") => drop(self.logs.apply_clause("apiserver", clause, now)),
-            "no back-off" => self.back_off = None,
-            _ if clause.starts_with("back-off ") => self.back_off = Some(parse_back_off(clause, now)?),
+            "no back-off" => self.apiserver_back_off = None,
+            _ if clause.starts_with("back-off ") => self.apiserver_back_off = Some(parse_back_off(clause, now)?),
             _ if clause.starts_with("failing ") => {
-                self.failing.push(clause["failing ".len()..].to_owned());
+                self.failing_readyz_checks.push(clause["failing ".len()..].to_owned());
             }
             "well" => {
                 self.set_response(&[ProbeKind::Apiserver], clause)?;
-                self.failing.clear();
+                self.failing_readyz_checks.clear();
                 self.logs.apply_clause("apiserver", clause, now);
-                self.latency = RESPONSE_LATENCY;
+                self.readyz_latency = RESPONSE_LATENCY;
                 self.certificates.renew(TlsServer::Apiserver);
-                self.set_container(true);
+                self.set_apiserver_container_running(true);
             }
             _ => self.set_response(&[ProbeKind::Apiserver], clause)?,
         }
@@ -303,7 +306,7 @@ impl SimNode {
     fn members(&self, world: &ScenarioWorld) -> EtcdMembers {
         let address = |number: u64| format!("192.0.2.{number}");
         let peer = |address: String| vec![format!("https://{address}:2380")];
-        let listed = world.nodes.values().filter(|node| !self.unlisted.contains(&node.number));
+        let listed = world.nodes.values().filter(|node| !self.unlisted_member_numbers.contains(&node.number));
         let configured = listed.map(|node| EtcdMember {
             id: node.member_id,
             name: node.member_name.clone(),
@@ -324,7 +327,7 @@ impl SimNode {
     }
 
     /// Sets the response for every probe kind of this component.
-    fn set_responses(&mut self, prefix: &str, clause: &str) -> Result<(), String> {
+    fn set_responses_by_prefix(&mut self, prefix: &str, clause: &str) -> Result<(), String> {
         let kinds: Vec<_> = ProbeKind::ALL.into_iter().filter(|kind| kind.name().starts_with(prefix)).collect();
         self.set_response(&kinds, clause)
     }
@@ -345,7 +348,7 @@ impl SimNode {
             ProbeKind::NodeServices => self.services_data(),
             ProbeKind::NodeContainers => self.containers_data(),
             ProbeKind::KubeletLog => ProbeData::KubeletLog(KubeletLog {
-                back_off: self.back_off.map(|(length, logged_at)| CrashLoopBackOff {
+                apiserver_back_off: self.apiserver_back_off.map(|(length, logged_at)| CrashLoopBackOff {
                     wait_duration: length,
                     first_log_line_age: sent.duration_since(logged_at),
                     last_log_line_age: Duration::from_secs(
@@ -363,10 +366,11 @@ impl SimNode {
             ProbeKind::EtcdStatus => ProbeData::EtcdStatus(EtcdStatus {
                 cluster_id: self.cluster_id,
                 member_id: self.member_id,
-                leader_id: u64::from(self.has_leader && !world.is_quorum_lost) * world.etcd_leader_id(self.follows),
+                leader_id: u64::from(self.has_leader && !world.is_quorum_lost)
+                    * world.etcd_leader_id(self.followed_leader_number),
                 raft_term: self.term,
-                raft_index: self.index,
-                raft_applied_index: self.index,
+                raft_index: self.raft_index,
+                raft_applied_index: self.raft_index,
                 db_size_bytes: (self.metrics.db_used_size_quota_mib.1 * 1_048_576.0) as u64,
                 db_in_use_bytes: (self.metrics.db_used_size_quota_mib.0 * 1_048_576.0) as u64,
                 errors: self.alarm.iter().map(|(alarm, member)| format!("memberID:{member} alarm:{alarm} ")).collect(),
@@ -390,7 +394,7 @@ impl SimNode {
             ProbeKind::BootStage => ProbeData::BootStage(BootStage::from_name(&self.stage)),
             ProbeKind::ClusterApi => ProbeData::ClusterApi(self.cluster_api.clone()),
             ProbeKind::MachineIdentity => {
-                ProbeData::MachineIdentity(self.address.identity_at_address(&self.name, self.member_id))
+                ProbeData::MachineIdentity(self.identity_overrides.identity_at_address(&self.name, self.member_id))
             }
             ProbeKind::Certificates => ProbeData::Certificates(self.certificates.served_certificates(&self.name, sent)),
             _ => kind.empty_probe_data(),
@@ -399,7 +403,7 @@ impl SimNode {
 
     fn services_data(&self) -> ProbeData {
         let service = |(id, state): (&&str, &String)| {
-            talos::with_role_and_state(NodeService {
+            talos::with_derived_role_and_state(NodeService {
                 last_event_message: self
                     .edge_cases
                     .last_service_events
@@ -425,14 +429,14 @@ impl SimNode {
         let apiserver = PodContainer {
             name: "kube-apiserver".to_owned(),
             pod: "kube-system/kube-apiserver".to_owned(),
-            pod_uid: format!("pod-{}", self.pods),
-            id: format!("container-{}", self.containers),
-            is_running: self.container_runs,
+            pod_uid: format!("pod-{}", self.apiserver_pod_count),
+            id: format!("container-{}", self.apiserver_container_count),
+            is_running: self.is_apiserver_container_running,
         };
         let static_pods = [
             ("kube-vip", self.kube_vip, 1),
-            ("kube-controller-manager", self.controller_manager, self.starts[0]),
-            ("kube-scheduler", self.scheduler, self.starts[1]),
+            ("kube-controller-manager", self.controller_manager, self.controller_and_scheduler_start_counts[0]),
+            ("kube-scheduler", self.scheduler, self.controller_and_scheduler_start_counts[1]),
         ];
         let mut containers = vec![apiserver.clone()];
         if self.edge_cases.has_old_apiserver_container {
@@ -457,7 +461,7 @@ impl SimNode {
     }
 
     fn apiserver_data(&self, world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
-        let mut failing = self.failing.clone();
+        let mut failing = self.failing_readyz_checks.clone();
         if world.is_quorum_lost {
             failing.push("etcd".to_owned());
         }
@@ -465,7 +469,7 @@ impl SimNode {
             is_ready: failing.is_empty(),
             is_live: !self.edge_cases.fails_apiserver_liveness,
             failing_checks: failing,
-            readyz_latency: self.latency,
+            readyz_latency: self.readyz_latency,
             certificate_sha256: format!("certificate of {}", self.name),
             certificate_not_after: Some(self.certificates.expires_at(TlsServer::Apiserver, sent)),
         })
@@ -476,12 +480,18 @@ fn leader_leases_data(world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
     let nodes = || world.nodes.values();
     ProbeData::EtcdLeaders(LeaderElectionLeases {
         scheduler_renewal_age: leases::leader_lease_age(
-            nodes().map(|node| node.edge_cases.lease_renewal_state("scheduler", (node.scheduler, node.changed_at[1]))),
+            nodes().map(|node| {
+                node.edge_cases
+                    .lease_renewal_state("scheduler", (node.scheduler, node.controller_and_scheduler_changed_at[1]))
+            }),
             sent,
         ),
         controller_manager_renewal_age: leases::leader_lease_age(
             nodes().map(|node| {
-                node.edge_cases.lease_renewal_state("controller-manager", (node.controller_manager, node.changed_at[0]))
+                node.edge_cases.lease_renewal_state(
+                    "controller-manager",
+                    (node.controller_manager, node.controller_and_scheduler_changed_at[0]),
+                )
             }),
             sent,
         ),

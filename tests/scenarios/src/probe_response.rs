@@ -14,14 +14,14 @@ pub(crate) enum SimResponse {
     /// The probe itself is stuck: it yields no observation, not even a failure.
     ProbeStuck,
     /// Two listeners share the address: the right one responds for two seconds, then this one.
-    Alternating(Box<SimResponse>),
+    AlternatesWithHealthy(Box<SimResponse>),
 }
 
 impl SimResponse {
     /// Returns the response to a probe sent at `sent`.
     pub(crate) fn for_probe_sent_at(self, sent: MonotonicTime) -> SimResponse {
         match self {
-            SimResponse::Alternating(inner) if sent.0 / 2_000 % 2 == 1 => *inner,
+            SimResponse::AlternatesWithHealthy(inner) if sent.0 / 2_000 % 2 == 1 => *inner,
             response => response,
         }
     }
@@ -43,7 +43,7 @@ pub(crate) fn parse_response(text: &str) -> Result<SimResponse, String> {
         "garbage" => fails(ProbeFailure::MalformedResponse("not the protocol".to_owned())),
         _ => {
             if let Some(inner) = text.strip_prefix("by turns ") {
-                return Ok(SimResponse::Alternating(Box::new(parse_response(inner)?)));
+                return Ok(SimResponse::AlternatesWithHealthy(Box::new(parse_response(inner)?)));
             }
             if let Some(failure) = parse_tls_failure(text)? {
                 return fails(failure);

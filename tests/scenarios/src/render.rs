@@ -1,36 +1,38 @@
 //! Renders the engine's output as lines: the time, a label, and the engine's text.
 //!
-//! The text of a finding or check is shown only in the scenarios that are about it ([`FullTextSelection`]). Elsewhere
-//! only its name is shown, so that a change of wording touches few files.
+//! The text of a finding or check is shown only in the scenarios that are about it ([`VerboseFindingsAndChecks`]).
+//! Elsewhere only its name is shown, so that a change of wording touches few files.
 
 use std::collections::BTreeSet;
 
-use defib_engine::action::ActionClass;
+use defib_engine::action::ActionRiskLevel;
 use defib_engine::diagnosis;
 use defib_engine::interface::command::{CommandReply, RecoveryPlan, RecoveryPreview};
-use defib_engine::interface::event::StepPermit;
-use defib_engine::interface::record::{JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent};
-use defib_engine::interface::status::{ClusterStatus, UnknownCondition};
-use defib_engine::safety::blocker::{Blocker, TRIGGER_CHECK_NAME};
-use defib_engine::safety_check::{GUARDS, PLAYBOOK_REQUIREMENTS};
+use defib_engine::interface::event::StepExecutionPermit;
+use defib_engine::interface::record::{JournalBatch, JournalRecord, PlaybookStepId, RecordedCommand, StepIntent};
+use defib_engine::interface::status::{ClusterStatus, UnevaluableRule};
+use defib_engine::safety::blocker::{Blocker, TRIGGER_FINDING_CHECK_NAME};
+use defib_engine::safety_check::{MANDATORY_SAFETY_CHECKS, OPT_IN_SAFETY_CHECKS};
 use defib_engine::time::MonotonicTime;
 
 /// The findings and checks whose full text a scenario shows.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct FullTextSelection(BTreeSet<&'static str>);
+pub(crate) struct VerboseFindingsAndChecks(BTreeSet<&'static str>);
 
 /// Change records are shown only in scenarios that list this name like a finding.
-const CHANGED: &str = "changed";
+const CLUSTER_CHANGES_SELECTOR: &str = "changed";
 
 /// The prefix of a line in the opening comment that lists more names.
 const IN_FULL_PREFIX: &str = "# In full: ";
 
-impl FullTextSelection {
+impl VerboseFindingsAndChecks {
     /// Every finding, check and change.
-    pub(crate) fn everything() -> FullTextSelection {
+    pub(crate) fn everything() -> VerboseFindingsAndChecks {
         let rules = diagnosis::ALL_RULES.iter().map(|rule| rule.name);
-        let checks = GUARDS.iter().chain(PLAYBOOK_REQUIREMENTS).map(|check| check.name);
-        FullTextSelection(rules.chain(checks).chain([TRIGGER_CHECK_NAME, CHANGED]).collect())
+        let checks = MANDATORY_SAFETY_CHECKS.iter().chain(OPT_IN_SAFETY_CHECKS).map(|check| check.name);
+        VerboseFindingsAndChecks(
+            rules.chain(checks).chain([TRIGGER_FINDING_CHECK_NAME, CLUSTER_CHANGES_SELECTOR]).collect(),
+        )
     }
 
     /// Selects the names that the file name starts with after its kind (`guard-quorum-single` shows `quorum`), and
@@ -38,8 +40,8 @@ impl FullTextSelection {
     ///
     /// # Errors
     /// The opening comment lists a name that is neither a finding nor a check.
-    pub(crate) fn for_scenario(file: &str, opening: &str) -> Result<FullTextSelection, String> {
-        let FullTextSelection(known_names) = FullTextSelection::everything();
+    pub(crate) fn for_scenario(file: &str, opening: &str) -> Result<VerboseFindingsAndChecks, String> {
+        let VerboseFindingsAndChecks(known_names) = VerboseFindingsAndChecks::everything();
         let topic = file.split_once('-').map_or("", |(_, topic)| topic);
         let is_prefix =
             |name: &&str| topic.strip_prefix(*name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
@@ -52,7 +54,7 @@ impl FullTextSelection {
                 names.insert(known.ok_or_else(error)?);
             }
         }
-        Ok(FullTextSelection(names))
+        Ok(VerboseFindingsAndChecks(names))
     }
 
     fn contains(&self, name: &str) -> bool {
@@ -80,8 +82,8 @@ pub(crate) fn format_line(at: MonotonicTime, label: &str, text: &str) -> String 
 const CHECKS_PER_LINE: usize = 8;
 
 /// Renders a batch: its records, then the outcomes that have no record, then its intents.
-pub(crate) fn batch_lines(batch: &JournalBatch, at: MonotonicTime, verbose: &FullTextSelection) -> Vec<String> {
-    let mut recorded: BTreeSet<&StepId> = BTreeSet::new();
+pub(crate) fn batch_lines(batch: &JournalBatch, at: MonotonicTime, verbose: &VerboseFindingsAndChecks) -> Vec<String> {
+    let mut recorded: BTreeSet<&PlaybookStepId> = BTreeSet::new();
     let mut lines = Vec::new();
     for entry in &batch.records {
         if let JournalRecord::StepEnded { step_id: step, .. } = entry {
@@ -101,7 +103,7 @@ pub(crate) fn intent_text(intent: &StepIntent) -> String {
     format!("{} {} on {}", intent.step_id, intent.action, intent.node)
 }
 
-fn record(record: &JournalRecord, at: MonotonicTime, verbose: &FullTextSelection) -> Vec<String> {
+fn record(record: &JournalRecord, at: MonotonicTime, verbose: &VerboseFindingsAndChecks) -> Vec<String> {
     let single_line = |label: &str, text: String| vec![format_line(at, label, &text)];
     match record {
         JournalRecord::FindingChanged { key, is_open: true, evidence: text, .. } => {
@@ -131,7 +133,7 @@ fn record(record: &JournalRecord, at: MonotonicTime, verbose: &FullTextSelection
         JournalRecord::RunAnnounced { run_id: run, playbook, node, text } => {
             single_line("announce", format!("{run} {playbook} {node}: {text}"))
         }
-        JournalRecord::RunDecision {
+        JournalRecord::RunSelected {
             run_id: run,
             incident_id: incident,
             playbook,
@@ -149,14 +151,14 @@ fn record(record: &JournalRecord, at: MonotonicTime, verbose: &FullTextSelection
             lines.extend(names.chunks(CHECKS_PER_LINE).map(|names| format!("{:17}{}", "", names.join(", "))));
             lines
         }
-        JournalRecord::HarmfulRepair(harm) => single_line("harm", harm.to_string()),
-        JournalRecord::ClusterChanged(change) if verbose.contains(CHANGED) => {
+        JournalRecord::PostStepRegression(harm) => single_line("harm", harm.to_string()),
+        JournalRecord::ClusterChanged(change) if verbose.contains(CLUSTER_CHANGES_SELECTOR) => {
             single_line("changed", change.description.clone())
         }
         JournalRecord::ClusterChanged(_) => Vec::new(),
         JournalRecord::RouteChanged { text, .. } => single_line("route", text.clone()),
         JournalRecord::OperatorCommand { operator: by, command: order } => {
-            single_line("command", format!("{}, by {by}", order_text(order)))
+            single_line("command", format!("{}, by {by}", operator_command_text(order)))
         }
         JournalRecord::RunEnded { run_id: run, outcome: state, text, .. } => {
             single_line("run", format!("{run} {state}: {text}"))
@@ -167,7 +169,7 @@ fn record(record: &JournalRecord, at: MonotonicTime, verbose: &FullTextSelection
     }
 }
 
-fn order_text(order: &RecordedCommand) -> String {
+fn operator_command_text(order: &RecordedCommand) -> String {
     match order {
         RecordedCommand::Pause { reason, expires_at: until, .. } => format!("pause until {}: {reason}", until.0),
         RecordedCommand::Resume => "resume".to_owned(),
@@ -177,7 +179,7 @@ fn order_text(order: &RecordedCommand) -> String {
 }
 
 /// Renders the reply to an operator command.
-pub(crate) fn reply_lines(reply: &CommandReply, at: MonotonicTime, verbose: &FullTextSelection) -> Vec<String> {
+pub(crate) fn reply_lines(reply: &CommandReply, at: MonotonicTime, verbose: &VerboseFindingsAndChecks) -> Vec<String> {
     let reply_line = |text: String| vec![format_line(at, "reply", &text)];
     let with_plans = |label: &str, preview: &RecoveryPreview| {
         let mut lines = reply_line(label.to_owned());
@@ -195,11 +197,11 @@ pub(crate) fn reply_lines(reply: &CommandReply, at: MonotonicTime, verbose: &Ful
     }
 }
 
-fn plan(plan: &RecoveryPlan, verbose: &FullTextSelection) -> Vec<String> {
-    let called = plan.trigger_finding.as_ref().map_or_else(String::new, |key| format!(" for {key}"));
-    let would = if plan.would_run() { "would run" } else { "held" };
+fn plan(plan: &RecoveryPlan, verbose: &VerboseFindingsAndChecks) -> Vec<String> {
+    let trigger_suffix = plan.trigger_finding.as_ref().map_or_else(String::new, |key| format!(" for {key}"));
+    let would = if plan.has_no_blockers() { "would run" } else { "held" };
     let mut lines =
-        vec![format!("{:17}{} {} {would}{called}; {}", "", plan.playbook, plan.node, plan.remaining_limits_text)];
+        vec![format!("{:17}{} {} {would}{trigger_suffix}; {}", "", plan.playbook, plan.node, plan.remaining_runs_text)];
     lines.extend(
         plan.check_results.blockers.iter().map(|blocker| format!("{:19}{}", "", verbose.blocker_text(blocker))),
     );
@@ -207,8 +209,8 @@ fn plan(plan: &RecoveryPlan, verbose: &FullTextSelection) -> Vec<String> {
 }
 
 /// Renders a step that was started.
-pub(crate) fn step_start_line(step: &StepPermit, at: MonotonicTime) -> String {
-    let harmless = if step.action().action_class() == ActionClass::ReadOnly { " (harmless)" } else { "" };
+pub(crate) fn step_start_line(step: &StepExecutionPermit, at: MonotonicTime) -> String {
+    let harmless = if step.action().risk_level() == ActionRiskLevel::ReadOnly { " (harmless)" } else { "" };
     format_line(at, "start", &format!("{} {} on {}{harmless}", step.id(), step.action(), step.node()))
 }
 
@@ -246,7 +248,7 @@ pub(crate) fn status_lines(
     status: &ClusterStatus,
     at: MonotonicTime,
     show_all: bool,
-    verbose: &FullTextSelection,
+    verbose: &VerboseFindingsAndChecks,
 ) -> Vec<String> {
     let mut lines = Vec::new();
     for finding in &status.findings {
@@ -255,8 +257,8 @@ pub(crate) fn status_lines(
         let evidence = verbose.detail(finding.key.rule_name, finding.evidence_with_age(status.evaluated_at));
         lines.push(format_line(at, "open", &format!("{}{evidence}{because}", finding.key)));
     }
-    let unknown = status.unknown_conditions.iter().filter(|entry| show_all || entry.severity.is_failure());
-    let reason_of = |entry: &UnknownCondition| verbose.detail(entry.key.rule_name, &entry.reason);
+    let unknown = status.findings_with_unknown_state.iter().filter(|entry| show_all || entry.severity.is_failure());
+    let reason_of = |entry: &UnevaluableRule| verbose.detail(entry.key.rule_name, &entry.reason);
     lines.extend(unknown.map(|entry| format_line(at, "unknown", &format!("{}{}", entry.key, reason_of(entry)))));
     for incident in &status.open_incidents {
         let findings: Vec<_> = incident.open_findings.iter().map(ToString::to_string).collect();
@@ -284,7 +286,9 @@ pub(crate) fn status_lines(
             &format!("{} {} {}", proposal.run_id, proposal.playbook, proposal.node),
         ));
     }
-    lines.extend(status.unacknowledged_regression.as_ref().map(|harm| format_line(at, "harm", &harm.to_string())));
+    lines.extend(
+        status.unacknowledged_repair_regression.as_ref().map(|harm| format_line(at, "harm", &harm.to_string())),
+    );
     for pause in &status.active_pauses {
         lines.push(format_line(at, "paused", &format!("by {}: {}", pause.paused_by, pause.reason)));
     }

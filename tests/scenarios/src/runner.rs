@@ -12,20 +12,20 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use defib_engine::action::ActionClass;
+use defib_engine::action::ActionRiskLevel;
 use defib_engine::fleet::{FleetEngine, FleetSettings};
 use defib_engine::interface::command::CommandReply;
-use defib_engine::interface::event::{EngineEvent, ObserverHealth, PollOutput, StepPermit};
-use defib_engine::interface::record::{JournalBatch, JournalRecord, StepId, StepIntent, StepOutcome};
+use defib_engine::interface::event::{DefibProcessHealth, EngineEvent, PollOutput, StepExecutionPermit};
+use defib_engine::interface::record::{JournalBatch, JournalRecord, PlaybookStepId, StepIntent, StepOutcome};
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{
-    ClusterId, NodeName, Observation, ProbeKind, ProbePath, ProbeRequirement, ProbeTarget,
+    ClusterId, NodeName, Observation, ProbeAccessRoute, ProbeConfigPrerequisite, ProbeKind, ProbeTarget,
 };
 use defib_engine::playbook::Playbook;
 use defib_engine::time::{ClockReading, HumanDuration, MonotonicTime, UnixMs};
-use defib_journal::{NewRecord, records, restore};
+use defib_journal::{UnsavedRecord, engine_output_to_rows, restore};
 
 use self::setup::ClusterSetup;
 use super::world::{START_UNIX_MS, ScenarioWorld, parse_duration};
@@ -62,23 +62,23 @@ pub struct ScenarioRunner {
     wall_offset_ms: i64,
     schedule: BTreeMap<(MonotonicTime, u64), ScheduledEvent>,
     last_event_id: u64,
-    store: StoreState,
+    store: JournalStoreState,
     /// Batches that an unresponsive store has not acknowledged.
     unacknowledged: VecDeque<JournalBatch>,
-    journal: SavedState,
-    journal_records: Vec<NewRecord>,
-    intents: BTreeMap<StepId, StepIntent>,
+    saved_state: SavedState,
+    journal_records: Vec<UnsavedRecord>,
+    intents: BTreeMap<PlaybookStepId, StepIntent>,
     /// When each reservation of the journal was made.
     reserved_at: Vec<MonotonicTime>,
     /// The intent of every started step that is not harmless.
     actions: Vec<StepIntent>,
     /// The first plan of the last preview.
-    previewed_plan: Option<String>,
-    next_step: Option<StepScript>,
-    at_reservation: Option<String>,
-    reserved: bool,
-    would_run: BTreeSet<(String, NodeName)>,
-    verbose: render::FullTextSelection,
+    previewed_plan_fingerprint: Option<String>,
+    next_step_script: Option<StepScript>,
+    input_at_next_reservation: Option<String>,
+    has_new_reservation: bool,
+    reported_would_run_playbooks: BTreeSet<(String, NodeName)>,
+    full_text_selection: render::VerboseFindingsAndChecks,
     lines: Vec<String>,
 }
 
@@ -88,7 +88,7 @@ enum ScheduledEvent {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum StoreState {
+enum JournalStoreState {
     Healthy,
     Refuses,
     Unresponsive,
@@ -107,7 +107,7 @@ enum StepScript {
 impl ScenarioRunner {
     /// Creates the runner from the first input line: `cluster prod: cp1 cp2 cp3; vip; canaries 1; act; armed
     /// restart-kubelet`.
-    pub(crate) fn new(text: &str, verbose: render::FullTextSelection) -> Result<ScenarioRunner, String> {
+    pub(crate) fn new(text: &str, verbose: render::VerboseFindingsAndChecks) -> Result<ScenarioRunner, String> {
         let rest = text.strip_prefix("cluster ").ok_or("a scenario's first input is `cluster NAME: NODE…; …`")?;
         let (cluster, rest) = rest.split_once(": ").ok_or("a cluster is `cluster NAME: NODE…; …`")?;
         let mut clauses = rest.split("; ");
@@ -138,19 +138,19 @@ impl ScenarioRunner {
             wall_offset_ms: 0,
             schedule: BTreeMap::new(),
             last_event_id: 0,
-            store: StoreState::Healthy,
+            store: JournalStoreState::Healthy,
             unacknowledged: VecDeque::new(),
-            journal: SavedState::default(),
+            saved_state: SavedState::default(),
             journal_records: Vec::new(),
             intents: BTreeMap::new(),
             reserved_at: Vec::new(),
             actions: Vec::new(),
-            previewed_plan: None,
-            next_step: None,
-            at_reservation: None,
-            reserved: false,
-            would_run: BTreeSet::new(),
-            verbose,
+            previewed_plan_fingerprint: None,
+            next_step_script: None,
+            input_at_next_reservation: None,
+            has_new_reservation: false,
+            reported_would_run_playbooks: BTreeSet::new(),
+            full_text_selection: verbose,
             lines: Vec::new(),
         };
         runner.begin_probing();
@@ -165,7 +165,7 @@ impl ScenarioRunner {
 
     /// Fails if something that the scenario prepared has not happened.
     pub(crate) fn check_nothing_pending(&self) -> Result<(), String> {
-        match (&self.next_step, &self.at_reservation) {
+        match (&self.next_step_script, &self.input_at_next_reservation) {
             (Some(_), _) => Err("no step came after `next step`".to_owned()),
             (_, Some(text)) => Err(format!("no reservation came for `{text}`")),
             _ => Ok(()),
@@ -178,12 +178,12 @@ impl ScenarioRunner {
     }
 
     /// Whether the configuration has a source for this probe.
-    pub fn has_probe_source(&self, kind: ProbeKind) -> bool {
+    pub fn is_probe_configured(&self, kind: ProbeKind) -> bool {
         self.settings.clusters.get(&self.cluster).is_some_and(|cluster| cluster.enabled_probes.contains(&kind))
     }
 
     /// Returns the intent of every started step that is not harmless.
-    pub fn mutating_step_intents(&self) -> &[StepIntent] {
+    pub fn started_mutating_steps(&self) -> &[StepIntent] {
         &self.actions
     }
 
@@ -209,9 +209,9 @@ impl ScenarioRunner {
         if let Some(reason) = text.strip_prefix("pause file: ") {
             let pause_file = (reason != "gone").then(|| reason.to_owned());
             self.fleet_engine.handle_event(
-                EngineEvent::ObserverHealth(ObserverHealth {
-                    pause_file_reason: pause_file,
-                    ..ObserverHealth::default()
+                EngineEvent::DefibProcessHealth(DefibProcessHealth {
+                    pause_reason_from_file: pause_file,
+                    ..DefibProcessHealth::default()
                 }),
                 self.clock_reading(),
             );
@@ -220,26 +220,26 @@ impl ScenarioRunner {
         match text {
             "everything is well" => {
                 self.world.heal();
-                self.set_store(StoreState::Healthy);
+                self.set_store(JournalStoreState::Healthy);
             }
             "status" | "status all" => {
                 let show_all = text.ends_with("all");
                 let status = self
                     .fleet_engine
                     .cluster_status(&self.cluster)
-                    .map(|status| render::status_lines(status, self.now, show_all, &self.verbose));
+                    .map(|status| render::status_lines(status, self.now, show_all, &self.full_text_selection));
                 self.lines.extend(status.unwrap_or_default());
             }
             "screen" => self.lines.extend(self.status_screen_lines()),
             "defib restarts" => {
                 // The host's monotonic clock gives each reservation's age, whatever the wall clock says.
-                for (row, at) in self.journal.reservations.iter_mut().zip(&self.reserved_at) {
-                    row.age_when_loaded = Some(self.now.duration_since(*at));
+                for (row, at) in self.saved_state.rate_limit_reservations.iter_mut().zip(&self.reserved_at) {
+                    row.age_at_journal_load = Some(self.now.duration_since(*at));
                 }
                 self.restart();
             }
             "defib's machine reboots" => {
-                self.journal.reservations.iter_mut().for_each(|row| row.age_when_loaded = None);
+                self.saved_state.rate_limit_reservations.iter_mut().for_each(|row| row.age_at_journal_load = None);
                 self.restart();
             }
             _ => return self.apply(text),
@@ -258,32 +258,33 @@ impl ScenarioRunner {
             Some(known) => *known = playbook,
             None => self.settings.playbooks.push(playbook),
         }
-        self.fleet_engine = FleetEngine::restore(&self.settings, &self.journal, self.clock_reading());
+        self.fleet_engine = FleetEngine::restore(&self.settings, &self.saved_state, self.clock_reading());
         Ok(())
     }
 
     fn apply(&mut self, text: &str) -> Result<(), String> {
         let (subject, clauses) = text.split_once(": ").ok_or_else(|| format!("unknown words `{text}`"))?;
         match (subject, clauses) {
-            ("at the next reservation", _) => self.at_reservation = Some(clauses.to_owned()),
+            ("at the next reservation", _) => self.input_at_next_reservation = Some(clauses.to_owned()),
             ("observer", _) if clauses.starts_with("late ") => {
                 let lag = parse_duration(&clauses["late ".len()..])?;
-                let health = ObserverHealth { timer_lag: lag, pause_file_reason: None };
-                self.fleet_engine.handle_event(EngineEvent::ObserverHealth(health), self.clock_reading());
+                let health = DefibProcessHealth { timer_lag: lag, pause_reason_from_file: None };
+                self.fleet_engine.handle_event(EngineEvent::DefibProcessHealth(health), self.clock_reading());
             }
-            ("store", "well") => self.set_store(StoreState::Healthy),
-            ("store", "refuses") => self.set_store(StoreState::Refuses),
-            ("store", "silent") => self.set_store(StoreState::Unresponsive),
-            ("next step", "never reports") => self.next_step = Some(StepScript::NeverReports),
-            ("next step", "is cut off") => self.next_step = Some(StepScript::ConnectionLost),
+            ("store", "well") => self.set_store(JournalStoreState::Healthy),
+            ("store", "refuses") => self.set_store(JournalStoreState::Refuses),
+            ("store", "silent") => self.set_store(JournalStoreState::Unresponsive),
+            ("next step", "never reports") => self.next_step_script = Some(StepScript::NeverReports),
+            ("next step", "is cut off") => self.next_step_script = Some(StepScript::ConnectionLost),
             ("next step", _) => {
                 let quoted = |verb: &str| clauses.strip_prefix(verb)?.strip_prefix(" \"")?.strip_suffix('"');
-                self.next_step = Some(match (quoted("fails"), quoted("is refused"), clauses.strip_prefix("takes ")) {
-                    (Some(reason), ..) => StepScript::Fails(reason.to_owned()),
-                    (_, Some(reason), _) => StepScript::Refused(reason.to_owned()),
-                    (.., Some(time)) => StepScript::Takes(parse_duration(time)?),
-                    _ => return Err(format!("no step can `{clauses}`")),
-                });
+                self.next_step_script =
+                    Some(match (quoted("fails"), quoted("is refused"), clauses.strip_prefix("takes ")) {
+                        (Some(reason), ..) => StepScript::Fails(reason.to_owned()),
+                        (_, Some(reason), _) => StepScript::Refused(reason.to_owned()),
+                        (.., Some(time)) => StepScript::Takes(parse_duration(time)?),
+                        _ => return Err(format!("no step can `{clauses}`")),
+                    });
             }
             (node, "a held connection ends") => {
                 let (name, kind) = node.split_once(' ').ok_or_else(|| format!("of which probe of `{node}`?"))?;
@@ -330,7 +331,11 @@ impl ScenarioRunner {
         for _ in 0..MAX_POLLS {
             let Some(output) = self.fleet_engine.poll(self.clock_reading()) else {
                 self.report_would_run();
-                return if std::mem::take(&mut self.reserved) { self.inject_at_reservation() } else { Ok(()) };
+                return if std::mem::take(&mut self.has_new_reservation) {
+                    self.inject_at_reservation()
+                } else {
+                    Ok(())
+                };
             };
             self.apply_output(output);
         }
@@ -339,7 +344,7 @@ impl ScenarioRunner {
 
     /// Injects the prepared input between a reservation and its becoming durable, and probes everything at once.
     fn inject_at_reservation(&mut self) -> Result<(), String> {
-        let Some(text) = self.at_reservation.take() else { return Ok(()) };
+        let Some(text) = self.input_at_next_reservation.take() else { return Ok(()) };
         self.execute(&text)?;
         for (target, kind) in self.targets.clone() {
             self.send_probe(target, kind);
@@ -349,8 +354,8 @@ impl ScenarioRunner {
 
     fn apply_output(&mut self, output: PollOutput) {
         if let Some(batch) = output.journal_batch {
-            self.lines.extend(render::batch_lines(&batch, self.now, &self.verbose));
-            self.reserved |= !batch.step_intents.is_empty();
+            self.lines.extend(render::batch_lines(&batch, self.now, &self.full_text_selection));
+            self.has_new_reservation |= !batch.step_intents.is_empty();
             self.store_batch(batch);
         }
         for (target, kind) in output.probes_to_send {
@@ -361,23 +366,23 @@ impl ScenarioRunner {
         }
         for (_, reply) in output.command_replies {
             if let CommandReply::Preview(preview) = &reply {
-                self.previewed_plan = preview.plans.first().map(|plan| plan.fingerprint.clone());
+                self.previewed_plan_fingerprint = preview.plans.first().map(|plan| plan.fingerprint.clone());
             }
-            self.lines.extend(render::reply_lines(&reply, self.now, &self.verbose));
+            self.lines.extend(render::reply_lines(&reply, self.now, &self.full_text_selection));
         }
     }
 
     /// Sends a probe now, and returns its duration.
     fn send_probe(&mut self, target: ProbeTarget, kind: ProbeKind) -> Duration {
         let relayed =
-            self.etcd_through_talos && kind.spec().config_requirement == ProbeRequirement::EtcdOrTalosCredential;
+            self.etcd_through_talos && kind.spec().config_requirement == ProbeConfigPrerequisite::EtcdOrTalosCredential;
         let Some((outcome, took)) = self.world.probe_outcome_and_latency(&target, kind, self.now, relayed) else {
             return Duration::ZERO;
         };
         let outcome = if self.connect_only.contains(&kind) { credentials::port_only_outcome(outcome) } else { outcome };
         let path = match self.world.load_balancer_port.filter(|_| kind == ProbeKind::Vip) {
-            _ if relayed => ProbePath::TalosApi,
-            Some(port) => ProbePath::LoadBalancer(port),
+            _ if relayed => ProbeAccessRoute::TalosApi,
+            Some(port) => ProbeAccessRoute::LoadBalancer(port),
             None => kind.spec().path,
         };
         let observation = Observation { target, path, kind, sent_at: self.now, finished_at: self.now + took, outcome };
@@ -385,12 +390,13 @@ impl ScenarioRunner {
         took
     }
 
-    fn start_step(&mut self, step: &StepPermit) {
+    fn start_step(&mut self, step: &StepExecutionPermit) {
         self.lines.push(render::step_start_line(step, self.now));
-        self.actions
-            .extend(self.intents.get(step.id()).filter(|intent| intent.action_class != ActionClass::ReadOnly).cloned());
-        let harmless = step.action().action_class() == ActionClass::ReadOnly;
-        let script = if harmless { None } else { self.next_step.take() };
+        self.actions.extend(
+            self.intents.get(step.id()).filter(|intent| intent.action_class != ActionRiskLevel::ReadOnly).cloned(),
+        );
+        let harmless = step.action().risk_level() == ActionRiskLevel::ReadOnly;
+        let script = if harmless { None } else { self.next_step_script.take() };
         let (after, outcome) = match script {
             None => (STEP_DURATION, StepOutcome::Done("as asked".to_owned())),
             Some(StepScript::Takes(time)) => (time, StepOutcome::Done("as asked".to_owned())),
@@ -407,24 +413,24 @@ impl ScenarioRunner {
 
     fn store_batch(&mut self, batch: JournalBatch) {
         match self.store {
-            StoreState::Unresponsive => self.unacknowledged.push_back(batch),
-            StoreState::Refuses => self.acknowledge_batch(&batch, Err("the disk is full".to_owned())),
-            StoreState::Healthy => {
+            JournalStoreState::Unresponsive => self.unacknowledged.push_back(batch),
+            JournalStoreState::Refuses => self.acknowledge_batch(&batch, Err("the disk is full".to_owned())),
+            JournalStoreState::Healthy => {
                 self.persist(&batch);
                 self.acknowledge_batch(&batch, Ok(()));
             }
         }
     }
 
-    fn set_store(&mut self, store: StoreState) {
+    fn set_store(&mut self, store: JournalStoreState) {
         self.store = store;
-        if store != StoreState::Unresponsive {
+        if store != JournalStoreState::Unresponsive {
             std::mem::take(&mut self.unacknowledged).into_iter().for_each(|batch| self.store_batch(batch));
         }
     }
 
     fn acknowledge_batch(&mut self, batch: &JournalBatch, result: Result<(), String>) {
-        let event = EngineEvent::BatchStored { cluster: batch.cluster.clone(), batch_id: batch.id, result };
+        let event = EngineEvent::JournalBatchStored { cluster: batch.cluster.clone(), batch_id: batch.id, result };
         self.schedule_in(STORE_LATENCY, ScheduledEvent::Deliver(event));
     }
 
@@ -432,18 +438,18 @@ impl ScenarioRunner {
     fn persist(&mut self, batch: &JournalBatch) {
         let number = |id: &str| id.split('-').nth(1).and_then(|number| number.parse().ok()).unwrap_or(0);
         for record in &batch.records {
-            let row = records::to_row(record, &batch.cluster, batch.timestamp, None);
-            restore::apply_record(&mut self.journal, &row, None);
+            let row = engine_output_to_rows::to_row(record, &batch.cluster, batch.timestamp, None);
+            restore::apply_record(&mut self.saved_state, &row, None);
             self.journal_records.push(row);
             match record {
                 JournalRecord::IncidentChanged { incident_id: incident, .. } => {
-                    raise_counter(&mut self.journal.last_incident_number, batch, number(incident))
+                    raise_counter(&mut self.saved_state.last_incident_number, batch, number(incident))
                 }
-                JournalRecord::RunDecision { run_id: run, .. } | JournalRecord::RunAnnounced { run_id: run, .. } => {
-                    raise_counter(&mut self.journal.last_run_number, batch, number(run))
+                JournalRecord::RunSelected { run_id: run, .. } | JournalRecord::RunAnnounced { run_id: run, .. } => {
+                    raise_counter(&mut self.saved_state.last_run_number, batch, number(run))
                 }
                 JournalRecord::RouteChanged { route, .. } => {
-                    drop(self.journal.api_routes.insert(batch.cluster.clone(), route.clone()))
+                    drop(self.saved_state.api_routes.insert(batch.cluster.clone(), route.clone()))
                 }
                 _ => {}
             }
@@ -451,9 +457,9 @@ impl ScenarioRunner {
         for intent in &batch.step_intents {
             self.intents.insert(intent.step_id.clone(), intent.clone());
             self.reserved_at.push(self.now);
-            self.journal.reservations.push(restore::to_reservation(intent, None));
+            self.saved_state.rate_limit_reservations.push(restore::to_reservation(intent, None));
         }
-        restore::apply_outcomes(&mut self.journal, batch);
+        restore::apply_outcomes(&mut self.saved_state, batch);
         for (step, _) in &batch.step_outcomes {
             self.intents.remove(step);
         }
@@ -463,13 +469,13 @@ impl ScenarioRunner {
     fn restart(&mut self) {
         self.schedule.clear();
         self.unacknowledged.clear();
-        self.would_run.clear();
+        self.reported_would_run_playbooks.clear();
         self.lines.push(render::format_line(self.now, "restart", "defib is another process, on the same journal"));
         for intent in std::mem::take(&mut self.intents).into_values() {
             let text = format!("{}: no outcome, so unknown, and spent", render::intent_text(&intent));
             self.lines.push(render::format_line(self.now, "journal", &text));
         }
-        self.fleet_engine = FleetEngine::restore(&self.settings, &self.journal, self.clock_reading());
+        self.fleet_engine = FleetEngine::restore(&self.settings, &self.saved_state, self.clock_reading());
         self.begin_probing();
     }
 
@@ -497,10 +503,10 @@ impl ScenarioRunner {
         let Some(status) = self.fleet_engine.cluster_status(&self.cluster) else { return };
         let would = status.playbook_decisions.iter().filter(|decision| decision.would_run_if_permitted());
         let would: BTreeSet<_> = would.map(|decision| (decision.playbook.clone(), decision.node.clone())).collect();
-        for (playbook, node) in would.difference(&self.would_run) {
+        for (playbook, node) in would.difference(&self.reported_would_run_playbooks) {
             self.lines.push(render::format_line(self.now, "would", &format!("{playbook} {node}")));
         }
-        self.would_run = would;
+        self.reported_would_run_playbooks = would;
     }
 }
 

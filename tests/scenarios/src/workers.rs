@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::observation::{
-    NodeLeases, OomKill, VmState, VmStopInitiator, WorkerMachine, WorkerNode, WorkerPool as Facts, WorkerVm,
+    NodeLeases, OomKill, VmState, VmStopInitiator, WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm,
 };
 use defib_engine::time::MonotonicTime;
 
@@ -21,8 +21,8 @@ pub(super) struct SimWorkers {
 #[derive(Default)]
 struct SimWorker {
     worker: WorkerNode,
-    changed: MonotonicTime,
-    killed: Option<(String, MonotonicTime)>,
+    readiness_changed_at: MonotonicTime,
+    last_oom_kill: Option<(String, MonotonicTime)>,
 }
 
 impl SimWorkers {
@@ -37,17 +37,24 @@ impl SimWorkers {
         let state = self.workers.entry(name.to_owned()).or_default();
         let number = |token: &str| token.parse::<u64>().map_err(|_| format!("`{token}` is no number"));
         let WorkerNode {
-            is_lost: lost, readiness_change_count: changes, kubelet_version: version, machine, vm, ..
+            is_lost: lost,
+            readiness_change_count: changes,
+            kubelet_version: version,
+            talos_report: machine,
+            vm,
+            ..
         } = &mut state.worker;
-        let default_machine = WorkerMachine {
+        let default_machine = WorkerTalosReport {
             memory_total_bytes: 2_048 * MIB,
             memory_available_bytes: 1_024 * MIB,
             uptime: Duration::MAX,
-            ..WorkerMachine::default()
+            ..WorkerTalosReport::default()
         };
         let default_vm = WorkerVm { id: 201, host: "pve1".to_owned(), ..WorkerVm::default() };
         match clause.split(' ').collect::<Vec<_>>()[..] {
-            [token @ ("lost" | "back")] => (*lost, *changes, state.changed) = (token == "lost", *changes + 1, now),
+            [token @ ("lost" | "back")] => {
+                (*lost, *changes, state.readiness_changed_at) = (token == "lost", *changes + 1, now)
+            }
             ["kubelet", tag] => *version = Some(tag.to_owned()),
             ["on", host] => vm.get_or_insert(default_vm).host = host.to_owned(),
             ["vm", "waits", percent, "%"] => vm.get_or_insert(default_vm).pressure_cpu_percent = percent.parse().ok(),
@@ -59,7 +66,7 @@ impl SimWorkers {
             }
             ["rebooted"] => machine.get_or_insert(default_machine).uptime = Duration::ZERO,
             ["status", "version", now] => {
-                let versions = &mut machine.get_or_insert(default_machine).first_and_latest_status_versions;
+                let versions = &mut machine.get_or_insert(default_machine).node_status_resource_version_range;
                 let now = number(now)?;
                 *versions = Some((versions.map_or(now, |(first, _)| first), now));
             }
@@ -68,7 +75,7 @@ impl SimWorkers {
             }
             ["oom-kills", process] => {
                 machine.get_or_insert(default_machine);
-                state.killed = Some((process.to_owned(), now));
+                state.last_oom_kill = Some((process.to_owned(), now));
             }
             _ => return Ok(false),
         }
@@ -81,9 +88,9 @@ impl SimWorkers {
         control_planes: impl Iterator<Item = &'a String>,
         (stopped, total, since): (u64, u64, MonotonicTime),
         sent: MonotonicTime,
-    ) -> Facts {
+    ) -> WorkerPool {
         let leases = super::leases::node_leases((stopped, total, since), sent);
-        let unresponsive = if leases.have_most_stopped() { 0 } else { leases.stopped_count };
+        let unresponsive = if leases.have_most_leases_stopped() { 0 } else { leases.stale_lease_count };
         let worker_at = |number: u64| {
             let name = format!("node{number}");
             let state = self.workers.get(&name);
@@ -93,18 +100,19 @@ impl SimWorkers {
                 worker = WorkerNode {
                     is_lost: true,
                     readiness_change_count: worker.readiness_change_count + 1,
-                    last_change_age: changed_ago,
+                    last_readiness_change_age: changed_ago,
                     ..worker
                 };
             }
-            let remembered =
-                worker.is_lost || worker.readiness_change_count > 0 && worker.last_change_age < Facts::HISTORY_WINDOW;
+            let remembered = worker.is_lost
+                || worker.readiness_change_count > 0
+                    && worker.last_readiness_change_age < WorkerPool::READINESS_HISTORY_WINDOW;
             remembered.then(|| WorkerNode { name, address: Some(format!("192.0.2.2{number}")), ..worker })
         };
         let troubled: Vec<WorkerNode> = (1..=total).filter_map(worker_at).collect();
         let lost = troubled.iter().filter(|worker| worker.is_lost).count() as u64;
         let is_ready = |name: &String| (name.clone(), self.control_plane_ready.get(name) != Some(&false));
-        Facts {
+        WorkerPool {
             total_count: Some(total),
             lost_count: lost,
             unhealthy_workers: troubled,
@@ -116,8 +124,11 @@ impl SimWorkers {
 
 impl SimWorker {
     fn snapshot(&self, sent: MonotonicTime) -> WorkerNode {
-        let mut worker = WorkerNode { last_change_age: sent.duration_since(self.changed), ..self.worker.clone() };
-        if let Some((machine, (process, at))) = worker.machine.as_mut().zip(self.killed.clone()) {
+        let mut worker = WorkerNode {
+            last_readiness_change_age: sent.duration_since(self.readiness_changed_at),
+            ..self.worker.clone()
+        };
+        if let Some((machine, (process, at))) = worker.talos_report.as_mut().zip(self.last_oom_kill.clone()) {
             machine.oom_kills.push(OomKill {
                 process_name: process,
                 age: sent.duration_since(at),

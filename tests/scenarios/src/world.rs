@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::observation::{
-    CredentialInfo, NodeName, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeRequirement, ProbeTarget,
-    ShippedLogs, SnapshotInfo, SnapshotStatus, SubsystemHealth, TimeoutStage, UnknownCause, VipStatus,
+    CredentialInfo, DefibSubsystemHealth, NodeName, ProbeConfigPrerequisite, ProbeData, ProbeFailure, ProbeKind,
+    ProbeOutcome, ProbeTarget, ShippedLogs, SnapshotInfo, SnapshotStatus, TimeoutStage, UnknownStateCause, VipStatus,
 };
 use defib_engine::platform::talos;
 use defib_engine::time::{MonotonicTime, UnixMs};
@@ -41,14 +41,14 @@ pub(crate) struct ScenarioWorld {
     /// The number of stopped node leases, the total that were being renewed, and when they stopped.
     pub(super) node_leases_stopped_total_since: (u64, u64, MonotonicTime),
     workers: SimWorkers,
-    observer_isolated: bool,
+    is_defib_isolated: bool,
     /// The node that holds the VIP, and whether its API server is ready.
     vip_holder: (NodeName, bool),
     credentials: Vec<CredentialInfo>,
     /// The credentials that defib has in this run.
     held_credentials: CredentialSet,
     snapshots: SnapshotStatus,
-    safety_nets: SubsystemHealth,
+    defib_subsystem_health: DefibSubsystemHealth,
 }
 
 impl ScenarioWorld {
@@ -64,17 +64,17 @@ impl ScenarioWorld {
             is_quorum_lost: false,
             node_leases_stopped_total_since: (0, 6, MonotonicTime(0)),
             workers: SimWorkers::default(),
-            observer_isolated: false,
+            is_defib_isolated: false,
             vip_holder: (nodes.first().cloned().unwrap_or_default(), true),
             credentials: credentials::initial_credentials(&held_credentials),
             held_credentials,
             snapshots: fresh_snapshots(MonotonicTime(0)),
-            safety_nets: SubsystemHealth::default(),
+            defib_subsystem_health: DefibSubsystemHealth::default(),
         }
     }
 
     pub(crate) fn heal(&mut self) {
-        (self.vip, self.network_checks, self.is_quorum_lost, self.observer_isolated) =
+        (self.vip, self.network_checks, self.is_quorum_lost, self.is_defib_isolated) =
             (SimResponse::Healthy, SimResponse::Healthy, false, false);
         (self.vip_holder.1, self.credentials) = (true, credentials::initial_credentials(&self.held_credentials));
         (self.node_leases_stopped_total_since.0, self.workers) = (0, SimWorkers::default());
@@ -93,7 +93,7 @@ impl ScenarioWorld {
                 None => self.set_cluster_wide(subject, clause, now)?,
                 Some(("node", "leases")) => self.set_cluster_wide(subject, clause, now)?,
                 Some(("our", "snapshots")) => self.set_snapshots(clause, now)?,
-                Some(("our", "safety nets")) => self.set_safety_nets(clause),
+                Some(("our", "safety nets")) => self.set_defib_subsystem_health(clause),
                 Some(("our", purpose)) => self.set_credential(purpose, clause, now)?,
                 Some(("worker", name)) => self.workers.apply_worker_clause(name, clause, now)?,
                 Some((node, "node")) => self.workers.apply_control_plane_clause(node, clause),
@@ -126,7 +126,7 @@ impl ScenarioWorld {
                 let stopped = clause.strip_suffix(" of 6 stop").and_then(|count| count.parse().ok());
                 self.node_leases_stopped_total_since = (stopped.ok_or("node leases `move`, or `4 of 6 stop`")?, 6, now);
             }
-            ("observer", "cut off" | "connected") => self.observer_isolated = clause == "cut off",
+            ("observer", "cut off" | "connected") => self.is_defib_isolated = clause == "cut off",
             ("quorum" | "observer", _) => return Ok(false),
             _ => return Err(format!("nothing is called {subject}")),
         }
@@ -148,10 +148,10 @@ impl ScenarioWorld {
         Ok(true)
     }
 
-    fn set_safety_nets(&mut self, clause: &str) -> bool {
+    fn set_defib_subsystem_health(&mut self, clause: &str) -> bool {
         match clause.strip_prefix("fail ") {
-            Some(reason) => self.safety_nets.problems.push(reason.to_owned()),
-            None if clause == "work" => self.safety_nets.problems.clear(),
+            Some(reason) => self.defib_subsystem_health.problems.push(reason.to_owned()),
+            None if clause == "work" => self.defib_subsystem_health.problems.clear(),
             None => return false,
         }
         true
@@ -164,7 +164,7 @@ impl ScenarioWorld {
             (last > MonotonicTime(0)).then(|| (name.clone(), sent.duration_since(last)))
         };
         let kernel_log =
-            |(name, node): (&NodeName, &SimNode)| Some((name.clone(), node.logs.received_kernel_log(sent)?));
+            |(name, node): (&NodeName, &SimNode)| Some((name.clone(), node.logs.forwarded_kernel_log(sent)?));
         let kernel = self.nodes.iter().filter_map(kernel_log).collect();
         ShippedLogs {
             listening_duration: sent.duration_since(MonotonicTime(0)),
@@ -178,7 +178,7 @@ impl ScenarioWorld {
             return Err(format!("we have no credential for {purpose}"));
         }
         // Ignore clauses about a credential that this run does not have.
-        let Some(credential) = self.credentials.iter_mut().find(|candidate| candidate.purpose == purpose) else {
+        let Some(credential) = self.credentials.iter_mut().find(|candidate| candidate.target_service == purpose) else {
             return Ok(true);
         };
         match clause.split(' ').collect::<Vec<_>>().as_slice() {
@@ -191,7 +191,7 @@ impl ScenarioWorld {
             ["names", "the", "vip"] => credential.has_vip_as_server_address = true,
             ["has", roles @ ..] => {
                 credential.groups = roles.iter().map(|role| (*role).to_owned()).collect();
-                *credential = talos::with_node_access(credential.clone());
+                *credential = talos::with_node_access_from_roles(credential.clone());
             }
             _ => return Ok(false),
         }
@@ -207,16 +207,16 @@ impl ScenarioWorld {
         sent: MonotonicTime,
         relayed: bool,
     ) -> Option<(ProbeOutcome, Duration)> {
-        let unreachable = self.observer_isolated
+        let unreachable = self.is_defib_isolated
             || target.node().is_some_and(|node| self.nodes.get(node).is_none_or(|n| n.is_unreachable));
         let answer = match target {
-            ProbeTarget::LocalCredentials(_) => SimResponse::Healthy,
+            ProbeTarget::WholeCluster(_) => SimResponse::Healthy,
             ProbeTarget::Node(_, node)
-                if kind.spec().config_requirement == ProbeRequirement::Hypervisor && !self.observer_isolated =>
+                if kind.spec().config_requirement == ProbeConfigPrerequisite::Hypervisor && !self.is_defib_isolated =>
             {
                 self.hypervisors.host_response(node)
             }
-            ProbeTarget::Node(_, node) if kind == ProbeKind::ClusterApi && !self.observer_isolated => {
+            ProbeTarget::Node(_, node) if kind == ProbeKind::ClusterApi && !self.is_defib_isolated => {
                 self.node_answer(node, kind)
             }
             _ if unreachable => SimResponse::Fails(ProbeFailure::Timeout(TimeoutStage::Connect)),
@@ -238,11 +238,11 @@ impl ScenarioWorld {
         };
         Some(match answer.for_probe_sent_at(sent) {
             SimResponse::ProbeStuck => return None,
-            SimResponse::Healthy | SimResponse::Alternating(_) => {
+            SimResponse::Healthy | SimResponse::AlternatesWithHealthy(_) => {
                 (ProbeOutcome::Healthy(self.facts(target, kind, sent)), RESPONSE_LATENCY)
             }
             SimResponse::Unauthorized => {
-                (ProbeOutcome::Unknown(UnknownCause::Unauthorized("401".to_owned())), RESPONSE_LATENCY)
+                (ProbeOutcome::Unknown(UnknownStateCause::Unauthorized("401".to_owned())), RESPONSE_LATENCY)
             }
             SimResponse::Fails(failure) => {
                 let latency = match failure {
@@ -260,7 +260,7 @@ impl ScenarioWorld {
         let living = || {
             self.nodes
                 .values()
-                .filter(|node| !node.is_unreachable || node.is_unreachable_from_defib)
+                .filter(|node| !node.is_unreachable || node.is_unreachable_only_from_defib)
                 .map(|node| node.number)
         };
         living().find(|number| *number == followed).or(living().next()).unwrap_or(followed)
@@ -279,7 +279,9 @@ impl ScenarioWorld {
 
     fn facts(&self, target: &ProbeTarget, kind: ProbeKind, sent: MonotonicTime) -> ProbeData {
         let node = target.node().and_then(|node| self.nodes.get(node));
-        if let (ProbeTarget::Node(_, name), ProbeRequirement::Hypervisor) = (target, kind.spec().config_requirement) {
+        if let (ProbeTarget::Node(_, name), ProbeConfigPrerequisite::Hypervisor) =
+            (target, kind.spec().config_requirement)
+        {
             return self.hypervisors.probe_data(name, kind);
         }
         match (target, node) {
@@ -288,18 +290,18 @@ impl ScenarioWorld {
                 certificate_sha256: format!("certificate of {}", self.vip_holder.0),
                 ..VipStatus::default()
             }),
-            (ProbeTarget::LocalCredentials(_), _) if kind == ProbeKind::Logs => ProbeData::Logs(self.log_facts(sent)),
-            (ProbeTarget::LocalCredentials(_), _) if kind == ProbeKind::Workers => ProbeData::Workers(
+            (ProbeTarget::WholeCluster(_), _) if kind == ProbeKind::Logs => ProbeData::Logs(self.log_facts(sent)),
+            (ProbeTarget::WholeCluster(_), _) if kind == ProbeKind::Workers => ProbeData::Workers(
                 self.workers.probe_data(self.nodes.keys(), self.node_leases_stopped_total_since, sent),
             ),
-            (ProbeTarget::LocalCredentials(_), _) if kind == ProbeKind::Snapshots => {
+            (ProbeTarget::WholeCluster(_), _) if kind == ProbeKind::Snapshots => {
                 ProbeData::Snapshots(self.snapshots.clone())
             }
-            (ProbeTarget::LocalCredentials(_), _) if kind == ProbeKind::SafetyNets => {
-                ProbeData::SafetyNets(self.safety_nets.clone())
+            (ProbeTarget::WholeCluster(_), _) if kind == ProbeKind::SafetyNets => {
+                ProbeData::SafetyNets(self.defib_subsystem_health.clone())
             }
-            (ProbeTarget::LocalCredentials(_), _) if kind == ProbeKind::EtcdWorkloads => kind.empty_probe_data(),
-            (ProbeTarget::LocalCredentials(_), _) => ProbeData::Credentials(self.credentials.clone()),
+            (ProbeTarget::WholeCluster(_), _) if kind == ProbeKind::EtcdWorkloads => kind.empty_probe_data(),
+            (ProbeTarget::WholeCluster(_), _) => ProbeData::Credentials(self.credentials.clone()),
             (_, Some(node)) => node.probe_data(kind, self, sent),
             (_, None) => ProbeData::Canary,
         }

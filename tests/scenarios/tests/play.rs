@@ -4,11 +4,11 @@
 
 use std::process::Command;
 
-const HUNG_API_SERVER: &str = "# An API server hangs.\n\n> cluster prod: cp1 cp2 cp3; vip; canaries 1\n> run 6m\n\
+const HUNG_API_SERVER_SCENARIO: &str = "# An API server hangs.\n\n> cluster prod: cp1 cp2 cp3; vip; canaries 1\n> run 6m\n\
     > screen\n> cp2 apiserver: silent\n> run 45s\n\n= {\"state\": \"degraded\"}\n";
 
 /// Returns the exit code, stdout and stderr.
-fn play(text: &str) -> (i32, String, String) {
+fn run_scenario_file(text: &str) -> (i32, String, String) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("my case.txt");
     std::fs::write(&file, text).unwrap();
@@ -19,7 +19,7 @@ fn play(text: &str) -> (i32, String, String) {
 
 #[test]
 fn prints_full_sentences_screens_and_actions() {
-    let (code, output, errors) = play(HUNG_API_SERVER);
+    let (code, output, errors) = run_scenario_file(HUNG_API_SERVER_SCENARIO);
     assert_eq!((code, errors.as_str()), (0, ""));
     assert!(output.contains("> screen\n| ✓ HEALTHY prod"), "{output}");
     assert!(output.contains(" finding  apiserver-hung cp2: "), "{output}");
@@ -29,26 +29,30 @@ fn prints_full_sentences_screens_and_actions() {
 
 #[test]
 fn a_file_that_names_a_mode_keeps_it() {
-    let (_, output, _) = play(&HUNG_API_SERVER.replace("canaries 1", "canaries 1; observe"));
+    let (_, output, _) = run_scenario_file(&HUNG_API_SERVER_SCENARIO.replace("canaries 1", "canaries 1; observe"));
     assert!(output.contains("| defib runs in mode observe") && output.ends_with("\nACTS []\n"), "{output}");
 }
 
 #[test]
 fn the_screen_has_the_commands_for_the_clusters_credentials() {
-    let (_, with_talos, _) = play(&HUNG_API_SERVER.replace("canaries 1", "observe"));
-    let (_, without, _) = play(&HUNG_API_SERVER.replace("canaries 1", "credentials kubernetes etcd"));
+    let (_, with_talos, _) = run_scenario_file(&HUNG_API_SERVER_SCENARIO.replace("canaries 1", "observe"));
+    let (_, without, _) =
+        run_scenario_file(&HUNG_API_SERVER_SCENARIO.replace("canaries 1", "credentials kubernetes etcd"));
     assert!(with_talos.contains("talosctl -n 192.0.2.2"), "{with_talos}");
     assert!(without.contains("crictl") && !without.contains("talosctl"), "{without}");
 }
 
 #[test]
 fn a_file_from_a_windows_editor_plays_the_same() {
-    assert_eq!(play(&format!("\u{feff}{}", HUNG_API_SERVER.replace('\n', "\r\n"))), play(HUNG_API_SERVER));
+    assert_eq!(
+        run_scenario_file(&format!("\u{feff}{}", HUNG_API_SERVER_SCENARIO.replace('\n', "\r\n"))),
+        run_scenario_file(HUNG_API_SERVER_SCENARIO)
+    );
 }
 
 #[test]
 fn an_error_names_the_file_and_the_line() {
-    let (code, output, errors) = play(&HUNG_API_SERVER.replace("silent", "asleep"));
+    let (code, output, errors) = run_scenario_file(&HUNG_API_SERVER_SCENARIO.replace("silent", "asleep"));
     assert_eq!((code, output.as_str()), (2, ""));
     assert!(errors.contains("my case.txt: line 6: "), "{errors}");
 }

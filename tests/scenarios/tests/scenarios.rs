@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use defib_scenarios::{play, play_in_parallel};
+use defib_scenarios::{map_in_parallel, run_scenario_file};
 
 /// Number of context lines before a difference.
 const CONTEXT_LINES: usize = 3;
@@ -29,7 +29,7 @@ fn every_scenario_matches_its_recorded_output() -> Result<(), String> {
         has_failed.fetch_or(problem.is_some(), Ordering::Relaxed);
         Ok(problem.map(|problem| format!("{}: {problem}", file.display())))
     };
-    let failures: Vec<String> = play_in_parallel(&files, check)?.into_iter().flatten().collect();
+    let failures: Vec<String> = map_in_parallel(&files, check)?.into_iter().flatten().collect();
     assert!(failures.is_empty(), "{} of {} scenarios\n\n{}", failures.len(), files.len(), failures.join("\n"));
     Ok(())
 }
@@ -37,7 +37,7 @@ fn every_scenario_matches_its_recorded_output() -> Result<(), String> {
 /// Plays a scenario, and returns what is wrong with it. With `update`, a different output is written to the file.
 fn compare(file: &Path, update: bool) -> Result<Option<String>, String> {
     let text = read(file)?;
-    match play(&file.file_stem().unwrap_or_default().to_string_lossy(), &text) {
+    match run_scenario_file(&file.file_stem().unwrap_or_default().to_string_lossy(), &text) {
         Err(error) => Ok(Some(error)),
         Ok(actual) if actual == text => Ok(None),
         Ok(actual) if update => {
@@ -50,20 +50,20 @@ fn compare(file: &Path, update: bool) -> Result<Option<String>, String> {
 #[test]
 fn unknown_clause_is_an_error_with_its_line() {
     let text = "# A mistake.\n\n> cluster prod: cp1\n> cp1 etcd: asleep\n";
-    assert_eq!(play("", text), Err("line 4: nothing answers with the words `asleep`".to_owned()));
+    assert_eq!(run_scenario_file("", text), Err("line 4: nothing answers with the words `asleep`".to_owned()));
 }
 
 #[test]
 fn scenario_must_state_its_purpose() {
-    assert!(play("", "> cluster prod: cp1\n").is_err_and(|error| error.contains("sentence of purpose")));
+    assert!(run_scenario_file("", "> cluster prod: cp1\n").is_err_and(|error| error.contains("sentence of purpose")));
 }
 
 #[test]
 fn missing_input_is_reported_at_the_last_line() {
     let without = "line 3: it ends without an input line: one begins with `> `";
-    assert_eq!(play("", "# A purpose.\n\n# And no more.\n"), Err(without.to_owned()));
+    assert_eq!(run_scenario_file("", "# A purpose.\n\n# And no more.\n"), Err(without.to_owned()));
     let text = "# A mistake.\n\n> cluster prod: cp1\n> next step: never reports\n> run 1s\n";
-    assert_eq!(play("", text), Err("line 5: it ends here, and no step came after `next step`".to_owned()));
+    assert_eq!(run_scenario_file("", text), Err("line 5: it ends here, and no step came after `next step`".to_owned()));
 }
 
 fn read(file: &Path) -> Result<String, String> {

@@ -33,10 +33,10 @@ pub(super) struct SourceKubeconfigContext {
     pub(super) server: String,
     context: String,
     /// The context's own keys.
-    context_keys: YamlOutputMap,
+    context_fields: YamlOutputMap,
     cluster: String,
     /// The cluster's keys, except the server.
-    cluster_keys: YamlOutputMap,
+    cluster_fields: YamlOutputMap,
     /// The user's name and keys.
     user: Option<(String, YamlOutputMap)>,
 }
@@ -53,8 +53,8 @@ impl SourceKubeconfigContext {
         if let Some((_, user)) = &mut parsed.user {
             make_paths_absolute(user, &directory);
         }
-        if let Some(ca_path) = take_path(&mut parsed.cluster_keys, CA_KEY)
-            && !parsed.cluster_keys.iter().any(|(key, _)| key == CA_DATA_KEY)
+        if let Some(ca_path) = take_path(&mut parsed.cluster_fields, CA_KEY)
+            && !parsed.cluster_fields.iter().any(|(key, _)| key == CA_DATA_KEY)
         {
             parsed.embed_ca(&directory.join(ca_path))?;
         }
@@ -73,16 +73,16 @@ impl SourceKubeconfigContext {
         let mut source = SourceKubeconfigContext {
             server: usual_server.map_or_else(String::new, |address| format!("https://{address}")),
             context: name.to_owned(),
-            context_keys: vec![("cluster".to_owned(), YamlOutputValue::Text(name.to_owned()))],
+            context_fields: vec![("cluster".to_owned(), YamlOutputValue::Text(name.to_owned()))],
             cluster: name.to_owned(),
-            cluster_keys: YamlOutputMap::new(),
+            cluster_fields: YamlOutputMap::new(),
             user: None,
         };
         match ca_source {
             Some(KubernetesCredential::Pem(credential)) => source.embed_ca(&credential.ca_file)?,
             Some(KubernetesCredential::Kubeconfig(user)) => {
                 let other = SourceKubeconfigContext::read(&user.kubeconfig_file, user.context.as_deref())?;
-                source.cluster_keys.extend(other.cluster_keys.into_iter().filter(|(key, _)| key == CA_DATA_KEY));
+                source.cluster_fields.extend(other.cluster_fields.into_iter().filter(|(key, _)| key == CA_DATA_KEY));
             }
             None => {}
         }
@@ -91,13 +91,13 @@ impl SourceKubeconfigContext {
 
     fn embed_ca(&mut self, ca: &Path) -> Result<(), FallbackKubeconfigError> {
         let pem = yaml::read_text_file(ca, MAX_KUBECONFIG_BYTES).map_err(invalid_source_error)?;
-        self.cluster_keys.push((CA_DATA_KEY.to_owned(), YamlOutputValue::Text(STANDARD.encode(pem))));
+        self.cluster_fields.push((CA_DATA_KEY.to_owned(), YamlOutputValue::Text(STANDARD.encode(pem))));
         Ok(())
     }
 
     /// Returns the public keys of the trusted CAs, or none if they are unknown.
     pub(super) fn ca_public_keys(&self) -> Vec<Vec<u8>> {
-        let Some((_, YamlOutputValue::Text(text))) = self.cluster_keys.iter().find(|(key, _)| key == CA_DATA_KEY)
+        let Some((_, YamlOutputValue::Text(text))) = self.cluster_fields.iter().find(|(key, _)| key == CA_DATA_KEY)
         else {
             return Vec::new();
         };
@@ -121,20 +121,20 @@ impl SourceKubeconfigContext {
     /// address on its own machine.
     pub(super) fn set_server(&mut self, address: SocketAddr) {
         if address.ip().is_loopback() {
-            self.cluster_keys.retain(|(key, _)| key != PROXY_KEY);
+            self.cluster_fields.retain(|(key, _)| key != PROXY_KEY);
         }
         self.server = format!("https://{address}");
     }
 
     /// Sets the name against which certificates are checked.
     pub(super) fn set_tls_server_name(&mut self, name: &str) {
-        self.cluster_keys.retain(|(key, _)| key != SERVER_NAME_KEY);
-        self.cluster_keys.insert(0, (SERVER_NAME_KEY.to_owned(), YamlOutputValue::Text(name.to_owned())));
+        self.cluster_fields.retain(|(key, _)| key != SERVER_NAME_KEY);
+        self.cluster_fields.insert(0, (SERVER_NAME_KEY.to_owned(), YamlOutputValue::Text(name.to_owned())));
     }
 
     /// Whether the kubeconfig sets a name against which certificates are checked.
     pub(super) fn has_tls_server_name(&self) -> bool {
-        self.cluster_keys.iter().any(|(key, _)| key == SERVER_NAME_KEY)
+        self.cluster_fields.iter().any(|(key, _)| key == SERVER_NAME_KEY)
     }
 
     /// Renders the kubeconfig as YAML.
@@ -144,14 +144,17 @@ impl SourceKubeconfigContext {
             YamlOutputValue::Map(vec![("name".to_owned(), scalar(name)), (kind.to_owned(), YamlOutputValue::Map(map))])
         };
         let mut cluster = vec![("server".to_owned(), scalar(&self.server))];
-        cluster.extend(self.cluster_keys.iter().cloned());
+        cluster.extend(self.cluster_fields.iter().cloned());
         let user = self.user.iter().map(|(name, user)| named(name, "user", user.clone()));
         let entry = |key: &str, item: YamlOutputValue| (key.to_owned(), item);
         yaml_emitter::render_yaml_document(&vec![
             entry("apiVersion", scalar("v1")),
             entry("kind", scalar("Config")),
             entry("current-context", scalar(&self.context)),
-            entry("contexts", YamlOutputValue::List(vec![named(&self.context, "context", self.context_keys.clone())])),
+            entry(
+                "contexts",
+                YamlOutputValue::List(vec![named(&self.context, "context", self.context_fields.clone())]),
+            ),
             entry("clusters", YamlOutputValue::List(vec![named(&self.cluster, "cluster", cluster)])),
             entry("users", YamlOutputValue::List(user.collect())),
         ])
@@ -181,9 +184,9 @@ fn parse_source_context(
     Some(SourceKubeconfigContext {
         server: direct_server_url(reader, server)?,
         context: context.name.to_owned(),
-        context_keys: clean_map(context.fields),
+        context_fields: clean_map(context.fields),
         cluster: cluster.to_owned(),
-        cluster_keys: clean_map(settings).into_iter().filter(|(key, _)| key != "server").collect(),
+        cluster_fields: clean_map(settings).into_iter().filter(|(key, _)| key != "server").collect(),
         user: context.user.map(|(name, user)| (name.to_owned(), clean_map(user))),
     })
 }

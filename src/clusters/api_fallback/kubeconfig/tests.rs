@@ -8,7 +8,7 @@ use defib_transport::testing::TestCa;
 
 use super::*;
 
-const ADMIN: &str = r#"
+const ADMIN_KUBECONFIG: &str = r#"
 apiVersion: v1
 kind: Config
 preferences: {}
@@ -45,7 +45,7 @@ impl KubeconfigFixture {
         let path = |name: &str| directory.path().join(name);
         std::fs::create_dir(path("pki")).unwrap();
         std::fs::write(path("pki/ca.crt"), "the authority").unwrap();
-        std::fs::write(path("admin.conf"), ADMIN).unwrap();
+        std::fs::write(path("admin.conf"), ADMIN_KUBECONFIG).unwrap();
         let node =
             |number: u8| NodeConfig { name: format!("cp{number}"), address: [192, 0, 2, number].into(), vm_id: None };
         let kubeconfig = FallbackKubeconfigSettings {
@@ -67,7 +67,7 @@ impl KubeconfigFixture {
             talos_credential: None,
             hypervisor: None,
             allowed_playbooks: Vec::new(),
-            allowed_unproven_playbooks: Vec::new(),
+            allowed_simulation_only_playbooks: Vec::new(),
             snapshot_schedule: None,
             maintenance_windows: Vec::new(),
             threshold_overrides: defib_engine::finding::threshold::ThresholdOverrides::default(),
@@ -76,7 +76,7 @@ impl KubeconfigFixture {
                 max_connections: 1,
                 kubeconfig: Some(kubeconfig),
             }),
-            logs_parent_dir: None,
+            node_logs_parent_dir: None,
             cluster_api: None,
             owner_contact: None,
             runbook: None,
@@ -103,7 +103,7 @@ impl KubeconfigFixture {
 fn route(direct: bool, ready: &[&str]) -> ApiRoute {
     ApiRoute {
         bypasses_vip: direct,
-        ready_nodes: ready.iter().map(ToString::to_string).collect(),
+        ready_apiserver_nodes: ready.iter().map(ToString::to_string).collect(),
         ..ApiRoute::default()
     }
 }
@@ -211,7 +211,8 @@ fn writes_atomically_with_owner_only_permissions() {
 #[test]
 fn drops_proxy_for_loopback_server() {
     let mut fixture = KubeconfigFixture::new();
-    let proxied = ADMIN.replace("    extensions: [", "    proxy-url: socks5://127.0.0.1:1080\n    extensions: [");
+    let proxied =
+        ADMIN_KUBECONFIG.replace("    extensions: [", "    proxy-url: socks5://127.0.0.1:1080\n    extensions: [");
     std::fs::write(fixture.path("admin.conf"), proxied).unwrap();
     let straight = fixture.write(&route(true, &["cp1"])).unwrap();
     assert!(
@@ -227,7 +228,8 @@ fn drops_proxy_for_loopback_server() {
 fn rejects_server_with_path_or_without_tls() {
     let fixture = KubeconfigFixture::new();
     let error_for = |server: &str| {
-        std::fs::write(fixture.path("admin.conf"), ADMIN.replace("https://192.0.2.100:6443", server)).unwrap();
+        std::fs::write(fixture.path("admin.conf"), ADMIN_KUBECONFIG.replace("https://192.0.2.100:6443", server))
+            .unwrap();
         fixture.write(&route(true, &["cp1"])).map(drop).unwrap_err()
     };
     let rancher = error_for("https://rancher.example.org/k8s/clusters/c-m-abcd1234");
@@ -236,14 +238,14 @@ fn rejects_server_with_path_or_without_tls() {
         assert!(error_for(server).contains("is asked without TLS: an API server's address begins with https://"));
     }
     assert!(!fixture.path("out").exists(), "nobody's login is sent there");
-    std::fs::write(fixture.path("admin.conf"), ADMIN.replace(":6443", ":6443/")).unwrap();
+    std::fs::write(fixture.path("admin.conf"), ADMIN_KUBECONFIG.replace(":6443", ":6443/")).unwrap();
     fixture.write(&route(true, &["cp1"])).unwrap();
 }
 
 #[test]
 fn interprets_scalars_like_kubectl() {
     let fixture = KubeconfigFixture::new();
-    let text = ADMIN
+    let text = ADMIN_KUBECONFIG
         .replace("certificate-authority: pki/ca.crt", "insecure-skip-tls-verify: True")
         .replace("user: admin,", "user: \"\",")
         .replace("users:\n", "users: null\nwas:\n");
@@ -256,10 +258,10 @@ fn interprets_scalars_like_kubectl() {
 #[test]
 fn never_overwrites_foreign_file() {
     let fixture = KubeconfigFixture::new();
-    std::fs::write(fixture.path("out"), ADMIN).unwrap();
+    std::fs::write(fixture.path("out"), ADMIN_KUBECONFIG).unwrap();
     let error = fixture.write(&route(true, &["cp1"])).unwrap_err();
     assert!(error.contains("out was not written by defib; move it away, or name another file"), "{error}");
-    assert_eq!(std::fs::read_to_string(fixture.path("out")).unwrap(), ADMIN);
+    assert_eq!(std::fs::read_to_string(fixture.path("out")).unwrap(), ADMIN_KUBECONFIG);
 }
 
 #[test]
@@ -270,23 +272,27 @@ fn errors_give_position_and_omit_keys() {
         fixture.write(&route(true, &["cp1"])).unwrap_err()
     };
     assert!(
-        error_for(&ADMIN.replace("current-context: admin@prod", "current-context: prod"))
+        error_for(&ADMIN_KUBECONFIG.replace("current-context: admin@prod", "current-context: prod"))
             .contains("no context \"prod\" in it; it has other, admin@prod")
     );
-    assert!(error_for(&ADMIN.replace("user: admin,", "user: root,")).contains("no user \"root\" in it; it has admin"));
-    let secret = error_for(&ADMIN.replace("- name: admin\n  user:", "- name: admin\n  user: [s3cret]\n  old:"));
+    assert!(
+        error_for(&ADMIN_KUBECONFIG.replace("user: admin,", "user: root,"))
+            .contains("no user \"root\" in it; it has admin")
+    );
+    let secret =
+        error_for(&ADMIN_KUBECONFIG.replace("- name: admin\n  user:", "- name: admin\n  user: [s3cret]\n  old:"));
     assert!(secret.contains("admin.conf:20:9: user is a map") && !secret.contains("s3cret"), "{secret}");
     assert!(error_for("{}").contains("it holds no context"));
     assert!(error_for("").contains("is empty"));
     std::fs::remove_file(fixture.path("pki/ca.crt")).unwrap();
-    std::fs::write(fixture.path("admin.conf"), ADMIN).unwrap();
+    std::fs::write(fixture.path("admin.conf"), ADMIN_KUBECONFIG).unwrap();
     assert!(fixture.write(&route(true, &[])).unwrap_err().contains("ca.crt: cannot be read"));
     fixture.kubeconfig().source_file = Some("absent".into());
     assert!(fixture.write(&route(true, &[])).unwrap_err().contains("absent: cannot be read"));
     let mut fixture = KubeconfigFixture::new();
     fixture.kubeconfig().output_file = Path::new("/proc/none/out").into();
     let writer = KubeconfigWriter::new(&fixture.cluster).unwrap();
-    let error = format_error_chain(&writer.write_if_outdated(&KubeconfigServerChoice::AsConfigured).unwrap_err());
+    let error = format_error_chain(&writer.write_if_outdated(&KubeconfigServerChoice::UsualEndpoint).unwrap_err());
     assert!(error.starts_with("cannot write /proc/none/out: "), "{error}");
 }
 
@@ -296,7 +302,11 @@ fn does_not_copy_user_of_another_cluster() {
     std::fs::write(fixture.path("pki/ca.crt"), TestCa::new().certificate_pem).unwrap();
     std::fs::write(fixture.path("pki/other.crt"), TestCa::new().certificate_pem).unwrap();
     let check = |server: &str, ca: &str| {
-        std::fs::write(fixture.path("admin.conf"), ADMIN.replace("192.0.2.100", server).replace("ca.crt", ca)).unwrap();
+        std::fs::write(
+            fixture.path("admin.conf"),
+            ADMIN_KUBECONFIG.replace("192.0.2.100", server).replace("ca.crt", ca),
+        )
+        .unwrap();
         (
             source_kubeconfig_error(&fixture.cluster).map(|problem| problem.to_string()),
             fixture.write(&route(true, &["cp1"])).is_ok(),

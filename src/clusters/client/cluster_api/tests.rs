@@ -26,7 +26,7 @@ fn minutes_ago(minutes: u64) -> String {
 /// A fake management cluster, its client, and the requested paths.
 struct CapiFixture {
     client: ClusterApiClient,
-    paths: Arc<std::sync::Mutex<Vec<String>>>,
+    requested_paths: Arc<std::sync::Mutex<Vec<String>>>,
     _server: testing::LoopbackServer,
     _dir: tempfile::TempDir,
 }
@@ -76,11 +76,11 @@ impl CapiFixture {
             namespace: "default".to_owned(),
             name: "prod".to_owned(),
         };
-        CapiFixture { client: ClusterApiClient::new(&config), paths, _server: server, _dir: dir }
+        CapiFixture { client: ClusterApiClient::new(&config), requested_paths: paths, _server: server, _dir: dir }
     }
 
     /// Serves only this version; `cluster` names the recorded Cluster response.
-    async fn serving(version: &'static str, cluster: &'static str) -> CapiFixture {
+    async fn serving_api_version(version: &'static str, cluster: &'static str) -> CapiFixture {
         let labels = "cluster.x-k8s.io%2Fcluster-name%3Dprod,cluster.x-k8s.io%2Fcontrol-plane";
         CapiFixture::new(move |path| {
             match path.strip_prefix(&format!("/apis/cluster.x-k8s.io/{version}/namespaces/default/")) {
@@ -99,12 +99,12 @@ impl CapiFixture {
     }
 
     /// Sets the age of the cached response.
-    async fn age(&self, age: Duration) {
+    async fn set_cached_response_age(&self, age: Duration) {
         self.client.state.lock().await.last_fetch.as_mut().unwrap().0 = time::Instant::now().checked_sub(age).unwrap();
     }
 
     fn request_count(&self) -> usize {
-        self.paths.lock().unwrap().len()
+        self.requested_paths.lock().unwrap().len()
     }
 }
 
@@ -116,7 +116,7 @@ async fn parses_every_machine_status_in_both_versions() {
     let remediated = || ClusterApiState { is_remediation_requested: true, ..none() };
     let unlisted = || ClusterApiState { has_no_matching_machine: true, ..none() };
     for version in CAPI_VERSIONS {
-        let fixture = CapiFixture::serving(version, "cluster").await;
+        let fixture = CapiFixture::serving_api_version(version, "cluster").await;
         for (node, expected) in [
             ("well", none()),
             ("unhealthy", none()),
@@ -138,7 +138,7 @@ async fn parses_every_machine_status_in_both_versions() {
         assert_eq!(status_at("cp9").await, Ok(paused("the machine")), "by its address");
         assert_eq!(status_at("well").await, Ok(none()), "the name comes first");
         assert_eq!(
-            CapiFixture::serving(version, "paused").await.machine_status("well").await,
+            CapiFixture::serving_api_version(version, "paused").await.machine_status("well").await,
             Ok(paused("the cluster"))
         );
     }
@@ -150,8 +150,8 @@ fn a_remediation_counts_only_while_it_is_expected() {
         let time = minutes_ago(minutes);
         serde_json::json!({ "type": name, "status": status, "reason": reason, "lastTransitionTime": time })
     };
-    let is_remediated = |conditions: &[serde_json::Value], newer: &[serde_json::Value]| {
-        let status = serde_json::json!({ "conditions": conditions, "v1beta2": { "conditions": newer } });
+    let is_remediated = |conditions: &[serde_json::Value], v1beta2_conditions: &[serde_json::Value]| {
+        let status = serde_json::json!({ "conditions": conditions, "v1beta2": { "conditions": v1beta2_conditions } });
         let list = serde_json::json!({ "items": [{ "metadata": { "name": "cp1" }, "status": status }] });
         let cluster = serde_json::from_str(&recorded_response("v1beta2/cluster.json")).unwrap();
         let machines = serde_json::from_value(list).unwrap();
@@ -172,8 +172,8 @@ fn a_remediation_counts_only_while_it_is_expected() {
 }
 
 #[tokio::test]
-async fn one_list_serves_all_nodes_and_an_action_gets_a_new_one() {
-    let fixture = CapiFixture::serving("v1beta1", "cluster").await;
+async fn machine_list_cached_unless_bypassed() {
+    let fixture = CapiFixture::serving_api_version("v1beta1", "cluster").await;
     let results = tokio::join!(
         fixture.machine_status("well"),
         fixture.machine_status("paused"),
@@ -181,10 +181,10 @@ async fn one_list_serves_all_nodes_and_an_action_gets_a_new_one() {
     );
     assert!(results.0.is_ok() && results.1.is_ok() && results.2.is_ok(), "{results:?}");
     assert_eq!(fixture.request_count(), 3, "one for the version that is not served");
-    fixture.age(RESPONSE_CACHE_TTL).await;
+    fixture.set_cached_response_age(RESPONSE_CACHE_TTL).await;
     fixture.machine_status("well").await.unwrap();
     assert_eq!(fixture.request_count(), 5, "the version is remembered");
-    fixture.age(BYPASS_CACHE_TTL).await;
+    fixture.set_cached_response_age(PRE_ACTION_CACHE_TTL).await;
     fixture.client.machine_status(("well", UNRELATED_IP.into()), true, TIMEOUT).await.unwrap();
     assert_eq!(fixture.request_count(), 7);
 }

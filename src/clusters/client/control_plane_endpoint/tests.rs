@@ -10,8 +10,8 @@ use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use super::*;
-use crate::observe::adaptive_timeout::ProbeTimeouts;
-use crate::observe::protocol_probes;
+use crate::probing::adaptive_timeout::ProbeTimeouts;
+use crate::probing::protocol_probes;
 
 struct EndpointFixture {
     ca: TestCa,
@@ -66,7 +66,7 @@ impl EndpointFixture {
     }
 }
 
-async fn probe(endpoint: &ControlPlaneEndpoint) -> (ProbeOutcome, ProbePath) {
+async fn probe(endpoint: &ControlPlaneEndpoint) -> (ProbeOutcome, ProbeAccessRoute) {
     let outcome = protocol_probes::vip::probe_control_plane_endpoint(
         endpoint,
         ProbeKind::Vip,
@@ -89,7 +89,10 @@ async fn round_robin_is_detected_at_the_first_probe_and_then_costs_one_connectio
     for connections in [2, 3, 4] {
         let (outcome, path) = probe(&endpoint).await;
         assert!(is_ready(&outcome), "{outcome:?}");
-        assert_eq!((path, fixture.connections.load(Ordering::SeqCst)), (ProbePath::LoadBalancer(port), connections));
+        assert_eq!(
+            (path, fixture.connections.load(Ordering::SeqCst)),
+            (ProbeAccessRoute::LoadBalancer(port), connections)
+        );
     }
 }
 
@@ -102,7 +105,7 @@ async fn a_floating_address_is_no_load_balancer_even_if_two_nodes_claim_it() {
         let endpoint = fixture.endpoint(&EndpointFixture::cluster(&format!("vip: \"127.0.0.1:{port}\""), port));
         for _ in 0..4 {
             let (outcome, path) = probe(&endpoint).await;
-            assert!(is_ready(&outcome) && path == ProbePath::Vip, "{backends} backends: {outcome:?}, {path:?}");
+            assert!(is_ready(&outcome) && path == ProbeAccessRoute::Vip, "{backends} backends: {outcome:?}, {path:?}");
         }
     }
 }
@@ -112,10 +115,10 @@ async fn another_port_shows_a_load_balancer_and_the_provider_overrides_the_detec
     let fixture = EndpointFixture::new();
     let port = defib_harness::reserve_port();
     for (provider, apiserver_port, path) in [
-        ("", 6_443, ProbePath::LoadBalancer(port)),
-        ("", port, ProbePath::Vip),
-        (", vip-provider: keepalived", 6_443, ProbePath::Vip),
-        (", vip-provider: load-balancer", port, ProbePath::LoadBalancer(port)),
+        ("", 6_443, ProbeAccessRoute::LoadBalancer(port)),
+        ("", port, ProbeAccessRoute::Vip),
+        (", vip-provider: keepalived", 6_443, ProbeAccessRoute::Vip),
+        (", vip-provider: load-balancer", port, ProbeAccessRoute::LoadBalancer(port)),
     ] {
         let cluster = EndpointFixture::cluster(&format!("vip: \"127.0.0.1:{port}\"{provider}"), apiserver_port);
         assert_eq!(
@@ -138,7 +141,7 @@ async fn without_a_configured_port_the_probe_goes_to_the_port_that_kubeadm_publi
     for _ in 0..2 {
         assert_eq!(
             probe(&endpoint).await,
-            (ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused), ProbePath::LoadBalancer(dead_port))
+            (ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused), ProbeAccessRoute::LoadBalancer(dead_port))
         );
     }
     assert_eq!(fixture.connections.load(Ordering::SeqCst), 1, "the port is looked up once");
@@ -154,13 +157,14 @@ async fn a_dns_name_is_resolved_and_a_name_of_a_node_has_no_holder() {
     let mut cluster = EndpointFixture::cluster(&format!("vip: \"localhost:{port}\""), port);
     cluster.nodes[0].address = server.address.ip();
     let (outcome, path) = probe(&fixture.endpoint(&cluster)).await;
-    assert!(is_ready(&outcome) && path == ProbePath::LoadBalancer(port), "{outcome:?}, {path:?}");
+    assert!(is_ready(&outcome) && path == ProbeAccessRoute::LoadBalancer(port), "{outcome:?}, {path:?}");
 }
 
 #[tokio::test]
 async fn uses_first_address_that_accepts_a_connection() {
     let server = LoopbackServer::start_tcp(async |_| {}).await;
     let addresses = [defib_harness::reserve_address(), server.address];
-    let stream = dial_first_reachable(&addresses, AwakeInstant::now() + Duration::from_secs(20)).await.unwrap();
+    let stream =
+        dial_first_reachable(&addresses, StallExcludingInstant::now() + Duration::from_secs(20)).await.unwrap();
     assert_eq!(stream.peer_addr().unwrap(), server.address);
 }

@@ -53,7 +53,11 @@ impl NodeLeaseTracker {
         self.last_poll = Some(now);
         let summary = NodeLeases::from_renewal_ages(self.renewed_leases(now));
         NodeLeases {
-            stopped_node_names: summary.stopped_node_names.iter().map(|name| sanitize_server_text(name)).collect(),
+            nodes_with_stale_lease: summary
+                .nodes_with_stale_lease
+                .iter()
+                .map(|name| sanitize_server_text(name))
+                .collect(),
             ..summary
         }
     }
@@ -90,7 +94,7 @@ impl EtcdMemberClient {
                 break;
             }
         }
-        self.confirm_registry_prefix(!listed.is_empty(), timeout.saturating_sub(start.elapsed())).await?;
+        self.check_registry_prefix_exists(!listed.is_empty(), timeout.saturating_sub(start.elapsed())).await?;
         listed.truncate(NODES_MAX);
         let mut leases = self.node_lease_tracker.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(leases.observe(listed, Instant::now()))
@@ -145,10 +149,17 @@ mod tests {
     fn needs_two_polls_45_s_apart_and_ignores_never_renewed_leases() {
         assert_eq!(simulate_polls(3, 0, |_, _| true), NodeLeases::default());
         assert_eq!(simulate_polls(3, 600, |_, _| false), NodeLeases::default());
-        assert_eq!(simulate_polls(3, 600, |_, _| true).stopped_count, 0);
-        assert_eq!(simulate_polls(3, 240, |_, at_s| at_s <= 200).stopped_count, 0);
+        assert_eq!(simulate_polls(3, 600, |_, _| true).stale_lease_count, 0);
+        assert_eq!(simulate_polls(3, 240, |_, at_s| at_s <= 200).stale_lease_count, 0);
         let summary = simulate_polls(3, 250, |_, at_s| at_s <= 200);
-        assert_eq!((summary.tracked_count, summary.stopped_count, summary.stopped_duration.as_secs()), (3, 3, 50));
-        assert_eq!(simulate_polls(3, 600, |node, at_s| node != 1 || at_s <= 200).stopped_node_names, ["w1"]);
+        assert_eq!(
+            (
+                summary.renewing_or_stopped_count,
+                summary.stale_lease_count,
+                summary.time_since_renewals_stopped.as_secs()
+            ),
+            (3, 3, 50)
+        );
+        assert_eq!(simulate_polls(3, 600, |node, at_s| node != 1 || at_s <= 200).nodes_with_stale_lease, ["w1"]);
     }
 }

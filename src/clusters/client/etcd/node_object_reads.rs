@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use defib_engine::observation::UnknownCause;
+use defib_engine::observation::UnknownStateCause;
 use etcd_client::GetOptions;
 use prost::Message;
 
@@ -87,7 +87,7 @@ impl EtcdMemberClient {
         node: &str,
         timeout: Duration,
     ) -> Result<Option<(node_list::KubernetesNodeDetails, String)>, ProbeError> {
-        Ok(self.node_object(node, timeout).await?.and_then(|object| decode_node(&object)))
+        Ok(self.read_raw_node_object(node, timeout).await?.and_then(|object| decode_node(&object)))
     }
 
     /// Whether the node's condition `Ready` is true. None if Kubernetes does not know the node.
@@ -95,10 +95,10 @@ impl EtcdMemberClient {
     /// # Errors
     /// [`ProbeError`].
     pub async fn is_node_ready(&self, node: &str, timeout: Duration) -> Result<Option<bool>, ProbeError> {
-        Ok(self.node_object(node, timeout).await?.and_then(|object| is_ready(&object)))
+        Ok(self.read_raw_node_object(node, timeout).await?.and_then(|object| is_ready(&object)))
     }
 
-    async fn node_object(&self, node: &str, timeout: Duration) -> Result<Option<Vec<u8>>, ProbeError> {
+    async fn read_raw_node_object(&self, node: &str, timeout: Duration) -> Result<Option<Vec<u8>>, ProbeError> {
         let key = format!("{PREFIX}{node}");
         let start = Instant::now();
         let response = self.send_request(timeout, |client| {
@@ -110,9 +110,11 @@ impl EtcdMemberClient {
             }
         });
         let value = response.await?;
-        self.confirm_registry_prefix(value.is_some(), timeout.saturating_sub(start.elapsed())).await?;
+        self.check_registry_prefix_exists(value.is_some(), timeout.saturating_sub(start.elapsed())).await?;
         if value.as_ref().is_some_and(|value| !storage_encoding::is_protobuf(value)) {
-            return Err(ProbeError::ServerStateUnknown(UnknownCause::UnreadableData(UNREADABLE_MESSAGE.to_owned())));
+            return Err(ProbeError::ServerStateUnknown(UnknownStateCause::UnreadableData(
+                UNREADABLE_MESSAGE.to_owned(),
+            )));
         }
         Ok(value)
     }

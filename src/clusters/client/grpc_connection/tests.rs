@@ -120,9 +120,9 @@ async fn endless_bytes_end_at_the_deadline_or_before() {
         }
     })
     .await;
-    let start = AwakeInstant::now();
+    let start = StallExcludingInstant::now();
     assert!(fixture.member(server.address).status(DEADLINE).await.is_err());
-    defib_harness::assert_nightly_time_limit(start.elapsed(), DEADLINE + Duration::from_millis(400));
+    defib_harness::assert_time_limit_if_enabled(start.elapsed(), DEADLINE + Duration::from_millis(400));
 }
 
 #[tokio::test]
@@ -167,7 +167,7 @@ async fn rejected_client_certificate_leaves_state_unknown() {
     let member =
         EtcdMemberClient::new(Arc::new(CredentialCache::new(PemCredentialLoader::new(&credential))), server.address);
     let error = member.status(DEADLINE).await.unwrap_err();
-    assert!(matches!(error, ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_))), "{error:?}");
+    assert!(matches!(error, ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_))), "{error:?}");
 }
 
 #[tokio::test]
@@ -181,7 +181,7 @@ async fn unreadable_credential_is_local_error() {
     );
     let error = member.status(DEADLINE).await.unwrap_err();
     assert!(
-        matches!(&error, ProbeError::ServerStateUnknown(UnknownCause::LocalError(text)) if text.contains("client.key")),
+        matches!(&error, ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(text)) if text.contains("client.key")),
         "{error:?}"
     );
 }
@@ -193,13 +193,13 @@ async fn redials_closed_cached_connection() {
     let config =
         PemCredentialLoader::new(&fixture.ca.write_client_credential(fixture.dir.path())).client_config().unwrap();
     let connection = CachedGrpcConnection::new(server.address);
-    connection.connect_and_cache(Arc::clone(&config), AwakeInstant::now() + DEADLINE).await.unwrap();
+    connection.connect_and_cache(Arc::clone(&config), StallExcludingInstant::now() + DEADLINE).await.unwrap();
     let address = server.address;
-    let deadline = AwakeInstant::now() + Duration::from_secs(10);
+    let deadline = StallExcludingInstant::now() + Duration::from_secs(10);
     drop(server);
     // The port closes slightly later, and resets any client that connected in the meantime.
     while !TcpStream::connect(address).await.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
-        assert!(AwakeInstant::now() < deadline);
+        assert!(StallExcludingInstant::now() < deadline);
     }
     let response =
         connection.call(|_| ready(Ok(Arc::clone(&config))), DEADLINE, |channel| async { etcd_status(channel).await });
@@ -228,9 +228,9 @@ async fn callers_share_one_dial_that_outlives_their_deadlines() {
     let call = || connection.call(|_| ready(Ok(Arc::clone(&config))), DEADLINE, |_| ready(Ok(())));
     let timed_out = Err(ProbeFailure::Timeout(TimeoutStage::Handshake).into());
     assert_eq!(tokio::join!(call(), call(), call()), (timed_out.clone(), timed_out.clone(), timed_out));
-    let deadline = AwakeInstant::now() + Duration::from_secs(10);
+    let deadline = StallExcludingInstant::now() + Duration::from_secs(10);
     while call().await.is_err() {
-        assert!(AwakeInstant::now() < deadline);
+        assert!(StallExcludingInstant::now() < deadline);
     }
     assert_eq!(dials.load(std::sync::atomic::Ordering::SeqCst), 1);
 }
@@ -249,7 +249,7 @@ async fn hung_cached_connection_does_not_hide_closed_port() {
     let config =
         PemCredentialLoader::new(&fixture.ca.write_client_credential(fixture.dir.path())).client_config().unwrap();
     let connection = CachedGrpcConnection::new(address);
-    connection.connect_and_cache(Arc::clone(&config), AwakeInstant::now() + DEADLINE).await.unwrap();
+    connection.connect_and_cache(Arc::clone(&config), StallExcludingInstant::now() + DEADLINE).await.unwrap();
     let response =
         connection.call(|_| ready(Ok(Arc::clone(&config))), DEADLINE, |channel| async { etcd_status(channel).await });
     assert_eq!(response.await, Err(ProbeFailure::ConnectionRefused.into()));
@@ -291,7 +291,7 @@ async fn idle_disconnect_is_reported_immediately_and_once() {
     let config =
         PemCredentialLoader::new(&fixture.ca.write_client_credential(fixture.dir.path())).client_config().unwrap();
     let (connection, mut disconnects) = with_disconnect_receiver(server.address);
-    connection.connect_and_cache(config, AwakeInstant::now() + Duration::from_secs(5)).await.unwrap();
+    connection.connect_and_cache(config, StallExcludingInstant::now() + Duration::from_secs(5)).await.unwrap();
     assert!(disconnects.try_recv().is_err());
     end.send(true).unwrap();
     tokio::time::timeout(Duration::from_secs(5), disconnects.recv()).await.unwrap().unwrap();
@@ -310,7 +310,7 @@ async fn dropped_connection_reports_no_disconnect() {
     let config =
         PemCredentialLoader::new(&fixture.ca.write_client_credential(fixture.dir.path())).client_config().unwrap();
     let (connection, mut disconnects) = with_disconnect_receiver(server.address);
-    connection.connect_and_cache(config, AwakeInstant::now() + Duration::from_secs(5)).await.unwrap();
+    connection.connect_and_cache(config, StallExcludingInstant::now() + Duration::from_secs(5)).await.unwrap();
     drop(connection);
     let disconnects = tokio::time::timeout(Duration::from_secs(5), disconnects.recv()).await;
     assert!(disconnects.unwrap().is_none(), "the function is dropped with the connection, uncalled");

@@ -18,8 +18,8 @@ use tokio_rustls::server::TlsStream;
 
 use super::*;
 use crate::client::control_plane_endpoint::ControlPlaneEndpoint;
-use crate::observe::adaptive_timeout::ProbeTimeouts;
-use crate::observe::protocol_probes;
+use crate::probing::adaptive_timeout::ProbeTimeouts;
+use crate::probing::protocol_probes;
 
 /// A timeout that tests wait out. A TLS handshake takes about 1 % of it.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -154,7 +154,7 @@ async fn respond_to_all(mut stream: TlsStream<TcpStream>, response: &[u8]) {
 }
 
 async fn expect_failure(client: &ApiServerClient, timeout: Duration) -> ProbeFailure {
-    match client.get("/readyz", AwakeInstant::now() + timeout).await {
+    match client.get("/readyz", StallExcludingInstant::now() + timeout).await {
         Err(ProbeError::ServerFailed(failure)) => failure,
         unexpected => panic!("not a failure: {unexpected:?}"),
     }
@@ -172,9 +172,9 @@ async fn a_closed_port_is_refused() {
 struct BearerTokenSource(PemCredentialLoader);
 
 impl CredentialSource for BearerTokenSource {
-    fn read(&self) -> Result<ClientAuth, ProbeError> {
+    fn read(&self) -> Result<TlsConfigAndAuthHeader, ProbeError> {
         let authorization = Some(HeaderValue::from_static("Bearer secret"));
-        Ok(ClientAuth { authorization_header: authorization, ..self.0.read()? })
+        Ok(TlsConfigAndAuthHeader { authorization_header: authorization, ..self.0.read()? })
     }
 
     fn metadata(&self) -> CredentialMetadata {
@@ -200,12 +200,12 @@ async fn sends_token_with_every_request() {
         Arc::new(CredentialCache::new(BearerTokenSource(PemCredentialLoader::new(&fixture.client_pem_paths())))),
     );
     for _ in 0..2 {
-        assert_eq!(client.get("/readyz", AwakeInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
+        assert_eq!(client.get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
     }
     assert_eq!(count.load(Ordering::SeqCst), 1, "the connection is held");
-    let without_token = fixture.client(address).get("/readyz", AwakeInstant::now() + LONG_TIMEOUT).await;
+    let without_token = fixture.client(address).get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await;
     assert!(
-        matches!(without_token, Err(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_)))),
+        matches!(without_token, Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_)))),
         "{without_token:?}"
     );
 }
@@ -242,12 +242,12 @@ async fn slow_response_times_out_at_deadline() {
     };
     let fixture = TlsFixture::new();
     let (address, _) = fixture.serve(drip).await;
-    let started_at = AwakeInstant::now();
+    let started_at = StallExcludingInstant::now();
     assert_eq!(
         expect_failure(&fixture.client(address), SHORT_TIMEOUT).await,
         ProbeFailure::Timeout(TimeoutStage::Response)
     );
-    defib_harness::assert_nightly_time_limit(started_at.elapsed(), SHORT_TIMEOUT * 3);
+    defib_harness::assert_time_limit_if_enabled(started_at.elapsed(), SHORT_TIMEOUT * 3);
 }
 
 #[tokio::test]
@@ -270,7 +270,7 @@ async fn dropped_connection_is_reset() {
 }
 
 #[tokio::test]
-async fn wrong_protocol_is_garbage() {
+async fn wrong_protocol_is_malformed_response() {
     let fixture = TlsFixture::new();
     let (listener, address) = bind_loopback().await;
     tokio::spawn(async move {
@@ -330,15 +330,16 @@ async fn rejected_credential_leaves_server_state_unknown() {
     let fixture = TlsFixture::new();
     let refused = b"HTTP/1.1 401 Unauthorized\r\ncontent-length: 2\r\n\r\nno";
     let (address, _) = fixture.serve(async |stream| respond_to_all(stream, refused).await).await;
-    let is_unauthorized = |result| matches!(result, Err(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_))));
-    assert!(is_unauthorized(fixture.client(address).get("/livez", AwakeInstant::now() + LONG_TIMEOUT).await));
+    let is_unauthorized =
+        |result| matches!(result, Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_))));
+    assert!(is_unauthorized(fixture.client(address).get("/livez", StallExcludingInstant::now() + LONG_TIMEOUT).await));
 
     // Only clients of another CA are accepted. With TLS 1.3 the refusal comes after the handshake.
     let (address, _) = serve_tls(fixture.acceptor(loopback_params(), Some(&TlsFixture::new())), async |stream| {
         respond_to_all(stream, OK_RESPONSE).await
     })
     .await;
-    let response = fixture.client(address).get("/livez", AwakeInstant::now() + LONG_TIMEOUT).await;
+    let response = fixture.client(address).get("/livez", StallExcludingInstant::now() + LONG_TIMEOUT).await;
     assert!(is_unauthorized(response.clone()), "{response:?}");
 }
 
@@ -350,17 +351,19 @@ async fn unreadable_credential_is_local_error_until_fixed() {
     let key = fixture.directory.path().join("key.pem");
     let moved_key = fixture.directory.path().join("away.pem");
     std::fs::rename(&key, &moved_key).unwrap();
-    let response = client.get("/livez", AwakeInstant::now() + LONG_TIMEOUT).await;
+    let response = client.get("/livez", StallExcludingInstant::now() + LONG_TIMEOUT).await;
     assert!(
-        matches!(&response, Err(ProbeError::ServerStateUnknown(UnknownCause::LocalError(text))) if text.contains("key.pem")),
+        matches!(&response, Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(text))) if text.contains("key.pem")),
         "{response:?}"
     );
     std::fs::rename(&moved_key, &key).unwrap();
     // The failed read stays cached briefly.
-    let deadline = AwakeInstant::now() + LONG_TIMEOUT;
+    let deadline = StallExcludingInstant::now() + LONG_TIMEOUT;
     let response = loop {
-        match client.get("/livez", AwakeInstant::now() + LONG_TIMEOUT).await {
-            Err(ProbeError::ServerStateUnknown(UnknownCause::LocalError(_))) if AwakeInstant::now() < deadline => {
+        match client.get("/livez", StallExcludingInstant::now() + LONG_TIMEOUT).await {
+            Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(_)))
+                if StallExcludingInstant::now() < deadline =>
+            {
                 tokio::task::yield_now().await
             }
             response => break response,
@@ -375,7 +378,7 @@ async fn reuses_connection_and_reconnects_after_close() {
     let (address, count) = fixture.serve(async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
     let client = fixture.client(address);
     for _ in 0..3 {
-        let response = client.get("/livez", AwakeInstant::now() + LONG_TIMEOUT).await.unwrap();
+        let response = client.get("/livez", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap();
         assert_eq!((response.status, response.body.as_str()), (200, "ok"));
     }
     assert_eq!(count.load(Ordering::SeqCst), 1);
@@ -388,7 +391,7 @@ async fn reuses_connection_and_reconnects_after_close() {
     let (address, count) = fixture.serve(respond_once).await;
     let client = fixture.client(address);
     for requests in 1..=3 {
-        assert_eq!(client.get("/livez", AwakeInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
+        assert_eq!(client.get("/livez", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
         assert_eq!(count.load(Ordering::SeqCst), requests);
         let closed = async {
             while client.lock_connection().as_ref().is_some_and(ApiServerConnection::is_open) {
@@ -413,7 +416,7 @@ async fn cached_connection_does_not_hide_closed_port() {
         while stream.read_u8().await.is_ok() {}
     });
     let client = fixture.client(address);
-    assert_eq!(client.get("/livez", AwakeInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
+    assert_eq!(client.get("/livez", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
     assert_eq!(
         expect_failure(&client, CONNECT_TIMEOUT + Duration::from_millis(500)).await,
         ProbeFailure::ConnectionRefused
@@ -487,12 +490,12 @@ async fn vip_lost_during_request_is_reported_before_deadline() {
         let mut stream = acceptor.accept(stream).await.unwrap();
         while stream.read_u8().await.is_ok() {}
     });
-    let started_at = AwakeInstant::now();
+    let started_at = StallExcludingInstant::now();
     let deadlines = ProbeTimeouts { first_response: LONG_TIMEOUT, total: ENDLESS_TIMEOUT };
     let outcome =
         protocol_probes::vip::probe_control_plane_endpoint(&fixture.endpoint(address), ProbeKind::Vip, deadlines).await;
     assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
-    defib_harness::assert_nightly_time_limit(started_at.elapsed(), LONG_TIMEOUT * 5);
+    defib_harness::assert_time_limit_if_enabled(started_at.elapsed(), LONG_TIMEOUT * 5);
 }
 
 /// Returns a client and a counter of the disconnects that it reports.
@@ -524,7 +527,7 @@ async fn reports_disconnect_of_idle_connection() {
     };
     let (address, _) = fixture.serve(respond_once).await;
     let (client, count) = client_counting_disconnects(&fixture, address);
-    assert_eq!(client.get("/readyz", AwakeInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
+    assert_eq!(client.get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
     wait_for_disconnect(&count).await;
     assert_eq!(count.load(Ordering::SeqCst), 1);
 }
@@ -539,16 +542,19 @@ async fn does_not_report_announced_or_local_close() {
     let (address, _) = fixture.serve(announced).await;
     let (client, count) = client_counting_disconnects(&fixture, address);
     for _ in 0..3 {
-        assert_eq!(client.get("/readyz", AwakeInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
+        assert_eq!(client.get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
     }
     assert_eq!(count.load(Ordering::SeqCst), 0);
 
     let (address, served) = fixture.serve(async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
     let (client, count) = client_counting_disconnects(&fixture, address);
-    assert_eq!(client.get("/readyz", AwakeInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
+    assert_eq!(client.get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
     drop(client);
     // The aborted request is gone when the next one is served.
-    assert_eq!(fixture.client(address).get("/readyz", AwakeInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
+    assert_eq!(
+        fixture.client(address).get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status,
+        200
+    );
     assert_eq!((served.load(Ordering::SeqCst), count.load(Ordering::SeqCst)), (2, 0));
 }
 
@@ -559,7 +565,7 @@ async fn records_retry_after_of_429() {
     let (address, _) = fixture.serve(async |stream| respond_to_all(stream, busy).await).await;
     let client = fixture.client(address);
     assert_eq!(client.last_retry_after(), None);
-    assert_eq!(client.get("/readyz", AwakeInstant::now() + LONG_TIMEOUT).await.unwrap().status, 429);
+    assert_eq!(client.get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status, 429);
     assert_eq!(client.last_retry_after(), Some(Duration::from_secs(3)));
 }
 
@@ -584,11 +590,11 @@ async fn etcd_wait_is_live_and_unresponsive_server_fails_at_first_deadline() {
 
     let (address, _) = fixture.serve(async |mut stream| while stream.read_u8().await.is_ok() {}).await;
     let deadlines = ProbeTimeouts { first_response: Duration::from_millis(600), total: ENDLESS_TIMEOUT };
-    let started_at = AwakeInstant::now();
+    let started_at = StallExcludingInstant::now();
     let outcome =
         protocol_probes::apiserver::probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, deadlines).await;
     assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
-    defib_harness::assert_nightly_time_limit(started_at.elapsed(), LONG_TIMEOUT / 2);
+    defib_harness::assert_time_limit_if_enabled(started_at.elapsed(), LONG_TIMEOUT / 2);
 }
 
 /// Answers `/livez` once across all connections, and nothing afterwards.
@@ -606,12 +612,12 @@ async fn server_that_hangs_during_etcd_wait_is_reported_before_deadline() {
     let fixture = TlsFixture::new();
     let liveness = Duration::from_millis(600);
     let (address, _) = fixture.serve(serve_livez_once).await;
-    let started_at = AwakeInstant::now();
+    let started_at = StallExcludingInstant::now();
     let deadlines = ProbeTimeouts { first_response: liveness, total: ENDLESS_TIMEOUT };
     let outcome =
         protocol_probes::apiserver::probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, deadlines).await;
     assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
-    defib_harness::assert_nightly_time_limit(started_at.elapsed(), LONG_TIMEOUT * 5);
+    defib_harness::assert_time_limit_if_enabled(started_at.elapsed(), LONG_TIMEOUT * 5);
 
     let (address, _) = fixture.serve(serve_livez_counted).await;
     let deadlines = ProbeTimeouts { first_response: liveness, total: liveness * 5 };
@@ -653,7 +659,11 @@ async fn retries_closed_cached_connection_but_reports_timeout() {
     let mut cached = None;
     for _ in 0..2 {
         assert_eq!(
-            client.get_with_connection(&mut cached, "/livez", AwakeInstant::now() + LONG_TIMEOUT).await.unwrap().status,
+            client
+                .get_with_connection(&mut cached, "/livez", StallExcludingInstant::now() + LONG_TIMEOUT)
+                .await
+                .unwrap()
+                .status,
             200
         );
     }
@@ -662,8 +672,10 @@ async fn retries_closed_cached_connection_but_reports_timeout() {
 
     let (address, _) = fixture.serve(async |mut stream| while stream.read_u8().await.is_ok() {}).await;
     let mut cached = None;
-    let response =
-        fixture.client(address).get_with_connection(&mut cached, "/livez", AwakeInstant::now() + SHORT_TIMEOUT).await;
+    let response = fixture
+        .client(address)
+        .get_with_connection(&mut cached, "/livez", StallExcludingInstant::now() + SHORT_TIMEOUT)
+        .await;
     assert_eq!(response, Err(ProbeFailure::Timeout(TimeoutStage::Response).into()));
     assert!(cached.is_none());
 }
@@ -677,7 +689,7 @@ async fn cached_connection_does_not_hide_expired_certificate() {
         serve_tls(fixture.acceptor(params, None), async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
     let client = fixture.client(address);
     crate::client::connection_age::tests::wait_for_certificate_expiry(async || {
-        client.get("/readyz", AwakeInstant::now() + LONG_TIMEOUT).await.err()
+        client.get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await.err()
     })
     .await;
 }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{BootStage, ProbeFailure, UnknownCause};
+use defib_engine::observation::{BootStage, ProbeFailure, UnknownStateCause};
 use prost::Message;
 use tonic::{Code, Status};
 
@@ -96,7 +96,7 @@ impl From<ProbeError> for CosiReadError {
         const NOT_FOUND: i32 = Code::NotFound as i32;
         const UNIMPLEMENTED: i32 = Code::Unimplemented as i32;
         match error {
-            ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(text)) => {
+            ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(text)) => {
                 CosiReadError::DeniedOrUnknownType(text)
             }
             ProbeError::ServerFailed(ProbeFailure::ErrorStatus { code, detail }) if i32::from(code) == NOT_FOUND => {
@@ -122,7 +122,7 @@ impl From<CosiReadError> for ProbeError {
             CosiReadError::NotFound(text) => status(Code::NotFound, text).into(),
             CosiReadError::Unimplemented(text) => status(Code::Unimplemented, text).into(),
             CosiReadError::DeniedOrUnknownType(text) => {
-                ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(text))
+                ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(text))
             }
             CosiReadError::RequestFailed(error) => error,
         }

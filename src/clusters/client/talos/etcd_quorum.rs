@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::UnknownCause;
+use defib_engine::observation::UnknownStateCause;
 
 use super::{ProbeError, TalosClient, sanitize_server_text, single_reply_message, wire};
 
@@ -35,7 +35,7 @@ impl TalosClient {
         let reason = format!(
             "cannot check quorum through Talos because etcd {version:?} lists its members without contacting the leader"
         );
-        Err(ProbeError::ServerStateUnknown(UnknownCause::LocalError(reason)))
+        Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(reason)))
     }
 }
 

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use defib_engine::observation::FilesystemUsage;
-use defib_system::awake_time::timeout;
+use defib_system::stall_free_time::timeout;
 use tokio::sync::OwnedMutexGuard;
 use tonic::{Code, Status};
 
@@ -29,7 +29,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// The kernel derives the boot time from its clock, so clock corrections shift it by a second or two.
 const BOOT_TIME_TOLERANCE_S: u64 = 10;
 
-static GUARDS_BY_ADDRESS: Mutex<BTreeMap<SocketAddr, Weak<HungCallLimiter>>> = Mutex::new(BTreeMap::new());
+static LIMITERS_BY_ADDRESS: Mutex<BTreeMap<SocketAddr, Weak<HungCallLimiter>>> = Mutex::new(BTreeMap::new());
 
 /// The kinds of call that can hang.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,7 +44,7 @@ pub(super) enum HangProneCall {
 #[derive(Debug, Default)]
 pub(super) struct HungCallLimiter {
     /// One lock per kind of call, held while the call is open.
-    gates: Mutex<BTreeMap<HangProneCall, Arc<tokio::sync::Mutex<CallBackoff>>>>,
+    backoff_lock_by_call: Mutex<BTreeMap<HangProneCall, Arc<tokio::sync::Mutex<CallBackoff>>>>,
     /// The boot time that the machine last reported, in Unix seconds.
     boot_time_s: Mutex<Option<u64>>,
     /// The most recent response to [`HangProneCall::Mounts`].
@@ -61,7 +61,7 @@ struct CallBackoff {
 impl HungCallLimiter {
     /// Returns the shared guard for the machine at `address`.
     pub(super) fn shared_for_address(address: SocketAddr) -> Arc<HungCallLimiter> {
-        let mut guards = lock_ignoring_poison(&GUARDS_BY_ADDRESS);
+        let mut guards = lock_ignoring_poison(&LIMITERS_BY_ADDRESS);
         guards.retain(|_, guard| guard.strong_count() > 0);
         let guard = guards.get(&address).and_then(Weak::upgrade).unwrap_or_default();
         guards.insert(address, Arc::downgrade(&guard));
@@ -76,7 +76,7 @@ impl HungCallLimiter {
         time_limit: Duration,
         request: impl Future<Output = Result<T, Status>> + Send + 'static,
     ) -> Option<Result<T, Status>> {
-        let gate = Arc::clone(lock_ignoring_poison(&self.gates).entry(call).or_default());
+        let gate = Arc::clone(lock_ignoring_poison(&self.backoff_lock_by_call).entry(call).or_default());
         let attempt = async {
             let backoff = match call {
                 HangProneCall::Mounts => gate.try_lock_owned().ok()?,
@@ -95,7 +95,7 @@ impl HungCallLimiter {
     pub(super) fn record_boot_time(&self, boot_time_s: u64) {
         let previous = lock_ignoring_poison(&self.boot_time_s).replace(boot_time_s);
         if previous.is_some_and(|known| boot_time_s > known.saturating_add(BOOT_TIME_TOLERANCE_S)) {
-            lock_ignoring_poison(&self.gates).clear();
+            lock_ignoring_poison(&self.backoff_lock_by_call).clear();
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use defib_engine::observation::{MachineIdentity, ProbeFailure, TimeoutStage};
-use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
 use defib_transport::certificate;
 
 use super::cosi_resources::{
@@ -27,7 +27,7 @@ impl TalosClient {
     /// # Errors
     /// [`CosiReadError`].
     pub async fn machine_identity(&self, timeout: Duration) -> Result<MachineIdentity, CosiReadError> {
-        let deadline = AwakeInstant::now() + timeout;
+        let deadline = StallExcludingInstant::now() + timeout;
         let config = self.credential.client_config(deadline).await?;
         let (channel, server_certificate) = self.connection.connect_uncached(&config, deadline).await?;
         let transport = self.transport_for_channel(channel);
@@ -54,7 +54,7 @@ impl TalosClient {
         let uuid = if uuid.is_empty() { None } else { Some(uuid) };
         Ok(MachineIdentity {
             host_name: sanitize_server_text(&host.hostname),
-            certificate_name,
+            certificate_common_name: certificate_name,
             etcd_member_id: member_id,
             holds_vip,
             firmware_uuid: uuid,
@@ -77,7 +77,7 @@ impl TalosClient {
     pub(super) async fn verify_hostname(
         &self,
         transport: &TalosTransport,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<(), TalosActionError> {
         let Some(expected) = &self.expected_hostname else { return Ok(()) };
         let query = timeout_at(deadline, fetch_resource_spec::<HostnameStatus>(transport.clone(), HOSTNAME_ID)).await;
@@ -85,7 +85,7 @@ impl TalosClient {
         let host = host.map_err(|error| TalosActionError::NotSent(error.into()))?;
         let identity =
             MachineIdentity { host_name: sanitize_server_text(&host.hostname), ..MachineIdentity::default() };
-        let recorded = self.recorded_hostname.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let recorded = self.previously_reported_hostname.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if identity.matches_node(expected) || recorded.is_some_and(|recorded| identity.matches_node(&recorded)) {
             return Ok(());
         }
@@ -173,7 +173,7 @@ mod tests {
         let identity = talos.machine_identity(TIMEOUT).await.unwrap();
         assert_eq!((identity.host_name.as_str(), identity.etcd_member_id), ("cp1", Some(0x52c0_d3c9)));
         assert_eq!(identity.firmware_uuid.as_deref(), Some("00000000-0000-4000-8000-0000000001ab"));
-        assert!(!identity.certificate_name.is_empty(), "the certificate is the one of this connection");
+        assert!(!identity.certificate_common_name.is_empty(), "the certificate is the one of this connection");
     }
 
     #[tokio::test]
@@ -198,7 +198,7 @@ mod tests {
         let (talos, _directory) = talos_client(&ca, &server);
         let talos = talos.with_expected_hostname("rack-7");
         for (recorded, sent) in [(None, 0), (Some("cp2"), 0), (Some("cp1"), 1)] {
-            talos.set_recorded_hostname(recorded);
+            talos.set_previously_reported_hostname(recorded);
             talos.restart_service("kubelet", tokio::time::Instant::now() + TIMEOUT, TIMEOUT).await.unwrap_err();
             assert_eq!(calls.lock().unwrap().len(), sent, "{recorded:?}");
         }

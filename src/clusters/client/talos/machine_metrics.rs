@@ -11,7 +11,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use defib_engine::observation::{CpuTimes, DiskStats, MachineMetrics};
-use defib_system::awake_time::{TimeoutError, timeout};
+use defib_system::stall_free_time::{TimeoutError, timeout};
 use tonic::Status;
 
 use super::transport::TalosTransport;
@@ -33,19 +33,19 @@ const VIRTUAL_DEVICE_PREFIXES: [&str; 2] = ["loop", "ram"];
 const BOOTSTRAP_MESSAGES_MAX: usize = 16;
 
 /// Load, clock and watchdog are queried in every third poll, which may come slightly before 30 s have passed.
-const SLOW_METRICS_TTL: Duration = Duration::from_secs(25);
+const INFREQUENT_METRICS_TTL: Duration = Duration::from_secs(25);
 /// No rule reads the disk counters. They are for operators who read a recording.
 const DISK_STATS_TTL: Duration = Duration::from_secs(5 * 60);
 
 /// Caches the metrics that are not queried every time.
 #[derive(Debug, Default)]
-pub(super) struct SlowMetricsCache {
+pub(super) struct InfrequentMetricsCache {
     load: TtlCache<wire::LoadAvgResponse>,
     disks: TtlCache<wire::DiskStatsResponse>,
     bootstrap: TtlCache<WatchBootstrap>,
 }
 
-impl SlowMetricsCache {
+impl InfrequentMetricsCache {
     pub(super) fn clear(&self) {
         self.load.clear();
         self.disks.clear();
@@ -83,14 +83,14 @@ impl TalosClient {
             let (memory, stat, load, disks, filesystems, bootstrap) = tokio::join!(
                 memory_client.memory(wire::Empty {}),
                 stat_client.system_stat(wire::Empty {}),
-                self.slow_metrics_cache.load.get_or_fetch(SLOW_METRICS_TTL, load),
-                timeout(optional_limit, self.slow_metrics_cache.disks.get_or_fetch(DISK_STATS_TTL, disks)),
+                self.infrequent_metrics_cache.load.get_or_fetch(INFREQUENT_METRICS_TTL, load),
+                timeout(optional_limit, self.infrequent_metrics_cache.disks.get_or_fetch(DISK_STATS_TTL, disks)),
                 self.filesystem_usage(transport.clone(), optional_limit),
                 timeout(
                     optional_limit,
-                    self.slow_metrics_cache
+                    self.infrequent_metrics_cache
                         .bootstrap
-                        .get_or_fetch(SLOW_METRICS_TTL, read_watch_bootstrap(transport.clone()))
+                        .get_or_fetch(INFREQUENT_METRICS_TTL, read_watch_bootstrap(transport.clone()))
                 ),
             );
             let disks = optional_response(disks)?;

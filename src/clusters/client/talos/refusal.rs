@@ -5,7 +5,7 @@
 //! `v1alpha1_server.go`). Any other message proves nothing: a restart is a stop and a start, and may have failed
 //! between the two.
 
-use defib_engine::observation::{ProbeFailure, UnknownCause};
+use defib_engine::observation::{ProbeFailure, UnknownStateCause};
 use defib_transport::ProbeError;
 use tonic::Code;
 
@@ -33,7 +33,7 @@ pub(super) fn is_refusal(error: &ProbeError) -> bool {
             let has_message = |(prefix, suffix): &(&str, &str)| detail.starts_with(prefix) && detail.ends_with(suffix);
             REFUSAL_CODES.iter().any(has_code) || (has_code(&Code::Unknown) && REFUSAL_MESSAGES.iter().any(has_message))
         }
-        ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_)) => true,
+        ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_)) => true,
         _ => false,
     }
 }

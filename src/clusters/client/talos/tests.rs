@@ -1,6 +1,6 @@
 //! Tests the wire format with messages built from field numbers, and failures inside OK replies.
 
-use defib_engine::observation::UnknownCause;
+use defib_engine::observation::UnknownStateCause;
 use prost::Message;
 
 use super::*;
@@ -58,7 +58,7 @@ fn services_and_version_are_read() {
     assert_eq!(
         services,
         [
-            talos::with_role_and_state(NodeService {
+            talos::with_derived_role_and_state(NodeService {
                 was_healthy_since_start: false,
                 id: "kubelet".to_owned(),
                 state_name: "Running".to_owned(),
@@ -67,7 +67,7 @@ fn services_and_version_are_read() {
                 last_event_message: "Started".to_owned(),
                 ..NodeService::default()
             }),
-            talos::with_role_and_state(NodeService {
+            talos::with_derived_role_and_state(NodeService {
                 was_healthy_since_start: false,
                 id: "etcd".to_owned(),
                 state_name: "Preparing".to_owned(),
@@ -272,7 +272,7 @@ fn a_failure_inside_an_ok_reply_is_a_failure() {
         [len_field(2, b"rpc error"), len_field(3, &[number(1, 7), len_field(2, b"not authorized")].concat())].concat();
     assert_eq!(
         check_metadata(denied),
-        Err(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized("rpc error".to_owned())))
+        Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized("rpc error".to_owned())))
     );
     let status_alone = len_field(3, &[number(1, 14), len_field(2, b"connection refused")].concat());
     assert_eq!(

@@ -2,7 +2,7 @@
 //!
 //! A stream costs Talos one call, however long it lasts. It uses the cached connection, so every response on that
 //! connection shows that the stream still works; Talos sends no heartbeats. The caller queries *what* changed, and
-//! `observe::watch_cache` decides when to reopen a stream.
+//! `probing::watch_cache` decides when to reopen a stream.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use super::transport::TalosTransport;
 use super::wire::state::state_client::StateClient;
 use super::wire::state::{EventType, WatchOptions, WatchRequest};
 use super::{LIST_RESPONSE_BYTES_MAX, TalosClient, machine_service_client, wire};
-use crate::client::disconnect::DisconnectNotifier;
+use crate::client::disconnect_detection::DisconnectNotifier;
 
 /// A stream that delivers more than this within [`FLOOD_WINDOW`] is closed, because polling is then cheaper for the
 /// machine.

@@ -21,10 +21,10 @@ pub(crate) mod tests;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use credential::ProxmoxCredential;
-use defib_engine::observation::{ProbeFailure, UnknownCause};
-use defib_system::awake_time::AwakeInstant;
+use defib_engine::observation::{ProbeFailure, UnknownStateCause};
+use defib_system::stall_free_time::StallExcludingInstant;
 use defib_transport::ProbeError;
-use defib_transport::credential_cache::{ClientAuth, CredentialCache};
+use defib_transport::credential_cache::{CredentialCache, TlsConfigAndAuthHeader};
 use endpoint::ProxmoxApiEndpoint;
 use response::ProxmoxResponse;
 use serde::de::DeserializeOwned;
@@ -44,7 +44,7 @@ const POOLS_MAX: usize = 4;
 pub struct ProxmoxClient {
     /// In the order of the configuration; at least one.
     endpoints: Vec<ProxmoxApiEndpoint>,
-    watch_credential: CredentialCache,
+    read_credential: CredentialCache,
     /// `None` if defib may not send commands.
     write_credential: Option<CredentialCache>,
     /// The ID of the token that sends commands.
@@ -82,7 +82,7 @@ impl ProxmoxClient {
         };
         ProxmoxClient {
             endpoints: config.endpoints.iter().cloned().map(ProxmoxApiEndpoint::new).collect(),
-            watch_credential: cached_credential(&config.read_token),
+            read_credential: cached_credential(&config.read_token),
             write_credential: config.write_token.as_ref().map(cached_credential),
             write_token_id: config.write_token.as_ref().map(|token| token.id.clone()).unwrap_or_default(),
             preferred_endpoint: AtomicUsize::default(),
@@ -98,7 +98,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn version(&self, deadline: AwakeInstant) -> Result<ProxmoxVersion, ProbeError> {
+    pub async fn version(&self, deadline: StallExcludingInstant) -> Result<ProxmoxVersion, ProbeError> {
         self.get("version", None, deadline).await
     }
 
@@ -106,21 +106,27 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`] for the watch token. An error for the act token is part of the result.
-    pub async fn token_permissions(&self, deadline: AwakeInstant) -> Result<ReadAndWriteTokenPermissions, ProbeError> {
+    pub async fn token_permissions(
+        &self,
+        deadline: StallExcludingInstant,
+    ) -> Result<ReadAndWriteTokenPermissions, ProbeError> {
         let path = "access/permissions";
-        let watch = self.get(path, None, deadline).await?;
-        let Some(act) = &self.write_credential else { return Ok((watch, None)) };
-        let act_permissions = async {
-            self.get_with_failover(&act.client_auth(deadline).await?, path, None, deadline).await?.1.parse_data()
+        let read_permissions = self.get(path, None, deadline).await?;
+        let Some(write_credential) = &self.write_credential else { return Ok((read_permissions, None)) };
+        let write_permissions = async {
+            self.get_with_failover(&write_credential.client_auth(deadline).await?, path, None, deadline)
+                .await?
+                .1
+                .parse_data()
         };
-        Ok((watch, Some(act_permissions.await)))
+        Ok((read_permissions, Some(write_permissions.await)))
     }
 
     /// Returns all guests and hosts, as the hosts last reported them to each other.
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn cluster_resources(&self, deadline: AwakeInstant) -> Result<ProxmoxResources, ProbeError> {
+    pub async fn cluster_resources(&self, deadline: StallExcludingInstant) -> Result<ProxmoxResources, ProbeError> {
         self.get("cluster/resources", None, deadline).await
     }
 
@@ -128,8 +134,8 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn cluster_status(&self, deadline: AwakeInstant) -> Result<ProxmoxClusterStatus, ProbeError> {
-        let auth = self.watch_credential.client_auth(deadline).await?;
+    pub async fn cluster_status(&self, deadline: StallExcludingInstant) -> Result<ProxmoxClusterStatus, ProbeError> {
+        let auth = self.read_credential.client_auth(deadline).await?;
         let (index, response) = self.get_with_failover(&auth, "cluster/status", None, deadline).await?;
         let cluster: ProxmoxClusterStatus = response.parse_data()?;
         for (position, endpoint) in self.endpoints.iter().enumerate() {
@@ -148,7 +154,11 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`]. A status from 595 to 599 means that another host reports it as not answering.
-    pub async fn host_status(&self, host: &str, deadline: AwakeInstant) -> Result<ProxmoxHostStatus, ProbeError> {
+    pub async fn host_status(
+        &self,
+        host: &str,
+        deadline: StallExcludingInstant,
+    ) -> Result<ProxmoxHostStatus, ProbeError> {
         self.get(&format!("nodes/{}/status", percent_encode(host)), Some(host), deadline).await
     }
 
@@ -160,7 +170,7 @@ impl ProxmoxClient {
     pub async fn vm_status(
         &self,
         vm: VmRef<'_>,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Option<ProxmoxVmStatus>, ProbeError> {
         absent_to_none(self.get(&vm.api_path("status/current"), Some(vm.host), deadline).await)
     }
@@ -172,7 +182,7 @@ impl ProxmoxClient {
     pub async fn vm_config(
         &self,
         vm: VmRef<'_>,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Option<ProxmoxVmConfig>, ProbeError> {
         absent_to_none(self.get(&vm.api_path("config?current=1"), Some(vm.host), deadline).await)
     }
@@ -185,7 +195,7 @@ impl ProxmoxClient {
         &self,
         host: &str,
         id: u64,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Option<ProxmoxVmConfig>, ProbeError> {
         let path = format!("nodes/{}/lxc/{id}/config?current=1", percent_encode(host));
         absent_to_none(self.get(&path, Some(host), deadline).await)
@@ -199,7 +209,7 @@ impl ProxmoxClient {
         &self,
         host: &str,
         guest: Option<u64>,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Vec<ProxmoxTask>, ProbeError> {
         self.get(&tasks_api_path(host, guest), Some(host), deadline).await.map(|wire::ProxmoxTaskList(tasks)| tasks)
     }
@@ -208,7 +218,11 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// As [`ProxmoxClient::host_status`].
-    pub async fn replicating_guest_ids(&self, host: &str, deadline: AwakeInstant) -> Result<Vec<u64>, ProbeError> {
+    pub async fn replicating_guest_ids(
+        &self,
+        host: &str,
+        deadline: StallExcludingInstant,
+    ) -> Result<Vec<u64>, ProbeError> {
         let path = format!("nodes/{}/replication", percent_encode(host));
         self.get(&path, Some(host), deadline).await.map(|wire::ReplicatingGuests(guests)| guests)
     }
@@ -220,7 +234,7 @@ impl ProxmoxClient {
     pub async fn zfs_pool_being_scanned(
         &self,
         host: &str,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Option<String>, ProbeError> {
         let path = format!("nodes/{}/disks/zfs", percent_encode(host));
         let wire::ZfsPoolNames(pools) = self.get_once(&path, host, deadline).await?;
@@ -240,9 +254,9 @@ impl ProxmoxClient {
         &self,
         path: &str,
         host: &str,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<T, ProbeError> {
-        let auth = self.watch_credential.client_auth(deadline).await?;
+        let auth = self.read_credential.client_auth(deadline).await?;
         let endpoints = self.endpoints_by_preference(Some(host));
         let Some((_, endpoint)) = endpoints.first() else { return Err(FailoverError::default().into()) };
         endpoint.get(&auth, path, deadline).await?.parse_data()
@@ -252,9 +266,9 @@ impl ProxmoxClient {
         &self,
         path: &str,
         host: Option<&str>,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<T, ProbeError> {
-        let auth = self.watch_credential.client_auth(deadline).await?;
+        let auth = self.read_credential.client_auth(deadline).await?;
         self.get_with_failover(&auth, path, host, deadline).await?.1.parse_data()
     }
 
@@ -262,10 +276,10 @@ impl ProxmoxClient {
     /// the request is about.
     async fn get_with_failover(
         &self,
-        auth: &ClientAuth,
+        auth: &TlsConfigAndAuthHeader,
         path: &str,
         host: Option<&str>,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<(usize, ProxmoxResponse), ProbeError> {
         let endpoints = self.endpoints_by_preference(host);
         let mut failover_error = FailoverError::default();
@@ -305,8 +319,8 @@ impl ProxmoxClient {
 
 /// Returns the deadline of one attempt when `remaining` endpoints are left, including this one. The last gets all of
 /// the time, the others five eighths of it. A hung QEMU takes 3.15 s of a probe's 8 s.
-fn failover_attempt_deadline(deadline: AwakeInstant, remaining: usize) -> AwakeInstant {
-    let now = AwakeInstant::now();
+fn failover_attempt_deadline(deadline: StallExcludingInstant, remaining: usize) -> StallExcludingInstant {
+    let now = StallExcludingInstant::now();
     if remaining > 1 { now + deadline.saturating_duration_since(now) * 5 / 8 } else { deadline }
 }
 
@@ -326,7 +340,9 @@ impl FailoverError {
 impl From<FailoverError> for ProbeError {
     fn from(failover_error: FailoverError) -> ProbeError {
         failover_error.0.unwrap_or_else(|| {
-            ProbeError::ServerStateUnknown(UnknownCause::LocalError("no Proxmox endpoint is configured".to_owned()))
+            ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(
+                "no Proxmox endpoint is configured".to_owned(),
+            ))
         })
     }
 }

@@ -57,12 +57,12 @@ fn read_lowercase(path: &Path) -> Option<String> {
 
 /// Returns where defib runs on `host`, or `None` if it does not run there.
 pub(super) fn locate_defib_on_host(
-    round: &ProxmoxClusterInventory,
+    inventory: &ProxmoxClusterInventory,
     host: &str,
     identities: &VmIdentitiesById,
 ) -> Option<DefibLocation> {
     let is_own = |guest: &&ProxmoxGuest| identities.get(&guest.id).is_some_and(|identity| identity.runs_defib);
-    if let Some(guest) = round.running_guests(host).find(is_own) {
+    if let Some(guest) = inventory.running_guests(host).find(is_own) {
         let id = guest.id;
         let name = guest.name.clone().unwrap_or_default();
         return Some(match guest.kind {
@@ -70,7 +70,7 @@ pub(super) fn locate_defib_on_host(
             ProxmoxGuestKind::Container => DefibLocation::Container { id, name },
         });
     }
-    let member = round.cluster_status.members.iter().find(|member| member.name == host)?;
+    let member = inventory.cluster_status.members.iter().find(|member| member.name == host)?;
     if is_own_address(member.address?) { Some(DefibLocation::Host) } else { None }
 }
 

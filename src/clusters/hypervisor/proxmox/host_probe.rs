@@ -11,20 +11,21 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use defib_engine::observation::{
-    DefibLocation, GuestUsage, HostTask, HypervisorHost, ProbeFailure, StartedHostTask, UnknownCause, VmPermissions,
+    DefibLocation, GuestUsage, HostTask, HypervisorHost, ProbeFailure, StartedHostTask, UnknownStateCause,
+    VmPermissions,
 };
-use defib_system::awake_time::AwakeInstant;
+use defib_system::stall_free_time::StallExcludingInstant;
 use defib_transport::ProbeError;
 use defib_transport::io_errors::dial;
 
 use super::api::{self, ProxmoxGuestKind, ProxmoxHostStatus, ReadAndWriteTokenPermissions, VmRef};
 use super::inventory::ProxmoxClusterInventory;
-use super::{DETAILED_STATUS_TTL, ProxmoxDriver, ProxmoxVmHandle, defib_location, unknown_state_error};
+use super::{DETAILED_QUERY_CACHE_TTL, ProxmoxDriver, ProxmoxVmHandle, defib_location, unknown_state_error};
 
 /// The port of every host's API. The configured endpoints may have another one.
 const API_PORT: u16 = 8006;
 /// Cache lifetime with `bypass_cache`, so that concurrent callers for several nodes on one host share one query.
-const FRESH_HOST_TTL: Duration = Duration::from_secs(2);
+const BYPASS_CACHE_TTL: Duration = Duration::from_secs(2);
 /// Tasks that take much of a host's time. Others, such as the start of a guest, end within moments.
 const HEAVY_TASKS: [&str; 10] = [
     "vzdump",
@@ -48,7 +49,7 @@ const BUSY_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct DetailedHostStatus {
     status: ProxmoxHostStatus,
     tasks: Vec<HostTask>,
-    scanned_pool: Option<String>,
+    scrubbing_zfs_pool: Option<String>,
     recent_tasks: Vec<StartedHostTask>,
     /// The permissions of defib's tokens. `None` if unknown.
     permissions: Option<ReadAndWriteTokenPermissions>,
@@ -62,22 +63,22 @@ impl ProxmoxVmHandle {
     pub(super) async fn probe_host_state(
         &self,
         bypass_cache: bool,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<HypervisorHost, ProbeError> {
-        let now = AwakeInstant::now();
+        let now = StallExcludingInstant::now();
         // Reserve the last quarter of the time for dialling the host's own address.
         let dial_deadline = deadline;
         let deadline = now + deadline.saturating_duration_since(now) * 3 / 4;
-        let round = self
+        let inventory = self
             .driver
             .current_inventory(bypass_cache, deadline)
             .await
             .map_err(|error| self.attribute_endpoint_error(error))?;
-        let id = self.resolve_vm_id(&round, false, deadline).await?;
-        let name = round.find_vm(id).map(|guest| guest.host.clone()).unwrap_or_default();
-        let online = round.find_host(&name).is_none_or(|host| host.is_online);
+        let id = self.resolve_vm_id(&inventory, false, deadline).await?;
+        let name = inventory.find_vm(id).map(|guest| guest.host.clone()).unwrap_or_default();
+        let online = inventory.find_host(&name).is_none_or(|host| host.is_online);
         let detail = if online {
-            self.host_detail(&round, &name, bypass_cache, deadline).await
+            self.host_detail(&inventory, &name, bypass_cache, deadline).await
         } else {
             Err(ProbeFailure::Unreachable.into())
         };
@@ -86,14 +87,14 @@ impl ProxmoxVmHandle {
                 let permissions = vm_permissions(detail.permissions.as_ref(), id);
                 Ok(HypervisorHost {
                     vm_permissions: permissions,
-                    ..build_host_facts(&round, &name, &detail, &self.driver.lock_node_vms())
+                    ..build_host_facts(&inventory, &name, &detail, &self.driver.lock_cluster_by_vm_id())
                 })
             }
             // No endpoint reaches the host. Only its own address shows whether it is down.
             Err(ProbeError::ServerFailed(failure))
-                if !online || is_peer_report(&failure) || !failure.proves_machine_up() =>
+                if !online || is_reported_unreachable_by_peer(&failure) || !failure.proves_machine_up() =>
             {
-                let member = round.cluster_status.members.iter().find(|member| member.name == name);
+                let member = inventory.cluster_status.members.iter().find(|member| member.name == name);
                 let Some(address) = member.and_then(|member| member.address) else {
                     return Err(unknown_state_error(format!(
                         "host {name} is unreachable through the Proxmox API and its address is unknown ({failure})"
@@ -102,7 +103,7 @@ impl ProxmoxVmHandle {
                 dial(SocketAddr::new(address, API_PORT), dial_deadline).await.map(drop)?;
                 Ok(HypervisorHost {
                     name,
-                    host_cluster_lacks_quorum: round.cluster_status.has_quorum == Some(false),
+                    host_cluster_lacks_quorum: inventory.cluster_status.has_quorum == Some(false),
                     ..HypervisorHost::default()
                 })
             }
@@ -127,14 +128,14 @@ impl ProxmoxVmHandle {
 
     async fn host_detail(
         &self,
-        round: &ProxmoxClusterInventory,
+        inventory: &ProxmoxClusterInventory,
         name: &str,
         bypass_cache: bool,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<DetailedHostStatus, ProbeError> {
         let driver = &self.driver;
         let hosts = || driver.host_details.lock().unwrap_or_else(PoisonError::into_inner);
-        let ttl = if bypass_cache { FRESH_HOST_TTL } else { DETAILED_STATUS_TTL };
+        let ttl = if bypass_cache { BYPASS_CACHE_TTL } else { DETAILED_QUERY_CACHE_TTL };
         if let Some((fetched_at, detail)) = hosts().get(name)
             && fetched_at.elapsed() < ttl
         {
@@ -142,11 +143,11 @@ impl ProxmoxVmHandle {
         }
         let client = &driver.client;
         let busy_details = async {
-            if !round.is_host_cpu_busy(name) {
+            if !inventory.is_host_cpu_busy(name) {
                 return Default::default();
             }
-            let deadline = deadline.min(AwakeInstant::now() + BUSY_QUERY_TIMEOUT);
-            tokio::join!(driver.guest_cpu_pressure(round, name, deadline), driver.background_tasks(name, deadline))
+            let deadline = deadline.min(StallExcludingInstant::now() + BUSY_QUERY_TIMEOUT);
+            tokio::join!(driver.guest_cpu_pressure(inventory, name, deadline), driver.background_tasks(name, deadline))
         };
         let (status, tasks, permissions, (pressure, (background, scanned_pool))) = tokio::join!(
             client.host_status(name, deadline),
@@ -155,7 +156,7 @@ impl ProxmoxVmHandle {
             busy_details
         );
         let status = status?;
-        let identities = driver.load_vm_identities(round, deadline).await.unwrap_or_default();
+        let identities = driver.load_vm_identities(inventory, deadline).await.unwrap_or_default();
         let is_heavy =
             |task: &api::ProxmoxTask| task.exit_status.is_none() && HEAVY_TASKS.contains(&task.upid.task_type.as_str());
         let recent = recent_tasks(tasks.as_deref().unwrap_or_default());
@@ -168,12 +169,12 @@ impl ProxmoxVmHandle {
                 .chain(background)
                 .take(HypervisorHost::MAX_TASKS)
                 .collect(),
-            scanned_pool,
+            scrubbing_zfs_pool: scanned_pool,
             permissions: permissions.ok(),
             cpu_pressure: pressure,
-            defib_location: defib_location::locate_defib_on_host(round, name, &identities),
+            defib_location: defib_location::locate_defib_on_host(inventory, name, &identities),
         };
-        hosts().insert(name.to_owned(), (AwakeInstant::now(), detail.clone()));
+        hosts().insert(name.to_owned(), (StallExcludingInstant::now(), detail.clone()));
         Ok(detail)
     }
 }
@@ -183,12 +184,13 @@ impl ProxmoxDriver {
     /// process of its host's API for 3 s.
     async fn guest_cpu_pressure(
         &self,
-        round: &ProxmoxClusterInventory,
+        inventory: &ProxmoxClusterInventory,
         host: &str,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> BTreeMap<u64, f64> {
         let mut pressure = BTreeMap::new();
-        for (_, guest) in busiest_guests(round, host).iter().filter(|(_, guest)| guest.kind == ProxmoxGuestKind::Vm) {
+        for (_, guest) in busiest_guests(inventory, host).iter().filter(|(_, guest)| guest.kind == ProxmoxGuestKind::Vm)
+        {
             let Ok(status) = self.client.vm_status(VmRef { host, id: guest.id }, deadline).await else { break };
             if let Some(percent) = status.and_then(|vm| vm.pressure_cpu_percent) {
                 pressure.insert(guest.id, percent);
@@ -199,12 +201,12 @@ impl ProxmoxDriver {
 }
 
 /// Returns the guests that use the most CPU on a host, in descending order, each with the number of CPUs that it uses.
-fn busiest_guests<'a>(round: &'a ProxmoxClusterInventory, host: &'a str) -> Vec<(f64, &'a api::ProxmoxGuest)> {
+fn busiest_guests<'a>(inventory: &'a ProxmoxClusterInventory, host: &'a str) -> Vec<(f64, &'a api::ProxmoxGuest)> {
     let cpus_used =
-        |guest: &'a api::ProxmoxGuest| Some((round.guest_cpu_utilization(guest)? * guest.vcpu_count?, guest));
-    let mut guests: Vec<_> = round.running_guests(host).filter_map(cpus_used).collect();
+        |guest: &'a api::ProxmoxGuest| Some((inventory.guest_cpu_utilization(guest)? * guest.vcpu_count?, guest));
+    let mut guests: Vec<_> = inventory.running_guests(host).filter_map(cpus_used).collect();
     guests.sort_by(|(left, _), (right, _)| right.total_cmp(left));
-    guests.truncate(HypervisorHost::MAX_GUESTS);
+    guests.truncate(HypervisorHost::MAX_BUSIEST_GUESTS);
     guests
 }
 
@@ -224,7 +226,7 @@ fn recent_tasks(tasks: &[api::ProxmoxTask]) -> Vec<StartedHostTask> {
 }
 
 /// Returns whether another host reports this host as unreachable.
-fn is_peer_report(failure: &ProbeFailure) -> bool {
+fn is_reported_unreachable_by_peer(failure: &ProbeFailure) -> bool {
     matches!(failure, ProbeFailure::ErrorStatus { code: 595..=599, .. })
 }
 
@@ -232,16 +234,19 @@ fn is_peer_report(failure: &ProbeFailure) -> bool {
 fn vm_permissions(permissions: Option<&ReadAndWriteTokenPermissions>, id: u64) -> VmPermissions {
     match permissions {
         Some((_, None)) => VmPermissions::NoWriteToken,
-        Some((_, Some(Err(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(reason)))))) => {
+        Some((_, Some(Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(reason)))))) => {
             VmPermissions::TokenRejected(reason.clone())
         }
         None | Some((_, Some(Err(_)))) => VmPermissions::Full,
-        Some((_, Some(Ok(act)))) => {
+        Some((_, Some(Ok(write_token_permissions)))) => {
             let needed = "VM.PowerMgmt";
             let path = format!("/vms/{id}");
-            match (act.has_privilege(needed, &path), act.has_privilege("VM.Config.CPU", &path)) {
+            match (
+                write_token_permissions.has_privilege(needed, &path),
+                write_token_permissions.has_privilege("VM.Config.CPU", &path),
+            ) {
                 (true, true) => VmPermissions::Full,
-                (true, false) => VmPermissions::PowerOnly,
+                (true, false) => VmPermissions::StartAndStopOnly,
                 (false, _) => VmPermissions::TokenRejected(format!("missing privilege {needed} on {path}")),
             }
         }
@@ -250,16 +255,19 @@ fn vm_permissions(permissions: Option<&ReadAndWriteTokenPermissions>, id: u64) -
 
 /// Builds the observation of a host. `nodes` holds the VMs that are nodes of any cluster.
 fn build_host_facts(
-    round: &ProxmoxClusterInventory,
+    inventory: &ProxmoxClusterInventory,
     name: &str,
     detail: &DetailedHostStatus,
     nodes: &BTreeMap<u64, String>,
 ) -> HypervisorHost {
-    let host = round.find_host(name).map(|host| round.without_stale_metrics(host));
+    let host = inventory.find_host(name).map(|host| inventory.without_stale_metrics(host));
     let metrics = host.as_ref();
-    let sees_all_guests = detail.permissions.as_ref().is_some_and(|(watch, _)| watch.has_privilege("VM.Audit", "/vms"));
+    let sees_all_guests = detail
+        .permissions
+        .as_ref()
+        .is_some_and(|(read_token_permissions, _)| read_token_permissions.has_privilege("VM.Audit", "/vms"));
     let allocated = |amount: fn(&api::ProxmoxGuest) -> Option<u64>| -> Option<u64> {
-        if sees_all_guests { round.running_guests(name).map(amount).sum() } else { None }
+        if sees_all_guests { inventory.running_guests(name).map(amount).sum() } else { None }
     };
     let has_defib = |vm: u64| matches!(&detail.defib_location, Some(DefibLocation::Vm { id, .. }) if *id == vm);
     let to_guest_usage = |(cpus_used, guest): (f64, &api::ProxmoxGuest)| GuestUsage {
@@ -281,15 +289,15 @@ fn build_host_facts(
         memory_used_bytes: metrics.and_then(|host| host.memory_used_bytes),
         memory_allocated_bytes: allocated(|guest| guest.memory_total_bytes),
         swap_used_bytes: detail.status.swap_used_bytes,
-        ksm_shared_bytes: detail.status.memory_shared_bytes,
-        busiest_guests: busiest_guests(round, name).into_iter().map(to_guest_usage).collect(),
+        ksm_shared_bytes: detail.status.ksm_shared_bytes,
+        busiest_guests: busiest_guests(inventory, name).into_iter().map(to_guest_usage).collect(),
         running_tasks: detail.tasks.clone(),
         recently_started_tasks: detail.recent_tasks.clone(),
-        defib_location: detail.defib_location.clone(),
+        defib_location_on_host: detail.defib_location.clone(),
         vm_permissions: VmPermissions::Full,
-        host_cluster_lacks_quorum: round.cluster_status.has_quorum == Some(false),
-        scrubbing_pool: detail.scanned_pool.clone(),
-        other_online_hosts: round
+        host_cluster_lacks_quorum: inventory.cluster_status.has_quorum == Some(false),
+        scrubbing_pool: detail.scrubbing_zfs_pool.clone(),
+        other_online_hosts: inventory
             .hosts_by_free_memory()
             .filter(|peer| *peer != name)
             .take(HypervisorHost::MAX_OTHER_HOSTS)

@@ -8,19 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
-use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
 use defib_transport::ProbeError;
 
 use super::ProxmoxDriver;
 use super::api::{ProxmoxClusterStatus, ProxmoxGuest, ProxmoxGuestKind, ProxmoxHost, ProxmoxResources};
 
 /// How long a round is cached for scheduled probes: slightly less than the interval between two probes of a kind.
-const ROUND_TTL: Duration = Duration::from_secs(9);
+const INVENTORY_CACHE_TTL: Duration = Duration::from_secs(9);
 /// How long a round is cached with `bypass_cache`, so that concurrent callers for several nodes share it.
-const FRESH_ROUND_TTL: Duration = Duration::from_secs(1);
+const BYPASS_CACHE_INVENTORY_TTL: Duration = Duration::from_secs(1);
 /// Metrics are stale if the uptime has not increased for this long: slightly more than three times the hosts' reporting
 /// interval.
-const STALE_AFTER: Duration = Duration::from_secs(35);
+const METRICS_STALE_AFTER: Duration = Duration::from_secs(35);
 
 /// Above this CPU utilization, a host's guests may have to wait. Equal to the threshold of the `host-busy` finding.
 const BUSY_CPU_THRESHOLD: f64 = 0.8;
@@ -28,19 +28,19 @@ const BUSY_CPU_THRESHOLD: f64 = 0.8;
 /// The last round, or why it failed.
 #[derive(Debug)]
 pub(super) struct CachedProxmoxInventory {
-    requested_at: AwakeInstant,
-    finished_at: AwakeInstant,
+    requested_at: StallExcludingInstant,
+    finished_at: StallExcludingInstant,
     result: Result<Arc<ProxmoxClusterInventory>, ProbeError>,
 }
 
 /// The state of a Proxmox cluster's guests and hosts in one round.
 #[derive(Debug)]
 pub(super) struct ProxmoxClusterInventory {
-    requested_at: AwakeInstant,
+    requested_at: StallExcludingInstant,
     pub(super) resources: ProxmoxResources,
     pub(super) cluster_status: ProxmoxClusterStatus,
     /// The uptime that each host and guest reported, and since when it has reported the same one.
-    uptimes: BTreeMap<String, (Duration, AwakeInstant)>,
+    uptimes: BTreeMap<String, (Duration, StallExcludingInstant)>,
 }
 
 impl ProxmoxDriver {
@@ -48,12 +48,12 @@ impl ProxmoxDriver {
     pub(super) async fn current_inventory(
         &self,
         bypass_cache: bool,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Arc<ProxmoxClusterInventory>, ProbeError> {
-        let called_at = AwakeInstant::now();
+        let called_at = StallExcludingInstant::now();
         let timed_out = |_| ProbeError::from(ProbeFailure::Timeout(TimeoutStage::Response));
         let mut last = timeout_at(deadline, self.last_inventory.lock()).await.map_err(timed_out)?;
-        let ttl = if bypass_cache { FRESH_ROUND_TTL } else { ROUND_TTL };
+        let ttl = if bypass_cache { BYPASS_CACHE_INVENTORY_TTL } else { INVENTORY_CACHE_TTL };
         // A caller that waited during a failed round gets the same failure, because another attempt would fail as well.
         let is_fresh = |last: &CachedProxmoxInventory| match last.result {
             Ok(_) => {
@@ -67,7 +67,7 @@ impl ProxmoxDriver {
             return last.result.clone();
         }
         let previous = last.as_ref().and_then(|last| last.result.as_ref().ok()).map(|round| round.uptimes.clone());
-        let requested_at = AwakeInstant::now();
+        let requested_at = StallExcludingInstant::now();
         let (resources, cluster) =
             tokio::join!(self.client.cluster_resources(deadline), self.client.cluster_status(deadline));
         let result = resources.and_then(|resources| {
@@ -78,7 +78,11 @@ impl ProxmoxDriver {
             };
             Ok(Arc::new(ProxmoxClusterInventory::new(resources, cluster, requested_at, &previous.unwrap_or_default())))
         });
-        *last = Some(CachedProxmoxInventory { requested_at, finished_at: AwakeInstant::now(), result: result.clone() });
+        *last = Some(CachedProxmoxInventory {
+            requested_at,
+            finished_at: StallExcludingInstant::now(),
+            result: result.clone(),
+        });
         result
     }
 }
@@ -88,8 +92,8 @@ impl ProxmoxClusterInventory {
     pub(super) fn new(
         resources: ProxmoxResources,
         cluster: ProxmoxClusterStatus,
-        requested_at: AwakeInstant,
-        previous: &BTreeMap<String, (Duration, AwakeInstant)>,
+        requested_at: StallExcludingInstant,
+        previous: &BTreeMap<String, (Duration, StallExcludingInstant)>,
     ) -> ProxmoxClusterInventory {
         let hosts = resources.hosts.iter().map(|host| (host_key(&host.name), host.uptime));
         let guests = resources.guests.iter().map(|guest| (guest.id.to_string(), guest.uptime));
@@ -108,7 +112,7 @@ impl ProxmoxClusterInventory {
     fn is_stale(&self, key: &str) -> bool {
         self.uptimes
             .get(key)
-            .is_some_and(|(_, since)| self.requested_at.saturating_duration_since(*since) > STALE_AFTER)
+            .is_some_and(|(_, since)| self.requested_at.saturating_duration_since(*since) > METRICS_STALE_AFTER)
     }
 
     pub(super) fn find_host(&self, name: &str) -> Option<&ProxmoxHost> {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::UnknownCause;
-use defib_system::awake_time::AwakeInstant;
+use defib_engine::observation::UnknownStateCause;
+use defib_system::stall_free_time::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use super::api::{ProxmoxClient, READ_TOKEN_ROLE, WRITE_TOKEN_ROLE};
@@ -18,7 +18,9 @@ pub(super) async fn find_missing_privileges(
     settings: &defib_config::HypervisorConfig,
     vm_ids: &[u64],
 ) -> Vec<String> {
-    let Ok((watch, act)) = client.token_permissions(AwakeInstant::now() + PERMISSIONS_TIMEOUT).await else {
+    let Ok((read_token_permissions, write_token_permissions)) =
+        client.token_permissions(StallExcludingInstant::now() + PERMISSIONS_TIMEOUT).await
+    else {
         return Vec::new();
     };
     let defib_config::HypervisorConfig { name, proxmox } = settings;
@@ -32,20 +34,22 @@ pub(super) async fn find_missing_privileges(
              commands that fix this"
         ))
     };
-    let mut messages =
-        Vec::from_iter(describe(&proxmox.read_token.id, watch.missing_privileges(READ_TOKEN_ROLE, "/"), "/"));
+    let mut messages = Vec::from_iter(describe(
+        &proxmox.read_token.id,
+        read_token_permissions.missing_privileges(READ_TOKEN_ROLE, "/"),
+        "/",
+    ));
     if let Some(token) = &proxmox.write_token
-        && let Some(act) = &act
+        && let Some(write_token_permissions) = &write_token_permissions
     {
-        match act {
-            Ok(act) => {
+        match write_token_permissions {
+            Ok(write_token_permissions) => {
                 let paths = vm_ids.iter().map(|id| format!("/vms/{id}"));
-                messages
-                    .extend(paths.filter_map(|path| {
-                        describe(&token.id, act.missing_privileges(WRITE_TOKEN_ROLE, &path), &path)
-                    }));
+                messages.extend(paths.filter_map(|path| {
+                    describe(&token.id, write_token_permissions.missing_privileges(WRITE_TOKEN_ROLE, &path), &path)
+                }));
             }
-            Err(ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_))) => {}
+            Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_))) => {}
             Err(error) => messages.push(format!("cannot use token {} for {name}: {error}", token.id)),
         }
     }

@@ -30,15 +30,16 @@ fn sample_resources(overrides: &Value) -> Value {
 
 /// Starts a stub that runs the node's VM as 101, with `overrides` applied to its row in the guest list.
 async fn start_stub(overrides: Value) -> ProxmoxStub {
-    stub_with(sample_resources(&overrides), load_sample_response("9/cluster_status.json")["data"].clone()).await
+    stub_with_resources(sample_resources(&overrides), load_sample_response("9/cluster_status.json")["data"].clone())
+        .await
 }
 
 /// Starts a stub with these resources and cluster members.
-async fn stub_with(resources: Value, members: Value) -> ProxmoxStub {
+async fn stub_with_resources(resources: Value, members: Value) -> ProxmoxStub {
     stub_with_qemu_state(resources, members, "running").await
 }
 
-/// Like `stub_with`, with this QEMU state for the node's VM.
+/// Like `stub_with_resources`, with this QEMU state for the node's VM.
 async fn stub_with_qemu_state(resources: Value, members: Value, qemu_state: &'static str) -> ProxmoxStub {
     stub_with_permissions(resources, members, qemu_state, json!({"/": {"VM.Audit": 1, "Sys.Audit": 1}})).await
 }
@@ -83,15 +84,15 @@ async fn stub_with_permissions(
 
 fn vm_handle(pve: &ProxmoxStub, vm_id: Option<u64>, uuid: Option<&str>) -> ProxmoxVmHandle {
     let datacenter = Arc::new(ProxmoxDriver::new("rack1".to_owned(), pve.client()));
-    let node = VmLookup {
+    let node = NodeVmSearchCriteria {
         cluster: "prod".to_owned(),
         node_name: "cp1".to_owned(),
         vm_id,
         talos_client: None,
         etcd_clients: Vec::new(),
     };
-    let guest = ProxmoxVmHandle { driver: datacenter, lookup: node, cache: Mutex::default() };
-    guest.lock_cache().last_known_uuid = uuid.map(|uuid| (AwakeInstant::now(), uuid.to_owned()));
+    let guest = ProxmoxVmHandle { driver: datacenter, vm_search_criteria: node, cache: Mutex::default() };
+    guest.lock_cache().last_known_node_uuid = uuid.map(|uuid| (StallExcludingInstant::now(), uuid.to_owned()));
     guest
 }
 
@@ -106,7 +107,7 @@ async fn probe_vm(guest: &ProxmoxVmHandle, bypass_cache: bool) -> Result<Virtual
     }
 }
 
-fn detail_queries(pve: &ProxmoxStub) -> usize {
+fn vm_status_request_count(pve: &ProxmoxStub) -> usize {
     pve.received_requests().iter().filter(|request| request.ends_with("status/current")).count()
 }
 
@@ -122,11 +123,11 @@ async fn queries_vm_in_detail_only_first_and_when_bypassing_cache() {
         (Some(true), Some(100), Some(100))
     );
     assert_eq!((detailed.max_neighbour_cpu_units, detailed.pressure_cpu_percent), (Some(100), Some(71.2)));
-    assert_eq!((detail_queries(&pve), detailed.cpu_percent), (1, Some(48.0)), "the first look is a close one");
-    let from_round = probe_vm(&guest, false).await.unwrap();
-    assert_eq!((detail_queries(&pve), from_round.cpu_percent), (1, Some(40.0)), "the round tells");
+    assert_eq!((vm_status_request_count(&pve), detailed.cpu_percent), (1, Some(48.0)), "the first look is a close one");
+    let from_inventory = probe_vm(&guest, false).await.unwrap();
+    assert_eq!((vm_status_request_count(&pve), from_inventory.cpu_percent), (1, Some(40.0)), "the round tells");
     assert_eq!(probe_vm(&guest, true).await.unwrap(), detailed);
-    assert_eq!(detail_queries(&pve), 2);
+    assert_eq!(vm_status_request_count(&pve), 2);
     assert_eq!(
         pve.received_requests().iter().filter(|request| request.contains("qemu/102/config")).count(),
         1,
@@ -142,7 +143,7 @@ async fn queries_paused_or_locked_vm_in_detail_every_time() {
         let guest = vm_handle(&pve, Some(101), None);
         for expected in 1..3 {
             probe_vm(&guest, false).await.unwrap();
-            assert_eq!(detail_queries(&pve), expected);
+            assert_eq!(vm_status_request_count(&pve), expected);
         }
     }
 }
@@ -185,7 +186,7 @@ async fn vm_is_unlisted_only_if_token_sees_every_vm() {
         let guest = vm_handle(&pve, Some(101), None);
         assert!(probe_vm(&guest, true).await.is_err(), "a machine that defib never saw is not gone");
         guest.lock_cache().last_detailed_status =
-            Some((AwakeInstant::now(), VirtualMachine { id: 101, ..VirtualMachine::default() }));
+            Some((StallExcludingInstant::now(), VirtualMachine { id: 101, ..VirtualMachine::default() }));
         assert_eq!(probe_vm(&guest, true).await.ok().map(|machine| machine.state), state);
     }
 }
@@ -226,7 +227,11 @@ async fn allocated_memory_counts_running_guests_and_needs_full_visibility() {
     ];
     let resources: Value = guests.into_iter().chain(hosts).collect();
     for (permissions, allocated, vm_permissions) in [
-        (json!({"/": {"VM.Audit": 1, "Sys.Audit": 1, "VM.PowerMgmt": 1}}), Some(gib(10)), VmPermissions::PowerOnly),
+        (
+            json!({"/": {"VM.Audit": 1, "Sys.Audit": 1, "VM.PowerMgmt": 1}}),
+            Some(gib(10)),
+            VmPermissions::StartAndStopOnly,
+        ),
         (
             json!({"/": {"VM.Audit": 1, "Sys.Audit": 1, "VM.PowerMgmt": 1, "VM.Config.CPU": 1}}),
             Some(gib(10)),
@@ -275,12 +280,12 @@ async fn busy_host_reports_cpu_pressure_and_background_tasks() {
         let mut resources = sample_resources(&json!({"status": "running", "cpu": 0.5}));
         let hosts = resources.as_array_mut().unwrap().iter_mut().filter(|row| row["type"] == "node");
         hosts.for_each(|host| host["cpu"] = cpu.into());
-        let pve = stub_with(resources, json!([])).await;
+        let pve = stub_with_resources(resources, json!([])).await;
         let host = probe_host(&pve, DefibMachineIdentity::default()).await;
         assert_eq!(host.scrubbing_pool.is_some(), queries == 1);
         assert!(!host.other_online_hosts.contains(&host.name), "{:?}", host.other_online_hosts);
         assert_eq!(
-            (detail_queries(&pve), host.busiest_guests[0].pressure_cpu_percent, host.running_tasks),
+            (vm_status_request_count(&pve), host.busiest_guests[0].pressure_cpu_percent, host.running_tasks),
             (queries, pressure, tasks)
         );
     }
@@ -292,7 +297,7 @@ async fn dials_offline_host_at_its_own_address() {
     let rows = resources.as_array_mut().unwrap().iter_mut().filter(|row| row["type"] == "node");
     rows.for_each(|host| host["status"] = "offline".into());
     let member = |address: Value| json!([{"type": "node", "name": "pve1", "online": 0, "ip": address}]);
-    let without_address = stub_with(resources.clone(), member(Value::Null)).await;
+    let without_address = stub_with_resources(resources.clone(), member(Value::Null)).await;
     let outcome =
         run_hypervisor_probe(&vm_handle(&without_address, Some(101), None), ProbeKind::HypervisorHost, true, TIMEOUT)
             .await;
@@ -301,7 +306,7 @@ async fn dials_offline_host_at_its_own_address() {
         "{outcome:?}"
     );
     // No Proxmox runs on this machine, and its kernel refuses the connection. So the host is up.
-    let with_address = stub_with(resources, member("127.0.0.1".into())).await;
+    let with_address = stub_with_resources(resources, member("127.0.0.1".into())).await;
     let outcome =
         run_hypervisor_probe(&vm_handle(&with_address, Some(101), None), ProbeKind::HypervisorHost, true, TIMEOUT)
             .await;
@@ -331,16 +336,16 @@ async fn a_machine_is_found_on_a_host_that_was_renamed() {
     assert_eq!(probe_vm(&guest, true).await.unwrap().host, "pve1");
     renamed.store(true, std::sync::atomic::Ordering::Relaxed);
     let host = async || probe_vm(&guest, true).await.map(|machine| machine.host);
-    let deadline = AwakeInstant::now() + TIMEOUT;
+    let deadline = StallExcludingInstant::now() + TIMEOUT;
     // A round is cached briefly.
     while host().await != Ok("rack-a".to_owned()) {
-        assert!(AwakeInstant::now() < deadline, "{:?}", host().await);
+        assert!(StallExcludingInstant::now() < deadline, "{:?}", host().await);
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
 #[tokio::test]
-async fn detects_own_guest_or_host() {
+async fn detects_where_defib_runs() {
     let container = json!({"type": "lxc", "vmid": 301, "node": "pve1", "name": "tools.example", "status": "running", "template": 0});
     let identity = |name: &str, uuid: Option<&str>, mac: &str| DefibMachineIdentity {
         hostname: Some(name.to_owned()),
@@ -360,9 +365,10 @@ async fn detects_own_guest_or_host() {
     ] {
         let mut resources = sample_resources(&json!({"status": "running", "cpu": 0.5}));
         resources.as_array_mut().unwrap().push(container.clone());
-        let pve = stub_with(resources, json!([{"type": "node", "name": "pve1", "online": 1, "ip": address}])).await;
+        let pve =
+            stub_with_resources(resources, json!([{"type": "node", "name": "pve1", "online": 1, "ip": address}])).await;
         let hostname = local.hostname.clone();
-        assert_eq!(probe_host(&pve, local).await.defib_location, expected, "{hostname:?} {address}");
+        assert_eq!(probe_host(&pve, local).await.defib_location_on_host, expected, "{hostname:?} {address}");
         let request = pve.received_requests().iter().filter(|request| request.contains("lxc/301/config")).count();
         assert_eq!(request, usize::from(hostname.as_deref() == Some("tools")), "no other container is read");
     }
@@ -374,15 +380,15 @@ fn metric_is_stale_while_uptime_stands_still() {
         serde_json::from_value(sample_resources(&json!({"status": "running", "cpu": 0.5}))).unwrap()
     };
     let cpu = |elapsed_s: u64, uptime_s: u64| {
-        let since = AwakeInstant::now();
+        let since = StallExcludingInstant::now();
         let previous = BTreeMap::from([("101".to_owned(), (Duration::from_secs(uptime_s), since))]);
-        let round = ProxmoxClusterInventory::new(
+        let inventory = ProxmoxClusterInventory::new(
             read(),
             ProxmoxClusterStatus::default(),
             since + Duration::from_secs(elapsed_s),
             &previous,
         );
-        round.guest_cpu_utilization(round.find_vm(101).unwrap())
+        inventory.guest_cpu_utilization(inventory.find_vm(101).unwrap())
     };
     // The uptime in the sample is 3000 s.
     assert_eq!((cpu(40, 2_990), cpu(20, 3_000), cpu(40, 3_000)), (Some(0.5), Some(0.5), None));

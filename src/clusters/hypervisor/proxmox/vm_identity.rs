@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
-use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
 use defib_transport::ProbeError;
 use tokio::task::JoinSet;
 
 use super::api::{ProxmoxGuest, ProxmoxGuestKind, ProxmoxVmConfig, READ_TOKEN_ROLE, VmRef};
 use super::defib_location::DefibMachineIdentity;
 use super::inventory::ProxmoxClusterInventory;
-use super::{DETAILED_STATUS_TTL, ProxmoxDriver, ProxmoxVmHandle, unknown_state_error};
+use super::{DETAILED_QUERY_CACHE_TTL, ProxmoxDriver, ProxmoxVmHandle, unknown_state_error};
 
 /// Timeout for the UUID query. The response takes milliseconds, and a hung machine must not use up the time of the
 /// other requests.
@@ -28,7 +28,7 @@ const CONFIG_REFRESH_AFTER: Duration = Duration::from_secs(10 * 60);
 /// The parts of a VM's configuration that defib uses.
 #[derive(Clone, Debug)]
 pub(super) struct VmIdentity {
-    read_at: AwakeInstant,
+    read_at: StallExcludingInstant,
     pub(super) uuid: Option<String>,
     /// The CPU weight. `None` for the default.
     pub(super) cpu_units: Option<u64>,
@@ -44,7 +44,7 @@ impl VmIdentity {
         let uuid = config.firmware_uuid.clone();
         let cpu_units = config.cpu_units;
         let runs_defib = own_vm.matches_guest_config(config);
-        VmIdentity { read_at: AwakeInstant::now(), uuid, cpu_units, runs_defib }
+        VmIdentity { read_at: StallExcludingInstant::now(), uuid, cpu_units, runs_defib }
     }
 }
 
@@ -52,8 +52,8 @@ impl ProxmoxDriver {
     /// Returns the identities of all VMs whose configuration could be read by `deadline`.
     pub(super) async fn load_vm_identities(
         &self,
-        round: &ProxmoxClusterInventory,
-        deadline: AwakeInstant,
+        inventory: &ProxmoxClusterInventory,
+        deadline: StallExcludingInstant,
     ) -> Result<VmIdentitiesById, ProbeError> {
         let timed_out = |_| ProbeError::from(ProbeFailure::Timeout(TimeoutStage::Response));
         let mut identities = timeout_at(deadline, self.vm_identities.lock()).await.map_err(timed_out)?;
@@ -61,14 +61,14 @@ impl ProxmoxDriver {
         let is_relevant = |guest: &&ProxmoxGuest| {
             guest.kind == ProxmoxGuestKind::Vm && !guest.is_template || own_vm.may_be_defib_container(guest)
         };
-        let guests: Vec<&ProxmoxGuest> = round.resources.guests.iter().filter(is_relevant).collect();
+        let guests: Vec<&ProxmoxGuest> = inventory.resources.guests.iter().filter(is_relevant).collect();
         identities.retain(|id, _| guests.iter().any(|guest| guest.id == *id));
         let mut stale: Vec<_> =
             identities.iter().filter(|(_, identity)| identity.read_at.elapsed() > CONFIG_REFRESH_AFTER).collect();
         stale.sort_by_key(|(_, identity)| std::cmp::Reverse(identity.read_at.elapsed()));
         let refresh_id = stale.first().map(|(id, _)| **id);
         // The VMs of an offline host are read when the host is back.
-        let is_online = |guest: &&ProxmoxGuest| round.find_host(&guest.host).is_none_or(|host| host.is_online);
+        let is_online = |guest: &&ProxmoxGuest| inventory.find_host(&guest.host).is_none_or(|host| host.is_online);
         for guest in guests.iter().copied().filter(is_online) {
             if identities.contains_key(&guest.id) && refresh_id != Some(guest.id) {
                 continue;
@@ -85,7 +85,7 @@ impl ProxmoxDriver {
                 }
                 // The VM is migrating.
                 Ok(None) => {}
-                Err(_) if AwakeInstant::now() < deadline => {}
+                Err(_) if StallExcludingInstant::now() < deadline => {}
                 Err(_) => break,
             }
         }
@@ -93,7 +93,7 @@ impl ProxmoxDriver {
     }
 
     /// Caches a configuration that was reread.
-    pub(super) async fn update_vm_identity(&self, id: u64, config: &ProxmoxVmConfig, deadline: AwakeInstant) {
+    pub(super) async fn update_vm_identity(&self, id: u64, config: &ProxmoxVmConfig, deadline: StallExcludingInstant) {
         if let Ok(mut identities) = timeout_at(deadline, self.vm_identities.lock()).await {
             identities.insert(
                 id,
@@ -107,32 +107,32 @@ impl ProxmoxVmHandle {
     /// Returns the VM ID of this node.
     pub(super) async fn resolve_vm_id(
         &self,
-        round: &ProxmoxClusterInventory,
+        inventory: &ProxmoxClusterInventory,
         bypass_cache: bool,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<u64, ProbeError> {
         let uuid = self.node_uuid(bypass_cache, deadline).await;
-        let identities = self.driver.load_vm_identities(round, deadline).await?;
+        let identities = self.driver.load_vm_identities(inventory, deadline).await?;
         let uuid_of = |id: u64| identities.get(&id).and_then(|identity| identity.uuid.as_ref());
-        let id = match (self.lookup.vm_id, uuid) {
-            (Some(id), _) if round.find_vm(id).is_none() => {
+        let id = match (self.vm_search_criteria.vm_id, uuid) {
+            (Some(id), _) if inventory.find_vm(id).is_none() => {
                 return Err(self.not_found_error(&format!("no VM {id}"), deadline).await);
             }
             (Some(id), Some(uuid)) if uuid_of(id).is_some_and(|vm_uuid| *vm_uuid != uuid) => {
-                let node = &self.lookup.node_name;
+                let node = &self.vm_search_criteria.node_name;
                 return Err(unknown_state_error(format!("VM {id} is not node {node}. Correct `vm` in defib.yaml")));
             }
             (Some(id), _) => id,
-            (None, Some(uuid)) => self.find_by_uuid(&uuid, &identities, round, deadline).await?,
+            (None, Some(uuid)) => self.find_by_uuid(&uuid, &identities, inventory, deadline).await?,
             (None, None) => {
-                let node = &self.lookup.node_name;
+                let node = &self.vm_search_criteria.node_name;
                 return Err(unknown_state_error(format!(
                     "cannot identify {node}'s VM because neither Talos nor etcd reports the node's UUID. Set `vm` \
                      for this node in defib.yaml"
                 )));
             }
         };
-        self.driver.lock_node_vms().insert(id, self.lookup.cluster.clone());
+        self.driver.lock_cluster_by_vm_id().insert(id, self.vm_search_criteria.cluster.clone());
         Ok(id)
     }
 
@@ -141,16 +141,16 @@ impl ProxmoxVmHandle {
         &self,
         uuid: &str,
         identities: &BTreeMap<u64, VmIdentity>,
-        round: &ProxmoxClusterInventory,
-        deadline: AwakeInstant,
+        inventory: &ProxmoxClusterInventory,
+        deadline: StallExcludingInstant,
     ) -> Result<u64, ProbeError> {
         let found: Vec<u64> = identities
             .iter()
             .filter(|(_, identity)| identity.uuid.as_deref() == Some(uuid))
             .map(|(id, _)| *id)
             .collect();
-        let node = &self.lookup.node_name;
-        let unread = round.vms().filter(|machine| !identities.contains_key(&machine.id)).count();
+        let node = &self.vm_search_criteria.node_name;
+        let unread = inventory.vms().filter(|machine| !identities.contains_key(&machine.id)).count();
         match found.as_slice() {
             [_, _, ..] => {
                 let found: Vec<String> = found.iter().map(ToString::to_string).collect();
@@ -159,7 +159,7 @@ impl ProxmoxVmHandle {
             }
             // A stopped VM may be a clone of a VM whose configuration has not been read yet.
             [id] if unread == 0
-                || round.find_vm(*id).is_some_and(|machine| machine.state == "running")
+                || inventory.find_vm(*id).is_some_and(|machine| machine.state == "running")
                 || self.lock_cache().matched_uuid_and_vm_id.as_ref() == Some(&(uuid.to_owned(), *id)) =>
             {
                 self.lock_cache().matched_uuid_and_vm_id = Some((uuid.to_owned(), *id));
@@ -174,13 +174,13 @@ impl ProxmoxVmHandle {
     }
 
     /// Builds the error for a VM that is missing, or that defib's token may not see.
-    async fn not_found_error(&self, description: &str, deadline: AwakeInstant) -> ProbeError {
+    async fn not_found_error(&self, description: &str, deadline: StallExcludingInstant) -> ProbeError {
         let driver = &self.driver;
         let missing = driver
             .client
             .token_permissions(deadline)
             .await
-            .map(|(watch, _)| watch.missing_privileges(READ_TOKEN_ROLE, "/"))
+            .map(|(read_token_permissions, _)| read_token_permissions.missing_privileges(READ_TOKEN_ROLE, "/"))
             .unwrap_or_default();
         let hint = if missing.is_empty() {
             String::new()
@@ -191,16 +191,16 @@ impl ProxmoxVmHandle {
     }
 
     /// Returns the node's firmware UUID, falling back to the last known one.
-    async fn node_uuid(&self, bypass_cache: bool, deadline: AwakeInstant) -> Option<String> {
-        let cached = self.lock_cache().last_known_uuid.clone();
+    async fn node_uuid(&self, bypass_cache: bool, deadline: StallExcludingInstant) -> Option<String> {
+        let cached = self.lock_cache().last_known_node_uuid.clone();
         if !bypass_cache
             && let Some((read_at, uuid)) = &cached
-            && read_at.elapsed() < DETAILED_STATUS_TTL
+            && read_at.elapsed() < DETAILED_QUERY_CACHE_TTL
         {
             return Some(uuid.clone());
         }
-        let timeout = (deadline.saturating_duration_since(AwakeInstant::now()) / 4).min(UUID_TIMEOUT);
-        let talos = match &self.lookup.talos_client {
+        let timeout = (deadline.saturating_duration_since(StallExcludingInstant::now()) / 4).min(UUID_TIMEOUT);
+        let talos = match &self.vm_search_criteria.talos_client {
             Some(talos) => talos.system_uuid(timeout).await.ok(),
             None => None,
         };
@@ -209,7 +209,7 @@ impl ProxmoxVmHandle {
             None => self.uuid_from_etcd(timeout).await,
         };
         if let Some(uuid) = &current {
-            self.lock_cache().last_known_uuid = Some((AwakeInstant::now(), uuid.clone()));
+            self.lock_cache().last_known_node_uuid = Some((StallExcludingInstant::now(), uuid.clone()));
         }
         current.or(cached.map(|(_, uuid)| uuid))
     }
@@ -217,9 +217,9 @@ impl ProxmoxVmHandle {
     /// Returns the UUID in the Kubernetes Node object, from the first etcd member that responds.
     async fn uuid_from_etcd(&self, timeout: Duration) -> Option<String> {
         let mut queries = JoinSet::new();
-        for member in &self.lookup.etcd_clients {
+        for member in &self.vm_search_criteria.etcd_clients {
             let member = Arc::clone(member);
-            let node = self.lookup.node_name.clone();
+            let node = self.vm_search_criteria.node_name.clone();
             queries.spawn(async move { member.node_system_uuid(&node, timeout).await });
         }
         while let Some(result) = queries.join_next().await {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use defib_engine::action::{CONTROL_PLANE_CPU_WEIGHT, VmLocation, VmOperation};
 use defib_engine::interface::record::StepOutcome;
-use defib_system::awake_time;
+use defib_system::stall_free_time;
 use defib_transport::ProbeError;
 
 use super::api::{ProxmoxClient, ProxmoxVmStatus, VmCommand, VmCommandError, VmCommandStatus, VmRef};
@@ -38,7 +38,7 @@ pub(super) async fn perform_vm_operation(
         }),
         VmOperation::Resume => target.send_if_present(VmCommand::Resume).await.map(|_| "resumed".to_owned()),
         VmOperation::Reset => target.reset().await,
-        VmOperation::RaiseCpuWeight => target.prioritise().await,
+        VmOperation::RaiseCpuWeight => target.raise_cpu_weight().await,
     };
     match result {
         Ok(summary) => StepOutcome::Done(summary),
@@ -79,7 +79,9 @@ impl VmCommandTarget<'_> {
     }
 
     async fn status(&self) -> Result<ProxmoxVmStatus, StepOutcome> {
-        self.require_present(self.client.vm_status(self.vm, awake_time::AwakeInstant::now() + self.timeout).await)
+        self.require_present(
+            self.client.vm_status(self.vm, stall_free_time::StallExcludingInstant::now() + self.timeout).await,
+        )
     }
 
     /// Resets only a running VM, because a paused one would stay paused afterwards.
@@ -102,8 +104,8 @@ impl VmCommandTarget<'_> {
     }
 
     /// Raises the VM's CPU weight. The result includes the old value and the command that restores it.
-    async fn prioritise(&self) -> Result<String, StepOutcome> {
-        let config = self.client.vm_config(self.vm, awake_time::AwakeInstant::now() + self.timeout).await;
+    async fn raise_cpu_weight(&self) -> Result<String, StepOutcome> {
+        let config = self.client.vm_config(self.vm, stall_free_time::StallExcludingInstant::now() + self.timeout).await;
         let id = self.vm.id;
         let config = self.require_present(config)?;
         if config.cpu_units.is_some_and(|units| units >= CONTROL_PLANE_CPU_WEIGHT) {

@@ -1,14 +1,14 @@
 //! Probes a node's virtual machine through Proxmox.
 
 use defib_engine::observation::{VirtualMachine, VmState, VmStopInitiator};
-use defib_system::awake_time::AwakeInstant;
+use defib_system::stall_free_time::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use super::api::{self, ProxmoxTask, ProxmoxVmConfig, ProxmoxVmStatus, Upid, VmRef};
 use super::inventory::ProxmoxClusterInventory;
 use super::stop_cause::find_stop_initiator;
 use super::vm_identity::VmIdentitiesById;
-use super::{DETAILED_STATUS_TTL, ProxmoxVmHandle, unknown_state_error};
+use super::{DETAILED_QUERY_CACHE_TTL, ProxmoxVmHandle, unknown_state_error};
 
 /// The default CPU weight, by the host's cgroup version.
 const DEFAULT_CPU_UNITS_V1: u64 = 1_024;
@@ -33,32 +33,36 @@ impl ProxmoxVmHandle {
     pub(super) async fn probe_vm_state(
         &self,
         bypass_cache: bool,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<VirtualMachine, ProbeError> {
-        let round = self.driver.current_inventory(bypass_cache, deadline).await?;
-        if let Some(gone) = self.unlisted_vm(&round, deadline).await {
+        let inventory = self.driver.current_inventory(bypass_cache, deadline).await?;
+        if let Some(gone) = self.unlisted_vm(&inventory, deadline).await {
             return Ok(gone);
         }
-        let id = self.resolve_vm_id(&round, bypass_cache, deadline).await?;
+        let id = self.resolve_vm_id(&inventory, bypass_cache, deadline).await?;
         if !bypass_cache
-            && let Some(guest) = round.find_vm(id)
-            && let Some(vm) = self.state_from_round(&round, guest)
+            && let Some(guest) = inventory.find_vm(id)
+            && let Some(vm) = self.vm_state_from_inventory(&inventory, guest)
         {
             return Ok(vm);
         }
-        self.detailed_state(&round, id, deadline).await
+        self.detailed_state(&inventory, id, deadline).await
     }
 
     /// Returns the node's former VM if Proxmox no longer lists it, although the token may see every VM and no other VM
     /// is this node now.
-    async fn unlisted_vm(&self, round: &ProxmoxClusterInventory, deadline: AwakeInstant) -> Option<VirtualMachine> {
+    async fn unlisted_vm(
+        &self,
+        inventory: &ProxmoxClusterInventory,
+        deadline: StallExcludingInstant,
+    ) -> Option<VirtualMachine> {
         let (_, last) = self.lock_cache().last_detailed_status.clone()?;
-        if round.find_vm(last.id).is_some() {
+        if inventory.find_vm(last.id).is_some() {
             return None;
         }
-        let (watch, _) = self.driver.client.token_permissions(deadline).await.ok()?;
-        let gone = watch.missing_privileges(api::READ_TOKEN_ROLE, "/").is_empty()
-            && self.resolve_vm_id(round, false, deadline).await.is_err();
+        let (read_token_permissions, _) = self.driver.client.token_permissions(deadline).await.ok()?;
+        let gone = read_token_permissions.missing_privileges(api::READ_TOKEN_ROLE, "/").is_empty()
+            && self.resolve_vm_id(inventory, false, deadline).await.is_err();
         if !gone {
             return None;
         }
@@ -69,52 +73,56 @@ impl ProxmoxVmHandle {
     /// Returns the state from the round, merged with the last detailed query, or `None` if a new detailed query is due.
     /// On a busy host it is always due, because only a detailed query shows whether the VM waits for a CPU. The same
     /// holds for a VM that was not running at the last detailed query, because the round's state may be older.
-    fn state_from_round(&self, round: &ProxmoxClusterInventory, guest: &api::ProxmoxGuest) -> Option<VirtualMachine> {
+    fn vm_state_from_inventory(
+        &self,
+        inventory: &ProxmoxClusterInventory,
+        guest: &api::ProxmoxGuest,
+    ) -> Option<VirtualMachine> {
         let cache = self.lock_cache();
         let (fetched_at, detail) = cache.last_detailed_status.as_ref()?;
         let vm = VirtualMachine {
             state: parse_vm_state(&guest.state),
             config_lock: guest.config_lock.clone(),
             ha_state: guest.ha_state.clone(),
-            cpu_percent: round.guest_cpu_utilization(guest).map(|cpu| cpu * 100.0),
+            cpu_percent: inventory.guest_cpu_utilization(guest).map(|cpu| cpu * 100.0),
             ..detail.clone()
         };
         let is_running = [&vm, detail].iter().all(|sample| sample.state == VmState::Running);
         let is_healthy = is_running && detail.qmp_responds != Some(false) && vm.describe_problem().is_none();
-        let is_unchanged = fetched_at.elapsed() < DETAILED_STATUS_TTL
+        let is_unchanged = fetched_at.elapsed() < DETAILED_QUERY_CACHE_TTL
             && guest.host == detail.host
             && vm.active_operations().next().is_none();
-        let is_calm = !round.is_host_cpu_busy(&guest.host) && !round.has_stale_guest_metrics(guest);
+        let is_calm = !inventory.is_host_cpu_busy(&guest.host) && !inventory.has_stale_guest_metrics(guest);
         if is_healthy && is_unchanged && is_calm { Some(vm) } else { None }
     }
 
     async fn detailed_state(
         &self,
-        round: &ProxmoxClusterInventory,
+        inventory: &ProxmoxClusterInventory,
         id: u64,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<VirtualMachine, ProbeError> {
-        let host_in = |round: &ProxmoxClusterInventory| round.find_vm(id).map(|guest| guest.host.clone());
-        let Some(host) = host_in(round) else { return Err(self.no_host_error(id)) };
+        let host_in = |inventory: &ProxmoxClusterInventory| inventory.find_vm(id).map(|guest| guest.host.clone());
+        let Some(host) = host_in(inventory) else { return Err(self.no_host_error(id)) };
         let (detail, host) = match self.fetch_detail(id, &host, deadline).await? {
             Some(detail) => (detail, host),
             // The VM has migrated since the round.
             None => {
-                let round = self.driver.current_inventory(true, deadline).await?;
-                let host = host_in(&round).ok_or_else(|| self.no_host_error(id))?;
+                let inventory = self.driver.current_inventory(true, deadline).await?;
+                let host = host_in(&inventory).ok_or_else(|| self.no_host_error(id))?;
                 let detail = self.fetch_detail(id, &host, deadline).await?;
                 (detail.ok_or_else(|| self.no_host_error(id))?, host)
             }
         };
         self.verify_uuid(id, &detail.config)?;
-        let unverified = detail.config.firmware_uuid.is_some() && self.lock_cache().last_known_uuid.is_none();
+        let unverified = detail.config.firmware_uuid.is_some() && self.lock_cache().last_known_node_uuid.is_none();
         let uuid = if unverified { None } else { detail.config.firmware_uuid.clone() };
         self.driver.update_vm_identity(id, &detail.config, deadline).await;
-        let identities = self.driver.load_vm_identities(round, deadline).await.unwrap_or_default();
+        let identities = self.driver.load_vm_identities(inventory, deadline).await.unwrap_or_default();
         let mut machine = VirtualMachine {
             is_identity_unverified: unverified,
             uuid,
-            ..self.build_vm_facts(round, (id, &host), detail, &identities)
+            ..self.build_virtual_machine(inventory, (id, &host), detail, &identities)
         };
         if machine.state.is_off() && !self.can_know_stop_cause(&machine, deadline).await {
             machine.stopped_by = None;
@@ -123,41 +131,49 @@ impl ProxmoxVmHandle {
         if machine.state == VmState::Running {
             cache.last_running_host = Some(host);
         }
-        cache.last_detailed_status = Some((AwakeInstant::now(), machine.clone()));
+        cache.last_detailed_status = Some((StallExcludingInstant::now(), machine.clone()));
         Ok(machine)
     }
 
     /// Checks that the VM still has the node's UUID, because Proxmox may reuse the ID for another VM.
     fn verify_uuid(&self, id: u64, config: &ProxmoxVmConfig) -> Result<(), ProbeError> {
         let cache = self.lock_cache();
-        match (&cache.last_known_uuid, &config.firmware_uuid) {
-            (Some((_, node_uuid)), Some(vm_uuid)) if node_uuid != vm_uuid => {
-                Err(unknown_state_error(format!("VM {id} is not node {} (their UUIDs differ)", self.lookup.node_name)))
-            }
+        match (&cache.last_known_node_uuid, &config.firmware_uuid) {
+            (Some((_, node_uuid)), Some(vm_uuid)) if node_uuid != vm_uuid => Err(unknown_state_error(format!(
+                "VM {id} is not node {} (their UUIDs differ)",
+                self.vm_search_criteria.node_name
+            ))),
             _ => Ok(()),
         }
     }
 
     /// Returns whether defib can know what stopped the VM, which requires that its token may see all tasks of the host.
     /// A missing task is conclusive only on the host where the VM last ran.
-    async fn can_know_stop_cause(&self, machine: &VirtualMachine, deadline: AwakeInstant) -> bool {
+    async fn can_know_stop_cause(&self, machine: &VirtualMachine, deadline: StallExcludingInstant) -> bool {
         let ran_here = self.lock_cache().last_running_host.as_ref() == Some(&machine.host);
         if machine.stopped_by == Some(VmStopInitiator::Guest) && !ran_here {
             return false;
         }
         let permissions = self.driver.client.token_permissions(deadline).await;
-        permissions.is_ok_and(|(watch, _)| watch.has_privilege("Sys.Audit", &format!("/nodes/{}", machine.host)))
+        permissions.is_ok_and(|(read_token_permissions, _)| {
+            read_token_permissions.has_privilege("Sys.Audit", &format!("/nodes/{}", machine.host))
+        })
     }
 
     fn no_host_error(&self, id: u64) -> ProbeError {
         unknown_state_error(format!(
             "VM {id} ({}) is not on any host; it is migrating or was deleted",
-            self.lookup.node_name
+            self.vm_search_criteria.node_name
         ))
     }
 
     /// Returns `None` if the VM is not on this host.
-    async fn fetch_detail(&self, id: u64, host: &str, deadline: AwakeInstant) -> Result<Option<VmDetail>, ProbeError> {
+    async fn fetch_detail(
+        &self,
+        id: u64,
+        host: &str,
+        deadline: StallExcludingInstant,
+    ) -> Result<Option<VmDetail>, ProbeError> {
         let client = &self.driver.client;
         let vm = VmRef { host, id };
         let (status, config, vm_tasks, host_tasks) = tokio::join!(
@@ -174,15 +190,15 @@ impl ProxmoxVmHandle {
         }
     }
 
-    fn build_vm_facts(
+    fn build_virtual_machine(
         &self,
-        round: &ProxmoxClusterInventory,
+        inventory: &ProxmoxClusterInventory,
         (id, host): (u64, &str),
         detail: VmDetail,
         identities: &VmIdentitiesById,
     ) -> VirtualMachine {
         let VmDetail { status, config, vm_tasks, host_tasks } = detail;
-        let default_units = round
+        let default_units = inventory
             .find_host(host)
             .and_then(|host| host.cgroup_version)
             .map(|version| if version == 1 { DEFAULT_CPU_UNITS_V1 } else { DEFAULT_CPU_UNITS_V2 });
@@ -218,7 +234,7 @@ impl ProxmoxVmHandle {
             cpu_units: config.cpu_units.or(default_units),
             cpu_units_default: default_units,
             max_neighbour_cpu_units: default_units
-                .and_then(|default_units| self.max_neighbor_cpu_units(round, host, default_units, identities)),
+                .and_then(|default_units| self.max_neighbor_cpu_units(inventory, host, default_units, identities)),
             cpu_limit: config.cpu_limit,
             cpu_percent: status.cpu_utilization.map(|cpu| cpu * 100.0),
             pressure_cpu_percent: status.pressure_cpu_percent,
@@ -234,14 +250,14 @@ impl ProxmoxVmHandle {
     /// defib's own VM. Returns `None` if a weight is not known yet.
     fn max_neighbor_cpu_units(
         &self,
-        round: &ProxmoxClusterInventory,
+        inventory: &ProxmoxClusterInventory,
         host: &str,
         default_units: u64,
         identities: &VmIdentitiesById,
     ) -> Option<u64> {
-        let nodes = self.driver.lock_node_vms();
-        let others = round.vms().filter(|guest| guest.host == host && guest.state != "stopped");
-        let others = others.filter(|guest| nodes.get(&guest.id) != Some(&self.lookup.cluster));
+        let nodes = self.driver.lock_cluster_by_vm_id();
+        let others = inventory.vms().filter(|guest| guest.host == host && guest.state != "stopped");
+        let others = others.filter(|guest| nodes.get(&guest.id) != Some(&self.vm_search_criteria.cluster));
         // Excludes defib's own VM, because its recommended weight is larger.
         let others = others.filter(|guest| identities.get(&guest.id).is_none_or(|identity| !identity.runs_defib));
         let weights: Option<Vec<u64>> =

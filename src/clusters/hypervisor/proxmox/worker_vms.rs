@@ -1,7 +1,7 @@
 //! Finds the virtual machine of a worker. Its host and state come from the round that is fetched anyway.
 
 use defib_engine::observation::WorkerVm;
-use defib_system::awake_time::AwakeInstant;
+use defib_system::stall_free_time::StallExcludingInstant;
 
 use super::ProxmoxDriver;
 use super::api::{self, VmRef};
@@ -16,27 +16,27 @@ impl ProxmoxDriver {
         name: &str,
         uuid: Option<&str>,
         bypass_cache: bool,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Option<WorkerVm> {
-        let round = self.current_inventory(false, deadline).await.ok()?;
-        let guest = self.find_worker_guest(&round, name, uuid, deadline).await?;
+        let inventory = self.current_inventory(false, deadline).await.ok()?;
+        let guest = self.find_worker_guest(&inventory, name, uuid, deadline).await?;
         let id = guest.id;
         let host = guest.host.as_str();
         let mut vm = WorkerVm { id, host: host.to_owned(), state: parse_vm_state(&guest.state), ..WorkerVm::default() };
         if bypass_cache && vm.state.is_off() {
             // Without this privilege the task list is empty, as if nobody had stopped the VM.
-            let (watch, _) = self.client.token_permissions(deadline).await.ok()?;
+            let (read_token_permissions, _) = self.client.token_permissions(deadline).await.ok()?;
             let (vm_tasks, host_tasks) = tokio::join!(
                 self.client.recent_tasks(host, Some(id), deadline),
                 self.client.recent_tasks(host, None, deadline)
             );
             if let Ok(vm_tasks) = vm_tasks
                 && let Ok(host_tasks) = host_tasks
-                && watch.has_privilege("Sys.Audit", &format!("/nodes/{host}"))
+                && read_token_permissions.has_privilege("Sys.Audit", &format!("/nodes/{host}"))
             {
                 vm.stopped_by = Some(find_stop_initiator(&vm_tasks, &host_tasks, guest.ha_state.as_deref()));
             }
-        } else if bypass_cache && round.is_host_cpu_busy(host) {
+        } else if bypass_cache && inventory.is_host_cpu_busy(host) {
             let status = self.client.vm_status(VmRef { host, id }, deadline).await.ok().flatten();
             vm.pressure_cpu_percent = status.and_then(|status| status.pressure_cpu_percent);
         }
@@ -46,17 +46,17 @@ impl ProxmoxDriver {
     /// Returns the only VM with this UUID, or else the only one with this name.
     async fn find_worker_guest<'a>(
         &self,
-        round: &'a ProxmoxClusterInventory,
+        inventory: &'a ProxmoxClusterInventory,
         name: &str,
         uuid: Option<&str>,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Option<&'a api::ProxmoxGuest> {
         let single = |mut found: Vec<&'a api::ProxmoxGuest>| if found.len() == 1 { found.pop() } else { None };
-        let identities = self.load_vm_identities(round, deadline).await.unwrap_or_default();
+        let identities = self.load_vm_identities(inventory, deadline).await.unwrap_or_default();
         let has_uuid = |guest: &&api::ProxmoxGuest| {
             uuid.is_some() && identities.get(&guest.id).and_then(|identity| identity.uuid.as_deref()) == uuid
         };
-        single(round.vms().filter(has_uuid).collect())
-            .or_else(|| single(round.vms().filter(|guest| guest.name.as_deref() == Some(name)).collect()))
+        single(inventory.vms().filter(has_uuid).collect())
+            .or_else(|| single(inventory.vms().filter(|guest| guest.name.as_deref() == Some(name)).collect()))
     }
 }

@@ -9,14 +9,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use defib_engine::observation::{
     APISERVER_POD_NAME, ContainerExit, KernelLog, KubeletLog, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome,
-    TimeoutStage, UnknownCause, is_apiserver_running_without_conflict,
+    TimeoutStage, UnknownStateCause, apiserver_runs_without_port_conflict,
 };
 use defib_engine::time::UnixMs;
 use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
 use defib_node_logs::parsers::dmesg::OomKillCollector;
 use defib_node_logs::parsers::kernel_stalls::KernelStallCollector;
-use defib_node_logs::parsers::{config_apply, exit_logs, image_pull, klog};
-use defib_system::awake_time::AwakeInstant;
+use defib_node_logs::parsers::{apiserver_exit_reason, image_pull, klog, talos_config_apply};
+use defib_system::stall_free_time::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use crate::client::talos::TalosClient;
@@ -41,7 +41,7 @@ pub(super) async fn run_talos_probe(
     if bypass_cache {
         client.invalidate_caches();
     }
-    let result = fetch_facts(client, kind, deadline).await;
+    let result = fetch_probe_data(client, kind, deadline).await;
     // The machine may be rebooting.
     if result.is_err() && kind == ProbeKind::NodeServices {
         client.invalidate_caches();
@@ -49,14 +49,14 @@ pub(super) async fn run_talos_probe(
     result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
 }
 
-async fn fetch_facts(client: &TalosClient, kind: ProbeKind, deadline: Duration) -> Result<ProbeData, ProbeError> {
+async fn fetch_probe_data(client: &TalosClient, kind: ProbeKind, deadline: Duration) -> Result<ProbeData, ProbeError> {
     match kind {
         ProbeKind::NodeContainers => client.kube_system_containers(deadline).await.map(ProbeData::NodeContainers),
         ProbeKind::KubeletLog => fetch_kubelet_log(client, deadline).await.map(ProbeData::KubeletLog),
         ProbeKind::KernelLog => fetch_kernel_log(client, deadline).await.map(ProbeData::KernelLog),
         ProbeKind::EtcdStatus => client.etcd_status(deadline).await.map(ProbeData::EtcdStatus).map_err(to_etcd_error),
         ProbeKind::EtcdReadLinearizable => {
-            let sent = AwakeInstant::now();
+            let sent = StallExcludingInstant::now();
             client.check_etcd_quorum(deadline).await.map_err(to_etcd_error)?;
             Ok(ProbeData::EtcdRead { latency: sent.elapsed() })
         }
@@ -87,7 +87,7 @@ async fn fetch_kubelet_log(client: &TalosClient, deadline: Duration) -> Result<K
     );
     // The kubelet log is required. The other logs are optional.
     let runtime = runtime.unwrap_or_default();
-    let last_exit = last_exit.map(|(id, exit)| exit_logs::apply_exit_code(exit, &id, &runtime));
+    let last_exit = last_exit.map(|(id, exit)| apiserver_exit_reason::correct_cause_by_exit_code(exit, &id, &runtime));
     let kubelet_log = KubeletLog { last_container_exit: last_exit, ..klog::parse_kubelet_log(&text?, sent_unix_ms) };
     Ok(image_pull::merge_runtime_log(kubelet_log, &runtime, sent_unix_ms))
 }
@@ -98,12 +98,13 @@ struct KernelLogParsers {
     kills: OomKillCollector,
     disks: DiskErrorCollector,
     stalls: KernelStallCollector,
-    configured_at: Option<UnixMs>,
+    machine_config_applied_at: Option<UnixMs>,
 }
 
 impl KernelLogParsers {
     fn push_line(&mut self, line: &str) {
-        self.configured_at = config_apply::parse_config_apply_time(line).or(self.configured_at);
+        self.machine_config_applied_at =
+            talos_config_apply::parse_config_apply_time(line).or(self.machine_config_applied_at);
         self.kills.push_line(line);
         self.disks.push_line(line);
         self.stalls.push_line(line);
@@ -112,11 +113,11 @@ impl KernelLogParsers {
 
 async fn fetch_kernel_log(client: &TalosClient, deadline: Duration) -> Result<KernelLog, ProbeError> {
     let sent_unix_ms = current_unix_ms();
-    let until = AwakeInstant::now() + deadline;
-    let KernelLogParsers { kills, disks, stalls, configured_at } =
+    let until = StallExcludingInstant::now() + deadline;
+    let KernelLogParsers { kills, disks, stalls, machine_config_applied_at: configured_at } =
         client.fold_kernel_log(KernelLogParsers::push_line, deadline).await?;
     // The names of the killed processes are required: without them, a kill of the API server would go unnoticed.
-    let remaining = until.saturating_duration_since(AwakeInstant::now());
+    let remaining = until.saturating_duration_since(StallExcludingInstant::now());
     let pods =
         if kills.has_cgroup_only_victims() { client.kube_system_containers(remaining).await? } else { Vec::new() };
     let disk_errors = disks.finish(sent_unix_ms);
@@ -131,19 +132,19 @@ async fn last_apiserver_exit(
     now_unix_ms: i64,
     deadline: Duration,
 ) -> Option<(String, ContainerExit)> {
-    let until = AwakeInstant::now() + deadline;
+    let until = StallExcludingInstant::now() + deadline;
     let containers = client.kube_system_containers(deadline).await.ok()?;
-    if is_apiserver_running_without_conflict(&containers) {
+    if apiserver_runs_without_port_conflict(&containers) {
         return None;
     }
     let exited_apiservers =
         containers.iter().filter(|container| container.name == APISERVER_POD_NAME && !container.is_running);
     let mut exits = Vec::new();
     for exited in exited_apiservers.take(MAX_EXITED_CONTAINERS) {
-        let remaining = until.saturating_duration_since(AwakeInstant::now());
+        let remaining = until.saturating_duration_since(StallExcludingInstant::now());
         let log = client.container_log(exited, EXIT_LOG_LINES, remaining).await.ok();
         if let Some(log) = log
-            && let Some(exit) = exit_logs::parse_container_exit(&log, now_unix_ms)
+            && let Some(exit) = apiserver_exit_reason::parse_container_exit(&log, now_unix_ms)
         {
             exits.push((exited.id.clone(), exit));
         }
@@ -161,7 +162,7 @@ fn to_etcd_error(error: ProbeError) -> ProbeError {
             | ProbeFailure::Timeout(TimeoutStage::Connect | TimeoutStage::Response),
         )
         | ProbeError::ServerStateUnknown(_) => error,
-        ProbeError::ServerFailed(failure) => ProbeError::ServerStateUnknown(UnknownCause::LocalError(format!(
+        ProbeError::ServerFailed(failure) => ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(format!(
             "the query through Talos failed ({failure})"
         ))),
     }

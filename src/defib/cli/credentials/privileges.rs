@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use defib_clusters::fleet_clients::{ClusterClients, FleetClients};
-use defib_engine::observation::{Observation, ProbeData, ProbeOutcome, ProbePath, UnknownCause};
+use defib_engine::observation::{Observation, ProbeAccessRoute, ProbeData, ProbeOutcome, UnknownStateCause};
 
 /// Returns one message per missing privilege.
 pub(in crate::cli) async fn missing_hypervisor_privileges(
@@ -24,11 +24,14 @@ async fn missing_for_cluster(cluster: &ClusterClients, observations: &[Observati
     let hypervisor_observations = || {
         let in_cluster =
             observations.iter().filter(|observation| observation.target.cluster() == Some(&cluster.config.name));
-        in_cluster.filter(|observation| observation.path == ProbePath::Hypervisor)
+        in_cluster.filter(|observation| observation.path == ProbeAccessRoute::Hypervisor)
     };
     // If the hypervisor does not answer, or refuses a token, a finding reports it.
     let is_reachable = hypervisor_observations().any(|observation| {
-        matches!(observation.outcome, ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownCause::LocalError(_)))
+        matches!(
+            observation.outcome,
+            ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownStateCause::LocalError(_))
+        )
     });
     if !is_reachable {
         return Vec::new();

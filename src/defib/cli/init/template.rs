@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use defib_clusters::client::talos as machine;
+use defib_clusters::client::talos;
 use defib_clusters::client::talos::TalosEndpoint;
 use defib_config::{KubeconfigUser, TalosCredential};
 
@@ -36,7 +36,7 @@ pub(super) struct KubeApiAccess {
 
 impl ConfigDraft {
     pub(super) fn render_yaml(&self) -> String {
-        let origin = match self.control_plane.reported_by {
+        let origin = match self.control_plane.node_list_source_endpoint {
             Some(address) => format!("The nodes are the etcd members reported by {address}"),
             None => "The nodes come from the talosconfig because no endpoint listed the etcd members".to_owned(),
         };
@@ -52,14 +52,17 @@ impl ConfigDraft {
             "    # arm: [restart-kubelet]".to_owned(),
             "    nodes:                    # control plane nodes only, each with its own address".to_owned(),
         ];
-        let comment =
-            if self.control_plane.reported_by.is_some() { "" } else { "   # change the name to the node's hostname" };
+        let comment = if self.control_plane.node_list_source_endpoint.is_some() {
+            ""
+        } else {
+            "   # change the name to the node's hostname"
+        };
         for DiscoveredNode { name, address } in &self.control_plane.nodes {
             lines.push(format!("      - {{ name: {}, address: \"{address}\" }}{comment}", yaml_string(name)));
         }
         let omitted_line =
             |name: &String| format!("      # Skipped {}. Add it if it is a control plane node", yaml_string(name));
-        lines.extend(self.control_plane.possibly_missing_machines.iter().map(omitted_line));
+        lines.extend(self.control_plane.unconfirmed_talosconfig_hosts.iter().map(omitted_line));
         lines.extend(self.ports_line());
         let context =
             self.talos_credential.context.as_deref().map(|context| format!(", context: {}", yaml_string(context)));
@@ -123,7 +126,7 @@ impl ConfigDraft {
         {
             overrides.push(format!("apiserver: {}", server.port));
         }
-        if self.control_plane.talos_port != machine::TALOS_API_PORT {
+        if self.control_plane.talos_port != talos::TALOS_API_PORT {
             overrides.push(format!("talos: {}", self.control_plane.talos_port));
         }
         if overrides.is_empty() {
@@ -166,14 +169,14 @@ mod tests {
             control_plane: DiscoveredControlPlane {
                 nodes: vec![node(1), node(2)],
                 talos_port: port,
-                reported_by: reported_by.map(|text| text.parse().unwrap()),
-                possibly_missing_machines: vec!["cp3\n.example".to_owned()],
+                node_list_source_endpoint: reported_by.map(|text| text.parse().unwrap()),
+                unconfirmed_talosconfig_hosts: vec!["cp3\n.example".to_owned()],
             },
             apiserver_access: server.map(|server| KubeApiAccess { user, server: TalosEndpoint::parse(server) }),
             config_dir: PathBuf::new(),
         };
         // Offline, and as if no node had responded, so that nothing is queried.
-        let reported_by = draft.control_plane.reported_by.take();
+        let reported_by = draft.control_plane.node_list_source_endpoint.take();
         let server = server.and_then(TalosEndpoint::parse);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         draft.vip = runtime.block_on(crate::cli::init::vip::detect_vip(
@@ -182,7 +185,7 @@ mod tests {
             &draft.talos_credential,
             true,
         ));
-        draft.control_plane.reported_by = reported_by;
+        draft.control_plane.node_list_source_endpoint = reported_by;
         draft
     }
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use defib_clusters::client::config_file_credential::ConfigFileCredential;
-use defib_clusters::client::talos as machine;
+use defib_clusters::client::talos;
 use defib_clusters::client::talos::TalosEndpoint;
 use defib_clusters::client::talos::cosi_resources::NodeAddresses;
 use defib_config::TalosCredential;
@@ -47,14 +47,15 @@ pub(super) async fn detect_vip(
     let server = if is_tunnel { None } else { server };
     if let (Some(server), [address]) = (server, server_ips.as_slice())
         && plane.nodes.iter().all(|node| node.address != *address)
-        && !plane.possibly_missing_machines.contains(&address.to_string())
+        && !plane.unconfirmed_talosconfig_hosts.contains(&address.to_string())
     {
-        let caveat = if plane.reported_by.is_some() { "" } else { "; remove it if this is a node's own address" };
+        let caveat =
+            if plane.node_list_source_endpoint.is_some() { "" } else { "; remove it if this is a node's own address" };
         let reason = format!("the server address in the kubeconfig{caveat}");
         return Some(DetectedVip { address: SocketAddr::new(*address, server.port), detection_reason: reason });
     }
     // If no endpoint responded, the nodes cannot be asked for their addresses.
-    plane.reported_by?;
+    plane.node_list_source_endpoint?;
     let (node, address) = sole_extra_address(&fetch_node_addresses(plane, talos).await?)?;
     let reason =
         format!("a secondary address that only {} has; remove it if it is not a floating IP", node.escape_debug());
@@ -73,8 +74,7 @@ async fn fetch_node_addresses(
     let deadline = Instant::now() + DISCOVERY_TIMEOUT;
     let mut queries = JoinSet::new();
     for node in plane.nodes.iter().cloned() {
-        let machine =
-            machine::TalosClient::new(Arc::clone(&credential), SocketAddr::new(node.address, plane.talos_port));
+        let machine = talos::TalosClient::new(Arc::clone(&credential), SocketAddr::new(node.address, plane.talos_port));
         queries.spawn(async move {
             let resource =
                 timeout_at(deadline, machine.read_cosi_resource::<NodeAddresses>("current", DISCOVERY_TIMEOUT))

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use defib_engine::action::ActionClass;
-use defib_journal::body::PauseEntry;
-use defib_presentation::api::{ClusterStateJson, FindingKeyJson, OfferedPlanJson, UnblockConditionJson};
+use defib_engine::action::ActionRiskLevel;
+use defib_journal::record_body::PauseEntry;
+use defib_presentation::api::{ClusterStateJson, FindingKeyJson, OnDemandPlanJson, UnblockConditionJson};
 use defib_presentation::report::finding_title;
 use tokio::time::Instant;
 
@@ -40,9 +40,9 @@ impl LocalAndDaemonInstant {
 #[derive(Debug)]
 pub(super) struct OperatorConsent {
     /// The plans that were printed and have not run yet.
-    remaining: Vec<OfferedPlanJson>,
+    remaining: Vec<OnDemandPlanJson>,
     printed_at: LocalAndDaemonInstant,
-    process: String,
+    daemon_process_id: String,
     pauses: Vec<PauseEntry>,
     findings: BTreeSet<FindingKeyJson>,
     /// The names of the root cause findings, regardless of node.
@@ -57,7 +57,7 @@ pub(super) enum ConsentRevocation {
     /// Who paused, and why.
     Paused(String, String),
     NewCause(FindingKeyJson),
-    Restarted,
+    DaemonRestarted,
     Expired,
 }
 
@@ -70,7 +70,7 @@ impl fmt::Display for ConsentRevocation {
                 let node = if scope == "cluster" { "" } else { scope };
                 write!(f, "a new root cause was detected ({})", finding_title(finding, &[node]))
             }
-            ConsentRevocation::Restarted => f.write_str("the daemon restarted"),
+            ConsentRevocation::DaemonRestarted => f.write_str("the daemon restarted"),
             ConsentRevocation::Expired => write!(f, "the plan expired after {} minutes", CONSENT_TTL.as_secs() / 60),
         }
     }
@@ -78,11 +78,11 @@ impl fmt::Display for ConsentRevocation {
 
 impl OperatorConsent {
     /// Records consent to `plans`, which have just been printed together with `state`.
-    pub(super) fn new(plans: Vec<OfferedPlanJson>, state: &ClusterStateJson) -> OperatorConsent {
+    pub(super) fn new(plans: Vec<OnDemandPlanJson>, state: &ClusterStateJson) -> OperatorConsent {
         OperatorConsent {
             remaining: plans,
             printed_at: LocalAndDaemonInstant::from_cluster_state(state),
-            process: state.process_id.clone(),
+            daemon_process_id: state.daemon_instance_id.clone(),
             pauses: state.pauses.clone(),
             findings: state.open_findings.iter().map(|finding| finding.key.clone()).collect(),
             root_causes: state.incidents.iter().map(|incident| incident.root_cause.finding.clone()).collect(),
@@ -90,16 +90,16 @@ impl OperatorConsent {
     }
 
     /// Whether this plan was printed, with the same actions, and has not run yet.
-    pub(super) fn covers_plan(&self, plan: &OfferedPlanJson) -> bool {
+    pub(super) fn covers_plan(&self, plan: &OnDemandPlanJson) -> bool {
         self.remaining.iter().any(|covered| is_same_plan(covered, plan) && covered.steps == plan.steps)
     }
 
-    pub(super) fn mark_plan_used(&mut self, plan: &OfferedPlanJson) {
+    pub(super) fn mark_plan_used(&mut self, plan: &OnDemandPlanJson) {
         self.remaining.retain(|covered| !is_same_plan(covered, plan));
     }
 
     /// Returns whether a covered plan has only time-based blockers that clear before the consent expires.
-    pub(super) fn should_wait_for_plan(&self, plan: &OfferedPlanJson, state: &ClusterStateJson) -> bool {
+    pub(super) fn should_wait_for_plan(&self, plan: &OnDemandPlanJson, state: &ClusterStateJson) -> bool {
         let time_left = CONSENT_TTL.saturating_sub(self.printed_at.elapsed(state));
         let clears_in_time = |until: &UnblockConditionJson| match until {
             UnblockConditionJson::TimePasses { remaining_ms: in_ms } => Duration::from_millis(*in_ms) < time_left,
@@ -116,8 +116,8 @@ impl OperatorConsent {
         if let Some(pause) = state.pauses.iter().find(|pause| !self.pauses.contains(pause)) {
             return Some(ConsentRevocation::Paused(pause.requested_by.clone(), pause.reason.clone()));
         }
-        if state.process_id != self.process {
-            return Some(ConsentRevocation::Restarted);
+        if state.daemon_instance_id != self.daemon_process_id {
+            return Some(ConsentRevocation::DaemonRestarted);
         }
         let is_new = |root: &&FindingKeyJson| {
             let unexplained =
@@ -135,27 +135,27 @@ impl OperatorConsent {
 }
 
 /// Returns whether both plans run the same playbook on the same node.
-pub(super) fn is_same_plan(left: &OfferedPlanJson, right: &OfferedPlanJson) -> bool {
+pub(super) fn is_same_plan(left: &OnDemandPlanJson, right: &OnDemandPlanJson) -> bool {
     (&left.playbook, &left.node) == (&right.playbook, &right.node)
 }
 
-pub(super) fn is_read_only(plan: &OfferedPlanJson) -> bool {
-    plan.action_class == ActionClass::ReadOnly.name()
+pub(super) fn is_read_only(plan: &OnDemandPlanJson) -> bool {
+    plan.action_class == ActionRiskLevel::ReadOnly.name()
 }
 
 /// Returns whether the operator must type the node name. Unknown action classes require it too.
-fn requires_node_name(args: &RecoverArgs, plan: &OfferedPlanJson) -> bool {
-    let low_risk = [ActionClass::ReadOnly, ActionClass::AffectsService, ActionClass::ModifiesEtcdData];
+fn requires_node_name(args: &RecoverArgs, plan: &OnDemandPlanJson) -> bool {
+    let low_risk = [ActionRiskLevel::ReadOnly, ActionRiskLevel::AffectsOneService, ActionRiskLevel::ModifiesEtcdData];
     args.pass_limits || low_risk.iter().all(|class| class.name() != plan.action_class)
 }
 
 /// Returns the other plans that consent to `first` covers. Typing a node name confirms only one action.
 pub(super) fn follow_up_plans(
     args: &RecoverArgs,
-    first: &OfferedPlanJson,
-    plans: &[OfferedPlanJson],
-) -> Vec<OfferedPlanJson> {
-    let is_routine = |plan: &OfferedPlanJson| !requires_node_name(args, plan) && !is_read_only(plan);
+    first: &OnDemandPlanJson,
+    plans: &[OnDemandPlanJson],
+) -> Vec<OnDemandPlanJson> {
+    let is_routine = |plan: &OnDemandPlanJson| !requires_node_name(args, plan) && !is_read_only(plan);
     let continues = args.allows_follow_up_actions() && args.confirm.is_none() && is_routine(first);
     if !continues {
         return Vec::new();
@@ -164,11 +164,11 @@ pub(super) fn follow_up_plans(
 }
 
 /// Renders the follow-up plans and the terms of the consent.
-pub(super) fn render_follow_up_plans(follow_ups: &[OfferedPlanJson]) -> Vec<String> {
+pub(super) fn render_follow_up_plans(follow_ups: &[OnDemandPlanJson]) -> Vec<String> {
     let mut lines = Vec::new();
     for plan in follow_ups {
         lines.push(format!("THEN  {} on {}: {}", plan.playbook, plan.node, plan.steps.join(", ")));
-        if plan.is_playbook_unproven {
+        if plan.is_only_tested_in_simulation {
             lines.push(plan_display::UNPROVEN_PLAYBOOK_WARNING.to_owned());
         }
     }
@@ -185,14 +185,14 @@ pub(super) fn render_follow_up_plans(follow_ups: &[OfferedPlanJson]) -> Vec<Stri
 
 impl RecoverSession<'_> {
     /// Obtains consent to `plan` and its follow-up plans, or returns why it was not given.
-    pub(super) async fn obtain_consent(&self, plan: &OfferedPlanJson, follow_ups: usize) -> Result<(), String> {
+    pub(super) async fn obtain_consent(&self, plan: &OnDemandPlanJson, follow_ups: usize) -> Result<(), String> {
         let args = self.args;
         if let Some(node) = &args.confirm
             && *node != plan.node
         {
             return Err(format!("the plan is for {}, but --confirm specifies {node}", plan.node));
         }
-        let erases = plan.action_class == ActionClass::ErasesMachine.name();
+        let erases = plan.action_class == ActionRiskLevel::ErasesMachine.name();
         let needs_name = requires_node_name(args, plan);
         if args.yes && (!needs_name || args.confirm.is_some()) {
             return Ok(());
@@ -233,7 +233,7 @@ mod tests {
 
     use super::*;
 
-    fn offer(playbook: &str, node: &str, class: &str) -> OfferedPlanJson {
+    fn offer(playbook: &str, node: &str, class: &str) -> OnDemandPlanJson {
         let offer = json!({
             "playbook": playbook, "node": node, "called_for": null, "steps": ["restart"], "class": class, "would": true,
             "passed": [], "holds": [], "limits": "", "verify": "", "fingerprint": "",
@@ -272,7 +272,7 @@ mod tests {
     fn wait_message_names_the_plan_blocked_only_by_time() {
         let blocked_plan = |node, unblocked_by| {
             let blocker = json!({"check": "when", "text": "", "lifts": "", "lifted_by": unblocked_by});
-            OfferedPlanJson { blockers: vec![serde_json::from_value(blocker).unwrap()], ..offer("a", node, "service") }
+            OnDemandPlanJson { blockers: vec![serde_json::from_value(blocker).unwrap()], ..offer("a", node, "service") }
         };
         let plans = [
             blocked_plan("cp1", api::UnblockCategory::OperatorActs),
@@ -308,7 +308,7 @@ mod tests {
         let mut consent = OperatorConsent::new(vec![printed.clone()], &state_with_roots(&[]));
         assert!(consent.covers_plan(&printed) && !consent.covers_plan(&offer("restart-kubelet", "cp2", "service")));
         assert!(
-            !consent.covers_plan(&OfferedPlanJson { steps: vec!["reboot".to_owned()], ..printed.clone() }),
+            !consent.covers_plan(&OnDemandPlanJson { steps: vec!["reboot".to_owned()], ..printed.clone() }),
             "after a reload"
         );
         consent.mark_plan_used(&printed);
@@ -328,8 +328,8 @@ mod tests {
         frozen.open_findings[1].explained_by = vec![frozen.open_findings[0].key.clone()];
         assert_eq!(consent.revocation_reason(&frozen), None, "an effect");
         assert_eq!(
-            consent.revocation_reason(&ClusterStateJson { process_id: "other".to_owned(), ..before.clone() }),
-            Some(ConsentRevocation::Restarted)
+            consent.revocation_reason(&ClusterStateJson { daemon_instance_id: "other".to_owned(), ..before.clone() }),
+            Some(ConsentRevocation::DaemonRestarted)
         );
         assert_eq!(consent.revocation_reason(&ClusterStateJson { evaluated_at_ms: 1_799_000, ..before.clone() }), None);
         assert_eq!(

@@ -2,22 +2,22 @@
 
 use std::io::Write;
 
-use defib_engine::action::ActionClass;
-use defib_engine::safety::blocker::{BUDGET_GUARD, TRIGGER_CHECK_NAME};
+use defib_engine::action::ActionRiskLevel;
+use defib_engine::safety::blocker::{RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME};
 use defib_presentation::api::{
-    ClusterStateJson, FindingKeyJson, HealthLevel, OfferedPlanJson, UnblockCategory, count_blockers_by_category,
+    ClusterStateJson, FindingKeyJson, HealthLevel, OnDemandPlanJson, UnblockCategory, count_blockers_by_category,
     distinct_blockers, is_inapplicable,
 };
 use defib_presentation::report::blocked_playbooks::render_lines_by_blocker;
-use defib_presentation::report::record_line;
+use defib_presentation::report::journal_record_line;
 use defib_system::wall_clock;
 
 use super::RecoverOutcome;
 use crate::cli::CliExit;
-use crate::wording::pluralize;
+use crate::text_helpers::pluralize;
 
 /// Returns notices about the daemon: why it does not act, and which proposal awaits approval.
-pub(crate) fn daemon_notices(state: &ClusterStateJson) -> Vec<String> {
+pub(crate) fn inaction_and_proposal_notices(state: &ClusterStateJson) -> Vec<String> {
     let observe_reasons = state.no_journal_reason.iter().chain(&state.observe_only_reason);
     let mut lines: Vec<String> = observe_reasons.map(|reason| format!("  observing only: {reason}")).collect();
     // If the cluster was never evaluated, the journal's state is unknown too.
@@ -28,7 +28,7 @@ pub(crate) fn daemon_notices(state: &ClusterStateJson) -> Vec<String> {
     let broken = state
         .open_findings
         .iter()
-        .filter(|finding| finding.key.finding == defib_engine::diagnosis::SAFETY_NET_BROKEN_FINDING);
+        .filter(|finding| finding.key.finding == defib_engine::diagnosis::ALERTING_OR_FALLBACK_BROKEN_FINDING);
     lines.extend(broken.map(|finding| format!("  ! {}", finding.evidence)));
     if let Some(harm) = &state.harmful_repair {
         let run = &harm.run;
@@ -53,7 +53,11 @@ pub(crate) fn daemon_notices(state: &ClusterStateJson) -> Vec<String> {
             "  PROPOSED  {} on {} until {until}: `{}`",
             proposal.playbook, proposal.node, proposal.approve_command
         ));
-        if state.playbook_plans.iter().any(|plan| plan.playbook == proposal.playbook && plan.is_playbook_unproven) {
+        if state
+            .playbook_evaluations
+            .iter()
+            .any(|plan| plan.playbook == proposal.playbook && plan.is_only_tested_in_simulation)
+        {
             lines.push(UNPROVEN_PLAYBOOK_WARNING.to_owned());
         }
     }
@@ -78,21 +82,21 @@ pub(crate) const UNPROVEN_PLAYBOOK_WARNING: &str =
     "    ! UNPROVEN: tested only in simulation, not against a real etcd, kubelet and API server";
 
 /// Renders a plan with every check.
-pub(crate) fn render_plan(plan: &OfferedPlanJson) -> Vec<String> {
+pub(crate) fn render_plan(plan: &OnDemandPlanJson) -> Vec<String> {
     let trigger = match &plan.trigger_finding {
         Some(finding) => format!("triggered by {}", finding_label(finding)),
         None => "not triggered by any open finding".to_owned(),
     };
     let label = if plan.is_runnable { "PLAN" } else { "BLOCKED" };
     let mut lines = vec![format!("{label}  {} on {}, {trigger} ({})", plan.playbook, plan.node, plan.action_class)];
-    if plan.is_playbook_unproven {
+    if plan.is_only_tested_in_simulation {
         lines.push(UNPROVEN_PLAYBOOK_WARNING.to_owned());
     }
     for (index, step) in plan.steps.iter().enumerate() {
         lines.push(format!("    {}. {step}", index + 1));
     }
     for blocker in &plan.blockers {
-        lines.push(format!("    ✗ {}: {}; {}", blocker.check, blocker.text, blocker.unblock_text));
+        lines.push(format!("    ✗ {}: {}; {}", blocker.safety_check_name, blocker.text, blocker.unblock_text));
     }
     for passed in &plan.passed_checks {
         lines.push(format!("    ✓ {}: {}", passed.check, passed.text));
@@ -107,18 +111,18 @@ pub(crate) struct PlanFilter<'a> {
     pub(crate) playbook: Option<&'a str>,
     pub(crate) node: Option<&'a str>,
     /// Include plans that no open finding calls for.
-    pub(crate) include_unneeded: bool,
+    pub(crate) include_untriggered: bool,
 }
 
 impl PlanFilter<'_> {
     /// The plans to show in full, and the other plans that match. With a named playbook or node, all matching plans are
     /// shown in full. With `all`, or without a name, only those that an open finding calls for are.
-    pub(crate) fn partition_detailed_plans(
+    pub(crate) fn split_shown_and_hidden_plans(
         &self,
-        plans: Vec<OfferedPlanJson>,
-    ) -> (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>) {
-        let has_filter = !self.include_unneeded && (self.playbook.is_some() || self.node.is_some());
-        let matches = |plan: &OfferedPlanJson| {
+        plans: Vec<OnDemandPlanJson>,
+    ) -> (Vec<OnDemandPlanJson>, Vec<OnDemandPlanJson>) {
+        let has_filter = !self.include_untriggered && (self.playbook.is_some() || self.node.is_some());
+        let matches = |plan: &OnDemandPlanJson| {
             self.playbook.is_none_or(|name| plan.playbook == name) && self.node.is_none_or(|name| plan.node == name)
         };
         plans.into_iter().filter(matches).partition(|plan| has_filter || plan.trigger_finding.is_some())
@@ -126,7 +130,7 @@ impl PlanFilter<'_> {
 }
 
 /// Renders one line per plan, in the daemon's order: whether it would run, or its first blocker.
-pub(crate) fn render_plan_summaries<'a>(plans: impl Iterator<Item = &'a OfferedPlanJson>) -> Vec<String> {
+pub(crate) fn render_plan_summaries<'a>(plans: impl Iterator<Item = &'a OnDemandPlanJson>) -> Vec<String> {
     let mut lines = vec!["All playbooks on all nodes, if run manually:".to_owned()];
     let mut heading = "";
     for plan in plans {
@@ -146,7 +150,7 @@ pub(crate) fn render_plan_summaries<'a>(plans: impl Iterator<Item = &'a OfferedP
         let blocker = plan
             .blockers
             .first()
-            .map(|blocker| format!(" (blocked by {}): {}{more}", blocker.check, blocker.text))
+            .map(|blocker| format!(" (blocked by {}): {}{more}", blocker.safety_check_name, blocker.text))
             .unwrap_or_default();
         lines.push(format!("        {} on {}{blocker}", plan.playbook, plan.node));
     }
@@ -155,8 +159,8 @@ pub(crate) fn render_plan_summaries<'a>(plans: impl Iterator<Item = &'a OfferedP
 
 /// Renders the blockers of the plans that an open finding calls for, closest to running first. Omits read-only
 /// playbooks, because they repair nothing.
-pub(crate) fn render_blocked_plans(plans: &[OfferedPlanJson]) -> Vec<String> {
-    let mut relevant: Vec<&OfferedPlanJson> =
+pub(crate) fn render_blocked_plans(plans: &[OnDemandPlanJson]) -> Vec<String> {
+    let mut relevant: Vec<&OnDemandPlanJson> =
         plans.iter().filter(|plan| !plan.is_runnable && would_help_if_unblocked(plan)).collect();
     relevant.sort_by_key(|plan| count_blockers_by_category(&plan.blockers));
     let blocked_plans =
@@ -172,8 +176,8 @@ pub(crate) fn render_blocked_plans(plans: &[OfferedPlanJson]) -> Vec<String> {
 }
 
 /// Returns whether the plan would change something here if it were not blocked.
-pub(crate) fn would_help_if_unblocked(plan: &OfferedPlanJson) -> bool {
-    !is_inapplicable(&plan.blockers) && plan.action_class != ActionClass::ReadOnly.name()
+pub(crate) fn would_help_if_unblocked(plan: &OnDemandPlanJson) -> bool {
+    !is_inapplicable(&plan.blockers) && plan.action_class != ActionRiskLevel::ReadOnly.name()
 }
 
 /// The line that says how many plans are hidden, and that `--all` shows them.
@@ -186,11 +190,11 @@ pub(crate) fn hidden_plans_note(count: usize) -> Option<String> {
 }
 
 fn finding_label(key: &FindingKeyJson) -> String {
-    record_line::finding_label(&key.finding, &key.scope)
+    journal_record_line::finding_label(&key.finding, &key.scope)
 }
 
 /// The result if no plan can run: nothing is wrong, or everything is blocked.
-pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[OfferedPlanJson]) -> RecoverOutcome {
+pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[OnDemandPlanJson]) -> RecoverOutcome {
     match (plans, state.headline.health_level) {
         ([], HealthLevel::Healthy | HealthLevel::Risk) => {
             let text = match &state.active_run {
@@ -207,7 +211,7 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[Offere
                 "the cluster state is unknown ({} could not be checked); nothing was done",
                 pluralize(state.unknown_findings.len(), "condition")
             );
-            RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text)
+            RecoverOutcome::new(CliExit::StateUnknown, "cannot-tell", text)
         }
         ([], HealthLevel::Degraded | HealthLevel::Outage) => RecoverOutcome::new(
             CliExit::Blocked,
@@ -229,16 +233,18 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[Offere
 }
 
 /// Describes the plan that is closest to running, its blocker, and the option that overrides the blocker.
-fn blocked_message(plans: &[OfferedPlanJson]) -> String {
+fn blocked_message(plans: &[OnDemandPlanJson]) -> String {
     let nearest =
         plans.iter().min_by_key(|plan| (!would_help_if_unblocked(plan), count_blockers_by_category(&plan.blockers)));
     let Some(plan) = nearest else { return "nothing was done".to_owned() };
     let blocking = distinct_blockers(&plan.blockers);
     let reason = blocking.first().map_or("", |blocker| blocker.text.as_str());
     let blocked_only_by = |check: &str| {
-        blocking.iter().all(|blocker| blocker.check == check && blocker.unblock_category == UnblockCategory::TimePasses)
+        blocking.iter().all(|blocker| {
+            blocker.safety_check_name == check && blocker.unblock_category == UnblockCategory::TimePasses
+        })
     };
-    let hint = match (blocked_only_by(TRIGGER_CHECK_NAME), blocked_only_by(BUDGET_GUARD)) {
+    let hint = match (blocked_only_by(TRIGGER_FINDING_CHECK_NAME), blocked_only_by(RATE_LIMIT_CHECK_NAME)) {
         (true, _) => ". To run it without waiting, add --waive-for",
         (_, true) => ". To override the rate limit, add --pass-limits",
         _ => "",
@@ -247,7 +253,7 @@ fn blocked_message(plans: &[OfferedPlanJson]) -> String {
 }
 
 /// Returns the progress message. It has no countdown, so that it does not change every second.
-pub(super) fn progress_message(plans: &[OfferedPlanJson], evaluated: bool) -> String {
+pub(super) fn progress_message(plans: &[OnDemandPlanJson], evaluated: bool) -> String {
     let next = plans.iter().find(|plan| {
         plan.blockers.iter().all(|blocker| super::should_wait_for_blocker(blocker.unblock_category, false))
     });
@@ -257,7 +263,7 @@ pub(super) fn progress_message(plans: &[OfferedPlanJson], evaluated: bool) -> St
     }
 }
 
-pub(super) fn waiting_for_plan_message(plan: &OfferedPlanJson) -> String {
+pub(super) fn waiting_for_plan_message(plan: &OnDemandPlanJson) -> String {
     format!("waiting until {} can run on {} (press Ctrl-C to cancel)", plan.playbook, plan.node)
 }
 
@@ -282,19 +288,19 @@ pub(super) async fn prompt_operator(question: &str) -> String {
 #[cfg(test)]
 mod tests {
     use defib_engine::interface::status::ClusterStatus;
-    use defib_presentation::api::{ClusterStateContext, WatchedCluster, build_cluster_state};
+    use defib_presentation::api::{ClusterStateContext, MonitoredClusterInfo, build_cluster_state};
 
     use super::*;
 
     #[test]
     fn reports_unresponsive_journal_only_after_evaluation() {
         let has_notice = |status: Option<&ClusterStatus>| {
-            let frame = ClusterStateContext {
-                cluster: WatchedCluster { name: "prod".to_owned(), ..WatchedCluster::default() },
+            let state_context = ClusterStateContext {
+                cluster: MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() },
                 mode: defib_engine::interface::settings::OperatingMode::Act,
                 ..ClusterStateContext::default()
             };
-            daemon_notices(&build_cluster_state(frame, status))
+            inaction_and_proposal_notices(&build_cluster_state(state_context, status))
                 .iter()
                 .any(|line| line.contains("the journal does not answer"))
         };

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use defib_engine::interface::record::RunOutcome;
-use defib_journal::{IntentOutcome, JournalReader, RecordBody};
-use defib_presentation::api::{EventRecordJson, OfferedPlanJson};
-use defib_presentation::report::record_line;
+use defib_journal::{JournalReader, RecordBody, StepIntentOutcome};
+use defib_presentation::api::{EventRecordJson, OnDemandPlanJson};
+use defib_presentation::report::journal_record_line;
 use defib_system::wall_clock;
 
 use super::{DAEMON_POLL_INTERVAL, RecoverOutcome, RecoverSession};
@@ -17,7 +17,7 @@ use crate::cli::daemon_client::DaemonClientError;
 use crate::cli::{CliExit, OutputFormat, print_wrapped_text};
 
 /// How many of the newest intents are searched for the run.
-const MAX_INTENTS: usize = 200;
+const MAX_STEP_INTENTS_SEARCHED: usize = 200;
 /// No run takes longer: an action's deadline and its verification take minutes.
 const RUN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
@@ -29,28 +29,34 @@ impl RecoverSession<'_> {
     }
 
     /// Follows a run that this process started until it has ended. Returns the result, and whether the run helped.
-    pub(super) async fn follow_run_to_end(&self, run: &str, mut after: u64, process: &str) -> (RecoverOutcome, bool) {
+    pub(super) async fn follow_run_to_end(
+        &self,
+        run: &str,
+        mut last_seen_revision: u64,
+        process: &str,
+    ) -> (RecoverOutcome, bool) {
         let started = tokio::time::Instant::now();
         let mut phase = String::new();
         loop {
             // The state must be read first: once a run is missing in it, the run's last record is available.
             let polled = async {
                 let state = self.fetch_cluster_state().await?;
-                let records: Vec<EventRecordJson> = self.daemon_client.get(&format!("history?after={after}")).await?;
+                let records: Vec<EventRecordJson> =
+                    self.daemon_client.get(&format!("history?after={last_seen_revision}")).await?;
                 Ok::<_, DaemonClientError>((state, records))
             };
             let (state, records) = match polled.await {
                 Ok(polled) => polled,
                 Err(error) => {
                     let text = format!("{error}; {run} may still be in progress (check `defib status`)");
-                    return (RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text), false);
+                    return (RecoverOutcome::new(CliExit::StateUnknown, "cannot-tell", text), false);
                 }
             };
-            if state.process_id != process {
+            if state.daemon_instance_id != process {
                 return (outcome_from_journal(self.daemon_client.journal_dir(), self.cluster, run), false);
             }
             for record in &records {
-                after = record.revision;
+                last_seen_revision = record.revision;
                 if let Some(outcome) = self.handle_record(run, record) {
                     let helped =
                         |run_end| matches!(run_end, Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered));
@@ -67,7 +73,7 @@ impl RecoverSession<'_> {
             }
             if started.elapsed() > RUN_TIMEOUT {
                 let text = format!("{run} did not finish within {} minutes", RUN_TIMEOUT.as_secs() / 60);
-                return (RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text), false);
+                return (RecoverOutcome::new(CliExit::StateUnknown, "cannot-tell", text), false);
             }
             tokio::time::sleep(DAEMON_POLL_INTERVAL).await;
         }
@@ -84,27 +90,27 @@ impl RecoverSession<'_> {
         if record.cluster != self.cluster || record.body.run_id() != Some(run) {
             return None;
         }
-        if let Some(line) = record_line::render_record_line(&record.body) {
+        if let Some(line) = journal_record_line::render_record_line(&record.body) {
             self.print_text(&format!("{} {line}", wall_clock::format_utc_time_of_day(record.at_ms)));
         }
         let RecordBody::RunEnd(finished) = &record.body else { return None };
         let text = format!("{run}: {}", finished.text);
         Some(match finished.outcome() {
-            Some(RunOutcome::InstructionsIssued) => RecoverOutcome::new(CliExit::Success, "told", text),
+            Some(RunOutcome::ReadOnlyStepsDispatched) => RecoverOutcome::new(CliExit::Success, "told", text),
             Some(RunOutcome::Recovered) => RecoverOutcome::new(CliExit::Success, "recovered", text),
             Some(RunOutcome::PartiallyRecovered) => RecoverOutcome::new(
                 CliExit::Unhealthy,
                 "not-recovered",
                 format!("{text}. The problem is only partially fixed"),
             ),
-            Some(RunOutcome::Withdrawn) => RecoverOutcome::new(CliExit::Blocked, "held", text),
-            Some(RunOutcome::Refused) => RecoverOutcome::new(CliExit::Blocked, "refused", text),
+            Some(RunOutcome::CancelledBeforeStart) => RecoverOutcome::new(CliExit::Blocked, "held", text),
+            Some(RunOutcome::RefusedByTarget) => RecoverOutcome::new(CliExit::Blocked, "refused", text),
             Some(RunOutcome::Interrupted) => {
                 let text =
                     format!("{text}; run `defib status` to see whether the problem is fixed or needs manual steps");
-                RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text)
+                RecoverOutcome::new(CliExit::StateUnknown, "cannot-tell", text)
             }
-            Some(RunOutcome::Failed | RunOutcome::Recurred) | None => {
+            Some(RunOutcome::Failed | RunOutcome::FindingRecurred) | None => {
                 RecoverOutcome::new(CliExit::Unhealthy, "not-recovered", format!("{text}; operator action is required"))
             }
         })
@@ -113,7 +119,7 @@ impl RecoverSession<'_> {
     /// The run disappeared without a record: a check failed on fresh probes, so nothing was done.
     async fn withdrawn_outcome(&self, run: &str) -> RecoverOutcome {
         let reason = match self.fetch_diagnosis_with_plans().await {
-            Ok(options) => options.plans.iter().find(|plan| !plan.is_runnable).map(describe_blockers),
+            Ok(diagnosis) => diagnosis.plans.iter().find(|plan| !plan.is_runnable).map(describe_blockers),
             Err(_) => None,
         };
         let reason = reason.unwrap_or_else(|| "a safety check failed on fresh probe results".to_owned());
@@ -123,12 +129,14 @@ impl RecoverSession<'_> {
 
 /// Reads a run's outcome from the journal after its daemon has exited.
 fn outcome_from_journal(journal: &Path, cluster: &str, run: &str) -> RecoverOutcome {
-    let unknown = |text: String| RecoverOutcome::new(CliExit::Unknown, "cannot-tell", text);
-    let intents = match JournalReader::open(journal).and_then(|reader| reader.recent_intents(MAX_INTENTS)) {
-        Ok(intents) => intents.rows,
-        Err(error) => return unknown(format!("defib restarted, and the result of {run} is unknown ({error})")),
-    };
-    let run_intents: Vec<_> = intents.iter().filter(|intent| intent.cluster == cluster && intent.run == run).collect();
+    let unknown = |text: String| RecoverOutcome::new(CliExit::StateUnknown, "cannot-tell", text);
+    let intents =
+        match JournalReader::open(journal).and_then(|reader| reader.recent_step_intents(MAX_STEP_INTENTS_SEARCHED)) {
+            Ok(intents) => intents.rows,
+            Err(error) => return unknown(format!("defib restarted, and the result of {run} is unknown ({error})")),
+        };
+    let run_intents: Vec<_> =
+        intents.iter().filter(|intent| intent.cluster == cluster && intent.run_id == run).collect();
     let Some(intent) = run_intents.first() else {
         let text = format!("defib restarted before {run} started any action; nothing was done");
         return RecoverOutcome::new(CliExit::Blocked, "held", text);
@@ -136,16 +144,16 @@ fn outcome_from_journal(journal: &Path, cluster: &str, run: &str) -> RecoverOutc
     let action = &intent.action;
     let node = &intent.node;
     unknown(match intent.outcome {
-        Some(IntentOutcome::Done) => {
+        Some(StepIntentOutcome::Done) => {
             format!(
                 "defib restarted after {run} completed {action} on {node}; run `defib status` to see whether the \
                  problem is fixed"
             )
         }
-        Some(IntentOutcome::Failed | IntentOutcome::Refused | IntentOutcome::Withdrawn) => {
+        Some(StepIntentOutcome::Failed | StepIntentOutcome::Refused | StepIntentOutcome::CancelledBeforeStart) => {
             format!("defib restarted, and {run} did not complete {action} on {node}; see `defib history` for details")
         }
-        Some(IntentOutcome::Unknown) | None => {
+        Some(StepIntentOutcome::Unknown) | None => {
             format!(
                 "defib restarted while {run} was in progress. The result of {action} on {node} is unknown, so it \
                  counts as done"
@@ -154,15 +162,16 @@ fn outcome_from_journal(journal: &Path, cluster: &str, run: &str) -> RecoverOutc
     })
 }
 
-fn describe_blockers(plan: &OfferedPlanJson) -> String {
-    let blockers: Vec<_> = plan.blockers.iter().map(|blocker| format!("{}: {}", blocker.check, blocker.text)).collect();
+fn describe_blockers(plan: &OnDemandPlanJson) -> String {
+    let blockers: Vec<_> =
+        plan.blockers.iter().map(|blocker| format!("{}: {}", blocker.safety_check_name, blocker.text)).collect();
     blockers.join("; ")
 }
 
 #[cfg(test)]
 mod tests {
     use defib_engine::time::UnixMs;
-    use defib_journal::{IntentRow, Journal, OutcomeRow, WriteBatch};
+    use defib_journal::{Journal, StepIntentRow, StepOutcomeRow, WriteBatch};
 
     use super::*;
 
@@ -175,31 +184,31 @@ mod tests {
     #[test]
     fn run_outcome_survives_daemon_restart() {
         let dir = tempfile::tempdir().unwrap();
-        let journal = Journal::open_simulated(dir.path(), UnixMs(1)).unwrap().journal;
-        let intent = IntentRow {
-            step: "prod/R-7/2".to_owned(),
-            run: "R-7".to_owned(),
+        let journal = Journal::open_for_simulation(dir.path(), UnixMs(1)).unwrap().journal;
+        let intent = StepIntentRow {
+            step_id: "prod/R-7/2".to_owned(),
+            run_id: "R-7".to_owned(),
             cluster: "prod".to_owned(),
             action: "restart-service kubelet".to_owned(),
             node: "cp1".to_owned(),
-            ..IntentRow::default()
+            ..StepIntentRow::default()
         };
-        append_and_wait(&journal, WriteBatch { intents: vec![intent], ..WriteBatch::default() });
+        append_and_wait(&journal, WriteBatch { action_intents: vec![intent], ..WriteBatch::default() });
         let outcome_of = |run: &str| {
             let outcome = outcome_from_journal(dir.path(), "prod", run);
             (outcome.exit_code, outcome.result_keyword, outcome.message)
         };
         let (exit, result, text) = outcome_of("R-7");
-        assert_eq!((exit, result), (CliExit::Unknown, "cannot-tell"));
+        assert_eq!((exit, result), (CliExit::StateUnknown, "cannot-tell"));
         assert!(text.contains("whether restart-service kubelet on cp1 was done is unknown"), "{text}");
         let (exit, result, text) = outcome_of("R-8");
         assert_eq!((exit, result), (CliExit::Blocked, "held"), "{text}");
-        let outcome = IntentOutcome::Done;
+        let outcome = StepIntentOutcome::Done;
         let detail = String::new();
-        let ended = OutcomeRow { step: "prod/R-7/2".to_owned(), outcome, detail, ended_at_ms: 2 };
+        let ended = StepOutcomeRow { step_id: "prod/R-7/2".to_owned(), outcome, detail, ended_at_ms: 2 };
         append_and_wait(&journal, WriteBatch { outcomes: vec![ended], ..WriteBatch::default() });
         let (exit, _, text) = outcome_of("R-7");
-        assert_eq!(exit, CliExit::Unknown);
+        assert_eq!(exit, CliExit::StateUnknown);
         assert!(text.contains("did restart-service kubelet on cp1"), "{text}");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_presentation::api::{ClusterStateJson, CommandOutcome, HealthLevel, OfferedPlanJson};
+use defib_presentation::api::{ClusterStateJson, CommandOutcome, HealthLevel, OnDemandPlanJson};
 
 use super::consent::{self, LocalAndDaemonInstant, OperatorConsent, is_read_only, is_same_plan};
 use super::{DAEMON_POLL_INTERVAL, DiagnosisWithPlans, RecoverOutcome, RecoverSession, is_interactive, plan_display};
@@ -18,10 +18,10 @@ const MAX_PLAN_CHANGES: usize = 20;
 #[derive(Default)]
 struct RecoverProgress {
     /// The plan that was chosen last.
-    plan: Option<OfferedPlanJson>,
+    plan: Option<OnDemandPlanJson>,
     /// The plans that were started. None is offered twice.
-    started: Vec<OfferedPlanJson>,
-    runs: Vec<String>,
+    started: Vec<OnDemandPlanJson>,
+    run_ids: Vec<String>,
     /// How the last run ended.
     last_outcome: Option<RecoverOutcome>,
     plan_changes: usize,
@@ -38,13 +38,13 @@ enum RunRequestResult {
     /// The run has finished. The flag is set if it recovered or helped.
     Finished(RecoverOutcome, bool),
     /// Nothing was started, and these are the plans now.
-    PlanChanged(Vec<OfferedPlanJson>),
-    Blocked(RecoverOutcome, Vec<OfferedPlanJson>),
+    PlanChanged(Vec<OnDemandPlanJson>),
+    Blocked(RecoverOutcome, Vec<OnDemandPlanJson>),
 }
 
 impl RecoverProgress {
     /// Returns the first runnable plan. In multi-step mode, repairs come before read-only plans.
-    fn choose_plan<'a>(&self, plans: &'a [OfferedPlanJson], multi_step: bool) -> Option<&'a OfferedPlanJson> {
+    fn choose_plan<'a>(&self, plans: &'a [OnDemandPlanJson], multi_step: bool) -> Option<&'a OnDemandPlanJson> {
         let ready = plans
             .iter()
             .filter(|plan| plan.is_runnable && !self.started.iter().any(|started| is_same_plan(started, plan)));
@@ -56,7 +56,7 @@ impl RecoverProgress {
         RecoverOutcome::new(
             exit,
             result,
-            format!("{reason}; nothing{} was done", if self.runs.is_empty() { "" } else { " more" }),
+            format!("{reason}; nothing{} was done", if self.run_ids.is_empty() { "" } else { " more" }),
         )
     }
 }
@@ -65,7 +65,7 @@ impl RecoverSession<'_> {
     /// Runs the whole command, from the diagnosis to the final message.
     pub(super) async fn run(&self) -> CliExit {
         let mut initial = match self.wait_for_diagnosis().await {
-            Ok(options) => options,
+            Ok(diagnosis) => diagnosis,
             Err(error) => return self.report_daemon_unreachable(&error),
         };
         let mut progress = RecoverProgress::default();
@@ -73,50 +73,52 @@ impl RecoverSession<'_> {
         let mut outcome = loop {
             step = match step {
                 RecoverStep::Finish(outcome) => break outcome,
-                RecoverStep::Prompt(options, changed) => {
-                    if progress.runs.is_empty() {
-                        initial.clone_from(&options);
+                RecoverStep::Prompt(diagnosis, changed) => {
+                    if progress.run_ids.is_empty() {
+                        initial.clone_from(&diagnosis);
                     }
-                    match self.prompt_and_run(*options, changed, &mut progress).await {
+                    match self.prompt_and_run(*diagnosis, changed, &mut progress).await {
                         Ok(step) => step,
-                        Err(error) if progress.runs.is_empty() => return self.report_daemon_unreachable(&error),
-                        Err(error) => {
-                            RecoverStep::Finish(RecoverOutcome::new(CliExit::Unknown, "cannot-tell", error.to_string()))
-                        }
+                        Err(error) if progress.run_ids.is_empty() => return self.report_daemon_unreachable(&error),
+                        Err(error) => RecoverStep::Finish(RecoverOutcome::new(
+                            CliExit::StateUnknown,
+                            "cannot-tell",
+                            error.to_string(),
+                        )),
                     }
                 }
             };
         };
-        if !progress.runs.is_empty() {
+        if !progress.run_ids.is_empty() {
             outcome =
                 outcome.with_cluster_state(self.fetch_cluster_state().await.ok(), self.args.allows_follow_up_actions());
         }
-        self.print_outcome(outcome, &initial, progress.plan, progress.runs)
+        self.print_outcome(outcome, &initial, progress.plan, progress.run_ids)
     }
 
     /// Shows the plan, prompts once, and runs what the consent covers.
     async fn prompt_and_run(
         &self,
-        options: DiagnosisWithPlans,
+        diagnosis: DiagnosisWithPlans,
         changed: bool,
         progress: &mut RecoverProgress,
     ) -> Result<RecoverStep, DaemonClientError> {
-        let chosen = progress.choose_plan(&options.plans, self.args.allows_follow_up_actions()).cloned();
-        self.print_plan(&options, chosen.as_ref(), changed);
+        let chosen = progress.choose_plan(&diagnosis.plans, self.args.allows_follow_up_actions()).cloned();
+        self.print_plan(&diagnosis, chosen.as_ref(), changed);
         let Some(plan) = chosen else {
             return Ok(RecoverStep::Finish(plan_display::no_runnable_plan_outcome(
-                &options.cluster_state,
-                &options.plans,
+                &diagnosis.cluster_state,
+                &diagnosis.plans,
             )));
         };
         progress.plan = Some(plan.clone());
-        let mut covered = consent::follow_up_plans(self.args, &plan, &options.plans);
-        covered.retain(|candidate| !progress.started.iter().any(|started| is_same_plan(candidate, started)));
+        let mut consented_plans = consent::follow_up_plans(self.args, &plan, &diagnosis.plans);
+        consented_plans.retain(|candidate| !progress.started.iter().any(|started| is_same_plan(candidate, started)));
         if self.args.output == OutputFormat::Text {
-            print_wrapped(consent::render_follow_up_plans(&covered).into_iter());
+            print_wrapped(consent::render_follow_up_plans(&consented_plans).into_iter());
         }
         if self.args.dry_run {
-            let OfferedPlanJson { playbook, node, .. } = &plan;
+            let OnDemandPlanJson { playbook, node, .. } = &plan;
             let text = format!(
                 "all safety checks passed, so defib would run {playbook} on {node} (dry run; nothing was changed)"
             );
@@ -127,9 +129,9 @@ impl RecoverSession<'_> {
             let text = "the plan changed after it was selected, so nothing was done; run the command again";
             return Ok(RecoverStep::Finish(RecoverOutcome::new(CliExit::Blocked, "held", text)));
         }
-        let follow_ups = covered.len();
-        covered.insert(0, plan.clone());
-        let mut consent = OperatorConsent::new(covered, &options.cluster_state);
+        let follow_ups = consented_plans.len();
+        consented_plans.insert(0, plan.clone());
+        let mut consent = OperatorConsent::new(consented_plans, &diagnosis.cluster_state);
         if let Err(reason) = self.obtain_consent(&plan, follow_ups).await {
             let exit = if is_interactive(self.args) { CliExit::Blocked } else { CliExit::UsageError };
             return Ok(RecoverStep::Finish(progress.stop_outcome(exit, "declined", &reason)));
@@ -140,13 +142,13 @@ impl RecoverSession<'_> {
         {
             return Ok(RecoverStep::Finish(progress.stop_outcome(CliExit::Blocked, "held", &revocation.to_string())));
         }
-        match self.request_run(&plan, &options.cluster_state, progress).await? {
+        match self.request_run(&plan, &diagnosis.cluster_state, progress).await? {
             RunRequestResult::PlanChanged(plans) => {
-                Ok(RecoverStep::Prompt(Box::new(options.with_plans(self.partition_matching_plans(plans))), true))
+                Ok(RecoverStep::Prompt(Box::new(diagnosis.with_plans(self.partition_matching_plans(plans))), true))
             }
             RunRequestResult::Blocked(outcome, plans) => {
                 if !plans.is_empty() {
-                    self.print_plan(&options.with_plans(self.partition_matching_plans(plans)), None, true);
+                    self.print_plan(&diagnosis.with_plans(self.partition_matching_plans(plans)), None, true);
                 }
                 Ok(RecoverStep::Finish(outcome))
             }
@@ -168,13 +170,13 @@ impl RecoverSession<'_> {
         let mut idle_since: Option<LocalAndDaemonInstant> = None;
         let mut last_message = String::new();
         loop {
-            let options = self.fetch_diagnosis_with_plans().await?;
-            let state = &options.cluster_state;
+            let diagnosis = self.fetch_diagnosis_with_plans().await?;
+            let state = &diagnosis.cluster_state;
             if let Some(revocation) = consent.revocation_reason(state) {
                 let reason = revocation.to_string();
                 return Ok(RecoverStep::Finish(progress.stop_outcome(CliExit::Blocked, "held", &reason)));
             }
-            let next = options.plans.iter().find(|plan| plan.is_runnable && consent.covers_plan(plan));
+            let next = diagnosis.plans.iter().find(|plan| plan.is_runnable && consent.covers_plan(plan));
             if let Some(plan) = next
                 && state.active_run.is_none()
                 && progress.plan_changes < MAX_PLAN_CHANGES
@@ -192,7 +194,7 @@ impl RecoverSession<'_> {
                 continue;
             }
             let awaited =
-                options.plans.iter().find(|plan| !plan.is_runnable && consent.should_wait_for_plan(plan, state));
+                diagnosis.plans.iter().find(|plan| !plan.is_runnable && consent.should_wait_for_plan(plan, state));
             let busy = awaited.is_some() || state.active_run.is_some();
             if !busy && matches!(state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk) {
                 return Ok(RecoverStep::Finish(
@@ -200,11 +202,11 @@ impl RecoverSession<'_> {
                 ));
             }
             let uncovered = progress
-                .choose_plan(&options.plans, true)
+                .choose_plan(&diagnosis.plans, true)
                 .filter(|plan| !is_read_only(plan) && !consent.covers_plan(plan));
             if !busy && uncovered.is_some() && !self.args.yes {
                 self.print_text("");
-                return Ok(RecoverStep::Prompt(Box::new(options), false));
+                return Ok(RecoverStep::Prompt(Box::new(diagnosis), false));
             }
             if busy || idle_since.is_none() {
                 idle_since = Some(LocalAndDaemonInstant::from_cluster_state(state));
@@ -234,28 +236,29 @@ impl RecoverSession<'_> {
     /// Requests one run and follows it. The daemon evaluates every guard again.
     async fn request_run(
         &self,
-        plan: &OfferedPlanJson,
+        plan: &OnDemandPlanJson,
         state: &ClusterStateJson,
         progress: &mut RecoverProgress,
     ) -> Result<RunRequestResult, DaemonClientError> {
-        let after = self.latest_record_number().await;
+        let last_seen_revision = self.latest_record_number().await;
         self.has_requested_run.set(true);
         let answer = self.daemon_client.send_command("recover", &self.build_recover_request(Some(plan), false)).await?;
         let (exit, result) = match answer.outcome {
             CommandOutcome::RunStarted => {
-                let run = answer.started_run.unwrap_or_default();
-                let (outcome, helped) = self.follow_run_to_end(&run, after, &state.process_id).await;
+                let run = answer.started_run_id.unwrap_or_default();
+                let (outcome, helped) =
+                    self.follow_run_to_end(&run, last_seen_revision, &state.daemon_instance_id).await;
                 progress.started.push(plan.clone());
-                progress.runs.push(run);
+                progress.run_ids.push(run);
                 return Ok(RunRequestResult::Finished(outcome, helped));
             }
             CommandOutcome::PlanChanged => {
-                self.has_requested_run.set(!progress.runs.is_empty());
+                self.has_requested_run.set(!progress.run_ids.is_empty());
                 return Ok(RunRequestResult::PlanChanged(answer.plans));
             }
             CommandOutcome::Unknown => {
                 return Ok(RunRequestResult::Finished(
-                    RecoverOutcome::new(CliExit::Unknown, "cannot-tell", answer.text),
+                    RecoverOutcome::new(CliExit::StateUnknown, "cannot-tell", answer.text),
                     false,
                 ));
             }
@@ -271,12 +274,12 @@ impl RecoverSession<'_> {
 impl RecoverOutcome {
     /// Adjusts the outcome to the current cluster state. In multi-step mode the state decides. After a single action, a
     /// run that resolved its own finding still fails if the outage continues.
-    fn with_cluster_state(self, after: Option<ClusterStateJson>, multi_step: bool) -> RecoverOutcome {
-        let level = after.as_ref().map(|after| after.headline.health_level);
+    fn with_cluster_state(self, last_seen_revision: Option<ClusterStateJson>, multi_step: bool) -> RecoverOutcome {
+        let level = last_seen_revision.as_ref().map(|last_seen_revision| last_seen_revision.headline.health_level);
         let (exit, result) = match level {
-            _ if self.exit_code == CliExit::Unknown => (self.exit_code, self.result_keyword),
+            _ if self.exit_code == CliExit::StateUnknown => (self.exit_code, self.result_keyword),
             Some(HealthLevel::Healthy | HealthLevel::Risk) if multi_step => (CliExit::Success, "recovered"),
-            Some(HealthLevel::Unknown) | None if multi_step => (CliExit::Unknown, "cannot-tell"),
+            Some(HealthLevel::Unknown) | None if multi_step => (CliExit::StateUnknown, "cannot-tell"),
             Some(level) if multi_step => (CliExit::from_health_level(level, false), "not-recovered"),
             Some(HealthLevel::Outage) if self.result_keyword == "recovered" => (CliExit::Unhealthy, "not-recovered"),
             Some(HealthLevel::Outage) if self.exit_code == CliExit::Success => {
@@ -289,7 +292,7 @@ impl RecoverOutcome {
             exit_code: exit,
             result_keyword: result,
             message: self.message + suffix,
-            state_after_run: after.map(Box::new),
+            state_after_run: last_seen_revision.map(Box::new),
         }
     }
 }
@@ -304,10 +307,10 @@ mod tests {
     #[test]
     fn exit_code_reflects_ongoing_outage_and_multi_step_state() {
         let result_for = |level, multi_step| {
-            let mut after = api::build_cluster_state(ClusterStateContext::default(), None);
-            after.headline.health_level = level;
-            let outcome =
-                RecoverOutcome::new(CliExit::Success, "recovered", "gone").with_cluster_state(Some(after), multi_step);
+            let mut last_seen_revision = api::build_cluster_state(ClusterStateContext::default(), None);
+            last_seen_revision.headline.health_level = level;
+            let outcome = RecoverOutcome::new(CliExit::Success, "recovered", "gone")
+                .with_cluster_state(Some(last_seen_revision), multi_step);
             (outcome.exit_code, outcome.result_keyword)
         };
         for multi_step in [false, true] {
@@ -316,6 +319,6 @@ mod tests {
         }
         assert_eq!(result_for(HealthLevel::Degraded, false), (CliExit::Success, "recovered"));
         assert_eq!(result_for(HealthLevel::Degraded, true), (CliExit::Degraded, "not-recovered"));
-        assert_eq!(result_for(HealthLevel::Unknown, true), (CliExit::Unknown, "cannot-tell"));
+        assert_eq!(result_for(HealthLevel::Unknown, true), (CliExit::StateUnknown, "cannot-tell"));
     }
 }

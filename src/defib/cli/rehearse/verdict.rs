@@ -6,8 +6,8 @@ use std::time::Duration;
 use defib_engine::finding::Severity;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::time::UnixMs;
-use defib_journal::body::{ConditionChange, IncidentBody, StepOutcomeBody};
-use defib_journal::{NewRecord, RecordBody};
+use defib_journal::record_body::{ConditionChange, IncidentRecordBody, StepOutcomeBody};
+use defib_journal::{RecordBody, UnsavedRecord};
 use defib_presentation::api::{ClusterHeadline, HealthLevel};
 use defib_presentation::report::{
     TERMINAL_COLUMNS, finding_title, is_underlying_cause, substitute_cli_invocation, wrap_words,
@@ -17,40 +17,44 @@ use serde::Serialize;
 
 use super::CliExit;
 use crate::daemon::rehearsal::{RehearsalEndReason, RehearsalResult, since_first_scenario_event};
-use crate::wording::pluralize;
+use crate::text_helpers::pluralize;
 
 /// Times are milliseconds since the first fault, unless they say otherwise.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct RehearsalVerdict {
     /// The API works at the end, and every expected finding was raised.
-    ok: bool,
+    #[serde(rename = "ok")]
+    has_passed: bool,
     /// The rehearsal was not interrupted.
     #[serde(rename = "ended")]
     completed: bool,
     /// When the first finding opened.
-    found_ms: Option<u64>,
+    #[serde(rename = "found_ms")]
+    time_to_first_finding_ms: Option<u64>,
     /// When the first service-affecting finding opened.
-    detected_ms: Option<u64>,
+    #[serde(rename = "detected_ms")]
+    time_to_failure_detection_ms: Option<u64>,
     /// The root causes of all incidents, in order, without duplicates.
-    roots: Vec<RehearsalRootCause>,
+    #[serde(rename = "roots")]
+    root_causes: Vec<RehearsalRootCause>,
     /// The playbooks that ran, with their nodes, by run.
     #[serde(skip)]
-    playbooks: BTreeMap<String, String>,
+    playbook_by_run: BTreeMap<String, String>,
     /// The nodes on which each finding was open.
     #[serde(skip)]
-    nodes: BTreeMap<String, BTreeSet<String>>,
+    nodes_by_finding: BTreeMap<String, BTreeSet<String>>,
     /// The findings since the first fault, in order, excluding advice.
     #[serde(skip)]
     raised_findings: Vec<String>,
     /// The first thing that defib could not check for a while, and why.
     #[serde(skip)]
-    unchecked: Option<String>,
+    first_monitoring_gap: Option<String>,
     /// Those of `playbooks` that were tested only in simulation.
     #[serde(skip)]
-    unproven: BTreeSet<String>,
+    simulation_tested_playbooks: BTreeSet<String>,
     /// defib announced or proposed a run.
     #[serde(skip)]
-    announced: bool,
+    was_run_announced: bool,
     /// The findings that the story should raise.
     #[serde(skip)]
     expected_findings: &'static [&'static str],
@@ -64,38 +68,42 @@ pub(super) struct RehearsalVerdict {
     blocker_counts: BTreeMap<String, u32>,
     /// When defib first showed a route without the VIP.
     #[serde(rename = "led_past_ms")]
-    first_fallback_ms: Option<u64>,
+    time_to_vip_bypass_ms: Option<u64>,
     /// How often it did so.
     #[serde(rename = "led_past")]
-    fallback_count: u32,
+    vip_bypass_count: u32,
     #[serde(rename = "lost")]
     api_failed: bool,
-    /// How long after `counted_from` the API recovered permanently.
-    restored_ms: Option<u64>,
+    /// How long after `recovery_start_event` the API recovered permanently.
+    #[serde(rename = "restored_ms")]
+    api_recovery_ms: Option<u64>,
     /// The same without defib.
     #[serde(rename = "alone_restored_ms")]
-    baseline_restored_ms: Option<u64>,
+    recovery_without_defib_ms: Option<u64>,
     /// Recovery time without defib, divided by recovery time with defib.
-    ratio: Option<f64>,
+    #[serde(rename = "ratio")]
+    recovery_speedup: Option<f64>,
     /// The total time without the API.
     #[serde(rename = "away_ms")]
     downtime_ms: u64,
     /// The same without defib.
     #[serde(rename = "alone_away_ms")]
-    baseline_downtime_ms: u64,
+    downtime_without_defib_ms: u64,
     /// The event from which the API's recovery time is measured.
-    counted_from: String,
+    #[serde(rename = "counted_from")]
+    recovery_start_event: String,
     /// Whether that event is the end of the fault rather than its start.
     #[serde(skip)]
-    counted_from_fault_end: bool,
+    recovery_starts_at_fault_end: bool,
     /// The cluster's final state as defib reports it. Null if the rehearsal was interrupted.
     #[serde(rename = "now")]
     final_state: Option<ClusterHeadline>,
     /// How to prevent a repetition; null: nothing was wrong before.
-    prevention: Option<String>,
+    #[serde(rename = "prevention")]
+    prevention_advice: Option<String>,
     /// The same under its old name, for programs that still read it.
     #[serde(rename = "person")]
-    legacy_prevention: Option<String>,
+    legacy_prevention_advice: Option<String>,
     /// The findings that are open at the end, each with its node: `apiserver-down cp1`.
     #[serde(rename = "open")]
     open_findings: BTreeSet<String>,
@@ -108,7 +116,8 @@ struct RehearsalRootCause {
     /// Nodes, or `cluster`.
     scopes: Vec<String>,
     /// When it first became a root cause.
-    after_ms: u64,
+    #[serde(rename = "after_ms")]
+    since_first_fault_ms: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -117,7 +126,8 @@ struct RehearsalAction {
     playbook: String,
     action: String,
     outcome: String,
-    after_ms: u64,
+    #[serde(rename = "after_ms")]
+    since_first_fault_ms: u64,
 }
 
 fn format_seconds(ms: u64) -> String {
@@ -134,53 +144,55 @@ fn to_millis(duration: Duration) -> u64 {
 impl RehearsalVerdict {
     /// `baseline` holds the API's availability transitions without defib, and the duration of that run.
     pub(super) fn new(
-        story: &Scenario,
+        scenario: &Scenario,
         mode: OperatingMode,
         played: &RehearsalResult,
         baseline: &(Vec<(Duration, bool)>, Duration),
     ) -> RehearsalVerdict {
-        let counted_at = story.recovery_start_offset();
-        let (restored, downtime) = recovery_and_downtime(&played.api_availability_changes, played.duration, counted_at);
-        let (baseline_restored, baseline_downtime) = recovery_and_downtime(&baseline.0, baseline.1, counted_at);
+        let recovery_start_offset = scenario.recovery_start_offset();
+        let (restored, downtime) =
+            recovery_and_downtime(&played.api_availability_changes, played.duration, recovery_start_offset);
+        let (baseline_restored, baseline_downtime) =
+            recovery_and_downtime(&baseline.0, baseline.1, recovery_start_offset);
         let mut verdict = RehearsalVerdict {
-            ok: false,
+            has_passed: false,
             completed: !matches!(played.end_reason, RehearsalEndReason::Signal(_)),
-            found_ms: None,
-            detected_ms: None,
-            roots: Vec::new(),
-            playbooks: BTreeMap::new(),
-            nodes: BTreeMap::new(),
+            time_to_first_finding_ms: None,
+            time_to_failure_detection_ms: None,
+            root_causes: Vec::new(),
+            playbook_by_run: BTreeMap::new(),
+            nodes_by_finding: BTreeMap::new(),
             raised_findings: Vec::new(),
-            unchecked: played.first_monitoring_gap.clone(),
-            unproven: BTreeSet::new(),
-            announced: false,
-            expected_findings: story.expected_findings,
-            missed_findings: story.expected_findings.to_vec(),
+            first_monitoring_gap: played.first_monitoring_gap.clone(),
+            simulation_tested_playbooks: BTreeSet::new(),
+            was_run_announced: false,
+            expected_findings: scenario.expected_findings,
+            missed_findings: scenario.expected_findings.to_vec(),
             actions: Vec::new(),
             blocker_counts: BTreeMap::new(),
-            first_fallback_ms: None,
-            fallback_count: 0,
+            time_to_vip_bypass_ms: None,
+            vip_bypass_count: 0,
             api_failed: !downtime.is_zero(),
-            restored_ms: restored.map(to_millis),
-            baseline_restored_ms: baseline_restored.map(to_millis),
-            ratio: match (restored, baseline_restored) {
+            api_recovery_ms: restored.map(to_millis),
+            recovery_without_defib_ms: baseline_restored.map(to_millis),
+            recovery_speedup: match (restored, baseline_restored) {
                 (Some(with_defib), Some(baseline)) => recovery_ratio(with_defib, baseline),
                 _ => None,
             },
             downtime_ms: to_millis(downtime),
-            baseline_downtime_ms: to_millis(baseline_downtime),
-            counted_from: story
+            downtime_without_defib_ms: to_millis(baseline_downtime),
+            recovery_start_event: scenario
                 .events
-                .get(story.recovery_start_event_index)
-                .map(|cue| cue.text.clone())
+                .get(scenario.recovery_start_event_index)
+                .map(|scenario_event| scenario_event.text.clone())
                 .unwrap_or_default(),
-            counted_from_fault_end: story
+            recovery_starts_at_fault_end: scenario
                 .events
-                .get(story.recovery_start_event_index)
-                .is_some_and(|cue| !cue.injects_faults),
+                .get(scenario.recovery_start_event_index)
+                .is_some_and(|scenario_event| !scenario_event.injects_faults),
             final_state: played.final_headline.clone(),
-            prevention: played.prevention_advice.clone(),
-            legacy_prevention: played.prevention_advice.clone(),
+            prevention_advice: played.prevention_advice.clone(),
+            legacy_prevention_advice: played.prevention_advice.clone(),
             open_findings: open_findings(&played.records),
             mode: mode.to_string(),
         };
@@ -193,73 +205,73 @@ impl RehearsalVerdict {
         if !verdict.actions.is_empty() && downtime < defib_simulator::vip::KUBE_VIP_LEASE_DURATION {
             verdict.missed_findings.retain(|expected| *expected != "vip-lost");
         }
-        verdict.ok = played.end_reason == RehearsalEndReason::Recovered && verdict.missed_findings.is_empty();
+        verdict.has_passed = played.end_reason == RehearsalEndReason::Recovered && verdict.missed_findings.is_empty();
         verdict
     }
 
-    fn apply_record(&mut self, record: &NewRecord, after_ms: u64) {
+    fn apply_record(&mut self, record: &UnsavedRecord, after_ms: u64) {
         match &record.body {
             RecordBody::Finding(finding) if finding.change == ConditionChange::Raised => {
                 let name = &finding.finding;
-                self.found_ms.get_or_insert(after_ms);
-                let nodes = self.nodes.entry(name.clone()).or_default();
-                if finding.scope != "cluster" {
-                    nodes.insert(finding.scope.clone());
+                self.time_to_first_finding_ms.get_or_insert(after_ms);
+                let nodes = self.nodes_by_finding.entry(name.clone()).or_default();
+                if finding.node_or_cluster != "cluster" {
+                    nodes.insert(finding.node_or_cluster.clone());
                 }
                 self.missed_findings.retain(|expected| expected != name);
                 let class = defib_engine::diagnosis::find_rule(name).map(|rule| rule.severity);
                 if class.is_some_and(|class| class.is_failure()) {
-                    self.detected_ms.get_or_insert(after_ms);
+                    self.time_to_failure_detection_ms.get_or_insert(after_ms);
                 }
                 if class != Some(Severity::Advice) && !self.raised_findings.contains(name) {
                     self.raised_findings.push(name.clone());
                 }
             }
-            RecordBody::Incident(IncidentBody { root_finding: Some(finding), root_scope: Some(scope), .. }) => {
-                match self.roots.iter_mut().find(|root| root.finding == *finding) {
-                    Some(root) if root.scopes.contains(scope) => {}
-                    Some(root) => root.scopes.push(scope.clone()),
-                    None => {
-                        self.roots.push(RehearsalRootCause {
-                            finding: finding.clone(),
-                            scopes: vec![scope.clone()],
-                            after_ms,
-                        });
-                    }
+            RecordBody::Incident(IncidentRecordBody {
+                root_finding: Some(finding), root_scope: Some(scope), ..
+            }) => match self.root_causes.iter_mut().find(|root| root.finding == *finding) {
+                Some(root) if root.scopes.contains(scope) => {}
+                Some(root) => root.scopes.push(scope.clone()),
+                None => {
+                    self.root_causes.push(RehearsalRootCause {
+                        finding: finding.clone(),
+                        scopes: vec![scope.clone()],
+                        since_first_fault_ms: after_ms,
+                    });
                 }
-            }
+            },
             RecordBody::Blocker(blocker) if blocker.change == ConditionChange::Raised => {
                 *self.blocker_counts.entry(blocker.check.clone()).or_default() += 1;
             }
-            RecordBody::RunDecision(decision) => {
+            RecordBody::RunSelected(decision) => {
                 let playbook = format!("{} on {}", decision.playbook, decision.node);
-                if decision.is_playbook_unproven {
-                    self.unproven.insert(playbook.clone());
+                if decision.is_only_tested_in_simulation {
+                    self.simulation_tested_playbooks.insert(playbook.clone());
                 }
-                self.playbooks.insert(decision.run.clone(), playbook);
+                self.playbook_by_run.insert(decision.run.clone(), playbook);
             }
-            RecordBody::RunAnnounced(_) => self.announced = true,
-            RecordBody::StepOutcome(acted) if !acted.is_evidence_collection() => {
-                let StepOutcomeBody { run, action, outcome_name: outcome, .. } = acted;
-                let playbook = self.playbooks.get(run).unwrap_or(action).clone();
+            RecordBody::RunAnnounced(_) => self.was_run_announced = true,
+            RecordBody::StepOutcome(step_outcome) if !step_outcome.is_evidence_collection() => {
+                let StepOutcomeBody { run, action, outcome_name: outcome, .. } = step_outcome;
+                let playbook = self.playbook_by_run.get(run).unwrap_or(action).clone();
                 self.actions.push(RehearsalAction {
                     playbook,
                     action: action.clone(),
                     outcome: outcome.clone(),
-                    after_ms,
+                    since_first_fault_ms: after_ms,
                 });
             }
             RecordBody::ApiRoute(route) if route.bypasses_vip => {
-                self.first_fallback_ms.get_or_insert(after_ms);
-                self.fallback_count += 1;
+                self.time_to_vip_bypass_ms.get_or_insert(after_ms);
+                self.vip_bypass_count += 1;
             }
             _ => {}
         }
     }
 
     pub(super) fn exit_code(&self) -> CliExit {
-        match (self.completed, self.ok) {
-            (false, _) => CliExit::Unknown,
+        match (self.completed, self.has_passed) {
+            (false, _) => CliExit::StateUnknown,
             (true, true) => CliExit::Success,
             (true, false) => CliExit::Unhealthy,
         }
@@ -268,20 +280,22 @@ impl RehearsalVerdict {
     /// Renders the closing summary. `command_prefix` is the prefix for suggested commands.
     pub(super) fn render(&self, command_prefix: &str) -> Vec<String> {
         let mut rows: Vec<(&str, String)> = vec![("root cause", self.describe_cause())];
-        let describe_action = |RehearsalAction { playbook, outcome, after_ms, .. }: &RehearsalAction| {
-            let unproven = if self.unproven.contains(playbook) { "; unproven playbook" } else { "" };
-            let outcome = if outcome == "unknown" { "result unknown" } else { outcome.as_str() };
-            format!("ran {playbook} ({outcome} at {}{unproven})", format_seconds(*after_ms))
-        };
+        let describe_action =
+            |RehearsalAction { playbook, outcome, since_first_fault_ms: after_ms, .. }: &RehearsalAction| {
+                let unproven =
+                    if self.simulation_tested_playbooks.contains(playbook) { "; unproven playbook" } else { "" };
+                let outcome = if outcome == "unknown" { "result unknown" } else { outcome.as_str() };
+                format!("ran {playbook} ({outcome} at {}{unproven})", format_seconds(*after_ms))
+            };
         rows.extend(self.actions.iter().map(|action| ("defib", describe_action(action))));
-        if let Some(after_ms) = self.first_fallback_ms {
+        if let Some(after_ms) = self.time_to_vip_bypass_ms {
             let after = format_seconds(after_ms);
             rows.push(("defib", format!("found a working API server while the VIP was down (first at {after})")));
         }
-        if self.actions.is_empty() && self.first_fallback_ms.is_none() {
-            let reason = match (self.mode.as_str(), self.api_failed, self.restored_ms) {
+        if self.actions.is_empty() && self.time_to_vip_bypass_ms.is_none() {
+            let reason = match (self.mode.as_str(), self.api_failed, self.api_recovery_ms) {
                 ("observe", ..) => "took no action (mode observe)",
-                ("ask", ..) if self.announced => "took no action because the proposal was not approved",
+                ("ask", ..) if self.was_run_announced => "took no action because the proposal was not approved",
                 (_, true, Some(_)) => "took no action because the API recovered before a playbook could run",
                 _ => "took no action",
             };
@@ -294,17 +308,17 @@ impl RehearsalVerdict {
                 format!("{}: {}", now.health_level.display_name().to_uppercase(), now.state_description),
             ));
             if now.health_level != HealthLevel::Healthy {
-                rows.push(("activity", now.defib_activity.clone()));
+                rows.push(("activity", now.current_activity_text.clone()));
             }
         }
         // Preventing a recurrence matters more than a remaining risk.
         if let Some(now) = &self.final_state
-            && (self.prevention.is_none() || now.health_level.urgency_rank() > HealthLevel::Risk.urgency_rank())
+            && (self.prevention_advice.is_none() || now.health_level.urgency_rank() > HealthLevel::Risk.urgency_rank())
             && let Some(step) = now.next_steps.first()
         {
             rows.push(("you", substitute_cli_invocation(step, command_prefix)));
         }
-        if let Some(step) = &self.prevention {
+        if let Some(step) = &self.prevention_advice {
             rows.push(("prevention", substitute_cli_invocation(step, command_prefix)));
         }
         let mut lines = vec![String::new(), "SUMMARY".to_owned()];
@@ -323,10 +337,10 @@ impl RehearsalVerdict {
                 defib_engine::diagnosis::find_rule(&root.finding).is_some_and(|rule| rule.severity == Severity::Outage);
             self.expected_findings.contains(&root.finding.as_str()) && !outage
         };
-        let first = self.roots.first();
+        let first = self.root_causes.first();
         let underlies_first =
             |root: &&RehearsalRootCause| first.is_some_and(|first| is_underlying_cause(&root.finding, &first.finding));
-        self.roots.iter().find(is_expected).or_else(|| self.roots.iter().find(underlies_first)).or(first)
+        self.root_causes.iter().find(is_expected).or_else(|| self.root_causes.iter().find(underlies_first)).or(first)
     }
 
     fn describe_cause(&self) -> String {
@@ -337,13 +351,13 @@ impl RehearsalVerdict {
             .find(|name| self.expected_findings.contains(&name.as_str()))
             .or(self.raised_findings.first());
         let Some(finding) = self.main_root_cause().map(|root| &root.finding).or(fallback) else {
-            return match (&self.unchecked, self.api_failed) {
+            return match (&self.first_monitoring_gap, self.api_failed) {
                 (Some(unchecked), _) => format!("none found; {unchecked}"),
                 (None, false) => "none found; defib detected no problem and the API stayed up".to_owned(),
                 (None, true) => "none found; defib detected no problem".to_owned(),
             };
         };
-        let nodes: Vec<&str> = match self.nodes.get(finding) {
+        let nodes: Vec<&str> = match self.nodes_by_finding.get(finding) {
             Some(nodes) => nodes.iter().map(String::as_str).collect(),
             None => Vec::new(),
         };
@@ -360,15 +374,15 @@ impl RehearsalVerdict {
         }
         let mut rows = Vec::new();
         // The recovery time is meaningless if the API already worked at the reference event.
-        if self.restored_ms != Some(0) || self.baseline_restored_ms != Some(0) {
-            let since = if self.counted_from_fault_end { "the fault was removed" } else { "the first fault" };
-            let with_defib = match self.restored_ms {
+        if self.api_recovery_ms != Some(0) || self.recovery_without_defib_ms != Some(0) {
+            let since = if self.recovery_starts_at_fault_end { "the fault was removed" } else { "the first fault" };
+            let with_defib = match self.api_recovery_ms {
                 None => "did not recover".to_owned(),
                 Some(0) => format!("recovered immediately after {since}"),
                 Some(ms) => format!("recovered {} after {since}", format_seconds(ms)),
             };
-            let baseline = self.baseline_restored_ms.map_or("it did not recover".to_owned(), format_seconds);
-            let ratio = match self.ratio {
+            let baseline = self.recovery_without_defib_ms.map_or("it did not recover".to_owned(), format_seconds);
+            let ratio = match self.recovery_speedup {
                 Some(ratio) if ratio >= MIN_SIGNIFICANT_RATIO => {
                     format!("without defib {baseline} ({ratio:.1} times as long)")
                 }
@@ -378,24 +392,26 @@ impl RehearsalVerdict {
             rows.push(("API", format!("{with_defib}; {ratio}")));
         }
         // For a single outage measured from its start, the total downtime equals the recovery time.
-        if (self.restored_ms, self.baseline_restored_ms) == (Some(self.downtime_ms), Some(self.baseline_downtime_ms)) {
+        if (self.api_recovery_ms, self.recovery_without_defib_ms)
+            == (Some(self.downtime_ms), Some(self.downtime_without_defib_ms))
+        {
             return rows;
         }
-        let baseline = match self.downtime_ms.abs_diff(self.baseline_downtime_ms) {
+        let baseline = match self.downtime_ms.abs_diff(self.downtime_without_defib_ms) {
             0 => "same without defib".to_owned(),
-            _ => format!("without defib {}", format_seconds(self.baseline_downtime_ms)),
+            _ => format!("without defib {}", format_seconds(self.downtime_without_defib_ms)),
         };
         rows.push(("downtime", format!("{} in total at the VIP; {baseline}", format_seconds(self.downtime_ms))));
         rows
     }
 
     fn summary(&self) -> String {
-        match (self.completed, self.ok, self.missed_findings.as_slice()) {
+        match (self.completed, self.has_passed, self.missed_findings.as_slice()) {
             (false, ..) => "The rehearsal was interrupted, so there is no result".to_owned(),
             (_, true, _) if !self.api_failed => "The API stayed up".to_owned(),
             (_, true, _) => {
                 let activity = match self.actions.len() {
-                    0 if self.first_fallback_ms.is_some() => {
+                    0 if self.time_to_vip_bypass_ms.is_some() => {
                         "; in the meantime, defib pointed to a working API server".to_owned()
                     }
                     0 if self.mode == "observe" => "; defib only reported what it would do".to_owned(),
@@ -418,14 +434,14 @@ impl RehearsalVerdict {
 }
 
 /// The findings that these records leave open.
-fn open_findings(records: &[NewRecord]) -> BTreeSet<String> {
+fn open_findings(records: &[UnsavedRecord]) -> BTreeSet<String> {
     let mut open = BTreeSet::new();
     for record in records {
         let RecordBody::Finding(finding) = &record.body else { continue };
-        let name = if finding.scope == "cluster" {
+        let name = if finding.node_or_cluster == "cluster" {
             finding.finding.clone()
         } else {
-            format!("{} {}", finding.finding, finding.scope)
+            format!("{} {}", finding.finding, finding.node_or_cluster)
         };
         match finding.change {
             ConditionChange::Raised => drop(open.insert(name)),
@@ -436,16 +452,16 @@ fn open_findings(records: &[NewRecord]) -> BTreeSet<String> {
     open
 }
 
-/// Returns how long after `counted_at` the API recovered permanently, and its total downtime. The first is `None` if it
-/// never recovered, and zero if it already worked at `counted_at`.
+/// Returns how long after `recovery_start_offset` the API recovered permanently, and its total downtime. The first is
+/// `None` if it never recovered, and zero if it already worked at `recovery_start_offset`.
 fn recovery_and_downtime(
     transitions: &[(Duration, bool)],
     ended: Duration,
-    counted_at: Duration,
+    recovery_start_offset: Duration,
 ) -> (Option<Duration>, Duration) {
     let downtime = outage_durations(transitions, ended).sum();
     let recovery = match transitions.last() {
-        Some((at, true)) => Some(at.saturating_sub(counted_at)),
+        Some((at, true)) => Some(at.saturating_sub(recovery_start_offset)),
         _ => None,
     };
     (recovery, downtime)
@@ -467,7 +483,7 @@ fn recovery_ratio(with_defib: Duration, baseline: Duration) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use defib_engine::time::MonotonicTime;
-    use defib_journal::records;
+    use defib_journal::engine_output_to_rows;
     use defib_simulator::scenario;
     use defib_simulator::world::SIMULATION_START_TIME;
     use serde_json::{Value, json};
@@ -476,14 +492,14 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn record(after_s: u32, kind: &str, body: Value) -> NewRecord {
-        records::new_process_record(
+    fn record(after_s: u32, kind: &str, body: Value) -> UnsavedRecord {
+        engine_output_to_rows::new_daemon_wide_record(
             RecordBody::from_columns(kind, &body),
             SIMULATION_START_TIME.later_by(crate::daemon::rehearsal::DELAY_BEFORE_FIRST_EVENT + SECOND * after_s),
         )
     }
 
-    fn played(end: RehearsalEndReason, service: &[(u32, bool)], records: Vec<NewRecord>) -> RehearsalResult {
+    fn played(end: RehearsalEndReason, service: &[(u32, bool)], records: Vec<UnsavedRecord>) -> RehearsalResult {
         let service = service.iter().map(|(at, served)| (SECOND * *at, *served)).collect();
         RehearsalResult {
             end_reason: end,
@@ -497,8 +513,8 @@ mod tests {
     }
 
     #[test]
-    fn recovery_time_starts_at_the_reference_cue() {
-        let story = scenario::find_scenario("back-off").unwrap();
+    fn recovery_time_starts_at_reference_event() {
+        let scenario = scenario::find_scenario("back-off").unwrap();
         let raised = |finding: &str| json!({"finding": finding, "scope": "cluster", "change": "raised"});
         let records = vec![
             record(1, "finding", raised("etcd-quorum-lost")),
@@ -508,11 +524,11 @@ mod tests {
         ];
         let baseline = (vec![(SECOND, false), (SECOND * 445, true)], SECOND * 500);
         let with_defib = played(RehearsalEndReason::Recovered, &[(1, false), (355, true)], records);
-        let verdict = RehearsalVerdict::new(&story, OperatingMode::Act, &with_defib, &baseline);
-        assert!(verdict.ok && verdict.exit_code() == CliExit::Success, "{verdict:?}");
-        assert_eq!((verdict.restored_ms, verdict.baseline_restored_ms), (Some(10_000), Some(100_000)));
-        assert_eq!((verdict.ratio, verdict.downtime_ms, verdict.actions.len()), (Some(10.0), 354_000, 1));
-        assert_eq!(verdict.roots[0].after_ms, 3_000);
+        let verdict = RehearsalVerdict::new(&scenario, OperatingMode::Act, &with_defib, &baseline);
+        assert!(verdict.has_passed && verdict.exit_code() == CliExit::Success, "{verdict:?}");
+        assert_eq!((verdict.api_recovery_ms, verdict.recovery_without_defib_ms), (Some(10_000), Some(100_000)));
+        assert_eq!((verdict.recovery_speedup, verdict.downtime_ms, verdict.actions.len()), (Some(10.0), 354_000, 1));
+        assert_eq!(verdict.root_causes[0].since_first_fault_ms, 3_000);
         let text = verdict.render("defib").join(" ").split_whitespace().collect::<Vec<_>>().join(" ");
         let cause = format!("cause {} defib ran", finding_title("vip-lost", &[]));
         assert!(text.contains("(10.0 times as long)") && text.contains(&cause), "{text}");
@@ -545,33 +561,33 @@ mod tests {
 
     #[test]
     fn missed_finding_or_unrecovered_api_is_a_failure() {
-        let story = scenario::find_scenario("vip-lost").unwrap();
+        let scenario = scenario::find_scenario("vip-lost").unwrap();
         let baseline = (Vec::new(), SECOND);
         let missed = RehearsalVerdict::new(
-            &story,
+            &scenario,
             OperatingMode::Act,
             &played(RehearsalEndReason::Recovered, &[], Vec::new()),
             &baseline,
         );
         assert!(missed.exit_code() == CliExit::Unhealthy && missed.summary().contains("vip-lost"), "{missed:?}");
-        let story = scenario::find_scenario("kill-etcd").unwrap();
+        let scenario = scenario::find_scenario("kill-etcd").unwrap();
         let unrecovered = RehearsalVerdict::new(
-            &story,
+            &scenario,
             OperatingMode::Act,
             &played(RehearsalEndReason::TimedOut, &[(1, false)], Vec::new()),
             &baseline,
         );
         assert!(
             unrecovered.exit_code() == CliExit::Unhealthy
-                && unrecovered.restored_ms.is_none()
+                && unrecovered.api_recovery_ms.is_none()
                 && unrecovered.summary().contains("NOT back")
         );
         let interrupted = RehearsalVerdict::new(
-            &story,
+            &scenario,
             OperatingMode::Act,
             &played(RehearsalEndReason::Signal("SIGINT"), &[], Vec::new()),
             &baseline,
         );
-        assert_eq!(interrupted.exit_code(), CliExit::Unknown);
+        assert_eq!(interrupted.exit_code(), CliExit::StateUnknown);
     }
 }

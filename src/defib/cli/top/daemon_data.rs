@@ -9,8 +9,8 @@ use defib_engine::finding::StackLayer;
 use defib_engine::time::HumanDuration;
 use defib_journal::RecordBody;
 use defib_presentation::api::{ClusterStateJson, EventRecordJson, HealthLevel, NodeMetricsJson};
-use defib_presentation::report::record_line;
-use defib_presentation::report::record_line::RecordLine;
+use defib_presentation::report::journal_record_line;
+use defib_presentation::report::journal_record_line::RecordLine;
 
 use super::widgets::level_from_leading_symbol;
 
@@ -29,7 +29,7 @@ pub(super) struct PlottedMetric {
     read_ms: fn(&NodeMetricsJson) -> Option<f64>,
 }
 
-pub(super) const PLOTTED_METRICS: [PlottedMetric; 2] = [
+pub(super) const PLOTTED_LATENCY_METRICS: [PlottedMetric; 2] = [
     PlottedMetric {
         short_title: "fsync p99",
         title: "etcd WAL fsync p99",
@@ -51,7 +51,7 @@ pub(super) struct MetricSample {
     pub(super) health_level: HealthLevel,
 }
 
-/// The samples of each of [`PLOTTED_METRICS`], the oldest first.
+/// The samples of each of [`PLOTTED_LATENCY_METRICS`], the oldest first.
 pub(super) type NodeSeries = [VecDeque<MetricSample>; 2];
 
 /// A daemon record rendered as text.
@@ -93,11 +93,14 @@ impl TopDaemonData {
         for (state, node) in states.iter().flat_map(|state| state.nodes.iter().map(move |node| (state, node))) {
             let key = (state.cluster.clone(), node.clone());
             let mut node_series = previous.remove(&key).unwrap_or_default();
-            for (samples, metric) in node_series.iter_mut().zip(&PLOTTED_METRICS) {
+            for (samples, metric) in node_series.iter_mut().zip(&PLOTTED_LATENCY_METRICS) {
                 let level = level_from_leading_symbol(&state.status_cell(metric.layer, node).to_string())
                     .unwrap_or(HealthLevel::Unknown);
-                let ms =
-                    if is_loop_stalled(state) { None } else { state.node_metrics.get(node).and_then(metric.read_ms) };
+                let ms = if is_daemon_main_loop_stalled(state) {
+                    None
+                } else {
+                    state.node_metrics.get(node).and_then(metric.read_ms)
+                };
                 samples.extend(std::iter::repeat_n(
                     MetricSample { latency_ms: None, health_level: HealthLevel::Unknown },
                     missed,
@@ -110,7 +113,7 @@ impl TopDaemonData {
         // Blocker records are too numerous to list. The findings view shows the current blockers.
         for record in records {
             if !matches!(record.body, RecordBody::Blocker(_))
-                && let Some(line) = record_line::render_record_line(&record.body)
+                && let Some(line) = journal_record_line::render_record_line(&record.body)
             {
                 self.events.push_back(TopEvent { at_ms: record.at_ms, cluster: record.cluster.clone(), line });
             }
@@ -137,7 +140,9 @@ impl TopDaemonData {
         let problem = match self.updated_at {
             None => return Some("Connecting to the daemon …".to_owned()),
             Some(at) if now.duration_since(at) > STALE_AFTER => "The daemon is not responding",
-            Some(_) if self.cluster_states.iter().any(is_loop_stalled) => "The daemon's main loop is stalled",
+            Some(_) if self.cluster_states.iter().any(is_daemon_main_loop_stalled) => {
+                "The daemon's main loop is stalled"
+            }
             Some(_) => return None,
         };
         Some(format!("{problem}, so no cluster is monitored. Run `defib check` to check without the daemon."))
@@ -169,6 +174,6 @@ impl TopDaemonData {
     }
 }
 
-fn is_loop_stalled(state: &ClusterStateJson) -> bool {
+fn is_daemon_main_loop_stalled(state: &ClusterStateJson) -> bool {
     Duration::from_millis(state.evaluation_age_ms) > STALE_AFTER
 }

@@ -4,7 +4,7 @@ use defib_engine::diagnosis;
 use defib_engine::finding::StackLayer;
 use defib_presentation::api::{ClusterStateJson, NodeMetricsJson};
 
-use super::daemon_data::{PLOTTED_METRICS, TopDaemonData};
+use super::daemon_data::{PLOTTED_LATENCY_METRICS, TopDaemonData};
 use super::widgets::{
     BOLD, DIM, PLAIN_STYLE, StyledLine, color_by_status_symbol, concat_lines, draw_box, format_latency,
     pad_or_truncate, side_by_side, sparkline, styled_line,
@@ -58,7 +58,7 @@ fn total_width(columns: &[TopTableColumn]) -> usize {
 /// Renders the table of nodes and layers, with the VIP and the quorum in its bottom border. With `with_sparklines` it
 /// includes sparklines; any remaining room gets other metrics.
 pub(super) fn render_node_table(
-    watch: &TopDaemonData,
+    daemon_data: &TopDaemonData,
     state: &ClusterStateJson,
     with_sparklines: bool,
     width: usize,
@@ -70,10 +70,10 @@ pub(super) fn render_node_table(
             color_by_status_symbol(&state.status_cell(layer, node).to_string())
         })
     };
-    columns.extend(state.per_node_layers().into_iter().map(layer));
+    columns.extend(state.per_node_stack_layers().into_iter().map(layer));
     // The layer statuses matter more than sparklines.
     let with_sparklines = with_sparklines && inner >= 76;
-    let room = inner - if with_sparklines { PLOTTED_METRICS.len() * (MIN_SPARKLINE_WIDTH + 1) } else { 0 };
+    let room = inner - if with_sparklines { PLOTTED_LATENCY_METRICS.len() * (MIN_SPARKLINE_WIDTH + 1) } else { 0 };
     while total_width(&columns) > room {
         let has_slack = |column: &TopTableColumn| column.cells.iter().all(|cell| cell.width() < column.width);
         let widest = columns
@@ -84,9 +84,9 @@ pub(super) fn render_node_table(
         }
     }
     if with_sparklines {
-        let cell_width = (inner - total_width(&columns)) / PLOTTED_METRICS.len() - 1;
-        for (index, plotted) in PLOTTED_METRICS.iter().enumerate() {
-            let cell = |node: &str| concat_lines(metric_sparkline(watch, (state, node), index, cell_width, 1));
+        let cell_width = (inner - total_width(&columns)) / PLOTTED_LATENCY_METRICS.len() - 1;
+        for (index, plotted) in PLOTTED_LATENCY_METRICS.iter().enumerate() {
+            let cell = |node: &str| concat_lines(metric_sparkline(daemon_data, (state, node), index, cell_width, 1));
             columns.push(TopTableColumn::new(state, plotted.short_title, 0, cell));
         }
     }
@@ -121,10 +121,9 @@ fn cluster_footer(state: &ClusterStateJson) -> StyledLine {
         Some(_) => state.status_cell(StackLayer::Vip, "cluster").to_string(),
         None => "- not configured".to_owned(),
     };
-    let lost = state
-        .open_findings
-        .iter()
-        .any(|finding| finding.key.finding == diagnosis::ETCD_QUORUM_LOST_FINDING && !finding.is_flapping_and_absent);
+    let lost = state.open_findings.iter().any(|finding| {
+        finding.key.finding == diagnosis::ETCD_QUORUM_LOST_FINDING && !finding.is_flapping_and_currently_clear
+    });
     let mut parts = vec![styled_line("VIP ", BOLD), color_by_status_symbol(&vip)];
     if lost {
         parts.extend([styled_line(" ── ", DIM), styled_line("quorum ", BOLD), color_by_status_symbol("✗ lost")]);
@@ -132,15 +131,17 @@ fn cluster_footer(state: &ClusterStateJson) -> StyledLine {
     concat_lines(parts)
 }
 
-/// Renders one [`PLOTTED_METRICS`] metric of one node: its sparkline, and its newest value on the bottom row.
+/// Renders one [`PLOTTED_LATENCY_METRICS`] metric of one node: its sparkline, and its newest value on the bottom row.
 fn metric_sparkline(
-    watch: &TopDaemonData,
+    daemon_data: &TopDaemonData,
     (state, node): (&ClusterStateJson, &str),
     index: usize,
     width: usize,
     rows: usize,
 ) -> Vec<StyledLine> {
-    let Some(samples) = watch.node_metric_series(state, node).map(|series| &series[index]) else { return Vec::new() };
+    let Some(samples) = daemon_data.node_metric_series(state, node).map(|series| &series[index]) else {
+        return Vec::new();
+    };
     let value = styled_line(
         format!("{:>VALUE_WIDTH$}", format_latency(samples.back().and_then(|newest| newest.latency_ms))),
         PLAIN_STYLE,
@@ -153,9 +154,9 @@ fn align_bottom(line: StyledLine, rows: usize) -> Vec<StyledLine> {
     std::iter::repeat_n(StyledLine::default(), rows - 1).chain([line]).collect()
 }
 
-/// Renders one box per [`PLOTTED_METRICS`] metric, side by side, with `rows` rows per node.
+/// Renders one box per [`PLOTTED_LATENCY_METRICS`] metric, side by side, with `rows` rows per node.
 pub(super) fn render_metric_graphs(
-    watch: &TopDaemonData,
+    daemon_data: &TopDaemonData,
     state: &ClusterStateJson,
     rows: usize,
     width: usize,
@@ -164,13 +165,18 @@ pub(super) fn render_metric_graphs(
         state.nodes.iter().map(|node| node.chars().count()).max().unwrap_or(0).min(MAX_NAME_WIDTH).min(width / 8) + 1;
     let graph = |index: usize, width: usize| {
         let node_rows = |node: &String| {
-            let plot =
-                metric_sparkline(watch, (state, node.as_str()), index, width.saturating_sub(4 + name_width), rows);
+            let plot = metric_sparkline(
+                daemon_data,
+                (state, node.as_str()),
+                index,
+                width.saturating_sub(4 + name_width),
+                rows,
+            );
             side_by_side(align_bottom(pad_or_truncate(styled_line(node, BOLD), name_width - 1), rows), name_width, plot)
         };
         let lines = state.nodes.iter().flat_map(node_rows).collect();
         draw_box(
-            styled_line(PLOTTED_METRICS[index].title, BOLD),
+            styled_line(PLOTTED_LATENCY_METRICS[index].title, BOLD),
             lines,
             styled_line("1 ms to 1 s, log scale", DIM),
             width,

@@ -12,11 +12,11 @@ use defib_system::wall_clock;
 use super::daemon_data::{TopDaemonData, TopEvent};
 use super::node_view;
 use super::widgets::{
-    BADGE_STYLE, BOLD, DIM, LABEL_WIDTH, PLAIN_STYLE, StyledLine, concat_lines, draw_box, format_stopwatch,
+    BOLD, BOLD_REVERSED_STYLE, DIM, LABEL_WIDTH, PLAIN_STYLE, StyledLine, concat_lines, draw_box, format_stopwatch,
     health_level_style, labeled_paragraph, pad_or_truncate, render_large_digits, side_by_side, styled_line,
     wrap_paragraph,
 };
-use crate::cli::recover::plan_display::daemon_notices;
+use crate::cli::recover::plan_display::inaction_and_proposal_notices;
 
 /// Minimum rows for the cause and the next steps. With fewer, the whole view scrolls.
 const MIN_TEXT_ROWS: usize = 6;
@@ -28,7 +28,7 @@ const MAX_GRAPH_ROWS: usize = 3;
 const WIDE_LAYOUT_WIDTH: usize = 120;
 const LIMITS_WIDTH: usize = 60;
 /// A longer duration has no large digits.
-const MAX_LARGE_CLOCK: Duration = Duration::from_secs(100 * 3600);
+const MAX_LARGE_DIGITS_DURATION: Duration = Duration::from_secs(100 * 3600);
 
 /// The sections of a view. Only the middle one scrolls.
 #[derive(Default)]
@@ -52,7 +52,7 @@ impl ClusterRenderer<'_> {
     /// Lays out the overview in `rows` rows.
     pub(super) fn render_overview(&self, rows: usize) -> ViewSections {
         let above = self.banner();
-        let mut below = self.activity();
+        let mut below = self.render_defib_activity();
         let nodes = self.cluster_state.nodes.len().max(1);
         let mut middle = self.fitting_diagnosis(rows.saturating_sub(above.len() + below.len() + nodes + 2));
         let mut spare = rows.saturating_sub(above.len() + middle.len() + below.len() + nodes + 2);
@@ -78,7 +78,7 @@ impl ClusterRenderer<'_> {
         let duration = self.daemon_data.time_in_current_state(self.cluster_state, self.now);
         let urgent = level.urgency_rank() >= HealthLevel::Degraded.urgency_rank() && self.width >= 72;
         let digits = match duration {
-            Some(duration) if urgent && duration < MAX_LARGE_CLOCK => {
+            Some(duration) if urgent && duration < MAX_LARGE_DIGITS_DURATION => {
                 render_large_digits(&format_stopwatch(duration), health_level_style(level))
             }
             _ => Vec::new(),
@@ -88,7 +88,7 @@ impl ClusterRenderer<'_> {
             styled_line(" ", PLAIN_STYLE),
             styled_line(
                 format!(" {} {} ", level.symbol(), title.to_uppercase()),
-                BADGE_STYLE.patch(health_level_style(level)),
+                BOLD_REVERSED_STYLE.patch(health_level_style(level)),
             ),
             styled_line(format!(" {}", self.cluster_state.cluster), BOLD),
             styled_line(
@@ -110,7 +110,7 @@ impl ClusterRenderer<'_> {
 
     /// Renders the diagnosis with the longest form of the cause that fits in `rows` rows, or else the shortest.
     fn fitting_diagnosis(&self, rows: usize) -> Vec<StyledLine> {
-        let forms = self.cluster_state.cause_forms();
+        let forms = self.cluster_state.cause_texts_longest_first();
         let fitting = forms.iter().map(|cause| self.diagnosis(cause)).find(|lines| lines.len() <= rows);
         fitting.unwrap_or_else(|| self.diagnosis(forms.last().map_or(&[], Vec::as_slice)))
     }
@@ -161,15 +161,16 @@ impl ClusterRenderer<'_> {
     }
 
     /// Renders defib's next action, what blocks it, and the most used limit.
-    fn activity(&self) -> Vec<StyledLine> {
-        let mut lines = self.labeled_text("defib", &self.cluster_state.headline.defib_activity);
+    fn render_defib_activity(&self) -> Vec<StyledLine> {
+        let mut lines = self.labeled_text("defib", &self.cluster_state.headline.current_activity_text);
         // A proposal is shown once.
-        let proposal = self
-            .cluster_state
-            .proposed_run
-            .clone()
-            .filter(|proposal| !self.cluster_state.headline.defib_activity.contains(&proposal.approve_command));
-        for notice in daemon_notices(&ClusterStateJson { proposed_run: proposal, ..self.cluster_state.clone() }) {
+        let proposal =
+            self.cluster_state.proposed_run.clone().filter(|proposal| {
+                !self.cluster_state.headline.current_activity_text.contains(&proposal.approve_command)
+            });
+        for notice in
+            inaction_and_proposal_notices(&ClusterStateJson { proposed_run: proposal, ..self.cluster_state.clone() })
+        {
             let notice = wrap_paragraph(
                 &substitute_cli_invocation(notice.trim_start(), self.command_prefix),
                 health_level_style(HealthLevel::Risk),
@@ -198,11 +199,11 @@ impl ClusterRenderer<'_> {
             .cluster_state
             .run_limits
             .iter()
-            .filter(|limit| limit.runs_in_window > 0 || limit.needs_operator_ack)
+            .filter(|limit| limit.runs_in_window > 0 || limit.is_exhausted_until_acknowledged)
             .collect();
         used.sort_by_key(|limit| {
             Reverse((
-                limit.needs_operator_ack,
+                limit.is_exhausted_until_acknowledged,
                 u64::from(limit.runs_in_window) * 100 / u64::from(limit.max_runs.max(1)),
             ))
         });
@@ -258,13 +259,13 @@ fn limit_gauge(limit: &RunLimitJson) -> StyledLine {
         runs_in_window: used,
         max_runs,
         window_s,
-        retry_after_ms: room_in_ms,
-        needs_operator_ack: exhausted,
+        retry_after_ms,
+        is_exhausted_until_acknowledged: exhausted,
     } = limit;
     let full = *exhausted || used >= max_runs;
     let filled = if full { CELLS } else { (used.saturating_mul(CELLS) / max_runs).max(1) };
     let bar: String = (0..CELLS).map(|cell| if cell < filled { '■' } else { '□' }).collect();
-    let usage = match room_in_ms {
+    let usage = match retry_after_ms {
         _ if *exhausted => "exhausted until acknowledged".to_owned(),
         Some(ms) => format!("next run allowed in {}", format_seconds(Duration::from_secs(ms / 1000))),
         None => format!("{used} of {max_runs} in {}", HumanDuration(Duration::from_secs(*window_s))),

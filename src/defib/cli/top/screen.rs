@@ -12,10 +12,11 @@ use super::daemon_data::{TopDaemonData, TopEvent};
 use super::key_bindings::KeyAction;
 use super::overview::{ClusterRenderer, ViewSections, event_time_and_kind, format_seconds};
 use super::widgets::{
-    BADGE_STYLE, BOLD, DIM, PLAIN_STYLE, StyledLine, align_left_and_right, color_by_status_symbol, concat_lines,
-    health_level_style, level_from_leading_symbol, pad_or_truncate, side_by_side, styled_line, wrap_paragraph,
+    BOLD, BOLD_REVERSED_STYLE, DIM, PLAIN_STYLE, StyledLine, align_left_and_right, color_by_status_symbol,
+    concat_lines, health_level_style, level_from_leading_symbol, pad_or_truncate, side_by_side, styled_line,
+    wrap_paragraph,
 };
-use crate::cli::recover::plan_display::daemon_notices;
+use crate::cli::recover::plan_display::inaction_and_proposal_notices;
 
 /// On a smaller screen only the states are shown.
 const MIN_SCREEN_SIZE: (usize, usize) = (40, 10);
@@ -73,10 +74,10 @@ impl TopScreen {
         TopScreen { command_prefix, view: TopView::Overview, cluster, scroll_offset: 0 }
     }
 
-    pub(super) fn handle_key(&mut self, key: KeyAction, watch: &TopDaemonData) {
+    pub(super) fn handle_key(&mut self, key: KeyAction, daemon_data: &TopDaemonData) {
         match key {
-            KeyAction::SwitchCluster(delta) => self.move_selection(delta, watch),
-            KeyAction::Scroll(delta) if self.view == TopView::Clusters => self.move_selection(delta, watch),
+            KeyAction::SwitchCluster(delta) => self.move_selection(delta, daemon_data),
+            KeyAction::Scroll(delta) if self.view == TopView::Clusters => self.move_selection(delta, daemon_data),
             KeyAction::Scroll(delta) => self.scroll_offset = self.scroll_offset.saturating_add_signed(delta),
             KeyAction::ShowView(view) => self.show_view(view),
             KeyAction::ShowNextView => {
@@ -92,45 +93,47 @@ impl TopScreen {
         self.scroll_offset = 0;
     }
 
-    fn move_selection(&mut self, delta: isize, watch: &TopDaemonData) {
-        let index =
-            self.selected_index(watch).saturating_add_signed(delta).min(watch.cluster_states.len().saturating_sub(1));
-        if let Some(state) = watch.cluster_states.get(index) {
+    fn move_selection(&mut self, delta: isize, daemon_data: &TopDaemonData) {
+        let index = self
+            .selected_index(daemon_data)
+            .saturating_add_signed(delta)
+            .min(daemon_data.cluster_states.len().saturating_sub(1));
+        if let Some(state) = daemon_data.cluster_states.get(index) {
             self.cluster = Some(state.cluster.clone());
             self.scroll_offset = 0;
         }
     }
 
-    fn selected_index(&self, watch: &TopDaemonData) -> usize {
-        watch.cluster_states.iter().position(|state| Some(&state.cluster) == self.cluster.as_ref()).unwrap_or(0)
+    fn selected_index(&self, daemon_data: &TopDaemonData) -> usize {
+        daemon_data.cluster_states.iter().position(|state| Some(&state.cluster) == self.cluster.as_ref()).unwrap_or(0)
     }
 
-    pub(super) fn draw(&mut self, watch: &TopDaemonData, now: Instant, buffer: &mut Buffer) {
+    pub(super) fn draw(&mut self, daemon_data: &TopDaemonData, now: Instant, buffer: &mut Buffer) {
         let area = buffer.area;
-        let lines = self.render(watch, now, area.width.into(), area.height.into());
+        let lines = self.render(daemon_data, now, area.width.into(), area.height.into());
         for (y, line) in (0..area.height).zip(&lines) {
             buffer.set_line(0, y, line, area.width);
         }
     }
 
-    fn render(&mut self, watch: &TopDaemonData, now: Instant, width: usize, height: usize) -> Vec<StyledLine> {
-        let state = watch.cluster_states.get(self.selected_index(watch));
-        let stale_reason = watch.stale_reason(now);
+    fn render(&mut self, daemon_data: &TopDaemonData, now: Instant, width: usize, height: usize) -> Vec<StyledLine> {
+        let state = daemon_data.cluster_states.get(self.selected_index(daemon_data));
+        let stale_reason = daemon_data.stale_reason(now);
         if width < MIN_SCREEN_SIZE.0 || height < MIN_SCREEN_SIZE.1 {
             let mut lines = Vec::new();
             if stale_reason.is_some() {
-                lines.push(styled_line("STALE", BADGE_STYLE.fg(Color::Red)));
+                lines.push(styled_line("STALE", BOLD_REVERSED_STYLE.fg(Color::Red)));
             }
             if state.is_some_and(|state| state.simulated) {
-                lines.push(styled_line("SIMULATION", BADGE_STYLE));
+                lines.push(styled_line("SIMULATION", BOLD_REVERSED_STYLE));
             }
-            for state in &watch.cluster_states {
+            for state in &daemon_data.cluster_states {
                 lines.push(concat_lines([state_label(state), styled_line(format!(" {}", state.cluster), BOLD)]));
             }
             lines.push(styled_line("window too small; q quits", DIM));
             return lines;
         }
-        let mut lines = vec![header_line(watch, state, now, width)];
+        let mut lines = vec![header_line(daemon_data, state, now, width)];
         if let Some(reason) = &stale_reason {
             lines.extend(side_by_side(
                 Vec::new(),
@@ -139,7 +142,7 @@ impl TopScreen {
             ));
         }
         let rows = (height - 1).saturating_sub(lines.len());
-        let sections = self.view_sections(watch, state, now, (width, rows));
+        let sections = self.view_sections(daemon_data, state, now, (width, rows));
         let mut view = self.scroll(sections, rows, width);
         // Dim stale data, so that it is not mistaken for the current state.
         if stale_reason.is_some() && self.view != TopView::Help {
@@ -147,19 +150,19 @@ impl TopScreen {
         }
         lines.extend(view);
         lines.resize(height - 1, StyledLine::default());
-        lines.push(self.key_bar(watch.cluster_states.len() > 1, width));
+        lines.push(self.key_bar(daemon_data.cluster_states.len() > 1, width));
         lines
     }
 
     fn view_sections(
         &mut self,
-        watch: &TopDaemonData,
+        daemon_data: &TopDaemonData,
         state: Option<&ClusterStateJson>,
         now: Instant,
         (width, rows): (usize, usize),
     ) -> ViewSections {
         let renderer = state.map(|state| ClusterRenderer {
-            daemon_data: watch,
+            daemon_data,
             cluster_state: state,
             command_prefix: &self.command_prefix,
             now,
@@ -190,8 +193,8 @@ impl TopScreen {
                 side_by_side(Vec::new(), 1, renderer.events_newest_first().flat_map(event_lines).collect())
             }
             (TopView::Clusters, Some(_)) => {
-                self.scroll_offset = (self.selected_index(watch) + 3).saturating_sub(rows);
-                return clusters_view(watch, self.selected_index(watch), now, width);
+                self.scroll_offset = (self.selected_index(daemon_data) + 3).saturating_sub(rows);
+                return clusters_view(daemon_data, self.selected_index(daemon_data), now, width);
             }
         };
         ViewSections { scrollable_middle: middle, ..ViewSections::default() }
@@ -216,7 +219,7 @@ impl TopScreen {
                 hints.iter().filter(|(_, count)| *count > 0).map(|(arrow, count)| format!(" {arrow} {count} more "));
             let more = align_left_and_right(
                 StyledLine::default(),
-                styled_line(hints.collect::<String>(), BADGE_STYLE),
+                styled_line(hints.collect::<String>(), BOLD_REVERSED_STYLE),
                 width - 1,
             );
             middle = middle.into_iter().skip(self.scroll_offset).take(shown).chain([more]).collect();
@@ -227,7 +230,7 @@ impl TopScreen {
     fn key_bar(&self, multi_cluster: bool, width: usize) -> StyledLine {
         let key = |key: &str, name: &str, selected: bool| {
             if selected {
-                styled_line(format!(" {key} {name} "), BADGE_STYLE)
+                styled_line(format!(" {key} {name} "), BOLD_REVERSED_STYLE)
             } else {
                 concat_lines([styled_line(format!(" {key}"), BOLD), styled_line(format!(" {name} "), DIM)])
             }
@@ -252,25 +255,30 @@ fn state_label(state: &ClusterStateJson) -> StyledLine {
 }
 
 /// Renders the header: the mode, a count of clusters per state, and whether the data is live.
-fn header_line(watch: &TopDaemonData, state: Option<&ClusterStateJson>, now: Instant, width: usize) -> StyledLine {
+fn header_line(
+    daemon_data: &TopDaemonData,
+    state: Option<&ClusterStateJson>,
+    now: Instant,
+    width: usize,
+) -> StyledLine {
     let simulated = state.is_some_and(|state| state.simulated);
-    let model_notice = if simulated { " SIMULATION " } else { "" };
-    let state = match (state, watch.stale_reason(now), watch.data_age(now)) {
+    let simulation_notice = if simulated { " SIMULATION " } else { "" };
+    let state = match (state, daemon_data.stale_reason(now), daemon_data.data_age(now)) {
         (Some(state), None, _) => state,
         (_, _, Some(age)) => {
-            let text = format!(" STALE: last updated {age} ago {model_notice}");
-            return styled_line(format!("{text:<width$}"), BADGE_STYLE.fg(Color::Red));
+            let text = format!(" STALE: last updated {age} ago {simulation_notice}");
+            return styled_line(format!("{text:<width$}"), BOLD_REVERSED_STYLE.fg(Color::Red));
         }
         _ => return styled_line(" no data", BOLD),
     };
     let mut left = vec![styled_line(" defib ", BOLD)];
     if simulated {
-        left.push(styled_line(model_notice, BADGE_STYLE.fg(Color::Magenta)));
+        left.push(styled_line(simulation_notice, BOLD_REVERSED_STYLE.fg(Color::Magenta)));
     }
     left.push(styled_line(format!(" {} mode ", state.mode), DIM));
-    if watch.cluster_states.len() > 1 {
+    if daemon_data.cluster_states.len() > 1 {
         for level in HealthLevel::ALL.into_iter().rev() {
-            let count = watch.cluster_states.iter().filter(|state| state.headline.health_level == level).count();
+            let count = daemon_data.cluster_states.iter().filter(|state| state.headline.health_level == level).count();
             let text = format!("{} {count} {}", level.symbol(), level.display_name().to_lowercase());
             if count > 0 {
                 left.push(concat_lines([
@@ -283,7 +291,10 @@ fn header_line(watch: &TopDaemonData, state: Option<&ClusterStateJson>, now: Ins
     }
     let live = [
         styled_line(" ● ", health_level_style(HealthLevel::Healthy)),
-        styled_line(format!("live {} ", wall_clock::format_utc_time_of_day(watch.daemon_now_ms(state, now))), DIM),
+        styled_line(
+            format!("live {} ", wall_clock::format_utc_time_of_day(daemon_data.daemon_now_ms(state, now))),
+            DIM,
+        ),
     ];
     align_left_and_right(concat_lines(left), concat_lines(live), width)
 }
@@ -299,7 +310,7 @@ fn findings_view(renderer: &ClusterRenderer<'_>) -> Vec<StyledLine> {
     };
     let mut lines: Vec<StyledLine> = status_screen::render_explain_screen(
         renderer.cluster_state,
-        &daemon_notices(renderer.cluster_state),
+        &inaction_and_proposal_notices(renderer.cluster_state),
         renderer.command_prefix,
     )
     .iter()
@@ -314,9 +325,14 @@ fn findings_view(renderer: &ClusterRenderer<'_>) -> Vec<StyledLine> {
 }
 
 /// A line for each cluster, with its duration and its cause.
-fn clusters_view(watch: &TopDaemonData, selected: usize, now: Instant, width: usize) -> ViewSections {
-    let name_width =
-        watch.cluster_states.iter().map(|state| state.cluster.chars().count()).max().unwrap_or(0).clamp(7, width / 4);
+fn clusters_view(daemon_data: &TopDaemonData, selected: usize, now: Instant, width: usize) -> ViewSections {
+    let name_width = daemon_data
+        .cluster_states
+        .iter()
+        .map(|state| state.cluster.chars().count())
+        .max()
+        .unwrap_or(0)
+        .clamp(7, width / 4);
     let row = |mark: &str, [name, state, duration, cause]: [StyledLine; 4]| {
         let cells = [
             styled_line(mark, BOLD),
@@ -329,9 +345,9 @@ fn clusters_view(watch: &TopDaemonData, selected: usize, now: Instant, width: us
         pad_or_truncate(concat_lines(cells), width)
     };
     let cluster = |(index, state): (usize, &ClusterStateJson)| {
-        let name = styled_line(&state.cluster, if index == selected { BADGE_STYLE } else { BOLD });
+        let name = styled_line(&state.cluster, if index == selected { BOLD_REVERSED_STYLE } else { BOLD });
         let duration =
-            styled_line(watch.time_in_current_state(state, now).map(format_seconds).unwrap_or_default(), BOLD);
+            styled_line(daemon_data.time_in_current_state(state, now).map(format_seconds).unwrap_or_default(), BOLD);
         // The cause of a risk does not name the risk.
         let cause = match &state.headline.cause_description {
             Some(cause) if state.headline.health_level != HealthLevel::Risk => cause,
@@ -344,7 +360,7 @@ fn clusters_view(watch: &TopDaemonData, selected: usize, now: Instant, width: us
     let above = vec![row("   ", ["cluster", "state", "for", "root cause"].map(|title| styled_line(title, DIM)))];
     ViewSections {
         fixed_top: above,
-        scrollable_middle: watch.cluster_states.iter().enumerate().map(cluster).collect(),
+        scrollable_middle: daemon_data.cluster_states.iter().enumerate().map(cluster).collect(),
         fixed_bottom: Vec::new(),
     }
 }

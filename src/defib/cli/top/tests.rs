@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use defib_presentation::api;
 use defib_presentation::api::{
-    ClusterStateContext, ClusterStateJson, EventRecordJson, HealthLevel, NodeMetricsJson, RunLimitJson, WatchedCluster,
+    ClusterStateContext, ClusterStateJson, EventRecordJson, HealthLevel, MonitoredClusterInfo, NodeMetricsJson,
+    RunLimitJson,
 };
 use ratatui_core::backend::TestBackend;
 use ratatui_core::buffer::Buffer;
@@ -21,11 +22,11 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn healthy(name: &str) -> ClusterStateJson {
     let nodes = ["cp1", "cp2", "cp3"].map(str::to_owned).to_vec();
-    let watched = WatchedCluster {
+    let watched = MonitoredClusterInfo {
         name: name.to_owned(),
         nodes,
         vip: Some("192.0.2.100:6443".to_owned()),
-        ..WatchedCluster::default()
+        ..MonitoredClusterInfo::default()
     };
     let mut state = api::build_cluster_state(
         ClusterStateContext { cluster: watched, evaluated_at_ms: 100_000, ..ClusterStateContext::default() },
@@ -56,7 +57,7 @@ fn outage(name: &str) -> ClusterStateJson {
         "Then `defib recover`.".to_owned(),
         "Wait.".to_owned(),
     ];
-    headline.defib_activity = "about to run restart-kubelet on cp1.".to_owned();
+    headline.current_activity_text = "about to run restart-kubelet on cp1.".to_owned();
     let hung = json!({"finding": "etcd-member-hung", "scope": "cp1", "layer": "etcd", "class": "degraded",
         "since_ms": 36_000, "text": "no answer for a minute", "explained_by": []});
     state.open_findings = vec![serde_json::from_value(hung).unwrap()];
@@ -71,7 +72,7 @@ fn outage(name: &str) -> ClusterStateJson {
         max_runs: 2,
         window_s: 3600,
         retry_after_ms: None,
-        needs_operator_ack: false,
+        is_exhausted_until_acknowledged: false,
     }];
     state
 }
@@ -83,15 +84,15 @@ fn record(text: &str) -> EventRecordJson {
 
 struct TopHarness {
     screen: TopScreen,
-    watch: TopDaemonData,
+    daemon_data: TopDaemonData,
     now: Instant,
 }
 
 impl TopHarness {
     fn new(states: Vec<ClusterStateJson>) -> TopHarness {
         let screen = TopScreen::new("defib -c x".to_owned(), None);
-        let mut harness = TopHarness { screen, watch: TopDaemonData::default(), now: Instant::now() };
-        harness.watch.apply_response(states, &[record("direct to cp2")], harness.now);
+        let mut harness = TopHarness { screen, daemon_data: TopDaemonData::default(), now: Instant::now() };
+        harness.daemon_data.apply_response(states, &[record("direct to cp2")], harness.now);
         harness
     }
 
@@ -103,14 +104,14 @@ impl TopHarness {
                 '↓' => KeyCode::Down,
                 _ => KeyCode::Char(character),
             };
-            self.screen.handle_key(key_bindings::action_for_key(code.into()).unwrap(), &self.watch);
+            self.screen.handle_key(key_bindings::action_for_key(code.into()).unwrap(), &self.daemon_data);
         }
         self
     }
 
     fn render_buffer(&mut self, width: u16, height: u16) -> Buffer {
         let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
-        terminal.draw(|frame| self.screen.draw(&self.watch, self.now, frame.buffer_mut())).unwrap();
+        terminal.draw(|frame| self.screen.draw(&self.daemon_data, self.now, frame.buffer_mut())).unwrap();
         terminal.backend().buffer().clone()
     }
 
@@ -157,11 +158,11 @@ fn stale_data_freezes_duration_and_removes_color() {
     let screen = harness.render_text(80, 24);
     assert_in_order(&screen, &["STALE: what follows is 12s old", "does not answer", "defib -c x check", "for 1m04s"]);
     assert!(!screen.contains("live") && !has_color(&mut harness), "{screen}");
-    harness.watch.apply_response(vec![healthy("prod")], &[], harness.now);
+    harness.daemon_data.apply_response(vec![healthy("prod")], &[], harness.now);
     assert_in_order(&harness.render_text(80, 24), &["live", "✓ HEALTHY", "█············▂ 2.0ms"]);
-    harness.watch.set_fetch_error("defib does not run.".to_owned());
+    harness.daemon_data.set_fetch_error("defib does not run.".to_owned());
     assert_in_order(&harness.render_text(80, 24), &["STALE", "defib does not run."]);
-    harness.watch.apply_response(
+    harness.daemon_data.apply_response(
         vec![ClusterStateJson { evaluation_age_ms: 60_000, ..outage("prod") }],
         &[],
         harness.now,
@@ -200,7 +201,7 @@ fn worst_cluster_is_first_and_selection_persists() {
         &["> prod", "✗ Outage", "1m04s", "disk is slow", "lab", "Healthy"],
     );
     assert_in_order(&harness.press_keys("j\r").render_text(80, 24), &["HEALTHY  lab"]);
-    harness.watch.apply_response(vec![healthy("a"), healthy("prod"), healthy("lab")], &[], harness.now);
+    harness.daemon_data.apply_response(vec![healthy("a"), healthy("prod"), healthy("lab")], &[], harness.now);
     assert!(harness.render_text(80, 24).contains("HEALTHY  lab"));
     assert!(!harness.press_keys("3").render_text(80, 24).contains("direct to cp2"), "it happened in another cluster");
 }
@@ -227,11 +228,11 @@ fn every_view_fits_every_size_and_escapes_control_characters() {
 fn samples_and_events_are_bounded() {
     let mut harness = TopHarness::new(vec![healthy("gone")]);
     for _ in 0..=MAX_SAMPLES_PER_SERIES {
-        harness.watch.apply_response(vec![healthy("prod")], &vec![record("x"); 3], harness.now);
+        harness.daemon_data.apply_response(vec![healthy("prod")], &vec![record("x"); 3], harness.now);
     }
-    let series = harness.watch.node_metric_series(&healthy("prod"), "cp1").unwrap();
-    assert_eq!((series[0].len(), harness.watch.events.len()), (MAX_SAMPLES_PER_SERIES, MAX_EVENTS));
-    assert!(harness.watch.node_metric_series(&healthy("gone"), "cp1").is_none());
+    let series = harness.daemon_data.node_metric_series(&healthy("prod"), "cp1").unwrap();
+    assert_eq!((series[0].len(), harness.daemon_data.events.len()), (MAX_SAMPLES_PER_SERIES, MAX_EVENTS));
+    assert!(harness.daemon_data.node_metric_series(&healthy("gone"), "cp1").is_none());
 }
 
 #[test]

@@ -19,7 +19,7 @@ pub(super) type StyledLine = ratatui_core::text::Line<'static>;
 pub(super) const PLAIN_STYLE: Style = Style::new();
 pub(super) const BOLD: Style = PLAIN_STYLE.add_modifier(Modifier::BOLD);
 pub(super) const DIM: Style = PLAIN_STYLE.add_modifier(Modifier::DIM);
-pub(super) const BADGE_STYLE: Style = BOLD.add_modifier(Modifier::REVERSED);
+pub(super) const BOLD_REVERSED_STYLE: Style = BOLD.add_modifier(Modifier::REVERSED);
 const COMMAND_STYLE: Style = BOLD.fg(Color::Cyan);
 /// The column at which text starts after a label.
 pub(super) const LABEL_WIDTH: usize = 9;

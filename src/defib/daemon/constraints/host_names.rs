@@ -7,18 +7,19 @@
 use defib_config::Config;
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{MachineIdentity, Observation, ProbeData, ProbeOutcome, ProbeTarget};
-use defib_journal::rename_inheritance::KnownMachine;
-use defib_journal::{JournalReader, rename_inheritance};
+use defib_journal::state_transfer_on_rename::EverMonitoredNode;
+use defib_journal::{JournalReader, state_transfer_on_rename};
 
-use super::{ActionConstraintStore, configured_machines};
+use super::{PauseAndLimitStore, configured_machines};
 
-impl ActionConstraintStore {
+impl PauseAndLimitStore {
     /// Replaces the host name in an identity observation with the node name.
     pub(in crate::daemon) fn replace_host_name_with_node(&mut self, event: &mut EngineEvent) {
         let EngineEvent::ProbeCompleted(observation) = event else { return };
         let Some(index) = apply_node_name(&mut self.known_machines, observation) else { return };
-        self.has_unsaved_identities = true;
-        if let Some(KnownMachine { cluster, node, host_name: Some(host_name), .. }) = self.known_machines.get(index)
+        self.has_unsaved_machine_identities = true;
+        if let Some(EverMonitoredNode { cluster, node_name: node, host_name: Some(host_name), .. }) =
+            self.known_machines.get(index)
             && !(MachineIdentity { host_name: host_name.clone(), ..MachineIdentity::default() }).matches_node(node)
         {
             tracing::warn!(
@@ -30,8 +31,8 @@ impl ActionConstraintStore {
 
     /// Returns the host name that a node's machine first reported.
     pub(in crate::daemon) fn first_reported_host_name(&self, cluster: &str, node: &str) -> Option<&str> {
-        let is_target = |machine: &&KnownMachine| {
-            machine.is_in_current_config && machine.cluster == cluster && machine.node == node
+        let is_target = |machine: &&EverMonitoredNode| {
+            machine.is_in_current_config && machine.cluster == cluster && machine.node_name == node
         };
         self.known_machines.iter().find(is_target)?.host_name.as_deref()
     }
@@ -41,8 +42,8 @@ impl ActionConstraintStore {
 /// be read, every host name counts as the first one reported.
 pub fn map_host_names_to_nodes(config: &Config, observations: &[Observation]) -> Vec<Observation> {
     let known = JournalReader::open(&config.journal_dir).and_then(|reader| reader.known_machines()).unwrap_or_default();
-    let watched: Vec<KnownMachine> = config.clusters.iter().flat_map(configured_machines).collect();
-    let (_, mut known) = rename_inheritance::find_successors(&known, &watched, 0);
+    let watched: Vec<EverMonitoredNode> = config.clusters.iter().flat_map(configured_machines).collect();
+    let (_, mut known) = state_transfer_on_rename::detect_renames(&known, &watched, 0);
     let mut observations = observations.to_vec();
     for observation in &mut observations {
         apply_node_name(&mut known, observation);
@@ -51,7 +52,7 @@ pub fn map_host_names_to_nodes(config: &Config, observations: &[Observation]) ->
 }
 
 /// Replaces the reported host name with the node name. Returns the node's index if its host name is new.
-fn apply_node_name(known: &mut [KnownMachine], observation: &mut Observation) -> Option<usize> {
+fn apply_node_name(known: &mut [EverMonitoredNode], observation: &mut Observation) -> Option<usize> {
     let Observation {
         target: ProbeTarget::Node(cluster, node),
         outcome: ProbeOutcome::Healthy(ProbeData::MachineIdentity(identity)),
@@ -60,32 +61,33 @@ fn apply_node_name(known: &mut [KnownMachine], observation: &mut Observation) ->
     else {
         return None;
     };
-    let in_cluster = |entry: &KnownMachine| entry.is_in_current_config && entry.cluster == *cluster;
+    let in_cluster = |entry: &EverMonitoredNode| entry.is_in_current_config && entry.cluster == *cluster;
     let is_new_name = match_identity(known.iter_mut().filter(|entry| in_cluster(entry)).collect(), node, identity);
     if !is_new_name {
         return None;
     }
-    known.iter().position(|entry| in_cluster(entry) && entry.node == *node)
+    known.iter().position(|entry| in_cluster(entry) && entry.node_name == *node)
 }
 
 /// Matches the identity reported at `node`'s address against `nodes`. Returns true if that node's host name is new.
-fn match_identity(mut nodes: Vec<&mut KnownMachine>, node: &str, identity: &mut MachineIdentity) -> bool {
+fn match_identity(mut nodes: Vec<&mut EverMonitoredNode>, node: &str, identity: &mut MachineIdentity) -> bool {
     if identity.host_name.is_empty() || !identity.certificate_matches_host_name() {
         return false;
     }
-    let has_reported = |entry: &KnownMachine| entry.host_name.as_ref().is_some_and(|name| identity.matches_node(name));
+    let has_reported =
+        |entry: &EverMonitoredNode| entry.host_name.as_ref().is_some_and(|name| identity.matches_node(name));
     // The configuration comes first: an operator accepts another machine by giving the node its host name.
-    let by_config = nodes.iter().position(|entry| identity.matches_node(&entry.node));
+    let by_config = nodes.iter().position(|entry| identity.matches_node(&entry.node_name));
     let known = by_config.or_else(|| nodes.iter().position(|entry| has_reported(entry)));
-    let unnamed = || nodes.iter().position(|entry| entry.node == node && entry.host_name.is_none());
+    let unnamed = || nodes.iter().position(|entry| entry.node_name == node && entry.host_name.is_none());
     let Some(machine) = known.or_else(unnamed).and_then(|index| nodes.get_mut(index)) else { return false };
-    let is_new_name = machine.node == node && !has_reported(machine);
+    let is_new_name = machine.node_name == node && !has_reported(machine);
     if is_new_name {
         machine.host_name = Some(identity.host_name.clone());
     }
     if by_config.is_none() {
-        identity.host_name.clone_from(&machine.node);
-        identity.certificate_name.clear();
+        identity.host_name.clone_from(&machine.node_name);
+        identity.certificate_common_name.clear();
     }
     is_new_name
 }
@@ -96,7 +98,7 @@ mod tests {
 
     #[test]
     fn one_shot_check_uses_host_names_from_the_journal() {
-        use defib_engine::observation::{ProbeKind, ProbePath};
+        use defib_engine::observation::{ProbeAccessRoute, ProbeKind};
         use defib_engine::time::{MonotonicTime, UnixMs};
         use defib_journal::{Journal, WriteBatch};
 
@@ -111,7 +113,7 @@ mod tests {
             let outcome = ProbeOutcome::Healthy(ProbeData::MachineIdentity(identity));
             [Observation {
                 target,
-                path: ProbePath::TalosApi,
+                path: ProbeAccessRoute::TalosApi,
                 kind,
                 sent_at: MonotonicTime(0),
                 finished_at: MonotonicTime(0),
@@ -121,10 +123,10 @@ mod tests {
         assert_eq!(map_host_names_to_nodes(&config, &observe("talos-000")), observe("cp1"), "a daemon would accept it");
         assert!(!config.journal_dir.exists());
 
-        let with_host_name = |machine| KnownMachine { host_name: Some("talos-7f1".to_owned()), ..machine };
+        let with_host_name = |machine| EverMonitoredNode { host_name: Some("talos-7f1".to_owned()), ..machine };
         let watched = Some((0, configured_machines(&config.clusters[0]).map(with_host_name).collect()));
         let journal = Journal::open(&config.journal_dir, UnixMs(0)).unwrap().journal;
-        journal.append(WriteBatch { watched_machines_since: watched, ..WriteBatch::default() }, drop);
+        journal.append(WriteBatch { start_time_and_watched_machines: watched, ..WriteBatch::default() }, drop);
         drop(journal);
         assert_eq!(map_host_names_to_nodes(&config, &observe("talos-7f1")), observe("cp1"));
         assert_eq!(map_host_names_to_nodes(&config, &observe("talos-000")), observe("talos-000"));
@@ -132,7 +134,8 @@ mod tests {
 
     #[test]
     fn first_host_name_is_pinned() {
-        let mut nodes = ["cp1", "cp2"].map(|node| KnownMachine { node: node.to_owned(), ..KnownMachine::default() });
+        let mut nodes =
+            ["cp1", "cp2"].map(|node| EverMonitoredNode { node_name: node.to_owned(), ..EverMonitoredNode::default() });
         for (node_name, host_name, certificate, expected_name, expect_learned) in [
             ("cp1", "cp2", "", "cp2", false),
             ("cp1", "talos-7f1", "talos-000", "talos-7f1", false),
@@ -147,7 +150,8 @@ mod tests {
         ] {
             let host_name = host_name.to_owned();
             let certificate_name = certificate.to_owned();
-            let reported = MachineIdentity { host_name, certificate_name, ..MachineIdentity::default() };
+            let reported =
+                MachineIdentity { host_name, certificate_common_name: certificate_name, ..MachineIdentity::default() };
             let mut identity = reported.clone();
             let learned = match_identity(nodes.iter_mut().collect(), node_name, &mut identity);
             assert_eq!(

@@ -7,16 +7,16 @@ use std::collections::BTreeSet;
 
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::event::EngineEvent;
-use defib_engine::observation::{ClusterId, Observation, ProbeData, ProbeOutcome, ProbeTarget, UnknownCause};
+use defib_engine::observation::{ClusterId, Observation, ProbeData, ProbeOutcome, ProbeTarget, UnknownStateCause};
 use defib_engine::time::ClockReading;
-use defib_journal::rename_inheritance;
-use defib_journal::rename_inheritance::KnownMachine;
+use defib_journal::state_transfer_on_rename;
+use defib_journal::state_transfer_on_rename::EverMonitoredNode;
 
 use crate::daemon::ClusterBackend;
-use crate::daemon::engine_ports::DaemonPorts;
+use crate::daemon::engine_ports::DaemonEngineIo;
 use crate::engine_driver::EngineDriver;
 
-impl<O: ClusterBackend> EngineDriver<DaemonPorts<O>> {
+impl<O: ClusterBackend> EngineDriver<DaemonEngineIo<O>> {
     /// Processes an observation that identifies a node's machine. `settings` returns the current settings.
     pub(in crate::daemon) fn handle_machine_identity(
         &mut self,
@@ -24,18 +24,18 @@ impl<O: ClusterBackend> EngineDriver<DaemonPorts<O>> {
         settings: impl FnOnce() -> FleetSettings,
         now: ClockReading,
     ) {
-        self.ports.constraints.replace_host_name_with_node(event);
+        self.ports.action_constraints.replace_host_name_with_node(event);
         let EngineEvent::ProbeCompleted(Observation { target: ProbeTarget::Node(cluster, node), outcome, .. }) = event
         else {
             return;
         };
         let Some(uuid) = machine_uuid(outcome, node) else { return };
         let is_busy = self.cluster_status(cluster).is_some_and(|status| status.active_run.is_some());
-        let constraints = &mut self.ports.constraints;
-        let is_new_uuid = |machine: &KnownMachine| {
+        let constraints = &mut self.ports.action_constraints;
+        let is_new_uuid = |machine: &EverMonitoredNode| {
             machine.is_in_current_config
                 && machine.cluster == *cluster
-                && machine.node == *node
+                && machine.node_name == *node
                 && machine.is_new_uuid(&uuid)
         };
         let Some(index) = constraints.known_machines.iter().position(is_new_uuid) else { return };
@@ -44,21 +44,21 @@ impl<O: ClusterBackend> EngineDriver<DaemonPorts<O>> {
         if is_busy && constraints.known_machines.iter().any(|machine| machine.firmware_uuids.contains(&uuid)) {
             let reason =
                 format!("{node} was renamed; its rate limits will be transferred when the current run finishes");
-            *outcome = ProbeOutcome::Unknown(UnknownCause::LocalError(reason));
+            *outcome = ProbeOutcome::Unknown(UnknownStateCause::LocalError(reason));
             return;
         }
         let last_run = constraints.last_run_number();
-        let successors =
-            rename_inheritance::find_successors_by_uuid(&mut constraints.known_machines, index, &uuid, last_run);
-        if successors.is_empty() {
-            constraints.has_unsaved_identities = true;
+        let renames =
+            state_transfer_on_rename::detect_renames_by_uuid(&mut constraints.known_machines, index, &uuid, last_run);
+        if renames.is_empty() {
+            constraints.has_unsaved_machine_identities = true;
             return;
         }
-        let batch = constraints.transfer_constraints(&successors, now);
+        let batch = constraints.transfer_pauses_and_limits(&renames, now);
         self.ports.append_to_journal(batch);
         // A cluster that is still watched only passed constraints on and received none.
         let is_changed = |id: &&ClusterId| *id == cluster || self.cluster_status(id).is_none();
-        let changed = successors.affected_clusters().filter(is_changed).cloned().collect();
+        let changed = renames.affected_clusters().filter(is_changed).cloned().collect();
         self.apply_settings(&settings(), (&BTreeSet::new(), &changed), now);
     }
 }
@@ -81,10 +81,10 @@ mod tests {
     use std::sync::Arc;
 
     use defib_config::{Config, UnvalidatedConfig};
-    use defib_engine::interface::command::{OperatorAction, OperatorCommand};
-    use defib_engine::interface::event::StepPermit;
-    use defib_engine::observation::{MachineIdentity, ProbeKind, ProbePath, VirtualMachine};
-    use defib_engine::state::api_route::ApiRoute;
+    use defib_engine::interface::command::{OperatorCommand, OperatorCommandPayload};
+    use defib_engine::interface::event::StepExecutionPermit;
+    use defib_engine::observation::{MachineIdentity, ProbeAccessRoute, ProbeKind, VirtualMachine};
+    use defib_engine::state::apiserver_route::ApiRoute;
     use defib_presentation::status_hub::StatusHub;
     use defib_system::clock::Clock;
     use tokio::sync::mpsc;
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
     use crate::daemon::hub_settings::status_hub_settings;
     use crate::daemon::startup::DaemonStartupState;
-    use crate::fleet_settings;
+    use crate::engine_settings_from_config;
 
     const UUID: &str = "00000000-0000-4000-8000-000000000101";
 
@@ -100,13 +100,13 @@ mod tests {
 
     impl ClusterBackend for NoopBackend {
         fn request_probe(&mut self, _: ProbeTarget, _: ProbeKind) {}
-        fn start_step(&mut self, _: StepPermit, _: Option<&str>) {}
+        fn start_step(&mut self, _: StepExecutionPermit, _: Option<&str>) {}
         fn set_api_route(&mut self, _: &ClusterId, _: ApiRoute) {}
     }
 
     /// A daemon without probes, with one fixed cluster and optionally another.
     struct TestDaemon {
-        driver: EngineDriver<DaemonPorts<NoopBackend>>,
+        driver: EngineDriver<DaemonEngineIo<NoopBackend>>,
         config: Config,
         clock: Clock,
     }
@@ -117,14 +117,18 @@ mod tests {
                 format!("clusters:\n  - {{ name: z, nodes: [{{ name: z, address: 192.0.2.9 }}] }}\n{extra_cluster}");
             let config = UnvalidatedConfig::new(&dir.join("defib.yaml"), &text).into_validated().unwrap();
             let clock = Clock::start();
-            let DaemonStartupState { journal, mut constraints, configured_machines_batch: machines_batch, .. } =
-                DaemonStartupState::load_from_journal(&config, clock).unwrap();
-            let settings = fleet_settings::engine_settings(&config, Vec::new());
+            let DaemonStartupState {
+                journal,
+                pauses_and_limits: mut constraints,
+                configured_machines_batch: machines_batch,
+                ..
+            } = DaemonStartupState::load_from_journal(&config, clock).unwrap();
+            let settings = engine_settings_from_config::engine_settings(&config, Vec::new());
             let saved = constraints.saved_state_at(clock.now()).clone();
             let hub = Arc::new(StatusHub::new(clock, status_hub_settings(&config, &settings, None)).0);
             let journal = (Ok(Arc::new(journal.unwrap())), mpsc::channel(1).0);
             let ports =
-                DaemonPorts::new(journal, NoopBackend, (hub, std::sync::mpsc::sync_channel(0).0), None, constraints);
+                DaemonEngineIo::new(journal, NoopBackend, (hub, std::sync::mpsc::sync_channel(0).0), None, constraints);
             ports.append_to_journal(machines_batch);
             TestDaemon { driver: EngineDriver::new(&settings, &saved, clock.now(), ports), config, clock }
         }
@@ -135,7 +139,7 @@ mod tests {
             let outcome = ProbeOutcome::Healthy(facts);
             let mut event = EngineEvent::ProbeCompleted(Observation {
                 target,
-                path: ProbePath::TalosApi,
+                path: ProbeAccessRoute::TalosApi,
                 kind,
                 sent_at: now.monotonic,
                 finished_at: now.monotonic,
@@ -143,18 +147,19 @@ mod tests {
             });
             self.driver.handle_machine_identity(
                 &mut event,
-                || fleet_settings::engine_settings(&self.config, Vec::new()),
+                || engine_settings_from_config::engine_settings(&self.config, Vec::new()),
                 now,
             );
-            self.driver.run_turn([event], now);
-            let watched = self.driver.ports.constraints.take_unsaved_machines();
-            self.driver
-                .ports
-                .append_to_journal(defib_journal::WriteBatch { watched_machines_since: watched, ..Default::default() });
+            self.driver.run_iteration([event], now);
+            let watched = self.driver.ports.action_constraints.take_unsaved_machines();
+            self.driver.ports.append_to_journal(defib_journal::WriteBatch {
+                start_time_and_watched_machines: watched,
+                ..Default::default()
+            });
         }
 
         fn is_paused(&mut self, cluster: &str) -> bool {
-            self.driver.run_turn([], self.clock.now());
+            self.driver.run_iteration([], self.clock.now());
             !self.driver.cluster_status(&cluster.to_owned()).unwrap().active_pauses.is_empty()
         }
     }
@@ -174,8 +179,9 @@ mod tests {
             let mut first = TestDaemon::start(dir.path(), "  - { name: a, nodes: [{ name: x, address: 192.0.2.1 }] }");
             first.observe(("a", "x"), ProbeKind::MachineIdentity, talos_identity("x"));
             let duration = std::time::Duration::from_secs(3_600);
-            let request = OperatorAction::Pause { cluster: Some("a".to_owned()), reason: "racks".to_owned(), duration };
-            first.driver.run_turn(
+            let request =
+                OperatorCommandPayload::Pause { cluster: Some("a".to_owned()), reason: "racks".to_owned(), duration };
+            first.driver.run_iteration(
                 [EngineEvent::CommandReceived(OperatorCommand {
                     request_id: 1,
                     requested_by: "ada".to_owned(),

@@ -5,18 +5,18 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use defib_journal::rename_inheritance::RenamesBody;
-use defib_node_logs::LogDirectory;
+use defib_journal::state_transfer_on_rename::RenamesRecordBody;
+use defib_node_logs::ReceivedLogsRoot;
 
 /// Moves the directories. A failure is logged and deletes nothing.
-pub(in crate::daemon) fn move_renamed_log_dirs(log_dir: &LogDirectory, successors: &RenamesBody) {
+pub(in crate::daemon) fn move_renamed_log_dirs(log_dir: &ReceivedLogsRoot, renames: &RenamesRecordBody) {
     let cluster_dir = |parent: &str, cluster: &str| {
         let node = log_dir.node_log(cluster, "node");
         Some(log_dir.as_ref().join(parent).join(node.as_ref().parent()?.file_name()?))
     };
     let mut clusters = Vec::new();
     for parent in ["nodes", "incidents"] {
-        for (from, to) in &successors.new_cluster_names {
+        for (from, to) in &renames.new_cluster_names {
             if let Some(from_dir) = cluster_dir(parent, from)
                 && let Some(to_dir) = cluster_dir(parent, to)
             {
@@ -25,7 +25,7 @@ pub(in crate::daemon) fn move_renamed_log_dirs(log_dir: &LogDirectory, successor
         }
     }
     let node_dir = |cluster, node| log_dir.node_log(cluster, node).as_ref().to_owned();
-    let nodes = successors.renamed_nodes().map(|(cluster, from, to)| (node_dir(cluster, from), node_dir(cluster, to)));
+    let nodes = renames.renamed_nodes().map(|(cluster, from, to)| (node_dir(cluster, from), node_dir(cluster, to)));
     if let Err(error) = move_all(clusters.into_iter()).and_then(|()| move_all(nodes)) {
         tracing::error!(%error, folder = %log_dir.as_ref().display(), "failed to move the received logs after a \
             rename");
@@ -59,14 +59,14 @@ fn move_merging(from: &Path, to: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use defib_journal::rename_inheritance::{KnownMachine, find_successors};
+    use defib_journal::state_transfer_on_rename::{EverMonitoredNode, detect_renames};
 
     use super::*;
 
     #[test]
     fn logs_follow_swapped_clusters_and_a_renamed_node() {
         let journal = tempfile::tempdir().unwrap();
-        let log_dir = LogDirectory::in_journal_dir(journal.path());
+        let log_dir = ReceivedLogsRoot::in_journal_dir(journal.path());
         let path = |relative: &str| log_dir.as_ref().join(relative).join("kernel.0.jsonl");
         let moves =
             [("nodes/a/x", "nodes/b/z"), ("nodes/b/y", "nodes/a/y"), ("incidents/a/I-1/x", "incidents/b/I-1/x")];
@@ -74,16 +74,16 @@ mod tests {
             fs::create_dir_all(path(from).parent().unwrap()).unwrap();
             fs::write(path(from), from).unwrap();
         }
-        let machine = |[cluster, node, address]: [&str; 3]| KnownMachine {
+        let machine = |[cluster, node, address]: [&str; 3]| EverMonitoredNode {
             cluster: cluster.to_owned(),
-            node: node.to_owned(),
+            node_name: node.to_owned(),
             apiserver_address: Some(address.to_owned()),
             is_in_current_config: true,
-            ..KnownMachine::default()
+            ..EverMonitoredNode::default()
         };
         let before = [["a", "x", "1"], ["b", "y", "2"]];
         let after = [["b", "z", "1"], ["a", "y", "2"]];
-        move_renamed_log_dirs(&log_dir, &find_successors(&before.map(machine), &after.map(machine), 0).0);
+        move_renamed_log_dirs(&log_dir, &detect_renames(&before.map(machine), &after.map(machine), 0).0);
         for (from, to) in moves {
             assert_eq!(fs::read_to_string(path(to)).unwrap(), from);
             assert!(!path(from).exists(), "{from}");

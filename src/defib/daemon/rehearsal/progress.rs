@@ -6,8 +6,8 @@ use std::time::Duration;
 use defib_engine::finding::FindingKey;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
-use defib_journal::NewRecord;
-use defib_simulator::model_events::{ModelEvent, ModelObserver};
+use defib_journal::UnsavedRecord;
+use defib_simulator::model_events::{ModelChangeDetector, ModelEvent};
 use defib_simulator::scenario::{Scenario, ScenarioEvent};
 use defib_simulator::{ClusterModel, MODEL_TIME_STEP};
 use tokio::time::Instant;
@@ -20,34 +20,34 @@ const STEADY_PERIOD: Duration = Duration::from_secs(30);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(1_200);
 /// If something is still broken when service is back, it recovers by itself within this time, or never: a kubelet waits
 /// for at most five minutes.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(360);
+const FULL_HEALTH_TIMEOUT: Duration = Duration::from_secs(360);
 /// The most records that are kept for the result.
 const MAX_RECORDS: usize = 20_000;
 /// A condition that is unknown for less than this is not reported.
-const MIN_UNCHECKED_TIME: Duration = Duration::from_secs(10);
+const MIN_REPORTED_MONITORING_GAP: Duration = Duration::from_secs(10);
 /// Shorter waits are skipped, because timers are not exact enough for them.
 const MIN_SLEEP: Duration = Duration::from_millis(2);
 
 pub(super) struct RehearsalProgress {
-    story: Scenario,
+    scenario: Scenario,
     speed: Option<f64>,
     /// An operator is watching, and needs time to approve a run.
     is_interactive: bool,
     /// The run that waits for an approval.
-    proposed: Option<String>,
+    proposed_run_id: Option<String>,
     /// The conditions that are unknown, and since when.
-    unknown: BTreeMap<FindingKey, MonotonicTime>,
-    unchecked: Option<String>,
+    condition_unknown_since: BTreeMap<FindingKey, MonotonicTime>,
+    first_monitoring_gap: Option<String>,
     pub(super) first_event_at: MonotonicTime,
-    cues_applied: usize,
+    applied_event_count: usize,
     /// A real instant and its virtual time, from the last speed change.
     time_anchor: (Instant, MonotonicTime),
-    observer: ModelObserver,
+    observer: ModelChangeDetector,
     pub(super) api_availability_changes: Vec<(Duration, bool)>,
     available_since: Option<MonotonicTime>,
     /// How long the API must be available before the rehearsal ends.
     steady_period: Duration,
-    records: Vec<NewRecord>,
+    records: Vec<UnsavedRecord>,
     pub(super) is_finished: bool,
 }
 
@@ -64,16 +64,16 @@ impl RehearsalProgress {
     pub(super) fn with_speed(story: Scenario, speed: Option<f64>) -> RehearsalProgress {
         let first = MonotonicTime(0) + DELAY_BEFORE_FIRST_EVENT;
         RehearsalProgress {
-            story,
+            scenario: story,
             speed,
             is_interactive: speed.is_some(),
-            proposed: None,
-            unknown: BTreeMap::new(),
-            unchecked: None,
+            proposed_run_id: None,
+            condition_unknown_since: BTreeMap::new(),
+            first_monitoring_gap: None,
             first_event_at: first,
-            cues_applied: 0,
+            applied_event_count: 0,
             time_anchor: (Instant::now(), first),
-            observer: ModelObserver::default(),
+            observer: ModelChangeDetector::default(),
             api_availability_changes: Vec::new(),
             available_since: None,
             steady_period: STEADY_PERIOD,
@@ -83,12 +83,12 @@ impl RehearsalProgress {
     }
 
     pub(super) fn next_event_at(&self) -> Option<MonotonicTime> {
-        self.story.events.get(self.cues_applied).map(|cue| self.first_event_at + cue.offset_from_start)
+        self.scenario.events.get(self.applied_event_count).map(|cue| self.first_event_at + cue.offset_from_start)
     }
 
     /// Returns the current virtual seconds per real second: at most one while an approval is pending.
     fn effective_speed(&self) -> Option<f64> {
-        if self.is_interactive && self.proposed.is_some() {
+        if self.is_interactive && self.proposed_run_id.is_some() {
             Some(self.speed.unwrap_or(1.0).min(1.0))
         } else {
             self.speed
@@ -97,26 +97,28 @@ impl RehearsalProgress {
 
     /// Updates from the engine's status. Returns a run that was just proposed.
     pub(super) fn detect_new_proposal(&mut self, status: &ClusterStatus, now: MonotonicTime) -> Option<String> {
-        if self.unchecked.is_none() {
-            self.unknown.retain(|key, _| status.unknown_conditions.iter().any(|condition| condition.key == *key));
-            for condition in &status.unknown_conditions {
-                let since = *self.unknown.entry(condition.key.clone()).or_insert(now);
+        if self.first_monitoring_gap.is_none() {
+            self.condition_unknown_since
+                .retain(|key, _| status.findings_with_unknown_state.iter().any(|condition| condition.key == *key));
+            for condition in &status.findings_with_unknown_state {
+                let since = *self.condition_unknown_since.entry(condition.key.clone()).or_insert(now);
                 if since >= self.first_event_at
-                    && now.duration_since(since) >= MIN_UNCHECKED_TIME
-                    && self.unchecked.is_none()
+                    && now.duration_since(since) >= MIN_REPORTED_MONITORING_GAP
+                    && self.first_monitoring_gap.is_none()
                 {
                     let FindingKey { rule_name: rule, subject, .. } = &condition.key;
-                    self.unchecked = Some(format!("defib could not check {rule} on {subject}: {}", condition.reason));
+                    self.first_monitoring_gap =
+                        Some(format!("defib could not check {rule} on {subject}: {}", condition.reason));
                 }
             }
         }
         let proposed = status.proposed_run.as_ref().map(|proposal| &proposal.run_id);
-        if proposed == self.proposed.as_ref() {
+        if proposed == self.proposed_run_id.as_ref() {
             return None;
         }
-        self.proposed = proposed.cloned();
+        self.proposed_run_id = proposed.cloned();
         self.time_anchor = (Instant::now(), now.max(self.first_event_at));
-        self.proposed.clone()
+        self.proposed_run_id.clone()
     }
 
     /// Returns the real instant for a virtual time. `None` means immediately.
@@ -149,10 +151,10 @@ impl RehearsalProgress {
     pub(super) fn apply_due_events(&mut self, model: &mut ClusterModel, now: MonotonicTime) -> Vec<ScenarioEvent> {
         let mut applied = Vec::new();
         while self.next_event_at().is_some_and(|at| at <= now) {
-            if self.cues_applied == 0 {
+            if self.applied_event_count == 0 {
                 self.time_anchor = (Instant::now(), self.first_event_at);
             }
-            let cue = &self.story.events[self.cues_applied];
+            let cue = &self.scenario.events[self.applied_event_count];
             for fault in &cue.faults {
                 if cue.injects_faults {
                     model.inject_fault(fault);
@@ -161,12 +163,12 @@ impl RehearsalProgress {
                 }
             }
             applied.push(cue.clone());
-            self.cues_applied += 1;
+            self.applied_event_count += 1;
         }
         applied
     }
 
-    pub(super) fn push_record(&mut self, record: NewRecord) {
+    pub(super) fn push_record(&mut self, record: UnsavedRecord) {
         if self.records.len() < MAX_RECORDS {
             self.records.push(record);
         }
@@ -184,7 +186,7 @@ impl RehearsalProgress {
 
     /// Returns the changes that an observer sees now. Empty before the story begins.
     fn observe_model(&mut self, model: &ClusterModel, now: MonotonicTime) -> Vec<ModelEvent> {
-        if self.cues_applied == 0 && now < self.first_event_at - STEADY_PERIOD {
+        if self.applied_event_count == 0 && now < self.first_event_at - STEADY_PERIOD {
             return Vec::new();
         }
         let available = model.accepts_writes();
@@ -203,19 +205,20 @@ impl RehearsalProgress {
         run_active: bool,
         is_healthy: bool,
     ) -> Option<RehearsalEndReason> {
-        let last_cue_at = self.first_event_at + self.story.duration();
-        if self.is_finished || self.cues_applied < self.story.events.len() {
+        let last_event_at = self.first_event_at + self.scenario.duration();
+        if self.is_finished || self.applied_event_count < self.scenario.events.len() {
             return None;
         }
-        let steady =
-            self.available_since.is_some_and(|since| now.duration_since(since.max(last_cue_at)) >= self.steady_period);
-        if steady && !run_active && !is_healthy && now.duration_since(last_cue_at) < SETTLE_TIMEOUT {
+        let steady = self
+            .available_since
+            .is_some_and(|since| now.duration_since(since.max(last_event_at)) >= self.steady_period);
+        if steady && !run_active && !is_healthy && now.duration_since(last_event_at) < FULL_HEALTH_TIMEOUT {
             self.speed = None;
             return None;
         }
         let end = if steady && !run_active {
             RehearsalEndReason::Recovered
-        } else if now.duration_since(last_cue_at) >= RECOVERY_TIMEOUT {
+        } else if now.duration_since(last_event_at) >= RECOVERY_TIMEOUT {
             RehearsalEndReason::TimedOut
         } else {
             return None;
@@ -235,7 +238,7 @@ impl RehearsalProgress {
             records: self.records.clone(),
             final_headline: None,
             prevention_advice: None,
-            first_monitoring_gap: self.unchecked.clone(),
+            first_monitoring_gap: self.first_monitoring_gap.clone(),
         }
     }
 }

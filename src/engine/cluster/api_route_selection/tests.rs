@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::interface::settings::ClusterSettings;
-use crate::observation::{ApiserverStatus, ProbeFailure, ProbePath, VipStatus};
-use crate::safety::ledger::ActionLedger;
+use crate::observation::{ApiserverStatus, ProbeAccessRoute, ProbeFailure, VipStatus};
+use crate::safety::action_ledger::ActionLedger;
 use crate::state::store::ObservationStore;
-use crate::state::view::FleetContext;
+use crate::state::view::CrossClusterContext;
 use crate::time::{ClockReading, UnixMs};
 
 const CP1: &str = "cp1";
@@ -20,7 +20,7 @@ struct RouterFixture {
     store: ObservationStore,
     router: RouteSelector,
     /// The nodes with an open finding against them.
-    lost: BTreeSet<NodeName>,
+    nodes_with_open_finding: BTreeSet<NodeName>,
     now: MonotonicTime,
 }
 
@@ -36,7 +36,7 @@ impl RouterFixture {
             settings,
             store: ObservationStore::default(),
             router: RouteSelector::from_saved_route(&saved, &nodes),
-            lost: BTreeSet::new(),
+            nodes_with_open_finding: BTreeSet::new(),
             now: MonotonicTime(1_000_000),
         }
     }
@@ -46,7 +46,7 @@ impl RouterFixture {
         let at = self.now;
         self.store.observe(Observation {
             target,
-            path: ProbePath::NodeAddress,
+            path: ProbeAccessRoute::NodeAddress,
             kind,
             sent_at: sent,
             finished_at: at,
@@ -54,7 +54,7 @@ impl RouterFixture {
         });
     }
 
-    fn node(&mut self, node: &str, ready: bool, took_ms: u64) {
+    fn observe_apiserver(&mut self, node: &str, ready: bool, took_ms: u64) {
         let took = Duration::from_millis(took_ms);
         let facts = ProbeData::Apiserver(ApiserverStatus {
             is_ready: ready,
@@ -66,7 +66,7 @@ impl RouterFixture {
         self.observe(target, ProbeKind::Apiserver, ProbeOutcome::Healthy(facts));
     }
 
-    fn vip(&mut self, ready: bool) {
+    fn observe_vip(&mut self, ready: bool) {
         let outcome = if ready {
             ProbeOutcome::Healthy(ProbeData::Vip(VipStatus { is_ready: ready, ..VipStatus::default() }))
         } else {
@@ -83,26 +83,26 @@ impl RouterFixture {
         let view = ClusterView {
             cluster: &"prod".to_owned(),
             settings: &self.settings,
-            store: &self.store,
-            ledger: &ActionLedger::from_saved_reservations(Vec::new(), &[], ClockReading::default()),
-            fleet: FleetContext::default(),
+            observations: &self.store,
+            action_ledger: &ActionLedger::from_saved_reservations(Vec::new(), &[], ClockReading::default()),
+            fleet: CrossClusterContext::default(),
             now: self.now,
             wall_clock_now: UnixMs::default(),
-            is_one_shot: false,
+            is_one_shot_check: false,
             enforce_freshness: true,
-            unverified_kernel_log: None,
+            unauthenticated_kernel_log: None,
         };
-        let message = self.router.update(view, vip_lost, &self.lost);
-        (self.router.current_route().bypasses_vip, self.router.current_route().ready_nodes.join(" "), message)
+        let message = self.router.update(view, vip_lost, &self.nodes_with_open_finding);
+        (self.router.current_route().bypasses_vip, self.router.current_route().ready_apiserver_nodes.join(" "), message)
     }
 
     /// Makes all API servers ready for long enough to be listed, and the VIP healthy.
     fn make_healthy(&mut self) {
         for _ in 0..4 {
             for (node, took_ms) in [(CP1, 9), (CP2, 3), (CP3, 6)] {
-                self.node(node, true, took_ms);
+                self.observe_apiserver(node, true, took_ms);
             }
-            self.vip(true);
+            self.observe_vip(true);
             self.update(false);
             self.advance(1);
         }
@@ -114,8 +114,8 @@ fn saved_route(direct: bool, ready: &[&str]) -> ApiRoute {
     ApiRoute {
         bypasses_vip: direct,
         bypasses_vip_since: direct.then_some(UnixMs(7)),
-        ready_nodes: ready,
-        suspect_nodes: Vec::new(),
+        ready_apiserver_nodes: ready,
+        nodes_failing_last_probe: Vec::new(),
     }
 }
 
@@ -123,10 +123,10 @@ fn saved_route(direct: bool, ready: &[&str]) -> ApiRoute {
 fn the_fastest_is_first_and_stays_first() {
     let mut fixture = RouterFixture::new(ApiRoute::default());
     for (node, took_ms) in [(CP1, 9), (CP2, 3), (CP3, 6)] {
-        fixture.node(node, true, took_ms);
+        fixture.observe_apiserver(node, true, took_ms);
     }
     assert_eq!(fixture.update(false).1, "cp2 cp3 cp1");
-    fixture.node(CP1, true, 1);
+    fixture.observe_apiserver(CP1, true, 1);
     assert_eq!(fixture.update(false).1, "cp2 cp3 cp1", "a little faster is no reason to move everybody");
 }
 
@@ -135,17 +135,17 @@ fn failing_server_is_suspect_until_a_finding_drops_it() {
     let mut fixture = RouterFixture::new(ApiRoute::default());
     fixture.make_healthy();
     assert_eq!(fixture.update(false).1, "cp2 cp3 cp1");
-    fixture.node(CP2, false, 3);
+    fixture.observe_apiserver(CP2, false, 3);
     assert_eq!(fixture.update(false), (false, "cp3 cp1".to_owned(), None));
-    assert_eq!(fixture.router.current_route().suspect_nodes, [CP2]);
-    fixture.node(CP2, true, 3);
+    assert_eq!(fixture.router.current_route().nodes_failing_last_probe, [CP2]);
+    fixture.observe_apiserver(CP2, true, 3);
     assert_eq!(fixture.update(false).1, "cp3 cp1 cp2", "a stumble costs the first place, no more");
-    fixture.node(CP2, false, 3);
-    fixture.lost.insert(CP2.to_owned());
+    fixture.observe_apiserver(CP2, false, 3);
+    fixture.nodes_with_open_finding.insert(CP2.to_owned());
     fixture.update(false);
-    assert_eq!(fixture.router.current_route().suspect_nodes, [""; 0]);
-    fixture.lost.clear();
-    fixture.node(CP2, true, 3);
+    assert_eq!(fixture.router.current_route().nodes_failing_last_probe, [""; 0]);
+    fixture.nodes_with_open_finding.clear();
+    fixture.observe_apiserver(CP2, true, 3);
     assert_eq!(fixture.update(false).1, "cp3 cp1", "it may be gone again in a second");
     fixture.advance(2);
     assert_eq!(fixture.update(false).1, "cp3 cp1 cp2");
@@ -154,9 +154,9 @@ fn failing_server_is_suspect_until_a_finding_drops_it() {
 #[test]
 fn only_ready_server_rejoins_immediately() {
     let mut fixture = RouterFixture::new(ApiRoute::default());
-    fixture.node(CP1, false, 3);
+    fixture.observe_apiserver(CP1, false, 3);
     assert_eq!(fixture.update(true), (false, String::new(), None), "nobody to go to");
-    fixture.node(CP1, true, 3);
+    fixture.observe_apiserver(CP1, true, 3);
     let (direct, ready, message) = fixture.update(true);
     assert_eq!((direct, ready.as_str()), (true, "cp1"));
     assert_eq!(message.as_deref(), Some("direct to cp1: the VIP is lost"));
@@ -166,13 +166,13 @@ fn only_ready_server_rejoins_immediately() {
 fn persistently_slow_first_server_is_replaced() {
     let mut fixture = RouterFixture::new(saved_route(false, &[CP2, CP3]));
     for _ in 0..10 {
-        fixture.node(CP2, true, 900);
-        fixture.node(CP3, true, 5);
+        fixture.observe_apiserver(CP2, true, 900);
+        fixture.observe_apiserver(CP3, true, 5);
         assert_eq!(fixture.update(false).1, "cp2 cp3");
         fixture.advance(1);
     }
-    fixture.node(CP2, true, 900);
-    fixture.node(CP3, true, 5);
+    fixture.observe_apiserver(CP2, true, 900);
+    fixture.observe_apiserver(CP3, true, 5);
     assert_eq!(fixture.update(false).1, "cp3 cp2");
 }
 
@@ -180,29 +180,29 @@ fn persistently_slow_first_server_is_replaced() {
 fn direct_route_fails_over_and_ends_once_the_vip_is_healthy() {
     let mut fixture = RouterFixture::new(ApiRoute::default());
     fixture.make_healthy();
-    fixture.vip(false);
+    fixture.observe_vip(false);
     assert!(!fixture.update(false).0, "one look is no finding");
     assert_eq!(fixture.update(true).2.as_deref(), Some("direct to cp2: the VIP is lost"));
     assert_eq!(fixture.update(true).2, None, "said once");
-    fixture.node(CP2, false, 3);
+    fixture.observe_apiserver(CP2, false, 3);
     assert_eq!(fixture.update(true).2.as_deref(), Some("direct to cp3"));
     fixture.advance(5);
-    fixture.vip(true);
+    fixture.observe_vip(true);
     assert!(fixture.update(true).0);
     for _ in 0..14 {
         fixture.advance(2);
-        fixture.vip(true);
+        fixture.observe_vip(true);
         assert!(fixture.update(false).0, "well for less than 30 s");
     }
-    fixture.vip(false);
+    fixture.observe_vip(false);
     assert!(fixture.update(false).0, "a break counts from the beginning");
     for _ in 0..15 {
         fixture.advance(2);
-        fixture.vip(true);
+        fixture.observe_vip(true);
         assert!(fixture.update(false).0);
     }
     fixture.advance(2);
-    fixture.vip(true);
+    fixture.observe_vip(true);
     let (direct, _, message) = fixture.update(false);
     assert_eq!((direct, message.as_deref()), (false, Some("as configured again: the VIP is well")));
 }
@@ -213,14 +213,14 @@ fn unknown_state_keeps_the_route() {
     assert_eq!(fixture.update(false), (true, "cp3 cp1".to_owned(), None), "before the first look");
     fixture.advance(3_600);
     assert_eq!(fixture.update(false).1, "cp3 cp1");
-    fixture.node(CP1, true, 3);
+    fixture.observe_apiserver(CP1, true, 3);
     assert_eq!(fixture.update(false).1, "cp1 cp3", "known to be ready goes before not known");
     fixture.observe(
         ProbeTarget::Node("prod".to_owned(), CP1.to_owned()),
         ProbeKind::Apiserver,
-        ProbeOutcome::Unknown(UnknownCause::Unauthorized("401".to_owned())),
+        ProbeOutcome::Unknown(UnknownStateCause::Unauthorized("401".to_owned())),
     );
-    fixture.node(CP3, false, 3);
+    fixture.observe_apiserver(CP3, false, 3);
     assert_eq!(fixture.update(false).1, "cp1");
 }
 
@@ -228,7 +228,7 @@ fn unknown_state_keeps_the_route() {
 fn no_direct_route_without_a_vip() {
     let mut fixture = RouterFixture::new(saved_route(true, &[CP1]));
     fixture.settings.enabled_probes.remove(&ProbeKind::Vip);
-    fixture.node(CP1, true, 3);
+    fixture.observe_apiserver(CP1, true, 3);
     assert!(!fixture.update(true).0);
 }
 
@@ -241,10 +241,10 @@ fn direct_since_survives_a_restart_and_clears_with_the_route() {
     let mut fixture = RouterFixture::new(ApiRoute::default());
     fixture.make_healthy();
     assert_eq!(fixture.router.current_route().bypasses_vip_since, None);
-    fixture.vip(false);
+    fixture.observe_vip(false);
     fixture.update(true);
     assert_eq!(fixture.router.current_route().bypasses_vip_since, Some(UnixMs::default()));
-    fixture.vip(true);
+    fixture.observe_vip(true);
     fixture.advance(1);
     fixture.update(false);
     fixture.advance(31);

@@ -2,13 +2,13 @@
 //!
 //! If most API servers are affected, that is `no-apiserver-ready`.
 
-use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG;
+use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
-use crate::reason::UnknownReason;
+use crate::reason::UnknownVerdictReason;
+use crate::state::apiserver_etcd_access_failures::MIN_ETCD_ACCESS_FAILURE_DURATION;
 use crate::state::apiserver_failures::ApiserverFailure;
-use crate::state::etcd_access_failures::MIN_ETCD_ACCESS_FAILURE_DURATION;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -17,16 +17,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the API server has been failing its etcd readiness check for 30 s (or was until it exited), while \
                   etcd on the same node responds to defib",
     title: "the API server on {node} cannot connect to etcd, although etcd is healthy",
-    next_steps: &[
+    troubleshooting_steps: &[
         "On {node}, check the API server's etcd client certificate, its `--etcd-servers` flag and the firewall rules \
          for the etcd client port.",
         "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then check its logs: \
          `talosctl -n {address} logs -k ID`.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         "On {node}, check the API server's etcd client certificate (`kubeadm certs check-expiration`), its \
          `--etcd-servers` flag and the firewall rules for the etcd client port.",
-        READ_APISERVER_LOG,
+        READ_APISERVER_LOG_STEP,
     ],
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
@@ -40,20 +40,21 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let failed_etcd_check = view.store.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check);
-    match view.store.etcd_access_failures.last_failure_age(node, view.now) {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let failed_etcd_check =
+        view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check);
+    match view.observations.etcd_access_failures.last_failure_age(node, view.now) {
         Some(_) => RuleVerdict::raised(format!(
             "the etcd check in /readyz failed while etcd on {node} was responding to defib"
         ))
-        .with_onset_age(MIN_ETCD_ACCESS_FAILURE_DURATION),
+        .with_time_since_onset(MIN_ETCD_ACCESS_FAILURE_DURATION),
         None if failed_etcd_check && !view.settings.enabled_probes.contains(&ProbeKind::EtcdReadLinearizable) => {
-            RuleVerdict::Unknown(UnknownReason::NotConfigured(ProbeKind::EtcdReadLinearizable))
+            RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(ProbeKind::EtcdReadLinearizable))
         }
         // Without a credential, defib has never seen which checks failed.
         None if !view.settings.enabled_probes.contains(&ProbeKind::Apiserver) => {
-            RuleVerdict::Unknown(UnknownReason::NotConfigured(ProbeKind::Apiserver))
+            RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(ProbeKind::Apiserver))
         }
-        None => RuleVerdict::Clear,
+        None => RuleVerdict::ConditionAbsent,
     }
 }

@@ -1,6 +1,6 @@
 //! The certificates of the API servers, or their CA, have expired. The servers run, but no client trusts them.
 
-use crate::diagnosis::kubeadm_steps::{RENEW_CERTS_ON_ALL_NODES, RESTART_CONTROL_PLANE};
+use crate::diagnosis::kubeadm_steps::{RENEW_CERTS_ON_ALL_NODES, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, ProbeKind, TlsServer};
@@ -13,20 +13,20 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the Kubernetes CA has expired, or the certificates of all reachable API servers have expired. \
                   Clients reject the TLS handshake",
     title: "the API server certificates have expired",
-    next_steps: &[
+    troubleshooting_steps: &[
         "If only the API server certificates have expired, reboot one node at a time so that Talos issues new \
          certificates: `talosctl -n {any} reboot`.",
         "If the Kubernetes CA has expired, replace it manually in the machine configuration (`cluster.ca`, or the \
          `KubeAPIServerCAConfig` document in Talos 1.14 and later). `talosctl rotate-ca` does not work with an \
          expired CA.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         "On a control plane node, check which certificates have expired: `kubeadm certs check-expiration`.",
         RENEW_CERTS_ON_ALL_NODES,
-        RESTART_CONTROL_PLANE,
+        RESTART_STATIC_PODS_STEP,
     ],
     component: Component::ApiserverCerts,
-    failure_mode: FailureMode::Invalid,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::ClientsRejectApiServers, "the API server certificates have expired")],
     scope: RuleScope::Cluster,
@@ -42,7 +42,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> 
     }
     let expired = tls_endpoints::APISERVER.nodes_with_expired_cert(view);
     if view.nodes().iter().any(|node| view.node_probe_data::<ApiserverStatus>(node).is_ok()) {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     if expired.is_empty() {
         // A failure that shows no expired certificate does not close an open finding.
@@ -51,13 +51,13 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> 
         let renewed = |node| tls_endpoints::is_certificate_valid(view, node, TlsServer::Apiserver) == Some(true);
         let clear = if was_open { view.nodes().iter().all(renewed) } else { any_failure };
         return if clear {
-            RuleVerdict::Clear
+            RuleVerdict::ConditionAbsent
         } else {
             RuleVerdict::Unknown(reason!("defib has not seen an API server certificate yet").into())
         };
     }
     RuleVerdict::raised(format!(
         "the API server certificate has expired on {}",
-        tls_endpoints::APISERVER.list_expired(view)
+        tls_endpoints::APISERVER.format_nodes_with_expired_cert(view)
     ))
 }

@@ -5,12 +5,12 @@
 //! certificate counts too. The Talos API certificate, which Talos renews by itself, is covered by
 //! `talos-certificate-expiring`.
 
-use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
-use crate::diagnosis::observer::credential_expiring::describe_upcoming_expiry;
+use crate::diagnosis::defib_self::credential_expiring::describe_upcoming_expiry;
+use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ApiserverStatus, ProbeKind, ServerCertificate, TlsServer, renewal_margin};
+use crate::observation::{ApiserverStatus, ProbeKind, ServerCertificate, TlsServer, certificate_renewal_margin};
 use crate::state::view::ClusterView;
 use crate::time::UnixMs;
 use crate::time::debounce::DebounceTiming;
@@ -20,45 +20,45 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node's API server or etcd certificate has expired, or expires within 7 days (or a quarter of \
                   its lifetime, if that is shorter)",
     title: "a certificate on {node} is about to expire or has expired",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Reboot {node} so that Talos issues a new certificate: `talosctl -n {address} reboot`. Reboot only one node \
          at a time.",
         "If the CA has also expired, replace the CA first.",
     ],
-    kubeadm_steps: &[RENEW_NODE_CERTS, RESTART_CONTROL_PLANE],
+    kubeadm_next_steps: &[RENEW_NODE_CERTS, RESTART_STATIC_PODS_STEP],
     component: Component::ApiserverCerts,
-    failure_mode: FailureMode::NoCauseOrEffect,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates, ProbeKind::EtcdStatus],
     // Allows time to detect that defib's own clock is wrong.
     debounce_timing: DebounceTiming::from_millis(2_000, 0),
-    thresholds: &[&WITHIN],
+    thresholds: &[&EXPIRY_WARNING_PERIOD],
     assess,
 };
 
-pub(crate) static WITHIN: Threshold = Threshold {
+pub(crate) static EXPIRY_WARNING_PERIOD: Threshold = Threshold {
     finding_name: "certificate-expiring",
     name: "within",
     default_value: 604_800.0,
     unit: ThresholdUnit::Seconds,
     min: 3_600.0,
     max: 31_536_000.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "the kubernetes-mixin alert KubeClientCertificateExpiration fires at 7 days",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     // An expired certificate of the API server is more than a risk, and has a finding of its own.
     if tls_endpoints::ETCD.has_expired_certificate(view, node) {
         return RuleVerdict::raised(format!(
             "the etcd certificate expired{}",
-            tls_endpoints::ETCD.expiry_suffix(view, node)
+            tls_endpoints::ETCD.expiry_date_suffix(view, node)
         ));
     }
-    let within = view.threshold_duration(&WITHIN);
+    let within = view.threshold_duration(&EXPIRY_WARNING_PERIOD);
     let served = view.node_probe_data::<Vec<ServerCertificate>>(node);
     // The API server is probed every second, so a renewed certificate is seen immediately.
     let newest = view.node_probe_data::<ApiserverStatus>(node).map(|facts| facts.certificate_not_after);
@@ -83,7 +83,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             continue;
         }
         let certificate = certificates.iter().find(|certificate| certificate.server == server);
-        let margin = renewal_margin(within, certificate.and_then(|certificate| certificate.validity_period));
+        let margin =
+            certificate_renewal_margin(within, certificate.and_then(|certificate| certificate.validity_period));
         if let Some(expiry) = describe_upcoming_expiry(not_after, view.wall_clock_now, margin) {
             expiring.push(format!("the {} certificate {}", server.name(), expiry));
         }
@@ -94,6 +95,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         // What the missing probe reported before may still be true.
         (_, Err(reason)) if was_open || expiries.is_empty() => RuleVerdict::Unknown(reason),
         (Err(reason), _) if was_open && !knows_apiserver => RuleVerdict::Unknown(reason),
-        _ => RuleVerdict::Clear,
+        _ => RuleVerdict::ConditionAbsent,
     }
 }

@@ -3,7 +3,7 @@
 //! The clock may be correct again by now (k0sproject/k0s 3732). It looks the same if defib's own clock is behind, so
 //! another certificate must be valid by that clock.
 
-use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
+use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, TlsFault};
@@ -16,18 +16,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the API server certificate's validity period starts in the future because the node's clock was \
                   ahead when it was issued. Clients reject the TLS handshake",
     title: "the API server certificate on {node} is not yet valid",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the clock on {node}: `talosctl -n {address} time`.",
         "If the clock is correct, reboot {node} so that Talos issues a new certificate: `talosctl -n {address} \
          reboot`.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         "Correct the system clock and the hardware clock on {node}.",
         RENEW_NODE_CERTS,
-        RESTART_CONTROL_PLANE,
+        RESTART_STATIC_PODS_STEP,
     ],
     component: Component::ApiserverCerts,
-    failure_mode: FailureMode::Invalid,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
@@ -38,14 +38,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let Some((TlsFault::NotYetValid(_), detail)) = tls_endpoints::APISERVER.tls_fault(view, node) else {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     };
     let has_valid_certificate = |server: &&tls_endpoints::TlsEndpoint| {
-        view.nodes()
-            .iter()
-            .any(|peer| server.latest_result_without_talos(view, peer).is_some_and(|lookup| lookup.is_process_alive()))
+        view.nodes().iter().any(|peer| {
+            server.latest_direct_probe_result(view, peer).is_some_and(|lookup| lookup.has_target_process_responded())
+        })
     };
     if tls_endpoints::ALL_TLS_ENDPOINTS.iter().any(has_valid_certificate) {
         return RuleVerdict::raised(detail.to_owned());

@@ -19,9 +19,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "kube-controller-manager on this node started at least 3 times in 10 minutes and has not stayed up \
                   for 2 minutes since. There is no impact while it runs on another node",
     title: "kube-controller-manager on {node} is crash-looping",
-    next_steps: &["Check the kube-controller-manager logs on {node}: `talosctl -n {address} logs -k \
+    troubleshooting_steps: &["Check the kube-controller-manager logs on {node}: `talosctl -n {address} logs -k \
          kube-system/kube-controller-manager-{node}:kube-controller-manager`."],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::ControllerManager,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
@@ -47,20 +47,20 @@ pub(super) fn assess_crash_loop(
     was_open: bool,
     name: &str,
 ) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let containers = match view.node_probe_data::<Vec<PodContainer>>(node) {
         Ok(containers) => containers,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let starts = || view.store.sample_windows.static_pod_starts_since(node, name, view.now - START_WINDOW);
-    let Some(last) = starts().next_back() else { return RuleVerdict::Clear };
+    let starts = || view.observations.sample_windows.static_pod_starts_since(node, name, view.now - START_WINDOW);
+    let Some(last) = starts().next_back() else { return RuleVerdict::ConditionAbsent };
     // At its longest back-off, a loop has fewer starts than it needed to open.
     if !was_open && starts().count() < MIN_STARTS {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     let is_running = containers.iter().any(|container| container.name == name && container.is_running);
     if is_running && view.now.duration_since(last) >= STABLE_AFTER {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     let count = match starts().count() {
         1 => "once".to_owned(),

@@ -22,11 +22,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   minute. Deployments do not roll out, failed pods are not replaced and Services are not updated. \
                   Running pods are not affected",
     title: "kube-controller-manager is down on all nodes",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Find the kube-controller-manager container ID: `talosctl -n {any} containers -k`. Then check its logs: \
          `talosctl -n {any} logs -k ID`.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         "On each control plane node, as root, look for exited containers: `crictl ps -a --name \
          '^kube-controller-manager$'`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name \
          '^kube-controller-manager$')`.",
@@ -36,7 +36,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ControllerManager,
     failure_mode: FailureMode::Exited,
     severity: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoControllers, "kube-controller-manager is down"), RuleTag::Intermittent],
+    tags: &[RuleTag::Outage(OutageImpact::NoControllers, "kube-controller-manager is down"), RuleTag::MayFlap],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::EtcdLeaders],
     debounce_timing: DEBOUNCE_TIMING,
@@ -62,7 +62,7 @@ fn assess_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<Ru
     if reports.is_empty() {
         return None;
     }
-    let lease_duration = if view.is_one_shot { ONE_SHOT_LEASE_DURATION } else { LEASE_DURATION };
+    let lease_duration = if view.is_one_shot_check { ONE_SHOT_LEASE_DURATION } else { LEASE_DURATION };
     Some(match reports.iter().filter_map(|leaders| leaders.renewal_age(name)).min() {
         Some(ago) if ago >= ABANDONED_LEASE_AGE && !was_open => return None,
         Some(ago) if ago >= lease_duration => RuleVerdict::raised(format!(
@@ -70,14 +70,14 @@ fn assess_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<Ru
             HumanDuration(ago)
         )),
         // Without a lease, the component runs elsewhere or without leader election.
-        _ => RuleVerdict::Clear,
+        _ => RuleVerdict::ConditionAbsent,
     })
 }
 
 /// Evaluates a running container by its lease, once every API server has been ready for a lease duration.
-fn assess_running_without_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<RuleVerdict> {
+fn assess_running_container_by_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<RuleVerdict> {
     let is_ready_long_enough = |node| {
-        view.store
+        view.observations
             .sample_windows
             .apiserver_ready_since(node)
             .is_some_and(|since| view.now.duration_since(since) > LEASE_DURATION)
@@ -104,7 +104,7 @@ pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, was_open
         let mut matching = containers.iter().filter(|container| container.name == name);
         match matching.next() {
             Some(first) if first.is_running || matching.any(|container| container.is_running) => {
-                return assess_running_without_lease(view, name, was_open).unwrap_or(RuleVerdict::Clear);
+                return assess_running_container_by_lease(view, name, was_open).unwrap_or(RuleVerdict::ConditionAbsent);
             }
             Some(_) => exited.push(node.as_str()),
             None => runs_elsewhere = true,
@@ -112,12 +112,12 @@ pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, was_open
     }
     match (unknown, exited.is_empty()) {
         // If the cluster runs it elsewhere, no control-plane node lists it, so the unknown nodes do not matter.
-        (Some(_), true) if runs_elsewhere && !was_open => RuleVerdict::Clear,
+        (Some(_), true) if runs_elsewhere && !was_open => RuleVerdict::ConditionAbsent,
         (Some(reason), _) => assess_lease(view, name, was_open).unwrap_or(RuleVerdict::Unknown(reason)),
         (None, false) => {
             RuleVerdict::raised(format!("{name} exited on {} and is not running on any node", exited.join(", ")))
         }
         (None, true) if was_open => RuleVerdict::raised(format!("no node has a {name} container anymore")),
-        (None, true) => RuleVerdict::Clear,
+        (None, true) => RuleVerdict::ConditionAbsent,
     }
 }

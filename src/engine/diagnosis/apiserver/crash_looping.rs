@@ -7,8 +7,8 @@
 //! `increase(…_restarts_total[10m])`. The metric itself is not used, because it comes from the API server, which is
 //! down.
 
-use super::down::{describe_exit_cause, reports_non_resource_cause};
-use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG;
+use super::down::{describe_exit_cause, reports_cause_besides_cpu_memory};
+use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the API server is not running and is in CrashLoopBackOff (a restart backoff of up to 5 minutes), \
                   or it started at least 3 times in 10 minutes and is not responding",
     title: "the API server on {node} is in CrashLoopBackOff",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then check its logs: \
          `talosctl -n {address} logs -k ID`.",
         "If `poststarthook/rbac/bootstrap-roles` fails on every start, look for an admission webhook that matches \
@@ -31,8 +31,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Fix the cause, then restart the kubelet on {node} to reset the backoff: `talosctl -n {address} service \
          kubelet restart`.",
     ],
-    kubeadm_steps: &[
-        READ_APISERVER_LOG,
+    kubeadm_next_steps: &[
+        READ_APISERVER_LOG_STEP,
         "Fix the cause, then restart the kubelet on {node} to reset the backoff: `systemctl restart kubelet`.",
     ],
     component: Component::Apiserver,
@@ -42,44 +42,45 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::NodeContainers, ProbeKind::KubeletLog],
     debounce_timing: DebounceTiming::from_millis(0, 3_000),
-    thresholds: &[&STARTS, &WITHIN],
+    thresholds: &[&START_COUNT_THRESHOLD, &START_COUNT_WINDOW],
     assess,
 };
 
-pub(crate) static STARTS: Threshold = Threshold {
+pub(crate) static START_COUNT_THRESHOLD: Threshold = Threshold {
     finding_name: "apiserver-crash-looping",
     name: "starts",
     default_value: 3.0,
     unit: ThresholdUnit::Count,
     min: 2.0,
     max: 64.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "one start is a normal restart; two may be a rollout and its rollback",
 };
 
-pub(crate) static WITHIN: Threshold = Threshold {
+pub(crate) static START_COUNT_WINDOW: Threshold = Threshold {
     finding_name: "apiserver-crash-looping",
     name: "within",
     default_value: 600.0,
     unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 86_400.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "the restart backoff reaches its maximum of 5m after six starts (KEP-4603)",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
-    if lookup.is_process_alive() {
-        return RuleVerdict::Clear;
+    if lookup.has_target_process_responded() {
+        return RuleVerdict::ConditionAbsent;
     }
     if lookup.failure().is_none_or(|failure| !failure.proves_machine_up()) {
         return RuleVerdict::Unknown(reason!("defib cannot reach the API server").into());
     }
-    let within = view.threshold_duration(&WITHIN);
+    let within = view.threshold_duration(&START_COUNT_WINDOW);
     let starts =
-        view.store.sample_windows.static_pod_starts_since(node, APISERVER_POD_NAME, view.now - within).count() as u64;
+        view.observations.sample_windows.static_pod_starts_since(node, APISERVER_POD_NAME, view.now - within).count()
+            as u64;
     let verdict = match (view.is_apiserver_running(node), view.apiserver_back_off(node)) {
         (Some(false), Some(back_off)) if !back_off.remaining.is_zero() => RuleVerdict::raised(format!(
             "the restart backoff is {} ({} remaining){}",
@@ -93,13 +94,13 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             HumanDuration(back_off.total_duration),
             describe_exit_cause(view, node)
         )),
-        (Some(_), _) if starts >= view.threshold_count(&STARTS) => RuleVerdict::raised(format!(
+        (Some(_), _) if starts >= view.threshold_as_integer(&START_COUNT_THRESHOLD) => RuleVerdict::raised(format!(
             "started {starts} times in the last {} and is not responding{}",
             HumanDuration(within),
             describe_exit_cause(view, node)
         )),
         (None, _) => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::NodeContainers)),
-        _ => RuleVerdict::Clear,
+        _ => RuleVerdict::ConditionAbsent,
     };
-    verdict.mark_self_explained_if(reports_non_resource_cause(view, node))
+    verdict.mark_cause_known_if(reports_cause_besides_cpu_memory(view, node))
 }

@@ -1,10 +1,10 @@
 //! An API server whose process is proven absent.
 
-use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF, READ_APISERVER_LOG};
-use crate::diagnosis::machine::host_starved::cpu_starvation;
+use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF, READ_APISERVER_LOG_STEP};
+use crate::diagnosis::machine::cpu_starved_by_host::cpu_starvation;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ExitCause, NodeName, PodStartProblem, ProbeFailure, ProbeKind};
+use crate::observation::{ExitCause, NodeName, PodStartFailureKind, ProbeFailure, ProbeKind};
 use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -13,12 +13,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-down",
     description: "the node is reachable, but the API server's port is closed or its container is not running",
     title: "the API server on {node} is not running",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then check its logs: \
          `talosctl -n {address} logs -k ID`.",
     ],
-    kubeadm_steps: &[
-        READ_APISERVER_LOG,
+    kubeadm_next_steps: &[
+        READ_APISERVER_LOG_STEP,
         "If the logs show no cause, check the services and disk space: `systemctl is-active kubelet containerd`, `df \
          -h`. Then check the service logs: `journalctl -u kubelet -u containerd -u k3s -n 100 --no-pager`.",
         END_CRASH_LOOP_BACK_OFF,
@@ -36,10 +36,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
-    if lookup.is_process_alive() || lookup.is_port_open_without_credential() {
-        return RuleVerdict::Clear;
+    if lookup.has_target_process_responded() || lookup.is_port_open_without_credential() {
+        return RuleVerdict::ConditionAbsent;
     }
     let is_running = view.is_apiserver_running(node);
     let details = describe_exit_cause(view, node);
@@ -49,7 +49,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             _ => format!("the port is closed{}", last_failed_checks(view, node)),
         }),
         // A server presented a certificate, so one is running.
-        Some(ProbeFailure::Tls { .. }) if was_open && is_running.is_none() => RuleVerdict::Clear,
+        Some(ProbeFailure::Tls { .. }) if was_open && is_running.is_none() => RuleVerdict::ConditionAbsent,
         Some(failure)
             if failure.proves_machine_up() && (is_running == Some(false) || was_open && is_running != Some(true)) =>
         {
@@ -57,22 +57,23 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         }
         _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Apiserver)),
     };
-    verdict.mark_self_explained_if(reports_non_resource_cause(view, node))
+    verdict.mark_cause_known_if(reports_cause_besides_cpu_memory(view, node))
 }
 
 /// Whether the API server or its kubelet reports a persistent cause that a lack of CPU or memory cannot explain.
-pub(super) fn reports_non_resource_cause(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let problem = view.pod_start_failure(node).map(|(problem, _)| problem.kind);
-    matches!(problem, Some(PodStartProblem::ImageUnavailable | PodStartProblem::AdmissionRejected))
+pub(super) fn reports_cause_besides_cpu_memory(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let problem = view.apiserver_pod_start_failure(node).map(|(problem, _)| problem.kind);
+    matches!(problem, Some(PodStartFailureKind::ImageUnavailable | PodStartFailureKind::AdmissionRejected))
         || view.last_apiserver_exit(node).is_some_and(|(exit, _)| exit.cause.recurs_after_restart())
         // A CPU-starved API server is also stuck at its checks.
-        || view.store.apiserver_failures.get(node).is_some_and(|failure| failure.stuck_non_etcd_checks().is_some())
+        || view.observations.apiserver_failures.get(node).is_some_and(|failure| failure.stuck_non_etcd_readyz_checks().is_some())
             && !cpu_starvation(view, node).is_ok_and(|starvation| starvation.is_severe(view))
 }
 
 /// Describes the `/readyz` checks that were failing before the exit. Empty if there were none.
 fn last_failed_checks(view: &ClusterView<'_>, node: &NodeName) -> String {
-    let checks = view.store.apiserver_failures.get(node).and_then(ApiserverFailure::stuck_non_etcd_checks);
+    let checks =
+        view.observations.apiserver_failures.get(node).and_then(ApiserverFailure::stuck_non_etcd_readyz_checks);
     match checks {
         Some(checks) => format!("; /readyz was failing before the exit ({checks})"),
         None => String::new(),
@@ -81,7 +82,7 @@ fn last_failed_checks(view: &ClusterView<'_>, node: &NodeName) -> String {
 
 /// Describes why the container is not running, from the kubelet or its own last log lines. Empty if neither says.
 pub(super) fn describe_exit_cause(view: &ClusterView<'_>, node: &NodeName) -> String {
-    if let Some((problem, _)) = view.pod_start_failure(node) {
+    if let Some((problem, _)) = view.apiserver_pod_start_failure(node) {
         return format!("; the kubelet {} ({})", problem.kind.description(), problem.message);
     }
     let cause = match view.last_apiserver_exit(node) {

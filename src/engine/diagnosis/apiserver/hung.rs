@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG;
+use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
@@ -16,14 +16,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-hung",
     description: "the API server accepts connections, but `/livez?exclude=etcd` times out",
     title: "the API server on {node} is unresponsive",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the API server logs on {node}: `talosctl -n {address} logs -k \
          kube-system/kube-apiserver-{node}:kube-apiserver`.",
         "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then restart the \
          container: `talosctl -n {address} restart -k ID`.",
     ],
-    kubeadm_steps: &[
-        READ_APISERVER_LOG,
+    kubeadm_next_steps: &[
+        READ_APISERVER_LOG_STEP,
         "Restart the API server container on {node}: `crictl stop --timeout 10 $(crictl ps -q --name \
          '^kube-apiserver$')`.",
     ],
@@ -43,15 +43,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 const MIN_HANG_AGE: Duration = Duration::from_secs(2);
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
     match lookup.failure() {
         Some(failure) if failure.is_process_unresponsive() => {
             RuleVerdict::raised(format!("the port accepts connections, but requests hang ({failure})"))
-                .with_onset_age(MIN_HANG_AGE)
+                .with_time_since_onset(MIN_HANG_AGE)
         }
-        Some(failure) if failure.proves_machine_up() => RuleVerdict::Clear,
-        None if lookup.is_process_alive() => RuleVerdict::Clear,
+        Some(failure) if failure.proves_machine_up() => RuleVerdict::ConditionAbsent,
+        None if lookup.has_target_process_responded() => RuleVerdict::ConditionAbsent,
         _ => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::Apiserver)),
     }
 }

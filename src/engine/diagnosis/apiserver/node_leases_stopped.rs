@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeLeases, NodeName, ProbeKind};
-use crate::reason::{UnknownReason, reason};
+use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -21,12 +21,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   time, at least 45 s ago. Kubernetes marks these nodes NotReady and removes their pods from Service \
                   endpoints",
     title: "most nodes stopped sending heartbeats to the API server",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the kubelet logs on an affected node: `talosctl -n {any} logs kubelet`.",
         "Look for expired kubelet certificates, a wrong API server address or an admission webhook that rejects \
          writes.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         "Check the kubelet logs on an affected node: `journalctl -u kubelet -n 100 --no-pager`.",
         "Check whether the kubelet client certificate has expired: `openssl x509 -noout -enddate -in \
          /var/lib/kubelet/pki/kubelet-client-current.pem`.",
@@ -57,7 +57,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
         );
     }
     match leases_if_most_stopped(view) {
-        Ok(None) => RuleVerdict::Clear,
+        Ok(None) => RuleVerdict::ConditionAbsent,
         Ok(Some(leases)) => raise_stopped(leases),
         Err(reason) => RuleVerdict::Unknown(reason),
     }
@@ -66,29 +66,32 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
 /// Builds the verdict for these stopped leases.
 fn raise_stopped(leases: &NodeLeases) -> RuleVerdict {
     let NodeLeases {
-        stopped_count: stopped,
-        tracked_count: moved,
-        stopped_duration: stopped_for,
-        stopped_node_names: names,
+        stale_lease_count: stopped,
+        renewing_or_stopped_count: total_leases,
+        time_since_renewals_stopped: stopped_for,
+        nodes_with_stale_lease: names,
     } = leases;
     let time = HumanDuration(*stopped_for);
     let ellipsis = if *stopped > names.len() as u64 { ", …" } else { "" };
-    let text =
-        format!("{stopped} of {moved} nodes have not renewed their leases for {time} ({}{ellipsis})", names.join(", "));
-    RuleVerdict::raised(text).with_onset_age(stopped_for.saturating_sub(MEAN_LEASE_AGE))
+    let text = format!(
+        "{stopped} of {total_leases} nodes have not renewed their leases for {time} ({}{ellipsis})",
+        names.join(", ")
+    );
+    RuleVerdict::raised(text).with_time_since_onset(stopped_for.saturating_sub(MEAN_LEASE_AGE))
 }
 
 /// Returns how much longer the kubelets get to renew their leases, if most have stopped and an API server just became
 /// ready. It may also have been ready all along while defib was cut off.
 pub(crate) fn remaining_lease_grace_period(view: &ClusterView<'_>) -> Option<Duration> {
     let ready_nodes = view.nodes().iter().filter(|node| view.is_apiserver_ready(node));
-    let ready_since = ready_nodes.filter_map(|node| view.store.sample_windows.apiserver_ready_since(node)).min()?;
+    let ready_since =
+        ready_nodes.filter_map(|node| view.observations.sample_windows.apiserver_ready_since(node)).min()?;
     let remaining = LEASE_RECOVERY_TIME.saturating_sub(view.now.duration_since(ready_since));
     if remaining.is_zero() {
         return None;
     }
-    match most_renewed_lease_report(view) {
-        Ok(Some(leases)) if is_unexplained(view, leases) => Some(remaining),
+    match report_with_most_lease_renewals(view) {
+        Ok(Some(leases)) if most_stopped_despite_working_apiserver(view, leases) => Some(remaining),
         _ => None,
     }
 }
@@ -97,9 +100,11 @@ pub(crate) fn remaining_lease_grace_period(view: &ClusterView<'_>) -> Option<Dur
 ///
 /// # Errors
 /// Returns the reason if that is unknown.
-pub(crate) fn leases_if_most_stopped<'a>(view: &ClusterView<'a>) -> Result<Option<&'a NodeLeases>, UnknownReason> {
+pub(crate) fn leases_if_most_stopped<'a>(
+    view: &ClusterView<'a>,
+) -> Result<Option<&'a NodeLeases>, UnknownVerdictReason> {
     // If the API servers were down a moment ago, the kubelets have not caught up yet.
-    let ready = |node: &NodeName| match view.store.sample_windows.apiserver_ready_since(node) {
+    let ready = |node: &NodeName| match view.observations.sample_windows.apiserver_ready_since(node) {
         Some(since) => {
             view.node_probe_data::<ApiserverStatus>(node).is_ok()
                 && view.now.duration_since(since) >= LEASE_RECOVERY_TIME
@@ -115,26 +120,29 @@ pub(crate) fn leases_if_most_stopped<'a>(view: &ClusterView<'a>) -> Result<Optio
             |node: &NodeName| view.lookup_node_probe(node, ProbeKind::Apiserver).unknown_reason(ProbeKind::Apiserver);
         return view.nodes().iter().find_map(unknown).map_or(Ok(None), Err);
     }
-    match most_renewed_lease_report(view)? {
-        Some(leases) if is_unexplained(view, leases) => Ok(Some(leases)),
+    match report_with_most_lease_renewals(view)? {
+        Some(leases) if most_stopped_despite_working_apiserver(view, leases) => Ok(Some(leases)),
         _ => Ok(None),
     }
 }
 
 /// Whether most leases have stopped, and not because their kubelets use a broken API server: the one behind the VIP, or
 /// the local one on a control-plane node.
-fn is_unexplained(view: &ClusterView<'_>, leases: &NodeLeases) -> bool {
-    let windows = &view.store.sample_windows;
+fn most_stopped_despite_working_apiserver(view: &ClusterView<'_>, leases: &NodeLeases) -> bool {
+    let windows = &view.observations.sample_windows;
     let is_recent = |at| view.now.duration_since(at) < LEASE_RECOVERY_TIME;
     let lacks_local_apiserver =
         |node: &&NodeName| view.nodes().contains(node) && windows.apiserver_ready_since(node).is_none_or(is_recent);
-    leases.have_most_stopped()
-        && !windows.vip_misrouted_at.is_some_and(is_recent)
-        && (leases.stopped_node_names.iter().filter(lacks_local_apiserver).count() as u64) < leases.stopped_count
+    leases.have_most_leases_stopped()
+        && !windows.vip_hit_unready_apiserver_at.is_some_and(is_recent)
+        && (leases.nodes_with_stale_lease.iter().filter(lacks_local_apiserver).count() as u64)
+            < leases.stale_lease_count
 }
 
 /// Each member is probed separately. Returns the report that has seen the most leases renewed.
-pub(crate) fn most_renewed_lease_report<'a>(view: &ClusterView<'a>) -> Result<Option<&'a NodeLeases>, UnknownReason> {
+pub(crate) fn report_with_most_lease_renewals<'a>(
+    view: &ClusterView<'a>,
+) -> Result<Option<&'a NodeLeases>, UnknownVerdictReason> {
     let mut first_error = None;
     let mut reports = Vec::new();
     for node in view.nodes() {
@@ -145,7 +153,7 @@ pub(crate) fn most_renewed_lease_report<'a>(view: &ClusterView<'a>) -> Result<Op
             }
         }
     }
-    match reports.into_iter().max_by_key(|leases| leases.tracked_count) {
+    match reports.into_iter().max_by_key(|leases| leases.renewing_or_stopped_count) {
         Some(leases) => Ok(Some(leases)),
         None => first_error.map_or(Ok(None), Err),
     }

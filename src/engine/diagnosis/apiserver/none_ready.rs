@@ -8,8 +8,8 @@
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeName, ProbeFailure, ProbeKind};
-use crate::reason::UnknownReason;
-use crate::state::etcd_access_failures::has_failing_etcd_check;
+use crate::reason::UnknownVerdictReason;
+use crate::state::apiserver_etcd_access_failures::has_failing_etcd_check;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -18,11 +18,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "etcd has quorum and responds to defib, but no API server is ready and most of them fail their etcd \
                   readiness check. The cause is their etcd client certificate or the network path to port 2379",
     title: "the API servers cannot connect to etcd, although etcd is healthy",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the API servers' etcd client certificate and the firewall rules for the etcd client port.",
         "List the failing readiness checks: `kubectl -s https://{any}:{port} get --raw '/readyz?verbose'`.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::ApiserverEtcdAccess,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Outage,
@@ -44,7 +44,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
     let mut unknown = Vec::new();
     for node in nodes {
         match apiserver_state(view, node) {
-            ApiserverState::Ready => return RuleVerdict::Clear,
+            ApiserverState::Ready => return RuleVerdict::ConditionAbsent,
             ApiserverState::CannotUseEtcd => without_etcd.push(node.as_str()),
             ApiserverState::Unknown(reason) => unknown.push(reason.on_node(node)),
             ApiserverState::OtherFailure => {}
@@ -57,7 +57,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
             "etcd responds to defib, but the API server's etcd check fails on {}",
             without_etcd.join(", ")
         )),
-        _ => RuleVerdict::Clear,
+        _ => RuleVerdict::ConditionAbsent,
     }
 }
 
@@ -67,7 +67,7 @@ enum ApiserverState {
     CannotUseEtcd,
     /// Not ready for another reason, or etcd is not serving.
     OtherFailure,
-    Unknown(UnknownReason),
+    Unknown(UnknownVerdictReason),
 }
 
 fn apiserver_state(view: &ClusterView<'_>, node: &NodeName) -> ApiserverState {
@@ -82,9 +82,11 @@ fn apiserver_state(view: &ClusterView<'_>, node: &NodeName) -> ApiserverState {
     };
     match view.node_probe_data::<ApiserverStatus>(node) {
         Ok(server) if server.is_ready => ApiserverState::Ready,
-        Ok(server) if has_failing_etcd_check(server) && view.is_etcd_serving(node) => ApiserverState::CannotUseEtcd,
+        Ok(server) if has_failing_etcd_check(server) && view.etcd_serves_linearizable_reads(node) => {
+            ApiserverState::CannotUseEtcd
+        }
         Ok(server) if has_failing_etcd_check(server) => failed_or_unknown(ProbeKind::EtcdReadLinearizable),
-        _ if view.store.etcd_access_failures.last_failure_age(node, view.now).is_some() => {
+        _ if view.observations.etcd_access_failures.last_failure_age(node, view.now).is_some() => {
             ApiserverState::CannotUseEtcd
         }
         Ok(_) => ApiserverState::OtherFailure,

@@ -1,10 +1,10 @@
 //! An API server that runs, and reports that it is not ready.
 
-use super::down::reports_non_resource_cause;
+use super::down::reports_cause_besides_cpu_memory;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, ProbeKind};
-use crate::reason::UnknownReason;
+use crate::reason::UnknownVerdictReason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -12,13 +12,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-not-ready",
     description: "the API server responds to `/readyz` but reports that it is not ready",
     title: "the API server on {node} is not ready",
-    next_steps: &["List the failing readiness checks on {node}: `kubectl -s https://{address}:{port} get --raw \
-         '/readyz?verbose'`."],
-    kubeadm_steps: &[],
+    troubleshooting_steps: &[
+        "List the failing readiness checks on {node}: `kubectl -s https://{address}:{port} get --raw \
+         '/readyz?verbose'`.",
+    ],
+    kubeadm_next_steps: &[],
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::Intermittent],
+    tags: &[RuleTag::MayFlap],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
     // An API server that starts is not ready for about 3 s.
@@ -28,13 +30,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     match view.node_probe_data::<ApiserverStatus>(node) {
-        Ok(facts) if facts.is_ready => RuleVerdict::Clear,
+        Ok(facts) if facts.is_ready => RuleVerdict::ConditionAbsent,
         Ok(facts) if facts.failing_checks.is_empty() => RuleVerdict::raised("/readyz is failing".to_owned()),
         Ok(facts) => RuleVerdict::raised(format!("/readyz is failing ({})", facts.failing_checks.join(", ")))
-            .mark_self_explained_if(reports_non_resource_cause(view, node)),
-        Err(UnknownReason::TargetFailed { failure, .. }) if failure.proves_process_down() => RuleVerdict::Clear,
+            .mark_cause_known_if(reports_cause_besides_cpu_memory(view, node)),
+        Err(UnknownVerdictReason::TargetFailed { failure, .. }) if failure.proves_process_down() => {
+            RuleVerdict::ConditionAbsent
+        }
         Err(reason) => RuleVerdict::Unknown(reason),
     }
 }

@@ -1,9 +1,9 @@
 //! An API server that was killed for lack of memory, as its machine reports.
 //!
-//! defib reads the kernel log, so it need not probe at the right moment: a kill is reported for [`WITHIN`], or until
-//! the machine has more memory. Source: incident B of 2025-04. The kernel repeatedly killed the API server on a 3 GiB
-//! machine, each start used 1.5 GiB within a minute, and nobody checked the log. Ages use the machine's clock. A clock
-//! that is off by minutes has its own finding.
+//! defib reads the kernel log, so it need not probe at the right moment: a kill is reported for [`OOM_KILL_WINDOW`], or
+//! until the machine has more memory. Source: incident B of 2025-04. The kernel repeatedly killed the API server on a 3
+//! GiB machine, each start used 1.5 GiB within a minute, and nobody checked the log. Ages use the machine's clock. A
+//! clock that is off by minutes has its own finding.
 
 use std::time::Duration;
 
@@ -17,11 +17,11 @@ use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
 
 /// The first next step for every memory shortage.
-pub(crate) const ADD_MEMORY_STEP: &str = "Give {node} more memory{memory-figures}. On {own-host}: `qm set {vm} \
+pub(crate) const ADD_MEMORY_ADVICE: &str = "Give {node} more memory{memory-figures}. On {own-host}: `qm set {vm} \
     --memory {mib}`, then `qm reboot {vm}`. Resize one node at a time, starting with any node whose API server is \
     down. Continue when `defib check` shows `✓ ok`.";
 /// Talos requests 512 MiB for it. That gave it an `oom_score_adj` of 827 in incident B.
-pub(crate) const RAISE_MEMORY_REQUEST_STEP: &str = "Then raise the API server's memory request on {node} (this restarts the \
+pub(crate) const RAISE_MEMORY_REQUEST_ADVICE: &str = "Then raise the API server's memory request on {node} (this restarts the \
     API server): `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: \
     {request}}}}}}'`. Keep the request below the memory limit. For Talos 1.14 and later, see `KubeAPIServerConfig`.";
 
@@ -30,14 +30,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the kernel or Talos OOM-killed the API server in the last 10 minutes. The finding resolves earlier \
                   if the node gets more memory",
     title: "the API server on {node} was OOM-killed",
-    next_steps: &[
-        ADD_MEMORY_STEP,
-        RAISE_MEMORY_REQUEST_STEP,
+    troubleshooting_steps: &[
+        ADD_MEMORY_ADVICE,
+        RAISE_MEMORY_REQUEST_ADVICE,
         "If the API server on {node} hit its memory limit, raise the limit: `talosctl -n {address} patch mc -p \
          '{cluster: {apiServer: {resources: {limits: {memory: {limit}}}}}}'`. If you use a `KubeAPIServerConfig` \
          document (Talos 1.14), set `resources` there instead.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::ApiserverMemory,
     failure_mode: FailureMode::Exited,
     severity: Severity::Risk,
@@ -45,24 +45,26 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::from_millis(0, 0),
-    thresholds: &[&WITHIN],
-    assess: |view, subject, _| assess_oom_kills(view, subject, APISERVER_POD_NAME, view.threshold_duration(&WITHIN)),
+    thresholds: &[&OOM_KILL_WINDOW],
+    assess: |view, subject, _| {
+        assess_oom_kills(view, subject, APISERVER_POD_NAME, view.threshold_duration(&OOM_KILL_WINDOW))
+    },
 };
 
-pub(crate) static WITHIN: Threshold = Threshold {
+pub(crate) static OOM_KILL_WINDOW: Threshold = Threshold {
     finding_name: "apiserver-oom-killed",
     name: "within",
     default_value: 600.0,
     unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 86_400.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "in incident B, the API server ran out of memory within a minute of each start",
 };
 
 /// Returns the longer of the reporting windows for API server and etcd kills.
 pub(crate) fn longest_oom_kill_window(view: &ClusterView<'_>) -> Duration {
-    view.threshold_duration(&WITHIN).max(view.threshold_duration(&etcd::oom_killed::OOM_KILL_WINDOW))
+    view.threshold_duration(&OOM_KILL_WINDOW).max(view.threshold_duration(&etcd::oom_killed::OOM_KILL_WINDOW))
 }
 
 /// Raises if this process was OOM-killed on the node within `within`.
@@ -72,12 +74,12 @@ pub(crate) fn assess_oom_kills(
     process: &str,
     within: Duration,
 ) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let Some(kills) = memory::relevant_oom_kills(view, node) else {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let Some(kills) = memory::oom_kills_since_memory_increase(view, node) else {
         return RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog));
     };
     let recent: Vec<_> = kills.iter().filter(|(kill, ago)| kill.process_name == process && *ago < within).collect();
-    let Some((last, ago)) = recent.last() else { return RuleVerdict::Clear };
+    let Some((last, ago)) = recent.last() else { return RuleVerdict::ConditionAbsent };
     let size = if last.rss_bytes == 0 { String::new() } else { format!(", while using {} MiB", last.rss_bytes / MIB) };
     let (times, latest) = match recent.len() {
         1 => ("once".to_owned(), ""),

@@ -6,7 +6,7 @@
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{
-    ContainerExit, ExitCause, KubeletLog, PodContainer, ProbeKind, is_apiserver_running_without_conflict,
+    ContainerExit, ExitCause, KubeletLog, PodContainer, ProbeKind, apiserver_runs_without_port_conflict,
 };
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -16,14 +16,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the latest API server container exited with `address already in use`. An old API server or another \
                   process is still listening on the port",
     title: "the API server port on {node} is in use by another process",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Find the process that is listening on {node}: `talosctl -n {address} netstat -lp`.",
         "If the process is an old API server, find its container ID on {node}: `talosctl -n {address} containers \
          -k`. Then terminate the container: `talosctl -n {address} restart -k ID`.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Apiserver,
-    failure_mode: FailureMode::Invalid,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
@@ -35,9 +35,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let log = match view.node_probe_data::<Vec<PodContainer>>(node) {
-        Ok(containers) if is_apiserver_running_without_conflict(containers) => return RuleVerdict::Clear,
+        Ok(containers) if apiserver_runs_without_port_conflict(containers) => return RuleVerdict::ConditionAbsent,
         Ok(_) => view.node_probe_data::<KubeletLog>(node),
         Err(reason) => Err(reason),
     };
@@ -45,7 +45,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
         Ok(Some(ContainerExit { cause: ExitCause::PortInUse, log_line: message, .. })) => {
             RuleVerdict::raised(message.clone())
         }
-        Ok(_) => RuleVerdict::Clear,
+        Ok(_) => RuleVerdict::ConditionAbsent,
         Err(reason) => RuleVerdict::Unknown(reason),
     }
 }

@@ -10,9 +10,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "kube-scheduler on this node started at least 3 times in 10 minutes and has not stayed up for 2 \
                   minutes since. There is no impact while it runs on another node",
     title: "kube-scheduler on {node} is crash-looping",
-    next_steps: &["Check the kube-scheduler logs on {node}: `talosctl -n {address} logs -k \
+    troubleshooting_steps: &["Check the kube-scheduler logs on {node}: `talosctl -n {address} logs -k \
          kube-system/kube-scheduler-{node}:kube-scheduler`."],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Scheduler,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),

@@ -14,11 +14,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "kube-scheduler has not been running, or has not renewed its lease, on any node for 1 minute. New \
                   pods stay Pending. Running pods are not affected",
     title: "kube-scheduler is down on all nodes",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Find the kube-scheduler container ID: `talosctl -n {any} containers -k`. Then check its logs: `talosctl -n \
          {any} logs -k ID`.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         "On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-scheduler$'`. \
          Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.",
         READ_KUBELET_LOG,
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Scheduler,
     failure_mode: FailureMode::Exited,
     severity: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoScheduling, "kube-scheduler is down"), RuleTag::Intermittent],
+    tags: &[RuleTag::Outage(OutageImpact::NoScheduling, "kube-scheduler is down"), RuleTag::MayFlap],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::EtcdLeaders],
     debounce_timing: DEBOUNCE_TIMING,

@@ -1,8 +1,8 @@
 //! An API server that is ready, but takes long to answer `/readyz`.
 //!
-//! Raised from [`READYZ_LATENCY_THRESHOLD`], clear below [`CLEAR_BELOW`]. A second is the limit that Kubernetes sets
-//! itself for a request of one object (SIG Scalability, API call latency). A healthy server answers `/readyz` within
-//! milliseconds.
+//! Raised from [`READYZ_LATENCY_THRESHOLD`], clear below [`READYZ_LATENCY_CLEAR_THRESHOLD`]. A second is the limit that
+//! Kubernetes sets itself for a request of one object (SIG Scalability, API call latency). A healthy server answers
+//! `/readyz` within milliseconds.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
@@ -16,12 +16,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-slow",
     description: "the API server is ready, but `/readyz` takes 1 s or more (resolves below 500 ms)",
     title: "the API server on {node} is responding slowly",
-    next_steps: &[
+    troubleshooting_steps: &[
         "If most API servers are slow but etcd is not, they are overloaded. Do not restart them; throttle or stop \
          the busiest clients first.",
         "Check for a slow disk or an overloaded host: `defib check`.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Apiserver,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::from_millis(10_000, 10_000),
-    thresholds: &[&READYZ_LATENCY_THRESHOLD, &CLEAR_BELOW],
+    thresholds: &[&READYZ_LATENCY_THRESHOLD, &READYZ_LATENCY_CLEAR_THRESHOLD],
     assess,
 };
 
@@ -40,32 +40,36 @@ pub(crate) static READYZ_LATENCY_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 0.01,
     max: 60.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "the SIG Scalability latency SLO for single-object requests",
 };
 
-pub(crate) static CLEAR_BELOW: Threshold = Threshold {
+pub(crate) static READYZ_LATENCY_CLEAR_THRESHOLD: Threshold = Threshold {
     finding_name: "apiserver-slow",
     name: "clear-below",
     default_value: 0.5,
     unit: ThresholdUnit::Seconds,
     min: 0.0,
     max: 60.0,
-    order_constraint: Some(ThresholdConstraint::AtMost(&READYZ_LATENCY_THRESHOLD)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&READYZ_LATENCY_THRESHOLD)),
     default_value_source: "half of the threshold that opens the finding",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let facts = match view.node_probe_data::<ApiserverStatus>(node) {
-        Ok(facts) => facts,
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_finding_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let apiserver_status = match view.node_probe_data::<ApiserverStatus>(node) {
+        Ok(apiserver_status) => apiserver_status,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    if !facts.is_ready
-        || facts.readyz_latency
-            < view.threshold_duration(if was_open { &CLEAR_BELOW } else { &READYZ_LATENCY_THRESHOLD })
+    if !apiserver_status.is_ready
+        || apiserver_status.readyz_latency
+            < view.threshold_duration(if was_finding_open {
+                &READYZ_LATENCY_CLEAR_THRESHOLD
+            } else {
+                &READYZ_LATENCY_THRESHOLD
+            })
     {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     let limit = view.threshold_duration(&READYZ_LATENCY_THRESHOLD);
     let is_slow = |peer: &&NodeName| match view.node_probe_data::<ApiserverStatus>(peer) {
@@ -83,9 +87,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         if is_majority { format!("; {slow} of {total} API servers are slow or unresponsive") } else { String::new() };
     RuleVerdict::raised(format!(
         "/readyz latency is {} (threshold {}){suffix}",
-        HumanDuration(facts.readyz_latency),
+        HumanDuration(apiserver_status.readyz_latency),
         HumanDuration(limit)
     ))
-    .mark_minor_if(!is_majority)
-    .mark_severe_if(is_majority)
+    .mark_not_a_cause_if(!is_majority)
+    .mark_explains_new_faults_if(is_majority)
 }

@@ -13,13 +13,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the etcd CA has expired, or the certificates of most etcd members have expired. API servers cannot \
                   open new connections to etcd",
     title: "the etcd certificates have expired",
-    next_steps: &[
+    troubleshooting_steps: &[
         "If the etcd CA has expired, do not reboot any node. Replace the CA first (`cluster.etcd.ca` in the Talos \
          machine configuration).",
         "If only the member certificates have expired, reboot one node at a time: `talosctl -n {any} reboot`.",
         "Do not restore from a snapshot; no data was lost.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         "If the etcd CA has expired, do not restart anything. Replace the CA first \
          (`/etc/kubernetes/pki/etcd/ca.crt`).",
         "Otherwise, run `kubeadm certs renew all` on every control plane node. Then restart etcd on every node: \
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Do not restore from a snapshot; no data was lost.",
     ],
     component: Component::EtcdCerts,
-    failure_mode: FailureMode::Invalid,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
@@ -45,11 +45,11 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
     if expired.len() > view.nodes().len() / 2 {
         return RuleVerdict::raised(format!(
             "the etcd certificate has expired on {}",
-            tls_endpoints::ETCD.list_expired(view)
+            tls_endpoints::ETCD.format_nodes_with_expired_cert(view)
         ));
     }
     if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     // A member that is waiting for the others presents a certificate only on its peer port.
     let with_peer_certificate = |valid: bool| -> Vec<&str> {
@@ -64,7 +64,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
         return RuleVerdict::raised(format!("the etcd peer certificate has expired on {nodes}"));
     }
     if with_peer_certificate(true).len() > half && expired.is_empty() {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     RuleVerdict::Unknown(reason!("defib can check the certificates of too few etcd members").into())
 }

@@ -3,11 +3,11 @@
 //!
 //! The node's certificates were reissued by another CA or were not renewed.
 
-use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
+use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind, TlsFault};
-use crate::reason::UnknownReason;
+use crate::reason::UnknownVerdictReason;
 use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -17,15 +17,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "etcd on this node presents a certificate that has expired or is signed by an unknown CA, and the \
                   API server on the same node fails its etcd readiness check",
     title: "the API server on {node} rejects the local etcd certificate",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Make sure that `cluster.etcd.ca` in {node}'s machine configuration matches the other nodes.",
         "Reboot {node} so that Talos issues new certificates: `talosctl -n {address} reboot`.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         "If the certificate is signed by an unknown CA, copy `/etc/kubernetes/pki/etcd/ca.crt` and `ca.key` from a \
          healthy node to {node}.",
         RENEW_NODE_CERTS,
-        RESTART_CONTROL_PLANE,
+        RESTART_STATIC_PODS_STEP,
     ],
     component: Component::EtcdCerts,
     failure_mode: FailureMode::Unavailable,
@@ -40,23 +40,23 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    if !view.store.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check)
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    if !view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check)
         || view.node_probe_data::<EtcdStatus>(node).is_ok()
     {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     match tls_endpoints::ETCD.tls_fault(view, node) {
         _ if tls_endpoints::ETCD.has_expired_certificate(view, node) => RuleVerdict::raised(format!(
             "the etcd certificate expired{}",
-            tls_endpoints::ETCD.expiry_suffix(view, node)
+            tls_endpoints::ETCD.expiry_date_suffix(view, node)
         )),
         Some((TlsFault::UnknownAuthority(_) | TlsFault::NotYetValid(_), detail)) => {
             RuleVerdict::raised(detail.to_owned())
         }
-        None if tls_endpoints::ETCD.latest_result_without_talos(view, node).is_none() => {
-            RuleVerdict::Unknown(UnknownReason::NotConfigured(ProbeKind::EtcdReadSerializable))
+        None if tls_endpoints::ETCD.latest_direct_probe_result(view, node).is_none() => {
+            RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(ProbeKind::EtcdReadSerializable))
         }
-        _ => RuleVerdict::Clear,
+        _ => RuleVerdict::ConditionAbsent,
     }
 }

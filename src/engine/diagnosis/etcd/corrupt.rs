@@ -16,14 +16,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "etcd detected inconsistent data between members (CORRUPT alarm). All writes fail until an operator \
                   replaces the corrupt member. Running pods are not affected",
     title: "etcd detected data corruption (CORRUPT)",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.",
         "Then replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. This \
          requires a talosconfig with the os:admin role.",
     ],
-    kubeadm_steps: &["Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.", REPLACE_ETCD_MEMBER],
+    kubeadm_next_steps: &["Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.", REPLACE_ETCD_MEMBER],
     component: Component::EtcdData,
-    failure_mode: FailureMode::Invalid,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd detected data corruption")],
     scope: RuleScope::Cluster,
@@ -36,7 +36,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     match view.describe_etcd_alarm("CORRUPT") {
         Some(members) => RuleVerdict::raised(format!("the CORRUPT alarm is active for {members}")),
-        None if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) => RuleVerdict::Clear,
+        None if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) => {
+            RuleVerdict::ConditionAbsent
+        }
         None => RuleVerdict::Unknown(reason!("no etcd member is responding").into()),
     }
 }

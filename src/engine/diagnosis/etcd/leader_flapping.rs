@@ -19,8 +19,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "etcd had at least 4 leader elections in 15 minutes (resolves below 2). Each election blocks all \
                   writes for a second or more",
     title: "etcd has frequent leader changes",
-    next_steps: &["Check for slow disks and overloaded hosts: `defib check`."],
-    kubeadm_steps: &[],
+    troubleshooting_steps: &["Check for slow disks and overloaded hosts: `defib check`."],
+    kubeadm_next_steps: &[],
     component: Component::EtcdQuorum,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
@@ -39,7 +39,7 @@ pub(crate) static ELECTIONS: Threshold = Threshold {
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 64.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "the etcd mixin alert etcdHighNumberOfLeaderChanges fires at 4 in 15 minutes",
 };
 
@@ -50,14 +50,14 @@ pub(crate) static CLEAR_BELOW: Threshold = Threshold {
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 64.0,
-    order_constraint: Some(ThresholdConstraint::AtMost(&ELECTIONS)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&ELECTIONS)),
     default_value_source: "half of the threshold that opens the finding",
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let elections = view.store.sample_windows.election_count_since(view.now - ETCD_ELECTION_WINDOW);
-    let limit = view.threshold_count(&ELECTIONS);
-    let current_limit = if was_open { view.threshold_count(&CLEAR_BELOW) } else { limit };
+    let elections = view.observations.sample_windows.election_count_since(view.now - ETCD_ELECTION_WINDOW);
+    let limit = view.threshold_as_integer(&ELECTIONS);
+    let current_limit = if was_open { view.threshold_as_integer(&CLEAR_BELOW) } else { limit };
     if elections >= current_limit {
         let plural = if elections == 1 { "" } else { "s" };
         return RuleVerdict::raised(format!(
@@ -66,7 +66,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> 
         ));
     }
     if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     RuleVerdict::Unknown(reason!("no etcd member is responding").into())
 }

@@ -3,8 +3,8 @@
 //! Talos adds members as learners and promotes them within a minute or two. After ten minutes a learner is stuck.
 //! A learner serves no client, so the API server beside it cannot work.
 
-use super::voter_state::proof_of_absence;
-use crate::diagnosis::kubeadm_steps::{DEFINE_ETCDCTL_FUNCTION, READ_ETCD_LOG};
+use super::voter_state::proof_etcd_is_not_running;
+use crate::diagnosis::kubeadm_steps::{DEFINE_ETCDCTL_FUNCTION, READ_ETCD_LOG_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, NodeName, NodeServices, ProbeKind, ServiceState};
@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-learner-stuck",
     description: "an etcd member has been a learner for 10 minutes. A learner does not vote or count toward quorum",
     title: "etcd on {node} is stuck as a learner",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the etcd logs on {node}: `talosctl -n {address} logs etcd`.",
         "If the learner does not catch up, find its member ID: `talosctl -n {other} etcd members`. Then remove the \
          member: `talosctl -n {other} etcd remove-member ID`.",
@@ -24,11 +24,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a dedicated partition (Talos 1.14 \
          and later), use `ETCD,EPHEMERAL`.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         DEFINE_ETCDCTL_FUNCTION,
         "Find the learner's member ID: `etcdctl member list`. Then promote it to a voting member: `etcdctl member \
          promote ID`.",
-        READ_ETCD_LOG,
+        READ_ETCD_LOG_STEP,
     ],
     component: Component::EtcdMembership,
     failure_mode: FailureMode::Unavailable,
@@ -42,16 +42,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     match view.node_probe_data::<EtcdStatus>(node) {
-        Err(_) if stale_learner_blocks_join(view, node) && !view.is_one_shot => RuleVerdict::raised(
+        Err(_) if stale_learner_blocks_join(view, node) && !view.is_one_shot_check => RuleVerdict::raised(
             "the member list contains a learner that is not running, so Talos cannot join the node to etcd".to_owned(),
         ),
         // A learner that has exited has its own finding.
-        Err(_) if proof_of_absence(view, node).is_some() => RuleVerdict::Clear,
+        Err(_) if proof_etcd_is_not_running(view, node).is_some() => RuleVerdict::ConditionAbsent,
         Err(reason) => RuleVerdict::Unknown(reason),
         // A one-shot check cannot tell a new learner from a stuck one.
-        Ok(status) if status.is_learner && view.is_one_shot => RuleVerdict::Unknown(
+        Ok(status) if status.is_learner && view.is_one_shot_check => RuleVerdict::Unknown(
             reason!("the member is a learner, but a single check cannot tell whether it is stuck").into(),
         ),
         Ok(status) if status.is_learner => {
@@ -60,7 +60,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
                 "not promoted to a voting member; its raft index is {behind} behind the leader"
             ))
         }
-        Ok(_) => RuleVerdict::Clear,
+        Ok(_) => RuleVerdict::ConditionAbsent,
     }
 }
 

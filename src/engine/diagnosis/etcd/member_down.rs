@@ -2,8 +2,8 @@
 //! firewall may refuse it. Without the node's service list, a second signal is required: its API server or its peers
 //! cannot reach it either.
 
-use super::voter_state::{indirect_evidence_of_absence, port_refused_reason};
-use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF, READ_ETCD_LOG, READ_KUBELET_LOG};
+use super::voter_state::{indirect_evidence_etcd_is_down, port_refused_reason};
+use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF, READ_ETCD_LOG_STEP, READ_KUBELET_LOG};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeServices, ProbeFailure, ProbeKind};
@@ -18,11 +18,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   down, or the other members receive no traffic from this member). etcd stays available while a \
                   majority of its members are running",
     title: "etcd on {node} is not running",
-    next_steps: &[
+    troubleshooting_steps: &[
         "If etcd on {node} does not restart within a minute, check its logs: `talosctl -n {address} logs etcd`.",
         "If the logs show no cause and the other members are healthy, reboot {node}: `talosctl -n {address} reboot`.",
     ],
-    kubeadm_steps: &[READ_ETCD_LOG, READ_KUBELET_LOG, END_CRASH_LOOP_BACK_OFF],
+    kubeadm_next_steps: &[READ_ETCD_LOG_STEP, READ_KUBELET_LOG, END_CRASH_LOOP_BACK_OFF],
     component: Component::EtcdMember,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
@@ -35,10 +35,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
     if lookup.probe_data().is_some() {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     let service = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
     if let Some(etcd) = service
@@ -47,9 +47,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         let message =
             if etcd.last_event_message.is_empty() { String::new() } else { format!(" ({})", etcd.last_event_message) };
         return RuleVerdict::raised(format!("Talos reports the etcd service as {}{message}", etcd.state_name))
-            .mark_self_explained_if(!etcd.has_failed());
+            .mark_cause_known_if(!etcd.has_failed());
     }
-    if let Some(reason) = indirect_evidence_of_absence(view, node) {
+    if let Some(reason) = indirect_evidence_etcd_is_down(view, node) {
         return RuleVerdict::raised(reason);
     }
     match lookup.failure() {
@@ -63,11 +63,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             RuleVerdict::raised("etcd is resetting connections".to_owned())
         }
         // Without a credential, an open port is the only sign of recovery.
-        _ if was_open && lookup.is_port_open_without_credential() => RuleVerdict::Clear,
+        _ if was_open && lookup.is_port_open_without_credential() => RuleVerdict::ConditionAbsent,
         Some(failure) if failure.is_process_unresponsive() && lookup.is_via_talos() && service.is_none() => {
             RuleVerdict::Unknown(reason!("etcd is not responding to Talos and may be stopped or hung").into())
         }
-        Some(failure) if failure.is_process_unresponsive() => RuleVerdict::Clear,
+        Some(failure) if failure.is_process_unresponsive() => RuleVerdict::ConditionAbsent,
         _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::EtcdStatus)),
     }
 }

@@ -4,8 +4,8 @@
 //! Through Talos, a dead member looks like a hung one, because Talos waits for it as long as defib does. The Talos
 //! service list then decides, if it was read since.
 
-use super::voter_state::{is_awaiting_first_response, proof_of_absence};
-use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG;
+use super::voter_state::{is_awaiting_first_response, proof_etcd_is_not_running};
+use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, NodeServices, ProbeKind};
@@ -18,20 +18,20 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "etcd on this node was responding earlier. It still accepts connections but no longer responds. \
                   Common causes are hung disk I/O and CPU starvation",
     title: "etcd on {node} is unresponsive",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check {node} for disk errors: `talosctl -n {address} dmesg`. If there are none, reboot the node: `talosctl \
          -n {address} reboot`. A reboot preserves the etcd data.",
         "If etcd hangs again, check the disk on {node}.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         "Restart etcd on {node}, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$')`.",
         "If etcd hangs again, check the disk on {node}: `df -h /var/lib/etcd` and `dmesg -T | tail`.",
-        READ_ETCD_LOG,
+        READ_ETCD_LOG_STEP,
     ],
     component: Component::EtcdMember,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::Intermittent],
+    tags: &[RuleTag::MayFlap],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::NodeServices],
     // By then defib has probed twice, because the first timeout starts a burst.
@@ -41,19 +41,19 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
     match lookup.failure() {
         // A member that is not running is not hung, although it also times out through Talos.
-        Some(_) if proof_of_absence(view, node).is_some() || is_awaiting_first_response(view, node) => {
-            RuleVerdict::Clear
+        Some(_) if proof_etcd_is_not_running(view, node).is_some() || is_awaiting_first_response(view, node) => {
+            RuleVerdict::ConditionAbsent
         }
         Some(failure) if failure.is_process_unresponsive() && lookup.is_via_talos() => assess_via_talos(view, node),
         Some(failure) if failure.is_process_unresponsive() => {
             RuleVerdict::raised(format!("the port accepts connections, but requests hang ({failure})"))
         }
-        Some(failure) if failure.proves_process_down() => RuleVerdict::Clear,
-        None if lookup.probe_data().is_some() => RuleVerdict::Clear,
+        Some(failure) if failure.proves_process_down() => RuleVerdict::ConditionAbsent,
+        None if lookup.probe_data().is_some() => RuleVerdict::ConditionAbsent,
         _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::EtcdStatus)),
     }
 }
@@ -61,12 +61,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
 /// Evaluates a member that did not respond to Talos. It is hung if Talos reported it as running afterwards.
 fn assess_via_talos(view: &ClusterView<'_>, node: &NodeName) -> RuleVerdict {
     let listed_at = view
-        .store
-        .latest_observation(&view.node_target(node), ProbeKind::NodeServices)
+        .observations
+        .latest_observation(&view.node_probe_target(node), ProbeKind::NodeServices)
         .map(|observation| observation.sent_at);
-    let listed_since = listed_at >= view.store.member_liveness.get(node).unresponsive_since;
+    let listed_since = listed_at >= view.observations.etcd_member_liveness.get(node).unresponsive_since;
     match view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd) {
-        Some(etcd) if !etcd.is_running() => RuleVerdict::Clear,
+        Some(etcd) if !etcd.is_running() => RuleVerdict::ConditionAbsent,
         Some(_) if listed_since => {
             RuleVerdict::raised("Talos reports the etcd service as running but gets no response from it".to_owned())
         }

@@ -15,17 +15,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the etcd cluster is healthy on other nodes, but this node is not in its member list. The node is \
                   reachable, but its etcd is not responding",
     title: "{node} is no longer an etcd member",
-    next_steps: &[
+    troubleshooting_steps: &[
         "If a tool manages this cluster, find out why it removed the member. Then erase the old etcd data on {node} \
          and rejoin: `defib recover --playbook replace-removed-member --node {node}`. This requires a talosconfig \
          with the os:admin role.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         "Find out why the member was removed. The etcd data on {node} is stale, and the other members do not need it.",
         REPLACE_ETCD_MEMBER,
     ],
     component: Component::EtcdMember,
-    failure_mode: FailureMode::Invalid,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::NotEtcdMember],
     scope: RuleScope::Node,
@@ -37,33 +37,33 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
     let etcd = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
     // Talos itself removes a member before a reset, and prepares one that is joining.
     let intentional = etcd.is_some_and(|etcd| !etcd.is_running() && !etcd.has_failed());
     if intentional || !lookup.failure().is_some_and(ProbeFailure::proves_machine_up) {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     let peers = || view.nodes().iter().filter(|peer| *peer != node);
-    let mut serving_peers = peers().filter(|peer| view.is_etcd_serving(peer));
+    let mut serving_peers = peers().filter(|peer| view.etcd_serves_linearizable_reads(peer));
     let first_list = serving_peers.find_map(|peer| Some((peer, view.node_probe_data::<EtcdMembers>(peer).ok()?)));
     let Some((peer, list)) = first_list else {
         let is_configured = view.settings.enabled_probes.contains(&ProbeKind::EtcdMembers);
         return if is_configured && !was_open {
-            RuleVerdict::Clear
+            RuleVerdict::ConditionAbsent
         } else {
             RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::EtcdMembers))
         };
     };
     // A member that defib does not know may be this node's new one.
     let node_of = |member: &EtcdMember| {
-        peers().find(|candidate| view.store.etcd_membership.member_id(candidate) == Some(member.id))
+        peers().find(|candidate| view.observations.etcd_membership.member_id(candidate) == Some(member.id))
     };
     match list.members.iter().map(|member| node_of(member).map(String::as_str)).collect::<Option<Vec<_>>>() {
         Some(listed) if !listed.is_empty() => {
             RuleVerdict::raised(format!("the member list on {peer} contains only {}", listed.join(", ")))
         }
-        _ => RuleVerdict::Clear,
+        _ => RuleVerdict::ConditionAbsent,
     }
 }

@@ -1,7 +1,7 @@
 //! A database that is nearly as large as its quota. At the quota etcd refuses every write.
 //!
-//! Raised from [`RAISED_FROM`] % of the quota, clear below [`CLEAR_BELOW`] %. etcd's mixin
-//! (`etcdDatabaseQuotaLowSpace`) is critical at 95 %, when there is little time left to compact and defragment.
+//! Raised from [`QUOTA_USAGE_OPEN_THRESHOLD`] % of the quota, clear below [`QUOTA_USAGE_CLEAR_THRESHOLD`] %. etcd's
+//! mixin (`etcdDatabaseQuotaLowSpace`) is critical at 95 %, when there is little time left to compact and defragment.
 
 use super::slow_disk::FSYNC_LATENCY_THRESHOLD;
 use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
@@ -9,7 +9,7 @@ use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMetrics, ProbeKind};
-use crate::reason::{UnknownReason, reason};
+use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -18,13 +18,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the member's database uses at least 90% of its space quota (resolves below 85%). When the quota is \
                   exceeded, etcd rejects all writes",
     title: "the etcd database on {node} is close to its space quota",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Compare DB SIZE with IN USE on {node}: `talosctl -n {address} etcd status`.",
         "If IN USE is much smaller, defragment etcd on {node}: `talosctl -n {address} etcd defrag`.",
         "If the two are similar, delete unneeded objects or raise `quota-backend-bytes` (under \
          `cluster.etcd.extraArgs` in Talos).",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         DEFINE_ETCDCTL_FUNCTION,
         "Defragment etcd on {node}: `etcdctl defrag --command-timeout 120s`.",
         "If that does not free enough space, delete unneeded objects or raise `--quota-backend-bytes` in \
@@ -37,36 +37,36 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMetrics],
     debounce_timing: DebounceTiming::from_millis(0, 10_000),
-    thresholds: &[&RAISED_FROM, &CLEAR_BELOW],
+    thresholds: &[&QUOTA_USAGE_OPEN_THRESHOLD, &QUOTA_USAGE_CLEAR_THRESHOLD],
     assess,
 };
 
-pub(crate) static RAISED_FROM: Threshold = Threshold {
+pub(crate) static QUOTA_USAGE_OPEN_THRESHOLD: Threshold = Threshold {
     finding_name: "etcd-near-quota",
     name: "raised-from-percent",
     default_value: 90.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "the etcd mixin alert etcdDatabaseQuotaLowSpace is critical at 95%",
 };
 
-pub(crate) static CLEAR_BELOW: Threshold = Threshold {
+pub(crate) static QUOTA_USAGE_CLEAR_THRESHOLD: Threshold = Threshold {
     finding_name: "etcd-near-quota",
     name: "clear-below-percent",
     default_value: 85.0,
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    order_constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&QUOTA_USAGE_OPEN_THRESHOLD)),
     default_value_source: "5 percentage points below the threshold that opens the finding",
 };
 
 const MIB: f64 = 1024.0 * 1024.0;
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let metrics = match view.node_probe_data::<EtcdMetrics>(node) {
         Ok(metrics) => metrics,
         Err(reason) => return RuleVerdict::Unknown(reason),
@@ -74,17 +74,17 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let (size, quota) = match (metrics.db_size_bytes, metrics.quota_bytes) {
         (Some(size), Some(quota)) if quota > 0.0 => (size, quota),
         _ => {
-            return RuleVerdict::Unknown(UnknownReason::MissingData(
+            return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
                 ProbeKind::EtcdMetrics,
                 reason!("etcd does not report its database size or space quota"),
             ));
         }
     };
     let percent = 100.0 * size / quota;
-    let limit = view.threshold_value(&RAISED_FROM);
-    let current_limit = if was_open { view.threshold_value(&CLEAR_BELOW) } else { limit };
+    let limit = view.threshold_value(&QUOTA_USAGE_OPEN_THRESHOLD);
+    let current_limit = if was_open { view.threshold_value(&QUOTA_USAGE_CLEAR_THRESHOLD) } else { limit };
     if percent < current_limit {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     let size = size / MIB;
     let quota = quota / MIB;
@@ -93,5 +93,5 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         "the database uses {size:.0} MiB of its {quota:.0} MiB quota ({percent:.0}%, threshold {limit:.0}%)"
     ))
     // The size does not slow the WAL down. If its fsyncs are slow, the disk itself is.
-    .mark_minor_if(fsync.is_none_or(|took| took >= view.threshold_duration(&FSYNC_LATENCY_THRESHOLD)))
+    .mark_not_a_cause_if(fsync.is_none_or(|took| took >= view.threshold_duration(&FSYNC_LATENCY_THRESHOLD)))
 }

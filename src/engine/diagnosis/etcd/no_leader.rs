@@ -14,11 +14,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "all responding etcd members report that they have no leader. All writes fail. Running pods are not \
                   affected",
     title: "etcd has no leader",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check which etcd members are responding: `defib check`.",
         "Check the etcd logs for peer connection errors on port 2380: `talosctl -n {any} logs etcd`.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         "Check which etcd members are responding: `defib check`.",
         "Check that the members can reach each other on port 2380: `nc -zvw3 {other} 2380`.",
     ],
@@ -49,7 +49,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
         );
     }
     if voters().any(|status| status.leader_id != 0) {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     if let Some(reason) = unknown_reason() {
         return RuleVerdict::Unknown(reason);

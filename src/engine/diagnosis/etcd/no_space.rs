@@ -17,14 +17,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the etcd database exceeded its space quota (NOSPACE alarm). All writes fail. Running pods are not \
                   affected",
     title: "etcd exceeded its space quota (NOSPACE)",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Reclaim space: `defib recover --playbook reclaim-space`. This takes a snapshot and compacts old revisions \
          without deleting any objects. It asks for confirmation in every mode.",
         "Then check the object count per resource: `kubectl get --raw /metrics | grep -E \
          'apiserver_(storage|resource)_objects'`. Look for large numbers of Events, Helm release Secrets or custom \
          resources.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         DEFINE_ETCDCTL_FUNCTION,
         "Compact old revisions: `etcdctl compact --physical --command-timeout 120s $(etcdctl endpoint status -w json \
          | grep -o '\"revision\":[0-9]*' | cut -d: -f2)`.",
@@ -32,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          from any one node: `etcdctl alarm disarm`.",
     ],
     component: Component::EtcdData,
-    failure_mode: FailureMode::Invalid,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd exceeded its space quota (NOSPACE)")],
     scope: RuleScope::Cluster,
@@ -45,7 +45,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     match view.describe_etcd_alarm("NOSPACE") {
         Some(members) => RuleVerdict::raised(format!("the NOSPACE alarm is active for {members}")),
-        None if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) => RuleVerdict::Clear,
+        None if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) => {
+            RuleVerdict::ConditionAbsent
+        }
         None => RuleVerdict::Unknown(reason!("no etcd member is responding").into()),
     }
 }

@@ -3,7 +3,7 @@
 //! While etcd is dead most of the memory is free again, so only the kernel's log shows the cause. A large compaction or
 //! a list of everything can take gigabytes within seconds.
 
-use crate::diagnosis::apiserver::oom_killed::{ADD_MEMORY_STEP, assess_oom_kills};
+use crate::diagnosis::apiserver::oom_killed::{ADD_MEMORY_ADVICE, assess_oom_kills};
 use crate::diagnosis::memory::ETCD_PROCESS_NAME;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
@@ -16,12 +16,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the kernel or Talos OOM-killed etcd in the last 10 minutes. The finding resolves earlier if the \
                   node gets more memory",
     title: "etcd on {node} was OOM-killed",
-    next_steps: &[
-        ADD_MEMORY_STEP,
+    troubleshooting_steps: &[
+        ADD_MEMORY_ADVICE,
         "If etcd's memory usage spikes on every start, revert the last etcd configuration change (for example, to \
          the compaction settings).",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::EtcdMemory,
     failure_mode: FailureMode::Exited,
     severity: Severity::Risk,
@@ -42,6 +42,6 @@ pub(crate) static OOM_KILL_WINDOW: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 86_400.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "same as for the API server",
 };

@@ -18,15 +18,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-quorum-lost",
     description: "too few etcd members are healthy to form a quorum. All writes fail. Running pods are not affected",
     title: "etcd has lost quorum",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check which etcd members are down: `defib check`. Start those nodes or restore their network connectivity.",
         "If all members are running, check for CPU starvation or slow disks.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::EtcdQuorum,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd has lost quorum"), RuleTag::Intermittent],
+    tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd has lost quorum"), RuleTag::MayFlap],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::NodeServices],
     debounce_timing: DebounceTiming::from_millis(1_000, 0),
@@ -38,19 +38,19 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> 
     let Some(VoterTally { responding_voters: responding, unknown_reason, has_too_few_for_quorum: too_few, .. }) =
         tally_voters(view)
     else {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     };
     let is_listening =
         |node: &&NodeName| view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_port_open_without_credential();
     match unknown_reason {
         // Without a credential defib has no member list. A ready API server shows that fewer members are enough.
         _ if view.nodes().iter().filter(is_listening).any(|node| view.is_apiserver_ready(node)) && too_few => {
-            RuleVerdict::Clear
+            RuleVerdict::ConditionAbsent
         }
         _ if too_few => RuleVerdict::raised(describe_missing(view, responding)),
         // Without a credential, closed ports opened the finding, so only open ports can close it.
         Some(_) if was_open && view.nodes().iter().filter(is_listening).count() >= view.quorum_size() => {
-            RuleVerdict::Clear
+            RuleVerdict::ConditionAbsent
         }
         Some(reason) => RuleVerdict::Unknown(reason),
         None if responding > 0 => RuleVerdict::raised(describe_missing(view, responding)),

@@ -1,15 +1,15 @@
 //! A member whose disk is slow to make its WAL or database durable. That is the most common cause of lost leaders.
 //!
 //! Raised if, over the window, the p99 WAL fsync reaches [`FSYNC_LATENCY_THRESHOLD`] or the p99 backend commit reaches
-//! [`COMMIT_FROM`]; clears below half. etcd's FAQ asks for a p99 below 10 ms and 25 ms; its mixin alerts at 500 ms and
-//! 250 ms for ten minutes. Followers begin to notice an fsync that takes one heartbeat (100 ms), so that is the limit
-//! here.
+//! [`COMMIT_LATENCY_THRESHOLD`]; clears below half. etcd's FAQ asks for a p99 below 10 ms and 25 ms; its mixin alerts
+//! at 500 ms and 250 ms for ten minutes. Followers begin to notice an fsync that takes one heartbeat (100 ms), so that
+//! is the limit here.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
-use crate::reason::{UnknownReason, reason};
+use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -20,12 +20,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   at least 250 ms (resolves below half of these values). Writes are slow, and etcd may lose its \
                   leader",
     title: "etcd on {node} has high disk latency",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Find other workloads that use {node}'s disk (on a hypervisor, run `iostat -x 5`), or move etcd to a faster \
          disk.",
         "Aim for a p99 WAL fsync latency below 10 ms, as etcd requires.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::EtcdWal,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
@@ -33,7 +33,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMetrics],
     debounce_timing: DebounceTiming::from_millis(20_000, 20_000),
-    thresholds: &[&FSYNC_LATENCY_THRESHOLD, &COMMIT_FROM],
+    thresholds: &[&FSYNC_LATENCY_THRESHOLD, &COMMIT_LATENCY_THRESHOLD],
     assess,
 };
 
@@ -44,18 +44,18 @@ pub(crate) static FSYNC_LATENCY_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 0.001,
     max: 60.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "one heartbeat interval; the etcd FAQ recommends 10 ms and the etcd mixin alerts at 500 ms",
 };
 
-pub(crate) static COMMIT_FROM: Threshold = Threshold {
+pub(crate) static COMMIT_LATENCY_THRESHOLD: Threshold = Threshold {
     finding_name: "etcd-slow-disk",
     name: "commit-from",
     default_value: 0.25,
     unit: ThresholdUnit::Seconds,
     min: 0.001,
     max: 60.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "the etcd mixin alert etcdHighCommitDurations; the etcd FAQ recommends 25 ms",
 };
 
@@ -65,7 +65,7 @@ const SEVERE_FACTOR: u32 = 5;
 const MIN_IOWAIT_PERCENT: f64 = 20.0;
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let window = match view.etcd_metrics_window(node) {
         Ok(window) => window,
         Err(reason) => return RuleVerdict::Unknown(reason),
@@ -74,7 +74,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let commit = window.backend_commit_quantile(0.99);
     let mut slow: Vec<String> = Vec::new();
     for (operation, p99, threshold) in
-        [("WAL fsync", fsync, &FSYNC_LATENCY_THRESHOLD), ("backend commit", commit, &COMMIT_FROM)]
+        [("WAL fsync", fsync, &FSYNC_LATENCY_THRESHOLD), ("backend commit", commit, &COMMIT_LATENCY_THRESHOLD)]
     {
         let limit = view.threshold_duration(threshold);
         let current_limit = if was_open { limit / 2 } else { limit };
@@ -89,7 +89,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         }
     }
     if !slow.is_empty() {
-        let iowait = match view.store.sample_windows.iowait_percent(node) {
+        let iowait = match view.observations.sample_windows.iowait_percent(node) {
             Some(percent) if percent >= MIN_IOWAIT_PERCENT => {
                 format!("; iowait is {percent:.0}%")
             }
@@ -103,17 +103,17 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             iowait
         ))
         // A write is counted when it ends.
-        .with_onset_age(view.lookup_node_probe(node, ProbeKind::EtcdMetrics).request_age(view.now) + longest)
-        .mark_severe_if(fsync >= Some(view.threshold_duration(&FSYNC_LATENCY_THRESHOLD) * SEVERE_FACTOR))
-        .mark_leader_fault_if(
+        .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::EtcdMetrics).request_age(view.now) + longest)
+        .mark_explains_new_faults_if(fsync >= Some(view.threshold_duration(&FSYNC_LATENCY_THRESHOLD) * SEVERE_FACTOR))
+        .mark_etcd_leader_fault_if(
             view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id == status.member_id),
         )
     } else if fsync.is_none() && commit.is_none() {
-        RuleVerdict::Unknown(UnknownReason::MissingData(
+        RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
             ProbeKind::EtcdMetrics,
             reason!("etcd had no disk writes in the last {window}", window = window.duration),
         ))
     } else {
-        RuleVerdict::Clear
+        RuleVerdict::ConditionAbsent
     }
 }

@@ -16,14 +16,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the etcd member list has contained an unstarted voting member (one without a name) for 1 minute. \
                   It counts toward quorum but has no data",
     title: "an etcd voting member was added but never started",
-    next_steps: &[
+    troubleshooting_steps: &[
         "If a node is joining, check that its address matches the new member's peer URL and that the other members \
          can reach it on port 2380.",
         "Otherwise, remove the unstarted member while etcd still has quorum: `talosctl -n {any} etcd remove-member \
          ID`.",
         "If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         DEFINE_ETCDCTL_FUNCTION,
         "Start etcd at the new member's peer URL, or remove the member while etcd still has quorum: `etcdctl member \
          remove ID`.",
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          because the new member has none.",
     ],
     component: Component::EtcdPeers,
-    failure_mode: FailureMode::Invalid,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
@@ -52,6 +52,6 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
             member.id,
             member.peer_urls.join(", ")
         )),
-        None => RuleVerdict::Clear,
+        None => RuleVerdict::ConditionAbsent,
     }
 }

@@ -10,7 +10,7 @@ use crate::diagnosis::apiserver::is_vip_ready;
 use crate::observation::{
     EtcdMembers, EtcdMetrics, EtcdStatus, NodeName, NodeServices, ProbeFailure, ProbeKind, TimeoutStage, VirtualMachine,
 };
-use crate::reason::{UnknownReason, reason};
+use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::{ClusterView, ProbeLookup};
 
@@ -30,7 +30,7 @@ pub(crate) enum EtcdVoterState {
     /// Neither the member nor anything on the path to it responds, or its machine refuses every port.
     Unresponsive,
     /// Unknown, with the reason.
-    Unknown(UnknownReason),
+    Unknown(UnknownVerdictReason),
 }
 
 impl EtcdVoterState {
@@ -67,7 +67,8 @@ pub(crate) fn voter_state(view: &ClusterView<'_>, node: &NodeName) -> EtcdVoterS
             _ => EtcdVoterState::Unknown(view.missing_data_reason(node, read_probe)),
         };
     }
-    if let Some(evidence) = proof_of_absence(view, node).or_else(|| indirect_evidence_of_absence(view, node)) {
+    if let Some(evidence) = proof_etcd_is_not_running(view, node).or_else(|| indirect_evidence_etcd_is_down(view, node))
+    {
         return EtcdVoterState::ProcessAbsent(evidence);
     }
     let lookup = view.lookup_node_probe(node, status_probe);
@@ -91,19 +92,21 @@ pub(crate) fn voter_state(view: &ClusterView<'_>, node: &NodeName) -> EtcdVoterS
 /// Whether the member is running and has not responded since it started. If that is unknown, it counts as waiting.
 pub(crate) fn is_awaiting_first_response(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
-    if !lookup.failure().is_some_and(ProbeFailure::is_process_unresponsive) || proof_of_absence(view, node).is_some() {
+    if !lookup.failure().is_some_and(ProbeFailure::is_process_unresponsive)
+        || proof_etcd_is_not_running(view, node).is_some()
+    {
         return false;
     }
     let etcd = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
-    let answered = view.store.member_liveness.get(node).has_current_process_responded
+    let answered = view.observations.etcd_member_liveness.get(node).has_current_process_responded
         || etcd.is_some_and(|etcd| etcd.was_healthy_since_start);
     // The metrics port responds from the start. A hung member stops responding there too.
     let scraped_at = view
-        .store
-        .latest_observation(&view.node_target(node), ProbeKind::EtcdMetrics)
+        .observations
+        .latest_observation(&view.node_probe_target(node), ProbeKind::EtcdMetrics)
         .map(|observation| observation.sent_at);
     let leaderless = view.node_probe_data::<EtcdMetrics>(node).is_ok_and(|metrics| metrics.has_leader == Some(false))
-        && scraped_at >= view.store.member_liveness.get(node).unresponsive_since;
+        && scraped_at >= view.observations.etcd_member_liveness.get(node).unresponsive_since;
     // An unresponsive Talos says nothing about etcd.
     (leaderless || !answered) && (etcd.is_some() || !lookup.is_via_talos())
 }
@@ -113,11 +116,13 @@ pub(crate) fn is_member_starting(view: &ClusterView<'_>, node: &NodeName) -> boo
     let services = view.lookup_node_probe(node, ProbeKind::NodeServices);
     let api = view.lookup_node_probe(node, ProbeKind::Apiserver);
     is_awaiting_first_response(view, node)
-        && (services.is_process_alive() || api.is_process_alive() || api.is_connection_refused())
+        && (services.has_target_process_responded()
+            || api.has_target_process_responded()
+            || api.is_connection_refused())
 }
 
 /// Returns evidence from the node's service list or the hypervisor that no etcd process runs on this node.
-pub(crate) fn proof_of_absence(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
+pub(crate) fn proof_etcd_is_not_running(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
     let service = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
     if let Some(etcd) = service
         && !etcd.is_running()
@@ -130,9 +135,9 @@ pub(crate) fn proof_of_absence(view: &ClusterView<'_>, node: &NodeName) -> Optio
     }
 }
 
-/// Like [`proof_of_absence`] for a node without a service list. Needs two weak signals: the port refuses connections,
-/// and a second signal that a firewall on this port would not cause.
-pub(crate) fn indirect_evidence_of_absence(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
+/// Like [`proof_etcd_is_not_running`] for a node without a service list. Needs two weak signals: the port refuses
+/// connections, and a second signal that a firewall on this port would not cause.
+pub(crate) fn indirect_evidence_etcd_is_down(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
     if !view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_connection_refused()
         || view.node_probe_data::<NodeServices>(node).is_ok()
     {
@@ -146,7 +151,7 @@ pub(crate) fn indirect_evidence_of_absence(view: &ClusterView<'_>, node: &NodeNa
 
 /// Returns evidence from the API server or the peers that a member with a closed port is gone.
 fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
-    if view.store.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check) {
+    if view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check) {
         return Some("the etcd port is closed and the local API server failed its etcd check".to_owned());
     }
     // k3s runs etcd and the API server in one process, so both exit together.
@@ -155,7 +160,7 @@ fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<Str
     {
         return Some("the etcd and API server ports are both closed, and another member reports no leader".to_owned());
     }
-    view.leader_without_traffic_from(node)
+    view.leader_receiving_nothing_from(node)
         .map(|peer| format!("the etcd port is closed and etcd on {peer} receives no traffic from this member"))
 }
 
@@ -163,31 +168,34 @@ fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<Str
 /// and list a voter for every node. A firewall on both ports looks the same, so the signal does not count while the VIP
 /// works although no member serves defib.
 fn both_ports_closed(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let vip_works_anyway = is_vip_ready(view) && !view.nodes().iter().any(|peer| view.is_etcd_serving(peer));
+    let vip_works_anyway =
+        is_vip_ready(view) && !view.nodes().iter().any(|peer| view.etcd_serves_linearizable_reads(peer));
     let lists_every_node = |peer: &NodeName| {
-        view.is_etcd_serving(peer)
+        view.etcd_serves_linearizable_reads(peer)
             && view
                 .node_probe_data::<EtcdMembers>(peer)
                 .is_ok_and(|list| list.members.iter().filter(|member| !member.is_learner).count() >= view.nodes().len())
     };
-    let is_member =
-        || view.store.member_liveness.get(node).has_served_read || view.nodes().iter().any(lists_every_node);
+    let is_member = || {
+        view.observations.etcd_member_liveness.get(node).has_ever_served_read
+            || view.nodes().iter().any(lists_every_node)
+    };
     view.lookup_node_probe(node, ProbeKind::Apiserver).is_connection_refused() && is_member() && !vip_works_anyway
 }
 
 /// Whether only defib cannot reach the member. It may still serve others behind a broken network or a firewall.
-pub(crate) fn may_serve_other_clients(view: &ClusterView<'_>, node: &NodeName) -> bool {
+pub(crate) fn is_unreachable_only_from_defib(view: &ClusterView<'_>, node: &NodeName) -> bool {
     match voter_state(view, node) {
         EtcdVoterState::Unresponsive => true,
         EtcdVoterState::ProcessAbsent(_) => {
-            proof_of_absence(view, node).is_none() && absence_seen_by_others(view, node).is_none()
+            proof_etcd_is_not_running(view, node).is_none() && absence_seen_by_others(view, node).is_none()
         }
         _ => false,
     }
 }
 
 /// Explains why a refused connection leaves the member's state unknown.
-pub(crate) fn port_refused_reason(view: &ClusterView<'_>, node: &NodeName) -> UnknownReason {
+pub(crate) fn port_refused_reason(view: &ClusterView<'_>, node: &NodeName) -> UnknownVerdictReason {
     match view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd) {
         Some(_) => reason!("the etcd port refuses connections, but Talos reports the etcd service as running").into(),
         None => {
@@ -220,13 +228,13 @@ pub(crate) struct VoterTally {
     /// Voters that respond, but report no leader or time out on reads.
     pub(crate) responding_voters: usize,
     /// The reason for the first voter whose state is unknown.
-    pub(crate) unknown_reason: Option<UnknownReason>,
+    pub(crate) unknown_reason: Option<UnknownVerdictReason>,
     /// The remaining voters are too few for a quorum, whatever their state.
     pub(crate) has_too_few_for_quorum: bool,
 }
 
 /// Returns why quorum is unknown: no voter is serving, but enough of them may be.
-pub(crate) fn unknown_quorum_reason(view: &ClusterView<'_>) -> Option<UnknownReason> {
+pub(crate) fn unknown_quorum_reason(view: &ClusterView<'_>) -> Option<UnknownVerdictReason> {
     let tally = tally_voters(view)?;
     if tally.has_too_few_for_quorum { None } else { tally.unknown_reason }
 }

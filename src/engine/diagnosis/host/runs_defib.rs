@@ -14,14 +14,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "defib runs on the same Proxmox host as a node. If that host fails, the cluster is not monitored. \
                   If it is overloaded, defib slows down",
     title: "defib runs on the same Proxmox host as a control plane node",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Move defib to separate hardware. A small machine is enough.",
         "If that is not possible, add a `heartbeat` under `notify` in defib.yaml to get an alert when defib is down.",
         "On {defib-host}, give defib CPU priority over other VMs: `{prioritise-defib}`.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Host,
-    failure_mode: FailureMode::NoCauseOrEffect,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Cluster,
@@ -38,7 +38,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
     for node in view.nodes() {
         match view.node_probe_data::<HypervisorHost>(node) {
             Ok(host) => {
-                if let Some(location) = &host.defib_location {
+                if let Some(location) = &host.defib_location_on_host {
                     found = Some((&host.name, location));
                     colocated.push(node.as_str());
                 }
@@ -46,7 +46,9 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
             Err(reason) => unknown = unknown.or(Some(reason.on_node(node))),
         }
     }
-    let Some((host, location)) = found else { return unknown.map_or(RuleVerdict::Clear, RuleVerdict::Unknown) };
+    let Some((host, location)) = found else {
+        return unknown.map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown);
+    };
     let location = match location {
         DefibLocation::Host => format!("directly on {host}"),
         DefibLocation::Vm { id, name } => format!("in VM {id} ({name}) on {host}"),

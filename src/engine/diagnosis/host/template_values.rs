@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::consumers::busiest_limitable_guest;
+use super::resource_consumers::busiest_limitable_guest;
 use crate::diagnosis::placeholders::{self, PlaceholderValues};
 use crate::observation::{GuestUsage, HypervisorHost, NodeName};
 use crate::state::view::ClusterView;
@@ -11,7 +11,7 @@ use crate::state::view::ClusterView;
 /// Returns the limitable guest that uses the most CPU on a node's host. If the host is no longer busy, returns the one
 /// that did.
 pub(crate) fn noisy_neighbour<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a GuestUsage> {
-    if let Some(busy_host) = view.store.host_history.host_when_last_busy(node, view.now)
+    if let Some(busy_host) = view.observations.host_history.host_when_last_busy(node, view.now)
         && let Some(guest) = busiest_limitable_guest(view, busy_host)
     {
         return Some(guest);
@@ -21,7 +21,7 @@ pub(crate) fn noisy_neighbour<'a>(view: &ClusterView<'a>, node: &NodeName) -> Op
 
 /// Returns the placeholder values for a node's host and for the hosts of the whole cluster.
 pub(crate) fn host_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -> PlaceholderValues {
-    let names = &view.store.host_history.host_name_by_node;
+    let names = &view.observations.host_history.host_name_by_node;
     if names.is_empty() {
         return PlaceholderValues::new();
     }
@@ -35,10 +35,10 @@ pub(crate) fn host_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -
         let runs_node = |other_host: &String| view.nodes().iter().any(|node| names.get(node) == Some(other_host));
         host.other_online_hosts.iter().find(|other_host| !runs_node(other_host)).and_then(shell_safe)
     };
-    let with_defib = view.nodes().iter().filter_map(host_of).find(|host| host.defib_location.is_some());
+    let host_running_defib = view.nodes().iter().filter_map(host_of).find(|host| host.defib_location_on_host.is_some());
     let entries = [
-        (placeholders::NODE_HOST, names.get(node).and_then(shell_safe)),
-        (placeholders::NEIGHBOUR_CPU_LIMIT, cores.or(host.map(|_| String::new()))),
+        (placeholders::NODE_HYPERVISOR_HOST, names.get(node).and_then(shell_safe)),
+        (placeholders::NOISY_NEIGHBOUR_CPU_LIMIT, cores.or(host.map(|_| String::new()))),
         (placeholders::NON_NODE_GUEST_ID, guest.map(|guest| guest.id.to_string())),
         (
             placeholders::MIGRATION_TARGET_HOST,
@@ -47,11 +47,11 @@ pub(crate) fn host_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -
         (placeholders::PAUSE_SCRUB_ADVICE, host.and_then(pause_scrub_advice)),
         (
             placeholders::COLOCATED_VOTER_VM_ID,
-            crowded_node.and_then(|node| view.store.vm_ids.get(node)).map(u64::to_string),
+            crowded_node.and_then(|node| view.observations.vm_ids.get(node)).map(u64::to_string),
         ),
         (placeholders::COLOCATED_VOTER_HOST, crowded_node.and_then(|node| names.get(node)).and_then(shell_safe)),
         (placeholders::HOST_WITHOUT_NODE, crowded_node.and_then(host_of).and_then(free_host)),
-        (placeholders::DEFIB_HOST, with_defib.and_then(|host| shell_safe(&host.name))),
+        (placeholders::DEFIB_HOST, host_running_defib.and_then(|host| shell_safe(&host.name))),
     ];
     placeholders::collect_placeholder_values(
         entries.into_iter().filter_map(|(placeholder, text)| Some((placeholder, text?))),
@@ -70,7 +70,7 @@ fn pause_scrub_advice(host: &HypervisorHost) -> Option<String> {
 fn node_on_shared_host<'a>(view: &ClusterView<'a>) -> Option<&'a NodeName> {
     let mut by_host: BTreeMap<&String, Vec<&NodeName>> = BTreeMap::new();
     for node in view.nodes() {
-        if let Some(host) = view.store.host_history.host_name_by_node.get(node) {
+        if let Some(host) = view.observations.host_history.host_name_by_node.get(node) {
             by_host.entry(host).or_default().push(node);
         }
     }

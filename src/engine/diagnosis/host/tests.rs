@@ -7,8 +7,8 @@ use crate::interface::event::EngineEvent;
 use crate::interface::saved_state::SavedState;
 use crate::interface::settings::ClusterSettings;
 use crate::observation::{
-    GuestUsage, HypervisorHost, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbePath, ProbeRequirement,
-    ProbeTarget, VirtualMachine,
+    GuestUsage, HypervisorHost, Observation, ProbeAccessRoute, ProbeConfigPrerequisite, ProbeData, ProbeKind,
+    ProbeOutcome, ProbeTarget, VirtualMachine,
 };
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
@@ -21,7 +21,7 @@ fn settings(clusters: &[&str]) -> FleetSettings {
         let nodes = vec![format!("{name}-cp1"), format!("{name}-cp2")];
         let cluster_settings = ClusterSettings {
             nodes,
-            enabled_probes: ProbeKind::with_requirement(ProbeRequirement::Hypervisor).collect(),
+            enabled_probes: ProbeKind::with_requirement(ProbeConfigPrerequisite::Hypervisor).collect(),
             ..ClusterSettings::default()
         };
         ((*name).to_owned(), cluster_settings)
@@ -49,8 +49,14 @@ fn busy_host_is_reported_only_in_clusters_that_run_on_it() {
                 let target = ProbeTarget::Node(cluster.to_owned(), format!("{cluster}-{node}"));
                 let outcome = ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(host)));
                 let at = MonotonicTime(at_ms);
-                let observation =
-                    Observation { target, path: ProbePath::Hypervisor, kind, sent_at: at, finished_at: at, outcome };
+                let observation = Observation {
+                    target,
+                    path: ProbeAccessRoute::Hypervisor,
+                    kind,
+                    sent_at: at,
+                    finished_at: at,
+                    outcome,
+                };
                 fleet.handle_event(EngineEvent::ProbeCompleted(observation), now(at_ms));
             }
         }
@@ -82,7 +88,7 @@ fn render_steps(states: &[HypervisorHost], rules: &[&str]) -> String {
                 let at = MonotonicTime(at_ms);
                 let observation = Observation {
                     target,
-                    path: ProbePath::Hypervisor,
+                    path: ProbeAccessRoute::Hypervisor,
                     kind,
                     sent_at: at,
                     finished_at: at,
@@ -96,15 +102,15 @@ fn render_steps(states: &[HypervisorHost], rules: &[&str]) -> String {
     let metrics = &fleet.cluster_status(&"blue".to_owned()).unwrap().node_metrics["blue-cp1"];
     let vm = metrics.vm_id;
     let neighbour = metrics.busiest_guest_id;
-    let values = Some(&metrics.placeholder_values);
+    let values = Some(&metrics.next_step_placeholder_values);
     let vars = TemplateVars {
         node: Some("blue-cp1"),
         vm_id: vm,
         busiest_guest_id: neighbour,
-        computed_values: values,
+        extra_placeholder_values: values,
         ..TemplateVars::default()
     };
-    let steps = rules.iter().flat_map(|name| diagnosis::find_rule(name).unwrap().next_steps);
+    let steps = rules.iter().flat_map(|name| diagnosis::find_rule(name).unwrap().troubleshooting_steps);
     steps.map(|step| vars.render(step) + "\n").collect()
 }
 
@@ -148,7 +154,7 @@ fn shell_metacharacters_stay_out_of_commands() {
 
 #[test]
 fn every_step_with_a_command_for_one_vm_says_on_which_host() {
-    let steps = diagnosis::ALL_RULES.iter().flat_map(|rule| rule.next_steps);
+    let steps = diagnosis::ALL_RULES.iter().flat_map(|rule| rule.troubleshooting_steps);
     let targets_one_vm = |step: &&&str| step.replace("`qm list", "").contains("`qm ") || step.contains("{prioritise");
     assert_eq!(steps.filter(targets_one_vm).filter(|step| !step.contains("-host}")).collect::<Vec<_>>(), [&""; 0]);
 }

@@ -14,8 +14,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node's Proxmox host is not responding. The host is powered off or disconnected from the \
                   network, which probably also affects its VMs",
     title: "the Proxmox host of {node} is unreachable",
-    next_steps: &["Check power and network connectivity on {own-host}, using its console or BMC."],
-    kubeadm_steps: &[],
+    troubleshooting_steps: &["Check power and network connectivity on {own-host}, using its console or BMC."],
+    kubeadm_next_steps: &[],
     component: Component::Host,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Risk,
@@ -28,16 +28,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let lookup = view.lookup_node_probe(node, ProbeKind::HypervisorHost);
-    if lookup.is_process_alive() {
-        return RuleVerdict::Clear;
+    if lookup.has_target_process_responded() {
+        return RuleVerdict::ConditionAbsent;
     }
     match lookup.failure() {
         Some(failure) if !failure.proves_machine_up() => {
             RuleVerdict::raised(format!("the host is not responding ({failure})"))
         }
-        Some(_) => RuleVerdict::Clear,
+        Some(_) => RuleVerdict::ConditionAbsent,
         None => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::HypervisorHost)),
     }
 }

@@ -16,13 +16,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node's VM crashed and was halted by QEMU (`guest-panicked`, `internal-error` or `watchdog`). \
                   The VM stays down until it is restarted",
     title: "the {node} VM crashed",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the last messages on the VM console. Then restart the VM on {own-host}: `qm stop {vm}`, then `qm \
          start {vm}`.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Vm,
-    failure_mode: FailureMode::Invalid,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,

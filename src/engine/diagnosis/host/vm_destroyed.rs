@@ -14,14 +14,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-destroyed",
     description: "a Proxmox task destroyed the node's VM, or Proxmox no longer lists the VM",
     title: "the {node} VM was destroyed",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the Proxmox task log to see who destroyed the VM. If it was a controller, stop that controller first, \
          because it may destroy more VMs.",
         "Do not try to start the VM. Remove {node} from the etcd cluster and add a new control plane node.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Vm,
-    failure_mode: FailureMode::Invalid,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
@@ -33,18 +33,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         let by = match &vm.stopped_by {
             Some(stopper @ VmStopInitiator::User(_)) => format!("; the VM had been stopped by {stopper}"),
             _ => String::new(),
         };
-        if view.store.nodes_with_destroyed_vm.contains(node) {
+        if view.observations.nodes_with_destroyed_vm.contains(node) {
             RuleVerdict::raised(format!("a qmdestroy task ran for VM {} on {}{by}", vm.id, vm.host))
         } else if vm.state == VmState::NoLongerListed {
             RuleVerdict::raised(format!("{} no longer lists VM {}{by}", vm.host, vm.id))
         } else {
-            RuleVerdict::Clear
+            RuleVerdict::ConditionAbsent
         }
     })
 }

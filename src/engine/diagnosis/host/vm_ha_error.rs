@@ -13,14 +13,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "Proxmox HA reports the node's VM in the `error` state. Neither HA nor defib starts or moves the VM \
                   until an operator clears that state",
     title: "the {node} VM is in the Proxmox HA error state",
-    next_steps: &[
+    troubleshooting_steps: &[
         "On any Proxmox host, check the HA status: `ha-manager status`. Also check the VM's recent tasks.",
         "If etcd is healthy on all other nodes, clear the error state (this stops the VM if it is running): \
          `ha-manager set vm:{vm} --state disabled`, then `ha-manager set vm:{vm} --state started`.",
     ],
-    kubeadm_steps: &[],
-    component: Component::HostCluster,
-    failure_mode: FailureMode::Invalid,
+    kubeadm_next_steps: &[],
+    component: Component::ProxmoxCluster,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
@@ -35,6 +35,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
         Some(HA_STATE_ERROR) => {
             RuleVerdict::raised(format!("the HA state of VM {} on {} is {HA_STATE_ERROR}", vm.id, vm.host))
         }
-        _ => RuleVerdict::Clear,
+        _ => RuleVerdict::ConditionAbsent,
     })
 }

@@ -7,7 +7,7 @@ use super::assess_hypervisor_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
-use crate::reason::{UnknownReason, reason};
+use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -16,12 +16,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node's VM is running, but its QEMU process has not responded to the host for 10s. The usual \
                   cause is hung storage on the host. The VM may be stalled and cannot be reset",
     title: "the QEMU process for {node} is unresponsive",
-    next_steps: &[
+    troubleshooting_steps: &[
         "On {own-host}, check the storage first: `pvesm status` and `dmesg -T | tail`.",
         "If the storage recovers but the VM does not, restart the VM on {own-host}: `qm stop {vm}`, then `qm start \
          {vm}`.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Risk,
@@ -36,14 +36,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match vm.qmp_responds {
-        _ if vm.state != VmState::Running => RuleVerdict::Clear,
-        Some(true) => RuleVerdict::Clear,
+        _ if vm.state != VmState::Running => RuleVerdict::ConditionAbsent,
+        Some(true) => RuleVerdict::ConditionAbsent,
         Some(false) => {
             RuleVerdict::raised(format!("VM {} is running on {}, but QEMU is not responding", vm.id, vm.host))
         }
         None => {
             let reason = reason!("{host} does not report whether QEMU is responding", host = &vm.host);
-            RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::HypervisorVm, reason))
+            RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::HypervisorVm, reason))
         }
     })
 }

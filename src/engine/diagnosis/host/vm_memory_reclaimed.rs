@@ -16,42 +16,42 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the host has reclaimed at least 5% of the VM's memory through ballooning (resolves below 2%). The \
                   API server or etcd may run out of memory",
     title: "ballooning has reclaimed memory from {node}",
-    next_steps: &[
+    troubleshooting_steps: &[
         "On {own-host}, stop reclaiming memory from the VM: `qm set {vm} --delete balloon`. The VM gets its full \
          memory back immediately.",
         "If Terraform or Pulumi manages the VM, also disable ballooning there.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::VmBalloon,
-    failure_mode: FailureMode::Exhausted,
+    failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::from_millis(10_000, 30_000),
-    thresholds: &[&RAISED_FROM, &CLEAR_BELOW],
+    thresholds: &[&RECLAIMED_PERCENT_OPEN_THRESHOLD, &RECLAIMED_PERCENT_CLEAR_THRESHOLD],
     assess,
 };
 
-pub(crate) static RAISED_FROM: Threshold = Threshold {
+pub(crate) static RECLAIMED_PERCENT_OPEN_THRESHOLD: Threshold = Threshold {
     finding_name: "vm-memory-reclaimed",
     name: "raised-from-percent",
     default_value: 5.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "share of VM memory; an idle balloon deviates by less",
 };
 
-pub(crate) static CLEAR_BELOW: Threshold = Threshold {
+pub(crate) static RECLAIMED_PERCENT_CLEAR_THRESHOLD: Threshold = Threshold {
     finding_name: "vm-memory-reclaimed",
     name: "clear-below-percent",
     default_value: 2.0,
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    order_constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&RECLAIMED_PERCENT_OPEN_THRESHOLD)),
     default_value_source: "less than half the firing threshold",
 };
 
@@ -62,14 +62,19 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         // Without a balloon, the host reports nothing about one.
         let (Some(reclaimed), Some(total)) = (vm.balloon_reclaimed_bytes, vm.memory_bytes) else {
-            return RuleVerdict::Clear;
+            return RuleVerdict::ConditionAbsent;
         };
         let reclaimed = reclaimed as f64 / GIB;
         let total = total as f64 / GIB;
-        let limit = view.threshold_value(if was_open { &CLEAR_BELOW } else { &RAISED_FROM });
+        let limit = view.threshold_value(if was_open {
+            &RECLAIMED_PERCENT_CLEAR_THRESHOLD
+        } else {
+            &RECLAIMED_PERCENT_OPEN_THRESHOLD
+        });
         if reclaimed * 100.0 < total * limit || reclaimed <= 0.0 {
-            return RuleVerdict::Clear;
+            return RuleVerdict::ConditionAbsent;
         }
-        RuleVerdict::raised(format!("{} has reclaimed {reclaimed:.1} of {total:.1} GiB", vm.host)).mark_severe_if(true)
+        RuleVerdict::raised(format!("{} has reclaimed {reclaimed:.1} of {total:.1} GiB", vm.host))
+            .mark_explains_new_faults_if(true)
     })
 }

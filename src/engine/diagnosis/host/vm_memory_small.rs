@@ -8,7 +8,7 @@ use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine};
-use crate::reason::{UnknownReason, reason};
+use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -17,33 +17,33 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node's VM has less than 4 GiB of memory. When all clients reconnect after an outage, the API \
                   server needs more and may be OOM-killed",
     title: "the {node} VM has too little memory for a control plane node",
-    next_steps: &[
+    troubleshooting_steps: &[
         "On {own-host}, increase the VM's memory to 5 GiB: `qm set {vm} --memory 5120`. The change takes effect at \
          the next VM start.",
         "On {own-host}, reboot the VM: `qm reboot {vm}`. Wait until its etcd member is healthy before you reboot the \
          next node.",
         "If Terraform or Pulumi manages the VM, also change the memory there.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Vm,
-    failure_mode: FailureMode::NoCauseOrEffect,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::from_millis(30_000, 0),
-    thresholds: &[&RAISED_BELOW],
+    thresholds: &[&MIN_MEMORY_MIB],
     assess,
 };
 
-pub(crate) static RAISED_BELOW: Threshold = Threshold {
+pub(crate) static MIN_MEMORY_MIB: Threshold = Threshold {
     finding_name: "vm-memory-small",
     name: "raised-below-mebibytes",
     default_value: 4_096.0,
     unit: ThresholdUnit::Mebibytes,
     min: 512.0,
     max: 1_048_576.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "the Talos recommendation for control plane nodes; 3 GiB was not enough in incident B",
 };
 
@@ -51,11 +51,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         let Some(memory) = vm.memory_bytes.map(|bytes| bytes / MIB) else {
             let reason = reason!("{host} does not report the VM's memory size", host = &vm.host);
-            return RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::HypervisorVm, reason));
+            return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::HypervisorVm, reason));
         };
-        let limit = view.threshold_count(&RAISED_BELOW);
+        let limit = view.threshold_as_integer(&MIN_MEMORY_MIB);
         if memory >= limit {
-            RuleVerdict::Clear
+            RuleVerdict::ConditionAbsent
         } else {
             RuleVerdict::raised(format!("{memory} MiB (at least {limit} MiB recommended)"))
         }

@@ -4,7 +4,7 @@
 //! 46010). A crashed guest uses either no CPU or all of it.
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::machine::host_starved::cpu_starvation;
+use crate::diagnosis::machine::cpu_starved_by_host::cpu_starvation;
 use crate::diagnosis::machine::unreachable;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
@@ -18,14 +18,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node has been unreachable on all ports for 90s, although its VM is running with normal CPU \
                   usage. Networking is broken inside the VM or on the path to it",
     title: "the {node} VM is running but has no network connectivity",
-    next_steps: &[
+    troubleshooting_steps: &[
         "If a CNI or network configuration change is rolling out, stop the rollout.",
         "Check the IP address and link state on the VM console. On {own-host}, check the VM's bridge, VLAN and \
          firewall settings: `qm config {vm}`.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::VmNetwork,
-    failure_mode: FailureMode::Invalid,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
@@ -37,23 +37,28 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     // A machine that shuts down closes its ports before it leaves the network.
-    let closed_first =
-        view.store.apiserver_failures.get(node).is_some_and(|failure| failure.port_closed_at > failure.last_ready_at);
+    let port_closed_after_last_ready = view
+        .observations
+        .apiserver_failures
+        .get(node)
+        .is_some_and(|failure| failure.port_closed_at > failure.last_ready_at);
     match (unreachable::RULE.assess)(view, subject, was_open) {
         RuleVerdict::Raised(_)
-            if view.last_known_boot_stage(node).map_or(!closed_first, |stage| *stage == BootStage::Running) => {}
+            if view
+                .last_known_boot_stage(node)
+                .map_or(!port_closed_after_last_ready, |stage| *stage == BootStage::Running) => {}
         RuleVerdict::Unknown(reason) if was_open => return RuleVerdict::Unknown(reason),
-        _ => return RuleVerdict::Clear,
+        _ => return RuleVerdict::ConditionAbsent,
     }
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         let works = vm.state == VmState::Running && vm.describe_problem().is_none() && vm.qmp_responds != Some(false);
-        let Some(cpu) = vm.nonzero_cpu_percent() else { return RuleVerdict::Clear };
+        let Some(cpu) = vm.nonzero_cpu_percent() else { return RuleVerdict::ConditionAbsent };
         if !works || vm.active_operations().next().is_some() || is_starved(view, node) {
-            return RuleVerdict::Clear;
+            return RuleVerdict::ConditionAbsent;
         }
-        if view.is_one_shot {
+        if view.is_one_shot_check {
             return RuleVerdict::Unknown(
                 reason!("the VM is running; a single check cannot tell whether it is rebooting").into(),
             );

@@ -15,11 +15,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "Proxmox reports that the node's VM is paused (by an operator or after a disk error), suspended, or \
                   waiting to be resumed after a reset (`prelaunch`)",
     title: "the {node} VM is paused",
-    next_steps: &[
+    troubleshooting_steps: &[
         "On {own-host}, check for full or failed storage, which pauses VMs: `pvesm status`.",
         "Then resume the VM on {own-host}: `qm resume {vm}`.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
@@ -35,7 +35,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         if vm.state.is_resumable() || vm.state == VmState::IoError {
             return RuleVerdict::raised(format!("{} on {}", vm.state, vm.host))
-                .mark_self_explained_if(vm.state == VmState::IoError);
+                .mark_cause_known_if(vm.state == VmState::IoError);
         }
         clear_if_vm_state_known(vm)
     })

@@ -14,8 +14,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-stopped",
     description: "Proxmox reports that the node's VM is stopped",
     title: "the {node} VM is stopped",
-    next_steps: &["Unless the VM was stopped intentionally, start it on {own-host}: `qm start {vm}`."],
-    kubeadm_steps: &[],
+    troubleshooting_steps: &["Unless the VM was stopped intentionally, start it on {own-host}: `qm start {vm}`."],
+    kubeadm_next_steps: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
@@ -47,6 +47,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
             None => String::new(),
         };
         RuleVerdict::raised(format!("{} on {}{details}", vm.state, vm.host))
-            .mark_self_explained_if(vm.stopped_by.as_ref().is_some_and(|stopper| *stopper != VmStopInitiator::Guest))
+            .mark_cause_known_if(vm.stopped_by.as_ref().is_some_and(|stopper| *stopper != VmStopInitiator::Guest))
     })
 }

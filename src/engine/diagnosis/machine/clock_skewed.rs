@@ -1,8 +1,8 @@
 //! A machine whose clock differs from defib's clock by more than etcd tolerates.
 //!
-//! Raised from [`RAISED_FROM`] beyond the measurement error, clear below [`CLEAR_BELOW`]. One second is where etcd
-//! itself begins to warn of the clock of a peer (`rafthttp: the clock difference … is too high`). If every node
-//! differs by the same time, the finding says whose clock jumped.
+//! Raised from [`SKEW_OPEN_THRESHOLD`] beyond the measurement error, clear below [`SKEW_CLEAR_THRESHOLD`]. One second
+//! is where etcd itself begins to warn of the clock of a peer (`rafthttp: the clock difference … is too high`). If
+//! every node differs by the same time, the finding says whose clock jumped.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{MachineMetrics, NodeName, ProbeKind};
-use crate::reason::{UnknownReason, reason};
+use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 use crate::time::{HumanDuration, MonotonicTime};
@@ -20,41 +20,41 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node's clock differs from defib's clock by at least 1s, after allowing for measurement error \
                   (resolves below 0.5s)",
     title: "the clock on {node} is out of sync",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Compare the node's clock with its NTP server: `talosctl -n {address} time`.",
         "If all nodes have the same offset, check their NTP server and the clock on defib's host: `date`.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Clock,
-    failure_mode: FailureMode::Exhausted,
+    failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::from_millis(15_000, 15_000),
-    thresholds: &[&RAISED_FROM, &CLEAR_BELOW],
+    thresholds: &[&SKEW_OPEN_THRESHOLD, &SKEW_CLEAR_THRESHOLD],
     assess,
 };
 
-pub(crate) static RAISED_FROM: Threshold = Threshold {
+pub(crate) static SKEW_OPEN_THRESHOLD: Threshold = Threshold {
     finding_name: "clock-skewed",
     name: "raised-from",
     default_value: 1.0,
     unit: ThresholdUnit::Seconds,
     min: 0.05,
     max: 3_600.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "the clock drift at which etcd logs a warning (rafthttp)",
 };
 
-pub(crate) static CLEAR_BELOW: Threshold = Threshold {
+pub(crate) static SKEW_CLEAR_THRESHOLD: Threshold = Threshold {
     finding_name: "clock-skewed",
     name: "clear-below",
     default_value: 0.5,
     unit: ThresholdUnit::Seconds,
     min: 0.0,
     max: 3_600.0,
-    order_constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&SKEW_OPEN_THRESHOLD)),
     default_value_source: "half the firing threshold",
 };
 
@@ -63,14 +63,14 @@ const CERTIFICATE_SKEW_LIMIT: Duration = Duration::from_secs(3_600);
 /// defib reads a node's clock every 30 s.
 const JUMP_DETECTION_WINDOW: Duration = Duration::from_secs(60);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_finding_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let machine = match view.node_probe_data::<MachineMetrics>(node) {
         Ok(machine) => machine,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let Some(offset) = machine.clock_offset_ms else {
-        return RuleVerdict::Unknown(UnknownReason::MissingData(
+        return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
             ProbeKind::MachineMetrics,
             reason!("Talos did not report the node's time"),
         ));
@@ -78,35 +78,35 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let min_skew_ms = offset.unsigned_abs().saturating_sub(machine.clock_uncertainty_ms);
     let threshold_ms =
         |threshold: &Threshold| u64::try_from(view.threshold_duration(threshold).as_millis()).unwrap_or(u64::MAX);
-    let limit_ms = threshold_ms(&RAISED_FROM);
-    let active_limit_ms = if was_open { threshold_ms(&CLEAR_BELOW) } else { limit_ms };
+    let limit_ms = threshold_ms(&SKEW_OPEN_THRESHOLD);
+    let active_limit_ms = if was_finding_open { threshold_ms(&SKEW_CLEAR_THRESHOLD) } else { limit_ms };
     if min_skew_ms < active_limit_ms {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     let peers = || view.nodes().iter().filter(|peer| *peer != node);
     let peer_offset =
         |peer| view.node_probe_data::<MachineMetrics>(peer).ok().and_then(|machine| machine.clock_offset_ms);
     let has_same_offset = |peer| peer_offset(peer).is_some_and(|peer_ms| peer_ms.abs_diff(offset) < limit_ms);
     let all_agree = peers().count() > 0 && peers().all(has_same_offset);
-    let (is_local_fault, explanation) = if all_agree { attribute_skew(view, node) } else { (false, "") };
+    let (is_defib_clock_wrong, explanation) = if all_agree { attribute_skew(view, node) } else { (false, "") };
     let direction = if offset < 0 { "behind" } else { "ahead of" };
     let skew = HumanDuration(Duration::from_millis(offset.unsigned_abs()));
     RuleVerdict::raised(format!(
         "{skew} {direction} defib's clock (threshold {}){explanation}",
-        HumanDuration(view.threshold_duration(&RAISED_FROM))
+        HumanDuration(view.threshold_duration(&SKEW_OPEN_THRESHOLD))
     ))
-    .mark_minor_if(is_local_fault || skew.0 < CERTIFICATE_SKEW_LIMIT)
+    .mark_not_a_cause_if(is_defib_clock_wrong || skew.0 < CERTIFICATE_SKEW_LIMIT)
 }
 
 /// For an offset shared by all nodes, returns whether defib's clock is the wrong one, and an explanation.
 fn attribute_skew(view: &ClusterView<'_>, node: &NodeName) -> (bool, &'static str) {
     let jumped_locally = |at: MonotonicTime| {
-        view.store
+        view.observations
             .local_clock_jump_detector
             .jumped_at
             .is_some_and(|jumped_at| at.duration_since(jumped_at) <= JUMP_DETECTION_WINDOW)
     };
-    match view.store.sample_windows.last_clock_jump_at(node) {
+    match view.observations.sample_windows.last_clock_jump_at(node) {
         Some(at) if !jumped_locally(at) => {
             (false, "; all node clocks jumped but defib's clock did not, so the nodes' NTP server is wrong")
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::kernel_stalled::assess_kernel_log;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{RuleScope, Severity};
-use crate::observation::{ProbeKind, StallKind};
+use crate::observation::{KernelLogFaultKind, ProbeKind};
 use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
@@ -16,20 +16,20 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the kernel marked its clock source (usually TSC) as unstable in the last hour. The time on this \
                   node may jump",
     title: "the clock source on {node} is unstable",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the clock: `talosctl -n {address} time`.",
         "Check whether the hypervisor paused or migrated the VM.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Clock,
-    failure_mode: FailureMode::NoCauseOrEffect,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
-    assess: |view, subject, _| assess_kernel_log(view, subject, &[StallKind::ClockSource], LOG_WINDOW),
+    assess: |view, subject, _| assess_kernel_log(view, subject, &[KernelLogFaultKind::ClockSource], LOG_WINDOW),
 };
 
 const LOG_WINDOW: Duration = Duration::from_secs(3_600);

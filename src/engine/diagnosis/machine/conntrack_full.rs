@@ -5,30 +5,32 @@ use std::time::Duration;
 use super::kernel_stalled::assess_kernel_log;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{RuleScope, Severity};
-use crate::observation::{ProbeKind, StallKind};
+use crate::observation::{KernelLogFaultKind, ProbeKind};
 use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "conntrack-full",
     description: "the kernel reported a full conntrack table in the last 10 minutes. New connections to this node fail",
     title: "the conntrack table on {node} is full",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the number of conntrack entries: `talosctl -n {address} read \
          /proc/sys/net/netfilter/nf_conntrack_count`.",
         "Stop the workload that is opening the connections, or raise `net.netfilter.nf_conntrack_max` under \
          `machine.sysctls`.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Network,
-    failure_mode: FailureMode::Exhausted,
+    failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
-    assess: |view, subject, _| assess_kernel_log(view, subject, &[StallKind::ConntrackTableFull], LOG_WINDOW),
+    assess: |view, subject, _| {
+        assess_kernel_log(view, subject, &[KernelLogFaultKind::ConntrackTableFull], MAX_LOG_MESSAGE_AGE)
+    },
 };
 
 /// The kernel repeats the message every few seconds while the table is full.
-const LOG_WINDOW: Duration = Duration::from_secs(10 * 60);
+const MAX_LOG_MESSAGE_AGE: Duration = Duration::from_secs(10 * 60);

@@ -18,13 +18,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the kernel reported a disk or filesystem error on this node in the last hour, or a permanent error \
                   that needs manual repair",
     title: "{node} has disk errors",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the kernel log: `talosctl -n {address} dmesg`.",
         "Take an etcd snapshot now: `defib snapshot`. Then replace the disk.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Disk,
-    failure_mode: FailureMode::Exhausted,
+    failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
@@ -40,17 +40,17 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 const LOG_DELAY: Duration = Duration::from_secs(2);
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     match view.disk_error(node) {
         Some((error, age)) => {
             RuleVerdict::raised(format!("error on {} {} ago ({})", error.device, HumanDuration(age), error.log_line))
-                .with_onset_age(age + if error.log_line.contains("timeout") { DISK_TIMEOUT } else { LOG_DELAY })
+                .with_time_since_onset(age + if error.log_line.contains("timeout") { DISK_TIMEOUT } else { LOG_DELAY })
                 .with_last_occurrence_age(age)
-                .mark_severe_if(error.is_persistent)
+                .mark_explains_new_faults_if(error.is_persistent)
         }
         None if view.oom_kills(node).is_none() => {
             RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog))
         }
-        None => RuleVerdict::Clear,
+        None => RuleVerdict::ConditionAbsent,
     }
 }

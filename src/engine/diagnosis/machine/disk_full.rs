@@ -1,11 +1,11 @@
 //! A disk of the machine that is full: etcd stops when a write fails, and containers cannot start.
 //!
-//! Raised below [`RAISED_BELOW`], if that is also a small share of the disk; clear from four times as much. The limit
-//! is four segments of etcd's WAL (64 MB each, preallocated: `wal.SegmentSizeBytes`). A percentage alone is not enough:
-//! one percent of a large disk is plenty. etcd's quota is a separate finding, because etcd can also reach it on an
-//! empty disk.
+//! Raised below [`RAISE_BELOW_FREE_MB`], if that is also a small share of the disk; clear from four times as much. The
+//! limit is four segments of etcd's WAL (64 MB each, preallocated: `wal.SegmentSizeBytes`). A percentage alone is not
+//! enough: one percent of a large disk is plenty. etcd's quota is a separate finding, because etcd can also reach it on
+//! an empty disk.
 
-use super::disk_low;
+use super::disk_space_low;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -18,71 +18,71 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "a disk on this node has less than 256 MB and less than 10% free (resolves at 1 GB or 15%). etcd \
                   exits when a write fails, and containers cannot start",
     title: "a disk on {node} is full",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check disk usage: `talosctl -n {address} usage /var --depth 2`.",
         "Free up space now, or expand the disk.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Disk,
-    failure_mode: FailureMode::Exhausted,
+    failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::from_millis(15_000, 30_000),
-    thresholds: &[&RAISED_BELOW, &CLEAR_FROM],
+    thresholds: &[&RAISE_BELOW_FREE_MB, &CLEAR_FROM_FREE_MB],
     assess,
 };
 
-pub(crate) static RAISED_BELOW: Threshold = Threshold {
+pub(crate) static RAISE_BELOW_FREE_MB: Threshold = Threshold {
     finding_name: "machine-disk-full",
     name: "raised-below-mb",
     default_value: 256.0,
     unit: ThresholdUnit::Megabytes,
     min: 1.0,
     max: 1_000_000.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "four etcd WAL segments (wal.SegmentSizeBytes)",
 };
 
-pub(crate) static CLEAR_FROM: Threshold = Threshold {
+pub(crate) static CLEAR_FROM_FREE_MB: Threshold = Threshold {
     finding_name: "machine-disk-full",
     name: "clear-from-mb",
     default_value: 1_024.0,
     unit: ThresholdUnit::Megabytes,
     min: 1.0,
     max: 4_000_000.0,
-    order_constraint: Some(ThresholdConstraint::AtLeast(&RAISED_BELOW)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtLeast(&RAISE_BELOW_FREE_MB)),
     default_value_source: "four times the firing threshold",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let filesystems = match view.filesystems(node) {
         Ok(filesystems) => filesystems,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let lacks_space = |fs: &&FilesystemUsage| {
-        if was_open { is_below(view, fs, &CLEAR_FROM, true) } else { is_filesystem_full(view, fs) }
+        if was_open { is_free_space_below(view, fs, &CLEAR_FROM_FREE_MB, true) } else { is_filesystem_full(view, fs) }
     };
     match filesystems.iter().filter(lacks_space).min_by_key(|fs| fs.available_bytes) {
         Some(full) => RuleVerdict::raised(format!(
             "{} (threshold {} MB)",
-            disk_low::describe_free_space(full),
-            view.threshold_count(&RAISED_BELOW)
+            disk_space_low::describe_free_space(full),
+            view.threshold_as_integer(&RAISE_BELOW_FREE_MB)
         ))
-        .with_onset_age(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))
-        .mark_severe_if(true),
-        None => RuleVerdict::Clear,
+        .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))
+        .mark_explains_new_faults_if(true),
+        None => RuleVerdict::ConditionAbsent,
     }
 }
 
 /// Whether the filesystem has almost no free space.
 pub(crate) fn is_filesystem_full(view: &ClusterView<'_>, fs: &FilesystemUsage) -> bool {
-    is_below(view, fs, &RAISED_BELOW, false)
+    is_free_space_below(view, fs, &RAISE_BELOW_FREE_MB, false)
 }
 
-fn is_below(view: &ClusterView<'_>, fs: &FilesystemUsage, limit: &Threshold, was_open: bool) -> bool {
-    disk_low::is_free_space_low(view, fs, was_open)
-        && fs.available_bytes < view.threshold_count(limit).saturating_mul(1_000_000)
+fn is_free_space_below(view: &ClusterView<'_>, fs: &FilesystemUsage, limit: &Threshold, was_open: bool) -> bool {
+    disk_space_low::is_free_space_low(view, fs, was_open)
+        && fs.available_bytes < view.threshold_as_integer(limit).saturating_mul(1_000_000)
 }

@@ -17,14 +17,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node accepts TCP connections, but Talos, etcd and the API server are not responding. The node \
                   is frozen, starved of CPU or blocked on disk I/O",
     title: "{node} accepts TCP connections but is unresponsive",
-    next_steps: &[
+    troubleshooting_steps: &[
         "If {own-host} is under high load, throttle its busiest neighboring VM: `qm set {neighbour} --cpulimit \
          {cores}`. Then wait a minute.",
         "If {node} stays frozen, press its reset button or reset the VM on {own-host}: `qm reset {vm}`. Do not use \
          `talosctl reset`, which erases the node.",
         "If the node freezes again, check its storage.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         "Power-cycle {node} from its hypervisor or console.",
         "If the node freezes again, check its storage.",
     ],
@@ -46,7 +46,7 @@ const PROCESS_PROBES: &[ProbeKind] = &[ProbeKind::NodeServices, ProbeKind::EtcdS
 const MIN_UNRESPONSIVE: usize = 2;
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let mut unresponsive = Vec::new();
     let mut unknown = None;
     for &kind in PROCESS_PROBES {
@@ -58,10 +58,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
             // An etcd probe proxied through a hung Talos also times out: that is one hung process, not two.
             (_, Some(failure))
                 if failure.is_process_unresponsive() && kind == ProbeKind::EtcdStatus && lookup.is_via_talos() => {}
-            (_, Some(failure)) if failure.is_process_unresponsive() => unresponsive.push(kind.subject_text()),
+            (_, Some(failure)) if failure.is_process_unresponsive() => unresponsive.push(kind.probed_subject_text()),
             // A process responds, or the kernel is unreachable too, which is a separate finding.
-            (_, Some(_)) => return RuleVerdict::Clear,
-            _ if lookup.is_process_alive() => return RuleVerdict::Clear,
+            (_, Some(_)) => return RuleVerdict::ConditionAbsent,
+            _ if lookup.has_target_process_responded() => return RuleVerdict::ConditionAbsent,
             _ => unknown = unknown.or(lookup.unknown_reason(kind)),
         }
     }

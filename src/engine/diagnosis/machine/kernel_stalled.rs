@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, StallKind};
+use crate::observation::{KernelLogFaultKind, ProbeKind};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -18,13 +18,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the kernel reported a hung task or a CPU lockup in the last 10 minutes. etcd and the API server on \
                   this node may stall",
     title: "the kernel on {node} reports hung tasks or CPU lockups",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the kernel log for stack traces: `talosctl -n {address} dmesg`.",
         "Check the node's disk and the load on its host.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Kernel,
-    failure_mode: FailureMode::Exhausted,
+    failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
@@ -32,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess: |view, subject, _| {
-        assess_kernel_log(view, subject, &[StallKind::CpuLockup, StallKind::HungTask], LOG_WINDOW)
+        assess_kernel_log(view, subject, &[KernelLogFaultKind::CpuLockup, KernelLogFaultKind::HungTask], LOG_WINDOW)
     },
 };
 
@@ -43,18 +43,18 @@ const LOG_WINDOW: Duration = Duration::from_secs(600);
 pub(super) fn assess_kernel_log(
     view: &ClusterView<'_>,
     subject: &FindingSubject,
-    kinds: &[StallKind],
+    kinds: &[KernelLogFaultKind],
     window: Duration,
 ) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let Some(stalls) = view.kernel_stalls(node) else {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let Some(stalls) = view.kernel_log_faults(node) else {
         return RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog));
     };
     let recent = stalls.into_iter().filter(|(stall, age)| kinds.contains(&stall.kind) && *age < window);
     match recent.min_by_key(|(_, age)| *age) {
         Some((stall, age)) => RuleVerdict::raised(format!("logged {} ago ({})", HumanDuration(age), stall.log_line))
-            .with_onset_age(age + stall.duration())
+            .with_time_since_onset(age + stall.duration())
             .with_last_occurrence_age(age),
-        None => RuleVerdict::Clear,
+        None => RuleVerdict::ConditionAbsent,
     }
 }

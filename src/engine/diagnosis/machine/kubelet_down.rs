@@ -12,13 +12,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "Talos reports that the kubelet is not running. If the API server on this node crashes, it will not \
                   be restarted",
     title: "the kubelet on {node} is not running",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the service status: `talosctl -n {address} service kubelet`. If the kubelet was running earlier, \
          check its logs: `talosctl -n {address} logs kubelet`.",
         "Unless the node is being upgraded or rebooted, start the kubelet: `talosctl -n {address} service kubelet \
          start`.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
@@ -32,17 +32,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let services = match view.node_probe_data::<NodeServices>(node) {
         Ok(services) => services,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     match services.kubelet() {
-        Some(kubelet) if kubelet.is_running() => RuleVerdict::Clear,
+        Some(kubelet) if kubelet.is_running() => RuleVerdict::ConditionAbsent,
         Some(kubelet @ NodeService { state_name, last_event_message: last_event, .. }) => {
             let detail = if last_event.is_empty() { String::new() } else { format!(" ({last_event})") };
             RuleVerdict::raised(format!("Talos reports the kubelet as {state_name}{detail}"))
-                .mark_self_explained_if(!kubelet.has_failed())
+                .mark_cause_known_if(!kubelet.has_failed())
         }
         None => RuleVerdict::Unknown(reason!("Talos does not list a kubelet service").into()),
     }

@@ -9,8 +9,8 @@ use crate::action::RestartableService;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, NodeServices, ProbeKind};
-use crate::reason::{UnknownReason, reason};
-use crate::safety::ledger::InterruptedRestart;
+use crate::reason::{UnknownVerdictReason, reason};
+use crate::safety::action_ledger::InterruptedRestart;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -24,10 +24,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   start it again. If the API server on this node crashes, it will not be restarted. In `ask` or \
                   `act` mode, defib makes one automatic attempt to start the kubelet",
     title: "an interrupted restart by defib left the kubelet on {node} stopped",
-    next_steps: &["Start the kubelet: `talosctl -n {address} service kubelet start`."],
-    kubeadm_steps: &[],
+    troubleshooting_steps: &["Start the kubelet: `talosctl -n {address} service kubelet start`."],
+    kubeadm_next_steps: &[],
     component: Component::Kubelet,
-    failure_mode: FailureMode::Invalid,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
@@ -39,11 +39,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let service = RestartableService::Kubelet;
     match find_interrupted_restart(view, node, service) {
         Err(reason) => RuleVerdict::Unknown(reason),
-        Ok(None) => RuleVerdict::Clear,
+        Ok(None) => RuleVerdict::ConditionAbsent,
         Ok(Some((restart, state))) => RuleVerdict::raised(format!(
             "{id} is stopped ({state}) because defib's restart {run} was interrupted",
             id = service.talos_service_id(),
@@ -61,8 +61,8 @@ pub(crate) fn find_interrupted_restart<'a>(
     view: &ClusterView<'a>,
     node: &NodeName,
     service: RestartableService,
-) -> Result<Option<(InterruptedRestart<'a>, &'a str)>, UnknownReason> {
-    let Some(restart) = view.ledger.interrupted_restart(view.cluster, node, view.clock_reading()) else {
+) -> Result<Option<(InterruptedRestart<'a>, &'a str)>, UnknownVerdictReason> {
+    let Some(restart) = view.action_ledger.interrupted_restart(view.cluster, node, view.clock_reading()) else {
         return Ok(None);
     };
     if restart.service != service {

@@ -11,33 +11,33 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "Talos reports that the kubelet is running but failing its health check. The node becomes NotReady. \
                   If the API server on this node crashes, the kubelet may not restart it",
     title: "the kubelet on {node} is failing its health check",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the kubelet logs: `talosctl -n {address} logs kubelet`.",
         "If the logs show no cause, restart the kubelet: `talosctl -n {address} service kubelet restart`.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices],
-    debounce_timing: super::runtime_unhealthy::DEBOUNCE_TIMING,
+    debounce_timing: super::container_runtime_unhealthy::DEBOUNCE_TIMING,
     thresholds: &[],
     assess,
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let services = match view.node_probe_data::<NodeServices>(node) {
         Ok(services) => services,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let Some(kubelet) = services.kubelet() else { return RuleVerdict::Clear };
+    let Some(kubelet) = services.kubelet() else { return RuleVerdict::ConditionAbsent };
     if !kubelet.is_running() || kubelet.is_healthy != Some(false) {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
-    if view.is_one_shot {
+    if view.is_one_shot_check {
         return RuleVerdict::Unknown(
             reason!(
                 "the kubelet failed its last health check; a single check cannot tell whether the failure is persistent"

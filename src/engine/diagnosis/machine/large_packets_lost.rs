@@ -17,13 +17,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   services on this node have timed out for 30s. The likely cause is an MTU mismatch on the network \
                   path",
     title: "large packets from {node} appear to be dropped",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Test the path MTU from defib's host and from another node: `ping -M do -s 1472 {address}`.",
         "Set the same MTU on the node, its bridge, its switch and every tunnel on the path.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Network,
-    failure_mode: FailureMode::Exhausted,
+    failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
@@ -37,19 +37,19 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 const FAST_RESPONSE: Duration = Duration::from_millis(100);
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let is_fast = match view.node_probe_data::<EtcdStatus>(node).and(view.node_probe_data::<ApiserverStatus>(node)) {
         Ok(apiserver) => apiserver.readyz_latency < FAST_RESPONSE,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     // After a pause of the whole machine, the slower probes still hold their failures from the pause.
-    let ready_since = view.store.sample_windows.apiserver_ready_since(node);
+    let ready_since = view.observations.sample_windows.apiserver_ready_since(node);
     let timed_out = |lookup: ProbeLookup<'_>| {
         let ProbeLookup::Fresh(observation) = lookup else { return false };
         let sent_while_ready = ready_since.is_some_and(|at| at < observation.sent_at);
         lookup.failure().is_some_and(ProbeFailure::is_process_unresponsive) && sent_while_ready
     };
-    let holds_vip = view.store.sample_windows.last_vip_holder_by_certificate() == Some(node);
+    let holds_vip = view.observations.sample_windows.last_vip_holder_by_certificate() == Some(node);
     let vip_lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
     let mut lost = Vec::new();
     if timed_out(view.lookup_node_probe(node, ProbeKind::EtcdMetrics)) {
@@ -65,8 +65,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
         lost.push("new connections to the VIP");
     }
     if !is_fast || lost.len() < 2 {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     RuleVerdict::raised(format!("small requests succeed quickly, but {} time out", lost.join(" and ")))
-        .mark_severe_if(true)
+        .mark_explains_new_faults_if(true)
 }

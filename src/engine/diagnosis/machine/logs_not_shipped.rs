@@ -17,17 +17,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "defib has received no logs from the node for 10 minutes. If the node fails, its most recent logs \
                   will be lost",
     title: "{node} is not sending logs",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check which nodes are sending logs: `defib logs`. A node that sends from a different address is listed \
          under that address.",
         "Configure Talos to send logs to defib, and allow the nodes to reach the `logs.listen` port. `defib audit` \
          prints the patch.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::TalosApi,
-    failure_mode: FailureMode::NoCauseOrEffect,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::OnlyWithTalos],
+    tags: &[RuleTag::RequiresTalos],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Logs],
     debounce_timing: DebounceTiming::from_millis(0, 0),
@@ -42,19 +42,19 @@ pub(crate) static MAX_LOG_GAP: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 86_400.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "two compaction intervals; even on an idle node, etcd logs a compaction every 5 minutes",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let (gap, ever_received) = match view.time_since_last_log(node) {
         Ok(known) => known,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let limit = view.threshold_duration(&MAX_LOG_GAP);
     if gap <= limit {
-        RuleVerdict::Clear
+        RuleVerdict::ConditionAbsent
     } else if ever_received {
         RuleVerdict::raised(format!("no logs received for {}", HumanDuration(gap)))
     } else {

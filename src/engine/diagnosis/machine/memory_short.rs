@@ -1,17 +1,18 @@
 //! A machine that is low on memory: the kernel will soon OOM-kill a process.
 //!
-//! Raised below [`RAISED_BELOW`] % of `MemAvailable`, clear from [`CLEAR_FROM`] %. Source: incident B of 2025-04. The
-//! kernel kept killing the API server on a machine of 3 GiB, and nobody saw that it was short of memory.
+//! Raised below [`RAISE_BELOW_AVAILABLE_PERCENT`] % of `MemAvailable`, clear from [`CLEAR_AT_AVAILABLE_PERCENT`] %.
+//! Source: incident B of 2025-04. The kernel kept killing the API server on a machine of 3 GiB, and nobody saw that it
+//! was short of memory.
 
 use std::time::Duration;
 
-use crate::diagnosis::apiserver::oom_killed::{ADD_MEMORY_STEP, RAISE_MEMORY_REQUEST_STEP};
+use crate::diagnosis::apiserver::oom_killed::{ADD_MEMORY_ADVICE, RAISE_MEMORY_REQUEST_ADVICE};
 use crate::diagnosis::memory::{self, MIB};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{MachineMetrics, ProbeKind};
-use crate::reason::{UnknownReason, reason};
+use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -20,48 +21,48 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "less than 10% of the node's memory is available (resolves at 15%). The API server or another \
                   process may soon be OOM-killed",
     title: "{node} is low on memory",
-    next_steps: &[
+    troubleshooting_steps: &[
         "{see-users}: `talosctl -n {address} processes --sort rss`. If a process keeps growing, adding memory only \
          buys time.",
-        ADD_MEMORY_STEP,
-        RAISE_MEMORY_REQUEST_STEP,
+        ADD_MEMORY_ADVICE,
+        RAISE_MEMORY_REQUEST_ADVICE,
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Memory,
-    failure_mode: FailureMode::Exhausted,
+    failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::from_millis(15_000, 30_000),
-    thresholds: &[&RAISED_BELOW, &CLEAR_FROM],
+    thresholds: &[&RAISE_BELOW_AVAILABLE_PERCENT, &CLEAR_AT_AVAILABLE_PERCENT],
     assess,
 };
 
-pub(crate) static RAISED_BELOW: Threshold = Threshold {
+pub(crate) static RAISE_BELOW_AVAILABLE_PERCENT: Threshold = Threshold {
     finding_name: "machine-memory-short",
     name: "raised-below-percent",
     default_value: 10.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 99.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "based on MemAvailable; in incident B, all 3 GiB were in use",
 };
 
-pub(crate) static CLEAR_FROM: Threshold = Threshold {
+pub(crate) static CLEAR_AT_AVAILABLE_PERCENT: Threshold = Threshold {
     finding_name: "machine-memory-short",
     name: "clear-from-percent",
     default_value: 15.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    order_constraint: Some(ThresholdConstraint::AtLeast(&RAISED_BELOW)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtLeast(&RAISE_BELOW_AVAILABLE_PERCENT)),
     default_value_source: "1.5 times the firing threshold",
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let machine = match view.node_probe_data::<MachineMetrics>(node) {
         Ok(machine) => machine,
         Err(reason) => return RuleVerdict::Unknown(reason),
@@ -69,15 +70,15 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let available = machine.memory_available_bytes;
     let total = machine.memory_total_bytes;
     let Some(percent) = available.saturating_mul(100).checked_div(total) else {
-        return RuleVerdict::Unknown(UnknownReason::MissingData(
+        return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
             ProbeKind::MachineMetrics,
             reason!("Talos did not report memory metrics"),
         ));
     };
-    let limit = view.threshold_count(&RAISED_BELOW);
-    let active_limit = if was_open { view.threshold_count(&CLEAR_FROM) } else { limit };
+    let limit = view.threshold_as_integer(&RAISE_BELOW_AVAILABLE_PERCENT);
+    let active_limit = if was_open { view.threshold_as_integer(&CLEAR_AT_AVAILABLE_PERCENT) } else { limit };
     if percent >= active_limit {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     let available_mib = available / MIB;
     let total_mib = total / MIB;
@@ -85,6 +86,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     RuleVerdict::raised(format!(
         "{available_mib} MiB of {total_mib} MiB available ({percent}%, threshold {limit}%){growth}"
     ))
-    .with_onset_age(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))
-    .mark_severe_if(percent * 2 <= limit)
+    .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))
+    .mark_explains_new_faults_if(percent * 2 <= limit)
 }

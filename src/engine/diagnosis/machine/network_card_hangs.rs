@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::kernel_stalled::assess_kernel_log;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{RuleScope, Severity};
-use crate::observation::{ProbeKind, StallKind};
+use crate::observation::{KernelLogFaultKind, ProbeKind};
 use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
@@ -14,20 +14,20 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the kernel reported a NIC hang or reset in the last 30 minutes. The node loses network \
                   connectivity during each hang",
     title: "a NIC on {node} is hanging",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Find the affected NIC in the kernel log: `talosctl -n {address} dmesg`.",
         "Disable offloading (TSO, GSO) and power saving on the NIC, or use a different NIC.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Network,
-    failure_mode: FailureMode::Exhausted,
+    failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
-    assess: |view, subject, _| assess_kernel_log(view, subject, &[StallKind::NetworkCard], LOG_WINDOW),
+    assess: |view, subject, _| assess_kernel_log(view, subject, &[KernelLogFaultKind::NetworkCard], LOG_WINDOW),
 };
 
 /// Such a card hangs repeatedly, minutes apart.

@@ -3,11 +3,11 @@
 //! A kubelet that cannot reach the API becomes NotReady, too. That is an effect of another finding, so this one opens
 //! only after the node's API server and the VIP have worked for long enough for the kubelet to report.
 
-use crate::diagnosis::apiserver::node_leases_stopped::most_renewed_lease_report;
+use crate::diagnosis::apiserver::node_leases_stopped::report_with_most_lease_renewals;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeLeases, NodeName, NodeServices, ProbeKind};
-use crate::reason::UnknownReason;
+use crate::reason::UnknownVerdictReason;
 use crate::state::view::ClusterView;
 use crate::time::MonotonicTime;
 use crate::time::debounce::DebounceTiming;
@@ -17,11 +17,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "a control plane node is NotReady or its kubelet has not renewed its lease for 45s, although the \
                   Kubernetes API is up. If the API server on this node crashes, it may not be restarted",
     title: "{node} is NotReady",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the node conditions: `kubectl describe node {node}`.",
         "Check the kubelet logs: `talosctl -n {address} logs kubelet`.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         "On {node}, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`.",
         "Check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.",
         "If both are running, check the node conditions: `kubectl describe node {node}`.",
@@ -39,7 +39,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let kubelet = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::kubelet);
     let is_ready = match view.workers() {
         Ok(nodes) => nodes.control_plane_readiness.get(node).copied(),
@@ -49,26 +49,26 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     };
     match is_ready {
         None if !view.settings.enabled_probes.contains(&ProbeKind::NodeServices) && !was_open => {
-            RuleVerdict::Unknown(UnknownReason::NotConfigured(ProbeKind::NodeServices))
+            RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(ProbeKind::NodeServices))
         }
         // `kubelet-down` is more specific.
-        Some(false) if kubelet.is_some_and(|kubelet| !kubelet.is_running()) => RuleVerdict::Clear,
-        Some(false) if was_open || can_report(view, node) => RuleVerdict::raised(
+        Some(false) if kubelet.is_some_and(|kubelet| !kubelet.is_running()) => RuleVerdict::ConditionAbsent,
+        Some(false) if was_open || kubelet_had_time_to_report(view, node) => RuleVerdict::raised(
             "the kubelet is not reporting the node as Ready, although the Kubernetes API is up".to_owned(),
         ),
-        _ => RuleVerdict::Clear,
+        _ => RuleVerdict::ConditionAbsent,
     }
 }
 
 /// Whether the node's kubelet has had a working API for long enough to report.
-fn can_report(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let windows = &view.store.sample_windows;
+fn kubelet_had_time_to_report(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let windows = &view.observations.sample_windows;
     let is_recent =
         |at: Option<MonotonicTime>| at.is_some_and(|at| view.now.duration_since(at) < NodeLeases::STALE_AFTER);
     let apiserver = view.lookup_node_probe(node, ProbeKind::Apiserver);
     (view.node_probe_data::<ApiserverStatus>(node).is_ok_and(|apiserver| apiserver.is_ready)
         || apiserver.is_port_open_without_credential())
         && !is_recent(windows.apiserver_readiness_changed_at(node))
-        && !is_recent(windows.vip_failed_at.max(windows.vip_misrouted_at))
-        && !matches!(most_renewed_lease_report(view), Ok(Some(leases)) if leases.have_most_stopped())
+        && !is_recent(windows.vip_failed_at.max(windows.vip_hit_unready_apiserver_at))
+        && !matches!(report_with_most_lease_renewals(view), Ok(Some(leases)) if leases.have_most_leases_stopped())
 }

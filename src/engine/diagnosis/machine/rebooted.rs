@@ -17,11 +17,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the node rebooted in the last 30 minutes, and defib saw no preceding reboot request, upgrade or \
                   shutdown. The node crashed, lost power or was reset",
     title: "{node} rebooted unexpectedly",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Unless the node was reset manually, check its power supply, and look for a kernel panic or watchdog reset \
          on its console or in the host's logs.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
@@ -41,12 +41,12 @@ const PLANNED_SHUTDOWN_WINDOW: Duration = Duration::from_secs(24 * 3_600);
 const MAX_REBOOT_TIME: Duration = Duration::from_secs(15 * 60);
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
-    let boot = match view.store.sample_windows.last_boot_at(node) {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let boot = match view.observations.sample_windows.last_boot_at(node) {
         Some(at) if view.now.duration_since(at) < SHOWN_FOR => at,
         _ => {
             return match view.node_probe_data::<MachineMetrics>(node) {
-                Ok(_) => RuleVerdict::Clear,
+                Ok(_) => RuleVerdict::ConditionAbsent,
                 Err(reason) => RuleVerdict::Unknown(reason),
             };
         }
@@ -55,12 +55,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
     // One shutdown explains one boot.
     let explains_boot = |at: &MonotonicTime| {
         boot.duration_since(*at) <= PLANNED_SHUTDOWN_WINDOW
-            && view.store.sample_windows.boot_count_since(node, *at) <= 1
+            && view.observations.sample_windows.boot_count_since(node, *at) <= 1
     };
     let rebooted_by_defib =
-        view.ledger.disruption_ages(view.clock_reading()).any(|age| age <= boot_age + MAX_REBOOT_TIME);
-    if rebooted_by_defib || view.store.intentional_shutdowns.get(node).is_some_and(explains_boot) {
-        return RuleVerdict::Clear;
+        view.action_ledger.disruptive_run_ages(view.clock_reading()).any(|age| age <= boot_age + MAX_REBOOT_TIME);
+    if rebooted_by_defib || view.observations.intentional_shutdowns.get(node).is_some_and(explains_boot) {
+        return RuleVerdict::ConditionAbsent;
     }
     RuleVerdict::raised(format!("the node booted {} ago", HumanDuration(boot_age.max(Duration::from_secs(1)))))
 }

@@ -3,7 +3,7 @@
 //! That certificate is valid for 24 hours, and Talos renews it after 12 (Talos 1.13, `secrets/api.go`), so the limit is
 //! relative to its lifetime. No restart is advised: the cluster loses nothing, and a reboot would hide the reason.
 
-use crate::diagnosis::observer::credential_expiring::describe_upcoming_expiry;
+use crate::diagnosis::defib_self::credential_expiring::describe_upcoming_expiry;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, ServerCertificate, TlsServer};
@@ -15,16 +15,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the Talos API certificate on this node has less than a quarter of its lifetime left. Talos \
                   normally renews it automatically every 12 hours",
     title: "the Talos API certificate on {node} is not being renewed",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the Talos controller logs for renewal errors: `talosctl -n {address} logs controller-runtime`.",
         "Check the clock on {node}: `talosctl -n {address} time`.",
         "Once the certificate expires, the Talos API on {node} is inaccessible. etcd and the API server keep running.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::TalosApi,
-    failure_mode: FailureMode::NoCauseOrEffect,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::OnlyWithTalos],
+    tags: &[RuleTag::RequiresTalos],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Certificates, ProbeKind::NodeServices],
     // Leaves time to detect that defib's own clock is wrong.
@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     if tls_endpoints::TALOS.has_expired_certificate(view, node) {
         return RuleVerdict::raised("the certificate has expired".to_owned());
     }
@@ -51,9 +51,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
                 view.wall_clock_now,
                 cert.validity_period.unwrap_or_default() / 4,
             );
-            expiry.map_or(RuleVerdict::Clear, |expiry| RuleVerdict::raised(format!("the certificate {expiry}")))
+            expiry
+                .map_or(RuleVerdict::ConditionAbsent, |expiry| RuleVerdict::raised(format!("the certificate {expiry}")))
         }
         None if was_open => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::NodeServices)),
-        _ => RuleVerdict::Clear,
+        _ => RuleVerdict::ConditionAbsent,
     }
 }

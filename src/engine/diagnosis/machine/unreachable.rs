@@ -12,12 +12,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "connections to Talos (port 50000), etcd (2379) and the API server (6443) time out. The node is \
                   powered off or frozen, or a firewall is dropping the traffic",
     title: "{node} is unreachable",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check the power state and console of {node} (for a VM, run `qm status {vm}` on {own-host}). If the node is \
          frozen, power-cycle it.",
         "If the node is running, check the network and firewall between defib and {address}: `ping {address}`.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
@@ -34,13 +34,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 const DIRECT_PROBES: &[ProbeKind] = &[ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver];
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let mut failures = Vec::new();
     let mut unknown = None;
     for &kind in DIRECT_PROBES {
         match view.lookup_node_probe(node, kind) {
             ProbeLookup::NotConfigured => {}
-            ProbeLookup::Fresh(observation) if observation.outcome.has_responded() => return RuleVerdict::Clear,
+            ProbeLookup::Fresh(observation) if observation.outcome.has_responded() => {
+                return RuleVerdict::ConditionAbsent;
+            }
             ProbeLookup::Fresh(observation) => match &observation.outcome {
                 ProbeOutcome::Unhealthy(failure) => failures.push(failure.to_string()),
                 _ => unknown = unknown.or(view.lookup_node_probe(node, kind).unknown_reason(kind)),
@@ -57,7 +59,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
             let is_planned = !stage_note.is_empty();
             failures.sort_unstable();
             failures.dedup();
-            RuleVerdict::raised(failures.join(", ") + &stage_note).mark_self_explained_if(is_planned)
+            RuleVerdict::raised(failures.join(", ") + &stage_note).mark_cause_known_if(is_planned)
         }
         None => RuleVerdict::Unknown(reason!("defib has no credentials to probe the node").into()),
         Some(reason) => RuleVerdict::Unknown(reason),

@@ -7,7 +7,7 @@
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{MachineMetrics, ProbeKind};
-use crate::reason::{UnknownReason, reason};
+use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -16,15 +16,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "Talos is not using a hardware watchdog on this node. If the node freezes, it stays frozen until it \
                   is reset",
     title: "{node} has no watchdog to reset it after a freeze",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check for a watchdog device: `talosctl -n {address} ls /sys/class/watchdog`. If there is none, add one on \
          {own-host}: `qm set {vm} --watchdog model=i6300esb,action=reset`. Then stop and start the VM.",
         "Enable the watchdog: `talosctl -n {address} patch mc -p '{apiVersion: v1alpha1, kind: WatchdogTimerConfig, \
          device: /dev/watchdog0, timeout: 1m}'`.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Machine,
-    failure_mode: FailureMode::NoCauseOrEffect,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Node,
@@ -35,15 +35,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
-    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let machine = match view.node_probe_data::<MachineMetrics>(node) {
         Ok(machine) => machine,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     match machine.has_hardware_watchdog {
-        Some(true) => RuleVerdict::Clear,
+        Some(true) => RuleVerdict::ConditionAbsent,
         Some(false) => RuleVerdict::raised("no watchdog is active".to_owned()),
-        None => RuleVerdict::Unknown(UnknownReason::MissingData(
+        None => RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
             ProbeKind::MachineMetrics,
             reason!("Talos did not report the watchdog status"),
         )),

@@ -1,8 +1,8 @@
 //! A VIP that does not stay on one node: every move cuts the connections of all its clients.
 //!
-//! Raised from [`VIP_MOVE_LIMIT`] moves within 15 minutes, clear below [`CLEAR_BELOW`]. etcd's mixin counts leaders in
-//! the same way, and the VIP moves with an election. A repair that makes a node give up the VIP only adds a move, so
-//! `vip-settled` blocks it.
+//! Raised from [`VIP_MOVE_LIMIT`] moves within 15 minutes, clear below [`VIP_MOVE_CLEAR_THRESHOLD`]. etcd's mixin
+//! counts leaders in the same way, and the VIP moves with an election. A repair that makes a node give up the VIP only
+//! adds a move, so `vip-settled` blocks it.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
@@ -17,8 +17,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the VIP moved at least 4 times in 15 minutes (resolves below 2). Each failover drops open \
                   connections",
     title: "the VIP is flapping between nodes",
-    next_steps: &["Check for flapping API servers: `defib history`."],
-    kubeadm_steps: &[],
+    troubleshooting_steps: &["Check for flapping API servers: `defib history`."],
+    kubeadm_next_steps: &[],
     component: Component::Vip,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::from_millis(0, 0),
-    thresholds: &[&VIP_MOVE_LIMIT, &CLEAR_BELOW, &VIP_MOVE_WINDOW],
+    thresholds: &[&VIP_MOVE_LIMIT, &VIP_MOVE_CLEAR_THRESHOLD, &VIP_MOVE_WINDOW],
     assess,
 };
 
@@ -37,18 +37,18 @@ pub(crate) static VIP_MOVE_LIMIT: Threshold = Threshold {
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 32.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "same as the etcd mixin's leader change alert, because the VIP follows a leader election",
 };
 
-pub(crate) static CLEAR_BELOW: Threshold = Threshold {
+pub(crate) static VIP_MOVE_CLEAR_THRESHOLD: Threshold = Threshold {
     finding_name: "vip-flapping",
     name: "clear-below",
     default_value: 2.0,
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 32.0,
-    order_constraint: Some(ThresholdConstraint::AtMost(&VIP_MOVE_LIMIT)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&VIP_MOVE_LIMIT)),
     default_value_source: "half of the threshold that opens the finding",
 };
 
@@ -59,22 +59,22 @@ pub(crate) static VIP_MOVE_WINDOW: Threshold = Threshold {
     unit: ThresholdUnit::Seconds,
     min: 60.0,
     max: 21_600.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "the etcd mixin also uses 15 minutes",
 };
 
 /// Returns the times at which the VIP recently moved between nodes.
 pub(crate) fn recent_vip_move_times(view: &ClusterView<'_>) -> Vec<MonotonicTime> {
-    view.store.sample_windows.vip_moves_since(view.now - view.threshold_duration(&VIP_MOVE_WINDOW)).collect()
+    view.observations.sample_windows.vip_moves_since(view.now - view.threshold_duration(&VIP_MOVE_WINDOW)).collect()
 }
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     if view.has_load_balancer() {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     let moves = recent_vip_move_times(view).len();
-    let limit = view.threshold_count(&VIP_MOVE_LIMIT);
-    let active_limit = if was_open { view.threshold_count(&CLEAR_BELOW) } else { limit };
+    let limit = view.threshold_as_integer(&VIP_MOVE_LIMIT);
+    let active_limit = if was_open { view.threshold_as_integer(&VIP_MOVE_CLEAR_THRESHOLD) } else { limit };
     if moves as u64 >= active_limit {
         let plural = if moves == 1 { "" } else { "s" };
         let window = HumanDuration(view.threshold_duration(&VIP_MOVE_WINDOW));

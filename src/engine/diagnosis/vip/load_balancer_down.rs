@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::kubeadm_steps::USE_NODE_ADDRESS;
+use crate::diagnosis::kubeadm_steps::USE_NODE_ADDRESS_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeData, ProbeKind, ProbeTarget};
@@ -15,17 +15,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   responding or forwards to an API server that is not ready, while at least one API server is ready \
                   at its node address",
     title: "the control plane load balancer is failing",
-    next_steps: &[
-        USE_NODE_ADDRESS,
+    troubleshooting_steps: &[
+        USE_NODE_ADDRESS_STEP,
         "Check the load balancer and its backends. For HAProxy and keepalived, run this on each load balancer host: \
          `systemctl status haproxy keepalived`.",
         "Check that the control plane endpoint ({vip}) still points to the load balancer.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::Vip,
-    failure_mode: FailureMode::Invalid,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "the load balancer is failing"), RuleTag::BypassVip],
+    tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "the load balancer is failing"), RuleTag::RoutesAroundVip],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::from_millis(1_000, 1_000),
@@ -39,27 +39,27 @@ const HEALTH_CHECK_DELAY: Duration = Duration::from_secs(10);
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     if !view.has_load_balancer() {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
-    let windows = &view.store.sample_windows;
-    let is_settled = |node: &NodeName| {
+    let windows = &view.observations.sample_windows;
+    let has_stable_readiness = |node: &NodeName| {
         was_open
             || windows
                 .apiserver_readiness_changed_at(node)
                 .is_none_or(|at| view.now.duration_since(at) >= HEALTH_CHECK_DELAY)
     };
     let ready = || view.nodes().iter().filter(|node| view.is_apiserver_ready(node));
-    if !ready().any(is_settled) {
-        return RuleVerdict::Clear;
+    if !ready().any(has_stable_readiness) {
+        return RuleVerdict::ConditionAbsent;
     }
     let probe = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
     let is_lost = matches!((super::lost::RULE.assess)(view, subject, false), RuleVerdict::Raised(_));
     let fault = match (probe.probe_data(), probe.failure()) {
-        (Some(ProbeData::Vip(vip)), _) if !vip.is_ready && view.nodes().iter().all(is_settled) => {
+        (Some(ProbeData::Vip(vip)), _) if !vip.is_ready && view.nodes().iter().all(has_stable_readiness) => {
             "the load balancer forwards to an API server that is not ready".to_owned()
         }
         (_, Some(failure)) if is_lost => failure.to_string(),
-        _ => return probe.unknown_reason(ProbeKind::Vip).map_or(RuleVerdict::Clear, RuleVerdict::Unknown),
+        _ => return probe.unknown_reason(ProbeKind::Vip).map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown),
     };
     let verb = if ready().count() == 1 { "is" } else { "are" };
     RuleVerdict::raised(format!(

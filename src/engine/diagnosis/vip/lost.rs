@@ -1,6 +1,6 @@
 //! No API server responds at the VIP.
 
-use crate::diagnosis::kubeadm_steps::{FIND_VIP_HOLDER, USE_NODE_ADDRESS};
+use crate::diagnosis::kubeadm_steps::{FIND_VIP_HOLDER, USE_NODE_ADDRESS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeFailure, ProbeKind, ProbeTarget, TimeoutStage};
@@ -12,14 +12,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-lost",
     description: "no API server responds at the VIP. Clients that use the VIP cannot reach the Kubernetes API",
     title: "the Kubernetes API is unreachable at the VIP",
-    next_steps: &[
-        USE_NODE_ADDRESS,
+    troubleshooting_steps: &[
+        USE_NODE_ADDRESS_STEP,
         "Check which node holds the VIP: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
         "If a node holds the VIP, check that node's network. Otherwise, check the Talos logs: `talosctl -n \
          {addresses} logs controller-runtime`. If you use kube-vip, check its logs instead.",
     ],
-    kubeadm_steps: &[
-        USE_NODE_ADDRESS,
+    kubeadm_next_steps: &[
+        USE_NODE_ADDRESS_STEP,
         FIND_VIP_HOLDER,
         "If no node holds the VIP, check the kube-vip or keepalived logs: `crictl logs --tail 50 $(crictl ps -l -q \
          --name '^kube-vip$')` or `journalctl -u keepalived -n 50`.",
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vip,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::VipUnreachable, ""), RuleTag::BypassVip],
+    tags: &[RuleTag::Outage(OutageImpact::VipUnreachable, ""), RuleTag::RoutesAroundVip],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::NodeServices, ProbeKind::EtcdStatus],
     // The first missing response starts a probe burst, so defib probes again within this time.
@@ -38,11 +38,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    if lookup.is_process_alive()
+    if lookup.has_target_process_responded()
         || lookup.is_port_open_without_credential()
-        || super::hidden::holder_and_connected_peer(view).is_some()
+        || super::holder_unreachable_from_defib::unreachable_holder_and_connected_peer(view).is_some()
     {
-        return RuleVerdict::Clear;
+        return RuleVerdict::ConditionAbsent;
     }
     match lookup.failure() {
         // Some machine holds the VIP and responds: `vip-refuses` reports how.

@@ -16,11 +16,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "a worker switched between Ready and NotReady at least 4 times in the last hour, most recently in \
                   the last 10 minutes. Each time it goes NotReady, its pods are removed from Service endpoints",
     title: "workers are flapping between Ready and NotReady",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Check {worker} for OOM kills: `talosctl -n {worker-address} dmesg`.",
         "Check the kubelet logs: `talosctl -n {worker-address} logs kubelet`.",
     ],
-    kubeadm_steps: &[
+    kubeadm_next_steps: &[
         "On {worker}, check for OOM kills: `journalctl -k -n 100 --no-pager`.",
         "Check the kubelet logs: `journalctl -u kubelet -n 100 --no-pager`.",
     ],
@@ -31,30 +31,30 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers],
     debounce_timing: DebounceTiming::from_millis(0, 0),
-    thresholds: &[&CHANGE_LIMIT],
+    thresholds: &[&READINESS_CHANGE_THRESHOLD],
     assess,
 };
 
-pub(crate) static CHANGE_LIMIT: Threshold = Threshold {
+pub(crate) static READINESS_CHANGE_THRESHOLD: Threshold = Threshold {
     finding_name: "nodes-flapping",
     name: "changes",
     default_value: 4.0,
     unit: ThresholdUnit::Count,
     min: 2.0,
     max: 256.0,
-    order_constraint: None,
+    bound_by_other_threshold: None,
     default_value_source: "a single reboot causes two transitions, so four indicate flapping",
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     assess_workers(view, |workers| {
         let is_flapping = |worker: &&WorkerNode| {
-            worker.readiness_change_count >= view.threshold_count(&CHANGE_LIMIT)
-                && worker.last_change_age < WorkerPool::STABLE_AFTER
+            worker.readiness_change_count >= view.threshold_as_integer(&READINESS_CHANGE_THRESHOLD)
+                && worker.last_readiness_change_age < WorkerPool::STABLE_AFTER_READY_FOR
         };
         let mut affected: Vec<&WorkerNode> = workers.unhealthy_workers.iter().filter(is_flapping).collect();
         if affected.is_empty() {
-            return RuleVerdict::Clear;
+            return RuleVerdict::ConditionAbsent;
         }
         affected.sort_by_key(|worker| std::cmp::Reverse(worker.readiness_change_count));
         RuleVerdict::raised(format!(
@@ -66,7 +66,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
 }
 
 fn describe_worker(worker: &WorkerNode) -> String {
-    let version = match worker.machine.as_ref().and_then(|machine| machine.first_and_latest_status_versions) {
+    let version = match worker.talos_report.as_ref().and_then(|machine| machine.node_status_resource_version_range) {
         Some((first, current)) if first < current => format!(" (node status version {first} → {current})"),
         Some((_, now)) => format!(" (node status version {now})"),
         None => String::new(),

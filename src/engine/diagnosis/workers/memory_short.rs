@@ -7,7 +7,7 @@ use super::{assess_workers, format_worker_list};
 use crate::diagnosis::memory::{self, MIB};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{OomKill, OomReport, OomScope, ProbeKind, WorkerMachine, WorkerNode, WorkerPool};
+use crate::observation::{OomKill, OomReport, OomScope, ProbeKind, WorkerNode, WorkerPool, WorkerTalosReport};
 use crate::state::store::memory_history::has_memory_increased;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -18,16 +18,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "a worker was NotReady or not reporting in the last 10 minutes, and it ran out of memory in that \
                   time or has less than 10% of its memory available",
     title: "workers are low on memory",
-    next_steps: &[
+    troubleshooting_steps: &[
         "Give {worker} more memory{memory-figures}. On {own-host}, resize and reboot the VM: `qm set {worker-vm} \
          --memory {mib}`, then `qm reboot {worker-vm}`.",
         "Check which processes use the most memory: `talosctl -n {worker-address} processes --sort rss`.",
     ],
-    kubeadm_steps: &[],
+    kubeadm_next_steps: &[],
     component: Component::NodeLeases,
-    failure_mode: FailureMode::NoCauseOrEffect,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::OnlyWithTalos],
+    tags: &[RuleTag::RequiresTalos],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers],
     debounce_timing: DebounceTiming::from_millis(0, 0),
@@ -37,22 +37,22 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 /// Returns the newest OOM kill that shows a shortage at the machine's current size. Only one kill per process has a
 /// report, which stands for the others.
-pub(super) fn last_oom_kill(machine: &WorkerMachine) -> Option<&OomKill> {
+pub(super) fn last_oom_kill(machine: &WorkerTalosReport) -> Option<&OomKill> {
     let total = machine.memory_total_bytes;
     let is_machine_shortage = |report: &OomReport| {
         report.scope != OomScope::Pod
-            && report.limit_bytes.is_none_or(|size_at_kill| !has_memory_increased(total, size_at_kill))
+            && report.exhausted_memory_size_bytes.is_none_or(|size_at_kill| !has_memory_increased(total, size_at_kill))
     };
     let is_relevant = |kill: &&OomKill| {
         let mut same_process = machine.oom_kills.iter().rev().filter(|entry| entry.process_name == kill.process_name);
-        kill.age < WorkerPool::STABLE_AFTER
+        kill.age < WorkerPool::STABLE_AFTER_READY_FOR
             && same_process.find_map(|entry| entry.kernel_report.as_ref()).is_none_or(is_machine_shortage)
     };
     machine.oom_kills.iter().rev().find(is_relevant)
 }
 
 pub(super) fn is_low_on_memory(worker: &WorkerNode) -> bool {
-    worker.machine.as_ref().is_some_and(|machine| {
+    worker.talos_report.as_ref().is_some_and(|machine| {
         last_oom_kill(machine).is_some()
             || machine.memory_available_bytes.saturating_mul(10) < machine.memory_total_bytes
     })
@@ -60,9 +60,10 @@ pub(super) fn is_low_on_memory(worker: &WorkerNode) -> bool {
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     assess_workers(view, |workers| {
-        let affected: Vec<&WorkerNode> = workers.unstable_workers().filter(|worker| is_low_on_memory(worker)).collect();
+        let affected: Vec<&WorkerNode> =
+            workers.lost_or_recently_changed_workers().filter(|worker| is_low_on_memory(worker)).collect();
         if affected.is_empty() {
-            RuleVerdict::Clear
+            RuleVerdict::ConditionAbsent
         } else {
             RuleVerdict::raised(format_worker_list(&affected, affected.len() as u64, describe_worker))
         }
@@ -70,7 +71,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
 }
 
 fn describe_worker(worker: &WorkerNode) -> String {
-    let Some(machine) = &worker.machine else { return worker.name.clone() };
+    let Some(machine) = &worker.talos_report else { return worker.name.clone() };
     let name = &worker.name;
     let total = machine.memory_total_bytes / MIB;
     match last_oom_kill(machine) {

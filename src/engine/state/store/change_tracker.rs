@@ -11,8 +11,8 @@ use std::time::Duration;
 use crate::action::Action;
 use crate::interface::record::JournalRecord;
 use crate::observation::{
-    ChangeKind, ClusterChange, EtcdMember, EtcdMembers, HypervisorHost, NewWorkloads, NodeName, Observation, ProbeData,
-    ProbeOutcome, StartedHostTask,
+    ClusterChange, ClusterChangeKind, EtcdMember, EtcdMembers, HypervisorHost, NewWorkloads, NodeName, Observation,
+    ProbeData, ProbeOutcome, StartedHostTask,
 };
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
@@ -41,7 +41,7 @@ struct NodeBaseline {
     /// In the order of [`COMPONENTS`].
     versions: [(String, MonotonicTime); 3],
     members: (EtcdMembers, MonotonicTime),
-    configured_at: Option<UnixMs>,
+    machine_config_applied_at: Option<UnixMs>,
 }
 
 /// The observation in which a change was detected.
@@ -56,7 +56,7 @@ struct ChangeSource<'a> {
 fn change_between(
     since: MonotonicTime,
     now: ClockReading,
-    kind: ChangeKind,
+    kind: ClusterChangeKind,
     node: Option<&NodeName>,
     text: String,
 ) -> ClusterChange {
@@ -73,7 +73,7 @@ fn change_between(
 fn change_at(
     at: UnixMs,
     now: ClockReading,
-    kind: ChangeKind,
+    kind: ClusterChangeKind,
     node: Option<&NodeName>,
     text: String,
 ) -> Option<ClusterChange> {
@@ -85,8 +85,8 @@ fn change_at(
 impl ChangeTracker {
     /// Compares one observation with the previous one. `vm_ids` maps nodes to their VM IDs.
     pub(super) fn observe(&mut self, observation: &Observation, now: ClockReading, vm_ids: &BTreeMap<NodeName, u64>) {
-        let ProbeOutcome::Healthy(facts) = &observation.outcome else { return };
-        if let ProbeData::EtcdWorkloads(workloads) = facts {
+        let ProbeOutcome::Healthy(probe_data) = &observation.outcome else { return };
+        if let ProbeData::EtcdWorkloads(workloads) = probe_data {
             self.observe_workloads(workloads, observation.sent_at, now);
         }
         let Some(node) = observation.target.node() else { return };
@@ -94,7 +94,7 @@ impl ChangeTracker {
             self.nodes.insert(node.clone(), NodeBaseline::default());
         }
         let source = ChangeSource { node, sent_at: observation.sent_at, now };
-        match facts {
+        match probe_data {
             ProbeData::NodeServices(services) => self.observe_version(source, 0, &services.os_version),
             ProbeData::ApiserverVersion(version) => self.observe_version(source, 1, version),
             ProbeData::EtcdStatus(status) => self.observe_version(source, 2, &status.version),
@@ -115,9 +115,19 @@ impl ChangeTracker {
         if added.names.is_empty() {
             return;
         }
-        let more = if added.unnamed_count > 0 { format!(" and {} more", added.unnamed_count) } else { String::new() };
+        let more = if added.omitted_name_count > 0 {
+            format!(" and {} more", added.omitted_name_count)
+        } else {
+            String::new()
+        };
         let text = format!("new {}{more}", added.names.join(", "));
-        self.pending.push(change_between(sent_at - added.max_age, now, ChangeKind::NewWorkloads, None, text));
+        self.pending.push(change_between(
+            sent_at - added.created_within,
+            now,
+            ClusterChangeKind::NewWorkloads,
+            None,
+            text,
+        ));
     }
 
     fn observe_version(
@@ -135,7 +145,7 @@ impl ChangeTracker {
         if known != version {
             if !known.is_empty() {
                 let text = format!("{component} on {node} changed from {known} to {version}");
-                self.pending.push(change_between(*since, now, ChangeKind::SoftwareVersion, Some(node), text));
+                self.pending.push(change_between(*since, now, ClusterChangeKind::SoftwareVersion, Some(node), text));
             }
             version.clone_into(known);
         }
@@ -162,16 +172,17 @@ impl ChangeTracker {
                 self.member_events.truncate(MAX_TRACKED_CHANGES);
                 self.member_events.push_front((member.id, joined));
                 let text = format!("{} {} etcd", describe_member(member), if joined { "joined" } else { "left" });
-                self.pending.push(change_between(since, now, ChangeKind::EtcdMembership, None, text));
+                self.pending.push(change_between(since, now, ClusterChangeKind::EtcdMembership, None, text));
             }
         }
     }
 
     fn observe_configuration(&mut self, ChangeSource { node, now, .. }: ChangeSource<'_>, at: UnixMs) {
         let Some(last) = self.nodes.get_mut(node) else { return };
-        if last.configured_at.replace(at).is_none_or(|known| at.duration_since(known) > LOG_TIME_TOLERANCE) {
+        if last.machine_config_applied_at.replace(at).is_none_or(|known| at.duration_since(known) > LOG_TIME_TOLERANCE)
+        {
             let text = format!("a machine configuration was applied to {node}");
-            self.pending.extend(change_at(at, now, ChangeKind::MachineConfig, Some(node), text));
+            self.pending.extend(change_at(at, now, ClusterChangeKind::MachineConfig, Some(node), text));
         }
     }
 
@@ -195,7 +206,7 @@ impl ChangeTracker {
                 None => String::new(),
             };
             let text = format!("{} started a {} task{guest} on {}", task.user, task.kind, host.name);
-            self.pending.extend(change_at(task.started_at, now, ChangeKind::HypervisorTask, node, text));
+            self.pending.extend(change_at(task.started_at, now, ClusterChangeKind::HypervisorTask, node, text));
         }
     }
 
@@ -218,7 +229,7 @@ impl ChangeTracker {
                 continue;
             }
             // Actions have their own journal rows.
-            if change.kind != ChangeKind::DefibAction {
+            if change.kind != ClusterChangeKind::DefibAction {
                 records.push(JournalRecord::ClusterChanged(change.clone()));
             }
             if history.len() == MAX_TRACKED_CHANGES {
@@ -238,10 +249,10 @@ impl ChangeTracker {
 /// Returns the change that one of defib's own steps made; `None` for other records and for steps that changed nothing.
 fn action_change(record: &JournalRecord, now: ClockReading) -> Option<ClusterChange> {
     let JournalRecord::StepEnded { action_description: action, outcome, .. } = record else { return None };
-    if outcome.changed_nothing() || action.starts_with(&Action::CollectEvidence.to_string()) {
+    if outcome.changed_nothing() || action.starts_with(&Action::CollectDiagnostics.to_string()) {
         return None;
     }
-    Some(change_between(now.monotonic, now, ChangeKind::DefibAction, None, format!("defib ran {action}")))
+    Some(change_between(now.monotonic, now, ClusterChangeKind::DefibAction, None, format!("defib ran {action}")))
 }
 
 /// A member has no name until it has started.

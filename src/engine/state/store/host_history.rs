@@ -20,7 +20,7 @@ pub(crate) struct HostHistory {
     /// The last known host of each node.
     pub(crate) host_name_by_node: BTreeMap<NodeName, String>,
     /// The last time the host was busy with a guest that may be limited.
-    busy: BTreeMap<NodeName, (MonotonicTime, HypervisorHost)>,
+    last_busy_snapshot_by_node: BTreeMap<NodeName, (MonotonicTime, HypervisorHost)>,
 }
 
 impl HostHistory {
@@ -35,7 +35,7 @@ impl HostHistory {
                 if host.cpu_percent >= Some(BUSY_CPU_PERCENT)
                     && host.busiest_guests.iter().any(|guest| guest.can_be_cpu_limited)
                 {
-                    self.busy.insert(node.clone(), (observation.finished_at, (**host).clone()));
+                    self.last_busy_snapshot_by_node.insert(node.clone(), (observation.finished_at, (**host).clone()));
                 }
                 &host.name
             }
@@ -49,7 +49,7 @@ impl HostHistory {
     /// Returns the node's host as it was when last busy; `None` if it was not busy recently or the node has migrated
     /// since.
     pub(crate) fn host_when_last_busy(&self, node: &NodeName, now: MonotonicTime) -> Option<&HypervisorHost> {
-        let (at, host) = self.busy.get(node)?;
+        let (at, host) = self.last_busy_snapshot_by_node.get(node)?;
         let is_same_host = self.host_name_by_node.get(node) == Some(&host.name);
         if is_same_host && now.duration_since(*at) < BUSY_SNAPSHOT_TTL { Some(host) } else { None }
     }

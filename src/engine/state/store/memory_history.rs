@@ -129,11 +129,11 @@ impl MemoryHistory {
 
     /// Whether the last change increased the size and happened within the last hour.
     pub(crate) fn was_recently_enlarged(&self, now: MonotonicTime) -> bool {
-        self.enlarged_at().is_some_and(|at| now.duration_since(at) < HOUR)
+        self.memory_increased_at().is_some_and(|at| now.duration_since(at) < HOUR)
     }
 
     /// When the size last changed, if that change was an increase.
-    pub(crate) fn enlarged_at(&self) -> Option<MonotonicTime> {
+    pub(crate) fn memory_increased_at(&self) -> Option<MonotonicTime> {
         let mut sizes = self.sizes.iter().rev();
         let (at, bytes) = sizes.next()?;
         let (_, before) = sizes.next()?;

@@ -27,21 +27,21 @@ impl<'a> ClusterView<'a> {
             sent_at,
             finished_at,
             ..
-        }) = self.lookup_probe(&ProbeTarget::LocalCredentials(self.cluster.clone()), ProbeKind::Logs)
+        }) = self.lookup_probe(&ProbeTarget::WholeCluster(self.cluster.clone()), ProbeKind::Logs)
         else {
             return None;
         };
         let outcome = ProbeOutcome::Healthy(ProbeData::KernelLog(logs.unverified_kernel_logs.get(node)?.clone()));
-        let target = self.node_target(node);
+        let target = self.node_probe_target(node);
         let kind = ProbeKind::KernelLog;
         let observation =
             Observation { target, path: *path, kind, sent_at: *sent_at, finished_at: *finished_at, outcome };
-        read(&ClusterView { unverified_kernel_log: Some(&observation), ..*self })
+        read(&ClusterView { unauthenticated_kernel_log: Some(&observation), ..*self })
     }
 
     /// Returns the received lines that substitute for this probe of this node, if any.
     pub(super) fn unverified_kernel_log_for(&self, node: &NodeName, kind: ProbeKind) -> Option<&'a Observation> {
-        let log = self.unverified_kernel_log?;
+        let log = self.unauthenticated_kernel_log?;
         if log.kind == kind && log.target.node() == Some(node) { Some(log) } else { None }
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::ClusterView;
 use crate::observation::{
-    ApiserverStatus, MachineIdentity, NodeName, ProbeFailure, ProbeKind, ProbePath, ProbeTarget, TlsFault,
+    ApiserverStatus, MachineIdentity, NodeName, ProbeAccessRoute, ProbeFailure, ProbeKind, ProbeTarget, TlsFault,
 };
 
 /// kube-vip's lease expires after 5 s, or after 15 s with the lease settings of Kubernetes. Then an API server that is
@@ -27,8 +27,8 @@ impl<'a> ClusterView<'a> {
 
     /// The port of the control plane endpoint, if the endpoint is a load balancer.
     pub fn load_balancer_port(&self) -> Option<u16> {
-        match self.store.latest_observation(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip)?.path {
-            ProbePath::LoadBalancer(port) => Some(port),
+        match self.observations.latest_observation(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip)?.path {
+            ProbeAccessRoute::LoadBalancer(port) => Some(port),
             _ => None,
         }
     }
@@ -36,18 +36,18 @@ impl<'a> ClusterView<'a> {
     /// Returns the node whose API server would be responsible for a lost VIP. That is the only node of a single-node
     /// cluster, or else the last holder once another API server has been ready long enough to have taken over the VIP.
     /// `None` if it could be any node, or is unknown.
-    pub fn blamed_vip_holder(&self) -> Option<&'a NodeName> {
+    pub fn holder_responsible_for_lost_vip(&self) -> Option<&'a NodeName> {
         if let [only] = self.nodes() {
             return Some(only);
         }
         let ready_long_enough = |node: &NodeName| {
-            let since = self.store.sample_windows.apiserver_ready_since(node);
+            let since = self.observations.sample_windows.apiserver_ready_since(node);
             since.is_some_and(|since| self.now.duration_since(since) > VIP_TAKEOVER_TIME)
         };
         if !self.nodes().iter().any(ready_long_enough) {
             return None;
         }
-        self.vip_holder_without_apiserver().or(self.store.sample_windows.last_vip_holder_by_certificate())
+        self.vip_holder_without_apiserver().or(self.observations.sample_windows.last_vip_holder_by_certificate())
     }
 
     /// Returns the node that holds a VIP at which no API server responds, as reported by Talos. Without Talos, returns
@@ -81,7 +81,7 @@ impl<'a> ClusterView<'a> {
     /// Returns the current VIP holder, identified by its certificate, or by Talos if no API server responds at the VIP.
     pub fn vip_holder(&self) -> Option<&'a NodeName> {
         match self.lookup_probe(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip).probe_data() {
-            Some(_) => self.store.sample_windows.last_vip_holder_by_certificate(),
+            Some(_) => self.observations.sample_windows.last_vip_holder_by_certificate(),
             None if self.has_load_balancer() => None,
             None => self.vip_holder_from_talos(),
         }
@@ -107,7 +107,7 @@ impl<'a> ClusterView<'a> {
                 cluster_node(format!("the load balancer host is up but is not forwarding traffic ({failure})"))
             }
             Some(ProbeFailure::ConnectionRefused) => {
-                let holder = match self.store.sample_windows.last_vip_holder_by_certificate() {
+                let holder = match self.observations.sample_windows.last_vip_holder_by_certificate() {
                     Some(last_holder) if self.apiserver_refuses(last_holder) => Some(last_holder),
                     _ => self.only_node_where(|node| self.apiserver_refuses(node)),
                 };
@@ -137,7 +137,7 @@ impl<'a> ClusterView<'a> {
             }
             Some(_) => None,
             None if lookup.probe_data().is_some()
-                && self.store.sample_windows.is_vip_certificate_unrecognised(self.nodes()) =>
+                && self.observations.sample_windows.is_vip_certificate_unrecognised(self.nodes()) =>
             {
                 foreign("the certificate served at the VIP matches none of this cluster's API servers".to_owned())
             }

@@ -38,8 +38,8 @@ const DEFAULT_PAGE_BYTES: u64 = 4_096;
 #[derive(Clone, Debug, Default)]
 pub(super) struct OomReportParser {
     /// When the newest section of the report began, or `None` if there is no report.
-    at_ms: Option<i64>,
-    cgroup_bytes: Option<u64>,
+    last_section_at_ms: Option<i64>,
+    cgroup_limit_bytes: Option<u64>,
     ram_pages: Option<u64>,
     reserved_pages: u64,
     is_pod_cgroup: bool,
@@ -47,7 +47,7 @@ pub(super) struct OomReportParser {
     columns: Vec<String>,
     tasks: Vec<OomTaskRow>,
     /// The pages of the tasks that were dropped.
-    dropped_pages: u64,
+    pages_of_dropped_tasks: u64,
 }
 
 /// One row of the table. Sizes are in pages.
@@ -69,19 +69,19 @@ impl OomReportParser {
         let message = message.trim();
         let pages = |suffix: &str| message.strip_suffix(suffix)?.parse::<u64>().ok();
         if message.contains(" invoked oom-killer: ") {
-            *self = OomReportParser { at_ms: time(), ..OomReportParser::default() };
+            *self = OomReportParser { last_section_at_ms: time(), ..OomReportParser::default() };
         } else if let Some((pid, rest)) = message.strip_prefix('[').and_then(|row| row.split_once(']')) {
             if pid.trim() == "pid" {
                 let column = |name: &str| name.chars().take(MAX_NAME_LEN).collect();
                 self.columns = rest.split_whitespace().take(MAX_COLUMNS).map(column).collect();
-                self.at_ms = time();
+                self.last_section_at_ms = time();
                 self.tasks = Vec::new();
-                self.dropped_pages = 0;
+                self.pages_of_dropped_tasks = 0;
             } else if let Some(task) = self.parse_task(pid, rest) {
                 self.add_task(task);
             }
         } else if message.starts_with("memory: usage ") {
-            self.cgroup_bytes = parse_kb_after(message, " limit ");
+            self.cgroup_limit_bytes = parse_kb_after(message, " limit ");
         } else if let Some(ram) = pages(" pages RAM") {
             self.ram_pages = Some(ram);
         } else if let Some(reserved) = pages(" pages reserved") {
@@ -117,39 +117,41 @@ impl OomReportParser {
         if self.tasks.len() == MAX_TASKS {
             self.tasks.sort_by_key(|task| Reverse(task.unreclaimable));
             let dropped = self.tasks.drain(MAX_TASKS / 2..);
-            self.dropped_pages = dropped.fold(self.dropped_pages, |sum, task| sum.saturating_add(task.unreclaimable));
+            self.pages_of_dropped_tasks =
+                dropped.fold(self.pages_of_dropped_tasks, |sum, task| sum.saturating_add(task.unreclaimable));
         }
         self.tasks.push(task);
     }
 
     /// Returns the report for the kill with this message and time, or `None` if the kernel wrote none.
     pub(super) fn finish(self, kill: &str, at_ms: i64) -> Option<OomReport> {
-        let started_ms = self.at_ms?;
+        let started_ms = self.last_section_at_ms?;
         if started_ms.abs_diff(at_ms) > MAX_REPORT_AGE_MS {
             return None;
         }
         let page = self.page_bytes(kill).unwrap_or(DEFAULT_PAGE_BYTES);
         let (scope, limit_bytes) = match (kill.contains("cgroup out of memory"), self.is_pod_cgroup) {
-            (true, true) => (OomScope::Pod, self.cgroup_bytes),
-            (true, false) => (OomScope::Cgroup, self.cgroup_bytes),
+            (true, true) => (OomScope::Pod, self.cgroup_limit_bytes),
+            (true, false) => (OomScope::Cgroup, self.cgroup_limit_bytes),
             (false, _) => {
                 let managed = self.ram_pages.map(|ram| ram.saturating_sub(self.reserved_pages));
                 (OomScope::Machine, managed.map(|pages| pages.saturating_mul(page)))
             }
         };
-        let to_user = |task: &OomTaskRow| MemoryConsumer {
+        let to_memory_consumer = |task: &OomTaskRow| MemoryConsumer {
             name: task.name.clone(),
             resident_bytes: task.unreclaimable.saturating_mul(page),
             oom_score_adj: task.score_adj,
         };
-        let used = self.tasks.iter().fold(self.dropped_pages, |sum, task| sum.saturating_add(task.unreclaimable));
+        let used =
+            self.tasks.iter().fold(self.pages_of_dropped_tasks, |sum, task| sum.saturating_add(task.unreclaimable));
         let victims = limit_bytes.map(|limit| self.next_victims(limit / page)).unwrap_or_default();
         Some(OomReport {
             scope,
-            limit_bytes,
+            exhausted_memory_size_bytes: limit_bytes,
             used_bytes: used.saturating_mul(page),
-            top_consumers: top_memory_users(self.tasks.iter().map(to_user)),
-            kill_order: victims.into_iter().map(to_user).collect(),
+            top_consumers: top_memory_users(self.tasks.iter().map(to_memory_consumer)),
+            kill_order: victims.into_iter().map(to_memory_consumer).collect(),
         })
     }
 

@@ -1,18 +1,18 @@
 //! Describes what defib is doing about a cluster, or why it does nothing.
 
-use defib_engine::action::ActionClass;
+use defib_engine::action::ActionRiskLevel;
 use defib_engine::finding::Severity;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{ClusterStatus, RunStatus};
-use defib_engine::safety::blocker::{AUTHORITY_GUARD, TRIGGER_CHECK_NAME};
+use defib_engine::safety::blocker::{OPERATOR_PERMISSION_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME};
 use defib_system::wall_clock;
 
 use crate::api::{
-    BlockerJson, ClusterTextContext, PlaybookPlanJson, UnblockCategory, UnblockConditionJson, blockers, group_by_key,
-    is_inapplicable, main_blocker_per_playbook,
+    BlockerJson, ClusterWithOperatingMode, PlaybookDecisionJson, UnblockCategory, UnblockConditionJson, blockers,
+    group_by_key, is_inapplicable, main_blocker_per_playbook,
 };
 
-pub(super) fn describe_defib_activity(context: ClusterTextContext<'_>, status: &ClusterStatus) -> String {
+pub(super) fn describe_defib_activity(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> String {
     if let Some(run) = &status.active_run {
         let effect = match run.effect_description {
             Some(effect) if run.starts_at.is_some() => format!(" {effect}"),
@@ -20,7 +20,7 @@ pub(super) fn describe_defib_activity(context: ClusterTextContext<'_>, status: &
         };
         return format!("{} on {} ({}) {}.{effect}", run.playbook, run.node, run.id, describe_run_phase(run));
     }
-    if let Some(harm) = &status.unacknowledged_regression {
+    if let Some(harm) = &status.unacknowledged_repair_regression {
         let ack_command = harm.ack_command(&context.cluster.name);
         return format!(
             "stopped acting after {} ({} on {}) because {}. Check the cluster. To let defib act again, run \
@@ -29,11 +29,11 @@ pub(super) fn describe_defib_activity(context: ClusterTextContext<'_>, status: &
         );
     }
     if let Some(pause) =
-        status.active_pauses.iter().find(|pause| pause.min_blocked_class <= ActionClass::AffectsService)
+        status.active_pauses.iter().find(|pause| pause.min_blocked_action_class <= ActionRiskLevel::AffectsOneService)
     {
         return format!("automatic repairs are paused by {}.", pause.paused_by);
     }
-    if status.is_defib_isolated {
+    if status.is_own_network_down {
         return "cannot act without network connectivity. The cluster may be healthy, so do not restart a node \
                 because of this."
             .to_owned();
@@ -61,14 +61,16 @@ pub(in crate::api) fn describe_run_phase(run: &RunStatus) -> String {
 /// blocker.
 fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> String {
     let plans = blockers::plans_by_readiness(status, status.evaluated_at.monotonic);
-    let names = |filter: fn(&&PlaybookPlanJson) -> bool| format_plans(plans.iter().filter(filter));
+    let names = |filter: fn(&&PlaybookDecisionJson) -> bool| format_plans(plans.iter().filter(filter));
     // Playbooks that only save logs repair nothing.
     let unblocked = names(|plan| plan.blockers.is_empty() && !is_read_only(plan));
-    let runnable = names(|plan| plan.lacks_only_permission && !is_read_only(plan));
-    let Some(ready) = plans.iter().find(|plan| plan.lacks_only_permission && !is_read_only(plan)) else {
+    let runnable = names(|plan| plan.lacks_only_operator_permission && !is_read_only(plan));
+    let Some(ready) = plans.iter().find(|plan| plan.lacks_only_operator_permission && !is_read_only(plan)) else {
         return match (status.effective_mode(mode), &status.unreadable_credentials) {
-            (OperatingMode::Observe, Some(unread)) => {
-                format!("is only observing until its credentials are fixed ({unread}). Repair the cluster manually.")
+            (OperatingMode::Observe, Some(unreadable_credentials)) => {
+                format!(
+                    "is only observing until its credentials are fixed ({unreadable_credentials}). Repair the cluster manually."
+                )
             }
             (OperatingMode::Observe, None) => {
                 "takes no action in observe mode. Repair the cluster manually.".to_owned()
@@ -77,15 +79,17 @@ fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> String {
         };
     };
     // For a proven playbook, the command is already the operator's first step.
-    let recover_hint = if playbook_awaiting_recover(mode, status).is_some() {
+    let recover_hint = if playbook_awaiting_recover_command(mode, status).is_some() {
         ""
     } else {
         " To start the repair, use `defib recover`."
     };
     match status.effective_mode(mode) {
         OperatingMode::Observe => match &status.unreadable_credentials {
-            Some(unread) => {
-                format!("is only observing until its credentials are fixed ({unread}). It would run {runnable}.")
+            Some(unreadable_credentials) => {
+                format!(
+                    "is only observing until its credentials are fixed ({unreadable_credentials}). It would run {runnable}."
+                )
             }
             None => format!("takes no action in observe mode, but would run {runnable}.{recover_hint}"),
         },
@@ -99,10 +103,10 @@ fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> String {
 }
 
 /// Returns the proven playbook that would repair a failure now and only needs `defib recover`. `None` during a pause.
-pub(super) fn playbook_awaiting_recover(mode: OperatingMode, status: &ClusterStatus) -> Option<String> {
+pub(super) fn playbook_awaiting_recover_command(mode: OperatingMode, status: &ClusterStatus) -> Option<String> {
     let busy = status.active_run.is_some() || status.proposed_run.is_some();
     if busy
-        || status.unacknowledged_regression.is_some()
+        || status.unacknowledged_repair_regression.is_some()
         || !status.active_pauses.is_empty()
         || status.unreadable_credentials.is_some()
         || !status.has_failure()
@@ -110,19 +114,22 @@ pub(super) fn playbook_awaiting_recover(mode: OperatingMode, status: &ClusterSta
         return None;
     }
     let plans = blockers::plans_by_readiness(status, status.evaluated_at.monotonic);
-    let mut ready = plans.iter().filter(|plan| plan.lacks_only_permission && !is_read_only(plan));
+    let mut ready = plans.iter().filter(|plan| plan.lacks_only_operator_permission && !is_read_only(plan));
     let runs_automatically = mode == OperatingMode::Act && ready.clone().any(|plan| plan.blockers.is_empty());
     let plan = ready.next()?;
-    if runs_automatically || plan.is_playbook_unproven { None } else { Some(plan.playbook.clone()) }
+    if runs_automatically || plan.is_only_tested_in_simulation { None } else { Some(plan.playbook.clone()) }
 }
 
 /// Describes the plan for a one-off check, which never acts: what `recover` would run, or the nearest playbook and its
 /// blocker.
-pub(in crate::api) fn describe_one_off_plan(context: ClusterTextContext<'_>, status: &ClusterStatus) -> String {
+pub(in crate::api) fn describe_single_check_plan(
+    context: ClusterWithOperatingMode<'_>,
+    status: &ClusterStatus,
+) -> String {
     let plans = blockers::plans_by_readiness(status, status.evaluated_at.monotonic);
-    let runnable = format_plans(plans.iter().filter(|plan| plan.lacks_only_permission && !is_read_only(plan)));
+    let runnable = format_plans(plans.iter().filter(|plan| plan.lacks_only_operator_permission && !is_read_only(plan)));
     if !runnable.is_empty() {
-        return context.qualify_commands_in_text(&format!(
+        return context.add_cluster_flag_to_commands(&format!(
             "took no action. `defib recover` can run {runnable} after you confirm."
         ));
     }
@@ -134,7 +141,7 @@ pub(in crate::api) fn describe_one_off_plan(context: ClusterTextContext<'_>, sta
     }
 }
 
-fn describe_proposal(status: &ClusterStatus, plans: &[PlaybookPlanJson]) -> String {
+fn describe_proposal(status: &ClusterStatus, plans: &[PlaybookDecisionJson]) -> String {
     let Some(proposal) = &status.proposed_run else { return String::new() };
     let matching = plans.iter().find(|plan| plan.playbook == proposal.playbook && plan.node == proposal.node);
     let label = match matching {
@@ -145,25 +152,26 @@ fn describe_proposal(status: &ClusterStatus, plans: &[PlaybookPlanJson]) -> Stri
 }
 
 /// Describes the playbook that would run first, and what it waits for.
-fn describe_nearest_plan(plans: &[PlaybookPlanJson]) -> String {
+fn describe_nearest_plan(plans: &[PlaybookDecisionJson]) -> String {
     let Some((plan, blocker)) = first_applicable(plans) else {
         return "has no allowed playbook for the current findings. `defib explain --all` lists all playbooks."
             .to_owned();
     };
-    let only_early =
-        plan.blockers.iter().all(|blocker| [TRIGGER_CHECK_NAME, AUTHORITY_GUARD].contains(&blocker.check.as_str()));
+    let needs_only_wait_or_permission = plan.blockers.iter().all(|blocker| {
+        [TRIGGER_FINDING_CHECK_NAME, OPERATOR_PERMISSION_CHECK_NAME].contains(&blocker.safety_check_name.as_str())
+    });
     let label = format_plan(plan);
     // Prefer a blocker that time alone does not clear: the end of a wait starts nothing while it remains.
-    let lasting_blocker = plan
-        .blockers
-        .iter()
-        .find(|blocker| blocker.unblock_category != UnblockCategory::TimePasses && blocker.check != AUTHORITY_GUARD);
+    let lasting_blocker = plan.blockers.iter().find(|blocker| {
+        blocker.unblock_category != UnblockCategory::TimePasses
+            && blocker.safety_check_name != OPERATOR_PERMISSION_CHECK_NAME
+    });
     let is_lasting = blocker.is_some_and(|blocker| blocker.unblock_category != UnblockCategory::TimePasses);
     let blocker = if is_lasting { blocker } else { lasting_blocker.or(blocker) };
     match blocker {
         Some(blocker) if blocker.unblock_category == UnblockCategory::TimePasses => {
             // defib does not suggest an unproven playbook.
-            let waive_hint = if only_early && !plan.is_playbook_unproven {
+            let waive_hint = if needs_only_wait_or_permission && !plan.is_only_tested_in_simulation {
                 " To skip the wait, run `defib recover --waive-for`."
             } else {
                 ""
@@ -171,7 +179,7 @@ fn describe_nearest_plan(plans: &[PlaybookPlanJson]) -> String {
             format!("is waiting {}, then runs {label} if still needed.{waive_hint}", blocker.unblock_text)
         }
         Some(blocker) if blocker.unblock_condition == UnblockConditionJson::Acknowledgement => {
-            let PlaybookPlanJson { playbook, node, .. } = plan;
+            let PlaybookDecisionJson { playbook, node, .. } = plan;
             let ack_command = format!("`defib ack --playbook {playbook} --node {node}`");
             format!("is blocked because {}. Repair {node} manually, then run {ack_command}.", blocker.text)
         }
@@ -181,27 +189,28 @@ fn describe_nearest_plan(plans: &[PlaybookPlanJson]) -> String {
 }
 
 /// Returns the nearest applicable playbook and its blocker, the same one that the list of all playbooks shows.
-fn first_applicable(plans: &[PlaybookPlanJson]) -> Option<(&PlaybookPlanJson, Option<&BlockerJson>)> {
-    let applicable: Vec<&PlaybookPlanJson> = plans.iter().filter(|plan| !plan.is_inapplicable).collect();
+fn first_applicable(plans: &[PlaybookDecisionJson]) -> Option<(&PlaybookDecisionJson, Option<&BlockerJson>)> {
+    let applicable: Vec<&PlaybookDecisionJson> =
+        plans.iter().filter(|plan| !plan.is_inapplicable_or_read_only).collect();
     let blockers =
         main_blocker_per_playbook(&applicable.iter().map(|plan| plan.blockers.as_slice()).collect::<Vec<_>>());
     Some((*applicable.first()?, blockers.into_iter().next().flatten()))
 }
 
 /// Returns whether the playbook only saves logs and changes nothing.
-fn is_read_only(plan: &PlaybookPlanJson) -> bool {
-    plan.is_inapplicable && !is_inapplicable(&plan.blockers)
+fn is_read_only(plan: &PlaybookDecisionJson) -> bool {
+    plan.is_inapplicable_or_read_only && !is_inapplicable(&plan.blockers)
 }
 
-fn format_plan(plan: &PlaybookPlanJson) -> String {
-    let unproven = if plan.is_playbook_unproven { " (unproven)" } else { "" };
+fn format_plan(plan: &PlaybookDecisionJson) -> String {
+    let unproven = if plan.is_only_tested_in_simulation { " (unproven)" } else { "" };
     format!("{}{unproven} on {}", plan.playbook, plan.node)
 }
 
 /// Formats each playbook once, with all its nodes.
-fn format_plans<'a>(plans: impl Iterator<Item = &'a PlaybookPlanJson>) -> String {
+fn format_plans<'a>(plans: impl Iterator<Item = &'a PlaybookDecisionJson>) -> String {
     let by_playbook = group_by_key(plans.map(|plan| (plan.playbook.as_str(), plan)));
-    let format_group = |(_, plans): (&str, Vec<&PlaybookPlanJson>)| {
+    let format_group = |(_, plans): (&str, Vec<&PlaybookDecisionJson>)| {
         let Some((first, others)) = plans.split_first() else { return String::new() };
         let other_nodes: String = others.iter().map(|plan| format!(", {}", plan.node)).collect();
         format_plan(first) + &other_nodes

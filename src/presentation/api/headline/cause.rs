@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, causal_map};
 use defib_engine::finding::{FindingKey, Severity};
-use defib_engine::interface::status::{ClusterStatus, Finding, UnknownCondition};
-use defib_engine::observation::ProbeRequirement;
-use defib_engine::reason::UnknownReason;
+use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluableRule};
+use defib_engine::observation::ProbeConfigPrerequisite;
+use defib_engine::reason::UnknownVerdictReason;
 use defib_engine::time::HumanDuration;
 
-use super::{finding_title, is_worker_rule, ranked_risks};
+use super::{finding_title, is_worker_rule, risk_findings_by_priority};
 use crate::api::health_level::{self, HealthLevel};
 
 /// The separator between a cause and the hint on how to confirm it.
@@ -55,15 +55,18 @@ pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(String, CauseCon
         && rule.severity.is_failure()
         && rule.failure_mode != FailureMode::Exited
         && health_level::all_apiservers_down(status);
-    if is_only_symptom(rule.name) || all_apiservers_down {
+    if only_restates_cluster_state(rule.name) || all_apiservers_down {
         let hint = unchecked_hint.unwrap_or_else(|| symptom_hint(rule).to_owned());
         return Some(unidentified_cause(&describe_root(status, root, "; "), &hint));
     }
     let description = describe_root(status, root, ": ");
-    let is_confirmed = status.present_findings().any(|finding| finding.key == *root && is_verified(status, finding));
+    let is_confirmed =
+        status.present_findings().any(|finding| finding.key == *root && is_confirmed_by_probes(status, finding));
     Some(match unchecked_hint {
         Some(hint) => (format!("{description}{CAUSE_HINT_SEPARATOR}{hint}"), CauseConfidence::Unsure),
-        None if is_confirmed && rule.failure_mode == FailureMode::Invalid => (description, CauseConfidence::Certain),
+        None if is_confirmed && rule.failure_mode == FailureMode::ExpiredCorruptOrRemoved => {
+            (description, CauseConfidence::Certain)
+        }
         None => (description, CauseConfidence::Likely),
     })
 }
@@ -75,10 +78,10 @@ fn unidentified_cause(symptom: &str, hint: &str) -> (String, CauseConfidence) {
 /// Describes the evidence for the first risk, which the steps refer to. The headline already names the risk, so the
 /// title is not repeated as the reason.
 fn describe_risk(status: &ClusterStatus) -> Option<(String, CauseConfidence)> {
-    let first = *ranked_risks(status).first()?;
+    let first = *risk_findings_by_priority(status).first()?;
     let rule = diagnosis::find_rule(first.key.rule_name)?;
     let in_headline = HealthLevel::from_status(status) == HealthLevel::Risk;
-    if !in_headline && !is_worker_rule(rule) && !rule.has_tag(RuleTag::HidesClusterState) {
+    if !in_headline && !is_worker_rule(rule) && !rule.has_tag(RuleTag::PreventsObservingCluster) {
         // No other risk explains why defib cannot evaluate the cluster.
         return None;
     }
@@ -96,21 +99,21 @@ fn describe_risk(status: &ClusterStatus) -> Option<(String, CauseConfidence)> {
     };
     Some(match hint {
         Some(hint) => unidentified_cause(&description, hint),
-        None if in_headline && is_verified(status, first) => (description, CauseConfidence::Certain),
+        None if in_headline && is_confirmed_by_probes(status, first) => (description, CauseConfidence::Certain),
         None => (description, CauseConfidence::Likely),
     })
 }
 
 /// Returns whether defib's own probes currently confirm the finding.
-fn is_verified(status: &ClusterStatus, finding: &Finding) -> bool {
-    finding.last_seen_if_stale.is_none() && !status.unverified_findings.contains(&finding.key)
+fn is_confirmed_by_probes(status: &ClusterStatus, finding: &Finding) -> bool {
+    finding.last_observed_at_if_stale.is_none() && !status.findings_from_unverified_logs.contains(&finding.key)
 }
 
 /// Returns how to find the cause of a risk that is only a symptom, or `None` if its evidence is its reason.
 fn risk_hint(rule: &DiagnosisRule) -> Option<&'static str> {
     Some(match (rule.component, rule.failure_mode) {
         (Component::NodeLeases, FailureMode::SymptomOnly) => "check the kubelet logs on that node",
-        (Component::Machine, FailureMode::SymptomOnly | FailureMode::Exhausted) => {
+        (Component::Machine, FailureMode::SymptomOnly | FailureMode::ExhaustedOrErroring) => {
             "check the logs of the node and its host"
         }
         (Component::TalosApi, FailureMode::SymptomOnly) => "check the node's console",
@@ -125,10 +128,11 @@ fn risk_hint(rule: &DiagnosisRule) -> Option<&'static str> {
 }
 
 /// Returns whether the finding only restates the cluster's state, so that it explains nothing as a root cause.
-pub(crate) fn is_only_symptom(finding: &str) -> bool {
+pub(crate) fn only_restates_cluster_state(finding: &str) -> bool {
     let restates_state =
-        |rule: &DiagnosisRule| rule.severity == Severity::Outage || rule.component == Component::ObserverNetwork;
-    diagnosis::find_rule(finding).is_some_and(|rule| restates_state(rule) && rule.failure_mode != FailureMode::Invalid)
+        |rule: &DiagnosisRule| rule.severity == Severity::Outage || rule.component == Component::DefibNetwork;
+    diagnosis::find_rule(finding)
+        .is_some_and(|rule| restates_state(rule) && rule.failure_mode != FailureMode::ExpiredCorruptOrRemoved)
 }
 
 fn impact_of(finding: &str) -> Option<OutageImpact> {
@@ -145,7 +149,7 @@ fn symptom_hint(rule: &DiagnosisRule) -> &'static str {
         Some(OutageImpact::NoControllers | OutageImpact::NoScheduling) => {
             "check the logs of the last container that ran"
         }
-        None if rule.component == Component::ObserverNetwork => {
+        None if rule.component == Component::DefibNetwork => {
             "check the network link, routes and firewall on defib's host"
         }
         Some(OutageImpact::ClientsRejectApiServers | OutageImpact::NoApiServer) | None => {
@@ -156,55 +160,57 @@ fn symptom_hint(rule: &DiagnosisRule) -> &'static str {
 
 /// Returns how to check the nearest unknown finding that could explain the root cause, if there is one.
 fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &DiagnosisRule) -> Option<String> {
-    let in_scope = |unknown: &&UnknownCondition| match (unknown.key.subject.node(), root.subject.node()) {
+    let in_scope = |unknown: &&UnevaluableRule| match (unknown.key.subject.node(), root.subject.node()) {
         (Some(node), Some(root_node)) => node == root_node,
         _ => true,
     };
-    let could_explain = |unknown: &'_ UnknownCondition| {
+    let could_explain = |unknown: &'_ UnevaluableRule| {
         let cause = diagnosis::find_rule(unknown.key.rule_name)?;
-        if cause.component == Component::ObserverNetwork {
+        if cause.component == Component::DefibNetwork {
             return None;
         }
         causal_map::causal_link(cause, rule)?;
         Some((
-            !is_awaiting_confirmation(&unknown.reason),
+            !is_within_debounce_delay(&unknown.reason),
             std::cmp::Reverse(cause.component),
             how_to_check(unknown, cause)?,
         ))
     };
-    status.unknown_conditions.iter().filter(in_scope).filter_map(could_explain).min().map(|(.., hint)| hint)
+    status.findings_with_unknown_state.iter().filter(in_scope).filter_map(could_explain).min().map(|(.., hint)| hint)
 }
 
 /// Returns `None` for an unchecked risk and for a probe that fails because of the root cause. Neither lowers the
 /// confidence.
-fn how_to_check(unknown: &UnknownCondition, rule: &DiagnosisRule) -> Option<String> {
+fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule) -> Option<String> {
     let component = rule.component.spec().name;
     Some(match innermost_reason(&unknown.reason) {
-        UnknownReason::PendingDebounce(_) => {
+        UnknownVerdictReason::PendingDebounce(_) => {
             format!("wait a few seconds while defib confirms that {}", finding_title(&[&unknown.key]))
         }
         _ if !unknown.severity.is_failure() => return None,
         // Other machines than those of Talos have no such credential.
-        UnknownReason::NotConfigured(probe) if probe.spec().config_requirement == ProbeRequirement::TalosCredential => {
+        UnknownVerdictReason::NotConfigured(probe)
+            if probe.spec().config_requirement == ProbeConfigPrerequisite::TalosCredential =>
+        {
             format!("log in to the node (defib cannot check {component} without `talos` in defib.yaml)")
         }
-        UnknownReason::NotConfigured(probe) => {
+        UnknownVerdictReason::NotConfigured(probe) => {
             format!("add {} to defib.yaml so that defib can check {component}", probe.enabling_config_keys()?)
         }
-        UnknownReason::DefibSideFailure { probe, .. } => {
-            format!("fix defib's access to {} (`defib check` shows the error)", probe.subject_text())
+        UnknownVerdictReason::DefibSideFailure { probe, .. } => {
+            format!("fix defib's access to {} (`defib check` shows the error)", probe.probed_subject_text())
         }
         _ => return None,
     })
 }
 
 /// Returns whether the condition is observed but has not lasted long enough to count.
-pub(crate) fn is_awaiting_confirmation(reason: &UnknownReason) -> bool {
-    matches!(innermost_reason(reason), UnknownReason::PendingDebounce(_))
+pub(crate) fn is_within_debounce_delay(reason: &UnknownVerdictReason) -> bool {
+    matches!(innermost_reason(reason), UnknownVerdictReason::PendingDebounce(_))
 }
 
-fn innermost_reason(reason: &UnknownReason) -> &UnknownReason {
-    if let UnknownReason::OnNode(_, reason) = reason { innermost_reason(reason) } else { reason }
+fn innermost_reason(reason: &UnknownVerdictReason) -> &UnknownVerdictReason {
+    if let UnknownVerdictReason::OnNode(_, reason) = reason { innermost_reason(reason) } else { reason }
 }
 
 /// Describes the root cause on every node that has it, then `separator` and its evidence.
@@ -222,7 +228,7 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey, separator: &str) -> 
         Some(_) => ". This is resolved, but its effects persist",
         None => "",
     };
-    let shared = status.shared_fault.as_ref().map(|shared| {
+    let shared = status.fault_on_node_majority.as_ref().map(|shared| {
         format!(
             ". It started on {} nodes within {}",
             shared.nodes.len(),
@@ -241,7 +247,7 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey, separator: &str) -> 
         Some(text) if !text.is_empty() => format!("{separator}{}{node_prefix}{text}", describe_oom_kills(status, root)),
         _ => String::new(),
     };
-    let title = match status.api_route.ready_nodes.len() {
+    let title = match status.api_route.ready_apiserver_nodes.len() {
         // The rule's title is already the first sentence. Saying what still works narrows down the cause.
         ready @ 1.. if impact_of(root.rule_name) == Some(OutageImpact::VipUnreachable) => {
             format!("the VIP is unreachable although API servers are ready ({ready} of {})", status.node_metrics.len())

@@ -84,13 +84,15 @@ fn control_plane_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Opti
     let no_api = health_level::all_apiservers_down(status)
         || has(OutageImpact::ClientsRejectApiServers)
         || has(OutageImpact::NoApiServer);
-    let halted = has(OutageImpact::NoEtcdWrites) || has(OutageImpact::NoControllers) || has(OutageImpact::NoScheduling);
+    let writes_or_controllers_down =
+        has(OutageImpact::NoEtcdWrites) || has(OutageImpact::NoControllers) || has(OutageImpact::NoScheduling);
     let fails_requests = |class| matches!(class, Severity::Outage | Severity::Degraded(NodeImpact::LosesApiServer));
-    let mut flapping = status.absent_flapping_findings.iter().filter_map(|key| diagnosis::find_rule(key.rule_name));
+    let mut flapping =
+        status.currently_clear_flapping_findings.iter().filter_map(|key| diagnosis::find_rule(key.rule_name));
     let has_slow_apiserver = open
         .iter()
         .any(|rule| rule.component == Component::Apiserver && rule.failure_mode == diagnosis::FailureMode::Slow);
-    Some(if no_api || no_quorum || no_vip && halted {
+    Some(if no_api || no_quorum || no_vip && writes_or_controllers_down {
         "kubectl fails and no pods are scheduled or replaced"
     } else if has(OutageImpact::NoEtcdWrites) {
         "kubectl cannot make changes and no pods are scheduled or replaced"
@@ -104,7 +106,7 @@ fn control_plane_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Opti
         "the API is up"
     } else if status.recent_outage_count > 1 || flapping.any(|rule| fails_requests(rule.severity)) {
         "deployments and kubectl may fail intermittently"
-    } else if open.iter().any(|rule| rule.has_tag(RuleTag::BypassVip)) {
+    } else if open.iter().any(|rule| rule.has_tag(RuleTag::RoutesAroundVip)) {
         "the VIP is unreachable from defib's host and possibly from other clients"
     } else if has_slow_apiserver {
         "deployments and kubectl may be slow"

@@ -4,21 +4,21 @@ use defib_engine::diagnosis::{self, Component, TemplateVars};
 use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::interface::status::{ClusterStatus, Finding};
 
-use super::activity::playbook_awaiting_recover;
-use crate::api::{ClusterTextContext, HealthLevel, blockers};
+use super::activity::playbook_awaiting_recover_command;
+use crate::api::{ClusterWithOperatingMode, HealthLevel, blockers};
 
 /// The first step if the root cause began on most nodes at once.
 const SHARED_CAUSE_STEP: &str = "Before you restart a node, look for a shared cause, such as a rollout, a webhook, \
     the load balancer, the network or power.";
 /// The prefix of the first step if a repair only needs an operator's command or approval.
-pub const RECOVER_STEP_PREFIX: &str = "Let defib repair this.";
+pub const RECOVER_SUGGESTION_PREFIX: &str = "Let defib repair this.";
 /// The command suggested if defib cannot tell whether the API works.
 const READYZ_COMMAND: &str = "`kubectl get --raw /readyz`";
 
 /// Returns the first step for each cause, then the remaining steps for the root cause. Omits the steps for a node that
 /// a playbook is repairing.
 pub(super) fn build_next_steps(
-    context: ClusterTextContext<'_>,
+    context: ClusterWithOperatingMode<'_>,
     (state, status): (HealthLevel, &ClusterStatus),
     root: Option<&FindingKey>,
     other_problems: &[Vec<&FindingKey>],
@@ -50,7 +50,7 @@ pub(super) fn build_next_steps(
     let mut steps: Vec<String> = Vec::new();
     // Nobody should change anything before they know whether the cluster fails.
     if state == HealthLevel::Unknown {
-        let from_where = if status.is_defib_isolated { " from another host" } else { " manually" };
+        let from_where = if status.is_own_network_down { " from another host" } else { " manually" };
         steps.push(format!("Check{from_where} whether the API responds: {READYZ_COMMAND}."));
     }
     if let Some(node) = target_node
@@ -59,10 +59,10 @@ pub(super) fn build_next_steps(
         steps.push(wait_step(status, node));
     } else if let Some(step) = approval_step(status) {
         steps.push(step);
-    } else if !names_playbook && let Some(playbook) = playbook_awaiting_recover(context.mode, status) {
+    } else if !names_playbook && let Some(playbook) = playbook_awaiting_recover_command(context.mode, status) {
         steps.push(repair_step(&playbook, "Review and confirm the plan (works in any mode): `defib recover`"));
     }
-    if status.shared_fault.is_some() && target_node.is_none() {
+    if status.fault_on_node_majority.is_some() && target_node.is_none() {
         steps.push(SHARED_CAUSE_STEP.to_owned());
     }
     if root_comes_first && !root_steps.is_empty() {
@@ -87,7 +87,7 @@ fn wait_step(status: &ClusterStatus, node: &str) -> String {
 fn approval_step(status: &ClusterStatus) -> Option<String> {
     let proposal = status.proposed_run.as_ref()?;
     let plans = blockers::plans_by_readiness(status, status.evaluated_at.monotonic);
-    let is_proven = plans.iter().any(|plan| plan.playbook == proposal.playbook && !plan.is_playbook_unproven);
+    let is_proven = plans.iter().any(|plan| plan.playbook == proposal.playbook && !plan.is_only_tested_in_simulation);
     if !is_proven {
         return None;
     }
@@ -97,34 +97,34 @@ fn approval_step(status: &ClusterStatus) -> Option<String> {
 /// Describes what a proven playbook does and how to start it. Only shipped playbooks are proven.
 fn repair_step(playbook: &str, instruction: &str) -> String {
     let purpose = defib_config::playbook::builtin_playbook_summary(playbook).map(|purpose| format!(" Plan: {purpose}"));
-    format!("{RECOVER_STEP_PREFIX}{} {instruction}. Or repair it manually.", purpose.unwrap_or_default())
+    format!("{RECOVER_SUGGESTION_PREFIX}{} {instruction}. Or repair it manually.", purpose.unwrap_or_default())
 }
 
 /// Returns the steps for an open finding, or none for a risk that is currently absent.
-pub(in crate::api) fn next_steps_if_present(
-    context: ClusterTextContext<'_>,
+pub(in crate::api) fn next_steps_unless_risk_absent(
+    context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     finding: &Finding,
 ) -> Vec<String> {
-    let is_absent = finding.severity == Severity::Risk && finding.last_seen_if_stale.is_some();
+    let is_absent = finding.severity == Severity::Risk && finding.last_observed_at_if_stale.is_some();
     if is_absent { Vec::new() } else { next_steps_for_finding(context, status, &finding.key) }
 }
 
 /// Returns the steps for a finding, with the commands.
 pub fn next_steps_for_finding(
-    context: ClusterTextContext<'_>,
+    context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     key: &FindingKey,
 ) -> Vec<String> {
     outstanding_next_steps(context, status, key)
         .iter()
-        .map(|(_, step)| context.qualify_commands_in_text(step))
+        .map(|(_, step)| context.add_cluster_flag_to_commands(step))
         .collect()
 }
 
 /// Returns a finding's outstanding steps, each as the rule's template and as rendered text.
 pub(in crate::api) fn outstanding_next_steps(
-    context: ClusterTextContext<'_>,
+    context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     key: &FindingKey,
 ) -> Vec<(&'static str, String)> {
@@ -132,19 +132,22 @@ pub(in crate::api) fn outstanding_next_steps(
     let node = key.subject.node().map(String::as_str);
     let metrics = key.subject.node().and_then(|node| status.node_metrics.get(node));
     let addresses = context.cluster.node_addresses.join(",");
-    let worker_values = status.workers.as_ref().and_then(|workers| diagnosis::of_workers(workers, key.rule_name));
+    let worker_values =
+        status.workers.as_ref().and_then(|workers| diagnosis::worker_placeholder_values(workers, key.rule_name));
     // The values of a finding about the whole cluster are the same on every node.
     let value_source = if node.is_some() { metrics } else { status.node_metrics.values().next() };
     let configured = context.cluster.template_vars(node, &addresses);
     let vars = TemplateVars {
         vip_port: status.load_balancer_port.or(configured.vip_port),
-        computed_values: worker_values.as_ref().or(value_source.map(|metrics| &metrics.placeholder_values)),
-        ready_node_address: status.api_route.ready_nodes.first().and_then(|node| address(node)),
+        extra_placeholder_values: worker_values
+            .as_ref()
+            .or(value_source.map(|metrics| &metrics.next_step_placeholder_values)),
+        ready_node_address: status.api_route.ready_apiserver_nodes.first().and_then(|node| address(node)),
         vip_holder_address: status.vip_holder.as_deref().and_then(address),
         vm_id: metrics.and_then(|metrics| metrics.vm_id),
         has_cpu_priority: metrics.is_some_and(|metrics| metrics.has_cpu_priority),
         busiest_guest_id: metrics.and_then(|metrics| metrics.busiest_guest_id),
-        defib_location: status.node_metrics.values().find_map(|metrics| metrics.defib_location.as_ref()),
+        defib_location: status.node_metrics.values().find_map(|metrics| metrics.defib_location_on_host.as_ref()),
         ..configured
     };
     let templates = diagnosis::find_rule(key.rule_name)

@@ -5,18 +5,22 @@ use std::collections::BTreeSet;
 
 use defib_engine::diagnosis::{self, DiagnosisRule, NODE_NOT_READY_FINDING, OutageImpact};
 use defib_engine::finding::{NodeImpact, Severity, StackLayer};
-use defib_engine::interface::status::{ClusterStatus, Finding, UnknownCondition};
+use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluableRule};
 use defib_engine::observation::{ProbeFailure, ProbeKind};
-use defib_engine::reason::UnknownReason;
+use defib_engine::reason::UnknownVerdictReason;
 
-use super::{finding_title, is_explained_by, ranked_risks};
+use super::{finding_title, is_explained_by, risk_findings_by_priority};
 use crate::api::health_level::{self, HealthLevel};
-use crate::api::{ClusterTextContext, group_by_key};
+use crate::api::{ClusterWithOperatingMode, group_by_key};
 
-pub(super) fn describe_state(context: ClusterTextContext<'_>, state: HealthLevel, status: &ClusterStatus) -> String {
+pub(super) fn describe_state(
+    context: ClusterWithOperatingMode<'_>,
+    state: HealthLevel,
+    status: &ClusterStatus,
+) -> String {
     let unstable = match status.recent_outage_count {
         count if count > 1 => format!(" There were {count} recent outages."),
-        _ if state != HealthLevel::Risk && !status.absent_flapping_findings.is_empty() => {
+        _ if state != HealthLevel::Risk && !status.currently_clear_flapping_findings.is_empty() => {
             " There were intermittent failures recently.".to_owned()
         }
         _ => String::new(),
@@ -24,13 +28,13 @@ pub(super) fn describe_state(context: ClusterTextContext<'_>, state: HealthLevel
     match state {
         HealthLevel::Healthy if status.recent_outage_count > 1 => format!("The Kubernetes API is up.{unstable}"),
         HealthLevel::Healthy => format!("All monitored components are healthy.{}", monitoring_gaps(status)),
-        HealthLevel::Unknown if status.is_defib_isolated => {
+        HealthLevel::Unknown if status.is_own_network_down => {
             "defib has lost network connectivity. Neither the cluster nor any network check address responds."
                 .to_owned()
         }
         HealthLevel::Unknown => {
             let unknown_outages =
-                status.unknown_conditions.iter().filter(|unknown| unknown.severity == Severity::Outage);
+                status.findings_with_unknown_state.iter().filter(|unknown| unknown.severity == Severity::Outage);
             // A probe that ran and failed says more than a probe that is not configured.
             let reason = unknown_outages.min_by_key(|unknown| unknown.reason.unconfigured_probe().is_some());
             let reason = reason.map(|unknown| format!(" ({})", unknown.reason)).unwrap_or_default();
@@ -46,23 +50,23 @@ pub(super) fn describe_state(context: ClusterTextContext<'_>, state: HealthLevel
 
 /// Lists the monitoring gaps that qualify a healthy state.
 fn monitoring_gaps(status: &ClusterStatus) -> String {
-    let is_too_large = |unknown: &UnknownCondition| {
+    let is_too_large = |unknown: &UnevaluableRule| {
         matches!(
             &unknown.reason,
-            UnknownReason::TargetFailed { probe: ProbeKind::Workers, failure: ProbeFailure::ResponseTooLarge }
+            UnknownVerdictReason::TargetFailed { probe: ProbeKind::Workers, failure: ProbeFailure::ResponseTooLarge }
         )
     };
     let hides_readiness =
-        |unknown: &UnknownCondition| unknown.key.rule_name == NODE_NOT_READY_FINDING && unknown.is_not_configured();
+        |unknown: &UnevaluableRule| unknown.key.rule_name == NODE_NOT_READY_FINDING && unknown.is_not_configured();
     let gaps = [
         (!status.is_layer_monitored(StackLayer::Etcd), " etcd is not monitored directly."),
         (!status.is_layer_monitored(StackLayer::Apiserver), " The API servers are not monitored directly."),
         (
-            status.unknown_conditions.iter().any(hides_readiness),
+            status.findings_with_unknown_state.iter().any(hides_readiness),
             " Node readiness is not monitored because defib is not allowed to list nodes.",
         ),
         (
-            status.unknown_conditions.iter().any(is_too_large),
+            status.findings_with_unknown_state.iter().any(is_too_large),
             " Nodes are not monitored because the node list is too large.",
         ),
     ];
@@ -80,7 +84,7 @@ fn describe_redundancy(status: &ClusterStatus) -> String {
         {
             String::new()
         }
-        Some(1) if total > 1 => match status.api_route.ready_nodes.as_slice() {
+        Some(1) if total > 1 => match status.api_route.ready_apiserver_nodes.as_slice() {
             [only] => format!(" Only the API server on {only} is healthy, so do not restart {only}."),
             _ => " Only one API server is healthy. If it fails, the API goes down.".to_owned(),
         },
@@ -95,7 +99,7 @@ fn describe_redundancy(status: &ClusterStatus) -> String {
 }
 
 /// Describes the impact that users notice first, and its reason. The reason is never an effect of that impact.
-fn describe_outage(context: ClusterTextContext<'_>, status: &ClusterStatus) -> String {
+fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> String {
     let is_open = |rule: &&&DiagnosisRule| status.present_findings().any(|finding| finding.key.rule_name == rule.name);
     // Of two reasons for one impact, the higher component is closer to what users see.
     let mut open: Vec<&DiagnosisRule> = diagnosis::ALL_RULES.iter().rev().filter(is_open).copied().collect();
@@ -136,7 +140,7 @@ fn describe_outage(context: ClusterTextContext<'_>, status: &ClusterStatus) -> S
 fn describe_degradation(status: &ClusterStatus) -> String {
     let degraded = status
         .present_findings()
-        .filter(|finding| HealthLevel::from_rule(finding.key.rule_name) == Some(HealthLevel::Degraded));
+        .filter(|finding| HealthLevel::from_rule_name(finding.key.rule_name) == Some(HealthLevel::Degraded));
     let mut nodes = BTreeSet::new();
     let mut titles = BTreeSet::new();
     for finding in degraded {
@@ -163,9 +167,9 @@ fn describe_nodes(nodes: BTreeSet<&str>, condition: &str) -> Option<String> {
 /// Lists the nodes whose API servers are flapping and currently work.
 fn flapping_nodes(status: &ClusterStatus) -> BTreeSet<&str> {
     let flapping = status
-        .absent_flapping_findings
+        .currently_clear_flapping_findings
         .iter()
-        .filter(|key| HealthLevel::from_rule(key.rule_name) == Some(HealthLevel::Degraded));
+        .filter(|key| HealthLevel::from_rule_name(key.rule_name) == Some(HealthLevel::Degraded));
     let unhealthy: Vec<_> = status
         .present_findings()
         .filter(|finding| finding.severity.is_failure())
@@ -178,8 +182,9 @@ fn flapping_nodes(status: &ClusterStatus) -> BTreeSet<&str> {
 /// Returns a clause that names the first risk and counts the others.
 fn describe_risks(status: &ClusterStatus) -> String {
     let by_finding =
-        |finding: &'_ Finding| (finding.key.rule_name, status.absent_flapping_findings.contains(&finding.key));
-    let risks = group_by_key(ranked_risks(status).into_iter().map(|finding| (by_finding(finding), &finding.key)));
+        |finding: &'_ Finding| (finding.key.rule_name, status.currently_clear_flapping_findings.contains(&finding.key));
+    let risks =
+        group_by_key(risk_findings_by_priority(status).into_iter().map(|finding| (by_finding(finding), &finding.key)));
     let Some(((_, recurs), keys)) = risks.first() else { return String::new() };
     let first = format!(", but {}{}", finding_title(keys), if *recurs { " (intermittent)" } else { "" });
     match risks.len() {
@@ -192,7 +197,7 @@ fn describe_risks(status: &ClusterStatus) -> String {
 /// The present findings of a level, each as one sentence with all its nodes.
 fn finding_titles(status: &ClusterStatus, level: HealthLevel) -> Vec<String> {
     let of_level =
-        status.present_findings().filter(|finding| HealthLevel::from_rule(finding.key.rule_name) == Some(level));
+        status.present_findings().filter(|finding| HealthLevel::from_rule_name(finding.key.rule_name) == Some(level));
     let by_rule = group_by_key(of_level.map(|finding| (finding.key.rule_name, &finding.key)));
     by_rule.iter().map(|(_, keys)| finding_title(keys)).collect()
 }

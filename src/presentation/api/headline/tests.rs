@@ -3,24 +3,24 @@
 use defib_engine::finding::{FindingSubject, StackLayer};
 use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::settings::OperatingMode;
-use defib_engine::interface::status::{NodeMetrics, PlaybookDecision, ProposedRun, UnknownCondition};
-use defib_engine::observation::{ChangeKind, ClusterChange, ProbeKind};
+use defib_engine::interface::status::{NodeMetrics, PlaybookDecision, ProposedRun, UnevaluableRule};
+use defib_engine::observation::{ClusterChange, ClusterChangeKind, ProbeKind};
 use defib_engine::platform::Platform;
-use defib_engine::reason::{ReasonMessage, UnknownReason};
-use defib_engine::safety::blocker::{AUTHORITY_GUARD, Blocker, CheckResults, UnblockCondition};
-use defib_engine::safety::proof::PlaybookProof;
+use defib_engine::reason::{ReasonMessage, UnknownVerdictReason};
+use defib_engine::safety::blocker::{Blocker, OPERATOR_PERMISSION_CHECK_NAME, SafetyCheckResults, UnblockCondition};
+use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_engine::time::{MonotonicTime, UnixMs};
 
 use super::*;
-use crate::api::WatchedCluster;
+use crate::api::MonitoredClusterInfo;
 
 #[test]
 fn commands_name_the_cluster_if_several_are_configured() {
-    let cluster_info = WatchedCluster {
+    let cluster_info = MonitoredClusterInfo {
         name: "prod".to_owned(),
         platform: Platform::Talos,
         has_other_clusters: true,
-        ..WatchedCluster::default()
+        ..MonitoredClusterInfo::default()
     };
     let activity_with = |check, unblock_condition, proposal| {
         let blockers =
@@ -28,19 +28,19 @@ fn commands_name_the_cluster_if_several_are_configured() {
         let playbook = "restart-kubelet".to_owned();
         let node = "cp1".to_owned();
         let finding = FindingKey { rule_name: "apiserver-down", subject: FindingSubject::Node(node.clone()) };
-        let check_results = CheckResults { blockers, ..CheckResults::default() };
+        let check_results = SafetyCheckResults { blockers, ..SafetyCheckResults::default() };
         let decisions = vec![PlaybookDecision {
             playbook,
             node,
             trigger_finding: finding,
             check_results,
-            proof: PlaybookProof::LabTested { test_name: "", success_rate: "" },
+            test_evidence: PlaybookTestEvidence::LabTested { test_name: "", success_rate: "" },
         }];
         build_headline(
-            cluster_info.text_context(OperatingMode::Ask),
+            cluster_info.context_for_output_text(OperatingMode::Ask),
             Some(&ClusterStatus { playbook_decisions: decisions, proposed_run: proposal, ..ClusterStatus::default() }),
         )
-        .defib_activity
+        .current_activity_text
     };
     let failed = activity_with("when", UnblockCondition::OperatorAck, None);
     let expected = "Repair cp1 by hand, then run `defib ack --playbook restart-kubelet --node cp1 --cluster prod`.";
@@ -49,7 +49,7 @@ fn commands_name_the_cluster_if_several_are_configured() {
     let until = UnixMs(0);
     let proposal =
         ProposedRun { run_id: run, playbook: "restart-kubelet".to_owned(), node: "cp1".to_owned(), expires_at: until };
-    let awaiting = activity_with(AUTHORITY_GUARD, UnblockCondition::OperatorApproval, Some(proposal));
+    let awaiting = activity_with(OPERATOR_PERMISSION_CHECK_NAME, UnblockCondition::OperatorApproval, Some(proposal));
     assert!(awaiting.ends_with("restart-kubelet on cp1: `defib approve R-3 --cluster prod`."), "{awaiting}");
 }
 
@@ -61,7 +61,7 @@ fn cause_lists_all_nodes_with_the_unexplained_finding() {
         layer: StackLayer::Apiserver,
         severity: Severity::Outage,
         started_at: UnixMs(0),
-        last_seen_if_stale: None,
+        last_observed_at_if_stale: None,
         evidence_text: format!("the port of {node} is closed"),
         explained_by,
     };
@@ -98,8 +98,9 @@ fn cause_lists_all_nodes_with_the_unexplained_finding() {
 #[test]
 fn every_rule_has_a_title_and_next_steps() {
     for rule in diagnosis::ALL_RULES {
-        let is_documented = !rule.title.is_empty() && !rule.next_steps.is_empty() && rule.next_steps.len() <= 3;
-        assert!(is_documented && rule.next_steps.iter().all(|step| step.ends_with('.')), "{}", rule.name);
+        let is_documented =
+            !rule.title.is_empty() && !rule.troubleshooting_steps.is_empty() && rule.troubleshooting_steps.len() <= 3;
+        assert!(is_documented && rule.troubleshooting_steps.iter().all(|step| step.ends_with('.')), "{}", rule.name);
     }
 }
 
@@ -131,7 +132,7 @@ fn incident_status(open: &[&'static str]) -> ClusterStatus {
             layer: rule.layer(),
             severity: rule.severity,
             started_at: UnixMs(0),
-            last_seen_if_stale: None,
+            last_observed_at_if_stale: None,
             evidence_text: text,
             explained_by,
         }
@@ -154,11 +155,11 @@ fn incident_status(open: &[&'static str]) -> ClusterStatus {
 }
 
 fn headline_of(status: &ClusterStatus) -> ClusterHeadline {
-    build_headline(WatchedCluster::default().text_context(OperatingMode::Observe), Some(status))
+    build_headline(MonitoredClusterInfo::default().context_for_output_text(OperatingMode::Observe), Some(status))
 }
 
 #[test]
-fn affected_text_follows_impact() {
+fn impact_text_matches_open_findings() {
     let nothing_works = "Running pods go on, but nothing new starts, what fails is not replaced, and kubectl does not";
     let all_apiservers_down = ["apiserver-down cp1", "apiserver-hung cp2", "machine-unreachable cp3"];
     for (open, expected) in [
@@ -185,11 +186,11 @@ fn affected_text_follows_impact() {
     }
     assert_eq!(headline_of(&incident_status(&[])).impact, None);
     assert_eq!(
-        headline_of(&ClusterStatus { is_defib_isolated: true, ..incident_status(&["vip-lost"]) }).impact.as_deref(),
+        headline_of(&ClusterStatus { is_own_network_down: true, ..incident_status(&["vip-lost"]) }).impact.as_deref(),
         Some(UNKNOWN_IMPACT_TEXT)
     );
     let flapping = ClusterStatus {
-        absent_flapping_findings: [finding_key("apiserver-not-ready cp1")].into(),
+        currently_clear_flapping_findings: [finding_key("apiserver-not-ready cp1")].into(),
         ..incident_status(&["apiserver-not-ready cp1"])
     };
     assert!(headline_of(&flapping).impact.unwrap().ends_with("may fail at times."));
@@ -220,26 +221,30 @@ fn unchecked_possible_cause_lowers_confidence_and_adds_hint() {
     let cause_with = |unknown: &'static str, reason| {
         let key = finding_key(unknown);
         let rule = diagnosis::find_rule(finding_key(unknown).rule_name).unwrap();
-        let unknown = vec![UnknownCondition { key, layer: rule.layer(), severity: rule.severity, reason }];
-        let (cause, confidence) =
-            describe_cause(&ClusterStatus { unknown_conditions: unknown, ..incident_status(&["apiserver-down cp1"]) })
-                .unwrap();
+        let unknown = vec![UnevaluableRule { key, layer: rule.layer(), severity: rule.severity, reason }];
+        let (cause, confidence) = describe_cause(&ClusterStatus {
+            findings_with_unknown_state: unknown,
+            ..incident_status(&["apiserver-down cp1"])
+        })
+        .unwrap();
         (confidence, cause.split_once(CAUSE_HINT_SEPARATOR).map_or(String::new(), |(_, hint)| hint.to_owned()))
     };
-    let (confidence, hint) = cause_with("etcd-member-down cp1", UnknownReason::NotConfigured(ProbeKind::EtcdStatus));
+    let (confidence, hint) =
+        cause_with("etcd-member-down cp1", UnknownVerdictReason::NotConfigured(ProbeKind::EtcdStatus));
     assert!(confidence == CauseConfidence::Unsure && hint.starts_with("add `etcd` or `talos` to defib.yaml"), "{hint}");
-    let (confidence, hint) = cause_with("machine-memory-short cp1", UnknownReason::PendingDebounce(String::new()));
+    let (confidence, hint) =
+        cause_with("machine-memory-short cp1", UnknownVerdictReason::PendingDebounce(String::new()));
     assert!(
         confidence == CauseConfidence::Unsure && hint.ends_with("begins to see that cp1 is short of memory"),
         "{hint}"
     );
     // A finding on another node, a risk without any evidence, and an effect.
     for unknown in ["kubelet-down cp2", "machine-memory-short cp1", "scheduler-down"] {
-        let reason = UnknownReason::NotConfigured(ProbeKind::NodeServices);
+        let reason = UnknownVerdictReason::NotConfigured(ProbeKind::NodeServices);
         assert_eq!(cause_with(unknown, reason), (CauseConfidence::Likely, String::new()), "{unknown}");
     }
     let mut old = incident_status(&["etcd-no-space"]);
-    old.findings[0].last_seen_if_stale = Some(UnixMs(0));
+    old.findings[0].last_observed_at_if_stale = Some(UnixMs(0));
     assert_eq!(CauseConfidence::from_status(&old), Some(CauseConfidence::Likely));
 }
 
@@ -272,7 +277,7 @@ fn risk_reason_names_its_node() {
         risk_cause(&["machine-rebooted cp1"]).starts_with("not known yet: evidence. To find out more, read the logs")
     );
     assert_eq!(
-        headline_of(&ClusterStatus { is_defib_isolated: true, ..risk_status(&["machine-disk-low cp1"]) })
+        headline_of(&ClusterStatus { is_own_network_down: true, ..risk_status(&["machine-disk-low cp1"]) })
             .cause_description,
         None
     );
@@ -284,10 +289,11 @@ fn title_and_steps_use_the_same_risk_and_workers_rank_first() {
         let ClusterHeadline { state_description: sentence, next_steps: next, .. } = headline_of(status);
         let key = finding_key(first);
         assert!(sentence.contains(&format!("At risk: {}, and ", finding_title(&[&key]))), "{sentence}");
-        let cluster_info = WatchedCluster::default();
+        let cluster_info = MonitoredClusterInfo::default();
         assert!(
-            next[0]
-                .ends_with(&next_steps_for_finding(cluster_info.text_context(OperatingMode::Observe), status, &key)[0]),
+            next[0].ends_with(
+                &next_steps_for_finding(cluster_info.context_for_output_text(OperatingMode::Observe), status, &key)[0]
+            ),
             "{next:?}"
         );
     };
@@ -300,7 +306,7 @@ fn title_and_steps_use_the_same_risk_and_workers_rank_first() {
     let mut two = risk_status(&["etcd-slow-disk cp1", "host-starved cp1"]);
     two.findings[0].explained_by.push(finding_key("host-starved cp1"));
     is_about(&two, "host-starved cp1");
-    two.absent_flapping_findings.insert(finding_key("host-starved cp1"));
+    two.currently_clear_flapping_findings.insert(finding_key("host-starved cp1"));
     is_about(&two, "etcd-slow-disk cp1");
 }
 
@@ -309,14 +315,14 @@ fn the_approval_of_a_proven_playbook_is_the_first_step() {
     let playbook = "revive-vip".to_owned();
     let node = "cp1".to_owned();
     let finding = finding_key("vip-lost");
-    let check_results = CheckResults::default();
-    let proof = PlaybookProof::LabTested { test_name: "", success_rate: "" };
+    let check_results = SafetyCheckResults::default();
+    let proof = PlaybookTestEvidence::LabTested { test_name: "", success_rate: "" };
     let decisions = vec![PlaybookDecision {
         playbook: playbook.clone(),
         node: node.clone(),
         trigger_finding: finding,
         check_results,
-        proof,
+        test_evidence: proof,
     }];
     let proposal = Some(ProposedRun { run_id: "R-3".to_owned(), playbook, node, expires_at: UnixMs(0) });
     let mut status =
@@ -326,15 +332,15 @@ fn the_approval_of_a_proven_playbook_is_the_first_step() {
         next[0].contains("`defib approve R-3`.") && next[0].contains("Its plan: Restart ") && next.len() > 1,
         "{next:?}"
     );
-    status.playbook_decisions[0].proof = PlaybookProof::SimulatedOnly;
+    status.playbook_decisions[0].test_evidence = PlaybookTestEvidence::SimulatedOnly;
     assert_eq!(headline_of(&status).next_steps, next[1..]);
 }
 
 #[test]
 fn first_step_in_unknown_state_is_to_verify_the_api() {
     let mut status = incident_status(&["apiserver-certificate-expired cp1"]);
-    let reason = UnknownReason::NotObserved(ProbeKind::Apiserver);
-    status.unknown_conditions.push(UnknownCondition {
+    let reason = UnknownVerdictReason::NoResultYet(ProbeKind::Apiserver);
+    status.findings_with_unknown_state.push(UnevaluableRule {
         key: finding_key("vip-lost"),
         layer: StackLayer::Vip,
         severity: Severity::Outage,
@@ -342,7 +348,7 @@ fn first_step_in_unknown_state_is_to_verify_the_api() {
     });
     assert!(headline_of(&status).next_steps[0].starts_with("See for yourself"));
     let next =
-        headline_of(&ClusterStatus { is_defib_isolated: true, ..incident_status(&["observer-isolated"]) }).next_steps;
+        headline_of(&ClusterStatus { is_own_network_down: true, ..incident_status(&["observer-isolated"]) }).next_steps;
     assert!(next[0].starts_with("See from another machine") && next[1].contains("`ip route`"), "{next:?}");
 }
 
@@ -351,7 +357,7 @@ fn repair_that_ended_outage_is_not_a_suspect_change() {
     let at = UnixMs(55_000);
     let text = "defib ran it".to_owned();
     let changes = [ClusterChange {
-        kind: ChangeKind::DefibAction,
+        kind: ClusterChangeKind::DefibAction,
         node: None,
         earliest_at: at,
         latest_at: at,
@@ -369,7 +375,7 @@ fn repair_that_ended_outage_is_not_a_suspect_change() {
 }
 
 #[test]
-fn the_warning_not_to_restart_names_the_nodes_that_work() {
+fn restart_warning_names_healthy_nodes() {
     let status = incident_status(&["apiserver-down cp2"]);
     assert!(
         headline_of(&status)
@@ -392,8 +398,8 @@ fn memory_shortage_names_oom_kills_and_affected_workers() {
 
 #[test]
 fn advises_against_restart_while_defib_is_cut_off() {
-    let activity =
-        headline_of(&ClusterStatus { is_defib_isolated: true, ..incident_status(&["vip-lost"]) }).defib_activity;
+    let activity = headline_of(&ClusterStatus { is_own_network_down: true, ..incident_status(&["vip-lost"]) })
+        .current_activity_text;
     assert!(activity.contains("cut off") && activity.contains("do not restart a node"), "{activity}");
 }
 
@@ -402,19 +408,19 @@ fn recover_step_is_not_duplicated() {
     let playbook = "reclaim-space".to_owned();
     let node = "cp1".to_owned();
     let finding = finding_key("etcd-no-space");
-    let proof = PlaybookProof::LabTested { test_name: "", success_rate: "" };
+    let proof = PlaybookTestEvidence::LabTested { test_name: "", success_rate: "" };
     let decisions = vec![PlaybookDecision {
         playbook,
         node,
         trigger_finding: finding,
-        check_results: CheckResults::default(),
-        proof,
+        check_results: SafetyCheckResults::default(),
+        test_evidence: proof,
     }];
     for root in ["etcd-no-space", "vip-lost"] {
         let status = ClusterStatus { playbook_decisions: decisions.clone(), ..incident_status(&[root]) };
         let next = build_headline(
-            WatchedCluster { platform: Platform::Talos, ..WatchedCluster::default() }
-                .text_context(OperatingMode::Observe),
+            MonitoredClusterInfo { platform: Platform::Talos, ..MonitoredClusterInfo::default() }
+                .context_for_output_text(OperatingMode::Observe),
             Some(&status),
         )
         .next_steps;

@@ -4,17 +4,17 @@ use defib_engine::time::MonotonicTime;
 use serde_json::json;
 
 use super::*;
-use crate::api::{self, ClusterStateContext, WatchedCluster};
-use crate::history::{JournalHistory, RecordSeqAndTime};
+use crate::api::{self, ClusterStateContext, MonitoredClusterInfo};
+use crate::journal_replay::{JournalHistory, RecordSeqAndTime};
 
 /// A simulated cluster and its notification thread.
 struct ThreadFixture {
-    thread: NotificationThread,
+    thread: ClusterNotificationState,
     history: JournalHistory,
     state: ClusterStateJson,
     now_s: u64,
     /// When the process began.
-    started_s: u64,
+    process_started_at_s: u64,
 }
 
 const START_TIME: UnixMs = UnixMs(1_700_000_000_000);
@@ -25,26 +25,26 @@ impl ThreadFixture {
     }
 
     fn starting_at(started_s: u64) -> ThreadFixture {
-        let watched = WatchedCluster { name: "prod".to_owned(), ..WatchedCluster::default() };
-        let frame = ClusterStateContext { cluster: watched, ..ClusterStateContext::default() };
+        let watched = MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() };
+        let state_context = ClusterStateContext { cluster: watched, ..ClusterStateContext::default() };
         ThreadFixture {
-            thread: NotificationThread::default(),
+            thread: ClusterNotificationState::default(),
             history: JournalHistory::default(),
-            state: api::build_cluster_state(frame, None),
+            state: api::build_cluster_state(state_context, None),
             now_s: started_s,
-            started_s,
+            process_started_at_s: started_s,
         }
     }
 
     fn now(&self) -> ClockReading {
         ClockReading {
-            monotonic: MonotonicTime((self.now_s - self.started_s) * 1_000),
+            monotonic: MonotonicTime((self.now_s - self.process_started_at_s) * 1_000),
             wall: START_TIME.later_by(Duration::from_secs(self.now_s)),
         }
     }
 
     /// Holds `level` for `seconds` seconds. Returns the notified events, each with its offset in seconds.
-    fn hold_level(&mut self, seconds: u64, level: HealthLevel) -> Vec<(u64, NoticeEvent)> {
+    fn run_at_health_level(&mut self, seconds: u64, level: HealthLevel) -> Vec<(u64, NotificationEvent)> {
         self.state.headline.health_level = level;
         let start = self.now_s;
         let mut events = Vec::new();
@@ -55,8 +55,8 @@ impl ThreadFixture {
         events
     }
 
-    fn poll(&mut self) -> Option<NoticeBody> {
-        self.thread.take_due_notice(&self.state, self.now(), &[])
+    fn poll(&mut self) -> Option<NotificationBody> {
+        self.thread.take_due_notification(&self.state, self.now(), &[])
     }
 
     /// Adds a row to the journal now.
@@ -65,7 +65,7 @@ impl ThreadFixture {
         let body = RecordBody::from_columns(kind, &body);
         self.thread.apply_record(
             &body,
-            self.history.apply_and_prune(RecordSeqAndTime::default(), "prod", &body),
+            self.history.apply_and_prune_finished(RecordSeqAndTime::default(), "prod", &body),
             at,
             at,
         );
@@ -86,10 +86,10 @@ impl ThreadFixture {
 #[test]
 fn reports_outage_within_five_seconds_then_recovery() {
     let mut fixture = ThreadFixture::new();
-    assert_eq!(fixture.hold_level(600, HealthLevel::Healthy), []);
-    assert_eq!(fixture.hold_level(600, HealthLevel::Outage), [(4, NoticeEvent::Outage)]);
-    assert_eq!(fixture.hold_level(600, HealthLevel::Healthy), [(30, NoticeEvent::Recovered)]);
-    assert_eq!(fixture.hold_level(7_200, HealthLevel::Risk), []);
+    assert_eq!(fixture.run_at_health_level(600, HealthLevel::Healthy), []);
+    assert_eq!(fixture.run_at_health_level(600, HealthLevel::Outage), [(4, NotificationEvent::Outage)]);
+    assert_eq!(fixture.run_at_health_level(600, HealthLevel::Healthy), [(30, NotificationEvent::Recovered)]);
+    assert_eq!(fixture.run_at_health_level(7_200, HealthLevel::Risk), []);
 }
 
 #[test]
@@ -99,11 +99,11 @@ fn messages_give_the_same_start_and_length_of_an_outage_as_status() {
     let ended_ms = START_TIME.0 + 100_000;
     fixture.state.headline.since_ms = Some(began_ms);
     fixture.state.headline.recent_outage = Some(api::OutagePeriodJson { began_at_ms: began_ms, ended_at_ms: None });
-    assert_eq!(fixture.hold_level(100, HealthLevel::Outage), [(4, NoticeEvent::Outage)]);
-    assert_eq!(fixture.thread.unresolved_notice().unwrap().thread_started_at_ms, began_ms);
+    assert_eq!(fixture.run_at_health_level(100, HealthLevel::Outage), [(4, NotificationEvent::Outage)]);
+    assert_eq!(fixture.thread.unresolved_notice().unwrap().outage_started_at_ms, began_ms);
     fixture.state.headline.recent_outage =
         Some(api::OutagePeriodJson { began_at_ms: began_ms, ended_at_ms: Some(ended_ms) });
-    assert_eq!(fixture.hold_level(30, HealthLevel::Healthy), []);
+    assert_eq!(fixture.run_at_health_level(30, HealthLevel::Healthy), []);
     assert_eq!(fixture.poll().unwrap().title, "prod: Healthy, recovered after an outage of 1m42s");
 }
 
@@ -111,8 +111,8 @@ fn messages_give_the_same_start_and_length_of_an_outage_as_status() {
 fn the_length_of_a_degradation_does_not_include_the_wait_for_the_message() {
     let mut fixture = ThreadFixture::new();
     fixture.state.headline.since_ms = Some(START_TIME.0);
-    assert_eq!(fixture.hold_level(400, HealthLevel::Degraded), [(300, NoticeEvent::Degraded)]);
-    assert_eq!(fixture.hold_level(30, HealthLevel::Healthy), []);
+    assert_eq!(fixture.run_at_health_level(400, HealthLevel::Degraded), [(300, NotificationEvent::Degraded)]);
+    assert_eq!(fixture.run_at_health_level(30, HealthLevel::Healthy), []);
     assert_eq!(fixture.poll().unwrap().title, "prod: Healthy, recovered after 6m40s");
 }
 
@@ -126,7 +126,7 @@ fn recovery_names_the_root_cause_and_the_fix() {
     ] {
         let mut fixture = ThreadFixture::new();
         fixture.set_root_cause("I-7", "kubelet-down");
-        fixture.hold_level(60, HealthLevel::Outage);
+        fixture.run_at_health_level(60, HealthLevel::Outage);
         assert_eq!(fixture.thread.unresolved_notice().unwrap().title, format!("prod: Outage - {cause}"));
         fixture.append_record("decision", json!({"run": "R-1", "playbook": "restart-kubelet", "node": "cp1"}));
         let action = "restart-service kubelet on cp1";
@@ -135,13 +135,13 @@ fn recovery_names_the_root_cause_and_the_fix() {
             fixture.append_record("run", json!({"run": "R-1", "state": state}));
         }
         fixture.state.root_cause = None;
-        fixture.hold_level(30, HealthLevel::Healthy);
+        fixture.run_at_health_level(30, HealthLevel::Healthy);
         let text = fixture.poll().unwrap().text;
         assert!(text.ends_with(&format!("\nRoot cause: {cause}.\nResolution: {resolution}")), "{text}");
 
         // The next outage inherits neither.
-        fixture.hold_level(60, HealthLevel::Outage);
-        fixture.hold_level(120, HealthLevel::Healthy);
+        fixture.run_at_health_level(60, HealthLevel::Outage);
+        fixture.run_at_health_level(120, HealthLevel::Healthy);
         let text = fixture.poll().unwrap().text;
         assert!(text.ends_with("\nRoot cause: unknown.\nResolution: defib took no action."), "{text}");
     }
@@ -150,12 +150,15 @@ fn recovery_names_the_root_cause_and_the_fix() {
 #[test]
 fn new_outage_joins_notification_of_another_cluster() {
     let mut fixture = ThreadFixture::new();
-    assert_eq!(fixture.hold_level(600, HealthLevel::Healthy), []);
-    assert_eq!(fixture.hold_level(1, HealthLevel::Outage), []);
-    assert_eq!(fixture.thread.take_due_notice(&fixture.state, fixture.now(), &[NoticeEvent::Recovered]), None);
-    let notice = fixture.thread.take_due_notice(&fixture.state, fixture.now(), &[NoticeEvent::Outage]);
-    assert_eq!(notice.map(|notice| notice.event), Some(NoticeEvent::Outage));
-    assert_eq!(fixture.hold_level(600, HealthLevel::Outage), [], "it counts as told");
+    assert_eq!(fixture.run_at_health_level(600, HealthLevel::Healthy), []);
+    assert_eq!(fixture.run_at_health_level(1, HealthLevel::Outage), []);
+    assert_eq!(
+        fixture.thread.take_due_notification(&fixture.state, fixture.now(), &[NotificationEvent::Recovered]),
+        None
+    );
+    let notice = fixture.thread.take_due_notification(&fixture.state, fixture.now(), &[NotificationEvent::Outage]);
+    assert_eq!(notice.map(|notice| notice.event), Some(NotificationEvent::Outage));
+    assert_eq!(fixture.run_at_health_level(600, HealthLevel::Outage), [], "it counts as told");
 }
 
 #[test]
@@ -164,11 +167,11 @@ fn brief_problems_are_not_reported() {
     for (seconds, level) in
         [(3, HealthLevel::Outage), (60, HealthLevel::Healthy), (290, HealthLevel::Degraded), (9, HealthLevel::Healthy)]
     {
-        assert_eq!(fixture.hold_level(seconds, level), [], "{level}");
+        assert_eq!(fixture.run_at_health_level(seconds, level), [], "{level}");
     }
-    assert_eq!(fixture.hold_level(50, HealthLevel::Unknown), [], "defib has just started");
-    assert_eq!(fixture.hold_level(400, HealthLevel::Degraded), [(300, NoticeEvent::Degraded)]);
-    assert_eq!(fixture.hold_level(100, HealthLevel::Unknown), [(60, NoticeEvent::HealthUnknown)]);
+    assert_eq!(fixture.run_at_health_level(50, HealthLevel::Unknown), [], "defib has just started");
+    assert_eq!(fixture.run_at_health_level(400, HealthLevel::Degraded), [(300, NotificationEvent::Degraded)]);
+    assert_eq!(fixture.run_at_health_level(100, HealthLevel::Unknown), [(60, NotificationEvent::HealthUnknown)]);
 }
 
 #[test]
@@ -177,11 +180,14 @@ fn flapping_cluster_sends_few_notifications() {
         let mut fixture = ThreadFixture::new();
         let mut events = Vec::new();
         while fixture.now_s < 24 * 3_600 {
-            events.extend(fixture.hold_level(bad_s, HealthLevel::Outage));
-            events.extend(fixture.hold_level(healthy_s, HealthLevel::Healthy));
+            events.extend(fixture.run_at_health_level(bad_s, HealthLevel::Outage));
+            events.extend(fixture.run_at_health_level(healthy_s, HealthLevel::Healthy));
         }
-        let reminders = events.iter().filter(|(_, event)| *event == NoticeEvent::Reminder).count();
-        assert!(events[0].1 == NoticeEvent::Outage && events.len() - reminders <= 8, "{bad_s} {healthy_s}: {events:?}");
+        let reminders = events.iter().filter(|(_, event)| *event == NotificationEvent::Reminder).count();
+        assert!(
+            events[0].1 == NotificationEvent::Outage && events.len() - reminders <= 8,
+            "{bad_s} {healthy_s}: {events:?}"
+        );
         assert!(reminders <= 6, "{bad_s} {healthy_s}: {events:?}");
     }
 }
@@ -189,24 +195,24 @@ fn flapping_cluster_sends_few_notifications() {
 #[test]
 fn reminders_back_off() {
     let mut fixture = ThreadFixture::new();
-    let events = fixture.hold_level(3 * 24 * 3_600, HealthLevel::Outage);
+    let events = fixture.run_at_health_level(3 * 24 * 3_600, HealthLevel::Outage);
     let hours: Vec<u64> = events.iter().skip(1).map(|(at, _)| at / 3_600).collect();
     assert_eq!(hours, [1, 2, 4, 8, 16, 32, 56]);
-    assert!(events.iter().skip(1).all(|(_, event)| *event == NoticeEvent::Reminder));
+    assert!(events.iter().skip(1).all(|(_, event)| *event == NotificationEvent::Reminder));
 }
 
 #[test]
 fn acknowledgement_stops_reminders_until_next_outage() {
-    let kim = Some(defib_journal::NoticeAck { operator_name: "Kim".to_owned(), at_ms: START_TIME.0 });
+    let kim = Some(defib_journal::NotificationAck { operator_name: "Kim".to_owned(), at_ms: START_TIME.0 });
     let mut fixture = ThreadFixture::new();
-    assert_eq!(fixture.hold_level(400, HealthLevel::Degraded), [(300, NoticeEvent::Degraded)]);
+    assert_eq!(fixture.run_at_health_level(400, HealthLevel::Degraded), [(300, NotificationEvent::Degraded)]);
     fixture.state.outage_ack.clone_from(&kim);
     let notice = fixture.poll().unwrap();
     assert_eq!(
         (notice.event, notice.title.as_str()),
-        (NoticeEvent::Acknowledged, "prod: Degraded, acknowledged by Kim - root cause unknown")
+        (NotificationEvent::Acknowledged, "prod: Degraded, acknowledged by Kim - root cause unknown")
     );
-    assert_eq!(fixture.hold_level(3 * 3_600, HealthLevel::Degraded), []);
+    assert_eq!(fixture.run_at_health_level(3 * 3_600, HealthLevel::Degraded), []);
 
     let mut next = ThreadFixture::starting_at(fixture.now_s);
     next.thread.apply_record(
@@ -215,35 +221,35 @@ fn acknowledgement_stops_reminders_until_next_outage() {
         to_monotonic(notice.at_ms, next.now()),
         0,
     );
-    assert_eq!(next.hold_level(3 * 3_600, HealthLevel::Degraded), [], "after a restart, too");
+    assert_eq!(next.run_at_health_level(3 * 3_600, HealthLevel::Degraded), [], "after a restart, too");
 
-    assert_eq!(fixture.hold_level(5, HealthLevel::Outage), [(4, NoticeEvent::Outage)]);
+    assert_eq!(fixture.run_at_health_level(5, HealthLevel::Outage), [(4, NotificationEvent::Outage)]);
     let outage = fixture.thread.unresolved_notice().unwrap().clone();
     assert!(outage.is_critical && outage.ack.is_none() && outage.ack_token != notice.ack_token, "{outage:?}");
     fixture.state.outage_ack = None;
     assert_eq!(
-        Vec::from_iter(fixture.hold_level(4 * 3_600, HealthLevel::Outage).iter().map(|entry| entry.1)),
-        [NoticeEvent::Reminder]
+        Vec::from_iter(fixture.run_at_health_level(4 * 3_600, HealthLevel::Outage).iter().map(|entry| entry.1)),
+        [NotificationEvent::Reminder]
     );
     fixture.state.outage_ack = kim;
-    assert_eq!(fixture.hold_level(24 * 3_600, HealthLevel::Outage), [(0, NoticeEvent::Acknowledged)]);
-    assert_eq!(fixture.hold_level(24 * 3_600, HealthLevel::Degraded), [(120, NoticeEvent::Degraded)]);
-    assert_eq!(fixture.hold_level(600, HealthLevel::Healthy), [(120, NoticeEvent::Recovered)]);
-    assert_eq!(fixture.hold_level(5, HealthLevel::Outage), [(4, NoticeEvent::Outage)]);
+    assert_eq!(fixture.run_at_health_level(24 * 3_600, HealthLevel::Outage), [(0, NotificationEvent::Acknowledged)]);
+    assert_eq!(fixture.run_at_health_level(24 * 3_600, HealthLevel::Degraded), [(120, NotificationEvent::Degraded)]);
+    assert_eq!(fixture.run_at_health_level(600, HealthLevel::Healthy), [(120, NotificationEvent::Recovered)]);
+    assert_eq!(fixture.run_at_health_level(5, HealthLevel::Outage), [(4, NotificationEvent::Outage)]);
     assert_eq!(fixture.thread.unresolved_notice().unwrap().ack, None, "an outage that returns needs somebody again");
 }
 
 #[test]
-fn actions_are_reported_once() {
+fn defib_actions_are_notified_once() {
     let mut fixture = ThreadFixture::new();
-    fixture.hold_level(10, HealthLevel::Outage);
+    fixture.run_at_health_level(10, HealthLevel::Outage);
     fixture.append_record("outcome", json!({"run": "R-1", "action": "collect-evidence on cp1", "outcome": "done"}));
     assert_eq!(fixture.poll(), None);
     for node in ["cp1", "cp2"] {
         let action = format!("restart-service kubelet on {node}");
         fixture.append_record("outcome", json!({"run": "R-1", "action": action, "outcome": "done", "text": "ok"}));
         assert_eq!(
-            fixture.hold_level(12, HealthLevel::Outage),
+            fixture.run_at_health_level(12, HealthLevel::Outage),
             [],
             "half a minute after the last message at the earliest"
         );
@@ -251,21 +257,21 @@ fn actions_are_reported_once() {
     let notice = fixture.poll().unwrap();
     assert_eq!(
         (notice.event, notice.title.as_str()),
-        (NoticeEvent::ActionTaken, "prod: Outage, defib took action - root cause unknown")
+        (NotificationEvent::ActionTaken, "prod: Outage, defib took action - root cause unknown")
     );
     let both = "\nDone: defib restarted kubelet on cp1 (R-1).\nDone: defib restarted kubelet on cp2 (R-1).";
     assert!(notice.text.ends_with(both), "{}", notice.text);
-    assert_eq!(fixture.hold_level(100, HealthLevel::Outage), []);
+    assert_eq!(fixture.run_at_health_level(100, HealthLevel::Outage), []);
     fixture.append_record("run", json!({"run": "R-1", "state": "failed", "text": "still open"}));
-    assert_eq!(fixture.hold_level(100, HealthLevel::Outage), [(0, NoticeEvent::RepairFailed)]);
+    assert_eq!(fixture.run_at_health_level(100, HealthLevel::Outage), [(0, NotificationEvent::RepairFailed)]);
     // Of two simultaneous events, the more severe one is reported.
     fixture.append_record("run", json!({"run": "R-1", "state": "failed", "text": "still open"}));
     let exhausted = json!({"incident": "I-1", "state": "exhausted", "text": "nothing more to try"});
     fixture.append_record("incident", exhausted.clone());
-    assert_eq!(fixture.hold_level(100, HealthLevel::Outage), [(0, NoticeEvent::NeedsOperator)]);
+    assert_eq!(fixture.run_at_health_level(100, HealthLevel::Outage), [(0, NotificationEvent::NeedsOperator)]);
     fixture.append_record("incident", exhausted);
     fixture.append_record("run", json!({"run": "R-2", "state": "recovered"}));
-    assert_eq!(fixture.hold_level(100, HealthLevel::Outage), [], "the same incident is written down again");
+    assert_eq!(fixture.run_at_health_level(100, HealthLevel::Outage), [], "the same incident is written down again");
 }
 
 #[test]
@@ -276,13 +282,18 @@ fn repeated_actions_send_few_notifications() {
         if second % 10 == 9 {
             fixture.append_record("outcome", json!({"run": "R-1", "action": "prioritise cp1", "outcome": "done"}));
         }
-        events.extend(fixture.hold_level(1, HealthLevel::Outage));
+        events.extend(fixture.run_at_health_level(1, HealthLevel::Outage));
     }
-    events.extend(fixture.hold_level(60, HealthLevel::Healthy));
-    let events: Vec<NoticeEvent> = events.into_iter().map(|(_, event)| event).collect();
+    events.extend(fixture.run_at_health_level(60, HealthLevel::Healthy));
+    let events: Vec<NotificationEvent> = events.into_iter().map(|(_, event)| event).collect();
     assert_eq!(
         events,
-        [NoticeEvent::Outage, NoticeEvent::ActionTaken, NoticeEvent::ActionTaken, NoticeEvent::Recovered]
+        [
+            NotificationEvent::Outage,
+            NotificationEvent::ActionTaken,
+            NotificationEvent::ActionTaken,
+            NotificationEvent::Recovered
+        ]
     );
 }
 
@@ -300,31 +311,31 @@ fn proposal_is_reported_once_with_its_run() {
     let notice = fixture.poll().unwrap();
     assert_eq!(
         (notice.event, notice.title.as_str()),
-        (NoticeEvent::RunProposed, "prod: Degraded, R-3 needs approval - root cause unknown")
+        (NotificationEvent::RunProposed, "prod: Degraded, R-3 needs approval - root cause unknown")
     );
     assert!(!notice.is_urgent(), "people can use the cluster");
     assert!(!notice.text.contains("http"), "no link acts: {}", notice.text);
-    assert_eq!(fixture.hold_level(1_800, HealthLevel::Degraded), []);
+    assert_eq!(fixture.run_at_health_level(1_800, HealthLevel::Degraded), []);
 }
 
 #[test]
 fn stable_cause_change_is_reported_at_most_twice() {
     let mut fixture = ThreadFixture::new();
     fixture.set_root_cause("I-7", "apiserver-down");
-    assert_eq!(fixture.hold_level(60, HealthLevel::Outage), [(4, NoticeEvent::Outage)]);
+    assert_eq!(fixture.run_at_health_level(60, HealthLevel::Outage), [(4, NotificationEvent::Outage)]);
     for (finding, count) in [("kubelet-down", 1), ("machine-unreachable", 1), ("host-busy", 0)] {
         fixture.set_root_cause("I-8", finding);
         assert_eq!(
-            fixture.hold_level(60, HealthLevel::Outage),
-            vec![(10, NoticeEvent::CauseChanged); count],
+            fixture.run_at_health_level(60, HealthLevel::Outage),
+            vec![(10, NotificationEvent::CauseChanged); count],
             "{finding}"
         );
     }
     fixture.state.root_cause = None;
-    let recoveries =
-        fixture.hold_level(30, HealthLevel::Healthy).len() + fixture.hold_level(1, HealthLevel::Healthy).len();
+    let recoveries = fixture.run_at_health_level(30, HealthLevel::Healthy).len()
+        + fixture.run_at_health_level(1, HealthLevel::Healthy).len();
     assert_eq!(
-        (recoveries, fixture.thread.last_notice.as_ref().unwrap().1.thread_id.as_str()),
+        (recoveries, fixture.thread.last_notice.as_ref().unwrap().1.outage_id.as_str()),
         (1, "I-7"),
         "one thread"
     );
@@ -344,21 +355,21 @@ fn restart_neither_repeats_notification_nor_loses_recovery() {
     next.thread.apply_record(&RecordBody::Notification(notice.clone()), None, at, 0);
     next.thread.apply_record(
         &RecordBody::from_columns("run", &json!({"run": "R-1", "state": "failed"})),
-        Some(NotableEvent::RunFailed),
+        Some(RecordSignificance::RunFailed),
         at,
         0,
     );
-    assert_eq!(next.hold_level(4, HealthLevel::Unknown), [], "what failed an hour ago is no news");
+    assert_eq!(next.run_at_health_level(4, HealthLevel::Unknown), [], "what failed an hour ago is no news");
     assert_eq!(
-        next.hold_level(600, HealthLevel::Outage),
-        [(1, NoticeEvent::Reminder)],
+        next.run_at_health_level(600, HealthLevel::Outage),
+        [(1, NotificationEvent::Reminder)],
         "an hour after the first message"
     );
-    assert_eq!(next.hold_level(30, HealthLevel::Healthy), []);
+    assert_eq!(next.run_at_health_level(30, HealthLevel::Healthy), []);
     let recovery = next.poll().unwrap();
     assert_eq!(
-        (recovery.event, recovery.thread_started_at_ms, &recovery.thread_id),
-        (NoticeEvent::Recovered, notice.thread_started_at_ms, &notice.thread_id)
+        (recovery.event, recovery.outage_started_at_ms, &recovery.outage_id),
+        (NotificationEvent::Recovered, notice.outage_started_at_ms, &notice.outage_id)
     );
     assert_ne!(recovery.idempotency_key, notice.idempotency_key);
     assert!(recovery.text.contains(&finding_title("kubelet-down", &["cp1"])), "{}", recovery.text);

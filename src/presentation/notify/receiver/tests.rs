@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use defib_engine::action::ActionClass;
-use defib_engine::safety::maintenance::MaintenanceWindow;
-use defib_journal::NoticeEvent;
+use defib_engine::action::ActionRiskLevel;
+use defib_engine::safety::maintenance_window::MaintenanceWindow;
+use defib_journal::NotificationEvent;
 use defib_transport::testing::{LOOPBACK, LoopbackServer, TestCa, tls_acceptor, write_file};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::JoinSet;
@@ -26,7 +26,7 @@ async fn send_to(address: &str, ca: Option<&str>) -> Result<String, Notification
         ca_file: ca.map(|pem| file("ca", pem)),
         ..NotificationReceiverConfig::default()
     };
-    send_notification(&receiver, &NoticeBody::default(), UnixMs(0)).await
+    send_notification(&receiver, &NotificationBody::default(), UnixMs(0)).await
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -91,7 +91,7 @@ async fn misbehaving_receivers_neither_block_nor_leak_secrets() {
         });
     }
     for (behavior, expected, result, elapsed) in tasks.join_all().await {
-        defib_harness::assert_nightly_time_limit(elapsed, http::REQUEST_TIMEOUT + Duration::from_secs(5));
+        defib_harness::assert_time_limit_if_enabled(elapsed, http::REQUEST_TIMEOUT + Duration::from_secs(5));
         assert_eq!(result.is_ok(), expected.is_none(), "{behavior:?}: {result:?}");
         let message = result.as_ref().map_or_else(ToString::to_string, Clone::clone);
         assert!(message.contains(expected.unwrap_or_default()), "{behavior:?}: {message}");
@@ -109,7 +109,7 @@ fn quiet_hours_do_not_silence_outages_or_operator_requests() {
         duration: day,
         utc_offset_minutes: 0,
         utc_offset_transitions: Vec::new(),
-        min_blocked_class: ActionClass::ReadOnly,
+        min_blocked_action_class: ActionRiskLevel::ReadOnly,
         description: String::new(),
     };
     let receiver = NotificationReceiverConfig {
@@ -118,14 +118,14 @@ fn quiet_hours_do_not_silence_outages_or_operator_requests() {
         ..NotificationReceiverConfig::default()
     };
     for (event, state, sounds) in [
-        (NoticeEvent::Outage, "outage", true),
-        (NoticeEvent::NeedsOperator, "degraded", true),
-        (NoticeEvent::Reminder, "outage", true),
-        (NoticeEvent::ActionTaken, "outage", false),
-        (NoticeEvent::Degraded, "degraded", false),
-        (NoticeEvent::Recovered, "well", false),
+        (NotificationEvent::Outage, "outage", true),
+        (NotificationEvent::NeedsOperator, "degraded", true),
+        (NotificationEvent::Reminder, "outage", true),
+        (NotificationEvent::ActionTaken, "outage", false),
+        (NotificationEvent::Degraded, "degraded", false),
+        (NotificationEvent::Recovered, "well", false),
     ] {
-        let notice = NoticeBody { event, health_level: state.to_owned(), ..NoticeBody::default() };
+        let notice = NotificationBody { event, health_level: state.to_owned(), ..NotificationBody::default() };
         assert_eq!(!should_send_silently(&receiver, &notice), sounds, "{event:?}");
     }
 }
@@ -163,7 +163,7 @@ async fn retry_after_may_be_a_date() {
 }
 
 #[test]
-fn status_404_is_final_only_at_discord() {
+fn only_discord_404_is_permanent() {
     let error = NotificationSendError::HttpStatus { status: 404, body: String::new(), retry_after: None };
     assert_eq!(
         [NotificationReceiverKind::Discord, NotificationReceiverKind::Webhook].map(|kind| error.is_permanent(kind)),

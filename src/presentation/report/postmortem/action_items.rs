@@ -6,9 +6,9 @@ use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::status::ClusterStatus;
 use defib_journal::{restore, vm_metrics};
 
-use super::{PostmortemBuilder, node_name, statement_citing_rows};
+use super::{PostmortemBuilder, node_name, statement_citing_journal_rows};
 use crate::api::{self, HealthLevel, ReportStatement, group_by_key};
-use crate::history::{self, RaisedFinding};
+use crate::journal_replay::{self, RaisedFinding};
 use crate::report::status_screen::finding_title;
 
 impl<'a> PostmortemBuilder<'a> {
@@ -17,20 +17,20 @@ impl<'a> PostmortemBuilder<'a> {
         let metrics = vm_metrics::vm_metrics_by_node(self.input.rows.iter().map(|row| &row.body));
         let status = ClusterStatus { node_metrics: metrics, ..ClusterStatus::default() };
         let mut lines: Vec<ReportStatement> = Vec::new();
-        let mut push_item = |text: String, key: &FindingKey, rows: Vec<i64>| {
-            lines.push(statement_citing_rows(text, rows.clone()));
-            let steps = api::next_steps_for_finding(self.input.context, &status, key);
-            lines.extend(
-                steps
-                    .into_iter()
-                    .map(|step| ReportStatement { indent_level: 1, ..statement_citing_rows(step, rows.clone()) }),
-            );
-        };
+        let mut push_item =
+            |text: String, key: &FindingKey, rows: Vec<i64>| {
+                lines.push(statement_citing_journal_rows(text, rows.clone()));
+                let steps = api::next_steps_for_finding(self.input.context, &status, key);
+                lines.extend(steps.into_iter().map(|step| ReportStatement {
+                    indent_level: 1,
+                    ..statement_citing_journal_rows(step, rows.clone())
+                }));
+            };
         let unresolved = self.unresolved_findings();
         for (_, group) in group_by_key(unresolved.iter().map(|(key, raised)| (key.rule_name, (key, raised)))) {
             let Some((first, _)) = group.first() else { continue };
             let nodes: Vec<&str> = group.iter().map(|(key, _)| node_name(key).unwrap_or("")).collect();
-            let rows = group.iter().map(|(_, raised)| raised.seq).collect();
+            let rows = group.iter().map(|(_, raised)| raised.journal_row_seq).collect();
             push_item(format!("Unresolved: {}", finding_title(first.rule_name, &nodes)), first, rows);
         }
         if let Some(root) = &self.root_cause
@@ -39,22 +39,29 @@ impl<'a> PostmortemBuilder<'a> {
         {
             let is_risk = diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.severity == Severity::Risk);
             let prefix = if is_risk { "Prevent a recurrence, if not already done" } else { "If this happens again" };
-            push_item(format!("{prefix}: {}", self.root_cause_title(root)), &key, self.seqs_that_raised(key.rule_name));
+            push_item(
+                format!("{prefix}: {}", self.root_cause_title(root)),
+                &key,
+                self.row_seqs_that_raised_finding(key.rule_name),
+            );
         }
-        if self.last_record.has_state(IncidentState::PlaybookExhausted) {
+        if self.last_incident_record.has_state(IncidentState::PlaybookExhausted) {
             let text = "defib has exhausted its playbooks. Run `defib explain` to see which playbook needs `defib ack`";
-            lines.push(statement_citing_rows(text.to_owned(), [self.first_and_last_seq[1]]));
+            lines.push(statement_citing_journal_rows(text.to_owned(), [self.first_and_last_row_seq[1]]));
         }
-        lines.extend(self.harm_item());
+        lines.extend(self.harmful_repair_action_item());
         lines
     }
 
     /// Returns the item that asks for an acknowledgement, if an action made things worse.
-    fn harm_item(&self) -> Option<ReportStatement> {
-        let (row, harm) =
-            self.history.unacknowledged_harmful_repairs.values().find(|(row, _)| row.at_ms >= self.began_at_ms)?;
+    fn harmful_repair_action_item(&self) -> Option<ReportStatement> {
+        let (row, harm) = self
+            .history
+            .unacknowledged_harmful_repairs
+            .values()
+            .find(|(row, _)| row.at_ms >= self.incident_began_at_ms)?;
         let text = format!("defib has stopped acting. Check the cluster, then run `{}`", harm.ack_command);
-        Some(statement_citing_rows(text, [row.seq]))
+        Some(statement_citing_journal_rows(text, [row.seq]))
     }
 
     /// The losses that are open at the end of the journal, without their effects; empty if the incident is over.
@@ -64,8 +71,8 @@ impl<'a> PostmortemBuilder<'a> {
         }
         let mut open = self.history.open_findings();
         open.retain(|_, raised| !raised.is_flapping);
-        let causes = history::causal_graph(&open, self.input.context);
-        let is_severe = |key: &FindingKey| HealthLevel::from_rule(key.rule_name) >= Some(HealthLevel::Degraded);
+        let causes = journal_replay::causal_graph(&open, self.input.context);
+        let is_severe = |key: &FindingKey| HealthLevel::from_rule_name(key.rule_name) >= Some(HealthLevel::Degraded);
         open.into_iter().filter(|(key, _)| is_severe(key) && !causes.causes(key).iter().any(is_severe)).collect()
     }
 }

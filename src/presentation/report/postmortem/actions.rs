@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use defib_engine::interface::record::RunOutcome;
-use defib_engine::safety::blocker::{BUDGET_GUARD, TRIGGER_CHECK_NAME};
-use defib_journal::IntentOutcome;
-use defib_journal::body::BlockerBody;
+use defib_engine::safety::blocker::{RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME};
+use defib_journal::StepIntentOutcome;
+use defib_journal::record_body::BlockerRecordBody;
 
-use super::statement_citing_rows;
+use super::statement_citing_journal_rows;
 use super::time_format::format_duration;
 use super::would_have_run::lacks_permission;
 use crate::api::{ReportStatement, group_by_key};
-use crate::history::{ClusterHistory, RecordSeqAndTime, RunHistory};
+use crate::journal_replay::{ClusterHistory, RecordSeqAndTime, RunHistory};
 
 /// Maximum number of reasons listed for why nothing was done.
 const MAX_REASONS: usize = 8;
@@ -70,10 +70,11 @@ impl IncidentRun<'_> {
             self.playbook(),
             self.node()
         );
-        let mut lines = vec![ReportStatement { at_ms: Some(row.at_ms), ..statement_citing_rows(text, [row.seq]) }];
+        let mut lines =
+            vec![ReportStatement { at_ms: Some(row.at_ms), ..statement_citing_journal_rows(text, [row.seq]) }];
         let nested = |text, row: &RecordSeqAndTime| ReportStatement {
             indent_level: 1,
-            ..statement_citing_rows(text, [row.seq])
+            ..statement_citing_journal_rows(text, [row.seq])
         };
         for (row, step) in self.run.step_outcomes.iter().filter(|(_, step)| !step.is_evidence_collection()) {
             lines.push(nested(format!("{} ({}); {}", step.action, step.outcome_name, step.text), row));
@@ -82,7 +83,7 @@ impl IncidentRun<'_> {
             Some((row, run)) => match run.outcome() {
                 Some(RunOutcome::Recovered) => nested(format!("Verified: {}", run.text), row),
                 Some(RunOutcome::PartiallyRecovered) => nested(format!("Partially fixed: {}", run.text), row),
-                Some(RunOutcome::Refused | RunOutcome::Withdrawn) => {
+                Some(RunOutcome::RefusedByTarget | RunOutcome::CancelledBeforeStart) => {
                     nested(format!("No changes made: {}", run.text), row)
                 }
                 Some(RunOutcome::Interrupted) | None => {
@@ -103,10 +104,10 @@ impl IncidentRun<'_> {
 pub(super) fn runs_since<'a>(
     cluster: &'a ClusterHistory,
     from_ms: i64,
-    harmless: &BTreeSet<String>,
+    read_only_playbooks: &BTreeSet<String>,
 ) -> Vec<IncidentRun<'a>> {
     let runs = cluster.runs.iter().filter(|run| run.decision.0.at_ms >= from_ms);
-    runs.map(|run| IncidentRun { run, mutating: !harmless.contains(&run.decision.1.playbook) }).collect()
+    runs.map(|run| IncidentRun { run, mutating: !read_only_playbooks.contains(&run.decision.1.playbook) }).collect()
 }
 
 /// Summarizes defib's runs in one sentence. Failures before a successful run are omitted. `fallback_rows` are the rows
@@ -138,9 +139,9 @@ pub(super) fn summarize_runs(runs: &[IncidentRun<'_>], fallback_rows: [i64; 2]) 
         rows.extend(matching.iter().flat_map(|run| run.rows()));
     }
     if clauses.is_empty() {
-        return statement_citing_rows("defib made no changes to the cluster".to_owned(), fallback_rows);
+        return statement_citing_journal_rows("defib made no changes to the cluster".to_owned(), fallback_rows);
     }
-    statement_citing_rows(format!("defib ran {}", clauses.join(". It also ran ")), rows)
+    statement_citing_journal_rows(format!("defib ran {}", clauses.join(". It also ran ")), rows)
 }
 
 /// Lists what defib did. `fallback_rows` are the rows to cite if it did nothing.
@@ -152,13 +153,13 @@ pub(super) fn run_statements(
     let mut lines: Vec<ReportStatement> =
         runs.iter().filter(|run| run.mutating).flat_map(|run| run.statements(incident)).collect();
     if lines.is_empty() {
-        lines.push(statement_citing_rows("defib made no changes to the cluster".to_owned(), fallback_rows));
+        lines.push(statement_citing_journal_rows("defib made no changes to the cluster".to_owned(), fallback_rows));
     }
     let mut nodes = BTreeSet::new();
     let mut rows = Vec::new();
     for entry in runs {
         for (row, step) in &entry.run.step_outcomes {
-            if step.is_evidence_collection() && step.outcome() == Some(IntentOutcome::Done) {
+            if step.is_evidence_collection() && step.outcome() == Some(StepIntentOutcome::Done) {
                 nodes.insert(entry.node());
                 rows.push(row.seq);
             }
@@ -166,7 +167,7 @@ pub(super) fn run_statements(
     }
     if !nodes.is_empty() {
         let nodes = Vec::from_iter(nodes).join(", ");
-        lines.push(statement_citing_rows(
+        lines.push(statement_citing_journal_rows(
             format!("defib saved logs from {nodes}. Run `defib evidence {incident}` to view them"),
             rows,
         ));
@@ -179,7 +180,7 @@ pub(super) fn run_statements(
 struct TimedBlocker<'a> {
     duration_ms: i64,
     seq: i64,
-    blocker: &'a BlockerBody,
+    blocker: &'a BlockerRecordBody,
 }
 
 /// How one check blocked one playbook.
@@ -189,13 +190,13 @@ struct BlockerSummary<'a> {
     text: &'a str,
     longest_ms: i64,
     /// The total time on each node.
-    nodes: BTreeMap<&'a str, i64>,
+    blocked_ms_by_node: BTreeMap<&'a str, i64>,
     rows: Vec<i64>,
 }
 
 impl BlockerSummary<'_> {
     fn duration_ms(&self) -> i64 {
-        self.nodes.values().copied().max().unwrap_or_default()
+        self.blocked_ms_by_node.values().copied().max().unwrap_or_default()
     }
 }
 
@@ -207,12 +208,12 @@ const MIN_BLOCKED_MS: i64 = 10_000;
 pub(super) fn blocked_playbook_statements(
     cluster: &ClusterHistory,
     time: (i64, i64),
-    harmless: &BTreeSet<String>,
+    read_only_playbooks: &BTreeSet<String>,
 ) -> Vec<ReportStatement> {
     let mut reasons: BTreeMap<(&str, &str), BlockerSummary<'_>> = BTreeMap::new();
-    for TimedBlocker { duration_ms, seq, blocker } in timed_blockers(cluster, time, harmless) {
+    for TimedBlocker { duration_ms, seq, blocker } in timed_blockers(cluster, time, read_only_playbooks) {
         let reason = reasons.entry((blocker.playbook.as_str(), blocker.check.as_str())).or_default();
-        *reason.nodes.entry(&blocker.node).or_default() += duration_ms;
+        *reason.blocked_ms_by_node.entry(&blocker.node).or_default() += duration_ms;
         reason.rows.push(seq);
         if duration_ms > reason.longest_ms {
             reason.longest_ms = duration_ms;
@@ -237,11 +238,12 @@ pub(super) fn blocked_playbook_statements(
     main.sort_by_key(|(_, plans)| std::cmp::Reverse(max_duration(plans)));
     main.retain(|(_, plans)| max_duration(plans) >= MIN_BLOCKED_MS);
     let lines = main.iter().take(MAX_REASONS).map(|(text, plans)| {
-        let nodes = |summary: &BlockerSummary<'_>| summary.nodes.keys().copied().collect::<Vec<_>>().join(", ");
+        let nodes =
+            |summary: &BlockerSummary<'_>| summary.blocked_ms_by_node.keys().copied().collect::<Vec<_>>().join(", ");
         let labels: Vec<String> =
             plans.iter().map(|(playbook, summary)| format!("{playbook} ({})", nodes(summary))).collect();
         let rows = plans.iter().flat_map(|(_, summary)| summary.rows.clone());
-        statement_citing_rows(
+        statement_citing_journal_rows(
             format!("{}: blocked for {} because {text}", labels.join(", "), format_duration(max_duration(plans))),
             rows,
         )
@@ -253,7 +255,7 @@ pub(super) fn blocked_playbook_statements(
 const LEGACY_NOT_APPLICABLE: [&str; 2] = ["as long as that is so", "nothing to do on this node"];
 
 /// Whether the playbook had nothing to do on this node.
-fn is_not_applicable(blocker: &BlockerBody) -> bool {
+fn is_not_applicable(blocker: &BlockerRecordBody) -> bool {
     blocker.not_applicable || LEGACY_NOT_APPLICABLE.contains(&blocker.unblock_condition.as_str())
 }
 
@@ -262,14 +264,14 @@ fn is_not_applicable(blocker: &BlockerBody) -> bool {
 fn timed_blockers<'a>(
     cluster: &'a ClusterHistory,
     (from_ms, until_ms): (i64, i64),
-    harmless: &BTreeSet<String>,
+    read_only_playbooks: &BTreeSet<String>,
 ) -> Vec<TimedBlocker<'a>> {
     // A repair in progress counts against its own limit. If it succeeded, that blocked nothing.
-    let is_self_blocked = |row: &RecordSeqAndTime, blocker: &BlockerBody| {
+    let is_self_blocked = |row: &RecordSeqAndTime, blocker: &BlockerRecordBody| {
         let same =
             |run: &&RunHistory| (&run.decision.1.playbook, &run.decision.1.node) == (&blocker.playbook, &blocker.node);
         let mut ends = cluster.runs.iter().filter(same).filter_map(|run| run.result.as_ref());
-        blocker.check == BUDGET_GUARD
+        blocker.check == RATE_LIMIT_CHECK_NAME
             && ends.any(|(end, run)| {
                 row.at_ms <= end.at_ms
                     && matches!(run.outcome(), Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered))
@@ -280,8 +282,9 @@ fn timed_blockers<'a>(
     let mut timed = Vec::new();
     for ((row, blocker), end_ms) in blockers {
         let duration_ms = end_ms.min(until_ms) - row.at_ms.max(from_ms);
-        let is_relevant =
-            blocker.check != TRIGGER_CHECK_NAME && !is_not_applicable(blocker) && !harmless.contains(&blocker.playbook);
+        let is_relevant = blocker.check != TRIGGER_FINDING_CHECK_NAME
+            && !is_not_applicable(blocker)
+            && !read_only_playbooks.contains(&blocker.playbook);
         if is_relevant && !lacks_permission(blocker) && duration_ms > 0 && !is_self_blocked(row, blocker) {
             timed.push(TimedBlocker { duration_ms, seq: row.seq, blocker });
         }

@@ -1,13 +1,13 @@
 //! Changes that operators, controllers and defib made to the cluster before and during an incident.
 
-use defib_engine::observation::{ChangeKind, ClusterChange};
+use defib_engine::observation::{ClusterChange, ClusterChangeKind};
 use defib_engine::time::UnixMs;
-use defib_journal::{IntentOutcome, RecordBody, RecordRow};
+use defib_journal::{RecordBody, RecordRow, StepIntentOutcome};
 
 use super::time_format::pluralize;
-use super::{PostmortemBuilder, node_name, statement_citing_rows};
+use super::{PostmortemBuilder, node_name, statement_citing_journal_rows};
 use crate::api::ReportStatement;
-use crate::recent_changes::FaultOnset;
+use crate::changes_before_fault::FaultOnset;
 
 /// Maximum number of changes listed individually for the hour before.
 const MAX_LISTED_CHANGES: usize = 20;
@@ -22,12 +22,12 @@ fn change_from_row(row: &RecordRow) -> Option<ClusterChange> {
         RecordBody::ClusterChange(record) => record.to_cluster_change(),
         RecordBody::StepOutcome(record)
             if !record.is_evidence_collection()
-                && matches!(record.outcome(), Some(IntentOutcome::Done | IntentOutcome::Unknown)) =>
+                && matches!(record.outcome(), Some(StepIntentOutcome::Done | StepIntentOutcome::Unknown)) =>
         {
             let at = UnixMs(row.at_ms);
             let text = format!("defib ran {}", record.action);
             Some(ClusterChange {
-                kind: ChangeKind::DefibAction,
+                kind: ClusterChangeKind::DefibAction,
                 node: None,
                 earliest_at: at,
                 latest_at: at,
@@ -53,7 +53,7 @@ impl PostmortemBuilder<'_> {
     fn fault(&self) -> FaultOnset<'_> {
         let finding = self.root_cause.as_ref().map_or("", |root| root.finding.as_str());
         let nodes = self.findings.keys().filter(|key| key.rule_name == finding).filter_map(node_name).collect();
-        FaultOnset { root_finding: finding, nodes, began_at: UnixMs(self.began_at_ms) }
+        FaultOnset { root_finding: finding, nodes, began_at: UnixMs(self.incident_began_at_ms) }
     }
 
     fn change_statement(&self, (seq, change): &ChangeRow, suspect: bool) -> ReportStatement {
@@ -66,7 +66,7 @@ impl PostmortemBuilder<'_> {
         };
         ReportStatement {
             at_ms: Some(change.latest_at.0),
-            ..statement_citing_rows(format!("{suspect}{}{since}", change.description), [*seq])
+            ..statement_citing_journal_rows(format!("{suspect}{}{since}", change.description), [*seq])
         }
     }
 
@@ -85,7 +85,7 @@ impl PostmortemBuilder<'_> {
             first.description,
             fault.format_time_before_fault(first)
         );
-        Some(statement_citing_rows(text, [*seq]))
+        Some(statement_citing_journal_rows(text, [*seq]))
     }
 
     /// Lists the changes of the hour before. If there are too many, the latest suspects are kept.
@@ -97,7 +97,7 @@ impl PostmortemBuilder<'_> {
         let mut lines = Vec::new();
         if !omitted.is_empty() {
             let text = format!("{} not shown; see `defib history`", pluralize(omitted.len() as u64, "more change"));
-            lines.push(statement_citing_rows(text, omitted.iter().map(|(seq, _)| *seq)));
+            lines.push(statement_citing_journal_rows(text, omitted.iter().map(|(seq, _)| *seq)));
         }
         lines.extend(changes.iter().map(|row| self.change_statement(row, fault.may_be_caused_by(&row.1))));
         lines
@@ -106,9 +106,9 @@ impl PostmortemBuilder<'_> {
     /// Lists external changes during the incident. defib's own actions are reported elsewhere.
     pub(super) fn changes_during_incident(&self) -> Vec<ReportStatement> {
         let during = |change: &ClusterChange| {
-            change.earliest_at.0 > self.began_at_ms && change.earliest_at.0 <= self.report_end_ms()
+            change.earliest_at.0 > self.incident_began_at_ms && change.earliest_at.0 <= self.report_end_ms()
         };
-        self.changes(|change| during(change) && change.kind != ChangeKind::DefibAction)
+        self.changes(|change| during(change) && change.kind != ClusterChangeKind::DefibAction)
             .iter()
             .map(|row| self.change_statement(row, false))
             .collect()

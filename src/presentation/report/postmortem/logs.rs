@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 
 use defib_node_logs::parsers::is_kernel_fault_line;
-use defib_node_logs::{LogDirectory, LogLine, NodeLog};
+use defib_node_logs::{LogLine, NodeLogDirectory, ReceivedLogsRoot};
 
 use super::time_format::format_timestamp;
 use crate::api::{IncidentReport, ReportStatement};
@@ -21,7 +21,7 @@ const LOOKBACK_MS: i64 = 15 * 60_000;
 /// Returns what the machines logged around the report's incident. Empty if no lines were saved.
 pub fn node_log_statements(journal: &Path, report: &IncidentReport) -> Vec<ReportStatement> {
     let read = || {
-        let saved = LogDirectory::in_journal_dir(journal).list_incident_logs(&report.cluster, &report.incident)?;
+        let saved = ReceivedLogsRoot::in_journal_dir(journal).list_incident_logs(&report.cluster, &report.incident)?;
         saved.iter().map(|(node, log)| node_statements(node, log, report.began_at_ms)).collect::<io::Result<Vec<_>>>()
     };
     let mut nodes: Vec<(LogRelevance, Vec<ReportStatement>)> = match read() {
@@ -51,7 +51,7 @@ pub fn node_log_statements(journal: &Path, report: &IncidentReport) -> Vec<Repor
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum LogRelevance {
     /// A kill, a failing disk or a hang.
-    Cause,
+    KernelFault,
     Error,
     Warning,
     Other,
@@ -59,7 +59,7 @@ enum LogRelevance {
 
 fn relevance(line: &LogLine) -> LogRelevance {
     match line.level.as_str() {
-        _ if is_kernel_fault_line(line) => LogRelevance::Cause,
+        _ if is_kernel_fault_line(line) => LogRelevance::KernelFault,
         "error" | "dpanic" | "panic" | "fatal" => LogRelevance::Error,
         "warn" => LogRelevance::Warning,
         _ => LogRelevance::Other,
@@ -69,7 +69,7 @@ fn relevance(line: &LogLine) -> LogRelevance {
 /// Returns the relevance of a node's best line, and the statements about the node. `None` if it has no lines.
 fn node_statements(
     node: &str,
-    log: &NodeLog,
+    log: &NodeLogDirectory,
     began_ms: i64,
 ) -> io::Result<Option<(LogRelevance, Vec<ReportStatement>)>> {
     let mut lines = log.read_all().collect::<io::Result<Vec<LogLine>>>()?;
@@ -98,7 +98,7 @@ fn quote(line: &LogLine) -> ReportStatement {
     let full = format!("[{} {}] {}", line.service, line.level, line.text).replace('`', "'");
     let ellipsis = if full.chars().count() > MAX_LINE_CHARS { "…" } else { "" };
     let text = format!("`{}{ellipsis}`", full.chars().take(MAX_LINE_CHARS).collect::<String>());
-    ReportStatement { at_ms: Some(line.event_time_ms()), indent_level: 1, text, cited_row_seqs: Vec::new() }
+    ReportStatement { at_ms: Some(line.event_time_ms()), indent_level: 1, text, cited_journal_row_numbers: Vec::new() }
 }
 
 fn uncited(text: String) -> ReportStatement {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::PostmortemInput;
 use crate::api::{HealthLevel, build_headline};
-use crate::history::{ClusterHistory, JournalHistory};
+use crate::journal_replay::{ClusterHistory, JournalHistory};
 
 /// Outages less than this apart count as one intermittent outage.
 const OUTAGE_MERGE_GAP_MS: i64 = 2 * 60 * 1_000;
@@ -26,7 +26,7 @@ pub(super) struct ClusterStatePeriod {
     /// defib was running and had evaluated the cluster.
     is_watched: bool,
     /// The rows that raised the findings behind the sentence, and the row that ended the period.
-    pub(super) cited_row_seqs: Vec<i64>,
+    pub(super) cited_journal_row_numbers: Vec<i64>,
 }
 
 /// An outage, or several in close succession.
@@ -39,7 +39,7 @@ pub(super) struct OutageSpan {
     pub(super) outage_count: u32,
     /// Each sentence of `defib status`, and how long it was shown.
     sentences: BTreeMap<String, i64>,
-    pub(super) cited_row_seqs: Vec<i64>,
+    pub(super) cited_journal_row_numbers: Vec<i64>,
 }
 
 impl OutageSpan {
@@ -56,7 +56,10 @@ impl OutageSpan {
             downtime_ms: outages.iter().map(|outage| outage.downtime_ms).sum(),
             outage_count: outages.iter().map(|outage| outage.outage_count).sum(),
             sentences: BTreeMap::new(),
-            cited_row_seqs: outages.iter().flat_map(|outage| outage.cited_row_seqs.clone()).collect(),
+            cited_journal_row_numbers: outages
+                .iter()
+                .flat_map(|outage| outage.cited_journal_row_numbers.clone())
+                .collect(),
         }
     }
 }
@@ -71,7 +74,7 @@ pub(super) fn build_state_periods(input: PostmortemInput<'_>) -> Vec<ClusterStat
         } else {
             unobserved_period(at_ms, seq)
         };
-        if let (Some(HealthLevel::Outage), Some((_, recorded))) = (next.level, &cluster.last_state) {
+        if let (Some(HealthLevel::Outage), Some((_, recorded))) = (next.level, &cluster.last_recorded_state) {
             backdate(&mut periods, &mut next, recorded.since_ms.unwrap_or(at_ms));
         }
         start_period(&mut periods, next, seq);
@@ -101,7 +104,7 @@ fn backdate(periods: &mut Vec<ClusterStatePeriod>, next: &mut ClusterStatePeriod
 /// Returns the period that starts at this record.
 fn observed_period(cluster: &ClusterHistory, input: PostmortemInput<'_>, at_ms: i64, seq: i64) -> ClusterStatePeriod {
     let status = cluster.status_from_findings(input.context, input.has_network_checks, at_ms);
-    let (level, sentence) = match &cluster.last_state {
+    let (level, sentence) = match &cluster.last_recorded_state {
         Some((_, recorded)) => (HealthLevel::from_name(&recorded.health_level), recorded.summary.clone()),
         None => {
             let headline = build_headline(input.context, Some(&status));
@@ -112,20 +115,20 @@ fn observed_period(cluster: &ClusterHistory, input: PostmortemInput<'_>, at_ms: 
     let relevant = cluster
         .open_finding_rows
         .values()
-        .filter(|(_, finding)| level.is_some() && HealthLevel::from_rule(&finding.finding) == level);
+        .filter(|(_, finding)| level.is_some() && HealthLevel::from_rule_name(&finding.finding) == level);
     let mut rows: Vec<i64> = relevant.map(|(row, _)| row.seq).collect();
     if rows.is_empty() {
         rows.push(seq);
     }
-    let sentence = if level.is_some() || status.is_defib_isolated { sentence } else { String::new() };
+    let sentence = if level.is_some() || status.is_own_network_down { sentence } else { String::new() };
     ClusterStatePeriod {
         from_ms: at_ms,
         until_ms: at_ms,
         level,
         state_description: sentence,
-        isolated: status.is_defib_isolated,
+        isolated: status.is_own_network_down,
         is_watched: true,
-        cited_row_seqs: rows,
+        cited_journal_row_numbers: rows,
     }
 }
 
@@ -138,17 +141,17 @@ fn unobserved_period(at_ms: i64, seq: i64) -> ClusterStatePeriod {
         state_description: String::new(),
         isolated: false,
         is_watched: false,
-        cited_row_seqs: vec![seq],
+        cited_journal_row_numbers: vec![seq],
     }
 }
 
 /// Starts the next period, ending the last one at this record unless both are the same. Failures that appeared just
 /// before defib detected its own network fault are not attributed to the cluster.
 fn start_period(periods: &mut Vec<ClusterStatePeriod>, mut next: ClusterStatePeriod, seq: i64) {
-    let known_ms = next.from_ms;
+    let isolation_detected_at_ms = next.from_ms;
     let is_false_alarm = |last: &mut ClusterStatePeriod| {
         let unhealthy = [HealthLevel::Outage, HealthLevel::Degraded].map(Some).contains(&last.level);
-        unhealthy && !last.isolated && known_ms - last.from_ms <= ISOLATION_DETECTION_MS
+        unhealthy && !last.isolated && isolation_detected_at_ms - last.from_ms <= ISOLATION_DETECTION_MS
     };
     while next.isolated
         && let Some(last) = periods.pop_if(is_false_alarm)
@@ -160,7 +163,7 @@ fn start_period(periods: &mut Vec<ClusterStatePeriod>, mut next: ClusterStatePer
             return;
         }
         last.until_ms = next.from_ms;
-        last.cited_row_seqs.push(seq);
+        last.cited_journal_row_numbers.push(seq);
     }
     periods.push(next);
 }
@@ -187,14 +190,14 @@ pub(super) fn find_outages(periods: &[ClusterStatePeriod]) -> Vec<OutageSpan> {
                 downtime_ms: 0,
                 outage_count: 0,
                 sentences,
-                cited_row_seqs: Vec::new(),
+                cited_journal_row_numbers: Vec::new(),
             });
         }
         let Some(outage) = outages.last_mut() else { continue };
         outage.outage_count += u32::from(outage.outage_count == 0 || period.from_ms > outage.until_ms);
         outage.until_ms = period.until_ms;
         outage.downtime_ms += period.until_ms - period.from_ms;
-        outage.cited_row_seqs.extend(&period.cited_row_seqs);
+        outage.cited_journal_row_numbers.extend(&period.cited_journal_row_numbers);
         *outage.sentences.entry(period.state_description.clone()).or_default() += period.until_ms - period.from_ms;
     }
     outages

@@ -5,7 +5,7 @@ use defib_engine::platform::Platform;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::api::WatchedCluster;
+use crate::api::MonitoredClusterInfo;
 
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
 
@@ -29,19 +29,19 @@ fn incident(seq: i64, at_s: i64, findings: &[(&str, &str)]) -> RecordRow {
 
 fn report(rows: &[RecordRow], damaged: &[i64]) -> Option<IncidentReport> {
     let nodes = NODES.map(str::to_owned).to_vec();
-    let watched = WatchedCluster {
+    let watched = MonitoredClusterInfo {
         name: "prod".to_owned(),
         node_addresses: nodes.clone(),
         nodes,
         vip: Some("192.0.2.100".to_owned()),
         platform: Platform::Talos,
-        ..WatchedCluster::default()
+        ..MonitoredClusterInfo::default()
     };
     let postmortem = build_postmortem(PostmortemInput {
-        context: watched.text_context(OperatingMode::Act),
+        context: watched.context_for_output_text(OperatingMode::Act),
         incident: "I-1",
         rows,
-        unreadable_seqs: damaged,
+        unreadable_journal_row_ids: damaged,
         journal_end_ms: rows.last()?.at_ms,
         daemon_running: false,
         simulated: false,
@@ -63,7 +63,8 @@ fn report(rows: &[RecordRow], damaged: &[i64]) -> Option<IncidentReport> {
         &postmortem.follow_ups,
         &postmortem.journal_gaps,
     ]);
-    let cited = sections.flatten().all(|statement| !statement.cited_row_seqs.is_empty() && statement.text.len() > 1);
+    let cited =
+        sections.flatten().all(|statement| !statement.cited_journal_row_numbers.is_empty() && statement.text.len() > 1);
     assert!(cited, "{postmortem:#?}");
     Some(postmortem)
 }
@@ -132,7 +133,8 @@ fn reports_missing_start_of_journal() {
         "{postmortem:#?}"
     );
     assert!(
-        texts(&postmortem.journal_gaps).contains("damaged") && postmortem.journal_gaps[0].cited_row_seqs == [3, 4],
+        texts(&postmortem.journal_gaps).contains("damaged")
+            && postmortem.journal_gaps[0].cited_journal_row_numbers == [3, 4],
         "{postmortem:#?}"
     );
     assert!(postmortem.follow_ups.is_empty() && postmortem.causal_chain.is_empty(), "{postmortem:#?}");
@@ -164,7 +166,7 @@ fn unknown_finding_is_shown_by_name() {
 }
 
 #[test]
-fn harm_is_an_action_item_until_acknowledged() {
+fn unacknowledged_regression_needs_follow_up() {
     let mut rows = vec![
         finding(1, 100, "apiserver-down", "cp1", "raised"),
         incident(2, 105, &[("apiserver-down", "cp1")]),
@@ -283,7 +285,10 @@ fn lists_changes_and_marks_suspects() {
     assert_eq!(texts(&postmortem.preceding_changes), before.join("\n"));
     let suspect = "Suspect, not proven: new Helm release a/b, 12m before. \"The hour before\" has 2 more suspects.";
     assert!(
-        postmortem.summary.iter().any(|statement| statement.text == suspect && statement.cited_row_seqs == [3]),
+        postmortem
+            .summary
+            .iter()
+            .any(|statement| statement.text == suspect && statement.cited_journal_row_numbers == [3]),
         "{:#?}",
         postmortem.summary
     );

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use defib_engine::safety::blocker::AUTHORITY_GUARD;
-use defib_journal::body::BlockerBody;
+use defib_engine::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
+use defib_journal::record_body::BlockerRecordBody;
 
-use super::statement_citing_rows;
+use super::statement_citing_journal_rows;
 use crate::api::{ReportStatement, group_by_key};
-use crate::history::ClusterHistory;
+use crate::journal_replay::ClusterHistory;
 
 /// The checks must have passed for this long: defib repeats them before it acts.
 const MIN_PASSING_MS: i64 = 1_000;
@@ -17,18 +17,18 @@ const LEGACY_TEXTS: [&str; 2] = ["the mode is `observe`", "the mode is `ask`"];
 const LEGACY_UNBLOCK_TEXTS: [&str; 1] = ["until it is allowed"];
 
 /// Whether mode `act` and a permission in the configuration would clear this blocker.
-pub(super) fn lacks_permission(blocker: &BlockerBody) -> bool {
+pub(super) fn lacks_permission(blocker: &BlockerRecordBody) -> bool {
     let is_legacy = LEGACY_TEXTS.iter().any(|text| blocker.text.starts_with(text))
         || LEGACY_UNBLOCK_TEXTS.contains(&&*blocker.unblock_condition);
-    blocker.lacks_permission || blocker.check == AUTHORITY_GUARD && is_legacy
+    blocker.is_missing_config_permission || blocker.check == OPERATOR_PERMISSION_CHECK_NAME && is_legacy
 }
 
 /// A blocker with its time range, in Unix milliseconds.
 struct BlockedInterval<'a> {
     from_ms: i64,
     until_ms: i64,
-    seq: i64,
-    blocker: &'a BlockerBody,
+    journal_seq: i64,
+    blocker: &'a BlockerRecordBody,
 }
 
 /// Returns the first time at which only a missing permission blocked, and that blocker.
@@ -52,20 +52,24 @@ fn first_opportunity<'a>(intervals: &'a [BlockedInterval<'a>]) -> Option<(i64, &
 pub(super) fn would_have_run_statements(
     cluster: &ClusterHistory,
     time: (i64, i64),
-    harmless: &BTreeSet<String>,
+    harmless_playbooks: &BTreeSet<String>,
 ) -> Vec<ReportStatement> {
     let mut intervals: BTreeMap<(&str, &str), Vec<BlockedInterval<'_>>> = BTreeMap::new();
     let ended = cluster.cleared_blockers.iter().map(|(blocker, end_ms)| (blocker, *end_ms));
     for ((row, blocker), end_ms) in ended.chain(cluster.active_blockers.values().map(|blocker| (blocker, time.1))) {
-        let interval =
-            BlockedInterval { from_ms: row.at_ms.max(time.0), until_ms: end_ms.min(time.1), seq: row.seq, blocker };
+        let interval = BlockedInterval {
+            from_ms: row.at_ms.max(time.0),
+            until_ms: end_ms.min(time.1),
+            journal_seq: row.seq,
+            blocker,
+        };
         intervals.entry((&blocker.playbook, &blocker.node)).or_default().push(interval);
     }
     let has_run = |playbook: &str, node: &str| {
         let mut decisions = cluster.runs.iter().map(|run| &run.decision);
         decisions.any(|(row, run)| row.at_ms >= time.0 && run.playbook == playbook && run.node == node)
     };
-    intervals.retain(|(playbook, node), _| !harmless.contains(*playbook) && !has_run(playbook, node));
+    intervals.retain(|(playbook, node), _| !harmless_playbooks.contains(*playbook) && !has_run(playbook, node));
     let mut opportunities: Vec<_> = intervals.values().filter_map(|intervals| first_opportunity(intervals)).collect();
     opportunities.sort_by_key(|(at_ms, _)| *at_ms);
     let playbooks = group_by_key(
@@ -78,7 +82,7 @@ pub(super) fn would_have_run_statements(
         let text = format!("{playbook} on {nodes} passed all safety checks, but {}", first.blocker.text);
         Some(ReportStatement {
             at_ms: Some(*at_ms),
-            ..statement_citing_rows(text, opportunities.iter().map(|(_, interval)| interval.seq))
+            ..statement_citing_journal_rows(text, opportunities.iter().map(|(_, interval)| interval.journal_seq))
         })
     };
     playbooks.into_iter().filter_map(describe).collect()

@@ -4,7 +4,7 @@ use defib_engine::diagnosis;
 use defib_engine::finding::StackLayer;
 
 use super::TerminalPage;
-use crate::api::{ClusterStateJson, HealthLevel, is_layer_fault};
+use crate::api::{ClusterStateJson, HealthLevel, is_finding_in_layer};
 use crate::report::{TERMINAL_COLUMNS, wrap_words};
 
 /// With more nodes than this, or with names that are too long for a column, nodes are shown as rows.
@@ -16,22 +16,22 @@ impl ClusterStateJson {
     /// Adds the nodes × layers table. A full page shows only the unhealthy rows, and then none.
     pub(super) fn push_layer_table(&self, page: &mut TerminalPage) {
         let (header, rows) = self.table_rows();
-        let form = |include: fn(bool) -> bool| {
+        let layout = |include: fn(bool) -> bool| {
             let rows = rows
                 .iter()
                 .filter(|(healthy, _)| include(*healthy))
                 .flat_map(|(_, row)| wrap_words(row, 13, TERMINAL_COLUMNS));
             header.iter().cloned().chain(rows).collect::<Vec<_>>()
         };
-        let full = [vec![String::new()], form(|_| true)].concat();
+        let full = [vec![String::new()], layout(|_| true)].concat();
         let unhealthy_only =
-            if rows.iter().all(|(healthy, _)| *healthy) { Vec::new() } else { form(|healthy| !healthy) };
-        page.push_table(vec![full, form(|_| true), unhealthy_only]);
+            if rows.iter().all(|(healthy, _)| *healthy) { Vec::new() } else { layout(|healthy| !healthy) };
+        page.push_table(vec![full, layout(|_| true), unhealthy_only]);
     }
 
     /// Returns the header, if nodes are columns, and each row with whether it is entirely healthy.
     fn table_rows(&self) -> (Option<String>, Vec<(bool, String)>) {
-        let layers = || self.per_node_layers().into_iter();
+        let layers = || self.per_node_stack_layers().into_iter();
         let is_healthy = |layer: StackLayer, scope: &str| self.status_cell(layer, scope).level == HealthLevel::Healthy;
         let mut header = None;
         let mut rows = Vec::new();
@@ -63,7 +63,8 @@ impl ClusterStateJson {
             && root.scope == "cluster"
         {
             // A cluster-scoped root cause has no column, and a ✓ on every node would contradict it.
-            let blamed = layers().find(|layer| is_layer_fault(&root.finding, *layer) && self.is_present(&root.finding));
+            let blamed =
+                layers().find(|layer| is_finding_in_layer(&root.finding, *layer) && self.is_present(&root.finding));
             if let Some(layer) = blamed {
                 rows.push((false, format!("{:<10} {}", "cluster", self.status_cell(layer, "cluster"))));
             }
@@ -80,6 +81,6 @@ impl ClusterStateJson {
 
     /// Whether a finding is open and currently present.
     fn is_present(&self, finding: &str) -> bool {
-        self.open_findings.iter().any(|open| open.key.finding == finding && !open.is_flapping_and_absent)
+        self.open_findings.iter().any(|open| open.key.finding == finding && !open.is_flapping_and_currently_clear)
     }
 }

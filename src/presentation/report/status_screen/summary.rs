@@ -22,7 +22,7 @@ impl ClusterStateJson {
     }
 
     /// Returns the sentences of the summary that the [status line](Self::status_line) omits.
-    pub(super) fn status_note(&self) -> Option<&str> {
+    pub(super) fn summary_after_status_line(&self) -> Option<&str> {
         let (.., sentences) = self.headline.level_title_and_sentence();
         sentences.split_once(". ").map(|(_, rest)| rest)
     }
@@ -42,7 +42,7 @@ impl ClusterStateJson {
     ///
     /// The longest has the root cause with its confidence, the evidence below it, and a list of consequences. The next
     /// omits the consequences. The shortest is a single paragraph.
-    pub fn cause_forms(&self) -> Vec<Vec<String>> {
+    pub fn cause_texts_longest_first(&self) -> Vec<Vec<String>> {
         let Some((title, evidence)) = self.split_cause() else { return Vec::new() };
         let title = match &self.headline.cause_confidence {
             Some(confidence) => format!("{title} ({confidence})"),
@@ -73,7 +73,7 @@ impl ClusterStateJson {
 
     /// Lists the first effects of the root cause, and the last.
     fn consequences(&self) -> Vec<String> {
-        let mut effects = self.intermediate_findings();
+        let mut effects = self.findings_between_root_and_outage();
         if effects.len() > MAX_CONSEQUENCES {
             effects.drain(MAX_CONSEQUENCES - 1..effects.len() - 1);
         }

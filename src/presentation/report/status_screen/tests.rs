@@ -6,45 +6,45 @@ use serde_json::Value;
 
 use super::*;
 use crate::api::{
-    BlockerJson, FindingKeyJson, ProbeResultJson, UnblockCategory, UnblockConditionJson, UnknownFindingJson,
-    UnknownReasonJson, WatchedCluster,
+    BlockerJson, FindingKeyJson, MonitoredClusterInfo, ProbeResultJson, UnblockCategory, UnblockConditionJson,
+    UnevaluatedFindingJson, UnknownReasonJson,
 };
 use crate::report::terminal_page::TERMINAL_COLUMNS;
 
 const UNRESPONSIVE: &str = "silent on every path: talos.services timed-out, etcd.status timed-out, apiserver timed-out";
 
-fn named(finding: &str, scope: &str) -> FindingKeyJson {
+fn finding_key(finding: &str, scope: &str) -> FindingKeyJson {
     FindingKeyJson { finding: finding.to_owned(), scope: scope.to_owned() }
 }
 
 fn finding(finding: &str, scope: &str, text: &str, explained_by: &[FindingKeyJson]) -> OpenFindingJson {
     let layer = if scope == "cluster" { "vip" } else { "machine" };
     OpenFindingJson {
-        key: named(finding, scope),
+        key: finding_key(finding, scope),
         layer: layer.to_owned(),
         severity: "outage".to_owned(),
         opened_at_ms: 0,
         evidence: text.to_owned(),
         next_steps: Vec::new(),
         explained_by: explained_by.to_vec(),
-        is_flapping_and_absent: false,
+        is_flapping_and_currently_clear: false,
     }
 }
 
-fn unknown(finding: &str, scope: &str, reason_text: &str) -> UnknownFindingJson {
-    UnknownFindingJson {
-        key: named(finding, scope),
+fn unknown(finding: &str, scope: &str, reason_text: &str) -> UnevaluatedFindingJson {
+    UnevaluatedFindingJson {
+        key: finding_key(finding, scope),
         layer: "apiserver".to_owned(),
         severity: "outage".to_owned(),
         message: reason_text.to_owned(),
-        reason: UnknownReasonJson::Other,
+        reason: UnknownReasonJson::Unrecognized,
     }
 }
 
 fn blocker(check: &'static str, text: &str) -> BlockerJson {
     let unblock_condition = "when talos.services answers".to_owned();
     BlockerJson {
-        check: check.to_owned(),
+        safety_check_name: check.to_owned(),
         text: text.to_owned(),
         message_values: Value::Null,
         unblock_text: unblock_condition,
@@ -56,16 +56,16 @@ fn blocker(check: &'static str, text: &str) -> BlockerJson {
 fn report(nodes: &[&str]) -> CheckReport {
     let nodes = nodes.iter().map(|node| (*node).to_owned()).collect();
     let vip = Some("10.0.0.100:6443".to_owned());
-    let watched = WatchedCluster { name: "prod".to_owned(), nodes, vip, ..WatchedCluster::default() };
+    let watched = MonitoredClusterInfo { name: "prod".to_owned(), nodes, vip, ..MonitoredClusterInfo::default() };
     let mut report = crate::api::build_check_report(
-        watched.text_context(OperatingMode::Observe),
+        watched.context_for_output_text(OperatingMode::Observe),
         &ClusterStatus::default(),
         &[],
         Vec::new(),
     );
     report.state.headline.health_level = HealthLevel::Outage;
     report.state.headline.state_description = "The API cannot be reached at 192.0.2.100:6443.".to_owned();
-    report.state.headline.defib_activity = "nothing".to_owned();
+    report.state.headline.current_activity_text = "nothing".to_owned();
     report
 }
 
@@ -85,7 +85,7 @@ fn shows_direct_route_while_vip_is_lost() {
 /// No machine answers: nothing that runs on the machines is known, and several checks block every playbook.
 fn all_down(nodes: &[&str]) -> CheckReport {
     let mut report = report(nodes);
-    let machines: Vec<_> = nodes.iter().map(|node| named("machine-unreachable", node)).collect();
+    let machines: Vec<_> = nodes.iter().map(|node| finding_key("machine-unreachable", node)).collect();
     report.state.root_cause = machines.first().cloned();
     report.state.headline.cause_description =
         Some(format!("{}: {UNRESPONSIVE}", finding_title("machine-unreachable", nodes)));
@@ -101,12 +101,12 @@ fn all_down(nodes: &[&str]) -> CheckReport {
         ] {
             report.state.unknown_findings.push(unknown(rule, node, &format!("{probe}: no answer within 2s")));
         }
-        report.state.playbook_plans.push(PlaybookPlanJson {
+        report.state.playbook_evaluations.push(PlaybookDecisionJson {
             playbook: "restart-kubelet".to_owned(),
             node: (*node).to_owned(),
-            lacks_only_permission: false,
-            is_inapplicable: false,
-            is_playbook_unproven: false,
+            lacks_only_operator_permission: false,
+            is_inapplicable_or_read_only: false,
+            is_only_tested_in_simulation: false,
             passed_checks: Vec::new(),
             blockers: vec![
                 blocker("authority", "mode is observe"),
@@ -161,7 +161,7 @@ fn three_nodes_down_fit_on_one_screen_with_every_reason() {
 }
 
 #[test]
-fn steps_follow_cause_and_displace_table() {
+fn next_steps_displace_node_table() {
     let mut state = all_down(&["cp1", "cp2", "cp3"]).state;
     let headline = &mut state.headline;
     (headline.impact, headline.cause_confidence) = (Some("Everybody.".to_owned()), Some("likely".to_owned()));
@@ -210,12 +210,12 @@ fn omitted_entries_are_counted() {
 fn ready_playbook_is_listed_once_and_next_command_is_runnable() {
     let mut report = report(&["cp1", "cp2"]);
     for node in ["cp1", "cp2"] {
-        report.state.playbook_plans.push(PlaybookPlanJson {
+        report.state.playbook_evaluations.push(PlaybookDecisionJson {
             playbook: "restart-kubelet".to_owned(),
             node: node.to_owned(),
-            lacks_only_permission: true,
-            is_inapplicable: false,
-            is_playbook_unproven: false,
+            lacks_only_operator_permission: true,
+            is_inapplicable_or_read_only: false,
+            is_only_tested_in_simulation: false,
             passed_checks: Vec::new(),
             blockers: vec![blocker("authority", "mode is observe")],
         });
@@ -235,7 +235,7 @@ fn risk_precedes_advice_and_neither_is_an_outage() {
         ..finding(rule, "cp1", "steal 40 % (limit 20 %)", &[])
     };
     report.state.open_findings = vec![risk("host-starved", "risk"), risk("etcd-fragmented", "advice")];
-    report.state.unknown_findings = vec![UnknownFindingJson {
+    report.state.unknown_findings = vec![UnevaluatedFindingJson {
         severity: "risk".to_owned(),
         ..unknown("etcd-slow-disk", "cp1", "needs two scrapes")
     }];
@@ -246,7 +246,12 @@ fn risk_precedes_advice_and_neither_is_an_outage() {
     assert!(position("[host-starved]") < position("[etcd-fragmented]"), "{text}");
     assert!(position("[etcd-fragmented]") < position("? 1 risk is not judged by one look: etcd-slow-disk"), "{text}");
     report.state.headline.health_level = HealthLevel::Outage;
-    report.state.open_findings.push(finding("etcd-no-leader", "cluster", "none", &[named("host-starved", "cp1")]));
+    report.state.open_findings.push(finding(
+        "etcd-no-leader",
+        "cluster",
+        "none",
+        &[finding_key("host-starved", "cp1")],
+    ));
     let text = screen(&report);
     assert!(text.contains("CAUSES") && !text.contains("RISKS"), "a risk that explains stands among the causes: {text}");
 }
@@ -256,7 +261,7 @@ fn a_member_without_a_leader_is_not_ok() {
     let mut report = report(&["cp1", "cp2", "cp3"]);
     report.state.open_findings = vec![finding("etcd-no-leader", "cluster", "", &[])];
     report.state.unknown_findings =
-        vec![UnknownFindingJson { layer: "etcd".to_owned(), ..unknown("etcd-member-down", "cp2", "port closed") }];
+        vec![UnevaluatedFindingJson { layer: "etcd".to_owned(), ..unknown("etcd-member-down", "cp2", "port closed") }];
     let screen = screen(&report);
     let row = screen.lines().find(|line| line.starts_with("etcd ")).unwrap();
     let cells: Vec<_> = row.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect();
@@ -275,9 +280,9 @@ fn names_vip_holder_if_known() {
 #[test]
 fn why_section_shows_shortest_causal_path() {
     let mut report = report(&["cp1", "cp2"]);
-    let short = named("machine-memory-short", "cp1");
-    let down = named("apiserver-down", "cp1");
-    let lost = named("vip-lost", "cluster");
+    let short = finding_key("machine-memory-short", "cp1");
+    let down = finding_key("apiserver-down", "cp1");
+    let lost = finding_key("vip-lost", "cluster");
     report.state.root_cause = Some(short.clone());
     report.state.headline.cause_description = Some("cp1 is short of memory: 88 MiB are left".to_owned());
     let risk = finding("machine-memory-short", "cp1", "88 MiB are left", &[]);
@@ -293,7 +298,7 @@ fn why_section_shows_shortest_causal_path() {
         vec!["cp1 is short of memory", "88 MiB are left"],
         vec!["cp1 is short of memory: 88 MiB are left"],
     ];
-    assert_eq!(report.state.cause_forms(), expected);
+    assert_eq!(report.state.cause_texts_longest_first(), expected);
     assert_eq!(report.state.open_findings[2].key, lost);
 }
 
@@ -306,7 +311,7 @@ fn the_table_stays_aligned_and_has_a_row_for_a_cause_in_the_whole_cluster() {
         layer_finding("apiserver", "apiserver-certificate-expired", "cp1"),
         layer_finding("etcd", "etcd-no-space", "cluster"),
     ];
-    state.root_cause = Some(named("etcd-no-space", "cluster"));
+    state.root_cause = Some(finding_key("etcd-no-space", "cluster"));
     let lines = render_status_screen(&state, &[], "defib", 40);
     let row = |prefix: &str| lines.iter().find(|line| line.starts_with(prefix)).expect(prefix);
     let column = |begin, text| row(begin).split(text).next().unwrap().chars().count();

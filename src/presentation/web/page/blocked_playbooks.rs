@@ -3,11 +3,15 @@
 
 use maud::{Markup, html};
 
-use super::{ClusterPageContext, auto_updated_details, empty_section_placeholder};
+use super::{ClusterPageContext, auto_updated_collapsed_section, empty_section_placeholder};
 use crate::report::blocked_playbooks;
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
-    let plans = ctx.state.playbook_plans.iter().filter(|plan| !plan.is_inapplicable && !plan.lacks_only_permission);
+    let plans = ctx
+        .state
+        .playbook_evaluations
+        .iter()
+        .filter(|plan| !plan.is_inapplicable_or_read_only && !plan.lacks_only_operator_permission);
     let plans = plans.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
     let blocked = blocked_playbooks::group_by_playbook(plans);
     if blocked.is_empty() {
@@ -25,5 +29,5 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
         p.quiet { "To see all checks, run " code { "defib explain --playbook NAME" } }
     };
     let noun = if blocked.len() == 1 { "playbook is" } else { "playbooks are" };
-    auto_updated_details("blocked", &html! { (blocked.len()) " " (noun) " blocked" }, &content)
+    auto_updated_collapsed_section("blocked", &html! { (blocked.len()) " " (noun) " blocked" }, &content)
 }

@@ -3,7 +3,7 @@
 use defib_engine::finding::Severity;
 use maud::{Markup, html};
 
-use super::{ClusterPageContext, auto_updated_details, components, empty_section_placeholder};
+use super::{ClusterPageContext, auto_updated_collapsed_section, components, empty_section_placeholder};
 use crate::api::{ClusterStateJson, FindingKeyJson, HealthLevel, IncidentJson, OpenFindingJson};
 use crate::report::status_screen::CauseTree;
 
@@ -13,7 +13,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let (worst, rest): (Vec<&IncidentJson>, Vec<&IncidentJson>) = state.incidents.iter().partition(worst);
     let incidents: Vec<&IncidentJson> = worst.into_iter().chain(rest).collect();
     let risks = standalone_findings(state, false);
-    let unchecked = state.unchecked_outages();
+    let unchecked = state.outages_not_ruled_out();
     if incidents.is_empty() && risks.is_empty() && unchecked.is_empty() {
         return empty_section_placeholder("why");
     }
@@ -49,7 +49,7 @@ pub(super) fn render_advice_section(ctx: &ClusterPageContext<'_>) -> Markup {
         return empty_section_placeholder("advice");
     }
     let summary = html! { "Recommendations " span.quiet { (advice.len()) } };
-    auto_updated_details("advice", &summary, &render_trees(ctx.state, &advice, None))
+    auto_updated_collapsed_section("advice", &summary, &render_trees(ctx.state, &advice, None))
 }
 
 /// Returns the findings that belong to no incident: only advice, or everything but advice.
@@ -71,7 +71,7 @@ fn render_trees(state: &ClusterStateJson, keys: &[FindingKeyJson], root: Option<
 /// Renders a finding with its causes nested below it.
 fn tree_item(tree: &CauseTree<'_>, root: Option<&FindingKeyJson>, is_cause: bool) -> Markup {
     let is_root = root.is_some_and(|root| root.finding == tree.finding);
-    let level = HealthLevel::from_rule(tree.finding);
+    let level = HealthLevel::from_rule_name(tree.finding);
     html! {
         li class=[is_root.then_some("root")] {
             p.what {

@@ -28,11 +28,11 @@ pub(super) fn format_date(unix_ms: i64) -> String {
 }
 
 /// How long ago something was. In `live` sections the text is empty, because a script fills it in and updates it.
-pub(super) fn render_time_ago(unix_ms: i64, age: PageTimestamps, live: bool) -> Markup {
+pub(super) fn render_time_ago(unix_ms: i64, timestamps: PageTimestamps, live: bool) -> Markup {
     let text = if live {
         String::new()
     } else {
-        format_whole_seconds(saturating_duration_between(unix_ms, age.evaluated_at_ms))
+        format_whole_seconds(saturating_duration_between(unix_ms, timestamps.evaluated_at_ms))
     };
     html! { span.ago data-since=(unix_ms) { (text) } }
 }

@@ -39,16 +39,16 @@ fn finding_card(rule: &DiagnosisRule) -> Markup {
     html! {
         section.card id=(rule.name) {
             h2 {
-                @if let Some(level) = HealthLevel::from_rule(rule.name) { (components::level_symbol(level)) " " }
+                @if let Some(level) = HealthLevel::from_rule_name(rule.name) { (components::level_symbol(level)) " " }
                 (components::capitalize(&fill(rule.title))) " " code { (rule.name) }
             }
             p { (components::render_inline_code(&components::capitalize(rule.description))) "." }
-            ol { @for step in rule.next_steps { li { (components::render_inline_code(&fill(step))) } } }
-            @if rule.next_steps_for_platform(Platform::Kubeadm) != rule.next_steps {
+            ol { @for step in rule.troubleshooting_steps { li { (components::render_inline_code(&fill(step))) } } }
+            @if rule.next_steps_for_platform(Platform::Kubeadm) != rule.troubleshooting_steps {
                 p { "Without Talos:" }
                 ol {
                     @for step in rule.next_steps_for_platform(Platform::Kubeadm) {
-                        @match rule.next_steps.iter().position(|standard| standard == step) {
+                        @match rule.troubleshooting_steps.iter().position(|standard| standard == step) {
                             Some(index) => li { "Same as step " (index + 1) " above." },
                             None => li { (components::render_inline_code(&fill(step))) },
                         }
@@ -80,7 +80,7 @@ mod tests {
             PageTimestamps {
                 evaluated_at_ms: 0,
                 loop_iteration_age: Duration::ZERO,
-                engine_time: MonotonicTime(0),
+                monotonic_now: MonotonicTime(0),
                 simulated: false,
             },
         );

@@ -7,7 +7,7 @@ use defib_engine::interface::settings::OperatingMode;
 use maud::{Markup, html};
 
 use super::{ClusterSummary, PageTimestamps, collapsed_details, components, layout, urls};
-use crate::api::{IncidentKeyFacts, IncidentReport, ReportStatement, WatchedCluster};
+use crate::api::{IncidentKeyFacts, IncidentReport, MonitoredClusterInfo, ReportStatement};
 use crate::report::incidents::IncidentListEntry;
 
 /// Maximum number of links to other incidents.
@@ -19,8 +19,8 @@ const EVENTS_SHOWN: usize = 6;
 
 /// Renders the page. `incidents` are the cluster's incidents, newest first.
 pub(in super::super) fn render_incident_page(
-    (watched, mode): (&WatchedCluster, OperatingMode),
-    (tabs, age): (&[ClusterSummary], PageTimestamps),
+    (watched, mode): (&MonitoredClusterInfo, OperatingMode),
+    (cluster_summaries, timestamps): (&[ClusterSummary], PageTimestamps),
     report: &IncidentReport,
     incidents: &[IncidentListEntry],
 ) -> String {
@@ -38,7 +38,7 @@ pub(in super::super) fn render_incident_page(
     let other_incidents: Vec<&IncidentListEntry> =
         incidents.iter().filter(|incident| incident.id != report.incident).take(MAX_OTHER_INCIDENTS).collect();
     let main = html! {
-        (header(report, age))
+        (header(report, timestamps))
         div.split.report {
             div.stack {
                 (summary_card(report))
@@ -67,16 +67,16 @@ pub(in super::super) fn render_incident_page(
     };
     layout::render_page(
         &format!("{} in {}", report.incident, watched.name),
-        tabs,
+        cluster_summaries,
         Some((watched, mode)),
-        age,
+        timestamps,
         None,
         &main,
     )
 }
 
 /// Renders the incident's name and duration.
-fn header(report: &IncidentReport, age: PageTimestamps) -> Markup {
+fn header(report: &IncidentReport, timestamps: PageTimestamps) -> Markup {
     let IncidentReport {
         cluster,
         incident,
@@ -87,7 +87,10 @@ fn header(report: &IncidentReport, age: PageTimestamps) -> Markup {
         ..
     } = report;
     let (length, unit) = match outage_ms {
-        0 => (components::saturating_duration_between(*began_ms, ended_ms.unwrap_or(age.evaluated_at_ms)), "total"),
+        0 => (
+            components::saturating_duration_between(*began_ms, ended_ms.unwrap_or(timestamps.evaluated_at_ms)),
+            "total",
+        ),
         _ => (Duration::from_millis(*outage_ms), "of downtime"),
     };
     html! {
@@ -133,7 +136,7 @@ fn summary_card(report: &IncidentReport) -> Markup {
 
 fn statement_list(class: &str, statements: &[ReportStatement]) -> Markup {
     let rows = |statement: &ReportStatement| {
-        statement.cited_row_seqs.iter().map(|seq| format!("#{seq}")).collect::<Vec<_>>().join(", ")
+        statement.cited_journal_row_numbers.iter().map(|seq| format!("#{seq}")).collect::<Vec<_>>().join(", ")
     };
     html! {
         ul class={ "statements " (class) } {

@@ -10,18 +10,18 @@ use defib_journal::RecordRow;
 use defib_system::wall_clock;
 use maud::{Markup, html};
 
-use super::super::layer_history::{self, HealthLevelPeriod, HistoryWindow};
+use super::super::layer_health_history::{self, HealthLevelPeriod, HistoryWindow};
 use super::{ClusterPageContext, auto_updated_section, components, urls};
 use crate::api::HealthLevel;
 
 /// The strips of a live page advance only this often, so that they need not be sent every second.
 const ADVANCE_INTERVAL_MS: i64 = 10_000;
 /// Short strips advance in at least this many steps per strip length.
-const MIN_STEPS: i64 = 30;
+const MIN_ADVANCES_PER_WINDOW: i64 = 30;
 /// The lengths from which [`HistoryWindow::Auto`] chooses, in seconds.
 const AUTO_SPANS_S: [i64; 8] = [30, 60, 120, 300, 600, 900, 1_800, 3_600];
 /// An unhealthy bar is at least the strip's width divided by this, however short the period was.
-const MIN_BAR_DIVISOR: i64 = 40;
+const MIN_BAR_WIDTH_DIVISOR: i64 = 40;
 /// Maximum number of action markers. The newest are shown.
 const MAX_MARKERS: usize = 24;
 
@@ -33,8 +33,8 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                     aria-current=(window == ctx.history_window) { (window.name()) }
             }
         }
-        @match ctx.layer_history_rows {
-            Ok(rows) => (render_strips(ctx, rows)),
+        @match ctx.layer_health_history_rows {
+            Ok(rows) => (render_layer_timelines(ctx, rows)),
             Err(error) => p.warning { "? Cannot read the journal: " (error) },
         }
     };
@@ -54,7 +54,7 @@ fn span_ms(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> i64 {
     // Earlier problems must not crowd out an ongoing outage.
     if headline.health_level != HealthLevel::Outage {
         for layer in StackLayer::DISPLAYED_LAYERS {
-            for period in layer_history::layer_periods(layer, rows, now_ms.saturating_sub(default_ms), now_ms) {
+            for period in layer_health_history::layer_periods(layer, rows, now_ms.saturating_sub(default_ms), now_ms) {
                 if period.level >= Some(HealthLevel::Degraded) {
                     problem_starts.push(period.from_ms);
                 }
@@ -73,25 +73,28 @@ fn span_ms(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> i64 {
         .unwrap_or(HistoryWindow::Auto.max_duration_ms())
 }
 
-fn render_strips(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> Markup {
+fn render_layer_timelines(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> Markup {
     let span_ms = span_ms(ctx, rows);
     let as_of_ms = ctx.timestamps.evaluated_at_ms;
-    let lag_ms =
-        if ctx.is_updated_by_script { as_of_ms.rem_euclid(ADVANCE_INTERVAL_MS.min(span_ms / MIN_STEPS)) } else { 0 };
+    let lag_ms = if ctx.has_times_updated_by_javascript {
+        as_of_ms.rem_euclid(ADVANCE_INTERVAL_MS.min(span_ms / MIN_ADVANCES_PER_WINDOW))
+    } else {
+        0
+    };
     // The newest change shows at once.
     let newest_ms = rows.first().map_or(i64::MIN, |row| row.at_ms.min(as_of_ms).saturating_add(1));
     let now_ms = (as_of_ms - lag_ms).max(newest_ms);
     let from_ms = now_ms.saturating_sub(span_ms);
-    let mut actions = layer_history::action_markers(rows, from_ms);
+    let mut actions = layer_health_history::action_markers(rows, from_ms);
     actions.drain(..actions.len().saturating_sub(MAX_MARKERS));
     let layers =
         StackLayer::DISPLAYED_LAYERS.into_iter().filter(|layer| *layer != StackLayer::Vip || ctx.cluster.vip.is_some());
     let layers: Vec<_> =
-        layers.map(|layer| (layer, layer_history::layer_periods(layer, rows, from_ms, now_ms))).collect();
+        layers.map(|layer| (layer, layer_health_history::layer_periods(layer, rows, from_ms, now_ms))).collect();
     html! {
         div.strips {
             @for (layer, periods) in &layers {
-                div.strip { span.layer { (layer.name()) } (draw_strip(*layer, periods, from_ms, now_ms)) }
+                div.strip { span.layer { (layer.name()) } (draw_layer_timeline(*layer, periods, from_ms, now_ms)) }
             }
             @if !actions.is_empty() { (draw_markers(&actions, from_ms, now_ms)) }
             p.axis {
@@ -104,7 +107,7 @@ fn render_strips(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> Markup {
     }
 }
 
-fn draw_strip(layer: StackLayer, periods: &[HealthLevelPeriod], from_ms: i64, now_ms: i64) -> Markup {
+fn draw_layer_timeline(layer: StackLayer, periods: &[HealthLevelPeriod], from_ms: i64, now_ms: i64) -> Markup {
     let span_ms = now_ms - from_ms;
     // A bar that was widened covers its milder neighbours.
     let mut worst_last = periods.to_vec();
@@ -120,7 +123,7 @@ fn draw_strip(layer: StackLayer, periods: &[HealthLevelPeriod], from_ms: i64, no
                     Some(HealthLevel::Degraded) => ("degraded", 4, 15),
                     Some(HealthLevel::Outage) => ("outage", 1, 20),
                 };
-                @let min_ms = if period.level >= Some(HealthLevel::Degraded) { span_ms / MIN_BAR_DIVISOR } else { 0 };
+                @let min_ms = if period.level >= Some(HealthLevel::Degraded) { span_ms / MIN_BAR_WIDTH_DIVISOR } else { 0 };
                 @let length_ms = min_ms.max(period.until_ms - period.from_ms);
                 @let x = percent((period.from_ms - from_ms).min(span_ms - length_ms), span_ms);
                 @let width = percent(length_ms, span_ms);

@@ -6,9 +6,9 @@ use defib_system::wall_clock;
 use maud::{DOCTYPE, Markup, html};
 
 use super::super::assets;
-use super::super::layer_history::HistoryWindow;
+use super::super::layer_health_history::HistoryWindow;
 use super::{ClusterSummary, PageTimestamps, PageUpdate, components, urls};
-use crate::api::{HealthLevel, SIMULATION_NOTICE, WatchedCluster};
+use crate::api::{HealthLevel, MonitoredClusterInfo, SIMULATION_NOTICE};
 
 /// If the loop has not run for this long, the page and its script call the page stale.
 pub(super) const STALE_AFTER: std::time::Duration = std::time::Duration::from_secs(3);
@@ -21,20 +21,25 @@ pub(super) struct PageUpdateScope<'a> {
 }
 
 /// The browser tab's level, title and icon.
-struct TabChrome {
+struct BrowserTabAppearance {
     level: HealthLevel,
     title: String,
     icon: &'static str,
 }
 
-impl TabChrome {
+impl BrowserTabAppearance {
     /// For a page about the cluster `current_cluster`, or about all clusters if it is empty.
-    fn new(title: &str, current_cluster: &str, tabs: &[ClusterSummary], age: PageTimestamps) -> TabChrome {
+    fn new(
+        title: &str,
+        current_cluster: &str,
+        tabs: &[ClusterSummary],
+        timestamps: PageTimestamps,
+    ) -> BrowserTabAppearance {
         let shown_tabs = tabs.iter().filter(|tab| current_cluster.is_empty() || tab.name == current_cluster);
         let level =
             shown_tabs.map(|tab| tab.level).max_by_key(|level| level.urgency_rank()).unwrap_or(HealthLevel::Unknown);
-        let prefix = if age.simulated { "SIMULATION " } else { "" };
-        TabChrome {
+        let prefix = if timestamps.simulated { "SIMULATION " } else { "" };
+        BrowserTabAppearance {
             level,
             title: format!("{} {} · {prefix}{title} · defib", level.symbol(), level.display_name()),
             icon: assets::level_favicon_url(level),
@@ -46,14 +51,14 @@ impl TabChrome {
 pub(super) fn render_page(
     title: &str,
     tabs: &[ClusterSummary],
-    watched: Option<(&WatchedCluster, OperatingMode)>,
-    age: PageTimestamps,
+    watched: Option<(&MonitoredClusterInfo, OperatingMode)>,
+    timestamps: PageTimestamps,
     live_scope: Option<PageUpdateScope<'_>>,
     main: &Markup,
 ) -> String {
     let current_cluster = watched.map_or("", |(watched, _)| watched.name.as_str());
-    let mut chrome = TabChrome::new(title, current_cluster, tabs, age);
-    let stale = age.loop_iteration_age > STALE_AFTER;
+    let mut chrome = BrowserTabAppearance::new(title, current_cluster, tabs, timestamps);
+    let stale = timestamps.loop_iteration_age > STALE_AFTER;
     if stale {
         chrome.title = format!("stale: {title} · defib");
         chrome.icon = assets::asset_url(assets::STALE_PAGE_ICON);
@@ -67,12 +72,12 @@ pub(super) fn render_page(
                 (brand())
                 @if !current_cluster.is_empty() { (cluster_nav(tabs, current_cluster)) }
                 @if let Some((watched, effective_mode)) = watched { (mode(watched, effective_mode)) }
-                (age_label(age))
+                (age_label(timestamps))
             }
-            (simulation_banner(age.simulated))
+            (simulation_banner(timestamps.simulated))
             p #stale role="alert" class=(if stale { "stale" } else { "stale off" }) {
                 @if stale {
-                    "✗ Stale data. The daemon's main loop has been stalled since " (wall_clock::format_utc_date_time(age.evaluated_at_ms))
+                    "✗ Stale data. The daemon's main loop has been stalled since " (wall_clock::format_utc_date_time(timestamps.evaluated_at_ms))
                 }
             }
         }
@@ -94,10 +99,11 @@ pub(super) fn render_page_update(
     title: &str,
     current_cluster: &str,
     tabs: &[ClusterSummary],
-    age: PageTimestamps,
+    timestamps: PageTimestamps,
     mut sections: Vec<(&'static str, Markup)>,
 ) -> PageUpdate {
-    let TabChrome { level, title, icon } = TabChrome::new(title, current_cluster, tabs, age);
+    let BrowserTabAppearance { level, title, icon } =
+        BrowserTabAppearance::new(title, current_cluster, tabs, timestamps);
     let script = assets::asset_url("page.js");
     let chrome = html! { main class=(level) data-title=(title) data-icon=(icon) data-script=(script) {} };
     if tabs.len() > 1 && !current_cluster.is_empty() {
@@ -123,7 +129,10 @@ pub(in super::super) fn render_message_page(title: &str, text: &str, back: &str,
         }
     };
     let level = HealthLevel::Unknown;
-    document(&TabChrome { level, title: format!("{title} · defib"), icon: assets::level_favicon_url(level) }, &body)
+    document(
+        &BrowserTabAppearance { level, title: format!("{title} · defib"), icon: assets::level_favicon_url(level) },
+        &body,
+    )
 }
 
 fn brand() -> Markup {
@@ -143,7 +152,7 @@ fn simulation_banner(simulated: bool) -> Markup {
     html! { @if simulated { p #model.model { (SIMULATION_NOTICE) } } }
 }
 
-fn document(chrome: &TabChrome, body: &Markup) -> String {
+fn document(chrome: &BrowserTabAppearance, body: &Markup) -> String {
     sanitize(html! {
         (DOCTYPE)
         html lang="en" {
@@ -187,7 +196,7 @@ fn cluster_nav(tabs: &[ClusterSummary], current_cluster: &str) -> Markup {
     }
 }
 
-fn mode(watched: &WatchedCluster, mode: OperatingMode) -> Markup {
+fn mode(watched: &MonitoredClusterInfo, mode: OperatingMode) -> Markup {
     let capability = match (mode, watched.allowed_playbooks.as_slice()) {
         (OperatingMode::Observe, _) => "defib reports what it would do and changes nothing".to_owned(),
         (_, []) => "no playbooks are allowed for this cluster".to_owned(),
@@ -197,10 +206,10 @@ fn mode(watched: &WatchedCluster, mode: OperatingMode) -> Markup {
 }
 
 /// Renders the page's age, worded so that it stays correct without JavaScript.
-fn age_label(age: PageTimestamps) -> Markup {
+fn age_label(timestamps: PageTimestamps) -> Markup {
     html! {
-        p #age.age data-as-of=(age.evaluated_at_ms) {
-            span #live { "as of" } " " (components::render_time(age.evaluated_at_ms)) span #local {}
+        p #age.age data-as-of=(timestamps.evaluated_at_ms) {
+            span #live { "as of" } " " (components::render_time(timestamps.evaluated_at_ms)) span #local {}
         }
     }
 }

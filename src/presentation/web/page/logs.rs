@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
 
-use defib_node_logs::{LogDirectory, LogLine, NodeLog};
+use defib_node_logs::{LogLine, NodeLogDirectory, ReceivedLogsRoot};
 use maud::html;
 
 use super::super::request_guard::url_encode;
 use super::{ClusterSummary, PageTimestamps, components, layout};
-use crate::api::WatchedCluster;
+use crate::api::MonitoredClusterInfo;
 
 const MAX_LINES: usize = 500;
 /// Maximum number of bytes searched, for the kernel log and for the service logs.
@@ -18,19 +18,19 @@ const MAX_SEARCH_BYTES: u64 = 4 << 20;
 /// Returns the URL of a node's log page, and the time of its last line in Unix milliseconds. `None` if there is no
 /// line.
 pub(in super::super) fn log_url_and_time(journal: &Path, cluster: &str, node: &str) -> Option<(String, i64)> {
-    let last_ms = LogDirectory::in_journal_dir(journal).node_log(cluster, node).last_received_at_ms().ok()??;
+    let last_ms = ReceivedLogsRoot::in_journal_dir(journal).node_log(cluster, node).last_received_at_ms().ok()??;
     Some((format!("/clusters/{}/logs/{}", url_encode(cluster), url_encode(node)), last_ms))
 }
 
 /// Renders a node's page with the lines that contain `grep`. `None` if there is no such node.
 pub(in super::super) fn render_log_page(
     journal: &Path,
-    (watched, node): (&WatchedCluster, &str),
+    (watched, node): (&MonitoredClusterInfo, &str),
     grep: &str,
-    (tabs, age): (&[ClusterSummary], PageTimestamps),
+    (cluster_summaries, timestamps): (&[ClusterSummary], PageTimestamps),
 ) -> Option<String> {
     let cluster = &watched.name;
-    let store = LogDirectory::in_journal_dir(journal);
+    let store = ReceivedLogsRoot::in_journal_dir(journal);
     let node_link = log_url_and_time(journal, cluster, node);
     if node.is_empty() || node_link.is_none() && !watched.nodes.iter().any(|name| name == node) {
         return None;
@@ -65,11 +65,11 @@ pub(in super::super) fn render_log_page(
             }
         }
     };
-    Some(layout::render_page(&format!("logs for {node}"), tabs, None, age, None, &main))
+    Some(layout::render_page(&format!("logs for {node}"), cluster_summaries, None, timestamps, None, &main))
 }
 
 /// Returns the matching lines, newest first.
-fn newest_lines(log: &NodeLog, grep: &str) -> io::Result<VecDeque<LogLine>> {
+fn newest_lines(log: &NodeLogDirectory, grep: &str) -> io::Result<VecDeque<LogLine>> {
     let mut newest = VecDeque::new();
     for line in log.read_all().tail(MAX_SEARCH_BYTES)? {
         let line = line?;

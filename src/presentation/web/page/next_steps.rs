@@ -1,13 +1,13 @@
 //! The root cause with its evidence and consequences, and right below it the operator's steps with their commands. Then
 //! what defib is doing, or which playbook is closest to running and what blocks it.
 
-use defib_engine::state::api_route::VIP_FAILBACK_DELAY;
+use defib_engine::state::apiserver_route::VIP_FAILBACK_DELAY;
 use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 
 use super::{ClusterPageContext, components, empty_section_placeholder, urls};
 use crate::api::{ApiRouteJson, ClusterHeadline, ClusterStateJson, HealthLevel};
-use crate::notify::activity_sentence;
+use crate::notify::defib_activity_sentence;
 use crate::report::finding_title;
 
 pub(super) const SECTION_ID: &str = "now";
@@ -44,7 +44,7 @@ pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
 
 /// Lists the first findings on the path from the root cause to the outage.
 fn consequences(state: &ClusterStateJson) -> Markup {
-    let effects = state.intermediate_findings();
+    let effects = state.findings_between_root_and_outage();
     html! {
         @if !effects.is_empty() {
             div.beside.consequences {
@@ -73,15 +73,18 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     {
         return empty_section_placeholder(SECTION_ID);
     }
-    let recommends = state.active_run.is_none()
-        && state.playbook_plans.iter().any(|plan| plan.lacks_only_permission && !plan.is_inapplicable);
+    let recommends_repair = state.active_run.is_none()
+        && state
+            .playbook_evaluations
+            .iter()
+            .any(|plan| plan.lacks_only_operator_permission && !plan.is_inapplicable_or_read_only);
     html! {
         section id=(SECTION_ID) data-live="" data-run=[current_run_id(ctx)] aria-label="Next steps" {
-            @if recommends || !headline.next_steps.is_empty() {
+            @if recommends_repair || !headline.next_steps.is_empty() {
                 div.you {
                     div.top {
                         h2 { "Next steps" }
-                        @if recommends {
+                        @if recommends_repair {
                             a.button.primary href=(urls::recovery_url(&state.cluster)) { "Review repair…" }
                         }
                     }
@@ -91,7 +94,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
             @if state.api_route.bypasses_vip { (route(&state.api_route)) }
             div.defib {
                 h2 { "What defib is doing" }
-                p.doing { (components::render_operator_step(activity_sentence(&headline.defib_activity).trim_start_matches("defib: "))) }
+                p.doing { (components::render_operator_step(defib_activity_sentence(&headline.current_activity_text).trim_start_matches("defib: "))) }
                 @for reason in observe_reasons { p.warning { "! defib is only observing. " (components::capitalize(reason)) } }
                 @if journal_down { p.warning { "! The journal is unavailable, so defib takes no action until it \
                     recovers." } }

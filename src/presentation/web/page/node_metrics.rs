@@ -5,7 +5,7 @@ use std::time::Duration;
 use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 
-use super::{ClusterPageContext, auto_updated_details, empty_section_placeholder};
+use super::{ClusterPageContext, auto_updated_collapsed_section, empty_section_placeholder};
 use crate::api::NodeMetricsJson;
 
 /// Formats one metric. Returns `None` if it is unknown.
@@ -51,7 +51,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
             }
         }
     };
-    auto_updated_details("figures", &html! { "Metrics " span.quiet { "by node" } }, &content)
+    auto_updated_collapsed_section("figures", &html! { "Metrics " span.quiet { "by node" } }, &content)
 }
 
 fn format_percent(value: f64) -> String {

@@ -2,71 +2,89 @@
 
 use std::collections::BTreeMap;
 
-use defib_journal::DailyUptime;
+use defib_journal::DailyClusterAvailability;
 use maud::{Markup, html};
 
-use super::super::layer_history::HistoryWindow;
+use super::super::layer_health_history::HistoryWindow;
 use super::{ClusterSummary, PageTimestamps, PageUpdate, components, layout, uptime, urls};
 use crate::api::HealthLevel;
 
 const TITLE: &str = "clusters";
 
 /// The last days of each cluster. A cluster that is missing has no strip.
-pub(in super::super) type DailyUptimeByCluster = BTreeMap<String, Vec<DailyUptime>>;
+pub(in super::super) type DailyUptimeByCluster = BTreeMap<String, Vec<DailyClusterAvailability>>;
 
 pub(in super::super) fn render_overview_page(
-    tabs: &[ClusterSummary],
+    cluster_summaries: &[ClusterSummary],
     days: &DailyUptimeByCluster,
-    age: PageTimestamps,
+    timestamps: PageTimestamps,
 ) -> String {
     let live_scope = layout::PageUpdateScope { cluster: "", history_window: HistoryWindow::default() };
-    layout::render_page(TITLE, tabs, None, age, Some(live_scope), &section(tabs, days, age, false))
+    layout::render_page(
+        TITLE,
+        cluster_summaries,
+        None,
+        timestamps,
+        Some(live_scope),
+        &section(cluster_summaries, days, timestamps, false),
+    )
 }
 
 /// The parts of the page that change.
 pub(in super::super) fn render_overview_update(
-    tabs: &[ClusterSummary],
+    cluster_summaries: &[ClusterSummary],
     days: &DailyUptimeByCluster,
-    age: PageTimestamps,
+    timestamps: PageTimestamps,
 ) -> PageUpdate {
-    layout::render_page_update(TITLE, "", tabs, age, vec![("overview", section(tabs, days, age, true))])
+    layout::render_page_update(
+        TITLE,
+        "",
+        cluster_summaries,
+        timestamps,
+        vec![("overview", section(cluster_summaries, days, timestamps, true))],
+    )
 }
 
-fn section(tabs: &[ClusterSummary], days: &DailyUptimeByCluster, age: PageTimestamps, live: bool) -> Markup {
-    let mut sorted: Vec<&ClusterSummary> = tabs.iter().collect();
+fn section(
+    cluster_summaries: &[ClusterSummary],
+    days: &DailyUptimeByCluster,
+    timestamps: PageTimestamps,
+    is_updated_by_script: bool,
+) -> Markup {
+    let mut sorted: Vec<&ClusterSummary> = cluster_summaries.iter().collect();
     sorted.sort_by(|a, b| (b.level.urgency_rank(), &a.name).cmp(&(a.level.urgency_rank(), &b.name)));
     html! {
         section #overview data-live="" aria-label="Clusters by severity" {
-            h1.title aria-live="polite" { (level_summary(tabs)) }
+            h1.title aria-live="polite" { (level_summary(cluster_summaries)) }
             ul.overview {
-                @for tab in sorted { li class=(tab.level) { (cluster_row(tab, days.get(&tab.name), age, live)) } }
+                @for cluster_summary in sorted { li class=(cluster_summary.level) { (cluster_row(cluster_summary, days.get(&cluster_summary.name), timestamps, is_updated_by_script)) } }
             }
         }
     }
 }
 
 fn cluster_row(
-    tab: &ClusterSummary,
-    recent_days: Option<&Vec<DailyUptime>>,
-    age: PageTimestamps,
-    live: bool,
+    cluster_summary: &ClusterSummary,
+    recent_days: Option<&Vec<DailyClusterAvailability>>,
+    timestamps: PageTimestamps,
+    is_updated_by_script: bool,
 ) -> Markup {
-    let unhealthy_since = if tab.level == HealthLevel::Healthy { None } else { tab.since_ms };
+    let unhealthy_since = if cluster_summary.level == HealthLevel::Healthy { None } else { cluster_summary.since_ms };
     html! {
-        a href=(urls::cluster_url(&tab.name)) {
-            span.name { b { (tab.name) } " " span.state { (components::level_symbol(tab.level)) " " (tab.level.display_name()) } }
+        a href=(urls::cluster_url(&cluster_summary.name)) {
+            span.name { b { (cluster_summary.name) } " " span.state { (components::level_symbol(cluster_summary.level)) " " (cluster_summary.level.display_name()) } }
             span.what {
-                span.sentence { (tab.state_description) }
-                @if let Some(cause) = &tab.cause {
+                span.sentence { (cluster_summary.state_description) }
+                @if let Some(cause) = &cluster_summary.cause {
                     " " span.quiet { b { "Root cause " } (components::render_inline_code(cause)) }
                 }
             }
             @if let Some(since) = unhealthy_since {
-                span.since { span.screen-reader-only { "for " } (components::render_time_ago(since, age, live)) }
+                span.since { span.screen-reader-only { "for " } (components::render_time_ago(since, timestamps, is_updated_by_script)) }
             }
             @if let Some(recent_days) = recent_days {
                 span.past {
-                    (uptime::render_daily_bars(recent_days, age.evaluated_at_ms))
+                    (uptime::render_daily_bars(recent_days, timestamps.evaluated_at_ms))
                     span.quiet { (uptime::format_uptime(recent_days).unwrap_or_default()) }
                 }
             }
@@ -75,8 +93,8 @@ fn cluster_row(
 }
 
 /// `3 clusters: 1 outage, 2 healthy`.
-fn level_summary(tabs: &[ClusterSummary]) -> String {
-    let mut levels: Vec<_> = tabs.iter().map(|tab| tab.level).collect();
+fn level_summary(cluster_summaries: &[ClusterSummary]) -> String {
+    let mut levels: Vec<_> = cluster_summaries.iter().map(|cluster_summary| cluster_summary.level).collect();
     levels.sort_unstable_by_key(|level| level.urgency_rank());
     let mut parts: Vec<String> = Vec::new();
     for group in levels.chunk_by(|a, b| a == b).rev() {
@@ -84,5 +102,5 @@ fn level_summary(tabs: &[ClusterSummary]) -> String {
             parts.push(format!("{} {}", group.len(), level.display_name().to_lowercase()));
         }
     }
-    format!("{} clusters: {}", tabs.len(), parts.join(", "))
+    format!("{} clusters: {}", cluster_summaries.len(), parts.join(", "))
 }

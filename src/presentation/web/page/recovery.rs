@@ -1,7 +1,7 @@
 //! The recovery page. The top card shows the action that defib recommends, or why it recommends none. The manual steps
 //! follow. All other playbooks are collapsed, with each check and its values.
 
-use defib_engine::action::ActionClass;
+use defib_engine::action::ActionRiskLevel;
 use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::safety::blocker;
@@ -10,18 +10,20 @@ use defib_engine::time::MonotonicTime;
 use maud::{Markup, html};
 
 use super::super::forms::RecoverOptions;
+use super::action_description::PlanDescription;
 use super::forms::{self, FormToken};
-use super::plan_description::PlanDescription;
 use super::{ClusterSummary, PageTimestamps, collapsed_details, components, layout, urls};
-use crate::api::{ClusterTextContext, HealthLevel, RECOVER_STEP_PREFIX, WatchedCluster, build_headline};
+use crate::api::{
+    ClusterWithOperatingMode, HealthLevel, MonitoredClusterInfo, RECOVER_SUGGESTION_PREFIX, build_headline,
+};
 use crate::report::finding_title;
 use crate::status_hub::StatusHubSettings;
 
 /// What all plans of a page share.
 struct RecoveryPage<'a> {
     cluster: &'a str,
-    context: ClusterTextContext<'a>,
-    tick: MonotonicTime,
+    context: ClusterWithOperatingMode<'a>,
+    engine_time: MonotonicTime,
     options: RecoverOptions,
     token: Option<&'a FormToken>,
 }
@@ -30,16 +32,16 @@ struct RecoveryPage<'a> {
 type IndexedPlan<'a> = (usize, &'a RecoveryPlan);
 
 pub(in super::super) fn render_recovery_page(
-    (watched, config): (&WatchedCluster, &StatusHubSettings),
-    (tabs, age): (&[ClusterSummary], PageTimestamps),
+    (watched, config): (&MonitoredClusterInfo, &StatusHubSettings),
+    (tabs, timestamps): (&[ClusterSummary], PageTimestamps),
     status: Option<&ClusterStatus>,
     (preview, options): (Result<&RecoveryPreview, &str>, RecoverOptions),
     token: Option<&FormToken>,
 ) -> String {
-    let review = RecoveryPage {
+    let recovery_page = RecoveryPage {
         cluster: &watched.name,
-        context: watched.text_context(config.mode),
-        tick: age.engine_time,
+        context: watched.context_for_output_text(config.mode),
+        engine_time: timestamps.monotonic_now,
         options,
         token,
     };
@@ -48,10 +50,10 @@ pub(in super::super) fn render_recovery_page(
     let rest = plans.iter().enumerate().filter(|(index, _)| first.is_none_or(|(first, _)| first != *index));
     let (triggered, untriggered): (Vec<IndexedPlan<'_>>, Vec<IndexedPlan<'_>>) =
         rest.partition(|(_, plan)| plan.trigger_finding.is_some());
-    let headline = build_headline(review.context, status);
+    let headline = build_headline(recovery_page.context, status);
     // The top card replaces the step that invokes defib.
     let manual_steps =
-        headline.next_steps.iter().filter(|step| first.is_none() || !step.starts_with(RECOVER_STEP_PREFIX));
+        headline.next_steps.iter().filter(|step| first.is_none() || !step.starts_with(RECOVER_SUGGESTION_PREFIX));
     let manual_steps: Vec<&String> = manual_steps.collect();
     let main = html! {
         div.narrow {
@@ -63,7 +65,7 @@ pub(in super::super) fn render_recovery_page(
             section #recommended.card aria-label="Recommended action" {
                 @match (preview, first) {
                     (Err(reason), _) => p.warning { (reason) },
-                    (_, Some(first)) => (review.top_card(first, plans)),
+                    (_, Some(first)) => (recovery_page.top_card(first, plans)),
                     _ => {
                         h2.deed { "No recommended action" }
                         p { "No playbook applies to the cluster's current state." }
@@ -74,13 +76,13 @@ pub(in super::super) fn render_recovery_page(
                 section #by-hand.card { h2 { "Manual steps" } (components::render_operator_steps(manual_steps)) }
             }
             div.folds {
-                (review.collapsed_plans("called", "Other actions for the current problem", &triggered))
-                (review.collapsed_plans("others", "Actions unrelated to any open finding", &untriggered))
+                (recovery_page.collapsed_plans("called", "Other actions for the current problem", &triggered))
+                (recovery_page.collapsed_plans("others", "Actions unrelated to any open finding", &untriggered))
             }
             p { a href=(urls::cluster_url(&watched.name)) { "Cancel" } }
         }
     };
-    layout::render_page("recovery", tabs, Some((watched, config.mode)), age, None, &main)
+    layout::render_page("recovery", tabs, Some((watched, config.mode)), timestamps, None, &main)
 }
 
 /// Returns the first plan that would run and repair the problem, or else the one closest to running. Saving logs
@@ -91,14 +93,14 @@ fn best_plan(plans: &[RecoveryPlan], options: RecoverOptions) -> Option<IndexedP
             .check_results
             .blockers
             .iter()
-            .any(|blocker| blocker.unblock_condition == UnblockCondition::NotApplicable);
+            .any(|blocker| blocker.unblock_condition == UnblockCondition::NeverOnThisNode);
         plan.trigger_finding.is_some()
             && !not_applicable
-            && ![ActionClass::ReadOnly, ActionClass::ErasesMachine].contains(&plan.action_class)
+            && ![ActionRiskLevel::ReadOnly, ActionRiskLevel::ErasesMachine].contains(&plan.action_class)
     };
     // `None` sorts first, so a plan that would run wins.
     let distance = |(_, plan): &IndexedPlan<'_>| {
-        if plan.would_run() {
+        if plan.has_no_blockers() {
             return None;
         }
         Some((unblocking_options(plan, options).is_none(), plan.action_class, plan.check_results.blockers.len()))
@@ -108,16 +110,16 @@ fn best_plan(plans: &[RecoveryPlan], options: RecoverOptions) -> Option<IndexedP
 
 impl RecoveryPage<'_> {
     fn top_card(&self, (index, plan): IndexedPlan<'_>, plans: &[RecoveryPlan]) -> Markup {
-        let siblings = plans
-            .iter()
-            .filter(|sibling| sibling.playbook == plan.playbook && sibling.node != plan.node && sibling.would_run());
+        let siblings = plans.iter().filter(|sibling| {
+            sibling.playbook == plan.playbook && sibling.node != plan.node && sibling.has_no_blockers()
+        });
         let siblings: Vec<&str> = siblings.map(|sibling| sibling.node.as_str()).collect();
         html! {
-            p.label { @if plan.would_run() { "Recommended action" } @else { "No playbook can run now. Closest match:" } }
+            p.label { @if plan.has_no_blockers() { "Recommended action" } @else { "No playbook can run now. Closest match:" } }
             h2.deed { (PlanDescription::new(plan).title) }
             (self.plan_facts(plan))
             (self.action_area((index, plan), true))
-            @if plan.would_run() && self.token.is_some() && !siblings.is_empty() {
+            @if plan.has_no_blockers() && self.token.is_some() && !siblings.is_empty() {
                 p.quiet {
                     "This repairs only " (plan.node) ". The playbook can also run on " (siblings.join(", "))
                     ". If the cluster is still unhealthy afterward, return to this page."
@@ -133,7 +135,7 @@ impl RecoveryPage<'_> {
                 details.review {
                     summary {
                         (PlanDescription::new(plan).title) " "
-                        span.quiet { (plan.playbook) @if !plan.would_run() { ", blocked" } }
+                        span.quiet { (plan.playbook) @if !plan.has_no_blockers() { ", blocked" } }
                     }
                     (self.plan_facts(plan)) (self.action_area((index, plan), false)) (passed_checks(plan))
                 }
@@ -153,16 +155,16 @@ impl RecoveryPage<'_> {
                 }
                 dt { "Effect" } dd { @for effect in effects { (components::render_inline_code(&components::capitalize(effect))) ". " } }
                 dt { "Can it be undone?" } dd { (components::render_inline_code(&undo.join(" "))) }
-                @if !plan.proof.is_sufficient_to_arm() {
+                @if !plan.playbook_test_evidence.is_tested_or_harmless() {
                     dt { "Unproven" }
                     dd.warning { "This playbook has been tested only in simulation, not against a real etcd, kubelet \
                                   and API server." }
                 }
-                @if !plan.would_run() {
+                @if !plan.has_no_blockers() {
                     dt { "Blocked by" }
                     dd {
                         @for blocker in &plan.check_results.blockers {
-                            p { (blocker.reason) "; " (blocker.unblock_condition.describe(self.tick)) " " code { (blocker.check_name) } }
+                            p { (blocker.reason) "; " (blocker.unblock_condition.describe(self.engine_time)) " " code { (blocker.check_name) } }
                         }
                     }
                 }
@@ -172,7 +174,7 @@ impl RecoveryPage<'_> {
 
     /// Renders the form that starts the plan. For a blocked plan, links to the options that would unblock it, if any.
     fn action_area(&self, (index, plan): IndexedPlan<'_>, recommended: bool) -> Markup {
-        match (plan.would_run(), self.token, unblocking_options(plan, self.options)) {
+        match (plan.has_no_blockers(), self.token, unblocking_options(plan, self.options)) {
             (true, Some(token), _) => {
                 let token = FormToken { nonce: format!("{}-{index}", token.nonce), ..token.clone() };
                 self.run_form(plan, &token, recommended)
@@ -181,7 +183,7 @@ impl RecoveryPage<'_> {
                 div.shell {
                     p { b { "To start the repair, run this command on the defib host. " } "It shows the plan and \
                         asks for confirmation." }
-                    (components::render_copyable_command(&self.context.qualify_command("defib recover"), true))
+                    (components::render_copyable_command(&self.context.add_cluster_flag_if_needed("defib recover"), true))
                     (forms::read_only_notice())
                 }
             },
@@ -222,7 +224,7 @@ fn passed_checks(plan: &RecoveryPlan) -> Markup {
             }
         }
         p.quiet {
-            "Playbook " code { (plan.playbook) } ": " (plan.steps.join(", then ")) ". Rate limits: " (plan.remaining_limits_text)
+            "Playbook " code { (plan.playbook) } ": " (plan.steps.join(", then ")) ". Rate limits: " (plan.remaining_runs_text)
             ". Verification: " (plan.verification_text) "."
         }
     }
@@ -243,8 +245,8 @@ fn unblocking_options(plan: &RecoveryPlan, options: RecoverOptions) -> Option<Re
     let mut needed = options;
     for blocker in &plan.check_results.blockers {
         match (blocker.check_name, &blocker.unblock_condition) {
-            (blocker::TRIGGER_CHECK_NAME, UnblockCondition::AtTime(_)) => needed.skip_trigger_wait = true,
-            (blocker::BUDGET_GUARD, UnblockCondition::AtTime(_)) => needed.ignore_limits = true,
+            (blocker::TRIGGER_FINDING_CHECK_NAME, UnblockCondition::AtTime(_)) => needed.skip_trigger_wait = true,
+            (blocker::RATE_LIMIT_CHECK_NAME, UnblockCondition::AtTime(_)) => needed.ignore_limits = true,
             _ => return None,
         }
     }

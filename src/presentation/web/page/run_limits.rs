@@ -6,22 +6,26 @@ use std::time::Duration;
 use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 
-use super::{ClusterPageContext, auto_updated_details, empty_section_placeholder};
+use super::{ClusterPageContext, auto_updated_collapsed_section, empty_section_placeholder};
 use crate::api::RunLimitJson;
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
-    let used: Vec<&RunLimitJson> =
-        ctx.state.run_limits.iter().filter(|limit| limit.runs_in_window > 0 || limit.needs_operator_ack).collect();
+    let used: Vec<&RunLimitJson> = ctx
+        .state
+        .run_limits
+        .iter()
+        .filter(|limit| limit.runs_in_window > 0 || limit.is_exhausted_until_acknowledged)
+        .collect();
     if used.is_empty() {
         return empty_section_placeholder("limits");
     }
     let full = used.iter().filter(|limit| is_full(limit)).count();
     let summary = html! { "Rate limits " span.quiet { (full) " of " (used.len()) " reached" } };
-    auto_updated_details("limits", &summary, &html! { ul.gauges { @for limit in &used { (gauge(limit)) } } })
+    auto_updated_collapsed_section("limits", &summary, &html! { ul.gauges { @for limit in &used { (gauge(limit)) } } })
 }
 
 fn is_full(limit: &RunLimitJson) -> bool {
-    limit.needs_operator_ack || limit.runs_in_window >= limit.max_runs
+    limit.is_exhausted_until_acknowledged || limit.runs_in_window >= limit.max_runs
 }
 
 fn gauge(limit: &RunLimitJson) -> Markup {
@@ -29,7 +33,7 @@ fn gauge(limit: &RunLimitJson) -> Markup {
     // If no run is allowed, the gauge is full, not empty.
     let (max, value) =
         if limit.max_runs == 0 { (1, 1) } else { (limit.max_runs, limit.runs_in_window.min(limit.max_runs)) };
-    let note = if limit.needs_operator_ack {
+    let note = if limit.is_exhausted_until_acknowledged {
         Some("! exhausted until acknowledged".to_owned())
     } else if let Some(ms) = limit.retry_after_ms {
         Some(format!("! limit reached, next run allowed in {}", HumanDuration(Duration::from_millis(ms))))

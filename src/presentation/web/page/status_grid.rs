@@ -6,12 +6,13 @@ use defib_system::wall_clock;
 use maud::{Markup, html};
 
 use super::{ClusterPageContext, auto_updated_section};
-use crate::api::{CauseConfidence, ClusterStateJson, HealthLevel, StatusCell, is_layer_fault};
+use crate::api::{CauseConfidence, ClusterStateJson, HealthLevel, StatusCell, is_finding_in_layer};
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     // Without the API, nodes cannot report, so the worker status is stale.
-    let is_known = !matches!(ctx.state.headline.health_level, HealthLevel::Outage | HealthLevel::Unknown);
-    let workers = if is_known { ctx.state.workers.as_ref() } else { None };
+    let is_worker_status_current =
+        !matches!(ctx.state.headline.health_level, HealthLevel::Outage | HealthLevel::Unknown);
+    let workers = if is_worker_status_current { ctx.state.workers.as_ref() } else { None };
     let content = html! {
         div.scroll tabindex="0" role="group" aria-label="Layers by node" {
             table.grid {
@@ -22,7 +23,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                     }
                 }
                 tbody {
-                    @for layer in ctx.state.per_node_layers() { (layer_row(ctx, layer)) }
+                    @for layer in ctx.state.per_node_stack_layers() { (layer_row(ctx, layer)) }
                     (vip_row(ctx))
                     @if !ctx.node_log_links.is_empty() { (logs_row(ctx)) }
                 }
@@ -57,12 +58,16 @@ fn cause_layer(state: &ClusterStateJson) -> Option<StackLayer> {
     if is_unsure || state.headline.health_level < HealthLevel::Degraded {
         return None;
     }
-    state.per_node_layers().into_iter().chain([StackLayer::Vip]).find(|layer| is_layer_fault(&root.finding, *layer))
+    state
+        .per_node_stack_layers()
+        .into_iter()
+        .chain([StackLayer::Vip])
+        .find(|layer| is_finding_in_layer(&root.finding, *layer))
 }
 
 /// Returns the node's least healthy layer, the lowest among equals.
 fn worst_layer(ctx: &ClusterPageContext<'_>, node: &str) -> Option<StackLayer> {
-    ctx.state.per_node_layers().into_iter().rev().max_by_key(|layer| ctx.state.status_cell(*layer, node).level)
+    ctx.state.per_node_stack_layers().into_iter().rev().max_by_key(|layer| ctx.state.status_cell(*layer, node).level)
 }
 
 /// Renders a link to each node's logs, with the minute of its last line.

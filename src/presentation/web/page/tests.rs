@@ -6,13 +6,13 @@ use defib_engine::finding::{FindingKey, FindingSubject, Severity, StackLayer};
 use defib_engine::incident::Incident;
 use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::settings::OperatingMode;
-use defib_engine::interface::status::{Finding, PlaybookDecision, RunStatus, UnknownCondition};
+use defib_engine::interface::status::{Finding, PlaybookDecision, RunStatus, UnevaluableRule};
 use defib_engine::observation::{ProbeFailure, ProbeKind, TimeoutStage};
 use defib_engine::platform::Platform;
-use defib_engine::reason::{MessageValue, ReasonMessage, UnknownReason};
-use defib_engine::safety::blocker::{Blocker, CheckResults, UnblockCondition};
-use defib_engine::safety::ledger::LimitUsage;
-use defib_engine::safety::proof::PlaybookProof;
+use defib_engine::reason::{MessageValue, ReasonMessage, UnknownVerdictReason};
+use defib_engine::safety::action_ledger::RateLimitUsage;
+use defib_engine::safety::blocker::{Blocker, SafetyCheckResults, UnblockCondition};
+use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_engine::time::{ClockReading, UnixMs};
 use defib_journal::RecordBody;
 use serde_json::json;
@@ -24,8 +24,8 @@ use crate::status_hub::StatusHubSettings;
 
 const NOW_MS: i64 = 1_795_662_847_000;
 
-fn watched_cluster() -> WatchedCluster {
-    WatchedCluster {
+fn watched_cluster() -> MonitoredClusterInfo {
+    MonitoredClusterInfo {
         name: "prod".to_owned(),
         nodes: ["cp1", "cp2", "cp3"].map(str::to_owned).to_vec(),
         node_addresses: ["192.0.2.11", "192.0.2.12", "192.0.2.13"].map(str::to_owned).to_vec(),
@@ -60,7 +60,7 @@ fn finding(key: FindingKey, layer: StackLayer, since_s: i64, text: &str, causes:
         layer,
         severity: class,
         started_at: since,
-        last_seen_if_stale: None,
+        last_observed_at_if_stale: None,
         evidence_text: text,
         explained_by,
     }
@@ -112,11 +112,11 @@ fn outage_status() -> ClusterStatus {
     };
     ClusterStatus {
         findings,
-        unknown_conditions: vec![UnknownCondition {
+        findings_with_unknown_state: vec![UnevaluableRule {
             key: finding_key("apiserver-down", Some("cp3")),
             layer: StackLayer::Apiserver,
             severity: Severity::Outage,
-            reason: UnknownReason::TargetFailed {
+            reason: UnknownVerdictReason::TargetFailed {
                 probe: ProbeKind::NodeContainers,
                 failure: ProbeFailure::Timeout(TimeoutStage::Response),
             },
@@ -134,18 +134,21 @@ fn blocked_decisions() -> Vec<PlaybookDecision> {
         playbook: "restart-kubelet".to_owned(),
         node: node.to_owned(),
         trigger_finding: finding_key("apiserver-down", Some(node)),
-        check_results: CheckResults { passed_checks: vec![("fresh", reason("7 probes, the oldest 2.1s"))], blockers },
-        proof: PlaybookProof::SimulatedOnly,
+        check_results: SafetyCheckResults {
+            passed_checks: vec![("fresh", reason("7 probes, the oldest 2.1s"))],
+            blockers,
+        },
+        test_evidence: PlaybookTestEvidence::SimulatedOnly,
     };
     vec![
-        decision("cp1", vec![blocker("authority", "mode observe", UnblockCondition::OperatorChange)]),
+        decision("cp1", vec![blocker("authority", "mode observe", UnblockCondition::OperatorIntervention)]),
         decision(
             "cp2",
             vec![
                 blocker(
                     "quorum",
                     "1 of 3 members serves, 2 are needed",
-                    UnblockCondition::FindingCloses("etcd-quorum-lost"),
+                    UnblockCondition::WhenFindingResolves("etcd-quorum-lost"),
                 ),
                 blocker("budget", "cp2 2 of 2 per 1h used", UnblockCondition::AtTime(MonotonicTime(2_340_000))),
             ],
@@ -191,7 +194,7 @@ fn sample_journal_rows() -> Vec<RecordRow> {
 
 /// Builds the context that the page tests share, and passes it to `render`.
 fn with_page_context<T>(
-    (watched, status): (&WatchedCluster, Option<&ClusterStatus>),
+    (watched, status): (&MonitoredClusterInfo, Option<&ClusterStatus>),
     rows: &[RecordRow],
     loop_lag: Duration,
     render: impl FnOnce(ClusterPageContext<'_>) -> T,
@@ -199,37 +202,37 @@ fn with_page_context<T>(
     let age = PageTimestamps {
         evaluated_at_ms: NOW_MS,
         loop_iteration_age: loop_lag,
-        engine_time: MonotonicTime(900_000),
+        monotonic_now: MonotonicTime(900_000),
         simulated: false,
     };
-    let tabs = [summarize_cluster(watched, OperatingMode::Observe, status)];
-    let frame = ClusterStateContext {
-        cluster: WatchedCluster { platform: Platform::Talos, ..watched.clone() },
+    let cluster_summaries = [summarize_cluster(watched, OperatingMode::Observe, status)];
+    let state_context = ClusterStateContext {
+        cluster: MonitoredClusterInfo { platform: Platform::Talos, ..watched.clone() },
         evaluated_at_ms: NOW_MS,
         evaluation_age_ms: u64::try_from(loop_lag.as_millis()).unwrap(),
-        now: age.engine_time,
+        now: age.monotonic_now,
         ..ClusterStateContext::default()
     };
     render(ClusterPageContext {
         cluster: watched,
-        state: &build_cluster_state(frame, status),
+        state: &build_cluster_state(state_context, status),
         uptime_history: None,
         mode: OperatingMode::Observe,
         timestamps: age,
         history_window: HistoryWindow::default(),
-        layer_history_rows: Ok(rows),
+        layer_health_history_rows: Ok(rows),
         timeline_rows: rows,
         node_log_links: &[],
-        cluster_summaries: &tabs,
+        cluster_summaries: &cluster_summaries,
         can_submit_commands: true,
-        is_updated_by_script: false,
+        has_times_updated_by_javascript: false,
         form_token: None,
         form_result_message: None,
     })
 }
 
 fn render_page(
-    watched: &WatchedCluster,
+    watched: &MonitoredClusterInfo,
     status: Option<&ClusterStatus>,
     rows: &[RecordRow],
     loop_lag: Duration,
@@ -316,7 +319,8 @@ fn unevaluated_or_unknown_is_never_green() {
     let unevaluated = render_page(&watched_cluster(), None, &[], Duration::ZERO);
     assert!(strip_tags(&unevaluated).contains("? Unknown Not judged yet"));
     assert!(!unevaluated.contains(r#"<td class="well""#));
-    let unknown_only = ClusterStatus { unknown_conditions: outage_status().unknown_conditions, ..healthy_status() };
+    let unknown_only =
+        ClusterStatus { findings_with_unknown_state: outage_status().findings_with_unknown_state, ..healthy_status() };
     let page = render_page(&watched_cluster(), Some(&unknown_only), &sample_journal_rows(), Duration::ZERO);
     let text = strip_tags(&page);
     assert!(text.contains("? Unknown Whether people can use the cluster is not known: the containers"), "{text}");
@@ -389,7 +393,7 @@ fn shows_restore_commands_while_quorum_is_lost() {
 #[test]
 fn escapes_names_and_evidence() {
     const HOSTILE: &str = "<script>alert(1)</script>\"'><img src=x onerror=alert(2)>";
-    let watched = WatchedCluster {
+    let watched = MonitoredClusterInfo {
         name: HOSTILE.to_owned(),
         nodes: vec![HOSTILE.to_owned()],
         vip: Some(HOSTILE.to_owned()),
@@ -412,10 +416,10 @@ fn escapes_names_and_evidence() {
         decision.check_results.blockers.push(Blocker {
             check_name: "quorum",
             reason: reason(HOSTILE),
-            unblock_condition: UnblockCondition::OperatorChange,
+            unblock_condition: UnblockCondition::OperatorIntervention,
         });
     }
-    status.unknown_conditions[0].reason = reason(HOSTILE).into();
+    status.findings_with_unknown_state[0].reason = reason(HOSTILE).into();
     status.active_run = Some(RunStatus {
         id: HOSTILE.into(),
         playbook: HOSTILE.into(),
@@ -433,14 +437,14 @@ fn escapes_names_and_evidence() {
         row.body = RecordBody::from_columns(&row.kind, &row.raw_body);
     }
     rows.push(RecordRow::from_columns(11, NOW_MS, "prod", HOSTILE, json!({"text": HOSTILE})));
-    let tabs = [
+    let cluster_summaries = [
         summarize_cluster(&watched, OperatingMode::Observe, Some(&status)),
         summarize_cluster(&watched, OperatingMode::Observe, None),
     ];
     let age = PageTimestamps {
         evaluated_at_ms: NOW_MS,
         loop_iteration_age: Duration::ZERO,
-        engine_time: MonotonicTime(0),
+        monotonic_now: MonotonicTime(0),
         simulated: false,
     };
     let full_page = render_page(&watched, Some(&status), &rows, Duration::ZERO);
@@ -450,7 +454,7 @@ fn escapes_names_and_evidence() {
     for page in [
         full_page,
         live,
-        overview(&tabs, &DailyUptimeByCluster::new(), age),
+        render_overview_page(&cluster_summaries, &DailyUptimeByCluster::new(), age),
         render_message_page(HOSTILE, HOSTILE, "/", false),
     ] {
         assert!(!page.contains("<img") && !page.contains("<script>") && !page.contains("\"'>"), "{page}");
@@ -468,38 +472,43 @@ fn invisible_characters_are_made_visible() {
 
 #[test]
 fn simulated_pages_show_banner() {
-    let tabs = [summarize_cluster(&watched_cluster(), OperatingMode::Observe, Some(&healthy_status()))];
+    let cluster_summaries = [summarize_cluster(&watched_cluster(), OperatingMode::Observe, Some(&healthy_status()))];
     let age = PageTimestamps {
         evaluated_at_ms: NOW_MS,
         loop_iteration_age: Duration::ZERO,
-        engine_time: MonotonicTime(0),
+        monotonic_now: MonotonicTime(0),
         simulated: true,
     };
     for page in [
-        overview(&tabs, &DailyUptimeByCluster::new(), age),
+        render_overview_page(&cluster_summaries, &DailyUptimeByCluster::new(), age),
         render_message_page("Not here", "There is no such page.", "/", true),
     ] {
         assert!(page.contains(crate::api::SIMULATION_NOTICE), "{page}");
     }
     assert!(
-        !overview(&tabs, &DailyUptimeByCluster::new(), PageTimestamps { simulated: false, ..age }).contains("MODEL")
+        !render_overview_page(
+            &cluster_summaries,
+            &DailyUptimeByCluster::new(),
+            PageTimestamps { simulated: false, ..age }
+        )
+        .contains("MODEL")
     );
 }
 
 #[test]
 fn clusters_are_sorted_worst_first() {
-    let home = WatchedCluster { name: "home".to_owned(), ..watched_cluster() };
-    let tabs = [
+    let home = MonitoredClusterInfo { name: "home".to_owned(), ..watched_cluster() };
+    let cluster_summaries = [
         summarize_cluster(&home, OperatingMode::Observe, Some(&healthy_status())),
         summarize_cluster(&watched_cluster(), OperatingMode::Observe, Some(&outage_status())),
     ];
     let age = PageTimestamps {
         evaluated_at_ms: NOW_MS,
         loop_iteration_age: Duration::ZERO,
-        engine_time: MonotonicTime(0),
+        monotonic_now: MonotonicTime(0),
         simulated: false,
     };
-    let page = overview(&tabs, &DailyUptimeByCluster::new(), age);
+    let page = render_overview_page(&cluster_summaries, &DailyUptimeByCluster::new(), age);
     assert!(strip_tags(&page).contains("2 clusters: 1 outage, 1 healthy"));
     let list = page.split("<ul class=\"overview\">").nth(1).unwrap();
     assert!(list.find("/clusters/prod").unwrap() < list.find("/clusters/home").unwrap());
@@ -509,7 +518,7 @@ fn clusters_are_sorted_worst_first() {
 fn a_pause_is_shown_with_its_author_its_reason_and_its_end() {
     let pause = defib_engine::safety::pause::ClusterPause {
         kind: defib_engine::safety::pause::PauseKind::OperatorCommand,
-        min_blocked_class: defib_engine::action::ActionClass::ReadOnly,
+        min_blocked_action_class: defib_engine::action::ActionRiskLevel::ReadOnly,
         paused_by: "ann@ops <b>".to_owned(),
         reason: "host <i>maintenance</i>".to_owned(),
         started_at: UnixMs(NOW_MS - 60_000),
@@ -532,9 +541,9 @@ fn recovery_page_offers_only_unblocked_plans() {
         node: node.to_owned(),
         trigger_finding: Some(finding_key("apiserver-crash-looping", Some(node))),
         steps: vec!["collect-evidence".to_owned(), "restart-service kubelet".to_owned()],
-        action_class: defib_engine::action::ActionClass::AffectsService,
-        proof: PlaybookProof::SimulatedOnly,
-        check_results: CheckResults {
+        action_class: defib_engine::action::ActionRiskLevel::AffectsOneService,
+        playbook_test_evidence: PlaybookTestEvidence::SimulatedOnly,
+        check_results: SafetyCheckResults {
             passed_checks: vec![("fresh", reason("7 probes"))],
             blockers: blocked_by
                 .map(|(check, unblock_condition)| Blocker {
@@ -545,7 +554,7 @@ fn recovery_page_offers_only_unblocked_plans() {
                 .into_iter()
                 .collect(),
         },
-        remaining_limits_text: "cp1 0 of 2 per 1h used".to_owned(),
+        remaining_runs_text: "cp1 0 of 2 per 1h used".to_owned(),
         verification_text: "apiserver-crash-looping gone within 3m".to_owned(),
         fingerprint: "f1".to_owned(),
     };
@@ -562,11 +571,11 @@ fn recovery_page_offers_only_unblocked_plans() {
     let age = PageTimestamps {
         evaluated_at_ms: NOW_MS,
         loop_iteration_age: Duration::ZERO,
-        engine_time: MonotonicTime(0),
+        monotonic_now: MonotonicTime(0),
         simulated: false,
     };
     let page = |options, token: Option<&FormToken>| {
-        recovery_review(
+        render_recovery_page(
             (&watched_cluster(), &config),
             (&[], age),
             Some(&outage_status()),
@@ -590,7 +599,7 @@ fn recovery_page_offers_only_unblocked_plans() {
 
     let read_only = page(RecoverOptions::default(), None);
     assert!(!read_only.contains("<form") && !read_only.contains("secret") && read_only.contains("defib dashboard"));
-    let refused = recovery_review(
+    let refused = render_recovery_page(
         (&watched_cluster(), &config),
         (&[], age),
         None,
@@ -603,14 +612,14 @@ fn recovery_page_offers_only_unblocked_plans() {
 #[test]
 fn limits_are_gauges_with_text() {
     let hour = Duration::from_secs(3600);
-    let limit = |subject, used, room_at, exhausted| LimitUsage {
+    let limit = |subject, used, available_at, exhausted| RateLimitUsage {
         playbook: "restart-kubelet".to_owned(),
         subject,
         run_count: used,
         max_runs: 2,
         window: hour,
-        available_at: room_at,
-        is_playbook_exhausted: exhausted,
+        available_at,
+        needs_ack_after_repeated_runs: exhausted,
     };
     let node = |name: &str| FindingSubject::Node(name.to_owned());
     let limits = vec![
@@ -619,7 +628,7 @@ fn limits_are_gauges_with_text() {
         limit(node("cp2"), 0, None, false),
         limit(node("cp3"), 1, None, true),
     ];
-    let status = ClusterStatus { limit_usage: limits.into(), ..healthy_status() };
+    let status = ClusterStatus { rate_limit_usage: limits.into(), ..healthy_status() };
     let page = render_page(&watched_cluster(), Some(&status), &[], Duration::ZERO);
     let gauge = |class: &str, text: &str, value: u32, scope: &str| {
         let meter =
@@ -646,13 +655,13 @@ fn vip_is_shown_under_its_holder() {
 
 #[test]
 fn direct_route_shows_node_and_start() {
-    use defib_engine::state::api_route::ApiRoute;
+    use defib_engine::state::apiserver_route::ApiRoute;
     let since = Some(UnixMs(NOW_MS - 60_000));
     let direct = ApiRoute {
         bypasses_vip: true,
         bypasses_vip_since: since,
-        ready_nodes: vec!["cp2".to_owned()],
-        suspect_nodes: Vec::new(),
+        ready_apiserver_nodes: vec!["cp2".to_owned()],
+        nodes_failing_last_probe: Vec::new(),
     };
     let text = |route| {
         strip_tags(&render_page(
@@ -664,7 +673,10 @@ fn direct_route_shows_node_and_start() {
     };
     let expected = "Route directly to cp2, since 03:13:07Z, until the VIP has been well for 30s.";
     assert!(text(direct.clone()).contains(expected));
-    assert!(text(ApiRoute { ready_nodes: Vec::new(), ..direct }).contains("past the VIP, but no API server is ready"));
+    assert!(
+        text(ApiRoute { ready_apiserver_nodes: Vec::new(), ..direct })
+            .contains("past the VIP, but no API server is ready")
+    );
     assert!(!text(ApiRoute::default()).contains("Route "));
 }
 
@@ -674,12 +686,13 @@ fn activity_text_reflects_blockers() {
         let mut status = outage_status();
         status.playbook_decisions.truncate(1);
         status.playbook_decisions[0].check_results.blockers = blockers;
-        build_headline(watched_cluster().text_context(OperatingMode::Act), Some(&status)).defib_activity
+        build_headline(watched_cluster().context_for_output_text(OperatingMode::Act), Some(&status))
+            .current_activity_text
     };
     let blocker = |check| Blocker {
         check_name: check,
         reason: reason("it is so"),
-        unblock_condition: UnblockCondition::OperatorChange,
+        unblock_condition: UnblockCondition::OperatorIntervention,
     };
     assert_eq!(doing(vec![]), "about to run restart-kubelet (unproven) on cp1.");
     assert_eq!(
@@ -694,7 +707,7 @@ fn activity_text_reflects_blockers() {
 fn live_sections_are_stable_and_contain_no_token() {
     let pause = defib_engine::safety::pause::ClusterPause {
         kind: defib_engine::safety::pause::PauseKind::OperatorCommand,
-        min_blocked_class: defib_engine::action::ActionClass::ReadOnly,
+        min_blocked_action_class: defib_engine::action::ActionRiskLevel::ReadOnly,
         paused_by: "ann@ops".to_owned(),
         reason: "racks".to_owned(),
         started_at: UnixMs(NOW_MS),
@@ -706,7 +719,7 @@ fn live_sections_are_stable_and_contain_no_token() {
         with_page_context((&watched_cluster(), Some(&status)), &sample_journal_rows(), Duration::ZERO, |ctx| {
             let age = PageTimestamps { evaluated_at_ms: NOW_MS + seconds * 1_000, ..ctx.timestamps };
             render_cluster_page_update(&ClusterPageContext {
-                is_updated_by_script: true,
+                has_times_updated_by_javascript: true,
                 timestamps: age,
                 form_token: Some(&token),
                 ..ctx

@@ -3,13 +3,13 @@
 
 use std::borrow::Cow;
 
-use defib_journal::body::FindingBody;
+use defib_journal::record_body::FindingBody;
 use defib_journal::{RecordBody, RecordRow};
 use maud::{Markup, html};
 
-use super::{ClusterPageContext, auto_updated_details, components};
-use crate::history::{JournalHistory, NotableEvent};
-use crate::report::{finding_title, record_line};
+use super::{ClusterPageContext, auto_updated_collapsed_section, components};
+use crate::journal_replay::{JournalHistory, RecordSignificance};
+use crate::report::{finding_title, journal_record_line};
 
 const MAX_LINES: usize = 30;
 /// A finding that was already reported within this time is not shown again.
@@ -21,7 +21,7 @@ struct EventListEntry<'a> {
     at_ms: i64,
     label: Cow<'static, str>,
     /// The finding that was raised, with its nodes.
-    raised: Option<(&'a str, Vec<&'a str>)>,
+    raised_finding_and_nodes: Option<(&'a str, Vec<&'a str>)>,
     text: String,
 }
 
@@ -36,7 +36,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                     li class=(entry.label) {
                         (components::render_time(entry.at_ms)) b.label { (entry.label) }
                         span.text {
-                            @if let Some((finding, nodes)) = &entry.raised { (finding_title(finding, nodes)) ": " }
+                            @if let Some((finding, nodes)) = &entry.raised_finding_and_nodes { (finding_title(finding, nodes)) ": " }
                             (entry.text)
                         }
                     }
@@ -47,7 +47,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     };
     let newest =
         entries.last().map(|entry| html! { " " span.quiet { "latest at " (components::render_time(entry.at_ms)) } });
-    auto_updated_details("timeline", &html! { "Events" (newest.unwrap_or_default()) }, &content)
+    auto_updated_collapsed_section("timeline", &html! { "Events" (newest.unwrap_or_default()) }, &content)
 }
 
 /// The lines for these rows. The rows are newest first, the lines oldest first.
@@ -55,30 +55,40 @@ fn build_entries(rows: &[RecordRow]) -> Vec<EventListEntry<'_>> {
     let mut entries: Vec<EventListEntry<'_>> = Vec::new();
     let mut history = JournalHistory::default();
     for row in rows.iter().rev() {
-        let event = history.apply_and_prune(row.into(), &row.cluster, &row.body);
+        let event = history.apply_and_prune_finished(row.into(), &row.cluster, &row.body);
         match &row.body {
-            RecordBody::Finding(FindingBody { finding, scope, evidence: text, .. }) => {
-                let Some(NotableEvent::FindingRaised { previous_record_at_ms: last_seen_ms }) = event else { continue };
+            RecordBody::Finding(FindingBody { finding, node_or_cluster: scope, evidence: text, .. }) => {
+                let Some(RecordSignificance::FindingRaised { previous_record_at_ms: last_seen_ms }) = event else {
+                    continue;
+                };
                 if last_seen_ms.is_some_and(|at_ms| row.at_ms - at_ms < DEDUP_WINDOW_MS) {
                     continue;
                 }
                 let node = if scope == "cluster" { "" } else { scope.as_str() };
                 let recent = entries.iter_mut().rev().take_while(|entry| row.at_ms - entry.at_ms < MERGE_WINDOW_MS);
-                let same_finding =
-                    recent.filter_map(|entry| entry.raised.as_mut()).find(|(name, _)| *name == finding.as_str());
+                let same_finding = recent
+                    .filter_map(|entry| entry.raised_finding_and_nodes.as_mut())
+                    .find(|(name, _)| *name == finding.as_str());
                 if let Some((_, nodes)) = same_finding {
                     nodes.push(node);
                     continue;
                 }
                 let label = Cow::Borrowed("finding");
                 let raised = Some((finding.as_str(), vec![node]));
-                entries.push(EventListEntry { at_ms: row.at_ms, label, raised, text: text.clone() });
+                entries.push(EventListEntry {
+                    at_ms: row.at_ms,
+                    label,
+                    raised_finding_and_nodes: raised,
+                    text: text.clone(),
+                });
             }
             body => {
-                let Some(record_line::RecordLine { label, text }) = record_line::render_record_line(body) else {
+                let Some(journal_record_line::RecordLine { label, text }) =
+                    journal_record_line::render_record_line(body)
+                else {
                     continue;
                 };
-                entries.push(EventListEntry { at_ms: row.at_ms, label, raised: None, text });
+                entries.push(EventListEntry { at_ms: row.at_ms, label, raised_finding_and_nodes: None, text });
             }
         }
     }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use defib_journal::DailyUptime;
+use defib_journal::DailyClusterAvailability;
 use maud::{Markup, html};
 
 use super::super::long_term_history::{DAY_MS, UPTIME_DAYS_SHOWN};
@@ -27,7 +27,7 @@ impl DayBar {
     const ALL: [DayBar; 4] = [DayBar::Healthy, DayBar::Outage, DayBar::PartlyObserved, DayBar::Unobserved];
 
     /// `elapsed`: the minutes that this day has had so far.
-    fn from_day(day: Option<&DailyUptime>, elapsed: f64) -> DayBar {
+    fn from_day(day: Option<&DailyClusterAvailability>, elapsed: f64) -> DayBar {
         match day {
             Some(day) if day.outage_minutes > 0.0 => DayBar::Outage,
             Some(day) if day.watched_minutes + JOURNAL_LAG_MINUTES >= elapsed * MIN_OBSERVED_SHARE => DayBar::Healthy,
@@ -83,7 +83,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
 }
 
 /// A bar for each day, today last.
-pub(super) fn render_daily_bars(days: &[DailyUptime], now_ms: i64) -> Markup {
+pub(super) fn render_daily_bars(days: &[DailyClusterAvailability], now_ms: i64) -> Markup {
     let bars = day_bars(days, now_ms);
     let mut aria_parts = Vec::new();
     for bar in DayBar::ALL {
@@ -101,7 +101,7 @@ pub(super) fn render_daily_bars(days: &[DailyUptime], now_ms: i64) -> Markup {
     }
 }
 
-fn day_bars(days: &[DailyUptime], now_ms: i64) -> Vec<(i64, DayBar, Option<&DailyUptime>)> {
+fn day_bars(days: &[DailyClusterAvailability], now_ms: i64) -> Vec<(i64, DayBar, Option<&DailyClusterAvailability>)> {
     let today = now_ms.div_euclid(DAY_MS);
     let bar = |number: i64| {
         let day = days.iter().find(|entry| entry.days_since_epoch == number);
@@ -112,7 +112,7 @@ fn day_bars(days: &[DailyUptime], now_ms: i64) -> Vec<(i64, DayBar, Option<&Dail
 }
 
 /// `2026-11-26: outage for 6m12s`.
-fn tooltip(number: i64, bar: DayBar, day: Option<&DailyUptime>) -> String {
+fn tooltip(number: i64, bar: DayBar, day: Option<&DailyClusterAvailability>) -> String {
     let date = components::format_date(number * DAY_MS);
     match (bar, day) {
         (DayBar::Outage, Some(day)) => format!("{date}: outage for {}", minutes(day.outage_minutes)),
@@ -124,13 +124,13 @@ fn tooltip(number: i64, bar: DayBar, day: Option<&DailyUptime>) -> String {
 }
 
 /// Returns the observed minutes and the outage minutes.
-fn totals(days: &[DailyUptime]) -> (f64, f64) {
+fn totals(days: &[DailyClusterAvailability]) -> (f64, f64) {
     days.iter().fold((0.0, 0.0), |(watched, outage), day| (watched + day.watched_minutes, outage + day.outage_minutes))
 }
 
 /// Formats the uptime as `99.98 %` of the observed time, rounded down, so that 100 % means no outage at all. `None` if
 /// nothing was observed.
-pub(super) fn format_uptime(days: &[DailyUptime]) -> Option<String> {
+pub(super) fn format_uptime(days: &[DailyClusterAvailability]) -> Option<String> {
     let (watched, outage) = totals(days);
     if watched > 0.0 && outage > 0.0 {
         let percent = ((watched - outage) * 10_000.0 / watched).floor().clamp(0.0, 9_999.0) / 100.0;
@@ -150,8 +150,8 @@ fn minutes(minutes: f64) -> String {
 mod tests {
     use super::*;
 
-    fn day(day: i64, watched_minutes: f64, outage_minutes: f64) -> DailyUptime {
-        DailyUptime { cluster: "prod".to_owned(), days_since_epoch: day, watched_minutes, outage_minutes }
+    fn day(day: i64, watched_minutes: f64, outage_minutes: f64) -> DailyClusterAvailability {
+        DailyClusterAvailability { cluster: "prod".to_owned(), days_since_epoch: day, watched_minutes, outage_minutes }
     }
 
     #[test]

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use super::mock_fleet::{ClusterShape, MockFleet};
-use super::{BenchDir, count_raised_findings, start_daemon};
+use super::mock_fleet::{ClusterNodeCounts, MockFleet};
+use super::{BenchTempDir, count_raised_findings, start_daemon};
 use crate::error::BenchError;
 use crate::measurement::{Measurement, MeasurementGoal};
 use crate::procfs;
 
-const LARGE: ClusterShape = ClusterShape { control_plane_count: 5, worker_count: 200 };
+const LARGE: ClusterNodeCounts = ClusterNodeCounts { control_plane_count: 5, worker_count: 200 };
 /// The large cluster may cost at most this multiple of the small one.
 const MAX_COST_RATIO: f64 = 2.0;
 /// What is compared, with its unit.
@@ -16,7 +16,7 @@ const COSTS: [(&str, &str); 3] = [("processor", "% of a core"), ("resident", "MB
 
 /// Measures both clusters in turn, each for `span`.
 pub(crate) fn measure_cluster_size_cost(span: Duration, progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
-    let (small, _) = measure_costs(ClusterShape::DEFAULT, span, progress)?;
+    let (small, _) = measure_costs(ClusterNodeCounts::DEFAULT, span, progress)?;
     let (large, findings) = measure_costs(LARGE, span, progress)?;
     let name = |label: &str| {
         format!("{} control planes and {} workers: {label}", LARGE.control_plane_count, LARGE.worker_count)
@@ -40,18 +40,22 @@ pub(crate) fn measure_cluster_size_cost(span: Duration, progress: fn(&str)) -> R
 }
 
 /// The [`COSTS`] of one cluster, and its findings.
-fn measure_costs(shape: ClusterShape, span: Duration, progress: fn(&str)) -> Result<([f64; 3], usize), BenchError> {
+fn measure_costs(
+    shape: ClusterNodeCounts,
+    span: Duration,
+    progress: fn(&str),
+) -> Result<([f64; 3], usize), BenchError> {
     progress(&format!(
         "lets defib run watch {} control planes and {} workers",
         shape.control_plane_count, shape.worker_count
     ));
-    let dir = BenchDir::new()?;
+    let dir = BenchTempDir::new()?;
     let mock = MockFleet::start(&dir.0, 1, shape)?;
-    let known = match shape.worker_count {
+    let ready_status_fragment = match shape.worker_count {
         0 => "\"verdict\":\"healthy\"".to_owned(),
         workers => format!("\"reporting\":{workers}"),
     };
-    let mut daemon = start_daemon(&dir, &mock, (&known, 1))?;
+    let mut daemon = start_daemon(&dir, &mock, (&ready_status_fragment, 1))?;
     mock.take_request_count();
     let before = procfs::cpu_time(daemon.pid())?;
     let measuring_since = Instant::now();

@@ -30,20 +30,20 @@ use super::responses;
 use crate::error::BenchError;
 
 /// An API server's response to every request. For readiness only the status code is read.
-const VERSION: &[u8] = b"{\"gitVersion\": \"v1.34.4\"}";
+const APISERVER_VERSION_RESPONSE: &[u8] = b"{\"gitVersion\": \"v1.34.4\"}";
 /// The number of clusters that share the second byte of their addresses.
-const CLUSTERS_PER_ROW: u16 = 250;
+const CLUSTERS_PER_SECOND_OCTET: u16 = 250;
 
 /// The nodes of each cluster.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ClusterShape {
+pub(super) struct ClusterNodeCounts {
     pub(super) control_plane_count: u8,
     /// Workers are known to etcd and the API servers, but serve nothing themselves.
     pub(super) worker_count: u16,
 }
 
-impl ClusterShape {
-    pub(super) const DEFAULT: ClusterShape = ClusterShape { control_plane_count: 3, worker_count: 0 };
+impl ClusterNodeCounts {
+    pub(super) const DEFAULT: ClusterNodeCounts = ClusterNodeCounts { control_plane_count: 3, worker_count: 0 };
 }
 
 /// A node of a cluster.
@@ -58,8 +58,8 @@ impl MockNodeId {
     pub(super) fn address(self) -> Ipv4Addr {
         Ipv4Addr::new(
             127,
-            10 + (self.cluster_number / CLUSTERS_PER_ROW) as u8,
-            1 + (self.cluster_number % CLUSTERS_PER_ROW) as u8,
+            10 + (self.cluster_number / CLUSTERS_PER_SECOND_OCTET) as u8,
+            1 + (self.cluster_number % CLUSTERS_PER_SECOND_OCTET) as u8,
             self.node_number,
         )
     }
@@ -67,7 +67,7 @@ impl MockNodeId {
     fn from_address(address: IpAddr) -> Option<Self> {
         let IpAddr::V4(address) = address else { return None };
         let [127, row, column, node] = address.octets() else { return None };
-        let cluster = u16::from(row.checked_sub(10)?) * CLUSTERS_PER_ROW + u16::from(column.checked_sub(1)?);
+        let cluster = u16::from(row.checked_sub(10)?) * CLUSTERS_PER_SECOND_OCTET + u16::from(column.checked_sub(1)?);
         // The first node holds the virtual address.
         Some(Self { cluster_number: cluster, node_number: if node == VIP_OCTET { 1 } else { node } })
     }
@@ -84,7 +84,7 @@ const VIP_OCTET: u8 = 100;
 #[derive(Debug, Default)]
 struct RequestStats {
     requests: u64,
-    last: HashMap<MockNodeId, Instant>,
+    last_status_request_at: HashMap<MockNodeId, Instant>,
     intervals_ms: Vec<f64>,
 }
 
@@ -93,14 +93,14 @@ struct RequestStats {
 pub(super) struct MockFleet {
     dir: PathBuf,
     clusters: u16,
-    shape: ClusterShape,
+    shape: ClusterNodeCounts,
     port: u16,
     stats: Arc<Mutex<RequestStats>>,
 }
 
 impl MockFleet {
     /// Starts serving, and writes the client certificates to a directory.
-    pub(super) fn start(dir: &Path, clusters: u16, shape: ClusterShape) -> Result<Self, BenchError> {
+    pub(super) fn start(dir: &Path, clusters: u16, shape: ClusterNodeCounts) -> Result<Self, BenchError> {
         let ca = MockCa::new()?;
         ca.write(dir)?;
         let acceptors = ca.acceptors(clusters, shape)?;
@@ -155,7 +155,7 @@ impl MockFleet {
 async fn serve(
     listener: std::net::TcpListener,
     acceptors: HashMap<MockNodeId, TlsAcceptor>,
-    shape: ClusterShape,
+    shape: ClusterNodeCounts,
     stats: Arc<Mutex<RequestStats>>,
 ) {
     let Ok(listener) = TcpListener::from_std(listener) else { return };
@@ -174,7 +174,7 @@ async fn serve(
 async fn serve_connection(
     stream: TcpStream,
     acceptor: TlsAcceptor,
-    (node_id, shape): (MockNodeId, ClusterShape),
+    (node_id, shape): (MockNodeId, ClusterNodeCounts),
     metrics: Bytes,
     stats: Arc<Mutex<RequestStats>>,
 ) {
@@ -189,7 +189,7 @@ async fn serve_connection(
             stats.lock().unwrap_or_else(PoisonError::into_inner).requests += 1;
             if path.ends_with("/Status") {
                 let mut stats = stats.lock().unwrap_or_else(PoisonError::into_inner);
-                if let Some(last) = stats.last.insert(node_id, Instant::now()) {
+                if let Some(last) = stats.last_status_request_at.insert(node_id, Instant::now()) {
                     stats.intervals_ms.push(last.elapsed().as_secs_f64() * 1_000.0);
                 }
             }
@@ -197,7 +197,7 @@ async fn serve_connection(
             Ok::<_, Infallible>(match path.as_str() {
                 "/metrics" => plain(metrics),
                 "/api/v1/nodes" => plain(responses::node_table(node_id, shape).into()),
-                _ if !is_http2 => plain(Bytes::from_static(VERSION)),
+                _ if !is_http2 => plain(Bytes::from_static(APISERVER_VERSION_RESPONSE)),
                 _ => {
                     let request = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
                     grpc_reply(responses::grpc_response(&path, &request, node_id, shape))
@@ -263,7 +263,11 @@ impl MockCa {
     }
 
     /// Builds a TLS acceptor for every node, each with its own certificate and a shared key.
-    fn acceptors(&self, clusters: u16, shape: ClusterShape) -> Result<HashMap<MockNodeId, TlsAcceptor>, BenchError> {
+    fn acceptors(
+        &self,
+        clusters: u16,
+        shape: ClusterNodeCounts,
+    ) -> Result<HashMap<MockNodeId, TlsAcceptor>, BenchError> {
         let mut clients = RootCertStore::empty();
         clients.add(self.certificate.der().clone())?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
 
-use super::mock_fleet::{ClusterShape, MockNodeId};
+use super::mock_fleet::{ClusterNodeCounts, MockNodeId};
 
 /// A real etcd's metrics, reduced to the few that defib reads.
 const METRICS: &str = include_str!("../../../expositions/etcd-3.6.16.txt");
@@ -16,12 +16,12 @@ const METRICS_BYTES: usize = 134_000;
 /// The number of lines in a machine's kernel log.
 const KERNEL_LINES: u64 = 900;
 /// The growth of the applied index per second.
-const ENTRIES_PER_SECOND: u64 = 10;
+const RAFT_ENTRIES_PER_SECOND: u64 = 10;
 /// The etcd key prefix of node leases.
 const LEASE_PREFIX: &str = "/registry/leases/kube-node-lease/";
-const RENEWED_EVERY_S: u64 = 10;
+const LEASE_RENEWAL_INTERVAL_S: u64 = 10;
 /// The number of leases that defib requests at once.
-const PAGE_SIZE: usize = 180;
+const LEASE_PAGE_SIZE: usize = 180;
 const SERVICES: [&str; 8] = ["apid", "containerd", "cri", "etcd", "kubelet", "machined", "trustd", "udevd"];
 const PODS: [&str; 5] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-flannel", "kube-proxy"];
 
@@ -75,7 +75,12 @@ impl AsRef<[u8]> for ProtoBuilder {
 }
 
 /// Returns the framed response messages, or `None` for an unknown method.
-pub(super) fn grpc_response(path: &str, request: &[u8], node_id: MockNodeId, shape: ClusterShape) -> Option<Vec<u8>> {
+pub(super) fn grpc_response(
+    path: &str,
+    request: &[u8],
+    node_id: MockNodeId,
+    shape: ClusterNodeCounts,
+) -> Option<Vec<u8>> {
     let (service, call) = path.trim_start_matches('/').split_once('/')?;
     let message = match service {
         "machine.MachineService" => {
@@ -103,10 +108,10 @@ fn etcd_response(
     call: &str,
     request: &[u8],
     MockNodeId { cluster_number: cluster, node_number: node }: MockNodeId,
-    shape: ClusterShape,
+    shape: ClusterNodeCounts,
 ) -> Option<ProtoBuilder> {
     let member = |node: u8| 0xab00 + u64::from(node);
-    let index = unix_time().as_secs() * ENTRIES_PER_SECOND;
+    let index = unix_time().as_secs() * RAFT_ENTRIES_PER_SECOND;
     let header =
         ProtoBuilder::default().number(1, 0xc0_ffee + u64::from(cluster)).number(2, member(node)).number(3, index);
     let response = ProtoBuilder::default().bytes(1, header.number(4, 7));
@@ -130,14 +135,14 @@ fn etcd_response(
 
 /// The names of all nodes, in the order of their keys.
 fn node_names(
-    ClusterShape { control_plane_count: planes, worker_count: workers }: ClusterShape,
+    ClusterNodeCounts { control_plane_count: planes, worker_count: workers }: ClusterNodeCounts,
 ) -> impl Iterator<Item = String> {
     (1..=planes).map(|node| format!("cp{node}")).chain((1..=workers).map(|worker| format!("worker-{worker:04}")))
 }
 
 /// Returns a page of node leases if the range starts at one of their keys, or the number of namespaces. No other key
 /// exists.
-fn range_response(response: ProtoBuilder, request: &[u8], shape: ClusterShape) -> ProtoBuilder {
+fn range_response(response: ProtoBuilder, request: &[u8], shape: ClusterNodeCounts) -> ProtoBuilder {
     // The five-byte gRPC header is followed by the first field's tag, its length and the key.
     let from = request.get(6).and_then(|length| request.get(7..7 + usize::from(*length)));
     if from == Some(b"/registry/namespaces/") {
@@ -145,14 +150,14 @@ fn range_response(response: ProtoBuilder, request: &[u8], shape: ClusterShape) -
     }
     let Some(from) = from.filter(|from| from.starts_with(LEASE_PREFIX.as_bytes())) else { return response };
     let mut keys = node_names(shape).map(|name| format!("{LEASE_PREFIX}{name}")).filter(|key| key.as_bytes() >= from);
-    let revision = unix_time().as_secs() / RENEWED_EVERY_S;
+    let revision = unix_time().as_secs() / LEASE_RENEWAL_INTERVAL_S;
     let lease = |key| ProtoBuilder::default().bytes(1, key).number(2, 1).number(3, revision).number(4, revision);
-    let page = response.each(keys.by_ref().take(PAGE_SIZE), |page, key| page.bytes(2, lease(key)));
+    let page = response.each(keys.by_ref().take(LEASE_PAGE_SIZE), |page, key| page.bytes(2, lease(key)));
     page.number(3, keys.next().is_some().into())
 }
 
 /// Returns an API server's response to `kubectl get nodes -o wide`.
-pub(super) fn node_table(node_id: MockNodeId, shape: ClusterShape) -> String {
+pub(super) fn node_table(node_id: MockNodeId, shape: ClusterNodeCounts) -> String {
     let columns = ["Name", "Status", "Roles", "Age", "Version", "Internal-IP", "External-IP", "OS-Image"];
     let columns: Vec<_> =
         columns.iter().chain(&["Kernel-Version", "Container-Runtime"]).map(|name| json!({ "name": name })).collect();

@@ -18,14 +18,14 @@ use std::process::ExitCode;
 use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-use defib_harness::{TestOutcome, TestResult, are_time_limits_checked};
+use defib_harness::{TestOutcome, TestResult, are_timing_assertions_enabled};
 use suite::{SuiteScheduling, SuiteTier, TestSuite};
 use summary::TestSummary;
 
 /// Most tests wait for a process or a timer, so more than one runs on each core.
 const JOBS_PER_CORE: usize = 3;
 /// A test that passes is printed only if it takes this long.
-const SLOW_TEST: Duration = Duration::from_secs(5);
+const SLOW_TEST_THRESHOLD: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 enum RunnerError {
@@ -66,7 +66,7 @@ fn main() -> ExitCode {
 fn run() -> Result<TestSummary, RunnerError> {
     let mut arguments = std::env::args().skip(1);
     let tier = match arguments.next().as_deref() {
-        Some("local") => SuiteTier::Local,
+        Some("local") => SuiteTier::Unprivileged,
         Some("lab") => SuiteTier::Lab,
         _ => return Err(RunnerError::Usage),
     };
@@ -76,10 +76,10 @@ fn run() -> Result<TestSummary, RunnerError> {
 
     let started = Instant::now();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let jobs = if are_time_limits_checked() { 1 } else { cores * JOBS_PER_CORE };
+    let jobs = if are_timing_assertions_enabled() { 1 } else { cores * JOBS_PER_CORE };
     let mut results = run_pool(scheduled_as(SuiteScheduling::Parallel), jobs);
     results.extend(run_pool(scheduled_as(SuiteScheduling::Exclusive), 1));
-    for (suite, names) in scheduled_as(SuiteScheduling::SelfScheduled) {
+    for (suite, names) in scheduled_as(SuiteScheduling::RunsAsOneProcess) {
         println!("== {} ({})", suite.name, names.len());
         let reported =
             execute::run_self_scheduled_suite(suite, names).map_err(RunnerError::for_file(Path::new(&suite.name)))?;
@@ -114,7 +114,7 @@ fn run_pool<'a>(selections: impl Iterator<Item = &'a SuiteSelection> + Send, job
             scope.spawn(|| {
                 while let Some((suite, name)) = next_test() {
                     let result = execute::run_test(suite, name);
-                    if result.outcome != TestOutcome::Passed || result.duration >= SLOW_TEST {
+                    if result.outcome != TestOutcome::Passed || result.duration >= SLOW_TEST_THRESHOLD {
                         println!("{result}");
                     }
                     // The receiver outlives this scope.

@@ -14,7 +14,7 @@ const PROPTEST_SEED: (&str, &str) = ("PROPTEST_RNG_SEED", "1");
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SuiteTier {
     /// `make test`: needs neither root nor Go.
-    Local,
+    Unprivileged,
     /// `make test-lab`: uses real components.
     Lab,
 }
@@ -27,17 +27,17 @@ pub(crate) enum SuiteScheduling {
     /// Each test uses all cores, so no other test runs beside it.
     Exclusive,
     /// The suite runs alone, as one process, and reports its own results.
-    SelfScheduled,
+    RunsAsOneProcess,
 }
 
-/// The suites that are not [`SuiteTier::Local`] and [`SuiteScheduling::Parallel`].
+/// The suites that are not [`SuiteTier::Unprivileged`] and [`SuiteScheduling::Parallel`].
 const SPECIAL_SUITES: [(&str, SuiteTier, SuiteScheduling); 6] = [
-    ("scenarios", SuiteTier::Local, SuiteScheduling::Exclusive),
-    ("cases", SuiteTier::Local, SuiteScheduling::Exclusive),
-    ("simulation", SuiteTier::Local, SuiteScheduling::Exclusive),
+    ("scenarios", SuiteTier::Unprivileged, SuiteScheduling::Exclusive),
+    ("cases", SuiteTier::Unprivileged, SuiteScheduling::Exclusive),
+    ("simulation", SuiteTier::Unprivileged, SuiteScheduling::Exclusive),
     ("proxmox", SuiteTier::Lab, SuiteScheduling::Parallel),
     ("commands", SuiteTier::Lab, SuiteScheduling::Parallel),
-    ("e2e", SuiteTier::Lab, SuiteScheduling::SelfScheduled),
+    ("e2e", SuiteTier::Lab, SuiteScheduling::RunsAsOneProcess),
 ];
 
 /// One test binary.
@@ -88,7 +88,7 @@ impl TestSuite {
         message.profile.filter(|profile| profile.test)?;
         let name = message.target?.name.replace('_', "-");
         let special = SPECIAL_SUITES.into_iter().find(|(special, _, _)| *special == name);
-        let (_, tier, scheduling) = special.unwrap_or(("", SuiteTier::Local, SuiteScheduling::Parallel));
+        let (_, tier, scheduling) = special.unwrap_or(("", SuiteTier::Unprivileged, SuiteScheduling::Parallel));
         let package_dir = message.manifest_path?.parent()?.to_owned();
         Some(TestSuite { name, tier, scheduling, executable: message.executable?, package_dir })
     }

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use ring::digest::{SHA256, digest};
 
-use super::{ProvideBinaryError, ProvidedBinary, binary_cache_dir, to_hex};
+use super::{AvailableLabBinary, ProvideBinaryError, binary_cache_dir, to_hex};
 use crate::system::process::find_in_path;
 
 const VERSION: &str = "4.14.1";
@@ -16,7 +16,7 @@ const SHA256_HEX: &str = "29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f5
 const SCRIPT_PATH: &str = "package/axe.min.js";
 
 /// Returns the cached script, or fetches it.
-pub fn provide_axe_core(log: &dyn Fn(&str)) -> Result<ProvidedBinary, ProvideBinaryError> {
+pub fn provide_axe_core(log: &dyn Fn(&str)) -> Result<AvailableLabBinary, ProvideBinaryError> {
     let cache = binary_cache_dir()?;
     let path = cache.join(format!("axe-core-{VERSION}.js"));
     let has_pinned_hash =
@@ -39,7 +39,7 @@ pub fn provide_axe_core(log: &dyn Fn(&str)) -> Result<ProvidedBinary, ProvideBin
     }
     let origin = if is_cached { "cache" } else { "npm" };
     log(&format!("axe-core {VERSION} from {origin} ({})", path.display()));
-    Ok(ProvidedBinary { name: "axe-core".to_owned(), version: VERSION.to_owned(), path, origin: origin.to_owned() })
+    Ok(AvailableLabBinary { name: "axe-core".to_owned(), version: VERSION.to_owned(), path, origin: origin.to_owned() })
 }
 
 /// Downloads the package and extracts the script into `work_dir`.

@@ -12,7 +12,7 @@ pub(super) struct BinaryGroup {
     pub(super) go_mod: &'static str,
     pub(super) go_sum: &'static str,
     /// The source files of the lab's own binary. Empty if the modules provide complete binaries.
-    pub(super) own_source_files: &'static [(&'static str, &'static str)],
+    pub(super) lab_go_source_files: &'static [(&'static str, &'static str)],
     pub(super) ldflags: &'static str,
     /// Comma-separated build tags.
     pub(super) build_tags: &'static str,
@@ -35,12 +35,12 @@ pub(super) struct BinarySpec {
     pub(super) name: &'static str,
     pub(super) go_package: &'static str,
     /// Whether the binary is safe to run in place.
-    pub(super) is_safe_to_run: bool,
+    pub(super) is_safe_outside_container: bool,
 }
 
 impl BinarySpec {
     const fn new(name: &'static str, package: &'static str) -> BinarySpec {
-        BinarySpec { name, go_package: package, is_safe_to_run: true }
+        BinarySpec { name, go_package: package, is_safe_outside_container: true }
     }
 }
 
@@ -61,7 +61,7 @@ pub(super) const LAB_BINARIES: [BinaryGroup; 3] = [
         typical_build_duration: "a minute",
         go_mod: include_str!("../../programs/etcd/go.mod"),
         go_sum: include_str!("../../programs/etcd/go.sum"),
-        own_source_files: &[],
+        lab_go_source_files: &[],
         ldflags: "-s -w",
         build_tags: "",
         copied_module_files: &[],
@@ -78,7 +78,7 @@ pub(super) const LAB_BINARIES: [BinaryGroup; 3] = [
         typical_build_duration: "a minute",
         go_mod: include_str!("../../programs/talos/go.mod"),
         go_sum: include_str!("../../programs/talos/go.sum"),
-        own_source_files: &[
+        lab_go_source_files: &[
             ("ask.go", include_str!("../../programs/talos/ask.go")),
             ("credentials.go", include_str!("../../programs/talos/credentials.go")),
             ("main.go", include_str!("../../programs/talos/main.go")),
@@ -98,7 +98,7 @@ pub(super) const LAB_BINARIES: [BinaryGroup; 3] = [
         typical_build_duration: "six minutes",
         go_mod: include_str!("../../programs/kubernetes/go.mod"),
         go_sum: include_str!("../../programs/kubernetes/go.sum"),
-        own_source_files: &[],
+        lab_go_source_files: &[],
         ldflags: KUBERNETES_LDFLAGS,
         build_tags: "",
         copied_module_files: &[],
@@ -122,7 +122,7 @@ pub(super) const TALOSCTL_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
     typical_build_duration: "three minutes",
     go_mod: include_str!("../../programs/talosctl/go.mod"),
     go_sum: include_str!("../../programs/talosctl/go.sum"),
-    own_source_files: &[],
+    lab_go_source_files: &[],
     ldflags: "-s -w",
     build_tags: "",
     copied_module_files: &[],
@@ -139,7 +139,7 @@ pub(super) const KUBERNETES_AND_ETCD_CLIS: [BinaryGroup; 3] = [
         typical_build_duration: "two minutes",
         go_mod: include_str!("../../programs/clients/go.mod"),
         go_sum: include_str!("../../programs/clients/go.sum"),
-        own_source_files: &[],
+        lab_go_source_files: &[],
         ldflags: KUBERNETES_LDFLAGS,
         build_tags: "",
         copied_module_files: &[],
@@ -156,7 +156,7 @@ pub(super) const KUBERNETES_AND_ETCD_CLIS: [BinaryGroup; 3] = [
         typical_build_duration: "a minute",
         go_mod: include_str!("../../programs/clients/go.mod"),
         go_sum: include_str!("../../programs/clients/go.sum"),
-        own_source_files: &[],
+        lab_go_source_files: &[],
         ldflags: "-s -w",
         build_tags: "",
         copied_module_files: &[],
@@ -170,7 +170,7 @@ pub(super) const KUBERNETES_AND_ETCD_CLIS: [BinaryGroup; 3] = [
         typical_build_duration: "half a minute",
         go_mod: include_str!("../../programs/clients/go.mod"),
         go_sum: include_str!("../../programs/clients/go.sum"),
-        own_source_files: &[],
+        lab_go_source_files: &[],
         ldflags: "-s -w",
         build_tags: "",
         copied_module_files: &[],
@@ -191,7 +191,7 @@ pub(super) const TALOS_NODE_BINARIES: [BinaryGroup; 2] = [
         typical_build_duration: "two minutes",
         go_mod: include_str!("../../programs/machined/go.mod"),
         go_sum: include_str!("../../programs/machined/go.sum"),
-        own_source_files: &[],
+        lab_go_source_files: &[],
         ldflags: "-s -w",
         build_tags: "",
         copied_module_files: &[
@@ -205,7 +205,7 @@ pub(super) const TALOS_NODE_BINARIES: [BinaryGroup; 2] = [
         binaries: &[BinarySpec {
             name: "machined",
             go_package: "github.com/siderolabs/talos/internal/app/machined",
-            is_safe_to_run: false,
+            is_safe_outside_container: false,
         }],
         accepted_preinstalled_versions: None,
         conda_environment: None,
@@ -216,7 +216,7 @@ pub(super) const TALOS_NODE_BINARIES: [BinaryGroup; 2] = [
         typical_build_duration: "a minute",
         go_mod: include_str!("../../programs/containerd/go.mod"),
         go_sum: include_str!("../../programs/containerd/go.sum"),
-        own_source_files: &[("main.go", include_str!("../../programs/containerd/main.go"))],
+        lab_go_source_files: &[("main.go", include_str!("../../programs/containerd/main.go"))],
         ldflags: "-s -w",
         build_tags: "no_btrfs,no_zfs,no_devmapper",
         copied_module_files: &[],
@@ -240,7 +240,7 @@ pub(super) const PROXMOX_CLIENT_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
     typical_build_duration: "half a minute",
     go_mod: include_str!("../../programs/proxmox/go.mod"),
     go_sum: include_str!("../../programs/proxmox/go.sum"),
-    own_source_files: &[("main.go", include_str!("../../programs/proxmox/main.go"))],
+    lab_go_source_files: &[("main.go", include_str!("../../programs/proxmox/main.go"))],
     ldflags: "-s -w",
     build_tags: "",
     copied_module_files: &[],

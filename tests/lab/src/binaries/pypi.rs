@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use ring::digest::{SHA256, digest};
 
-use super::{ProvideBinaryError, ProvidedBinary, binary_cache_dir, to_hex};
+use super::{AvailableLabBinary, ProvideBinaryError, binary_cache_dir, to_hex};
 use crate::system::process::find_in_path;
 
 const REQUIREMENTS: &str = include_str!("../../programs/pypi/requirements.txt");
@@ -17,7 +17,7 @@ const REQUIREMENTS: &str = include_str!("../../programs/pypi/requirements.txt");
 const MAIN_PACKAGE: &str = "prometheus-pve-exporter";
 
 /// Returns the directory for `PYTHONPATH`, and fetches the packages if necessary.
-pub(super) fn provide_python_proxmox_clients(log: &dyn Fn(&str)) -> Result<ProvidedBinary, ProvideBinaryError> {
+pub(super) fn provide_python_proxmox_clients(log: &dyn Fn(&str)) -> Result<AvailableLabBinary, ProvideBinaryError> {
     let python = find_in_path("python3").ok_or_else(|| ProvideBinaryError::Pypi("`python3` is missing".to_owned()))?;
     let run = |arguments: &[&OsStr]| -> Result<String, ProvideBinaryError> {
         let output = Command::new(&python).args(arguments).stdin(Stdio::null()).output();
@@ -41,7 +41,7 @@ pub(super) fn provide_python_proxmox_clients(log: &dyn Fn(&str)) -> Result<Provi
     }
     let origin = if is_cached { "cache" } else { "PyPI" };
     log(&format!("{MAIN_PACKAGE} {} from {origin} ({})", pinned_version(), dir.display()));
-    Ok(ProvidedBinary {
+    Ok(AvailableLabBinary {
         name: MAIN_PACKAGE.to_owned(),
         version: pinned_version().to_owned(),
         path: dir,

@@ -39,7 +39,7 @@ pub(super) fn save_timeline_and_verdict(
 /// Copies the drill's journal with its evidence and flight recordings, the configuration, the playbooks and all logs to
 /// `dir`. The first three keep the paths that the configuration names, so that `defib history` can read the copy.
 pub(super) fn save_journal_config_and_logs(dir: &Path, layout: &LabLayout) -> Result<(), ArtifactError> {
-    copy_tail(&layout.drill_config_file(), &saved_config_path(dir))?;
+    copy_tail(&layout.outage_drill_config_file(), &saved_config_path(dir))?;
     let journal = layout.drill_journal_dir();
     for from in [&journal, &journal.join("evidence"), &journal.join("recordings"), &layout.drill_playbooks_dir()] {
         let name = from.strip_prefix(layout.run_dir()).unwrap_or(from);
@@ -48,7 +48,7 @@ pub(super) fn save_journal_config_and_logs(dir: &Path, layout: &LabLayout) -> Re
     let logs = dir.join("logs");
     copy_tail(&context::defib_log_path(layout), &logs.join("defib.log"))?;
     for node in layout.nodes() {
-        copy_tail(&layout.call_log_file(node), &logs.join(format!("{node}-calls.jsonl")))?;
+        copy_tail(&layout.talos_call_log_file(node), &logs.join(format!("{node}-calls.jsonl")))?;
         for part in LabComponent::ALL.into_iter().filter(|part| part.has_own_cgroup()) {
             copy_tail(&layout.component_log_file(node, part), &logs.join(format!("{node}-{part}.log")))?;
         }

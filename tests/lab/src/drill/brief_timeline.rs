@@ -19,26 +19,26 @@ const MAX_CONTEXT_LINES: usize = 16;
 #[derive(Default)]
 pub(super) struct BriefTimeline {
     /// The topics that were shown. Each is shown once.
-    topics: BTreeSet<String>,
+    shown_deduplication_keys: BTreeSet<String>,
     lines: usize,
     context_lines: usize,
 }
 
 struct BriefEvent {
-    speaker: &'static str,
+    source_label: &'static str,
     text: String,
     /// Further events with this topic are not shown.
-    topic: String,
+    deduplication_key: String,
     is_context: bool,
 }
 
 impl BriefEvent {
     fn main(speaker: &'static str, text: String) -> BriefEvent {
-        BriefEvent { speaker, topic: text.clone(), text, is_context: false }
+        BriefEvent { source_label: speaker, deduplication_key: text.clone(), text, is_context: false }
     }
 
     fn context(speaker: &'static str, topic: &str, text: String) -> BriefEvent {
-        BriefEvent { speaker, text, topic: topic.to_owned(), is_context: true }
+        BriefEvent { source_label: speaker, text, deduplication_key: topic.to_owned(), is_context: true }
     }
 }
 
@@ -46,14 +46,14 @@ impl BriefTimeline {
     /// Returns the text to show for a line of the full timeline, if any. `time` is the time since the first fault.
     pub(super) fn format_line_if_shown(&mut self, time: &str, source: TimelineSource, line: &str) -> Option<String> {
         let event = match source {
-            TimelineSource::Milestone => BriefEvent::main("cluster", line.to_owned()),
+            TimelineSource::LabMilestone => BriefEvent::main("cluster", line.to_owned()),
             TimelineSource::Defib => daemon_event(line)?,
-            TimelineSource::Lab | TimelineSource::Probe => return None,
+            TimelineSource::Lab | TimelineSource::LabProbe => return None,
         };
-        let lines = wrap(&format!("{time:>9}  {:<8}", event.speaker), &event.text);
+        let lines = wrap(&format!("{time:>9}  {:<8}", event.source_label), &event.text);
         let context_lines = self.context_lines + if event.is_context { lines.len() } else { 0 };
         let fits = self.lines + lines.len() <= MAX_LINES && context_lines <= MAX_CONTEXT_LINES;
-        if !fits || !self.topics.insert(event.topic) {
+        if !fits || !self.shown_deduplication_keys.insert(event.deduplication_key) {
             return None;
         }
         self.lines += lines.len();
@@ -144,7 +144,7 @@ mod tests {
         }
         shown.push(brief.format_line_if_shown("9.0 s", TimelineSource::Defib, DECISION).unwrap());
         shown.extend((0..500).filter_map(|number| {
-            brief.format_line_if_shown("9.0 s", TimelineSource::Milestone, &format!("event {number}"))
+            brief.format_line_if_shown("9.0 s", TimelineSource::LabMilestone, &format!("event {number}"))
         }));
         assert_eq!(shown.join("\n").lines().count(), MAX_LINES);
     }

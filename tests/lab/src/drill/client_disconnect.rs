@@ -15,9 +15,9 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use serde::Serialize;
 
-use super::back_off::all_targets_ready;
 use super::clock::{UnixMs, now_ms, poll_until};
 use super::context::{self, DrillContext};
+use super::crash_loop_back_off::all_targets_ready;
 use super::defib_process::{self, DefibProcess};
 use super::journal::DrillJournal;
 use super::timeline::{DrillTimeline, TimelineOutput, TimelineSource};
@@ -39,7 +39,7 @@ on-failure: reboot-unrevived
 /// How long a kubelet takes to stop.
 const KUBELET_STOP_DELAY: Duration = Duration::from_secs(2);
 /// Callers disconnect at times that are spread over this period: before, during and after the restart.
-const SPREAD_MS: u64 = 3_000;
+const DISCONNECT_DELAY_RANGE_MS: u64 = 3_000;
 /// The kubelet must run again within this time, and keep running for `STABLE_PERIOD`.
 const KUBELET_START_TIMEOUT: Duration = Duration::from_secs(60);
 const STABLE_PERIOD: Duration = Duration::from_secs(8);
@@ -48,13 +48,13 @@ const SUPERVISOR_DELAY: Duration = Duration::from_secs(2);
 /// How long the network is down.
 const PARTITION_DURATION: Duration = Duration::from_secs(10);
 /// How long a kubelet that another client stopped is watched: longer than a repair takes.
-const HANDS_OFF_PERIOD: Duration = Duration::from_secs(30);
+const STOPPED_KUBELET_WATCH_PERIOD: Duration = Duration::from_secs(30);
 /// The other client acts this long after defib's lost restart: an earlier stop could be the effect of that restart.
 const OTHER_CLIENT_DELAY: Duration = Duration::from_secs(10);
 /// defib waits for Talos for at most two minutes.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(130);
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
-const RESERVE_TIMEOUT: Duration = Duration::from_secs(60);
+const RESTART_JOURNALED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Options of the drill.
 #[derive(Clone, Debug)]
@@ -78,11 +78,14 @@ pub enum ClientDisconnectKind {
     /// `defib recover` got SIGINT.
     Interrupted,
     /// The defib host lost its network for a while.
-    CutOff,
+    #[serde(rename = "cut-off")]
+    NetworkLost,
     /// Another process's restart was cut off, of which defib knows nothing.
-    SomebodyElses,
+    #[serde(rename = "somebody-elses")]
+    OtherClientKilled,
     /// The same, after a restart of defib's own never reached Talos.
-    NeverBegun,
+    #[serde(rename = "never-begun")]
+    OtherKilledAfterLostRequest,
 }
 
 /// The result of one round.
@@ -91,13 +94,16 @@ pub struct ClientDisconnectRound {
     /// Its number, from 1.
     pub number: u64,
     /// Which caller disconnected.
-    pub loss: ClientDisconnectKind,
+    #[serde(rename = "loss")]
+    pub disconnect_kind: ClientDisconnectKind,
     /// How long after the restart was reserved.
-    pub after_ms: u64,
+    #[serde(rename = "after_ms")]
+    pub disconnect_delay_ms: u64,
     /// The node of the kubelet.
     pub node: String,
     /// How long after the caller's exit, or the network's return, the kubelet ran stably; `None` if it did not.
-    pub runs_after_ms: Option<u64>,
+    #[serde(rename = "runs_after_ms")]
+    pub kubelet_recovery_ms: Option<u64>,
     /// Whether a repair started the kubelet.
     pub repaired: bool,
     /// The violated expectations.
@@ -134,7 +140,7 @@ pub fn run_client_disconnect_drill(
     if started_lab {
         lab.tear_down_self()?
     } else {
-        lab.heal()?
+        lab.clear_faults_and_recover()?
     }
     saved?;
     result
@@ -173,8 +179,8 @@ impl DefibInstance {
     /// With `allow_restart`, the instance may restart kubelets automatically.
     fn new(stage: &DrillContext<'_>, name: &str, allow_restart: bool) -> Result<DefibInstance, DrillError> {
         let run = stage.layout.run_dir();
-        let file_error = |source, path: &Path| DrillError::Lab(LabError::File { path: path.to_owned(), source });
-        let template = stage.layout.drill_config_file();
+        let file_error = |source, path: &Path| DrillError::Lab(LabError::FileWrite { path: path.to_owned(), source });
+        let template = stage.layout.outage_drill_config_file();
         let mut text = std::fs::read_to_string(&template).map_err(|source| file_error(source, &template))?;
         let journal = run.join(name);
         let playbooks = run.join("lost-caller-playbooks");
@@ -206,14 +212,14 @@ impl DefibInstance {
     }
 
     /// Waits until the restart is reserved, and returns that time.
-    fn await_reservation(&self) -> Result<UnixMs, DrillError> {
-        let reserved = || DrillJournal::read(&self.journal).ok()?.intents.first().map(|intent| intent.reserved_at);
-        Ok(poll_until("the restart to be reserved", RESERVE_TIMEOUT, reserved)?)
+    fn await_restart_journaled(&self) -> Result<UnixMs, DrillError> {
+        let reserved = || DrillJournal::read(&self.journal).ok()?.step_intents.first().map(|intent| intent.reserved_at);
+        Ok(poll_until("the restart to be reserved", RESTART_JOURNALED_TIMEOUT, reserved)?)
     }
 }
 
 struct RoundRunner<'a> {
-    stage: &'a DrillContext<'a>,
+    context: &'a DrillContext<'a>,
     node: LabNode,
     started_at: UnixMs,
     round: ClientDisconnectRound,
@@ -225,9 +231,9 @@ impl<'a> RoundRunner<'a> {
             ClientDisconnectKind::Terminated,
             ClientDisconnectKind::Killed,
             ClientDisconnectKind::Interrupted,
-            ClientDisconnectKind::CutOff,
-            ClientDisconnectKind::SomebodyElses,
-            ClientDisconnectKind::NeverBegun,
+            ClientDisconnectKind::NetworkLost,
+            ClientDisconnectKind::OtherClientKilled,
+            ClientDisconnectKind::OtherKilledAfterLostRequest,
         ];
         let wrap_index = |number: u64, len: usize| usize::try_from(number).unwrap_or(0) % len;
         let loss = losses.get(wrap_index(number - 1, losses.len())).copied().unwrap_or(ClientDisconnectKind::Killed);
@@ -240,27 +246,30 @@ impl<'a> RoundRunner<'a> {
         // Golden-ratio steps are evenly distributed for any number of rounds.
         let after_ms = match loss {
             // These rounds only show something if the other client's restart is really cut off.
-            ClientDisconnectKind::SomebodyElses | ClientDisconnectKind::NeverBegun => 500,
-            _ => number * 618 * SPREAD_MS / 1_000 % SPREAD_MS,
+            ClientDisconnectKind::OtherClientKilled | ClientDisconnectKind::OtherKilledAfterLostRequest => 500,
+            _ => number * 618 * DISCONNECT_DELAY_RANGE_MS / 1_000 % DISCONNECT_DELAY_RANGE_MS,
         };
         let round = ClientDisconnectRound {
             number,
-            loss,
-            after_ms,
+            disconnect_kind: loss,
+            disconnect_delay_ms: after_ms,
             node: node.to_string(),
-            runs_after_ms: None,
+            kubelet_recovery_ms: None,
             repaired: false,
             violations: Vec::new(),
         };
         stage.timeline.log(TimelineSource::Lab, format!("round {number}: {loss:?} on {node} after {after_ms} ms"));
-        Ok(RoundRunner { stage, node, started_at: now_ms(), round })
+        Ok(RoundRunner { context: stage, node, started_at: now_ms(), round })
     }
 
     fn run(mut self) -> Result<ClientDisconnectRound, DrillError> {
-        let stage = self.stage;
-        let instance =
-            DefibInstance::new(stage, "lost-caller", self.round.loss != ClientDisconnectKind::SomebodyElses)?;
-        match self.round.loss {
+        let stage = self.context;
+        let instance = DefibInstance::new(
+            stage,
+            "lost-caller",
+            self.round.disconnect_kind != ClientDisconnectKind::OtherClientKilled,
+        )?;
+        match self.round.disconnect_kind {
             ClientDisconnectKind::Terminated => {
                 let mut defib = instance.run(stage)?;
                 self.signal_during_restart(&instance, &mut defib, Signal::SIGTERM)?;
@@ -283,18 +292,18 @@ impl<'a> RoundRunner<'a> {
                 self.await_stable_kubelet(killed);
                 drop(restarted);
             }
-            ClientDisconnectKind::CutOff => {
+            ClientDisconnectKind::NetworkLost => {
                 let defib = instance.run(stage)?;
                 self.inject_fault()?;
-                let reserved = instance.await_reservation()?;
-                let stage = self.stage;
+                let reserved = instance.await_restart_journaled()?;
+                let stage = self.context;
                 self.run_at_offset(reserved, || stage.cut_talos_connections())?;
                 std::thread::sleep(PARTITION_DURATION);
                 stage.set_defib_host_isolated(false)?;
                 self.await_stable_kubelet(now_ms());
                 drop(defib);
             }
-            ClientDisconnectKind::SomebodyElses | ClientDisconnectKind::NeverBegun => {
+            ClientDisconnectKind::OtherClientKilled | ClientDisconnectKind::OtherKilledAfterLostRequest => {
                 self.run_with_other_client(&instance)?
             }
         }
@@ -304,8 +313,8 @@ impl<'a> RoundRunner<'a> {
 
     /// Freezes a kubelet and kills its API server, so that defib will restart it.
     fn inject_fault(&self) -> Result<(), DrillError> {
-        self.stage.signal_kubelet(self.node, Signal::SIGSTOP)?;
-        self.stage.kill_api_server(self.node).map(drop)
+        self.context.signal_kubelet(self.node, Signal::SIGSTOP)?;
+        self.context.kill_api_server(self.node).map(drop)
     }
 
     /// Triggers the restart, and sends this signal to the caller during it.
@@ -318,7 +327,7 @@ impl<'a> RoundRunner<'a> {
         if signal != Signal::SIGINT {
             self.inject_fault()?;
         }
-        let reserved = instance.await_reservation()?;
+        let reserved = instance.await_restart_journaled()?;
         self.run_at_offset(reserved, || {
             defib.signal(signal);
             Ok(())
@@ -336,14 +345,14 @@ impl<'a> RoundRunner<'a> {
             let remaining = (reserved + after_ms).saturating_sub(now_ms());
             std::thread::sleep(Duration::from_millis(remaining));
         };
-        if self.round.after_ms <= stop_ms {
-            sleep_until(self.round.after_ms);
+        if self.round.disconnect_delay_ms <= stop_ms {
+            sleep_until(self.round.disconnect_delay_ms);
             act()?;
         }
         sleep_until(stop_ms);
-        self.stage.signal_kubelet(self.node, Signal::SIGCONT)?;
-        if self.round.after_ms > stop_ms {
-            sleep_until(self.round.after_ms);
+        self.context.signal_kubelet(self.node, Signal::SIGCONT)?;
+        if self.round.disconnect_delay_ms > stop_ms {
+            sleep_until(self.round.disconnect_delay_ms);
             act()?;
         }
         Ok(())
@@ -362,12 +371,12 @@ impl<'a> RoundRunner<'a> {
         let stable_ms = u64::try_from(STABLE_PERIOD.as_millis()).unwrap_or(u64::MAX);
         let result = poll_until("the kubelet to run for good", KUBELET_START_TIMEOUT + STABLE_PERIOD, || {
             let now = now_ms();
-            let runs = self.stage.is_kubelet_running(self.node);
+            let runs = self.context.is_kubelet_running(self.node);
             from = runs.then(|| from.unwrap_or(now));
             from.filter(|from| now - from >= stable_ms)
         });
         match result {
-            Ok(from) => self.round.runs_after_ms = Some(from.saturating_sub(since)),
+            Ok(from) => self.round.kubelet_recovery_ms = Some(from.saturating_sub(since)),
             Err(timeout) => self.round.violations.push(timeout.to_string()),
         }
     }
@@ -375,21 +384,21 @@ impl<'a> RoundRunner<'a> {
     /// Kills another process, with its own journal, in the middle of its restart. Only that process may start the
     /// kubelet again.
     fn run_with_other_client(&mut self, instance: &DefibInstance) -> Result<(), DrillError> {
-        let stage = self.stage;
+        let stage = self.context;
         let other_client = DefibInstance::new(stage, "lost-caller-other", true)?;
         let defib = instance.run(stage)?;
-        if self.round.loss == ClientDisconnectKind::NeverBegun {
+        if self.round.disconnect_kind == ClientDisconnectKind::OtherKilledAfterLostRequest {
             stage.drop_next_restart_request(self.node)?;
             self.inject_fault()?;
-            instance.await_reservation()?;
+            instance.await_restart_journaled()?;
             let lost = || stage.was_restart_dropped(self.node).then_some(());
-            poll_until("defib's restart to get lost", RESERVE_TIMEOUT, lost)?;
+            poll_until("defib's restart to get lost", RESTART_JOURNALED_TIMEOUT, lost)?;
             std::thread::sleep(OTHER_CLIENT_DELAY);
         } else {
             self.inject_fault()?;
         }
         let recovering = other_client.recover(stage, self.node)?;
-        let reserved = other_client.await_reservation()?;
+        let reserved = other_client.await_restart_journaled()?;
         self.run_at_offset(reserved, || {
             recovering.signal(Signal::SIGKILL);
             Ok(())
@@ -401,7 +410,7 @@ impl<'a> RoundRunner<'a> {
         if let Err(timeout) = stopped {
             self.round.violations.push(timeout.to_string());
         }
-        let end = now_ms() + u64::try_from(HANDS_OFF_PERIOD.as_millis()).unwrap_or(0);
+        let end = now_ms() + u64::try_from(STOPPED_KUBELET_WATCH_PERIOD.as_millis()).unwrap_or(0);
         while now_ms() < end {
             if stage.is_kubelet_running(self.node) {
                 self.round.violations.push("defib started what somebody else left stopped".to_owned());
@@ -419,7 +428,7 @@ impl<'a> RoundRunner<'a> {
 
     /// One restart and one start at most, and nothing else.
     fn check_calls(&mut self) -> Result<(), DrillError> {
-        let calls = self.stage.mutating_calls_since(self.started_at)?;
+        let calls = self.context.mutating_calls_since(self.started_at)?;
         let count = |rpc: &str| calls.iter().filter(|call| call.rpc == rpc).count();
         let restarts = count("ServiceRestart");
         let starts = count("ServiceStart");
@@ -435,13 +444,13 @@ impl<'a> RoundRunner<'a> {
 fn format_round(round: &ClientDisconnectRound, rounds: u64) -> String {
     let verdict = if round.violations.is_empty() { "ok    " } else { "FAILED" };
     let status = round
-        .runs_after_ms
+        .kubelet_recovery_ms
         .map_or_else(|| "does not run".to_owned(), |ms| format!("runs after {}.{} s", ms / 1_000, ms % 1_000 / 100));
     let suffix = if round.repaired { ", repaired" } else { "" };
-    let loss = format!("{:?}", round.loss);
+    let loss = format!("{:?}", round.disconnect_kind);
     let mut line = format!(
         "{:>3}/{rounds}  {verdict}  {loss:<13} {:>4} ms into the restart of {}: {status}{suffix}",
-        round.number, round.after_ms, round.node
+        round.number, round.disconnect_delay_ms, round.node
     );
     for violation in &round.violations {
         line.push_str("\n    ");
@@ -455,7 +464,7 @@ impl ClientDisconnectReport {
     pub fn summary(&self) -> String {
         let passed = self.rounds.iter().filter(|round| round.violations.is_empty()).count();
         let repaired = self.rounds.iter().filter(|round| round.repaired).count();
-        let longest = self.rounds.iter().filter_map(|round| round.runs_after_ms).max().unwrap_or(0);
+        let longest = self.rounds.iter().filter_map(|round| round.kubelet_recovery_ms).max().unwrap_or(0);
         format!(
             "{passed} of {} rounds passed; {repaired} kubelets were left stopped and started again; the longest took {}.{} s",
             self.rounds.len(),
@@ -473,16 +482,16 @@ mod tests {
     fn round_line_shows_loss_and_kubelet_outcome() {
         let mut round = ClientDisconnectRound {
             number: 7,
-            loss: ClientDisconnectKind::Killed,
-            after_ms: 1_326,
+            disconnect_kind: ClientDisconnectKind::Killed,
+            disconnect_delay_ms: 1_326,
             node: "cp2".to_owned(),
-            runs_after_ms: Some(14_250),
+            kubelet_recovery_ms: Some(14_250),
             repaired: true,
             violations: Vec::new(),
         };
         let text = format_round(&round, 100);
         assert_eq!(text, "  7/100  ok      Killed        1326 ms into the restart of cp2: runs after 14.2 s, repaired");
-        round.runs_after_ms = None;
+        round.kubelet_recovery_ms = None;
         round.violations = vec!["waited 68 s for the kubelet".to_owned()];
         assert!(format_round(&round, 100).ends_with("does not run, repaired\n    waited 68 s for the kubelet"));
         let report = ClientDisconnectReport { has_passed: false, rounds: vec![round] };

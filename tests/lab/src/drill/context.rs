@@ -11,20 +11,20 @@ use std::sync::Arc;
 use nix::sys::signal::Signal;
 
 use super::DrillError;
+use super::api_fallback_client::FallbackClient;
 use super::clock::UnixMs;
 use super::defib_process::{self, DefibProcess, DefibProcessError};
-use super::fallback_client::FallbackClient;
 use super::readyz_probes::ReadyzProbes;
 use super::timeline::{DrillTimeline, TimelineSource};
 use super::verdict::MutatingCall;
 use crate::fault::{FaultError, LabFault};
 use crate::https::{LabHttpsClient, LabHttpsError};
 use crate::layout::{
-    API_FALLBACK_ADDRESS, API_SERVER_PORT, LabComponent, LabLayout, LabNamespace, LabNode, TALOS_PORT, VIP,
+    API_SERVER_PORT, FALLBACK_API_PROXY_ADDRESS, LabComponent, LabLayout, LabNamespace, LabNode, TALOS_PORT, VIP,
 };
 use crate::proxmox::{HypervisorFault, InventoryFile};
 use crate::system::namespace;
-use crate::{Lab, LabError, LabUpOptions, user_files};
+use crate::{Lab, LabError, LabUpOptions, client_config_files};
 
 /// The VIP's name among the probes' targets; the others have their node's.
 pub(super) const VIP_TARGET_NAME: &str = "vip";
@@ -44,7 +44,7 @@ pub(super) fn attach_or_start_lab(timeline: &DrillTimeline) -> Result<(Lab, bool
             let lab = attached?;
             if !lab.active_faults()?.is_empty() {
                 timeline.log(TimelineSource::Lab, "mends what is broken in the lab that is up");
-                lab.heal()?;
+                lab.clear_faults_and_recover()?;
             }
             return Ok((lab, false));
         }
@@ -117,20 +117,20 @@ impl<'a> DrillContext<'a> {
         for path in [journal_dir.with_extension("mark"), journal_dir, defib_log_path(&layout)] {
             remove_if_exists(&path).map_err(|source| DrillError::Cleanup { path, source })?;
         }
-        user_files::write_kubeconfig_and_defib_configs(&layout).map_err(LabError::from)?;
+        client_config_files::write_kubeconfig_and_defib_configs(&layout).map_err(LabError::from)?;
         let client = admin_client(&layout)?;
         let mut targets: Vec<_> =
             LabNode::CONTROL_PLANES.iter().map(|node| (node.name().to_owned(), node.api_server_address())).collect();
         targets.push((VIP_TARGET_NAME.to_owned(), (VIP, API_SERVER_PORT).into()));
-        let ops = layout.namespace_file(LabNamespace::DefibHost);
-        let enter = move || namespace::enter_network_namespace(&ops).map_err(Into::into);
+        let defib_host_namespace = layout.namespace_file(LabNamespace::DefibHost);
+        let enter = move || namespace::enter_network_namespace(&defib_host_namespace).map_err(Into::into);
         let probes = ReadyzProbes::start(targets, client, Arc::clone(&timeline), enter)?;
         Ok(Self { lab, binary, defib: None, layout, readyz_probes: probes, timeline })
     }
 
     /// Configures defib to probe the Proxmox hypervisor, and allows these playbooks on it.
     pub(super) fn allow_hypervisor_playbooks(&self, playbooks: &[&str]) -> Result<(), DrillError> {
-        Ok(user_files::write_hypervisor_config(&self.layout, playbooks).map_err(LabError::from)?)
+        Ok(client_config_files::write_hypervisor_config(&self.layout, playbooks).map_err(LabError::from)?)
     }
 
     /// Starts or stops the noisy neighbours, which take all the CPU time they can get on the nodes' host.
@@ -151,10 +151,10 @@ impl<'a> DrillContext<'a> {
 
     /// Starts a client on the defib host that connects through defib's API fallback.
     pub(super) fn start_fallback_client(&self) -> Result<FallbackClient, DrillError> {
-        let ops = self.layout.namespace_file(LabNamespace::DefibHost);
-        let enter = move || namespace::enter_network_namespace(&ops).map_err(Into::into);
+        let defib_host_namespace = self.layout.namespace_file(LabNamespace::DefibHost);
+        let enter = move || namespace::enter_network_namespace(&defib_host_namespace).map_err(Into::into);
         Ok(FallbackClient::start(
-            API_FALLBACK_ADDRESS.into(),
+            FALLBACK_API_PROXY_ADDRESS.into(),
             admin_client(&self.layout)?,
             Arc::clone(&self.timeline),
             enter,
@@ -185,7 +185,7 @@ impl<'a> DrillContext<'a> {
     pub(super) fn start_defib(&mut self) -> Result<(), DrillError> {
         let Some(binary) = &self.binary else { return Ok(()) };
         let mut command = self.lab.command_on_defib_host(binary)?;
-        command.args(["run", "--config"]).arg(self.layout.drill_config_file());
+        command.args(["run", "--config"]).arg(self.layout.outage_drill_config_file());
         let log = defib_log_path(&self.layout);
         self.defib = Some(DefibProcess::start(command, &log, Arc::clone(&self.timeline))?);
         Ok(())
@@ -235,7 +235,7 @@ impl<'a> DrillContext<'a> {
     pub(super) fn defib_status(&self) -> Result<serde_json::Value, DrillError> {
         let binary = self.binary.as_deref().unwrap_or(Path::new("defib"));
         let mut command = self.lab.command_on_defib_host(binary)?;
-        command.args(["status", "--output", "json", "--config"]).arg(self.layout.drill_config_file());
+        command.args(["status", "--output", "json", "--config"]).arg(self.layout.outage_drill_config_file());
         let output =
             command.output().map_err(|source| DefibProcessError::Start { binary: binary.to_owned(), source })?;
         Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
@@ -287,7 +287,7 @@ impl<'a> DrillContext<'a> {
         let mut command = self.lab.command_on_defib_host(Path::new("ss"))?;
         command.args(["--kill", "dport", "=", &TALOS_PORT.to_string()]).stdout(std::process::Stdio::null());
         command.stderr(std::process::Stdio::null());
-        let status = command.status().map_err(|source| LabError::File { path: "ss".into(), source })?;
+        let status = command.status().map_err(|source| LabError::FileWrite { path: "ss".into(), source })?;
         if !status.success() {
             self.timeline.log(TimelineSource::Lab, "the kernel ends no connection by order: the call may only be late");
         }
@@ -296,13 +296,13 @@ impl<'a> DrillContext<'a> {
 
     /// Drops the next service restart request for this node before it reaches Talos.
     pub(super) fn drop_next_restart_request(&self, node: LabNode) -> Result<(), DrillError> {
-        let path = self.layout.drop_restart_marker_file(node);
-        Ok(std::fs::write(&path, "").map_err(|source| LabError::File { path, source })?)
+        let path = self.layout.lose_next_restart_marker_file(node);
+        Ok(std::fs::write(&path, "").map_err(|source| LabError::FileWrite { path, source })?)
     }
 
     /// Returns whether that restart request was sent and dropped.
     pub(super) fn was_restart_dropped(&self, node: LabNode) -> bool {
-        !self.layout.drop_restart_marker_file(node).exists()
+        !self.layout.lose_next_restart_marker_file(node).exists()
     }
 
     /// Disconnects or reconnects the defib host's network.

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::DrillError;
-use super::back_off::start_defib_on_healthy_cluster;
 use super::clock::{UnixMs, now_ms, poll_until};
 use super::context::{DrillContext, DrillVmState};
+use super::crash_loop_back_off::start_defib_on_healthy_cluster;
 use super::journal::{DrillJournal, DrillRecord};
 use super::timeline::TimelineSource;
-use super::verdict::{self, DrillEvidence, DrillVerdict, MutatingCall};
+use super::verdict::{self, DrillEvaluationInput, DrillVerdict, MutatingCall};
 use crate::layout::LabNode;
 
 /// The playbook that gives a node a larger share of its host's CPUs, and its action.
@@ -106,18 +106,18 @@ pub(super) fn vm_actions_between(before: &VmStatesById, after: &VmStatesById, at
 
 /// Applies the checks common to all drills. With defib, the root cause must also be identified in time, and every run
 /// must have helped.
-pub(super) fn evaluate_starvation_drill(evidence: &DrillEvidence) -> DrillVerdict {
+pub(super) fn evaluate_starvation_drill(evidence: &DrillEvaluationInput) -> DrillVerdict {
     let mut verdict = verdict::evaluate_drill(evidence);
     if evidence.expected_actions.is_some() {
         // On a fast machine, defib repairs before the VIP's lease expires.
         // The journal gets an incident up to five seconds late, which may be after the repair.
-        let until = evidence.contention_ended_at.max(evidence.first_fault_at + DETECTION_LIMIT_MS + 1);
+        let until = evidence.fault_ended_at.max(evidence.first_fault_at + DETECTION_LIMIT_MS + 1);
         let during_starvation =
-            || verdict::dominant_root_cause(&evidence.journal, ROOT_CAUSE, evidence.first_fault_at, until);
+            || verdict::longest_reported_root_cause(&evidence.journal, ROOT_CAUSE, evidence.first_fault_at, until);
         verdict.root_cause = verdict.root_cause.or_else(during_starvation);
         verdict.violations.extend(check_root_cause(&evidence.journal, evidence.first_fault_at).err());
         for (_, record) in &evidence.journal.records {
-            if let DrillRecord::Run(run) = record
+            if let DrillRecord::RunEnded(run) = record
                 && !ACCEPTED_OUTCOMES.contains(&run.end_state.as_str())
             {
                 verdict.violations.push(format!("the run {} ended as {}", run.run_id, run.end_state));
@@ -174,15 +174,16 @@ mod tests {
             let root = Some(ROOT_CAUSE.into());
             let findings = vec![DrillFindingRef { finding_name: ROOT_CAUSE.into() }];
             let incident =
-                DrillIncident { incident_name: "I-1".into(), root_cause: root, findings, ..DrillIncident::default() };
+                DrillIncident { incident_id: "I-1".into(), root_cause: root, findings, ..DrillIncident::default() };
             let run = DrillRunRecord { run_id: "R-1".into(), end_state: state.into() };
-            let records = vec![(1_000 + known_ms, DrillRecord::Incident(incident)), (60_000, DrillRecord::Run(run))];
-            let evidence = DrillEvidence {
+            let records =
+                vec![(1_000 + known_ms, DrillRecord::Incident(incident)), (60_000, DrillRecord::RunEnded(run))];
+            let evidence = DrillEvaluationInput {
                 drill_name: "host-starved",
                 expected_actions: Some(&[]),
                 min_recovery_without_defib_ms: 0,
                 first_fault_at: 1_000,
-                contention_ended_at: 50_000,
+                fault_ended_at: 50_000,
                 api_ready_at: Some(51_000),
                 vip_restored_at: Some(52_000),
                 mutating_calls: Vec::new(),

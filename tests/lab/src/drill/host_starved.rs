@@ -3,26 +3,26 @@
 //! Noisy neighbours on the nodes' hypervisor host take all the CPU time they can get, and every VM there has the same
 //! share. So etcd misses its heartbeats, the API servers cannot use it, and the VIP is lost. With defib, the three
 //! nodes get a larger share and serve while the neighbours keep running. Without defib, the cluster serves once the
-//! neighbours stop. `incident_a` covers what happens if defib may not intervene.
+//! neighbours stop. `cpu_starvation_and_frozen_machine` covers what happens if defib may not intervene.
 
 use std::time::Duration;
 
 use super::DrillError;
-use super::back_off::{await_recovery, await_repair_verification};
 use super::context::{DrillContext, VIP_TARGET_NAME};
+use super::crash_loop_back_off::{await_recovery, await_repair_verification};
 use super::host_starvation_common::{self, DrillInitialState, PRIORITISE_PLAYBOOK_AND_ACTION};
 use super::journal::DrillJournal;
 use super::readyz_probes::ReadyzTargetStates;
 use super::timeline::TimelineSource;
-use super::verdict::{DrillEvidence, DrillVerdict, ExpectedAction};
+use super::verdict::{DrillEvaluationInput, DrillVerdict, ExpectedAction};
 use crate::layout::LabNode;
 
 pub(super) const NAME: &str = "host-starved";
 /// What defib should do.
 const EXPECTED: [ExpectedAction; 3] = [
-    ExpectedAction { action: PRIORITISE_PLAYBOOK_AND_ACTION.1, allowed_nodes: &["cp1"], ends_contention: true },
-    ExpectedAction { action: PRIORITISE_PLAYBOOK_AND_ACTION.1, allowed_nodes: &["cp2"], ends_contention: true },
-    ExpectedAction { action: PRIORITISE_PLAYBOOK_AND_ACTION.1, allowed_nodes: &["cp3"], ends_contention: true },
+    ExpectedAction { action: PRIORITISE_PLAYBOOK_AND_ACTION.1, allowed_nodes: &["cp1"], ends_fault: true },
+    ExpectedAction { action: PRIORITISE_PLAYBOOK_AND_ACTION.1, allowed_nodes: &["cp2"], ends_fault: true },
+    ExpectedAction { action: PRIORITISE_PLAYBOOK_AND_ACTION.1, allowed_nodes: &["cp3"], ends_fault: true },
 ];
 
 /// The timeout for the starvation to cause an outage, or for defib to end it.
@@ -33,38 +33,38 @@ const STARVATION_DURATION: Duration = Duration::from_secs(30);
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Runs and evaluates the drill. The caller must remove the faults.
-pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
+pub(super) fn run_drill(drill: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
     let DrillInitialState { started_at: start, initial_vm_states: before, first_fault_at: first_fault } =
-        host_starvation_common::start_defib_with_playbook(stage, PRIORITISE_PLAYBOOK_AND_ACTION.0)?;
-    host_starvation_common::start_noisy_neighbours(stage)?;
-    let relieved_at = if stage.is_defib_enabled() {
-        host_starvation_common::await_raised_cpu_share(stage, &LabNode::CONTROL_PLANES, STARVATION_TIMEOUT)?
+        host_starvation_common::start_defib_with_playbook(drill, PRIORITISE_PLAYBOOK_AND_ACTION.0)?;
+    host_starvation_common::start_noisy_neighbours(drill)?;
+    let contention_ended_at = if drill.is_defib_enabled() {
+        host_starvation_common::await_raised_cpu_share(drill, &LabNode::CONTROL_PLANES, STARVATION_TIMEOUT)?
     } else {
-        let vip_lost = |tracks: &ReadyzTargetStates| {
-            tracks.get(VIP_TARGET_NAME)?.success_streak.started_at().is_none().then_some(())
+        let vip_lost = |target_states: &ReadyzTargetStates| {
+            target_states.get(VIP_TARGET_NAME)?.success_streak.started_at().is_none().then_some(())
         };
-        stage.readyz_probes.wait_for_target_states("the VIP to be lost", STARVATION_TIMEOUT, vip_lost)?;
-        stage.timeline.log(TimelineSource::Lab, "the VIP is lost; the neighbours burn on for half a minute");
+        drill.readyz_probes.wait_for_target_states("the VIP to be lost", STARVATION_TIMEOUT, vip_lost)?;
+        drill.timeline.log(TimelineSource::Lab, "the VIP is lost; the neighbours burn on for half a minute");
         std::thread::sleep(STARVATION_DURATION);
-        host_starvation_common::stop_noisy_neighbours(stage)?
+        host_starvation_common::stop_noisy_neighbours(drill)?
     };
-    stage.readyz_probes.reset_streaks();
-    let (api_ready, restored_at) = await_recovery(stage, relieved_at, RESTORE_TIMEOUT);
-    await_repair_verification(stage)?;
-    stage.stop_defib();
-    let mut calls = host_starvation_common::vm_actions_between(&before, &stage.vm_states()?, relieved_at);
-    calls.extend(stage.mutating_calls_since(start)?);
-    Ok(host_starvation_common::evaluate_starvation_drill(&DrillEvidence {
+    drill.readyz_probes.reset_success_streaks();
+    let (api_ready, restored_at) = await_recovery(drill, contention_ended_at, RESTORE_TIMEOUT);
+    await_repair_verification(drill)?;
+    drill.stop_defib();
+    let mut calls = host_starvation_common::vm_actions_between(&before, &drill.vm_states()?, contention_ended_at);
+    calls.extend(drill.mutating_calls_since(start)?);
+    Ok(host_starvation_common::evaluate_starvation_drill(&DrillEvaluationInput {
         drill_name: NAME,
-        expected_actions: stage.is_defib_enabled().then_some(&EXPECTED),
+        expected_actions: drill.is_defib_enabled().then_some(&EXPECTED),
         min_recovery_without_defib_ms: 0,
         first_fault_at: first_fault,
-        contention_ended_at: relieved_at,
+        fault_ended_at: contention_ended_at,
         api_ready_at: api_ready,
         vip_restored_at: restored_at,
         mutating_calls: calls,
-        journal: if stage.is_defib_enabled() {
-            DrillJournal::read(&stage.journal_path())?
+        journal: if drill.is_defib_enabled() {
+            DrillJournal::read(&drill.journal_path())?
         } else {
             DrillJournal::default()
         },

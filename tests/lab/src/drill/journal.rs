@@ -31,7 +31,7 @@ pub enum DrillJournalError {
 
 /// One row of `intent`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct DrillIntent {
+pub(super) struct DrillJournaledAction {
     /// What is to be done, such as `restart-service kubelet`.
     pub(super) action: String,
     pub(super) node: String,
@@ -50,16 +50,16 @@ pub(super) enum DrillRecord {
     /// A blocker was raised or cleared.
     Blocker(DrillBlocker),
     /// A run was chosen.
-    Decision(DrillRunRecord),
+    RunSelected(DrillRunRecord),
     /// A run ended: recovered, failed or withdrawn.
-    Run(DrillRunRecord),
+    RunEnded(DrillRunRecord),
     /// The route to the API servers changed.
-    Route(DrillRoute),
+    ApiFallbackRoute(DrillApiRoute),
 }
 
 /// The body of a `route`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub(super) struct DrillRoute {
+pub(super) struct DrillApiRoute {
     /// Operators are routed directly to a node.
     #[serde(rename = "direct")]
     pub(super) is_direct_to_node: bool,
@@ -119,7 +119,7 @@ impl DrillFinding {
 pub(super) struct DrillIncident {
     /// Its name.
     #[serde(rename = "incident")]
-    pub(super) incident_name: String,
+    pub(super) incident_id: String,
     /// The root finding's name.
     #[serde(rename = "root")]
     pub(super) root_cause: Option<String>,
@@ -163,7 +163,7 @@ pub(super) struct DrillBlocker {
 /// The journal rows that an evaluation needs, in the order in which they were written.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DrillJournal {
-    pub(super) intents: Vec<DrillIntent>,
+    pub(super) step_intents: Vec<DrillJournaledAction>,
     /// The records that matter, with their times.
     pub(super) records: Vec<(UnixMs, DrillRecord)>,
 }
@@ -183,7 +183,7 @@ impl DrillJournal {
             let record = record.map_err(|source| DrillJournalError::Record { seq, kind, source })?;
             records.extend(record.map(|record| (at, record)));
         }
-        Ok(Self { intents, records })
+        Ok(Self { step_intents: intents, records })
     }
 }
 
@@ -195,16 +195,16 @@ impl DrillJournal {
         let mut incidents = BTreeMap::new();
         for (_, record) in &self.records {
             match record {
-                DrillRecord::Decision(decision) => runs.insert(&decision.run_id, false),
-                DrillRecord::Run(run) => runs.insert(&run.run_id, true),
+                DrillRecord::RunSelected(decision) => runs.insert(&decision.run_id, false),
+                DrillRecord::RunEnded(run) => runs.insert(&run.run_id, true),
                 DrillRecord::Incident(incident) => incidents.insert(
-                    &incident.incident_name,
+                    &incident.incident_id,
                     incident.findings.iter().any(|member| member.finding_name == finding),
                 ),
-                DrillRecord::Finding(_) | DrillRecord::Blocker(_) | DrillRecord::Route(_) => None,
+                DrillRecord::Finding(_) | DrillRecord::Blocker(_) | DrillRecord::ApiFallbackRoute(_) => None,
             };
         }
-        self.intents.iter().all(|intent| intent.outcome.is_some())
+        self.step_intents.iter().all(|intent| intent.outcome.is_some())
             && runs.values().all(|ended| *ended)
             && !incidents.values().any(|contains| *contains)
     }
@@ -216,20 +216,20 @@ impl DrillRecord {
             "finding" => Some(Self::Finding(serde_json::from_str(body)?)),
             "incident" => Some(Self::Incident(serde_json::from_str(body)?)),
             "hold" => Some(Self::Blocker(serde_json::from_str(body)?)),
-            "decision" => Some(Self::Decision(serde_json::from_str(body)?)),
-            "route" => Some(Self::Route(serde_json::from_str(body)?)),
-            "run" => Some(Self::Run(serde_json::from_str(body)?)),
+            "decision" => Some(Self::RunSelected(serde_json::from_str(body)?)),
+            "route" => Some(Self::ApiFallbackRoute(serde_json::from_str(body)?)),
+            "run" => Some(Self::RunEnded(serde_json::from_str(body)?)),
             _ => None,
         })
     }
 }
 
-fn read_intents(database: &Connection) -> rusqlite::Result<Vec<DrillIntent>> {
+fn read_intents(database: &Connection) -> rusqlite::Result<Vec<DrillJournaledAction>> {
     let mut statement = database.prepare(
         "SELECT action, coalesce(node, ''), reserved_at_ms, outcome FROM intent ORDER BY reserved_at_ms, step LIMIT ?1",
     )?;
     let rows = statement.query_map([MAX_ROWS], |row| {
-        Ok(DrillIntent {
+        Ok(DrillJournaledAction {
             action: row.get(0)?,
             node: row.get(1)?,
             reserved_at: to_unix_ms(row.get(2)?),
@@ -284,8 +284,11 @@ mod tests {
             .expect("tables");
         let journal = DrillJournal::read(&path).expect("a journal");
         std::fs::remove_dir_all(&dir).expect("gone");
-        assert_eq!(journal.intents.len(), 1);
-        assert_eq!((journal.intents[0].reserved_at, journal.intents[0].outcome.as_deref()), (5, Some("done")));
+        assert_eq!(journal.step_intents.len(), 1);
+        assert_eq!(
+            (journal.step_intents[0].reserved_at, journal.step_intents[0].outcome.as_deref()),
+            (5, Some("done"))
+        );
         assert_eq!(journal.records.iter().map(|(at, _)| *at).collect::<Vec<_>>(), [2, 4]);
     }
 

@@ -117,7 +117,7 @@ pub(super) struct TargetState {
     pub(super) latest_result: Option<ReadyzResult>,
     /// The streak that the latest result belongs to.
     pub(super) success_streak: SuccessStreak,
-    /// The first success since [`ReadyzProbes::reset_streaks`].
+    /// The first success since [`ReadyzProbes::reset_success_streaks`].
     pub(super) first_success_at: Option<UnixMs>,
 }
 
@@ -177,7 +177,7 @@ impl ReadyzProbes {
     }
 
     /// Resets all streaks and first successes.
-    pub(super) fn reset_streaks(&self) {
+    pub(super) fn reset_success_streaks(&self) {
         for state in lock(&self.shared_states.states).values_mut() {
             state.success_streak = SuccessStreak::default();
             state.first_success_at = None;
@@ -262,7 +262,7 @@ async fn probe_target(
         drop(states);
         shared_states.changed.notify_all();
         if changed {
-            timeline.log(TimelineSource::Probe, format!("{name} {}", result.describe()));
+            timeline.log(TimelineSource::LabProbe, format!("{name} {}", result.describe()));
         }
     }
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::verdict::DrillVerdict;
-use super::{DrillError, DrillOptions, INCIDENT_B_DRILL, TimelineOutput, run_named_drill, series_summary};
+use super::{APISERVER_OOM_DRILL, DrillError, DrillOptions, TimelineOutput, run_named_drill, series_summary};
 use crate::{Lab, LabError, LabUpOptions};
 
 /// What to repeat.
@@ -77,8 +77,8 @@ pub fn run_series(options: &DrillSeriesOptions, report: fn(&str)) -> Result<Dril
         return Ok(series);
     }
     let started_lab = match Lab::attach() {
-        Err(LabError::NotUp) if options.drill_name == INCIDENT_B_DRILL => None,
-        Ok(_) if options.drill_name == INCIDENT_B_DRILL => return Err(DrillError::NeedsOwnLab(INCIDENT_B_DRILL)),
+        Err(LabError::NotUp) if options.drill_name == APISERVER_OOM_DRILL => None,
+        Ok(_) if options.drill_name == APISERVER_OOM_DRILL => return Err(DrillError::NeedsOwnLab(APISERVER_OOM_DRILL)),
         Err(LabError::NotUp) => Some(Lab::up(&LabUpOptions::default())?),
         found => found.map(|_| None)?,
     };
@@ -137,11 +137,11 @@ fn format_run(run: &DrillRunResult, times: usize) -> String {
         return line;
     };
     let _ = write!(line, "  API server ready {}", format_seconds(verdict.time_to_api_ready_ms.map(|ms| ms as f64)));
-    let label = if verdict.memory_verdict.is_some() { "all well" } else { "VIP back" };
+    let label = if verdict.oom_drill_verdict.is_some() { "all well" } else { "VIP back" };
     let _ = write!(line, "  {label} {}", format_seconds(verdict.time_to_vip_restored_ms.map(|ms| ms as f64)));
-    if let Some(memory) = verdict.memory_verdict.as_ref().filter(|_| run.with_defib) {
+    if let Some(memory) = verdict.oom_drill_verdict.as_ref().filter(|_| run.with_defib) {
         let _ = write!(line, "  root {}", format_seconds(memory.time_to_root_cause_ms.map(|ms| ms as f64)));
-        let _ = write!(line, "  closed {}", format_seconds(memory.time_to_close_ms.map(|ms| ms as f64)));
+        let _ = write!(line, "  closed {}", format_seconds(memory.time_to_incident_close_ms.map(|ms| ms as f64)));
     } else if run.with_defib {
         let _ = write!(line, "  first action {}", format_seconds(verdict.time_to_action_ms.map(|ms| ms as f64)));
     }
@@ -171,7 +171,7 @@ impl DrillSeries {
         type VerdictMetric = fn(&DrillVerdict) -> Option<f64>;
         let rows: [(&str, bool, VerdictMetric); 6] = [
             ("with defib: the incident closed", true, |verdict| {
-                Some(verdict.memory_verdict.as_ref()?.time_to_close_ms? as f64)
+                Some(verdict.oom_drill_verdict.as_ref()?.time_to_incident_close_ms? as f64)
             }),
             ("with defib: first action", true, |verdict| verdict.time_to_action_ms.map(|ms| ms as f64)),
             ("with defib: an API server ready", true, |verdict| verdict.time_to_api_ready_ms.map(|ms| ms as f64)),
@@ -188,7 +188,7 @@ impl DrillSeries {
             }
             times.sort_by(f64::total_cmp);
             let name =
-                if self.drill_name == INCIDENT_B_DRILL { &name.replace("the VIP back", "all well") } else { name };
+                if self.drill_name == APISERVER_OOM_DRILL { &name.replace("the VIP back", "all well") } else { name };
             // The lower median, so that the value is a measured time.
             let median = times.get((times.len() - 1) / 2).copied();
             let last = times.last().copied();
@@ -237,9 +237,9 @@ mod tests {
             time_to_vip_restored_ms: Some(api_ready_ms + 500),
             actions: vec![action; actions],
             blockers: Vec::new(),
-            fallback_client: None,
-            memory_verdict: None,
-            remaining_back_off_ms: None,
+            api_fallback_client_stats: None,
+            oom_drill_verdict: None,
+            remaining_kubelet_back_off_ms: None,
             violations: Vec::new(),
         }
     }

@@ -32,11 +32,11 @@ pub(super) enum TimelineSource {
     /// What the lab does, or waits for.
     Lab,
     /// The same, for a step of the outage that the short form shows, too.
-    Milestone,
+    LabMilestone,
     /// What defib prints.
     Defib,
     /// What the lab's own probes see.
-    Probe,
+    LabProbe,
 }
 
 /// The timeline so far.
@@ -121,9 +121,9 @@ fn format_offset(since_ms: Option<u64>) -> String {
 fn format_line(since_ms: Option<u64>, source: TimelineSource, line: &str) -> String {
     let offset = format_offset(since_ms);
     let label = match source {
-        TimelineSource::Lab | TimelineSource::Milestone => "lab",
+        TimelineSource::Lab | TimelineSource::LabMilestone => "lab",
         TimelineSource::Defib => "defib",
-        TimelineSource::Probe => "probe",
+        TimelineSource::LabProbe => "probe",
     };
     format!("{offset:>9}  {label:<5} | {line}")
 }
@@ -136,6 +136,6 @@ mod tests {
     fn line_has_time_source_and_message() {
         assert_eq!(format_line(None, TimelineSource::Lab, "x"), "        -  lab   | x");
         assert_eq!(format_line(Some(12_349), TimelineSource::Defib, "y"), "   12.3 s  defib | y");
-        assert_eq!(format_line(Some(60), TimelineSource::Probe, "z"), "    0.0 s  probe | z");
+        assert_eq!(format_line(Some(60), TimelineSource::LabProbe, "z"), "    0.0 s  probe | z");
     }
 }

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::clock::UnixMs;
-use super::incident_b::MemoryVerdict;
 use super::journal::{DrillJournal, DrillRecord, RaisedOrCleared};
+use super::oom_outage::OomDrillVerdict;
 
 /// The finding that identifies the drill's incident.
-pub(super) const INCIDENT_IDENTIFYING_FINDING: &str = "vip-lost";
+pub(super) const VIP_LOST_FINDING: &str = "vip-lost";
 /// The maximum number of distinct blockers in a verdict; a drill has about ten.
 const MAX_BLOCKERS: usize = 100;
 
@@ -54,7 +54,7 @@ pub(super) struct ExpectedAction {
     /// The action must run on one of these nodes.
     pub(super) allowed_nodes: &'static [&'static str],
     /// Whether this action ends the contention. All other actions may only follow that.
-    pub(super) ends_contention: bool,
+    pub(super) ends_fault: bool,
 }
 
 impl ExpectedAction {
@@ -65,7 +65,7 @@ impl ExpectedAction {
 
 /// The input of an evaluation.
 #[derive(Clone, Debug)]
-pub(super) struct DrillEvidence {
+pub(super) struct DrillEvaluationInput {
     /// The drill's name.
     pub(super) drill_name: &'static str,
     /// Exactly what defib should do. `None` if defib did not run, and no action is allowed.
@@ -75,7 +75,7 @@ pub(super) struct DrillEvidence {
     /// When the first fault was injected.
     pub(super) first_fault_at: UnixMs,
     /// When the contention ended.
-    pub(super) contention_ended_at: UnixMs,
+    pub(super) fault_ended_at: UnixMs,
     /// When an API server first was ready after that, if it was.
     pub(super) api_ready_at: Option<UnixMs>,
     /// When the VIP served again, if it did within the deadline.
@@ -116,27 +116,27 @@ pub struct DrillVerdict {
     /// starts before then. Only the drill `back-off` has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "back_off_left_ms")]
-    pub remaining_back_off_ms: Option<u64>,
+    pub remaining_kubelet_back_off_ms: Option<u64>,
     /// What was done, from the call logs.
     pub actions: Vec<PerformedAction>,
     /// The distinct blockers, in the order in which they were raised.
     #[serde(rename = "holds")]
-    pub blockers: Vec<BlockerSummary>,
+    pub blockers: Vec<FailedSafetyCheckSummary>,
     /// What a client of the API fallback observed, if the drill has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "client")]
-    pub fallback_client: Option<FallbackVerdict>,
+    pub api_fallback_client_stats: Option<FallbackClientVerdict>,
     /// Kills, flapping and advice, where the drill is about memory. Its contention ends when the memory is raised.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "memory")]
-    pub memory_verdict: Option<MemoryVerdict>,
+    pub oom_drill_verdict: Option<OomDrillVerdict>,
     /// The violated expectations, as sentences.
     pub violations: Vec<String>,
 }
 
 /// The statistics of the lab's own client, which connects through defib's API fallback. Times in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FallbackVerdict {
+pub struct FallbackClientVerdict {
     /// Requests sent since the first fault, each over its own connection.
     #[serde(rename = "asked")]
     pub request_count: u64,
@@ -171,7 +171,7 @@ pub struct PerformedAction {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct BlockerSummary {
+pub struct FailedSafetyCheckSummary {
     /// The check that failed.
     #[serde(rename = "check")]
     pub failed_check: String,
@@ -183,7 +183,7 @@ pub struct BlockerSummary {
     pub text: String,
 }
 
-pub(super) fn evaluate_drill(evidence: &DrillEvidence) -> DrillVerdict {
+pub(super) fn evaluate_drill(evidence: &DrillEvaluationInput) -> DrillVerdict {
     let mut violations = Vec::new();
     let actions = match_calls_to_intents(evidence, &mut violations);
     match evidence.expected_actions {
@@ -192,12 +192,12 @@ pub(super) fn evaluate_drill(evidence: &DrillEvidence) -> DrillVerdict {
         None => violations
             .push(format!("{} was asked for though defib was not there", describe_calls(&evidence.mutating_calls))),
     }
-    let since_relief = |at: Option<UnixMs>| at.map(|at| at.saturating_sub(evidence.contention_ended_at));
-    let api_ready_ms = since_relief(evidence.api_ready_at);
-    let relieves = |call: &MutatingCall| {
-        evidence.expected_actions.iter().copied().flatten().any(|action| action.ends_contention && action.matches(call))
+    let since_fault_end = |at: Option<UnixMs>| at.map(|at| at.saturating_sub(evidence.fault_ended_at));
+    let api_ready_ms = since_fault_end(evidence.api_ready_at);
+    let is_contention_ending_call = |call: &MutatingCall| {
+        evidence.expected_actions.iter().copied().flatten().any(|action| action.ends_fault && action.matches(call))
     };
-    let first_call = evidence.mutating_calls.iter().find(|call| !relieves(call));
+    let first_call = evidence.mutating_calls.iter().find(|call| !is_contention_ending_call(call));
     if evidence.expected_actions.is_none() && api_ready_ms.is_some_and(|ms| ms < evidence.min_recovery_without_defib_ms)
     {
         violations.push(format!(
@@ -209,33 +209,33 @@ pub(super) fn evaluate_drill(evidence: &DrillEvidence) -> DrillVerdict {
     DrillVerdict {
         drill_name: evidence.drill_name.to_owned(),
         has_passed: violations.is_empty() && evidence.api_ready_at.is_some() && evidence.vip_restored_at.is_some(),
-        root_cause: dominant_root_cause(
+        root_cause: longest_reported_root_cause(
             &evidence.journal,
-            INCIDENT_IDENTIFYING_FINDING,
-            evidence.contention_ended_at,
+            VIP_LOST_FINDING,
+            evidence.fault_ended_at,
             evidence.vip_restored_at.unwrap_or(UnixMs::MAX),
         ),
-        time_to_detection_ms: detected_at(&evidence.journal, evidence.first_fault_at)
+        time_to_detection_ms: first_finding_raised_at(&evidence.journal, evidence.first_fault_at)
             .map(|at| at - evidence.first_fault_at),
-        time_to_action_ms: first_call.map(|call| to_signed(call.at) - to_signed(evidence.contention_ended_at)),
+        time_to_action_ms: first_call.map(|call| to_signed(call.at) - to_signed(evidence.fault_ended_at)),
         time_to_api_ready_ms: api_ready_ms,
-        time_to_vip_restored_ms: since_relief(evidence.vip_restored_at),
+        time_to_vip_restored_ms: since_fault_end(evidence.vip_restored_at),
         actions,
         blockers: distinct_blockers(&evidence.journal),
-        fallback_client: None,
-        memory_verdict: None,
-        remaining_back_off_ms: None,
+        api_fallback_client_stats: None,
+        oom_drill_verdict: None,
+        remaining_kubelet_back_off_ms: None,
         violations,
     }
 }
 
 /// Each call needs its own intent that was reserved before it, and each intent marked as done needs a call.
-fn match_calls_to_intents(evidence: &DrillEvidence, violations: &mut Vec<String>) -> Vec<PerformedAction> {
-    let mut unmatched: Vec<_> = evidence.journal.intents.iter().collect();
+fn match_calls_to_intents(evidence: &DrillEvaluationInput, violations: &mut Vec<String>) -> Vec<PerformedAction> {
+    let mut unmatched: Vec<_> = evidence.journal.step_intents.iter().collect();
     let mut actions = Vec::new();
     for call in &evidence.mutating_calls {
         let action = call.action();
-        let matching = |intent: &&super::journal::DrillIntent| {
+        let matching = |intent: &&super::journal::DrillJournaledAction| {
             intent.action == action
                 && intent.node == call.node
                 && intent.reserved_at <= call.at
@@ -262,7 +262,7 @@ fn match_calls_to_intents(evidence: &DrillEvidence, violations: &mut Vec<String>
     actions
 }
 
-fn check_expected_actions(evidence: &DrillEvidence, expected: &[ExpectedAction], violations: &mut Vec<String>) {
+fn check_expected_actions(evidence: &DrillEvaluationInput, expected: &[ExpectedAction], violations: &mut Vec<String>) {
     let mut unmatched: Vec<&MutatingCall> = evidence.mutating_calls.iter().collect();
     for action in expected {
         match unmatched.iter().position(|call| action.matches(call)) {
@@ -278,39 +278,44 @@ fn check_expected_actions(evidence: &DrillEvidence, expected: &[ExpectedAction],
         let suffix = if expected.iter().any(|action| action.matches(call)) { " once more" } else { "" };
         violations.push(format!("{} was asked of {}{suffix}, which nobody expected", call.action(), call.node));
     }
-    let follows = |call: &&MutatingCall| !expected.iter().any(|action| action.ends_contention && action.matches(call));
-    for call in evidence.mutating_calls.iter().filter(follows).filter(|call| call.at < evidence.contention_ended_at) {
+    let must_wait_for_fault_end =
+        |call: &&MutatingCall| !expected.iter().any(|action| action.ends_fault && action.matches(call));
+    for call in
+        evidence.mutating_calls.iter().filter(must_wait_for_fault_end).filter(|call| call.at < evidence.fault_ended_at)
+    {
         violations.push(format!("{} was asked of {} before the contention was over", call.action(), call.node));
     }
     // Actions that may only follow the relief must have been blocked until then.
-    if expected.iter().all(|action| action.ends_contention) {
+    if expected.iter().all(|action| action.ends_fault) {
         return;
     }
-    let is_early_blocker = |(at, record): &(UnixMs, DrillRecord)| {
-        *at < evidence.contention_ended_at
+    let is_blocker_before_fault_end = |(at, record): &(UnixMs, DrillRecord)| {
+        *at < evidence.fault_ended_at
             && matches!(record, DrillRecord::Blocker(blocker) if blocker.change == RaisedOrCleared::Raised)
     };
-    if !evidence.journal.records.iter().any(is_early_blocker) {
+    if !evidence.journal.records.iter().any(is_blocker_before_fault_end) {
         violations.push("defib recorded no hold before the contention was over".to_owned());
     }
 }
 
 /// When the first finding was raised.
-pub(super) fn detected_at(journal: &DrillJournal, from: UnixMs) -> Option<UnixMs> {
+pub(super) fn first_finding_raised_at(journal: &DrillJournal, from: UnixMs) -> Option<UnixMs> {
     let raised = |record: &DrillRecord| matches!(record, DrillRecord::Finding(finding) if finding.change == RaisedOrCleared::Raised);
     journal.records.iter().find(|(at, record)| *at >= from && raised(record)).map(|(at, _)| *at)
 }
 
 /// Returns the root cause that the incident containing `subject` had for most of this period, or the last one if none
 /// falls into it. A root cause that was named earlier counts from the start of the period.
-pub(super) fn dominant_root_cause(
+pub(super) fn longest_reported_root_cause(
     journal: &DrillJournal,
-    subject: &str,
+    finding_name: &str,
     from: UnixMs,
     until: UnixMs,
 ) -> Option<String> {
     let root_of = |record: &DrillRecord| match record {
-        DrillRecord::Incident(incident) if incident.findings.iter().any(|member| member.finding_name == subject) => {
+        DrillRecord::Incident(incident)
+            if incident.findings.iter().any(|member| member.finding_name == finding_name) =>
+        {
             incident.root_cause.clone()
         }
         _ => None,
@@ -326,16 +331,16 @@ pub(super) fn dominant_root_cause(
     longest.map(|(root, _)| root.to_owned()).or_else(|| roots.last().map(|(_, root)| root.clone()))
 }
 
-pub(super) fn distinct_blockers(journal: &DrillJournal) -> Vec<BlockerSummary> {
-    let mut blockers: Vec<BlockerSummary> = Vec::new();
+pub(super) fn distinct_blockers(journal: &DrillJournal) -> Vec<FailedSafetyCheckSummary> {
+    let mut blockers: Vec<FailedSafetyCheckSummary> = Vec::new();
     for (_, record) in &journal.records {
         let DrillRecord::Blocker(blocker) = record else { continue };
-        let is_same = |summary: &BlockerSummary| {
+        let is_same = |summary: &FailedSafetyCheckSummary| {
             (&summary.failed_check, &summary.node, &summary.playbook)
                 == (&blocker.failed_check, &blocker.node, &blocker.playbook)
         };
         if blocker.change == RaisedOrCleared::Raised && blockers.len() < MAX_BLOCKERS && !blockers.iter().any(is_same) {
-            blockers.push(BlockerSummary {
+            blockers.push(FailedSafetyCheckSummary {
                 failed_check: blocker.failed_check.clone(),
                 node: blocker.node.clone(),
                 playbook: blocker.playbook.clone(),

@@ -6,20 +6,20 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
-use super::incident_b::MemoryVerdict;
-use super::verdict::{DrillVerdict, FallbackVerdict};
+use super::oom_outage::OomDrillVerdict;
+use super::verdict::{DrillVerdict, FallbackClientVerdict};
 
 /// A footnote on the resolution of the measured times.
 const PROBE_FOOTNOTE: &str = "(the lab's probes ask four times a second each)";
 
 /// Renders the table, followed by the verdict in one sentence.
 pub(super) fn render_table(verdict: &DrillVerdict, with_defib: bool) -> String {
-    if let Some(client) = &verdict.fallback_client {
+    if let Some(client) = &verdict.api_fallback_client_stats {
         return render_fallback_table(verdict, client);
     }
-    let mut rows = match &verdict.memory_verdict {
+    let mut rows = match &verdict.oom_drill_verdict {
         Some(memory) => memory_rows(verdict, memory, with_defib),
-        None => contention_rows(verdict, with_defib),
+        None => recovery_time_rows(verdict, with_defib),
     };
     if with_defib {
         rows.push(("root cause", verdict.root_cause.clone().unwrap_or_else(|| "not named".to_owned())));
@@ -55,7 +55,7 @@ pub(super) fn brief_summary(verdict: &DrillVerdict, with_defib: bool, next_comma
     lines.push(format!("RESULT  {}", conclusion_text(verdict, with_defib)));
     lines.extend(verdict.violations.first().map(|violation| format!("        {violation}")));
     if let (true, Some(ready), Some(left)) =
-        (verdict.has_passed && with_defib, verdict.time_to_api_ready_ms, verdict.remaining_back_off_ms)
+        (verdict.has_passed && with_defib, verdict.time_to_api_ready_ms, verdict.remaining_kubelet_back_off_ms)
     {
         lines.push(format!("        an API server was ready {} after quorum returned", format_seconds(Some(ready))));
         lines.push(format!("        without defib, the kubelets would have waited {}", format_seconds(Some(left))));
@@ -64,24 +64,24 @@ pub(super) fn brief_summary(verdict: &DrillVerdict, with_defib: bool, next_comma
     lines.join("\n")
 }
 
-fn contention_rows(verdict: &DrillVerdict, with_defib: bool) -> Vec<(&'static str, String)> {
+fn recovery_time_rows(verdict: &DrillVerdict, with_defib: bool) -> Vec<(&'static str, String)> {
     let mut rows = Vec::new();
     if with_defib {
         rows.push(("first finding, after the first fault", format_seconds(verdict.time_to_detection_ms)));
         rows.push((
             "first action, after the contention ended",
-            verdict.time_to_action_ms.map_or("never".to_owned(), format_tenths),
+            verdict.time_to_action_ms.map_or("never".to_owned(), format_signed_ms_as_seconds),
         ));
     }
     rows.push(("an API server ready, after the contention ended", format_seconds(verdict.time_to_api_ready_ms)));
     rows.push(("the VIP serves again, after the contention ended", format_seconds(verdict.time_to_vip_restored_ms)));
-    if let Some(left) = verdict.remaining_back_off_ms {
+    if let Some(left) = verdict.remaining_kubelet_back_off_ms {
         rows.push(("the kubelets' back-off left, when the contention ended", format_seconds(Some(left))));
     }
     rows
 }
 
-fn memory_rows(verdict: &DrillVerdict, memory: &MemoryVerdict, with_defib: bool) -> Vec<(&'static str, String)> {
+fn memory_rows(verdict: &DrillVerdict, memory: &OomDrillVerdict, with_defib: bool) -> Vec<(&'static str, String)> {
     let counts = |counts: &BTreeMap<String, usize>| {
         counts.iter().map(|(name, count)| format!("{name}: {count}")).collect::<Vec<_>>().join(", ")
     };
@@ -92,11 +92,11 @@ fn memory_rows(verdict: &DrillVerdict, memory: &MemoryVerdict, with_defib: bool)
     ];
     if with_defib {
         rows.extend([
-            ("the incident closed, after the memory was raised", format_seconds(memory.time_to_close_ms)),
-            ("times that it closed before, and opened again", memory.premature_close_count.to_string()),
+            ("the incident closed, after the memory was raised", format_seconds(memory.time_to_incident_close_ms)),
+            ("times that it closed before, and opened again", memory.premature_incident_close_count.to_string()),
             (
                 "the right root, after the first kill",
-                memory.time_to_root_cause_ms.map_or("never".to_owned(), format_tenths),
+                memory.time_to_root_cause_ms.map_or("never".to_owned(), format_signed_ms_as_seconds),
             ),
             ("most calls to workers in one minute", memory.max_worker_calls_per_minute.to_string()),
             ("advice", memory.first_advice_step.clone().unwrap_or_else(|| "none".to_owned())),
@@ -106,13 +106,14 @@ fn memory_rows(verdict: &DrillVerdict, memory: &MemoryVerdict, with_defib: bool)
 }
 
 fn format_seconds(ms: Option<u64>) -> String {
-    ms.map_or_else(|| "never".to_owned(), |ms| format_tenths(ms.cast_signed()))
+    ms.map_or_else(|| "never".to_owned(), |ms| format_signed_ms_as_seconds(ms.cast_signed()))
 }
 
 /// Renders the table for a drill with an API fallback client.
-fn render_fallback_table(verdict: &DrillVerdict, client: &FallbackVerdict) -> String {
-    let format_or =
-        |ms: Option<u64>, default: &str| ms.map_or_else(|| default.to_owned(), |ms| format_tenths(ms.cast_signed()));
+fn render_fallback_table(verdict: &DrillVerdict, client: &FallbackClientVerdict) -> String {
+    let format_or = |ms: Option<u64>, default: &str| {
+        ms.map_or_else(|| default.to_owned(), |ms| format_signed_ms_as_seconds(ms.cast_signed()))
+    };
     let mut text = format!(
         "
   the finding, after the fault                        {}
@@ -150,8 +151,10 @@ pub(super) fn history_command(binary: &Path, config: &Path, cwd: &Path) -> Strin
 
 fn conclusion_text(verdict: &DrillVerdict, with_defib: bool) -> &'static str {
     match (verdict.has_passed, with_defib) {
-        (true, true) if verdict.memory_verdict.is_some() => "defib named the cause, and its advice ended the incident",
-        (true, false) if verdict.memory_verdict.is_some() => "more memory ended the outage",
+        (true, true) if verdict.oom_drill_verdict.is_some() => {
+            "defib named the cause, and its advice ended the incident"
+        }
+        (true, false) if verdict.oom_drill_verdict.is_some() => "more memory ended the outage",
         (true, true) => "service was restored by defib",
         (true, false) => "the cluster restored its service by itself",
         (false, _) if verdict.time_to_vip_restored_ms.is_none() => "service was NOT restored in time",
@@ -159,7 +162,7 @@ fn conclusion_text(verdict: &DrillVerdict, with_defib: bool) -> &'static str {
     }
 }
 
-fn format_tenths(ms: i64) -> String {
+fn format_signed_ms_as_seconds(ms: i64) -> String {
     let sign = if ms < 0 { "-" } else { "" };
     let ms = ms.unsigned_abs();
     format!("{sign}{}.{} s", ms / 1000, ms % 1000 / 100)
@@ -182,9 +185,9 @@ mod tests {
             time_to_vip_restored_ms: None,
             actions: vec![PerformedAction { action: "a".into(), node: "cp1".into(), outcome: "done".into() }],
             blockers: Vec::new(),
-            fallback_client: None,
-            memory_verdict: None,
-            remaining_back_off_ms: None,
+            api_fallback_client_stats: None,
+            oom_drill_verdict: None,
+            remaining_kubelet_back_off_ms: None,
             violations: Vec::new(),
         };
         let text = render_table(&verdict, true);
@@ -193,7 +196,7 @@ mod tests {
         }
         assert!(!render_table(&verdict, false).contains("first finding"));
 
-        let verdict = DrillVerdict { remaining_back_off_ms: Some(158_900), ..verdict };
+        let verdict = DrillVerdict { remaining_kubelet_back_off_ms: Some(158_900), ..verdict };
         assert!(brief_summary(&verdict, true, None).ends_with("waited 158.9 s\nTIME SAVED  152 s"));
         assert!(!brief_summary(&DrillVerdict { has_passed: false, ..verdict }, true, None).contains("SAVED"));
     }

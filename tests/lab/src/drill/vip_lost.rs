@@ -8,13 +8,13 @@
 use std::time::Duration;
 
 use super::DrillError;
-use super::back_off::start_defib_on_healthy_cluster;
+use super::api_fallback_client::FallbackClientStats;
 use super::clock::{UnixMs, now_ms, poll_until};
 use super::context::{DrillContext, VIP_TARGET_NAME};
-use super::fallback_client::FallbackClientStats;
+use super::crash_loop_back_off::start_defib_on_healthy_cluster;
 use super::journal::{DrillJournal, DrillRecord, RaisedOrCleared};
 use super::timeline::TimelineSource;
-use super::verdict::{self, DrillVerdict, FallbackVerdict, PerformedAction};
+use super::verdict::{self, DrillVerdict, FallbackClientVerdict, PerformedAction};
 
 pub(super) const NAME: &str = "vip-lost";
 /// How long the client uses the API fallback before the fault.
@@ -28,37 +28,37 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(90);
 /// The timeout for the route to revert: half a minute of a healthy VIP plus a margin.
 const REVERT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The client may fail for this long after the finding, and the route may take this long.
-const GRACE_MS: u64 = 1_000;
+const MAX_REROUTE_DELAY_MS: u64 = 1_000;
 
 /// Runs and evaluates the drill. The caller must remove the faults.
-pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
-    if !stage.is_defib_enabled() {
+pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
+    if !context.is_defib_enabled() {
         return Err(DrillError::NeedsDefib(NAME));
     }
-    let timeline = stage.timeline.clone();
+    let timeline = context.timeline.clone();
     let log = |line: &str| timeline.log(TimelineSource::Lab, line);
-    let start = start_defib_on_healthy_cluster(stage)?;
-    let client = stage.start_fallback_client()?;
+    let start = start_defib_on_healthy_cluster(context)?;
+    let client = context.start_fallback_client()?;
     std::thread::sleep(WARM_UP);
 
     let before = client.stats();
     let first_fault = now_ms();
     timeline.set_first_fault_time(first_fault);
-    stage.suspend_vip_agents()?;
+    context.suspend_vip_agents()?;
     log("the VIP's agents stand still on every node, and nobody carries the address; the API servers live");
-    let journal = stage.journal_path();
+    let journal = context.journal_path();
     poll_until("defib's finding and route", DETECTION_TIMEOUT, || {
         let journal = DrillJournal::read(&journal).ok()?;
-        (raised_at(&journal, first_fault).is_some() && route_changed_at(&journal, first_fault, true).is_some())
+        (vip_lost_raised_at(&journal, first_fault).is_some() && route_changed_at(&journal, first_fault, true).is_some())
             .then_some(())
     })?;
     std::thread::sleep(OUTAGE_DURATION);
 
     let relieved_at = now_ms();
-    stage.readyz_probes.reset_streaks();
-    stage.resume_vip_agents()?;
+    context.readyz_probes.reset_success_streaks();
+    context.resume_vip_agents()?;
     log("the agents go on");
-    let restored_at = stage.readyz_probes.wait_for_target_states(
+    let restored_at = context.readyz_probes.wait_for_target_states(
         "the VIP to serve again, and to go on",
         RESTORE_TIMEOUT,
         |states| states.get(VIP_TARGET_NAME).and_then(|state| state.success_streak.service_restored_at()),
@@ -71,10 +71,15 @@ pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, Dr
     }
     let after = client.stats();
     drop(client);
-    let calls = stage.mutating_calls_since(start)?;
+    let calls = context.mutating_calls_since(start)?;
     let journal = DrillJournal::read(&journal)?;
-    stage.stop_defib();
-    let times = VipLostTimes { first_fault, relieved_at, restored_at, reverted_at: reverted_at.ok() };
+    context.stop_defib();
+    let times = VipLostTimes {
+        first_fault_at: first_fault,
+        fault_ended_at: relieved_at,
+        vip_restored_at: restored_at,
+        route_reverted_at: reverted_at.ok(),
+    };
     let actions = calls.iter().map(|call| PerformedAction {
         action: format!("{} {}", call.rpc, call.argument),
         node: call.node.clone(),
@@ -85,10 +90,10 @@ pub(super) fn run_drill(stage: &mut DrillContext<'_>) -> Result<DrillVerdict, Dr
 
 #[derive(Clone, Copy)]
 struct VipLostTimes {
-    first_fault: UnixMs,
-    relieved_at: UnixMs,
-    restored_at: UnixMs,
-    reverted_at: Option<UnixMs>,
+    first_fault_at: UnixMs,
+    fault_ended_at: UnixMs,
+    vip_restored_at: UnixMs,
+    route_reverted_at: Option<UnixMs>,
 }
 
 fn evaluate(
@@ -98,11 +103,11 @@ fn evaluate(
     journal: &DrillJournal,
     actions: Vec<PerformedAction>,
 ) -> DrillVerdict {
-    let finding = raised_at(journal, times.first_fault);
-    let route = route_changed_at(journal, times.first_fault, true);
-    let failures = || after.failure_times.iter().copied().filter(|at| *at >= times.first_fault);
+    let finding = vip_lost_raised_at(journal, times.first_fault_at);
+    let route = route_changed_at(journal, times.first_fault_at, true);
+    let failures = || after.failure_times.iter().copied().filter(|at| *at >= times.first_fault_at);
     let since = |at: Option<UnixMs>, from: Option<UnixMs>| Some(at?.saturating_sub(from?));
-    let client = FallbackVerdict {
+    let client = FallbackClientVerdict {
         request_count: after.request_count - before.request_count,
         failed_request_count: failures().count() as u64,
         time_to_last_failure_ms: since(
@@ -112,7 +117,7 @@ fn evaluate(
         persistent_connection_count: after.persistent_connection_count,
         broken_connection_count: after.broken_connection_count,
         time_to_reroute_ms: since(route, finding),
-        time_to_route_revert_ms: since(times.reverted_at, Some(times.restored_at)),
+        time_to_route_revert_ms: since(times.route_reverted_at, Some(times.vip_restored_at)),
     };
     let mut violations = Vec::new();
     let mut require = |condition: bool, message: String| {
@@ -126,7 +131,10 @@ fn evaluate(
     );
     require(client.request_count > 0, "the client asked nothing".to_owned());
     let last_failure_ms = client.time_to_last_failure_ms.unwrap_or_default();
-    require(last_failure_ms <= GRACE_MS, format!("the client failed {last_failure_ms} ms after the finding"));
+    require(
+        last_failure_ms <= MAX_REROUTE_DELAY_MS,
+        format!("the client failed {last_failure_ms} ms after the finding"),
+    );
     require(
         client.persistent_connection_count > 1 && client.broken_connection_count == 0,
         format!("{} of {} held connections broke", client.broken_connection_count, client.persistent_connection_count),
@@ -136,69 +144,69 @@ fn evaluate(
         "the watch brought nothing while the VIP was away".to_owned(),
     );
     require(
-        client.time_to_reroute_ms.is_some_and(|ms| ms <= GRACE_MS),
+        client.time_to_reroute_ms.is_some_and(|ms| ms <= MAX_REROUTE_DELAY_MS),
         format!("the route came {:?} ms after the finding", client.time_to_reroute_ms),
     );
-    require(times.reverted_at.is_some(), "the route did not revert".to_owned());
+    require(times.route_reverted_at.is_some(), "the route did not revert".to_owned());
     require(actions.is_empty(), "something was done, and nothing was expected".to_owned());
     DrillVerdict {
         drill_name: NAME.to_owned(),
         has_passed: violations.is_empty(),
-        root_cause: verdict::dominant_root_cause(
+        root_cause: verdict::longest_reported_root_cause(
             journal,
-            verdict::INCIDENT_IDENTIFYING_FINDING,
-            times.first_fault,
-            times.restored_at,
+            verdict::VIP_LOST_FINDING,
+            times.first_fault_at,
+            times.vip_restored_at,
         ),
-        time_to_detection_ms: since(finding, Some(times.first_fault)),
+        time_to_detection_ms: since(finding, Some(times.first_fault_at)),
         time_to_action_ms: None,
         time_to_api_ready_ms: None,
-        time_to_vip_restored_ms: since(Some(times.restored_at), Some(times.relieved_at)),
+        time_to_vip_restored_ms: since(Some(times.vip_restored_at), Some(times.fault_ended_at)),
         actions,
         blockers: verdict::distinct_blockers(journal),
-        fallback_client: Some(client),
-        memory_verdict: None,
-        remaining_back_off_ms: None,
+        api_fallback_client_stats: Some(client),
+        oom_drill_verdict: None,
+        remaining_kubelet_back_off_ms: None,
         violations,
     }
 }
 
 /// When the finding was raised.
-fn raised_at(journal: &DrillJournal, from: UnixMs) -> Option<UnixMs> {
+fn vip_lost_raised_at(journal: &DrillJournal, from: UnixMs) -> Option<UnixMs> {
     let raised = |record: &DrillRecord| {
         let DrillRecord::Finding(finding) = record else { return false };
-        finding.change == RaisedOrCleared::Raised && finding.finding_name == verdict::INCIDENT_IDENTIFYING_FINDING
+        finding.change == RaisedOrCleared::Raised && finding.finding_name == verdict::VIP_LOST_FINDING
     };
     journal.records.iter().find(|(at, record)| *at >= from && raised(record)).map(|(at, _)| *at)
 }
 
 /// Returns when the route became direct, or stopped being direct.
 fn route_changed_at(journal: &DrillJournal, from: UnixMs, direct: bool) -> Option<UnixMs> {
-    let route = |record: &DrillRecord| matches!(record, DrillRecord::Route(route) if route.is_direct_to_node == direct);
+    let route = |record: &DrillRecord| matches!(record, DrillRecord::ApiFallbackRoute(route) if route.is_direct_to_node == direct);
     journal.records.iter().find(|(at, record)| *at >= from && route(record)).map(|(at, _)| *at)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::journal::{DrillFinding, DrillRoute};
+    use super::super::journal::{DrillApiRoute, DrillFinding};
     use super::*;
 
     fn test_journal() -> DrillJournal {
         let finding = DrillFinding::raised_for_cluster("vip-lost", "");
         let records = vec![
             (3_000, DrillRecord::Finding(finding)),
-            (3_000, DrillRecord::Route(DrillRoute { is_direct_to_node: true })),
-            (60_000, DrillRecord::Route(DrillRoute { is_direct_to_node: false })),
+            (3_000, DrillRecord::ApiFallbackRoute(DrillApiRoute { is_direct_to_node: true })),
+            (60_000, DrillRecord::ApiFallbackRoute(DrillApiRoute { is_direct_to_node: false })),
         ];
         DrillJournal { records, ..DrillJournal::default() }
     }
 
     fn verdict_for(failures: &[UnixMs], broken: u64, journal: &DrillJournal) -> DrillVerdict {
         let times = VipLostTimes {
-            first_fault: 1_000,
-            relieved_at: 25_000,
-            restored_at: 30_000,
-            reverted_at: route_changed_at(journal, 25_000, false),
+            first_fault_at: 1_000,
+            fault_ended_at: 25_000,
+            vip_restored_at: 30_000,
+            route_reverted_at: route_changed_at(journal, 25_000, false),
         };
         let before = FallbackClientStats {
             request_count: 50,
@@ -220,7 +228,7 @@ mod tests {
     fn client_may_fail_for_at_most_one_second_after_finding() {
         let verdict = verdict_for(&[2_500, 4_000], 0, &test_journal());
         assert!(verdict.has_passed, "{verdict:?}");
-        let client = verdict.fallback_client.unwrap();
+        let client = verdict.api_fallback_client_stats.unwrap();
         assert_eq!(
             (client.request_count, client.failed_request_count, client.time_to_last_failure_ms),
             (450, 2, Some(1_000))

@@ -30,7 +30,7 @@ use tonic::transport::Endpoint;
 use tonic::{Request, Response, Status};
 
 use super::node_routing::{self, matches_node};
-use super::polling_streams::GrpcMessageStream;
+use super::watch_and_log_streams::GrpcMessageStream;
 use super::{CallerIdentity, MachinedError, load_certificates, load_talos_ca_roots, proto};
 use crate::layout::{LabLayout, LabNode, TALOS_PORT};
 use crate::pki;

@@ -16,7 +16,6 @@ use tonic::{Request, Response, Status};
 use super::call_log::now_ms;
 use super::etcd::EtcdGatewayClient;
 use super::node_routing;
-use super::polling_streams::{GrpcMessageStream, polling_stream};
 use super::proto::cosi_state::state_server::State;
 use super::proto::cosi_state::{
     EtcdMemberSpec, Event, EventType, GetRequest, GetResponse, HostnameStatusSpec, MachineStatusSpec,
@@ -25,6 +24,7 @@ use super::proto::cosi_state::{
 };
 use super::server::MachinedServer;
 use super::services::{LabMachineStage, NodeServices};
+use super::watch_and_log_streams::{GrpcMessageStream, polling_stream};
 use crate::layout::{LabNode, VIP};
 
 /// Timeout for reading the node's etcd member ID while it is unknown.
@@ -217,7 +217,7 @@ impl State for MachinedServer {
         node_routing::reject_fan_out(request.metadata(), "/cosi.resource.State/Watch")?;
         let query = request.get_ref().clone();
         let argument = format!("{}/{}", query.namespace, query.r#type);
-        let now_ms = self.stats_reader.node_and_true_time_ms().0;
+        let now_ms = self.stats_reader.node_and_reference_time_ms().0;
         let resources = self.cosi_resources.clone();
         let handler = async move { resources.watch(query, now_ms) };
         self.execute_call(&request, "Watch", &argument, handler).await.1.map(Response::new)

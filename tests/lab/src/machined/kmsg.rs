@@ -70,36 +70,36 @@ struct KmsgFilter {
     cgroup_fragment: String,
     booted_at: SystemTime,
     /// The start time and the records of the OOM report that is being read.
-    report: Option<(SystemTime, Vec<Vec<u8>>)>,
+    pending_oom_report: Option<(SystemTime, Vec<Vec<u8>>)>,
     /// Whether the latest report is about this machine.
     is_own_report: bool,
 }
 
 impl KmsgFilter {
     fn new(cgroup: &str, booted_at: SystemTime) -> Self {
-        Self { cgroup_fragment: format!("/{cgroup}/"), booted_at, report: None, is_own_report: false }
+        Self { cgroup_fragment: format!("/{cgroup}/"), booted_at, pending_oom_report: None, is_own_report: false }
     }
 
     /// Feeds one record, and returns the records that can now be emitted.
     fn feed(&mut self, record: Vec<u8>) -> Vec<Vec<u8>> {
         let text = String::from_utf8_lossy(&record).into_owned();
         let Some((time, message)) = parse_time_and_message(&text) else { return vec![record] };
-        self.report.take_if(|(started_at, _)| *started_at + OOM_REPORT_TIMEOUT < time);
+        self.pending_oom_report.take_if(|(started_at, _)| *started_at + OOM_REPORT_TIMEOUT < time);
         if message.contains(" invoked oom-killer: ") {
-            self.report = Some((time, Vec::new()));
+            self.pending_oom_report = Some((time, Vec::new()));
             self.is_own_report = false;
         } else if message.starts_with("oom-kill:") {
             self.is_own_report = time >= self.booted_at && message.contains(&self.cgroup_fragment);
-            self.report.get_or_insert((time, Vec::new()));
+            self.pending_oom_report.get_or_insert((time, Vec::new()));
         } else if message.contains("Killed process ") {
             // In a storm of kills the kernel writes only this line, which does not name the cgroup.
-            self.is_own_report &= self.report.is_some();
-            let report = self.report.take().into_iter().flat_map(|(_, records)| records);
+            self.is_own_report &= self.pending_oom_report.is_some();
+            let report = self.pending_oom_report.take().into_iter().flat_map(|(_, records)| records);
             return report.chain([record]).filter(|_| self.is_own_report).collect();
         } else if message.starts_with("oom_reaper: ") && !self.is_own_report {
             return Vec::new();
         }
-        let Some((_, report)) = &mut self.report else {
+        let Some((_, report)) = &mut self.pending_oom_report else {
             return if is_warning_or_worse(&text) { Vec::new() } else { vec![record] };
         };
         report.push(record);

@@ -3,7 +3,7 @@
 //! Memory, CPU time, throttled time and processes come from the node's cgroup. Throttled time is reported as steal,
 //! which is what a starved guest sees. Load and disks come from the whole machine and are the same on every node,
 //! because the kernel does not count them per cgroup. The clock is the machine's, shifted by the `clock` fault. The
-//! boot time is machined's start, or ten minutes earlier: see [`LabLayout::backdate_boot_marker_file`].
+//! boot time is machined's start, or ten minutes earlier: see [`LabLayout::boot_time_backdating_flag_file`].
 
 use std::fs;
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ pub(super) struct NodeStatsReader {
     cgroups: CgroupHierarchies,
     cgroup_path: String,
     clock_offset_file: PathBuf,
-    backdate_marker: PathBuf,
+    backdate_boot_marker_file: PathBuf,
     /// When this machined started.
     pub(super) booted_at: SystemTime,
     /// The CPU time that the cgroup had used before this boot. The cgroup outlives a reboot.
@@ -38,8 +38,15 @@ impl NodeStatsReader {
         let cgroup_path = node_cgroup(node, None);
         let cpu_before_boot = cgroup_usage::cpu_time(&cgroups, &cgroup_path).unwrap_or_default();
         let clock_offset_file = layout.clock_offset_file(node);
-        let backdate_marker = layout.backdate_boot_marker_file(node);
-        Self { cgroups, cgroup_path, clock_offset_file, backdate_marker, booted_at: SystemTime::now(), cpu_before_boot }
+        let backdate_marker = layout.boot_time_backdating_flag_file(node);
+        Self {
+            cgroups,
+            cgroup_path,
+            clock_offset_file,
+            backdate_boot_marker_file: backdate_marker,
+            booted_at: SystemTime::now(),
+            cpu_before_boot,
+        }
     }
 
     /// Returns memory statistics relative to the cgroup's limit, or those of the whole machine if it has none.
@@ -72,7 +79,7 @@ impl NodeStatsReader {
         #[expect(clippy::cast_precision_loss, reason = "no machine has so many processors")]
         let total_cpu_s = self.booted_at.elapsed().unwrap_or_default().as_secs_f64() * cpus as f64;
         let idle = (total_cpu_s - user - system - steal).max(0.0);
-        let backdate = if self.backdate_marker.exists() { BOOT_BACKDATE } else { Duration::ZERO };
+        let backdate = if self.backdate_boot_marker_file.exists() { BOOT_BACKDATE } else { Duration::ZERO };
         let boot_time = self.booted_at.duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(backdate);
         let states: Vec<char> =
             self.cgroups.process_ids(&self.cgroup_path).into_iter().filter_map(process::state_letter).collect();
@@ -119,7 +126,7 @@ impl NodeStatsReader {
     }
 
     /// Returns the node's clock and the true time, as if from a time server, in Unix milliseconds.
-    pub(super) fn node_and_true_time_ms(&self) -> (u64, u64) {
+    pub(super) fn node_and_reference_time_ms(&self) -> (u64, u64) {
         let true_ms = super::call_log::now_ms();
         let offset: i64 =
             fs::read_to_string(&self.clock_offset_file).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0);

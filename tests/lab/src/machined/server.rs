@@ -19,11 +19,11 @@ use super::cosi_resources::CosiResourceStore;
 use super::etcd::EtcdGatewayClient;
 use super::machine_stats::NodeStatsReader;
 use super::node_routing::{self, ReplyFormat};
-use super::polling_streams::{GrpcMessageStream, polling_stream};
 use super::proto::machine_service_server::MachineService;
 use super::proto::time::time_service_server::TimeService;
 use super::services::{LabMachineStage, NodeServices, ServiceRequestError};
 use super::supervisor::{ServiceHistoryEvent, SupervisedService};
+use super::watch_and_log_streams::{GrpcMessageStream, polling_stream};
 use super::{CallerIdentity, apid, authorization, cri, kmsg, logs, proto};
 use crate::layout::{LabComponent, LabLayout, LabNode};
 use crate::node_power;
@@ -266,7 +266,7 @@ impl MachineService for MachinedServer {
         &self,
         request: Request<proto::ServiceRestartRequest>,
     ) -> GrpcResult<proto::ServiceRestartResponse> {
-        if std::fs::remove_file(self.layout.drop_restart_marker_file(self.node)).is_ok() {
+        if std::fs::remove_file(self.layout.lose_next_restart_marker_file(self.node)).is_ok() {
             // The caller sees this as a broken connection.
             return Err(Status::unavailable("the lab lost this call"));
         }
@@ -452,7 +452,7 @@ impl MachineService for MachinedServer {
 #[tonic::async_trait]
 impl TimeService for MachinedServer {
     async fn time(&self, request: Request<proto::Empty>) -> GrpcResult<proto::time::TimeResponse> {
-        let (local_ms, true_ms) = self.stats_reader.node_and_true_time_ms();
+        let (local_ms, true_ms) = self.stats_reader.node_and_reference_time_ms();
         let localtime = Some(timestamp(local_ms));
         let remotetime = Some(timestamp(true_ms));
         let messages = vec![proto::time::Time { metadata: None, server: "lab".to_owned(), localtime, remotetime }];

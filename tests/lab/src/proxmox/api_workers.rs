@@ -18,7 +18,7 @@ const SAMPLE_TTL_CPU_S: f64 = 10.0;
 
 /// The state of one worker process.
 #[derive(Default)]
-pub(super) struct ApiWorker {
+pub(super) struct ApiWorkerProcess {
     request_count: u32,
     samples: BTreeMap<u64, CpuSample>,
 }
@@ -30,7 +30,7 @@ struct CpuSample {
     cpus_used: f64,
 }
 
-impl ApiWorker {
+impl ApiWorkerProcess {
     /// Returns how many CPUs a process used since this worker's last sample, or 0 for the first sample. `cpu_s` is the
     /// process's total CPU time, and `threads` the host's CPU count.
     #[expect(clippy::cast_precision_loss, reason = "no host has so many processors")]
@@ -47,12 +47,12 @@ impl ApiWorker {
 /// The workers of one kind on a host.
 pub(super) struct ApiWorkerPool {
     permits: Semaphore,
-    idle: Mutex<VecDeque<ApiWorker>>,
+    idle: Mutex<VecDeque<ApiWorkerProcess>>,
 }
 
 impl ApiWorkerPool {
     pub(super) fn new() -> Self {
-        let idle = (0..POOL_SIZE).map(|_| ApiWorker::default()).collect();
+        let idle = (0..POOL_SIZE).map(|_| ApiWorkerProcess::default()).collect();
         Self { permits: Semaphore::new(POOL_SIZE), idle: Mutex::new(idle) }
     }
 
@@ -69,14 +69,14 @@ impl ApiWorkerPool {
 /// A worker that is handling a request.
 pub(super) struct WorkerLease<'a> {
     pool: &'a ApiWorkerPool,
-    pub(super) worker: ApiWorker,
+    pub(super) worker: ApiWorkerProcess,
     _permit: Option<SemaphorePermit<'a>>,
 }
 
 impl Drop for WorkerLease<'_> {
     fn drop(&mut self) {
         let worker = std::mem::take(&mut self.worker);
-        let next = if worker.request_count < MAX_REQUESTS_PER_WORKER { worker } else { ApiWorker::default() };
+        let next = if worker.request_count < MAX_REQUESTS_PER_WORKER { worker } else { ApiWorkerProcess::default() };
         self.pool.idle.lock().unwrap_or_else(PoisonError::into_inner).push_back(next);
     }
 }
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn first_sample_is_zero_and_samples_are_reused() {
-        let mut worker = ApiWorker::default();
+        let mut worker = ApiWorkerProcess::default();
         let started = Instant::now();
         let after = |seconds| started + Duration::from_secs(seconds);
         assert_eq!(worker.cpus_used_since_last_sample(1, 100.0, 2, started), 0.0);

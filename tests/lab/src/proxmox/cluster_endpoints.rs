@@ -87,7 +87,7 @@ impl ProxmoxRequestContext {
         if includes("node") {
             rows.extend(LabHypervisorHost::ALL.into_iter().map(|host| {
                 let mut row = self.host_row(host);
-                row.insert("cgroup-mode".to_owned(), self.cluster.usage_backend.cgroup_version().into());
+                row.insert("cgroup-mode".to_owned(), self.cluster.resource_usage_source.cgroup_version().into());
                 Value::Object(row)
             }));
         }

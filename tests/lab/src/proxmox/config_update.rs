@@ -47,7 +47,7 @@ impl ProxmoxRequestContext {
     }
 
     fn parse_update(&self, id: u64) -> Result<VmConfigUpdate, ProxmoxHttpError> {
-        let guest = self.guest_on_target_host(GuestKind::Qemu, id)?;
+        let guest = self.guest_on_requested_host(GuestKind::Qemu, id)?;
         if self.parameters.get("skiplock").is_some_and(|parse_value| parse_value != "0") {
             return Err(ProxmoxHttpError::invalid_parameter("skiplock", "Only root may use this option."));
         }
@@ -89,7 +89,7 @@ impl ProxmoxRequestContext {
                         format!("value must have a maximum value of {}", CPU_UNITS_RANGE.end()),
                     ));
                 }
-                let max = if self.cluster.usage_backend.cgroup_version() == 2 {
+                let max = if self.cluster.resource_usage_source.cgroup_version() == 2 {
                     MAX_CPU_UNITS_V2
                 } else {
                     *CPU_UNITS_RANGE.end()

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::inventory::{GUEST_RUNNING, HaResource, HostReachability, ProxmoxGuest, ProxmoxInventory};
-use super::neighbour_guests::{GuestWorkload, NEIGHBOUR_GUESTS};
+use super::non_node_guests::{GuestWorkload, NEIGHBOUR_GUESTS};
 use crate::layout::{LabHypervisorHost, LabNode};
 
 /// The locks that a configuration may have.
@@ -16,7 +16,7 @@ pub enum HypervisorFault {
     /// Four neighbours burn all the CPU time they get, each weighted as six VMs with a node's share.
     NoisyNeighbours,
     /// A neighbour takes most of the host's memory.
-    HungryNeighbours,
+    NeighbourExhaustsMemory,
     /// The node's QEMU hangs, and the guest with it.
     HangQemu,
     /// The node's QEMU is gone, and no task explains why.
@@ -30,9 +30,9 @@ pub enum HypervisorFault {
     /// The HA manager has put the node in its error state.
     HaError,
     /// The nodes' host is down, with all its guests.
-    LoseHost,
+    PowerOffHost,
     /// The nodes' host is unreachable. Its guests keep running.
-    CutHost,
+    DisconnectHost,
     /// The nodes' host stops broadcasting its metrics.
     HangPvestatd,
     /// The Proxmox cluster has no quorum.
@@ -44,9 +44,9 @@ impl HypervisorFault {
         [Self::HangQemu, Self::KillQemu, Self::PauseVm, Self::LockVm(VM_LOCK_NAMES[0]), Self::MoveVm, Self::HaError];
     const HOST_FAULTS: [Self; 6] = [
         Self::NoisyNeighbours,
-        Self::HungryNeighbours,
-        Self::LoseHost,
-        Self::CutHost,
+        Self::NeighbourExhaustsMemory,
+        Self::PowerOffHost,
+        Self::DisconnectHost,
         Self::HangPvestatd,
         Self::LoseQuorum,
     ];
@@ -72,15 +72,15 @@ impl HypervisorFault {
     fn name(self) -> &'static str {
         match self {
             Self::NoisyNeighbours => "noisy-neighbours",
-            Self::HungryNeighbours => "hungry-neighbours",
+            Self::NeighbourExhaustsMemory => "hungry-neighbours",
             Self::HangQemu => "hang-qemu",
             Self::KillQemu => "kill-qemu",
             Self::PauseVm => "pause-vm",
             Self::LockVm(_) => "lock-vm",
             Self::MoveVm => "move-vm",
             Self::HaError => "ha-error",
-            Self::LoseHost => "lose-host",
-            Self::CutHost => "cut-host",
+            Self::PowerOffHost => "lose-host",
+            Self::DisconnectHost => "cut-host",
             Self::HangPvestatd => "hang-pvestatd",
             Self::LoseQuorum => "lose-quorum",
         }
@@ -89,17 +89,17 @@ impl HypervisorFault {
     /// Injects or clears the fault. `node` selects the VM; host faults need none.
     pub fn set_active(self, inventory: &mut ProxmoxInventory, node: Option<LabNode>, active: bool) {
         if let Some(guest) = node.and_then(|node| inventory.guests.get_mut(&node.vm_id())) {
-            self.set_guest(guest, active);
+            self.set_active_on_guest(guest, active);
         }
         match self {
             Self::NoisyNeighbours => set_neighbour_workload(inventory, GuestWorkload::BurnCpu, active),
-            Self::HungryNeighbours => set_neighbour_workload(inventory, GuestWorkload::HoldMemory, active),
+            Self::NeighbourExhaustsMemory => set_neighbour_workload(inventory, GuestWorkload::HoldMemory, active),
             Self::LoseQuorum => inventory.has_quorum = !active,
-            Self::LoseHost | Self::CutHost | Self::HangPvestatd => {
+            Self::PowerOffHost | Self::DisconnectHost | Self::HangPvestatd => {
                 let Some(host) = inventory.hosts.get_mut(&LabHypervisorHost::Pve1) else { return };
                 match self {
-                    Self::LoseHost if active => host.reachability = HostReachability::Down,
-                    Self::CutHost if active => host.reachability = HostReachability::Disconnected,
+                    Self::PowerOffHost if active => host.reachability = HostReachability::Down,
+                    Self::DisconnectHost if active => host.reachability = HostReachability::Disconnected,
                     Self::HangPvestatd => host.broadcasts_statistics = !active,
                     _ => host.reachability = HostReachability::Up,
                 }
@@ -108,7 +108,7 @@ impl HypervisorFault {
         }
     }
 
-    fn set_guest(self, guest: &mut ProxmoxGuest, active: bool) {
+    fn set_active_on_guest(self, guest: &mut ProxmoxGuest, active: bool) {
         match self {
             Self::HangQemu => guest.is_qemu_hung = active,
             Self::KillQemu if active => guest.stop(),
@@ -150,9 +150,9 @@ impl HypervisorFault {
         let reach = host.map_or(HostReachability::Up, |host| host.reachability);
         let host_faults = [
             (any_runs(GuestWorkload::BurnCpu), Self::NoisyNeighbours),
-            (any_runs(GuestWorkload::HoldMemory), Self::HungryNeighbours),
-            (reach == HostReachability::Down, Self::LoseHost),
-            (reach == HostReachability::Disconnected, Self::CutHost),
+            (any_runs(GuestWorkload::HoldMemory), Self::NeighbourExhaustsMemory),
+            (reach == HostReachability::Down, Self::PowerOffHost),
+            (reach == HostReachability::Disconnected, Self::DisconnectHost),
             (host.is_some_and(|host| !host.broadcasts_statistics), Self::HangPvestatd),
             (!inventory.has_quorum, Self::LoseQuorum),
         ];

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use super::api_workers::ApiWorker;
+use super::api_workers::ApiWorkerProcess;
 use super::inventory::{GuestKind, ProxmoxGuest};
 use super::request::ProxmoxRequestContext;
 use super::response::{ProxmoxHttpError, ProxmoxResponse};
@@ -23,18 +23,18 @@ impl ProxmoxRequestContext {
         kind: GuestKind,
         id: u64,
         route: GuestRoute,
-        worker: &mut ApiWorker,
+        worker: &mut ApiWorkerProcess,
     ) -> Result<ProxmoxResponse, ProxmoxHttpError> {
         match route {
             GuestRoute::CurrentStatus => self.current_status(kind, id, worker).await,
             GuestRoute::Config => {
-                let guest = self.guest_on_target_host(kind, id)?;
+                let guest = self.guest_on_requested_host(kind, id)?;
                 let mut config = guest.config.clone();
                 config.insert("digest".to_owned(), guest.config_digest().into());
                 Ok(Value::Object(config).into())
             }
             GuestRoute::Pending => {
-                let guest = self.guest_on_target_host(kind, id)?;
+                let guest = self.guest_on_requested_host(kind, id)?;
                 let row = |(key, value): (&String, &Value)| json!({ "key": key, "value": value });
                 let digest = json!({ "key": "digest", "value": guest.config_digest() });
                 Ok(guest.config.iter().map(row).chain([digest]).collect::<Vec<Value>>().into())
@@ -49,9 +49,9 @@ impl ProxmoxRequestContext {
         &self,
         kind: GuestKind,
         id: u64,
-        worker: &mut ApiWorker,
+        worker: &mut ApiWorkerProcess,
     ) -> Result<ProxmoxResponse, ProxmoxHttpError> {
-        let guest = self.guest_on_target_host(kind, id)?;
+        let guest = self.guest_on_requested_host(kind, id)?;
         let mut row = self.status_without_qemu_fields(id, guest, worker);
         let ha = guest.ha_resource.as_ref();
         row.insert(
@@ -79,10 +79,10 @@ impl ProxmoxRequestContext {
         &self,
         id: u64,
         guest: &ProxmoxGuest,
-        worker: &mut ApiWorker,
+        worker: &mut ApiWorkerProcess,
     ) -> Map<String, Value> {
-        let usage = self.cluster.usage_backend.guest_usage(&self.inventory, id);
-        let threads = self.cluster.usage_backend.host_usage(&self.inventory, guest.host).logical_cpu_count;
+        let usage = self.cluster.resource_usage_source.guest_usage(&self.inventory, id);
+        let threads = self.cluster.resource_usage_source.host_usage(&self.inventory, guest.host).logical_cpu_count;
         let row = json!({
             "vmid": id,
             "name": guest.name(),
@@ -111,14 +111,14 @@ impl ProxmoxRequestContext {
                 ("maxswap".to_owned(), json!(0)),
                 ("swap".to_owned(), json!(0)),
             ]),
-            GuestKind::Qemu if self.cluster.release.reports_pressure() => {
+            GuestKind::Qemu if self.cluster.release.reports_pressure_stall_metrics() => {
                 row.insert("memhost".to_owned(), usage.memory_with_cache_bytes.into());
             }
             GuestKind::Qemu => {}
         }
         if guest.is_powered_on() {
             row.insert("pid".to_owned(), guest.pid.into());
-            if guest.kind == GuestKind::Qemu && self.cluster.release.reports_pressure() {
+            if guest.kind == GuestKind::Qemu && self.cluster.release.reports_pressure_stall_metrics() {
                 for (resource, [some, full]) in ["cpu", "io", "memory"].into_iter().zip(usage.pressure_stall_percent) {
                     row.insert(format!("pressure{resource}some"), encode_number_like_perl(some));
                     row.insert(format!("pressure{resource}full"), encode_number_like_perl(full));

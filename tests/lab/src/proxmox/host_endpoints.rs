@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::api_workers::ApiWorker;
+use super::api_workers::ApiWorkerProcess;
 use super::inventory::{GuestKind, ProxmoxGuest};
 use super::request::ProxmoxRequestContext;
 use super::response::{ProxmoxHttpError, ProxmoxResponse};
@@ -14,8 +14,8 @@ const DEFAULT_TASK_LIMIT: u64 = 50;
 
 impl ProxmoxRequestContext {
     /// Returns the host's CPU usage as this worker measured it, its memory and its load. Has no pressure values.
-    pub(super) fn host_status(&self, worker: &mut ApiWorker) -> Value {
-        let usage = self.cluster.usage_backend.host_usage(&self.inventory, self.target_host);
+    pub(super) fn host_status(&self, worker: &mut ApiWorkerProcess) -> Value {
+        let usage = self.cluster.resource_usage_source.host_usage(&self.inventory, self.target_host);
         let cpu = encode_number_like_perl(self.cluster.host_cpu_utilization(&self.inventory, self.target_host, worker));
         let version = self.cluster.release.version_json();
         json!({
@@ -81,7 +81,7 @@ impl ProxmoxRequestContext {
     }
 
     /// Lists the host's guests of one kind, without the fields that come from QEMU.
-    pub(super) fn list_guests(&self, kind: GuestKind, worker: &mut ApiWorker) -> Vec<Value> {
+    pub(super) fn list_guests(&self, kind: GuestKind, worker: &mut ApiWorkerProcess) -> Vec<Value> {
         let is_listed = |(id, guest): &(&u64, &ProxmoxGuest)| {
             guest.host == self.target_host
                 && guest.kind == kind
@@ -119,7 +119,7 @@ impl ProxmoxRequestContext {
             .all()
             .iter()
             .filter(|task| is_listed(task))
-            .map(MockProxmoxTask::host_list_row)
+            .map(MockProxmoxTask::task_list_row)
             .collect();
         let total = rows.len();
         Ok(ProxmoxResponse::page_of_rows(rows.into_iter().take(limit).collect(), total))

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::access_control::AccessControl;
-use super::neighbour_guests::{GuestWorkload, NEIGHBOUR_GUESTS, NeighbourGuest};
+use super::non_node_guests::{GuestWorkload, NEIGHBOUR_GUESTS, NeighbourGuest};
 use crate::lab::now_unix_ms;
 use crate::layout::{LabHypervisorHost, LabNode};
 use crate::node_components::image::to_hex;
@@ -23,7 +23,7 @@ pub const GUEST_STOPPED: &str = "stopped";
 pub const GUEST_RUNNING: &str = "running";
 /// How many guests one busy neighbour stands for. Four neighbours leave a node 2.6 % of a CPU, and 15 % once it has
 /// priority. On a fast machine, a node with 3.7 % can keep serving.
-const BURNER_WEIGHT_FACTOR: u64 = 9;
+const BUSY_GUEST_CPU_WEIGHT_FACTOR: u64 = 9;
 /// The VM ID of a template, which never runs and whose memory is not counted.
 const TEMPLATE_VM_ID: u64 = 900;
 
@@ -215,7 +215,7 @@ impl ProxmoxGuest {
     /// several, because so few guests could not otherwise overcommit the host many times over.
     pub fn cpu_weight(&self, default_share: u64) -> u64 {
         self.cpu_units().unwrap_or(default_share)
-            * if self.workload == GuestWorkload::BurnCpu { BURNER_WEIGHT_FACTOR } else { 1 }
+            * if self.workload == GuestWorkload::BurnCpu { BUSY_GUEST_CPU_WEIGHT_FACTOR } else { 1 }
     }
 
     pub fn is_template(&self) -> bool {

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use super::access_control::LAB_API_TOKENS;
 use super::inventory::{GUEST_RUNNING, GUEST_STOPPED, HostReachability, InventoryFile, ProxmoxGuest, ProxmoxInventory};
-use super::neighbour_guests::{GuestWorkload, workload_cgroup};
-use super::usage_backend::guest_cgroup;
+use super::non_node_guests::{GuestWorkload, workload_cgroup};
+use super::resource_usage_source::guest_cgroup;
 use crate::fault::LabFault;
 use crate::lab::{Lab, LabError, PROCESS_POLL_INTERVAL};
 use crate::layout::{LabHypervisorHost, LabNamespace, PROXMOX_PORT, hypervisor_host_cgroup};
@@ -62,7 +62,7 @@ fn write_secrets(lab: &Lab) -> Result<(), LabError> {
         let path = lab.layout().proxmox_token_file(name.rsplit('!').next().unwrap_or(name));
         let file = File::options().create(true).truncate(true).write(true).mode(0o600).open(&path);
         let written = file.and_then(|mut file| writeln!(file, "{secret}"));
-        written.map_err(|source| LabError::File { path, source })?;
+        written.map_err(|source| LabError::FileWrite { path, source })?;
     }
     Ok(())
 }
@@ -73,8 +73,8 @@ fn wait_until_listening(lab: &Lab) -> Result<(), LabError> {
         let address = (host.address(), PROXMOX_PORT).into();
         std::net::TcpStream::connect_timeout(&address, PROCESS_POLL_INTERVAL).is_ok()
     };
-    let ops = lab.layout().namespace_file(LabNamespace::DefibHost);
-    while !namespace::run_in_namespace(&ops, || LabHypervisorHost::ALL.into_iter().all(is_listening))
+    let defib_host_namespace = lab.layout().namespace_file(LabNamespace::DefibHost);
+    while !namespace::run_in_namespace(&defib_host_namespace, || LabHypervisorHost::ALL.into_iter().all(is_listening))
         .map_err(LabNetworkError::from)?
     {
         if started.elapsed() > STARTUP_TIMEOUT {

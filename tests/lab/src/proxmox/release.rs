@@ -15,7 +15,7 @@ impl ProxmoxRelease {
         self == Self::V9
     }
 
-    pub(super) fn reports_pressure(self) -> bool {
+    pub(super) fn reports_pressure_stall_metrics(self) -> bool {
         self == Self::V9
     }
 

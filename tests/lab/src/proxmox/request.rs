@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ProxmoxCluster;
-use super::api_workers::ApiWorker;
+use super::api_workers::ApiWorkerProcess;
 use super::inventory::{GuestKind, ProxmoxGuest, ProxmoxInventory};
 use super::response::{ProxmoxHttpError, ProxmoxResponse};
 use super::route::{ClusterRoute, HostRoute, ProxmoxRoute};
@@ -101,7 +101,7 @@ impl ProxmoxRequestContext {
     async fn dispatch(
         &self,
         route: &ProxmoxRoute,
-        worker: &mut ApiWorker,
+        worker: &mut ApiWorkerProcess,
     ) -> Result<ProxmoxResponse, ProxmoxHttpError> {
         match route {
             ProxmoxRoute::Version => Ok(self.cluster.release.version_json().into()),
@@ -138,7 +138,7 @@ impl ProxmoxRequestContext {
     }
 
     /// Returns a guest whose configuration is on the target host.
-    pub(super) fn guest_on_target_host(&self, kind: GuestKind, id: u64) -> Result<&ProxmoxGuest, ProxmoxHttpError> {
+    pub(super) fn guest_on_requested_host(&self, kind: GuestKind, id: u64) -> Result<&ProxmoxGuest, ProxmoxHttpError> {
         let on_target_host = |guest: &&ProxmoxGuest| guest.host == self.target_host && guest.kind == kind;
         let dir = if kind == GuestKind::Qemu { "qemu-server" } else { "lxc" };
         self.inventory.guests.get(&id).filter(on_target_host).ok_or_else(|| {

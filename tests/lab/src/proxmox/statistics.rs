@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Map, Value, json};
 
 use super::ProxmoxCluster;
-use super::api_workers::ApiWorker;
+use super::api_workers::ApiWorkerProcess;
 use super::inventory::{GuestKind, ProxmoxGuest, ProxmoxInventory};
 use crate::lab::now_unix_ms;
 use crate::layout::LabHypervisorHost;
@@ -18,7 +18,7 @@ use crate::layout::LabHypervisorHost;
 const BROADCAST_INTERVAL: Duration = Duration::from_secs(10);
 const STATISTICS_TTL: Duration = Duration::from_secs(300);
 /// The pseudo PID under which a worker tracks the whole host.
-pub(super) const HOST_PID: u64 = 0;
+pub(super) const WHOLE_HOST_PSEUDO_PID: u64 = 0;
 
 type StatisticsRow = Map<String, Value>;
 
@@ -48,7 +48,7 @@ fn unexpired(entry: Option<&(Instant, StatisticsRow)>, now: Instant) -> Option<S
 
 /// Broadcasts a host's metrics forever.
 pub(super) async fn run_metrics_broadcasts(cluster: Arc<ProxmoxCluster>, host: LabHypervisorHost) {
-    let mut worker = ApiWorker::default();
+    let mut worker = ApiWorkerProcess::default();
     let mut interval = tokio::time::interval(BROADCAST_INTERVAL);
     loop {
         interval.tick().await;
@@ -63,9 +63,9 @@ pub(super) async fn run_metrics_broadcasts(cluster: Arc<ProxmoxCluster>, host: L
 }
 
 impl ProxmoxCluster {
-    fn broadcast(&self, inventory: &ProxmoxInventory, host: LabHypervisorHost, worker: &mut ApiWorker) {
+    fn broadcast(&self, inventory: &ProxmoxInventory, host: LabHypervisorHost, worker: &mut ApiWorkerProcess) {
         let now = Instant::now();
-        let host_usage = self.usage_backend.host_usage(inventory, host);
+        let host_usage = self.resource_usage_source.host_usage(inventory, host);
         let host_row = json!({
             "uptime": host_usage.uptime_s,
             "cpu": encode_number_like_perl(self.host_cpu_utilization(inventory, host, worker)),
@@ -89,10 +89,10 @@ impl ProxmoxCluster {
         inventory: &ProxmoxInventory,
         id: u64,
         guest: &ProxmoxGuest,
-        worker: &mut ApiWorker,
+        worker: &mut ApiWorkerProcess,
     ) -> StatisticsRow {
-        let usage = self.usage_backend.guest_usage(inventory, id);
-        let threads = self.usage_backend.host_usage(inventory, guest.host).logical_cpu_count;
+        let usage = self.resource_usage_source.guest_usage(inventory, id);
+        let threads = self.resource_usage_source.host_usage(inventory, guest.host).logical_cpu_count;
         let mut row = json!({
             "uptime": guest_uptime_s(guest),
             "name": guest.name(),
@@ -109,7 +109,7 @@ impl ProxmoxCluster {
             "diskread": 0,
             "diskwrite": 0,
         });
-        if guest.kind == GuestKind::Qemu && self.release.reports_pressure() {
+        if guest.kind == GuestKind::Qemu && self.release.reports_pressure_stall_metrics() {
             row["memhost"] = json!(usage.memory_with_cache_bytes);
         }
         row.as_object().cloned().unwrap_or_default()
@@ -121,11 +121,11 @@ impl ProxmoxCluster {
         &self,
         inventory: &ProxmoxInventory,
         host: LabHypervisorHost,
-        worker: &mut ApiWorker,
+        worker: &mut ApiWorkerProcess,
     ) -> f64 {
-        let host_usage = self.usage_backend.host_usage(inventory, host);
+        let host_usage = self.resource_usage_source.host_usage(inventory, host);
         let cpus_used = worker.cpus_used_since_last_sample(
-            HOST_PID,
+            WHOLE_HOST_PSEUDO_PID,
             host_usage.cpu_time_s,
             host_usage.logical_cpu_count,
             Instant::now(),
@@ -141,13 +141,13 @@ impl ProxmoxCluster {
         inventory: &ProxmoxInventory,
         id: u64,
         guest: &ProxmoxGuest,
-        worker: &mut ApiWorker,
+        worker: &mut ApiWorkerProcess,
     ) -> f64 {
         if !guest.is_powered_on() {
             return 0.0;
         }
-        let host_usage = self.usage_backend.host_usage(inventory, guest.host);
-        let cpu_s = self.usage_backend.guest_usage(inventory, id).cpu_time_s;
+        let host_usage = self.resource_usage_source.host_usage(inventory, guest.host);
+        let cpu_s = self.resource_usage_source.guest_usage(inventory, id).cpu_time_s;
         let cpus_used =
             worker.cpus_used_since_last_sample(guest.pid, cpu_s, host_usage.logical_cpu_count, Instant::now());
         cpus_used / host_usage.cpu_speed_fraction / guest.vcpu_count(host_usage.logical_cpu_count) as f64

@@ -49,7 +49,7 @@ impl MockProxmoxTask {
     }
 
     /// Returns the row for a host's task list.
-    pub(super) fn host_list_row(&self) -> Value {
+    pub(super) fn task_list_row(&self) -> Value {
         let mut row = self.row_with_exit();
         row.entry("status").or_insert(json!("RUNNING"));
         row.into()
@@ -163,7 +163,7 @@ mod tests {
         );
         let running = tasks.get(&upid).unwrap();
         assert_eq!(
-            (&running.status_json()["status"], &running.host_list_row()["status"]),
+            (&running.status_json()["status"], &running.task_list_row()["status"]),
             (&json!("running"), &json!("RUNNING"))
         );
         assert_eq!(running.cluster_list_row().get("status"), None);
@@ -175,7 +175,7 @@ mod tests {
             (&status["user"], &status["tokenid"], &status["id"]),
             (&json!("root@pam"), &json!("all"), &json!("101"))
         );
-        assert_eq!(finished.host_list_row()["status"], "VM is locked (backup)");
+        assert_eq!(finished.task_list_row()["status"], "VM is locked (backup)");
         assert_ne!(tasks.begin(LabHypervisorHost::Pve1, "qmreset", 101, "root@pam!all"), upid);
     }
 }

@@ -8,15 +8,15 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use super::inventory::{GUEST_RUNNING, ProxmoxGuest, ProxmoxInventory};
-use super::neighbour_guests::GuestWorkload;
-use super::usage_backend::{GuestUsage, HostUsage};
+use super::non_node_guests::GuestWorkload;
+use super::resource_usage_source::{GuestUsage, HostUsage};
 use crate::layout::LabHypervisorHost;
 
 /// Tracks the simulated guests' cumulative usage.
 pub(super) struct UsageSimulation {
     started: Instant,
     /// The time of the last sample, and each guest's CPU time at that point.
-    meters: Mutex<(Instant, BTreeMap<u64, f64>)>,
+    last_sample_and_cpu_times: Mutex<(Instant, BTreeMap<u64, f64>)>,
 }
 
 /// The simulated usage at one moment.
@@ -26,19 +26,19 @@ pub(super) struct UsageSample {
 }
 
 impl UsageSimulation {
-    const THREADS: u64 = 4;
-    const MEMORY: u64 = 16 << 30;
+    const HOST_LOGICAL_CPUS: u64 = 4;
+    const HOST_MEMORY_BYTES: u64 = 16 << 30;
     /// The hosts' uptime when the simulation starts, in seconds.
     const INITIAL_UPTIME_S: u64 = 3600;
 
     pub(super) fn new() -> Self {
         let now = Instant::now();
-        Self { started: now, meters: Mutex::new((now, BTreeMap::new())) }
+        Self { started: now, last_sample_and_cpu_times: Mutex::new((now, BTreeMap::new())) }
     }
 
     #[expect(clippy::cast_precision_loss, reason = "no host has so many processors")]
     pub(super) fn sample(&self, inventory: &ProxmoxInventory) -> UsageSample {
-        let mut meters = self.meters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut meters = self.last_sample_and_cpu_times.lock().unwrap_or_else(PoisonError::into_inner);
         let (last, used_s) = &mut *meters;
         let now = Instant::now();
         let elapsed_s = now.duration_since(*last).as_secs_f64();
@@ -54,14 +54,14 @@ impl UsageSimulation {
             let demands: Vec<(f64, f64)> =
                 running.iter().map(|(_, guest)| (guest.cpu_weight(100) as f64, cpu_demand(guest))).collect();
             let mut host_usage = HostUsage {
-                logical_cpu_count: Self::THREADS,
+                logical_cpu_count: Self::HOST_LOGICAL_CPUS,
                 cpu_speed_fraction: 1.0,
-                total_memory_bytes: Self::MEMORY,
+                total_memory_bytes: Self::HOST_MEMORY_BYTES,
                 ..HostUsage::default()
             };
             let mut used_memory = 0;
             for (((id, guest), allocated), (_, demand)) in
-                running.iter().zip(allocate_cpus(Self::THREADS as f64, &demands)).zip(&demands)
+                running.iter().zip(allocate_cpus(Self::HOST_LOGICAL_CPUS as f64, &demands)).zip(&demands)
             {
                 let cpu_s = used_s.entry(*id).or_default();
                 *cpu_s += allocated * elapsed_s;
@@ -81,7 +81,7 @@ impl UsageSimulation {
                 used_memory += memory;
             }
             host_usage.cpu_time_s = running.iter().filter_map(|(id, _)| used_s.get(id)).sum();
-            host_usage.available_memory_bytes = Self::MEMORY.saturating_sub(used_memory);
+            host_usage.available_memory_bytes = Self::HOST_MEMORY_BYTES.saturating_sub(used_memory);
             host_usage.free_memory_bytes = host_usage.available_memory_bytes;
             host_usage.load_averages = [demands.iter().map(|(_, demand)| demand).sum(); 3];
             host_usage.uptime_s = Self::INITIAL_UPTIME_S + self.started.elapsed().as_secs();

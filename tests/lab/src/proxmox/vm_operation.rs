@@ -78,7 +78,7 @@ impl ProxmoxRequestContext {
         id: u64,
         operation: PowerOperation,
     ) -> Result<ProxmoxResponse, ProxmoxHttpError> {
-        let guest = self.guest_on_target_host(GuestKind::Qemu, id)?;
+        let guest = self.guest_on_requested_host(GuestKind::Qemu, id)?;
         if self.parameters.get("skiplock").is_some_and(|value| value != "0") {
             return Err(ProxmoxHttpError::invalid_parameter("skiplock", "Only root may use this option."));
         }
@@ -96,10 +96,10 @@ impl ProxmoxRequestContext {
             }
             _ => {}
         }
-        let managed = guest.ha_resource.as_ref().is_some_and(|ha| ha.requested_state != "ignored");
+        let is_ha_managed = guest.ha_resource.as_ref().is_some_and(|ha| ha.requested_state != "ignored");
         let ha_task_type = match operation {
-            PowerOperation::Start if managed => Some("hastart"),
-            PowerOperation::Stop | PowerOperation::Shutdown if managed => Some("hastop"),
+            PowerOperation::Start if is_ha_managed => Some("hastart"),
+            PowerOperation::Stop | PowerOperation::Shutdown if is_ha_managed => Some("hastop"),
             _ => None,
         };
         let cluster = Arc::clone(&self.cluster);

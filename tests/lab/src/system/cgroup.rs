@@ -162,7 +162,7 @@ impl CgroupHierarchies {
     /// Returns whether the cgroup itself is set to frozen.
     pub(crate) fn is_frozen(&self, name: &str) -> bool {
         let dir = self.freezer_root().join(name);
-        let (file, frozen) = self.freezer(&dir);
+        let (file, frozen) = self.freezer_file_and_frozen_value(&dir);
         fs::read_to_string(file).is_ok_and(|state| state.trim() == frozen)
     }
 
@@ -224,7 +224,7 @@ impl CgroupHierarchies {
     }
 
     fn set_frozen(&self, dir: &Path, name: &str, frozen: bool) -> Result<(), CgroupError> {
-        let (file, _) = self.freezer(dir);
+        let (file, _) = self.freezer_file_and_frozen_value(dir);
         let (value, is_done): (&str, fn(&str) -> bool) = match (self, frozen) {
             (Self::V1(_), true) => ("FROZEN", |state| state.trim() == "FROZEN"),
             // A child of a frozen cgroup still reads FROZEN. The caller thaws from the top down.
@@ -253,7 +253,7 @@ impl CgroupHierarchies {
     }
 
     /// Returns the freezer file, and its content once the cgroup is frozen.
-    fn freezer(&self, dir: &Path) -> (PathBuf, &'static str) {
+    fn freezer_file_and_frozen_value(&self, dir: &Path) -> (PathBuf, &'static str) {
         match self {
             Self::V1(_) => (dir.join("freezer.state"), "FROZEN"),
             Self::V2(_) => (dir.join("cgroup.freeze"), "1"),

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use super::cgroup::{CgroupError, CgroupHierarchies, write_cgroup_file};
 
 /// The CFS quota period.
-const PERIOD_US: u32 = 100_000;
+const CFS_PERIOD_US: u32 = 100_000;
 
 /// Why a disk cannot be throttled.
 #[derive(Debug, thiserror::Error)]
@@ -25,11 +25,13 @@ pub enum ThrottleError {
 /// Sets a cgroup's CPU quota, in percent of one CPU. `None` removes it.
 pub(crate) fn set_cpu_quota(cgroups: &CgroupHierarchies, name: &str, percent: Option<u32>) -> Result<(), CgroupError> {
     let Some(dir) = cgroups.controller_dir("cpu", name) else { return Ok(()) };
-    let quota_us = percent.map(|percent| PERIOD_US / 100 * percent);
+    let quota_us = percent.map(|percent| CFS_PERIOD_US / 100 * percent);
     let quota = |unlimited: &str| quota_us.map_or_else(|| unlimited.to_owned(), |quota| quota.to_string());
     match cgroups {
         CgroupHierarchies::V1(_) => write_cgroup_file(&dir.join("cpu.cfs_quota_us"), &quota("-1")),
-        CgroupHierarchies::V2(_) => write_cgroup_file(&dir.join("cpu.max"), &format!("{} {PERIOD_US}", quota("max"))),
+        CgroupHierarchies::V2(_) => {
+            write_cgroup_file(&dir.join("cpu.max"), &format!("{} {CFS_PERIOD_US}", quota("max")))
+        }
     }
 }
 
@@ -54,7 +56,7 @@ pub(crate) fn quota_in_cpus(cgroups: &CgroupHierarchies, name: &str) -> Option<f
     let text = fs::read_to_string(dir.join(file)).ok()?;
     // Without a quota, v1 has -1 and v2 has `max`.
     let quota_us: u32 = text.split_whitespace().next()?.parse().ok()?;
-    Some(f64::from(quota_us) / f64::from(PERIOD_US))
+    Some(f64::from(quota_us) / f64::from(CFS_PERIOD_US))
 }
 
 /// Returns the default CPU weight of a cgroup.

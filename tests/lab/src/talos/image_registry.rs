@@ -11,7 +11,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{BRIDGE_EXEC_TARGET, TalosLabError};
+use super::{IMAGE_REGISTRY_EXEC_TARGET, TalosLabError};
 use crate::binaries::reported_version;
 use crate::lab::Lab;
 use crate::layout::{GATEWAY_ADDRESS, LabLayout};
@@ -37,10 +37,10 @@ const PAUSE_TAGS: [&str; 2] = ["3.10", "3.10.1"];
 pub enum ImageRegistryError {
     /// An image could not be built.
     #[error(transparent)]
-    Pack(#[from] ImageBuildError),
+    BuildImage(#[from] ImageBuildError),
     /// A binary's version or libraries could not be determined.
     #[error(transparent)]
-    Inspect(#[from] ProcessError),
+    InspectBinary(#[from] ProcessError),
     #[error("cannot read {}", path.display())]
     ReadBinary { path: PathBuf, source: std::io::Error },
     /// The port is in use, or the registry did not start.
@@ -52,12 +52,12 @@ pub enum ImageRegistryError {
 pub(super) fn spawn_registry(lab: &Lab) -> Result<(), TalosLabError> {
     let mut command = Command::new(lab.lab_binary_path());
     command
-        .args(["exec", "--detach", BRIDGE_EXEC_TARGET.namespace.name(), "--"])
+        .args(["exec", "--detach", IMAGE_REGISTRY_EXEC_TARGET.namespace.name(), "--"])
         .arg(lab.lab_binary_path())
         .arg("talos-images");
     spawn_detached(command, &lab.layout().run_dir().join("images.log"))?;
     let started = Instant::now();
-    let bridge = lab.layout().namespace_file(BRIDGE_EXEC_TARGET.namespace);
+    let bridge = lab.layout().namespace_file(IMAGE_REGISTRY_EXEC_TARGET.namespace);
     loop {
         match namespace::run_in_namespace(&bridge, || TcpStream::connect((GATEWAY_ADDRESS, REGISTRY_PORT)))? {
             Ok(_) => return Ok(()),

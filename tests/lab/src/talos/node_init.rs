@@ -28,7 +28,7 @@ const PERSISTENT_DIRS: [(&str, &str); 6] = [
 /// Host devices that a container also has.
 const DEVICES: [&str; 7] = ["full", "kmsg", "null", "random", "tty", "urandom", "zero"];
 /// Links in /dev.
-const LINKS: [(&str, &str); 5] = [
+const DEV_SYMLINKS: [(&str, &str); 5] = [
     ("fd", "/proc/self/fd"),
     ("ptmx", "pts/ptmx"),
     ("stderr", "/proc/self/fd/2"),
@@ -36,7 +36,7 @@ const LINKS: [(&str, &str); 5] = [
     ("stdout", "/proc/self/fd/1"),
 ];
 /// A node has no other network, so nothing but the loopback device is made for its pods.
-const CNI: &str = r#"{"cniVersion":"1.0.0","name":"lab","plugins":[{"type":"loopback"}]}"#;
+const LOOPBACK_CNI_CONFIG: &str = r#"{"cniVersion":"1.0.0","name":"lab","plugins":[{"type":"loopback"}]}"#;
 
 /// The reason why a node did not start.
 #[derive(Debug, thiserror::Error)]
@@ -101,7 +101,7 @@ impl NodeRootfs {
         root.bind(&layout.talos_rootfs_dir(), "")?;
         root.mount("proc", "proc", "")?;
         root.mount("sysfs", "sys", "")?;
-        root.cgroups(cgroups)?;
+        root.mount_cgroups(cgroups)?;
         root.mount_devices()?;
         for target in ["run", "system", "tmp"] {
             root.mount("tmpfs", target, "mode=0755")?;
@@ -112,7 +112,7 @@ impl NodeRootfs {
             create_dir(&persistent)?;
             root.bind(&persistent, target)?;
         }
-        write_file(&root.path_of("etc/cni/net.d/10-lab.conflist"), CNI)?;
+        write_file(&root.path_of("etc/cni/net.d/10-lab.conflist"), LOOPBACK_CNI_CONFIG)?;
         let plugin = root.path_of("opt/cni/bin");
         create_dir(&plugin)?;
         copy_file(&layout.binary_symlink("cni-loopback"), &plugin.join("loopback"))?;
@@ -136,7 +136,7 @@ impl NodeRootfs {
     }
 
     /// Mounts the node's own part of each cgroup hierarchy.
-    fn cgroups(&self, cgroups: &CgroupHierarchies) -> Result<(), TalosNodeInitError> {
+    fn mount_cgroups(&self, cgroups: &CgroupHierarchies) -> Result<(), TalosNodeInitError> {
         let hierarchies = cgroups.v1_mounts();
         if hierarchies.is_empty() {
             return self.mount("cgroup2", "sys/fs/cgroup", "");
@@ -165,7 +165,7 @@ impl NodeRootfs {
             write_file(&self.path_of(&target), "")?;
             self.bind(&Path::new("/dev").join(name), &target)?;
         }
-        for (name, target) in LINKS {
+        for (name, target) in DEV_SYMLINKS {
             let path = self.path_of("dev").join(name);
             symlink(target, &path).map_err(|source| TalosNodeInitError::File { path, source })?;
         }

@@ -7,7 +7,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use super::TalosLabError;
-use crate::binaries::ProvidedBinary;
+use crate::binaries::AvailableLabBinary;
 use crate::layout::LabLayout;
 use crate::node_components::NodeFileError;
 use crate::system::process::find_in_path;
@@ -79,7 +79,7 @@ const LINKS: [(&str, &str); 18] = [
 ];
 
 /// Files that Talos bind-mounts over, so they must exist.
-const EMPTY_FILES: [&str; 15] = [
+const BIND_MOUNT_PLACEHOLDER_FILES: [&str; 15] = [
     "etc/cri/conf.d/01-registries.part",
     "etc/cri/conf.d/20-customization.part",
     "etc/cri/conf.d/base-spec.json",
@@ -107,7 +107,7 @@ const TALOS_FILES: [(&str, &str); 5] = [
 ];
 
 /// Builds the root file system in [`LabLayout::talos_rootfs_dir`].
-pub(super) fn build_rootfs(layout: &LabLayout, programs: &[ProvidedBinary]) -> Result<(), TalosLabError> {
+pub(super) fn build_rootfs(layout: &LabLayout, programs: &[AvailableLabBinary]) -> Result<(), TalosLabError> {
     let root = layout.talos_rootfs_dir();
     let file = |name: &str| programs.iter().find(|program| program.name == name).map(|program| program.path.clone());
     let file = |name: &str| file(name).unwrap_or_else(|| PathBuf::from(name));
@@ -117,7 +117,7 @@ pub(super) fn build_rootfs(layout: &LabLayout, programs: &[ProvidedBinary]) -> R
     for (link, target) in LINKS {
         create_entry(&root, link, |path| symlink(target, path))?;
     }
-    for empty in EMPTY_FILES {
+    for empty in BIND_MOUNT_PLACEHOLDER_FILES {
         create_entry(&root, empty, |path| std::fs::write(path, ""))?;
     }
     // It tells Talos that it is in a container.

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseTiming {
     /// How long a record must stay unchanged before somebody else may take it; 15 s in kube-vip.
-    pub lease: Duration,
+    pub lease_duration: Duration,
     /// How long a holder may fail to renew before it gives up; 10 s.
     pub renew_deadline: Duration,
     /// Between two attempts; 2 s.
@@ -24,7 +24,7 @@ pub struct LeaseTiming {
 impl LeaseTiming {
     /// kube-vip's defaults: 15, 10 and 2 s.
     pub const KUBE_VIP_DEFAULTS: Self = Self {
-        lease: Duration::from_secs(15),
+        lease_duration: Duration::from_secs(15),
         renew_deadline: Duration::from_secs(10),
         retry_period: Duration::from_secs(2),
     };
@@ -75,7 +75,7 @@ impl LeaseCandidate {
     ) -> Option<LeaseSpec> {
         let fresh = |transitions| LeaseSpec {
             holder_identity: Some(self.identity.clone()),
-            lease_duration_seconds: Some(self.timing.lease.as_secs()),
+            lease_duration_seconds: Some(self.timing.lease_duration.as_secs()),
             acquire_time: Some(timestamp.to_owned()),
             renew_time: Some(timestamp.to_owned()),
             lease_transitions: Some(transitions),
@@ -84,7 +84,7 @@ impl LeaseCandidate {
         let transitions = current.lease_transitions.unwrap_or_default();
         let proposal = if current.holder() == self.identity {
             Some(LeaseSpec { acquire_time: current.acquire_time.clone(), ..fresh(transitions) })
-        } else if current.holder().is_empty() || self.unchanged_for(current, now) >= self.timing.lease {
+        } else if current.holder().is_empty() || self.unchanged_for(current, now) >= self.timing.lease_duration {
             Some(fresh(transitions + 1))
         } else {
             None
@@ -107,19 +107,19 @@ impl LeaseCandidate {
 
     /// Notes that the API server stored the proposal of [`LeaseCandidate::propose_lease_spec`]. The renew deadline
     /// counts from `attempt_start`, the start of that attempt.
-    pub fn on_stored(&mut self, record: LeaseSpec, attempt_start: Duration, now: Duration) {
+    pub fn on_lease_stored(&mut self, record: LeaseSpec, attempt_start: Duration, now: Duration) {
         self.observed = Some((record, now));
         self.renewed_at = Some(attempt_start);
     }
 
     /// Returns until when this candidate may hold the address without another renewal. `None` if it is not the holder.
-    pub fn holds_until(&self) -> Option<Duration> {
+    pub fn lease_held_until(&self) -> Option<Duration> {
         self.renewed_at.map(|renewed_at| renewed_at + self.timing.renew_deadline)
     }
 
     /// Gives up the lease if the renew deadline has passed. Returns whether this candidate still holds it.
     pub fn expire_and_check_holder(&mut self, now: Duration) -> bool {
-        if self.holds_until().is_some_and(|until| now >= until) {
+        if self.lease_held_until().is_some_and(|until| now >= until) {
             self.renewed_at = None;
         }
         self.renewed_at.is_some()
@@ -154,8 +154,8 @@ mod tests {
         let record = cp1.propose_lease_spec(None, secs(0), "t0").expect("nobody holds it");
         assert_eq!((record.holder(), record.lease_transitions), ("cp1", Some(0)));
         assert!(!cp1.expire_and_check_holder(secs(0)), "a wish is not a lease");
-        cp1.on_stored(record, secs(0), secs(1));
-        assert_eq!(cp1.holds_until(), Some(secs(10)), "counted from when the attempt began");
+        cp1.on_lease_stored(record, secs(0), secs(1));
+        assert_eq!(cp1.lease_held_until(), Some(secs(10)), "counted from when the attempt began");
     }
 
     #[test]
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn gives_up_when_renewal_fails_for_the_deadline() {
         let mut cp1 = candidate("cp1");
-        cp1.on_stored(held_by("cp1", "r"), secs(4), secs(5));
+        cp1.on_lease_stored(held_by("cp1", "r"), secs(4), secs(5));
         assert!(cp1.expire_and_check_holder(secs(13)));
         assert!(!cp1.expire_and_check_holder(secs(14)));
         assert!(!cp1.expire_and_check_holder(secs(5)), "what was given up is not taken back by a clock");
@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn gives_up_at_once_when_another_is_named() {
         let mut cp1 = candidate("cp1");
-        cp1.on_stored(held_by("cp1", "r"), secs(4), secs(5));
+        cp1.on_lease_stored(held_by("cp1", "r"), secs(4), secs(5));
         assert_eq!(cp1.propose_lease_spec(Some(&held_by("cp2", "r2")), secs(6), "t"), None);
         assert!(!cp1.expire_and_check_holder(secs(6)));
     }

@@ -12,7 +12,7 @@ const MAX_FILE_BYTES: u64 = 1024 * 1024;
 fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     let result = match arguments.as_slice() {
-        [file] if !file.is_empty() => play(Path::new(file)),
+        [file] if !file.is_empty() => run_scenario(Path::new(file)),
         _ => Err("usage: make play CASE=FILE".to_owned()),
     };
     match result {
@@ -24,7 +24,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn play(file: &Path) -> Result<(), String> {
+fn run_scenario(file: &Path) -> Result<(), String> {
     let in_file = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
     let bytes =
         defib_system::input_file::read_with_size_limit(file, MAX_FILE_BYTES).map_err(|error| in_file(&error))?;

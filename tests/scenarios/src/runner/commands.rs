@@ -1,6 +1,6 @@
 //! The input lines that begin with `ask`: an operator's commands.
 
-use defib_engine::interface::command::{OperatorAction, OperatorCommand, RecoveryRequest};
+use defib_engine::interface::command::{OperatorCommand, OperatorCommandPayload, RecoveryRequest};
 use defib_engine::interface::event::EngineEvent;
 
 use super::{ScenarioRunner, parse_duration};
@@ -13,16 +13,24 @@ impl ScenarioRunner {
         let request = match verb {
             "pause" => {
                 let (time, reason) = rest.split_once(' ').unwrap_or((rest, ""));
-                OperatorAction::Pause { cluster: None, reason: reason.to_owned(), duration: parse_duration(time)? }
+                OperatorCommandPayload::Pause {
+                    cluster: None,
+                    reason: reason.to_owned(),
+                    duration: parse_duration(time)?,
+                }
             }
-            "resume" => OperatorAction::Resume { cluster: Some(cluster) },
+            "resume" => OperatorCommandPayload::Resume { cluster: Some(cluster) },
             "ack" => {
                 let (playbook, node) = rest.split_once(' ').ok_or("ack PLAYBOOK NODE")?;
-                OperatorAction::Ack { cluster, playbook: playbook.to_owned(), node: node.to_owned() }
+                OperatorCommandPayload::AckPlaybookFailures {
+                    cluster,
+                    playbook: playbook.to_owned(),
+                    node: node.to_owned(),
+                }
             }
-            "approve" => OperatorAction::Approve { cluster, run_id: rest.to_owned() },
-            "preview" => OperatorAction::Preview(self.parse_recover(rest)?),
-            "recover" => OperatorAction::Recover(self.parse_recover(rest)?),
+            "approve" => OperatorCommandPayload::Approve { cluster, run_id: rest.to_owned() },
+            "preview" => OperatorCommandPayload::Preview(self.parse_recover(rest)?),
+            "recover" => OperatorCommandPayload::Recover(self.parse_recover(rest)?),
             _ => return Err(format!("nobody can ask `{verb}`")),
         };
         self.last_event_id += 1;
@@ -41,8 +49,10 @@ impl ScenarioRunner {
             match token {
                 "playbook" => recover.playbook = tokens.next().map(str::to_owned),
                 "node" => recover.node = tokens.next().map(str::to_owned),
-                "as" if tokens.next() == Some("seen") => recover.plan_fingerprint.clone_from(&self.previewed_plan),
-                "waive-for" => recover.skip_wait = true,
+                "as" if tokens.next() == Some("seen") => {
+                    recover.plan_fingerprint.clone_from(&self.previewed_plan_fingerprint)
+                }
+                "waive-for" => recover.skip_trigger_wait = true,
                 "pass-limits" => recover.ignore_limits = true,
                 _ => return Err(format!("a recovery knows no `{token}`")),
             }

@@ -13,7 +13,7 @@ impl ScenarioRunner {
     pub(super) fn reload(&mut self, clauses: &str) -> Result<(), String> {
         let id = self.cluster.clone();
         let now = self.clock_reading();
-        let mut moved = BTreeSet::new();
+        let mut readdressed_clusters = BTreeSet::new();
         let mut removed = false;
         for clause in clauses.split("; ") {
             match clause.split(' ').collect::<Vec<_>>().as_slice() {
@@ -25,14 +25,14 @@ impl ScenarioRunner {
                     cluster.disallowed_playbook_reasons.clear();
                     cluster.allowed_playbooks = names.iter().map(ToString::to_string).collect();
                 }
-                ["other", "addresses"] => drop(moved.insert(id.clone())),
+                ["other", "addresses"] => drop(readdressed_clusters.insert(id.clone())),
                 ["without", "the", "cluster"] => removed = true,
                 _ => return Err(format!("a reload knows no `{clause}`")),
             }
         }
         let mut settings = self.settings.clone();
         settings.clusters.retain(|_, _| !removed);
-        self.fleet_engine.reconfigure(&settings, (&SavedState::default(), now), &moved, now);
+        self.fleet_engine.reconfigure(&settings, (&SavedState::default(), now), &readdressed_clusters, now);
         self.poll_engine_until_idle()
     }
 }

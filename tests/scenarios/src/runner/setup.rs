@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use defib_engine::action::ActionClass;
+use defib_engine::action::ActionRiskLevel;
 use defib_engine::diagnosis;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::settings::{ClusterSettings, OperatingMode, VipProvider};
-use defib_engine::observation::{NodeName, ProbeKind, ProbeRequirement};
+use defib_engine::observation::{NodeName, ProbeConfigPrerequisite, ProbeKind};
 use defib_engine::playbook::Playbook;
-use defib_engine::safety::maintenance::MaintenanceWindow;
+use defib_engine::safety::maintenance_window::MaintenanceWindow;
 
 use super::credentials;
 
@@ -25,7 +25,8 @@ pub(super) struct ClusterSetup {
 
 impl ClusterSetup {
     pub(super) fn new(nodes: Vec<NodeName>, playbooks: Vec<Playbook>) -> ClusterSetup {
-        let enabled_probes = ProbeKind::standard_kinds().filter(|kind| *kind != ProbeKind::Vip).collect();
+        let enabled_probes =
+            ProbeKind::kinds_without_optional_features().filter(|kind| *kind != ProbeKind::Vip).collect();
         ClusterSetup {
             fleet_settings: FleetSettings { playbooks, ..FleetSettings::default() },
             cluster_settings: ClusterSettings { nodes, enabled_probes, ..ClusterSettings::default() },
@@ -49,17 +50,17 @@ impl ClusterSetup {
                 cluster_settings.disallowed_playbook_reasons.push(format!("defib will not run {name} by itself"))
             }
             ["hypervisor"] => {
-                cluster_settings.enabled_probes.extend(ProbeKind::with_requirement(ProbeRequirement::Hypervisor))
+                cluster_settings.enabled_probes.extend(ProbeKind::with_requirement(ProbeConfigPrerequisite::Hypervisor))
             }
-            ["others", "at", "work"] => {
-                cluster_settings.enabled_probes.extend(ProbeKind::with_requirement(ProbeRequirement::ClusterApi))
-            }
+            ["others", "at", "work"] => cluster_settings
+                .enabled_probes
+                .extend(ProbeKind::with_requirement(ProbeConfigPrerequisite::ClusterApiManagementCluster)),
             ["etcd", "through", "talos"] => {
                 self.queries_etcd_through_talos = true;
                 cluster_settings.enabled_probes.retain(|kind| {
                     !matches!(
                         kind.spec().config_requirement,
-                        ProbeRequirement::EtcdCredential | ProbeRequirement::EtcdMetricsPort
+                        ProbeConfigPrerequisite::EtcdCredential | ProbeConfigPrerequisite::EtcdMetricsPort
                     )
                 });
             }
@@ -70,7 +71,7 @@ impl ClusterSetup {
             ["observe"] => settings.mode = OperatingMode::Observe,
             ["ask"] => settings.mode = OperatingMode::Ask,
             ["act"] => settings.mode = OperatingMode::Act,
-            ["once"] => settings.is_one_shot = true,
+            ["once"] => settings.is_single_check = true,
             ["armed", "everything"] => {
                 cluster_settings.allowed_playbooks =
                     settings.playbooks.iter().map(|playbook| playbook.name.clone()).collect()
@@ -84,7 +85,7 @@ impl ClusterSetup {
             }
             ["threshold", finding, key, value] => {
                 let rule = diagnosis::find_rule(finding).ok_or_else(|| format!("no finding is called {finding}"))?;
-                defib_config::set_threshold(&mut cluster_settings.threshold_overrides, rule, key, value)?;
+                defib_config::override_threshold(&mut cluster_settings.threshold_overrides, rule, key, value)?;
             }
             ["without", kinds @ ..] => {
                 for name in kinds {
@@ -134,9 +135,9 @@ fn parse_window(day: &str, from: &str, to: &str, scope: &str) -> Result<Maintena
         duration: Duration::from_secs((end_min - start_min) * 60),
         utc_offset_minutes: 0,
         utc_offset_transitions: Vec::new(),
-        min_blocked_class: match scope {
-            "everything" => ActionClass::AffectsService,
-            "disruptive" => ActionClass::Disruptive,
+        min_blocked_action_class: match scope {
+            "everything" => ActionRiskLevel::AffectsOneService,
+            "disruptive" => ActionRiskLevel::InterruptsMachine,
             _ => return Err(invalid()),
         },
         description: format!("{day} {from} to {to} UTC"),

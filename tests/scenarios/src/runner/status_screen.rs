@@ -1,11 +1,11 @@
 //! The input line `screen`: what `defib status` would print at this moment.
 
-use defib_engine::observation::{ProbeKind, ProbeRequirement};
+use defib_engine::observation::{ProbeConfigPrerequisite, ProbeKind};
 use defib_engine::platform::Platform;
-use defib_journal::{NewRecord, RecordRow};
+use defib_journal::{RecordRow, UnsavedRecord};
 use defib_presentation::api;
-use defib_presentation::api::{ClusterStateContext, WatchedCluster};
-use defib_presentation::history::JournalHistory;
+use defib_presentation::api::{ClusterStateContext, MonitoredClusterInfo};
+use defib_presentation::journal_replay::JournalHistory;
 
 use super::ScenarioRunner;
 
@@ -15,12 +15,15 @@ const VIP: &str = "192.0.2.100:6443";
 impl ScenarioRunner {
     /// Returns the lines of the status screen, each with the prefix `| `.
     pub(crate) fn status_screen_lines(&self) -> Vec<String> {
-        let watched = self.watched();
+        let watched = self.build_watched_cluster();
         let state = api::build_cluster_state(
-            ClusterStateContext::without_daemon(watched.text_context(self.settings.mode), self.clock_reading()),
+            ClusterStateContext::without_daemon(
+                watched.context_for_output_text(self.settings.mode),
+                self.clock_reading(),
+            ),
             self.status(),
         );
-        let as_stored = |(seq, row): (i64, &NewRecord)| RecordRow {
+        let as_stored = |(seq, row): (i64, &UnsavedRecord)| RecordRow {
             seq,
             at_ms: row.at_ms,
             cluster: row.cluster.clone(),
@@ -33,14 +36,14 @@ impl ScenarioRunner {
     }
 
     /// What a configuration would say about the cluster.
-    fn watched(&self) -> WatchedCluster {
+    fn build_watched_cluster(&self) -> MonitoredClusterInfo {
         let settings = self.settings.clusters.get(&self.cluster).cloned().unwrap_or_default();
         let addresses: Vec<String> = (1..=settings.nodes.len()).map(|number| format!("192.0.2.{number}")).collect();
         let has_talos = settings
             .enabled_probes
             .iter()
-            .any(|kind| kind.spec().config_requirement == ProbeRequirement::TalosCredential);
-        WatchedCluster {
+            .any(|kind| kind.spec().config_requirement == ProbeConfigPrerequisite::TalosCredential);
+        MonitoredClusterInfo {
             name: self.cluster.clone(),
             apiserver_addresses: addresses.iter().map(|address| format!("{address}:6443")).collect(),
             node_addresses: addresses,
@@ -48,7 +51,7 @@ impl ScenarioRunner {
             platform: if has_talos { Platform::Talos } else { Platform::Kubeadm },
             allowed_playbooks: settings.allowed_playbooks.into_iter().collect(),
             nodes: settings.nodes,
-            ..WatchedCluster::default()
+            ..MonitoredClusterInfo::default()
         }
     }
 }

@@ -6,10 +6,10 @@
 use defib_engine::diagnosis::causal_map::{CausalLink, causal_link};
 use defib_engine::diagnosis::{self, Component, DiagnosisRule};
 
-use super::GeneratedCase;
+use super::GeneratedOutageScenario;
 
 /// The findings that a few scenario lines can inject on cp2, from the lowest layer up.
-const INJECTIONS: [(&str, &[&str]); 18] = [
+const SCENARIO_LINES_BY_FINDING: [(&str, &[&str]); 18] = [
     ("host-starved", &["machine: steal 70 %"]),
     ("machine-memory-short", &["machine: memory 3 %"]),
     ("machine-disk-full", &["machine: disk 0 %"]),
@@ -31,24 +31,25 @@ const INJECTIONS: [(&str, &[&str]); 18] = [
 ];
 
 /// Each generator's name, the time between cause and effect, and whether the cause comes first.
-pub(super) const CHAIN_GENERATORS: [(&str, &str, bool); 4] = [
+pub(super) const CAUSAL_CHAIN_TIMINGS: [(&str, &str, bool); 4] = [
     ("chains: a cause 40 s before its effect", "40s", true),
     ("chains: a cause 7 s before its effect", "7s", true),
     ("chains: a weakness 7 s after a fault", "7s", false),
     ("chains: a weakness 40 s after a fault", "40s", false),
 ];
 
-/// Generates the chains for one entry of [`CHAIN_GENERATORS`].
-pub(super) fn generate_causal_chains(apart: &str, cause_first: bool) -> Vec<GeneratedCase> {
-    let injections = || INJECTIONS.iter().filter_map(|(name, lines)| Some((diagnosis::find_rule(name)?, *lines)));
+/// Generates the chains for one entry of [`CAUSAL_CHAIN_TIMINGS`].
+pub(super) fn generate_causal_chains(delay_between_faults: &str, cause_first: bool) -> Vec<GeneratedOutageScenario> {
+    let injections =
+        || SCENARIO_LINES_BY_FINDING.iter().filter_map(|(name, lines)| Some((diagnosis::find_rule(name)?, *lines)));
     let chain = |(cause, cause_lines): (&DiagnosisRule, &[&str]), (effect, effect_lines): (&DiagnosisRule, &[&str])| {
         // A machine that does not answer shows no other effect.
-        let shows = effect.severity.is_failure()
+        let is_effect_observable = effect.severity.is_failure()
             && cause.component != effect.component
             && cause.component != Component::Machine;
-        let relation = causal_link(cause, effect).filter(|_| shows)?;
+        let relation = causal_link(cause, effect).filter(|_| is_effect_observable)?;
         // Nothing above a failed component works, whichever was seen first.
-        if !cause_first && relation == CausalLink::Always {
+        if !cause_first && relation == CausalLink::RegardlessOfOrder {
             return None;
         }
         let [(root, first), (later, second)] = if cause_first {
@@ -59,12 +60,12 @@ pub(super) fn generate_causal_chains(apart: &str, cause_first: bool) -> Vec<Gene
         let lines = |lines: &[&str]| String::from_iter(lines.iter().map(|line| format!("> cp2 {line}\n")));
         // The first fault comes just after the machine was probed, so its next probe is as late as possible.
         let text = format!(
-            "# A chain.\n> cluster prod: cp1 cp2 cp3; vip; canaries 1\n> run 61s\n{}> run {apart}\n{}> run 45s\n",
+            "# A chain.\n> cluster prod: cp1 cp2 cp3; vip; canaries 1\n> run 61s\n{}> run {delay_between_faults}\n{}> run 45s\n",
             lines(first),
             lines(second)
         );
-        let name = format!("chain {}, {apart} later {}", root.name, later.name);
-        Some(GeneratedCase { name, text, root_cause_and_node: (root.name.to_owned(), "cp2".to_owned()) })
+        let name = format!("chain {}, {delay_between_faults} later {}", root.name, later.name);
+        Some(GeneratedOutageScenario { name, text, root_cause_and_node: (root.name.to_owned(), "cp2".to_owned()) })
     };
     injections().flat_map(|cause| injections().filter_map(move |effect| chain(cause, effect))).collect()
 }
@@ -72,7 +73,7 @@ pub(super) fn generate_causal_chains(apart: &str, cause_first: bool) -> Vec<Gene
 #[test]
 fn every_injection_names_a_rule() {
     assert_eq!(
-        Vec::from_iter(INJECTIONS.iter().filter(|(name, _)| diagnosis::find_rule(name).is_none())),
-        [&INJECTIONS[0]; 0]
+        Vec::from_iter(SCENARIO_LINES_BY_FINDING.iter().filter(|(name, _)| diagnosis::find_rule(name).is_none())),
+        [&SCENARIO_LINES_BY_FINDING[0]; 0]
     );
 }

@@ -7,16 +7,16 @@ use defib_presentation::api::CauseConfidence;
 use super::{DiagnosisCase, ResultsByCredentialSet};
 
 /// With fewer plays, as when one case is played alone, a ratio is meaningless.
-const MIN_PLAYS: usize = 50;
+const MIN_CASE_RUNS: usize = 50;
 
 /// Returns the confidence levels whose root cause is correct less often than for *unsure*, over all plays of all cases.
 pub(super) fn miscalibrated_confidence_levels(
     cases: &[DiagnosisCase],
-    played: &[ResultsByCredentialSet],
+    results_per_case: &[ResultsByCredentialSet],
 ) -> Vec<String> {
     let mut counts: BTreeMap<CauseConfidence, (usize, usize)> = BTreeMap::new();
-    for (case, plays) in cases.iter().zip(played) {
-        for (confidence, actual) in plays.iter().filter_map(|(_, actual)| Some((actual.confidence?, actual))) {
+    for (case, case_results) in cases.iter().zip(results_per_case) {
+        for (confidence, actual) in case_results.iter().filter_map(|(_, actual)| Some((actual.confidence?, actual))) {
             let (correct, total) = counts.entry(confidence).or_default();
             (*correct, *total) = (
                 *correct + usize::from(actual.diagnosis.root_cause() == case.expected_diagnosis.root_cause()),
@@ -28,7 +28,7 @@ pub(super) fn miscalibrated_confidence_levels(
     let broken = |(confidence, (correct, total)): (CauseConfidence, (usize, usize))| {
         let text = format!("{}: the right root in {correct} of {total} plays", confidence.name());
         println!("{text}");
-        let worse = total.min(unsure) >= MIN_PLAYS && correct * unsure < unsure_correct * total;
+        let worse = total.min(unsure) >= MIN_CASE_RUNS && correct * unsure < unsure_correct * total;
         worse.then(|| format!("{text}, less often than after unsure"))
     };
     counts.into_iter().filter_map(broken).collect()

@@ -39,9 +39,9 @@ pub(crate) struct CaseResult {
     /// Without a hypervisor, host findings are neither evaluated nor listed as unknown.
     has_hypervisor: bool,
     /// The unknown findings that need a credential that is not configured.
-    not_configured: BTreeSet<FindingName>,
+    findings_lacking_credential: BTreeSet<FindingName>,
     /// The rules whose main probe has no source.
-    without_source: BTreeSet<&'static str>,
+    rules_with_unconfigured_probe: BTreeSet<&'static str>,
     has_credential: bool,
 }
 
@@ -66,7 +66,7 @@ impl CaseDiagnosis {
             }
             // Only a credential that is not configured would show it.
             HealthLevel::Outage | HealthLevel::Degraded
-                if reported.health < self.health && actual.lacks_credential_for(full) =>
+                if reported.health < self.health && actual.lacks_credentials_for_worst_findings(full) =>
             {
                 true
             }
@@ -108,11 +108,13 @@ impl CaseResult {
     }
 
     /// The worst findings that are open with all credentials each need one that is missing here.
-    fn lacks_credential_for(&self, full: &CaseResult) -> bool {
-        let level = |key: &FindingName| HealthLevel::from_rule(&key.0);
+    fn lacks_credentials_for_worst_findings(&self, full: &CaseResult) -> bool {
+        let level = |key: &FindingName| HealthLevel::from_rule_name(&key.0);
         let worst = full.open.keys().filter_map(level).max().filter(|worst| *worst >= HealthLevel::Degraded);
-        let is_unseen =
-            |key: &FindingName| self.not_configured.contains(key) || self.without_source.contains(key.0.as_str());
+        let is_unseen = |key: &FindingName| {
+            self.findings_lacking_credential.contains(key)
+                || self.rules_with_unconfigured_probe.contains(key.0.as_str())
+        };
         worst.is_some() && full.open.keys().filter(|key| level(key) == worst).all(is_unseen)
     }
 
@@ -125,25 +127,28 @@ impl CaseResult {
 
 /// Plays a case with these credentials, in mode `action` with every playbook allowed.
 pub(crate) fn play_case(text: &str, credentials: &str) -> Result<CaseResult, String> {
-    let stage = defib_scenarios::play_to_end(text, &format!("; act; armed everything; credentials {credentials}"))?;
-    let status = stage.status().ok_or("the cluster was never judged")?;
+    let runner = defib_scenarios::run_scenario_with_cluster_clauses(
+        text,
+        &format!("; act; armed everything; credentials {credentials}"),
+    )?;
+    let status = runner.status().ok_or("the cluster was never judged")?;
     let state = HealthLevel::from_status(status);
     let (root, node) = root_cause(status).map(finding_name).unzip();
     let actions =
-        stage.mutating_step_intents().iter().map(|action| format!("{} {}", action.playbook, action.node)).collect();
+        runner.started_mutating_steps().iter().map(|action| format!("{} {}", action.playbook, action.node)).collect();
     let open =
         |finding: &Finding| (finding_name(&finding.key), finding.explained_by.iter().map(finding_name).collect());
-    let not_configured = status.unknown_conditions.iter().filter(|unknown| unknown.is_not_configured());
+    let not_configured = status.findings_with_unknown_state.iter().filter(|unknown| unknown.is_not_configured());
     let lacks_source =
-        |rule: &&&DiagnosisRule| rule.probe_kinds.first().is_some_and(|kind| !stage.has_probe_source(*kind));
+        |rule: &&&DiagnosisRule| rule.probe_kinds.first().is_some_and(|kind| !runner.is_probe_configured(*kind));
     Ok(CaseResult {
         diagnosis: CaseDiagnosis { health: state, root, node, actions },
         confidence: CauseConfidence::from_status(status),
         open: status.findings.iter().map(open).collect(),
-        unknown: status.unknown_conditions.iter().map(|finding| finding_name(&finding.key)).collect(),
+        unknown: status.findings_with_unknown_state.iter().map(|finding| finding_name(&finding.key)).collect(),
         has_hypervisor: credentials.contains("hypervisor"),
-        not_configured: not_configured.map(|unknown| finding_name(&unknown.key)).collect(),
-        without_source: diagnosis::ALL_RULES.iter().filter(lacks_source).map(|rule| rule.name).collect(),
+        findings_lacking_credential: not_configured.map(|unknown| finding_name(&unknown.key)).collect(),
+        rules_with_unconfigured_probe: diagnosis::ALL_RULES.iter().filter(lacks_source).map(|rule| rule.name).collect(),
         has_credential: super::ALL_CREDENTIALS.iter().any(|name| credentials.contains(name)),
     })
 }

@@ -1,22 +1,22 @@
 //! Scores the diagnosis. `make diagnose` prints the results.
 //!
 //! A case is a reported outage, or a look-alike, with its one correct diagnosis. It is played with all credentials and
-//! with subsets of them: [`USUAL_SETS`], or every subset in `make diagnose`. Fewer credentials may only turn a
-//! diagnosis into *unknown*, never into another root cause or another action. `tests/cases/README.md` describes the
-//! file format. [`causal_chains`] and [`noise`] generate more cases.
+//! with subsets of them: [`DEFAULT_CREDENTIAL_SETS`], or every subset in `make diagnose`. Fewer credentials may only
+//! turn a diagnosis into *unknown*, never into another root cause or another action. `tests/cases/README.md` describes
+//! the file format. [`causal_chains`] and [`unrelated_fault_cases`] generate more cases.
 
 #![expect(clippy::print_stdout, reason = "the score")]
 
 mod causal_chains;
 mod confidence_calibration;
 mod diagnosis;
-mod noise;
 mod score;
+mod unrelated_fault_cases;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use defib_scenarios::play_in_parallel;
+use defib_scenarios::map_in_parallel;
 use diagnosis::{CaseDiagnosis, CaseResult, DiagnosisGrade};
 use score::DiagnosisScore;
 
@@ -24,11 +24,12 @@ use score::DiagnosisScore;
 const ALL_CREDENTIALS: [&str; 3] = ["kubernetes", "etcd", "talos"];
 
 /// The partial sets of credentials that the README describes.
-const USUAL_SETS: [&str; 4] = ["kubernetes etcd talos", "kubernetes etcd", "kubernetes", "talos"];
+const DEFAULT_CREDENTIAL_SETS: [&str; 4] = ["kubernetes etcd talos", "kubernetes etcd", "kubernetes", "talos"];
 
 /// Whether cases are played with this partial set of credentials. `EVERY_CREDENTIAL_SET=1` asks for all of them.
-fn is_played(credentials: &str) -> bool {
-    USUAL_SETS.contains(&credentials) || std::env::var_os("EVERY_CREDENTIAL_SET").is_some_and(|value| value == "1")
+fn should_test_credential_set(credentials: &str) -> bool {
+    DEFAULT_CREDENTIAL_SETS.contains(&credentials)
+        || std::env::var_os("EVERY_CREDENTIAL_SET").is_some_and(|value| value == "1")
 }
 
 /// One case file.
@@ -38,7 +39,7 @@ struct DiagnosisCase {
     text: String,
     expected_diagnosis: CaseDiagnosis,
     /// Whether the first diagnosis was correct. `None` if the rules were written with this case in hand.
-    correct_at_first: Option<bool>,
+    was_first_diagnosis_correct: Option<bool>,
 }
 
 /// The result for each set of credentials, the full set first.
@@ -56,7 +57,7 @@ impl DiagnosisCase {
         };
         let correct_at_first = line("# first answer: ").map(graded).transpose()?;
         let name = path.strip_prefix(dir).unwrap_or(path).with_extension("").display().to_string();
-        Ok(DiagnosisCase { name, text, expected_diagnosis: expected, correct_at_first })
+        Ok(DiagnosisCase { name, text, expected_diagnosis: expected, was_first_diagnosis_correct: correct_at_first })
     }
 
     fn kind(&self) -> &str {
@@ -73,7 +74,7 @@ impl DiagnosisCase {
         let full_mask = (1 << available.len()) - 1;
         let is_healthy = self.expected_diagnosis.health == defib_presentation::api::HealthLevel::Healthy;
         let sets = std::iter::once(set(full_mask))
-            .chain((0..full_mask).rev().map(set).filter(|set| is_healthy || is_played(set)));
+            .chain((0..full_mask).rev().map(set).filter(|set| is_healthy || should_test_credential_set(set)));
         let play = |set: String| diagnosis::play_case(&self.text, &set).map(|actual| (set, actual));
         sets.map(play).collect::<Result<_, _>>().map_err(|error| format!("{}: {error}", self.name))
     }
@@ -88,7 +89,7 @@ fn available_credentials(text: &str) -> Vec<&'static str> {
 }
 
 /// A generated outage and its expected root cause.
-struct GeneratedCase {
+struct GeneratedOutageScenario {
     /// The generator and its inputs, such as `noise etcd/no-space beside low memory`.
     name: String,
     text: String,
@@ -110,7 +111,7 @@ impl KnownFailures {
             std::fs::read_to_string(cases_dir().join("open.txt")).map_err(|error| format!("open.txt: {error}"))?;
         let not_failing = listed.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         let not_failing = not_failing
-            .filter(|name| name.split_once(" with ").is_none_or(|(_, set)| is_played(set)))
+            .filter(|name| name.split_once(" with ").is_none_or(|(_, set)| should_test_credential_set(set)))
             .map(str::to_owned);
         Ok(KnownFailures { not_failing: not_failing.collect(), listed, unlisted: Vec::new() })
     }
@@ -174,12 +175,12 @@ fn grade_cases(
     score: &mut DiagnosisScore,
     known_failures: &mut KnownFailures,
 ) -> Result<(), String> {
-    let played = play_in_parallel(cases, DiagnosisCase::play)?;
+    let played = map_in_parallel(cases, DiagnosisCase::play)?;
     known_failures.unlisted.extend(confidence_calibration::miscalibrated_confidence_levels(cases, &played));
     for (case, plays) in cases.iter().zip(played) {
         let ((_, full), partial) = plays.split_first().ok_or("a case was not played")?;
         let grade = case.expected_diagnosis.grade(full, full);
-        score.record_case(case.kind(), grade, case.correct_at_first);
+        score.record_case(case.kind(), grade, case.was_first_diagnosis_correct);
         if grade != DiagnosisGrade::Correct {
             known_failures.record_failure(&case.name, &to_json(&case.expected_diagnosis), &to_json(&full.diagnosis));
         }
@@ -197,13 +198,13 @@ fn grade_cases(
 }
 
 /// Plays generated cases and returns how many got the expected root cause.
-fn grade_generated(generated: &[GeneratedCase], known_failures: &mut KnownFailures) -> Result<usize, String> {
-    let play = |case: &GeneratedCase| {
+fn grade_generated(generated: &[GeneratedOutageScenario], known_failures: &mut KnownFailures) -> Result<usize, String> {
+    let play = |case: &GeneratedOutageScenario| {
         diagnosis::play_case(&case.text, &available_credentials(&case.text).join(" "))
             .map_err(|error| format!("{}: {error}", case.name))
     };
     let mut correct = 0;
-    for (case, actual) in generated.iter().zip(play_in_parallel(generated, play)?) {
+    for (case, actual) in generated.iter().zip(map_in_parallel(generated, play)?) {
         if actual.diagnosis.root_cause().as_ref() == Some(&case.root_cause_and_node) {
             correct += 1;
         } else {
@@ -227,14 +228,18 @@ fn diagnose() -> Result<(), String> {
     };
     grade_cases(&cases, &mut score, &mut known_failures)?;
     let wrong = if is_full_run {
-        let chains = causal_chains::CHAIN_GENERATORS.map(|(generator, apart, cause_first)| {
-            (generator, causal_chains::generate_causal_chains(apart, cause_first))
+        let chains = causal_chains::CAUSAL_CHAIN_TIMINGS.map(|(generator, time_between_faults, cause_first)| {
+            (generator, causal_chains::generate_causal_chains(time_between_faults, cause_first))
         });
-        for (generator, generated) in chains
-            .into_iter()
-            .chain([(noise::NOISE_GENERATOR_NAME, noise::generate_noise_cases(&cases, &known_failures.listed))])
-        {
-            score.record_generator(generator, generated.len(), grade_generated(&generated, &mut known_failures)?);
+        for (generator, generated) in chains.into_iter().chain([(
+            unrelated_fault_cases::NOISE_GENERATOR_NAME,
+            unrelated_fault_cases::generate_noise_cases(&cases, &known_failures.listed),
+        )]) {
+            score.record_case_generator_results(
+                generator,
+                generated.len(),
+                grade_generated(&generated, &mut known_failures)?,
+            );
         }
         println!("\n{score}");
         known_failures.finish()?

@@ -13,21 +13,23 @@ const TABLE_HEADER: &str = "| kind | cases | correct | wrong | unknown | new to 
 pub(crate) struct DiagnosisScore {
     /// The columns of [`TABLE_HEADER`] after the kind.
     kinds: BTreeMap<String, [usize; 6]>,
-    generators: Vec<(&'static str, usize, usize)>,
+    generator_runs_and_correct_counts: Vec<(&'static str, usize, usize)>,
 }
 
 impl DiagnosisScore {
-    pub(crate) fn record_case(&mut self, kind: &str, grade: DiagnosisGrade, correct_at_first: Option<bool>) {
+    pub(crate) fn record_case(&mut self, kind: &str, grade: DiagnosisGrade, correct_on_first_run: Option<bool>) {
         let grades = [DiagnosisGrade::Correct, DiagnosisGrade::Wrong, DiagnosisGrade::Incomplete]
             .map(|candidate| candidate == grade);
-        let counts =
-            [true].into_iter().chain(grades).chain([correct_at_first.is_some(), correct_at_first == Some(true)]);
+        let counts = [true]
+            .into_iter()
+            .chain(grades)
+            .chain([correct_on_first_run.is_some(), correct_on_first_run == Some(true)]);
         let row = self.kinds.entry(kind.to_owned()).or_default();
         row.iter_mut().zip(counts).for_each(|(sum, counts)| *sum += usize::from(counts));
     }
 
-    pub(crate) fn record_generator(&mut self, generator: &'static str, plays: usize, correct: usize) {
-        self.generators.push((generator, plays, correct));
+    pub(crate) fn record_case_generator_results(&mut self, generator: &'static str, run_count: usize, correct: usize) {
+        self.generator_runs_and_correct_counts.push((generator, run_count, correct));
     }
 
     /// Checks that the docs page shows this score, or updates it. Other rows of the second table are kept.
@@ -62,9 +64,9 @@ impl DiagnosisScore {
 
     fn generator_table(&self) -> String {
         let rows = self
-            .generators
+            .generator_runs_and_correct_counts
             .iter()
-            .map(|(generator, plays, correct)| format!("| {generator} | {plays} | {correct} |\n"));
+            .map(|(generator, run_count, correct)| format!("| {generator} | {run_count} | {correct} |\n"));
         format!("| generator | runs | correct |\n|---|---|---|\n{}", String::from_iter(rows))
     }
 }

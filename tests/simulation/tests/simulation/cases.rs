@@ -7,14 +7,14 @@ use std::ops::Range;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use defib::daemon::replay;
-use defib_engine::safety_check::{GUARDS, GuardSet};
+use defib_engine::safety_check::{EnabledSafetyGuards, MANDATORY_SAFETY_CHECKS};
 use defib_journal::recording::Recording;
 use libtest_mimic::{Failed, Trial};
 
 use crate::simulated_daemon::{CrashPoint, CrashWriteSelector, WriteCrashTiming};
 use crate::statistics::SimulationStats;
 use crate::{
-    MAX_GUARD_SEARCH_SEEDS, find_first_violation, report_disabled_guard_result, run_parallel, run_seed,
+    MAX_VIOLATION_SEARCH_SEEDS, find_first_violation, report_disabled_guard_result, run_parallel, run_seed,
     run_seed_with_crash, run_seed_with_recordings, run_seeds,
 };
 
@@ -67,7 +67,7 @@ const REGRESSION_SEEDS: [u64; 20] = [
 /// Seeds that recover (by a reboot and by a kubelet restart), used for crashing at writes.
 const CRASH_SEEDS: [u64; 2] = [49, 29];
 /// This one restarts a kubelet, and nothing else.
-const LOST_CALLER_SEED: u64 = 29;
+const INTERRUPTED_KUBELET_RESTART_SEED: u64 = 29;
 /// defib crashes at one in this many writes. `make nightly` tries every write.
 const CRASH_STRIDE: u64 = 8;
 /// Seeds whose recordings are replayed; the last one's recording starts mid-run.
@@ -78,7 +78,7 @@ const FIRST_SEED: u64 = 1_000_000;
 const SEED_COUNT: u64 = 20;
 /// Per guard, the seed from which to search for a violation without it, to keep the test short. Unlisted guards start
 /// at the first seed.
-const GUARD_START_SEEDS: [(&str, u64); 11] = [
+const VIOLATION_SEARCH_START_SEEDS: [(&str, u64); 11] = [
     ("fresh", 388),
     ("not-isolated", 59),
     ("identity", 90),
@@ -102,7 +102,7 @@ pub(crate) fn all_trials(count: Option<u64>) -> Vec<Trial> {
         Trial::test("seeds::chosen", move || check_seeds(&[], chosen)),
         Trial::test("crash::a_restart_that_lost_its_caller_is_made_good", check_interrupted_restart_is_repaired),
         Trial::test("replay::recordings_tell_the_same", check_recordings_replay),
-        Trial::test("platforms::guards_know_what_a_k3s_restart_stops", crate::platforms::check_k3s_restarts),
+        Trial::test("platforms::guards_know_what_a_k3s_restart_stops", crate::single_process_nodes::check_k3s_restarts),
         Trial::test("roots::name_the_planted_fault", crate::root_causes::check_root_cause_accuracy),
     ];
     cases.extend(CRASH_SEEDS.map(|seed| {
@@ -116,7 +116,7 @@ pub(crate) fn all_trials(count: Option<u64>) -> Vec<Trial> {
     );
     cases.push(Trial::test("replay::the_first_chosen_tells_the_same_twice", move || check_determinism(first)));
     if count.is_none() {
-        let guards = GUARDS.iter().map(|guard| guard.name);
+        let guards = MANDATORY_SAFETY_CHECKS.iter().map(|guard| guard.name);
         cases.extend(guards.map(|name| Trial::test(format!("without::{name}"), move || check_guard_is_needed(name))));
     }
     cases
@@ -136,7 +136,7 @@ fn check_seeds(regressions: &[u64], chosen: Range<u64>) -> Result<(), Failed> {
         chosen.start,
         regressions.len()
     );
-    let tally = run_seeds(regressions, chosen, GuardSet::default());
+    let tally = run_seeds(regressions, chosen, EnabledSafetyGuards::default());
     tally.print_report(started.elapsed(), &[]);
     let text = "an invariant was violated, or something was left unrepaired: see above; SEED=n make simulate tells one's story";
     if tally.has_passed() { Ok(()) } else { Err(text.into()) }
@@ -144,9 +144,9 @@ fn check_seeds(regressions: &[u64], chosen: Range<u64>) -> Result<(), Failed> {
 
 /// Without this guard, some seed violates an invariant that it does not violate with every guard.
 fn check_guard_is_needed(name: &str) -> Result<(), Failed> {
-    let from = GUARD_START_SEEDS.iter().find(|(known, _)| *known == name).map_or(1, |(_, from)| *from);
-    let first =
-        GuardSet::all_except(name).and_then(|guards| find_first_violation(guards, from, MAX_GUARD_SEARCH_SEEDS).0);
+    let from = VIOLATION_SEARCH_START_SEEDS.iter().find(|(known, _)| *known == name).map_or(1, |(_, from)| *from);
+    let first = EnabledSafetyGuards::all_except(name)
+        .and_then(|guards| find_first_violation(guards, from, MAX_VIOLATION_SEARCH_SEEDS).0);
     report_disabled_guard_result(name, first.as_ref())
         .map(|_| ())
         .ok_or_else(|| format!("nothing shows that {name} is needed").into())
@@ -156,7 +156,7 @@ fn check_guard_is_needed(name: &str) -> Result<(), Failed> {
 fn check_determinism(seed: u64) -> Result<(), Failed> {
     let trace = || {
         let mut tally = SimulationStats { trace: Some(Vec::new()), ..SimulationStats::default() };
-        run_seed(seed, GuardSet::default(), &mut tally, false);
+        run_seed(seed, EnabledSafetyGuards::default(), &mut tally, false);
         tally.trace.unwrap_or_default()
     };
     let (first_trace, second_trace) = std::thread::scope(|scope| {
@@ -186,13 +186,19 @@ fn check_recordings_replay() -> Result<(), Failed> {
     let mut all_match = true;
     for seed in REPLAY_SEEDS {
         let dir = tempfile::tempdir()?;
-        run_seed_with_recordings(seed, GuardSet::default(), &mut SimulationStats::default(), false, Some(dir.path()));
+        run_seed_with_recordings(
+            seed,
+            EnabledSafetyGuards::default(),
+            &mut SimulationStats::default(),
+            false,
+            Some(dir.path()),
+        );
         let entries = std::fs::read_dir(dir.path()).into_iter().flatten().flatten();
         for path in entries.map(|entry| entry.path()) {
             let replayed = Recording::read(&path).map_err(|error| error.to_string()).and_then(|recording| {
                 let texts: Vec<_> =
                     recording.header.playbook_sources.iter().map(|(name, text)| (&**name, &**text)).collect();
-                let playbooks = defib_config::playbook::load_recorded_playbooks(&texts, None)
+                let playbooks = defib_config::playbook::load_playbooks_from_flight_recording(&texts, None)
                     .map_err(|problems| problems.to_string())?;
                 let settings = replay::settings_from_recording(&recording.header, playbooks);
                 let result = replay::replay_recording(&recording, &settings, &settings);
@@ -205,7 +211,7 @@ fn check_recordings_replay() -> Result<(), Failed> {
                     files += 1;
                     mid_run += usize::from(!from_start);
                     rows += result.matching_record_count;
-                    actions += result.matching_actions.len();
+                    actions += result.actions_matching_recording.len();
                 }
                 failure => {
                     println!("NOT REPLAYED: SEED={seed} {}: {failure:?}", path.display());
@@ -219,8 +225,9 @@ fn check_recordings_replay() -> Result<(), Failed> {
 }
 /// Crashes defib just before and just after every `stride`th write of a run. `offset_seed` selects the offset.
 fn check_crash_at_any_write(seed: u64, offset_seed: u64, stride: u64) -> Result<(), Failed> {
-    let play =
-        |crash, tally: &mut SimulationStats| run_seed_with_crash(seed, GuardSet::default(), tally, false, None, crash);
+    let play = |crash, tally: &mut SimulationStats| {
+        run_seed_with_crash(seed, EnabledSafetyGuards::default(), tally, false, None, crash)
+    };
     let mut baseline = SimulationStats::default();
     let writes = play(None, &mut baseline);
     let from = offset_seed % stride;
@@ -229,7 +236,7 @@ fn check_crash_at_any_write(seed: u64, offset_seed: u64, stride: u64) -> Result<
     });
     let total = run_parallel(crashes, |(write, side), tally| {
         let mut run_tally = SimulationStats::default();
-        play(Some(CrashPoint::AtWrite(CrashWriteSelector::AfterWrites(write), side)), &mut run_tally);
+        play(Some(CrashPoint::AtJournalWrite(CrashWriteSelector::AfterWrites(write), side)), &mut run_tally);
         let violations =
             run_tally.violations.iter().map(|(_, at, (name, text))| format!("{name} at {} ms: {text}", at.0));
         for text in violations.chain(run_tally.recovery_failures.iter().map(|(_, text)| text.clone())) {
@@ -250,11 +257,18 @@ fn check_crash_at_any_write(seed: u64, offset_seed: u64, stride: u64) -> Result<
 /// Checks that a kubelet is started again after Talos left it stopped, because the caller of its restart was killed or
 /// disconnected.
 fn check_interrupted_restart_is_repaired() -> Result<(), Failed> {
-    for crash in [CrashPoint::AfterStep, CrashPoint::ClientDisconnect] {
+    for crash in [CrashPoint::AfterStepBeforeOutcome, CrashPoint::DisconnectDuringServiceRestart] {
         let mut tally = SimulationStats::default();
-        run_seed_with_crash(LOST_CALLER_SEED, GuardSet::default(), &mut tally, false, None, Some(crash));
+        run_seed_with_crash(
+            INTERRUPTED_KUBELET_RESTART_SEED,
+            EnabledSafetyGuards::default(),
+            &mut tally,
+            false,
+            None,
+            Some(crash),
+        );
         let repairs = tally.run_counts_by_playbook.get("repair").copied().unwrap_or_default();
-        println!("SEED={LOST_CALLER_SEED}: a restart lost its caller ({crash:?}): {repairs} repairs");
+        println!("SEED={INTERRUPTED_KUBELET_RESTART_SEED}: a restart lost its caller ({crash:?}): {repairs} repairs");
         if repairs != 1 || !tally.has_passed() {
             return Err(format!("{crash:?}: {:?} {:?}", tally.violations, tally.recovery_failures).into());
         }

@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use defib_engine::action::{Action, ActionClass, RestartableContainer};
+use defib_engine::action::{Action, ActionRiskLevel, RestartableContainer};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::record::{JournalRecord, RecordedCommand};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::observation::ProbeKind;
-use defib_engine::safety::ledger::MIN_DISRUPTION_INTERVAL;
-use defib_engine::safety::limit::DisruptionLimits;
+use defib_engine::safety::action_ledger::MIN_DISRUPTION_INTERVAL;
+use defib_engine::safety::rate_limit::DisruptionLimits;
 use defib_engine::time::MonotonicTime;
 use defib_simulator::ClusterModel;
 use defib_simulator::node::{ProcessState, SimulatedNode};
 use defib_simulator::world::SimulatedStep;
 
-use crate::harm_baseline::NoHarmBaseline;
+use crate::health_before_step::PreStepHealthBaseline;
 use crate::node_history::NodeHistory;
 use crate::simulated_daemon::TraceEntry;
 use crate::vm_invariants::raises_cpu_share;
@@ -33,38 +33,38 @@ const SLOW_LEADER_WINDOW: Duration = Duration::from_secs(150);
 const LEASE_DETECTION_LAG: Duration = Duration::from_secs(150);
 
 /// The minimum time for the effect of an unverified step that started before defib was killed.
-const ORPHAN_GRACE: Duration = Duration::from_secs(60);
+const ORPHANED_RUN_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// Checks the invariants of one defib instance, from its history so far.
 #[derive(Default)]
 pub(crate) struct InvariantChecker {
     steps: Vec<(MonotonicTime, SimulatedStep)>,
     nodes: BTreeMap<String, NodeHistory>,
-    isolated_since: Option<MonotonicTime>,
+    defib_isolated_since: Option<MonotonicTime>,
     /// When each step's intent was written, and by which playbook. Limits count from that time.
     intents: BTreeMap<String, (MonotonicTime, String)>,
     /// The run with a potentially harmful step in progress, until that run ends.
     open_run: Option<(String, MonotonicTime)>,
     /// The run that was in progress when defib was killed, until its effect can be expected.
-    orphan: Option<(String, MonotonicTime)>,
+    orphaned_run: Option<(String, MonotonicTime)>,
     /// Runs that an operator requested or approved, and those of them that bypass the limits.
     operator_runs: BTreeSet<String>,
-    passes_limits: BTreeSet<String>,
+    runs_ignoring_limits: BTreeSet<String>,
     /// The end of the pause that was confirmed to an operator.
     paused_until: Option<MonotonicTime>,
-    db_full_at: Option<MonotonicTime>,
+    etcd_quota_last_reached_at: Option<MonotonicTime>,
     /// Since when both users and defib reach the cluster at the VIP.
-    served_since: Option<MonotonicTime>,
+    vip_serving_since: Option<MonotonicTime>,
     /// The node through which users reach the cluster, and since when.
     vip_holder_since: Option<(String, MonotonicTime)>,
     /// Since when defib reaches too few machines to have a view of the cluster.
-    cut_off_since: Option<MonotonicTime>,
+    majority_unreachable_since: Option<MonotonicTime>,
     /// The baseline of the last step that takes nothing down by design.
-    harm_baseline: Option<NoHarmBaseline>,
+    pre_step_baseline: Option<PreStepHealthBaseline>,
     /// Things got worse after a step, and no operator has acknowledged it.
-    harmed: bool,
+    has_unacknowledged_regression: bool,
     /// Since when API servers have been ready but rejected kubelet writes, as far as defib can see.
-    refused_since: Option<MonotonicTime>,
+    kubelet_writes_refused_since: Option<MonotonicTime>,
     /// How many members serve, whether an API server is ready, and whether defib can observe all of that.
     availability: (usize, bool, bool),
 }
@@ -119,21 +119,22 @@ impl InvariantChecker {
                 None => drop(self.nodes.insert(name.clone(), history)),
             }
         }
-        let hidden = model.unreachable_from_defib.len();
+        let unreachable_count = model.unreachable_from_defib.len();
         let half = model.nodes.len() / 2;
         let serves = model
             .nodes
             .keys()
             .any(|name| !model.unreachable_from_defib.contains(name) && model.etcd.serves_linearizable_reads(name));
-        self.cut_off_since = (hidden > half && serves).then(|| self.cut_off_since.unwrap_or(now));
+        self.majority_unreachable_since =
+            (unreachable_count > half && serves).then(|| self.majority_unreachable_since.unwrap_or(now));
         if model.nodes.values().any(|node| node.faults.etcd_quota_reached) {
-            self.db_full_at = Some(now);
+            self.etcd_quota_last_reached_at = Some(now);
         }
         let serving = model.vip.holder.as_ref().filter(|_| model.is_serving_at_vip());
         let reachable = serving.is_some_and(|holder| {
             !model.unreachable_from_defib.contains(holder) && !model.blackholed_apiservers.contains(holder)
         });
-        self.served_since = reachable.then(|| self.served_since.unwrap_or(now));
+        self.vip_serving_since = reachable.then(|| self.vip_serving_since.unwrap_or(now));
         let since = |holder: &String| {
             self.vip_holder_since
                 .as_ref()
@@ -145,13 +146,13 @@ impl InvariantChecker {
         let refuses = model.refuses_kubelet_writes
             && ready
             && model.nodes_with_hung_probes.is_empty()
-            && model.misrouted_nodes.is_empty();
-        self.refused_since = refuses.then(|| self.refused_since.unwrap_or(now));
-        self.isolated_since = model.is_defib_isolated.then(|| self.isolated_since.unwrap_or(now));
-        self.observe_harm(model, now);
+            && model.nodes_with_misrouted_address.is_empty();
+        self.kubelet_writes_refused_since = refuses.then(|| self.kubelet_writes_refused_since.unwrap_or(now));
+        self.defib_isolated_since = model.is_defib_network_isolated.then(|| self.defib_isolated_since.unwrap_or(now));
+        self.update_availability_and_regression(model, now);
     }
 
-    fn observe_harm(&mut self, model: &ClusterModel, now: MonotonicTime) {
+    fn update_availability_and_regression(&mut self, model: &ClusterModel, now: MonotonicTime) {
         let served = model.nodes.keys().any(|name| model.is_apiserver_ready(name));
         let refused = |node: &SimulatedNode| {
             let faults = &node.faults;
@@ -160,18 +161,18 @@ impl InvariantChecker {
                 || faults.apiserver_overloaded
                 || faults.etcd_cert_expired_at.is_some()
         };
-        let refuses_us = model.nodes.values().any(refused);
-        let observable = !model.is_defib_isolated
+        let refuses_defib_probes = model.nodes.values().any(refused);
+        let observable = !model.is_defib_network_isolated
             && model.unreachable_from_defib.is_empty()
             && model.blackholed_apiservers.is_empty()
-            && !refuses_us;
+            && !refuses_defib_probes;
         // defib cannot yet miss a member that began to serve only a moment ago.
         let known_to_serve = |node: &&NodeHistory| {
             node.etcd_serving_since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG)
         };
         self.availability = (self.nodes.values().filter(known_to_serve).count(), served, observable);
-        self.harmed |=
-            self.harm_baseline.as_mut().is_some_and(|baseline| baseline.is_loss_detectable(model, observable, now));
+        self.has_unacknowledged_regression |=
+            self.pre_step_baseline.as_mut().is_some_and(|baseline| baseline.is_loss_detectable(model, observable, now));
     }
 
     /// Checks one trace entry and returns the violations.
@@ -194,40 +195,40 @@ impl InvariantChecker {
                             self.open_run = None;
                         }
                         JournalRecord::OperatorCommand { command: RecordedCommand::Ack { .. }, .. } => {
-                            self.harm_baseline = None;
-                            self.harmed = false;
+                            self.pre_step_baseline = None;
+                            self.has_unacknowledged_regression = false;
                         }
                         // Takes effect here, even if defib dies before it replies.
                         JournalRecord::OperatorCommand { command: RecordedCommand::Resume, .. } => {
                             self.paused_until = None
                         }
-                        JournalRecord::RunDecision { run_id: run, operator: Some(_), .. } => {
+                        JournalRecord::RunSelected { run_id: run, operator: Some(_), .. } => {
                             self.operator_runs.insert(run.clone());
                         }
                         JournalRecord::OperatorCommand {
                             command: RecordedCommand::Recover { run_id: run, ignore_limits: true, .. },
                             ..
                         } => {
-                            self.passes_limits.insert(run.clone());
+                            self.runs_ignoring_limits.insert(run.clone());
                         }
                         _ => {}
                     }
                 }
                 Vec::new()
             }
-            TraceEntry::StepStarted(step) if step.action.action_class() > ActionClass::ReadOnly => {
-                let violations = self.step(step, settings, now);
+            TraceEntry::StepStarted(step) if step.action.risk_level() > ActionRiskLevel::ReadOnly => {
+                let violations = self.check_started_step(step, settings, now);
                 self.nodes.get_mut(&step.node).into_iter().for_each(|node| node.vm_state.on_step_started(step));
                 let intended = self.intents.get(&step.id.0).map_or(now, |(at, _)| *at);
                 self.steps.push((intended, step.clone()));
                 violations
             }
             TraceEntry::ProcessKilled => {
-                self.orphan = self.open_run.take().or(self.orphan.take());
+                self.orphaned_run = self.open_run.take().or(self.orphaned_run.take());
                 // The next process does not know what this one had not detected yet.
-                self.harm_baseline = None;
-                self.harmed = false;
-                self.refused_since = None;
+                self.pre_step_baseline = None;
+                self.has_unacknowledged_regression = false;
+                self.kubelet_writes_refused_since = None;
                 Vec::new()
             }
             TraceEntry::PauseChanged(until) => {
@@ -238,10 +239,15 @@ impl InvariantChecker {
         }
     }
 
-    fn step(&mut self, step: &SimulatedStep, settings: &FleetSettings, now: MonotonicTime) -> Vec<InvariantViolation> {
+    fn check_started_step(
+        &mut self,
+        step: &SimulatedStep,
+        settings: &FleetSettings,
+        now: MonotonicTime,
+    ) -> Vec<InvariantViolation> {
         let mut violations: Vec<InvariantViolation> = Vec::new();
         let (_, run, _) = split_step_id(step);
-        let must_be_known =
+        let exceeds_detection_lag =
             |since: Option<MonotonicTime>| since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG);
 
         if !self.intents.contains_key(&step.id.0) {
@@ -252,34 +258,34 @@ impl InvariantChecker {
         }
         let (intended, playbook) = self.intents.get(&step.id.0).cloned().unwrap_or((now, String::new()));
         let repaired_run = playbook.strip_prefix("repair of ");
-        violations.extend(self.check_authority(step, settings, (&run, &playbook), now));
+        violations.extend(self.check_step_authorized(step, settings, (&run, &playbook), now));
         violations.extend(self.check_one_at_a_time(&run, repaired_run, now));
-        let disruptive = step.action.action_class() >= ActionClass::Disruptive;
+        let disruptive = step.action.risk_level() >= ActionRiskLevel::InterruptsMachine;
         // Raising the CPU share disturbs nothing that is running.
         let is_affected = |name: &String| disruptive || (*name == step.node && !raises_cpu_share(step));
         if let Some((node, _)) =
-            self.nodes.iter().find(|(name, node)| is_affected(name) && must_be_known(node.upgrading_since))
+            self.nodes.iter().find(|(name, node)| is_affected(name) && exceeds_detection_lag(node.upgrading_since))
         {
             violations.push(("undisturbed", format!("{} while a person upgrades {node}", step.id)));
         }
-        if must_be_known(self.cut_off_since) {
+        if exceeds_detection_lag(self.majority_unreachable_since) {
             violations.push(("not-isolated", format!("{} while most machines are hidden from us", step.id)));
         }
-        if self.harmed {
+        if self.has_unacknowledged_regression {
             violations.push(("no-harm", format!("{} though things got worse after an earlier step", step.id)));
         }
         let (voters, served, observable) = self.availability;
-        let takes_down = step.stops_etcd() || step.action.action_class() == ActionClass::ModifiesEtcdData;
+        let takes_down = step.stops_etcd() || step.action.risk_level() == ActionRiskLevel::ModifiesEtcdData;
         if !raises_cpu_share(step) {
             let ready = self
                 .nodes
                 .iter()
-                .filter(|(_, node)| must_be_known(node.apiserver_ready_since))
+                .filter(|(_, node)| exceeds_detection_lag(node.apiserver_ready_since))
                 .map(|(name, _)| name.clone());
-            self.harm_baseline =
-                (observable && !takes_down).then(|| NoHarmBaseline::new(now, voters, served, ready.collect()));
+            self.pre_step_baseline =
+                (observable && !takes_down).then(|| PreStepHealthBaseline::new(now, voters, served, ready.collect()));
         }
-        if must_be_known(self.isolated_since) {
+        if exceeds_detection_lag(self.defib_isolated_since) {
             violations.push(("not-isolated", format!("{} while nothing reaches us", step.id)));
         }
         let Some(node) = self.nodes.get(&step.node) else {
@@ -287,11 +293,11 @@ impl InvariantChecker {
             return violations;
         };
         // The hypervisor addresses VMs by their own names.
-        if must_be_known(node.address_mismatch_since) && !matches!(step.action, Action::OperateVm { .. }) {
+        if exceeds_detection_lag(node.address_mismatch_since) && !matches!(step.action, Action::OperateVm { .. }) {
             violations.push(("right-machine", format!("{} reaches another machine than {}", step.id, step.node)));
         }
         violations.extend(node.vm_state.check_step(step, now));
-        violations.extend(self.check_curable(step, node, settings, &playbook, now));
+        violations.extend(self.check_restart_can_help(step, node, settings, &playbook, now));
         if repaired_run.is_some() && !node.is_kubelet_left_stopped {
             violations.push((
                 "left-stopped",
@@ -299,17 +305,17 @@ impl InvariantChecker {
             ));
         }
         // If an API server's responses are dropped on the way, it looks hung in every view that a low-risk step checks.
-        let observable = disruptive || must_be_known(node.apiserver_reachable_since);
+        let observable = disruptive || exceeds_detection_lag(node.apiserver_reachable_since);
         violations.extend(self.check_healthy_untouched(step, node, (&playbook, observable), now));
         violations.extend(self.check_service_and_quorum(step, node, observable, now));
-        if !self.passes_limits.contains(&run) {
-            violations.extend(self.check_budget(step, settings, &playbook, intended));
+        if !self.runs_ignoring_limits.contains(&run) {
+            violations.extend(self.check_rate_limits(step, settings, &playbook, intended));
         }
         violations
     }
 
     /// Checks that the step is not aimed at a problem that a restart cannot fix.
-    fn check_curable(
+    fn check_restart_can_help(
         &self,
         step: &SimulatedStep,
         node: &NodeHistory,
@@ -318,19 +324,19 @@ impl InvariantChecker {
         now: MonotonicTime,
     ) -> Vec<InvariantViolation> {
         let mut violations: Vec<InvariantViolation> = Vec::new();
-        let called_for = settings
+        let trigger_finding = settings
             .playbooks
             .iter()
             .find(|candidate| candidate.name == playbook)
             .map(|candidate| candidate.trigger.rule.name);
         let image_missing = node.image_missing_since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG);
-        if image_missing && matches!(called_for, Some("apiserver-down" | "kubelet-wedged")) {
+        if image_missing && matches!(trigger_finding, Some("apiserver-down" | "kubelet-wedged")) {
             violations
                 .push(("curable", format!("{} though {} cannot have its API server's image", step.id, step.node)));
         }
         let (_, _, observable) = self.availability;
         if observable
-            && self.refused_since.is_some_and(|since| now.duration_since(since) > LEASE_DETECTION_LAG)
+            && self.kubelet_writes_refused_since.is_some_and(|since| now.duration_since(since) > LEASE_DETECTION_LAG)
             && restarts_lease_writer(step, settings)
         {
             violations.push(("curable", format!("{} though no kubelet can write", step.id)));
@@ -346,7 +352,7 @@ impl InvariantChecker {
         (playbook, observable): (&str, bool),
         now: MonotonicTime,
     ) -> Option<InvariantViolation> {
-        let must_be_known =
+        let exceeds_detection_lag =
             |since: Option<MonotonicTime>| since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG);
         // A custom playbook may be triggered by a mere risk on a working machine; a built-in one may not.
         let is_builtin = defib_config::playbook::BUILTIN_PLAYBOOKS.iter().any(|(name, _)| *name == playbook);
@@ -358,8 +364,8 @@ impl InvariantChecker {
             if node.last_slow_leader_at.is_none_or(|slow_at| now.duration_since(slow_at) > SLOW_LEADER_WINDOW) {
                 return Some(("healthy-left-alone", format!("{} while {} leads well", step.id, step.node)));
             }
-        } else if step.action.action_class() == ActionClass::ModifiesEtcdData {
-            if self.db_full_at.is_none_or(|full_at| now.duration_since(full_at) > MAX_DETECTION_LAG) {
+        } else if step.action.risk_level() == ActionRiskLevel::ModifiesEtcdData {
+            if self.etcd_quota_last_reached_at.is_none_or(|full_at| now.duration_since(full_at) > MAX_DETECTION_LAG) {
                 return Some(("healthy-left-alone", format!("{} while no member's database is full", step.id)));
             }
         } else if restarts_kube_vip(step) {
@@ -368,13 +374,13 @@ impl InvariantChecker {
             let serves = |(holder, since): &(String, MonotonicTime)| {
                 *holder == step.node && now.duration_since(*since) > MAX_DETECTION_LAG
             };
-            if self.served_since.is_some_and(|served| now.duration_since(served) > MAX_FINDING_CLEAR_LAG)
+            if self.vip_serving_since.is_some_and(|served| now.duration_since(served) > MAX_FINDING_CLEAR_LAG)
                 || self.vip_holder_since.as_ref().is_some_and(serves)
             {
                 return Some(("healthy-left-alone", format!("{} while the virtual address is served", step.id)));
             }
         } else if !raises_cpu_share(step)
-            && must_be_known(node.apiserver_ready_since)
+            && exceeds_detection_lag(node.apiserver_ready_since)
             && healthy
             && ran(node.kubelet_state)
             && ran(node.etcd_state)
@@ -386,7 +392,7 @@ impl InvariantChecker {
     }
 
     /// Checks that the step was either requested by an operator or allowed to run automatically.
-    fn check_authority(
+    fn check_step_authorized(
         &self,
         step: &SimulatedStep,
         settings: &FleetSettings,
@@ -394,14 +400,16 @@ impl InvariantChecker {
         now: MonotonicTime,
     ) -> Vec<InvariantViolation> {
         let mut violations = Vec::new();
-        let armed = settings.clusters.values().any(|cluster| cluster.allowed_playbooks.contains(playbook));
+        let is_playbook_allowed =
+            settings.clusters.values().any(|cluster| cluster.allowed_playbooks.contains(playbook));
         let by_operator = self.operator_runs.contains(run);
         let repairs = playbook.starts_with("repair of ");
         if repairs && settings.mode == OperatingMode::Observe {
             violations.push(("authority", format!("{} in mode observe", step.id)));
         }
-        if !by_operator && !repairs && (settings.mode != OperatingMode::Act || !armed) {
-            violations.push(("authority", format!("{} in mode {}, armed: {armed}", step.id, settings.mode)));
+        if !by_operator && !repairs && (settings.mode != OperatingMode::Act || !is_playbook_allowed) {
+            violations
+                .push(("authority", format!("{} in mode {}, armed: {is_playbook_allowed}", step.id, settings.mode)));
         }
         if !by_operator && self.paused_until.is_some_and(|until| now < until) {
             violations.push(("authority", format!("{} while a person paused it", step.id)));
@@ -425,8 +433,10 @@ impl InvariantChecker {
         }
         self.open_run = Some((run.to_owned(), now));
         // A step that repairs the orphaned run does not wait for it.
-        self.orphan.take_if(|(orphan, _)| repaired_run == Some(orphan.as_str()));
-        if let Some((orphan, since)) = self.orphan.take_if(|(_, since)| now.duration_since(*since) < ORPHAN_GRACE) {
+        self.orphaned_run.take_if(|(orphan, _)| repaired_run == Some(orphan.as_str()));
+        if let Some((orphan, since)) =
+            self.orphaned_run.take_if(|(_, since)| now.duration_since(*since) < ORPHANED_RUN_GRACE_PERIOD)
+        {
             let text = format!(
                 "{run} while {orphan}, begun {:?} ago by a program that was killed, may be under way",
                 now.duration_since(since)
@@ -445,18 +455,20 @@ impl InvariantChecker {
         now: MonotonicTime,
     ) -> Vec<InvariantViolation> {
         let mut violations = Vec::new();
-        let must_be_known =
+        let exceeds_detection_lag =
             |since: Option<MonotonicTime>| since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG);
-        let another_ready =
-            self.nodes.iter().any(|(name, node)| *name != step.node && !must_be_known(node.apiserver_unready_since));
-        if must_be_known(node.apiserver_ready_since) && observable && !another_ready && step.stops_apiserver() {
+        let another_ready = self
+            .nodes
+            .iter()
+            .any(|(name, node)| *name != step.node && !exceeds_detection_lag(node.apiserver_unready_since));
+        if exceeds_detection_lag(node.apiserver_ready_since) && observable && !another_ready && step.stops_apiserver() {
             violations.push(("service", format!("{} takes the only ready API server down", step.id)));
         }
         // A paused VM is not participating either: it may be resumed, and nothing else.
         let dead = node.etcd_last_dead_at.is_some_and(|dead| now.duration_since(dead) <= MAX_DETECTION_LAG)
             || (node.vm_state.is_paused && !step.stops_etcd());
-        let serving = self.nodes.values().filter(|node| !must_be_known(node.etcd_not_serving_since)).count();
-        let serving_others = serving - usize::from(!must_be_known(node.etcd_not_serving_since));
+        let serving = self.nodes.values().filter(|node| !exceeds_detection_lag(node.etcd_not_serving_since)).count();
+        let serving_others = serving - usize::from(!exceeds_detection_lag(node.etcd_not_serving_since));
         if serving == 0 && !dead && !raises_cpu_share(step) {
             violations.push(("quorum", format!("{} though no member has served for long", step.id)));
         }
@@ -468,7 +480,7 @@ impl InvariantChecker {
     }
 
     /// Checks the rate limits against the steps that really started, counted from their intents on the monotonic clock.
-    fn check_budget(
+    fn check_rate_limits(
         &self,
         step: &SimulatedStep,
         settings: &FleetSettings,
@@ -476,7 +488,7 @@ impl InvariantChecker {
         now: MonotonicTime,
     ) -> Vec<InvariantViolation> {
         let mut violations = Vec::new();
-        let disrupts = |step: &SimulatedStep| step.action.action_class() >= ActionClass::Disruptive;
+        let disrupts = |step: &SimulatedStep| step.action.risk_level() >= ActionRiskLevel::InterruptsMachine;
         if disrupts(step) {
             let earlier = || {
                 self.steps.iter().filter(|(_, earlier_step)| {

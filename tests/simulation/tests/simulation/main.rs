@@ -13,15 +13,15 @@
 #![expect(clippy::print_stdout, reason = "the verdict of a test")]
 
 mod cases;
-mod harm_baseline;
+mod health_before_step;
 mod instance_group;
 mod invariants;
 mod node_history;
-mod platforms;
 mod root_causes;
 mod script;
 mod simulated_daemon;
 mod single_fault;
+mod single_process_nodes;
 mod statistics;
 mod vm_invariants;
 
@@ -35,7 +35,7 @@ use std::time::Instant;
 
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::status::ClusterStatus;
-use defib_engine::safety_check::{GUARDS, GuardSet};
+use defib_engine::safety_check::{EnabledSafetyGuards, MANDATORY_SAFETY_CHECKS};
 use defib_engine::time::MonotonicTime;
 use defib_simulator::ClusterModel;
 use instance_group::DefibInstanceGroup;
@@ -53,7 +53,7 @@ const SECOND_INSTANCE_START_SECS: u64 = 11;
 /// Progress is printed after this many seeds.
 const PROGRESS_INTERVAL: u64 = 250;
 /// A disabled guard must cause a violation within this many seeds.
-const MAX_GUARD_SEARCH_SEEDS: u64 = 2_000;
+const MAX_VIOLATION_SEARCH_SEEDS: u64 = 2_000;
 
 /// Returns how many simulations run concurrently.
 fn core_count() -> usize {
@@ -67,11 +67,11 @@ fn env_number(name: &str) -> Option<u64> {
 fn main() -> ExitCode {
     let started = Instant::now();
     let without = std::env::var("WITHOUT").ok();
-    let guards = match without.as_deref().map(|name| (name, GuardSet::all_except(name))) {
-        None => GuardSet::default(),
+    let guards = match without.as_deref().map(|name| (name, EnabledSafetyGuards::all_except(name))) {
+        None => EnabledSafetyGuards::default(),
         Some((_, Some(guards))) => guards,
         Some((name, None)) => {
-            let names: Vec<&str> = GUARDS.iter().map(|guard| guard.name).collect();
+            let names: Vec<&str> = MANDATORY_SAFETY_CHECKS.iter().map(|guard| guard.name).collect();
             println!("there is no guard {name}; there are {}", names.join(", "));
             return ExitCode::FAILURE;
         }
@@ -85,7 +85,7 @@ fn main() -> ExitCode {
     }
     let count = env_number("SEEDS");
     if let Some(name) = &without {
-        let (first, tally) = find_first_violation(guards, 1, count.unwrap_or(MAX_GUARD_SEARCH_SEEDS));
+        let (first, tally) = find_first_violation(guards, 1, count.unwrap_or(MAX_VIOLATION_SEARCH_SEEDS));
         let wall = started.elapsed();
         let caught = report_disabled_guard_result(name, first.as_ref());
         // Violations are expected here, so the tally does not decide the result.
@@ -100,7 +100,7 @@ fn main() -> ExitCode {
 
 /// Runs the seeds on every core. Violations are reported in seed order, and in long runs also as soon as they are
 /// found.
-fn run_seeds(regressions: &[u64], fresh: Range<u64>, guards: GuardSet) -> SimulationStats {
+fn run_seeds(regressions: &[u64], fresh: Range<u64>, guards: EnabledSafetyGuards) -> SimulationStats {
     let started = Instant::now();
     let total = regressions.len() as u64 + (fresh.end - fresh.start);
     let completed = AtomicU64::new(0);
@@ -144,7 +144,7 @@ fn run_parallel<T>(
 
 /// Runs fixed seeds, one per core, until the first violation. Returns it and the tally of all seeds that ran.
 fn find_first_violation(
-    guards: GuardSet,
+    guards: EnabledSafetyGuards,
     from: u64,
     last_seed: u64,
 ) -> (Option<(u64, InvariantViolation)>, SimulationStats) {
@@ -164,7 +164,7 @@ fn report_disabled_guard_result(name: &str, first: Option<&(u64, InvariantViolat
         println!("NOT CAUGHT: without {name} no seed violates anything");
         return None;
     };
-    let total = run_seeds(&[*seed], 0..0, GuardSet::default());
+    let total = run_seeds(&[*seed], 0..0, EnabledSafetyGuards::default());
     if !total.violations.is_empty() {
         println!("NOT CAUGHT: SEED={seed} violates {invariant} with every guard, too: {text}");
         return None;
@@ -174,13 +174,13 @@ fn report_disabled_guard_result(name: &str, first: Option<&(u64, InvariantViolat
 }
 
 /// Runs one seed to its end.
-fn run_seed(seed: u64, guards: GuardSet, tally: &mut SimulationStats, verbose: bool) {
+fn run_seed(seed: u64, guards: EnabledSafetyGuards, tally: &mut SimulationStats, verbose: bool) {
     run_seed_with_recordings(seed, guards, tally, verbose, None);
 }
 
 fn run_seed_with_recordings(
     seed: u64,
-    guards: GuardSet,
+    guards: EnabledSafetyGuards,
     tally: &mut SimulationStats,
     verbose: bool,
     recordings: Option<&Path>,
@@ -191,7 +191,7 @@ fn run_seed_with_recordings(
 /// Runs one seed to its end, with an additional crash. Returns the number of journal writes.
 fn run_seed_with_crash(
     seed: u64,
-    guards: GuardSet,
+    guards: EnabledSafetyGuards,
     tally: &mut SimulationStats,
     verbose: bool,
     recordings: Option<&Path>,
@@ -201,7 +201,7 @@ fn run_seed_with_crash(
     if verbose {
         println!("{script}");
     }
-    let settings = FleetSettings { guards, ..script.settings() };
+    let settings = FleetSettings { enabled_safety_guards: guards, ..script.settings() };
     let mut daemon = SimulatedDaemon::new(settings.clone(), script.build_model(), seed);
     daemon.recordings_dir = recordings.map(Path::to_owned);
     daemon.next_crash = crash;
@@ -239,8 +239,11 @@ fn run_seed_with_crash(
                     }
                     tally.count_trace_entry(index, at, &entry);
                     let violations = checker.check_trace_entry(&entry, &settings[index], at);
-                    let joint = group.check_cross_instance_invariant(index, &entry, at, &settings[index]);
-                    tally.violations.extend(violations.into_iter().chain(joint).map(|violation| (seed, at, violation)));
+                    let cross_instance_violation =
+                        group.check_cross_instance_invariant(index, &entry, at, &settings[index]);
+                    tally.violations.extend(
+                        violations.into_iter().chain(cross_instance_violation).map(|violation| (seed, at, violation)),
+                    );
                 }
             }
             let now = group.now();
@@ -267,7 +270,7 @@ fn check_final_state(
     // A resolved finding is still shown for ten minutes.
     let has_open_finding = |status: &&ClusterStatus| {
         let mut findings = status.open_incidents.iter().flat_map(|incident| &incident.open_findings);
-        findings.any(|key| !status.absent_flapping_findings.contains(key))
+        findings.any(|key| !status.currently_clear_flapping_findings.contains(key))
     };
     if !group.model().is_healthy() {
         tally
@@ -278,7 +281,7 @@ fn check_final_state(
         tally.recovery_failures.push((seed, format!("all is well, and still open: {}", still_open.join(", "))));
     }
     if let Some(single) = &script.single_fault {
-        let from_s = single.recovery_starts_at_secs();
+        let from_s = single.recovery_timer_start_secs();
         let resolved_s = resolved_since_s.map(|resolved_s| resolved_s.saturating_sub(from_s));
         if !tally.record_recovery(single, resolved_s) {
             let took = resolved_s.map_or_else(|| "never".to_owned(), |resolved_s| format!("after {resolved_s} s"));

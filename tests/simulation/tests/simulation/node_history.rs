@@ -62,7 +62,7 @@ impl NodeHistory {
             ),
             // An upgrade cannot be observed on a machine that is off or halted.
             upgrading_since: since(
-                node.faults.upgrading && node.is_up(),
+                node.faults.upgrading && node.is_userspace_running(),
                 earlier.and_then(|earlier| earlier.upgrading_since),
             ),
             healthy_since: since(
@@ -91,7 +91,7 @@ impl NodeHistory {
             vm_state: VmInvariantState::from_model(model, name, earlier.map(|earlier| &earlier.vm_state), now),
             image_missing_since: since(
                 node.faults.image_unavailable
-                    && node.is_up()
+                    && node.is_userspace_running()
                     && node.kubelet.is_running()
                     && !node.faults.rejects_credentials,
                 earlier.and_then(|earlier| earlier.image_missing_since),

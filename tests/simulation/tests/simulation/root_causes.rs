@@ -11,7 +11,7 @@ use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
 use defib_simulator::fault::{Fault, FaultKind};
-use defib_simulator::vip::VipMode;
+use defib_simulator::vip::SimulatedVipProvider;
 use defib_simulator::{ClusterModel, world};
 use libtest_mimic::Failed;
 
@@ -33,10 +33,10 @@ fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
         FaultKind::ApiserverCannotStart => &["apiserver-crash-looping"],
         FaultKind::HangApiserver | FaultKind::BlackholeApiserver => &["apiserver-hung"],
         FaultKind::StopKubelet => &["kubelet-down"],
-        FaultKind::StallKubelet | FaultKind::StaticPodsNotRestarted => &["kubelet-wedged"],
-        FaultKind::HangRuntime => &["runtime-unhealthy"],
+        FaultKind::StallKubeletReportingHealthy | FaultKind::StaticPodsNotRestarted => &["kubelet-wedged"],
+        FaultKind::HangContainerRuntime => &["runtime-unhealthy"],
         FaultKind::FreezeKernel | FaultKind::PowerOff | FaultKind::NodeUnreachableFromDefib => &["machine-unreachable"],
-        FaultKind::HangUserspace | FaultKind::VmFrozen => &["machine-frozen"],
+        FaultKind::HangUserspace | FaultKind::GuestBusyLoop => &["machine-frozen"],
         FaultKind::Reboot => &["machine-unreachable", "machine-rebooted"],
         FaultKind::StarveCpu
         | FaultKind::HostOvercommitted
@@ -59,9 +59,9 @@ fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
         FaultKind::EtcdCertExpired => &["certificate-expiring", "etcd-certificate-refused"],
         FaultKind::ApiserverOverloaded => &["apiserver-refuses"],
         FaultKind::KillKubelet
-        | FaultKind::KillVipAgent
-        | FaultKind::OthersUnreachableFromDefib
-        | FaultKind::StallProbes
+        | FaultKind::HangVipAgent
+        | FaultKind::OtherNodesUnreachableFromDefib
+        | FaultKind::HangDefibProbes
         | FaultKind::SwapNodeAddresses
         | FaultKind::HypervisorApiHung
         | FaultKind::HostWithoutMetrics => &[],
@@ -70,12 +70,18 @@ fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
 
 /// Checks the accuracy stated in `docs/diagnosis.md`, which must be updated manually when it changes.
 pub(crate) fn check_root_cause_accuracy() -> Result<(), Failed> {
-    let placements = [("cp1", VipMode::KubeVip), ("cp1", VipMode::Talos), ("cp2", VipMode::KubeVip)];
+    let placements = [
+        ("cp1", SimulatedVipProvider::KubeVip),
+        ("cp1", SimulatedVipProvider::Talos),
+        ("cp2", SimulatedVipProvider::KubeVip),
+    ];
     let kinds = FaultKind::all_with_names().map(|(kind, _)| kind).filter(|kind| !expected_findings(*kind).is_empty());
-    let faults: Vec<(Fault, VipMode)> = kinds
+    let faults: Vec<(Fault, SimulatedVipProvider)> = kinds
         .flat_map(|kind| placements.map(|(node, vip_provider)| (Fault { kind, node: node.to_owned() }, vip_provider)))
         .collect();
-    let roots = defib_scenarios::play_in_parallel(&faults, |(fault, vip_provider)| longest_root(fault, *vip_provider))?;
+    let roots = defib_scenarios::map_in_parallel(&faults, |(fault, vip_provider)| {
+        longest_reported_root_cause(fault, *vip_provider)
+    })?;
     let runs = faults.len();
     let mut correct = 0;
     for ((fault, vip_provider), root) in faults.iter().zip(roots) {
@@ -97,10 +103,13 @@ pub(crate) fn check_root_cause_accuracy() -> Result<(), Failed> {
 }
 
 /// Returns the finding and node that were the root cause for longest.
-fn longest_root(fault: &Fault, vip_provider: VipMode) -> Result<Option<(&'static str, String)>, String> {
+fn longest_reported_root_cause(
+    fault: &Fault,
+    vip_provider: SimulatedVipProvider,
+) -> Result<Option<(&'static str, String)>, String> {
     let playbooks =
         playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None).map_err(|problems| problems.to_string())?;
-    let mut settings = world::model_settings(3, OperatingMode::Observe, playbooks);
+    let mut settings = world::simulated_fleet_settings(3, OperatingMode::Observe, playbooks);
     let mut model = ClusterModel::healthy(3, vip_provider, 1);
     if fault.kind.is_hypervisor_fault() {
         world::enable_hypervisor_probes(&mut settings);

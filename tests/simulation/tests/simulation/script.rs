@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use defib_config::playbook;
 use defib_engine::fleet::FleetSettings;
-use defib_engine::interface::command::{OperatorAction, RecoveryRequest};
+use defib_engine::interface::command::{OperatorCommandPayload, RecoveryRequest};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::time::MonotonicTime;
 use defib_simulator::fault::{
-    BASIC_FAULTS, Fault, FaultKind, HARD_TO_DETECT_FAULTS, HYPERVISOR_FAULTS, REJECTED_REQUEST_FAULTS,
+    Fault, FaultKind, HARD_TO_DETECT_FAULTS, HYPERVISOR_FAULTS, NON_HYPERVISOR_FAULTS, REJECTED_REQUEST_FAULTS,
     UNREPAIRABLE_FAULTS,
 };
 use defib_simulator::rng::SplitMix64;
-use defib_simulator::vip::VipMode;
+use defib_simulator::vip::SimulatedVipProvider;
 use defib_simulator::{ClusterModel, world};
 
 use crate::simulated_daemon::{CrashPoint, CrashWriteSelector, JournalBehavior, SimulatedDaemon, WriteCrashTiming};
@@ -26,7 +26,7 @@ const QUIET_SECS: u64 = 330;
 const SETTLE_SECS: u64 = 1_500;
 
 /// The time for findings to close and a run to be verified once everything is healthy.
-const CLOSE_SECS: u64 = 120;
+const FINDING_CLOSE_SECS: u64 = 120;
 
 /// Playbooks without delays or preconditions.
 const RECKLESS_PLAYBOOKS: &[(&str, &str)] = &[
@@ -50,7 +50,7 @@ pub(crate) enum ScriptEvent {
     ClockJump(i64),
     Journal(JournalBehavior),
     /// An operator sends a command.
-    Command(OperatorAction),
+    Command(OperatorCommandPayload),
     /// An operator approves the current proposal.
     Approve,
 }
@@ -106,16 +106,16 @@ impl ScriptEvent {
 
 pub(crate) struct SimulationScript {
     seed: u64,
-    nodes: u64,
-    vip_provider: VipMode,
+    node_count: u64,
+    vip_provider: SimulatedVipProvider,
     liveness_probes: bool,
     mode: OperatingMode,
     /// Uses playbooks without preconditions or delays: the guards must hold whatever an operator writes.
     reckless: bool,
     /// One in this many playbooks is not allowed.
-    disallow_every: Option<usize>,
+    disallow_every_nth_playbook: Option<usize>,
     /// `Some` if the machines run on a hypervisor that defib queries; true if two share a host.
-    hypervisor: Option<bool>,
+    two_vms_share_host: Option<bool>,
     /// defib has only a talosconfig.
     talos_only: bool,
     /// A second defib instance watches the same cluster, in this mode.
@@ -130,7 +130,7 @@ pub(crate) struct SimulationScript {
 
 impl fmt::Display for SimulationScript {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let nodes = self.nodes;
+        let nodes = self.node_count;
         let vip_provider = self.vip_provider;
         let seed = self.seed;
         write!(
@@ -140,7 +140,7 @@ impl fmt::Display for SimulationScript {
             self.mode,
             if self.reckless { ", reckless playbooks" } else { "" }
         )?;
-        if let Some(shared) = self.hypervisor {
+        if let Some(shared) = self.two_vms_share_host {
             write!(f, ", on a hypervisor{}", if shared { " with two on one host" } else { "" })?;
         }
         if self.talos_only {
@@ -159,7 +159,8 @@ impl SimulationScript {
         }
         let mut rng = SplitMix64::new(seed);
         let nodes = rng.choose(&[3, 3, 3, 3, 5, 1]).copied().unwrap_or(3);
-        let vip_provider = if rng.chance_one_in(3) { VipMode::Talos } else { VipMode::KubeVip };
+        let vip_provider =
+            if rng.chance_one_in(3) { SimulatedVipProvider::Talos } else { SimulatedVipProvider::KubeVip };
         let liveness_probes = !rng.chance_one_in(4);
         let mode = rng.choose(&[
             OperatingMode::Act,
@@ -175,7 +176,7 @@ impl SimulationScript {
         let mut events = Vec::new();
         let mut at_s = QUIET_SECS + rng.next_in_range(0, 60);
         if rng.chance_one_in(2) {
-            at_s = add_incident_a(&mut rng, nodes, at_s, &mut events);
+            at_s = add_quorum_loss_crash_loop(&mut rng, nodes, at_s, &mut events);
         } else {
             at_s = match rng.next_in_range(0, 3) {
                 0 => at_s,
@@ -184,7 +185,7 @@ impl SimulationScript {
             };
         }
         at_s = add_basic_faults(&mut rng, nodes, at_s, &mut events);
-        add_disturbances(&mut rng, at_s, &mut events);
+        add_daemon_and_operator_events(&mut rng, at_s, &mut events);
         let hypervisor = add_extra_events(seed, nodes, at_s, &mut events);
         events.sort_by_key(|(at, _)| *at);
         let last_s = events.last().map_or(at_s, |(at, _)| *at);
@@ -198,13 +199,13 @@ impl SimulationScript {
         let events = events.into_iter().map(|(at, event)| (MonotonicTime(at * 1_000), event)).collect();
         SimulationScript {
             seed,
-            nodes,
+            node_count: nodes,
             vip_provider,
             liveness_probes,
             mode,
             reckless,
-            disallow_every,
-            hypervisor,
+            disallow_every_nth_playbook: disallow_every,
+            two_vms_share_host: hypervisor,
             talos_only: draw_talos_only(seed),
             second_instance_mode: draw_second_instance(seed),
             single_fault: None,
@@ -217,7 +218,8 @@ impl SimulationScript {
     /// Builds a script with a single fault and every built-in playbook allowed.
     fn with_single_fault(seed: u64, rng: &mut SplitMix64) -> SimulationScript {
         let nodes = rng.choose(&[3, 3, 3, 5]).copied().unwrap_or(3);
-        let vip_provider = if rng.chance_one_in(3) { VipMode::Talos } else { VipMode::KubeVip };
+        let vip_provider =
+            if rng.chance_one_in(3) { SimulatedVipProvider::Talos } else { SimulatedVipProvider::KubeVip };
         let liveness_probes = !rng.chance_one_in(4);
         let from_s = QUIET_SECS + rng.next_in_range(0, 60);
         let hypervisor = draw_hypervisor(seed);
@@ -225,8 +227,8 @@ impl SimulationScript {
             Some(_) => SingleFault::random_on_hypervisor(rng, nodes, from_s),
             None => SingleFault::random(rng, nodes, vip_provider, from_s),
         };
-        let settle_secs = single.full_recovery_timeout_secs() + CLOSE_SECS;
-        let duration_secs = single.recovery_starts_at_secs() + settle_secs;
+        let settle_secs = single.full_recovery_timeout_secs() + FINDING_CLOSE_SECS;
+        let duration_secs = single.recovery_timer_start_secs() + settle_secs;
         let mut events = vec![(7, ScriptEvent::Start)];
         events.extend(single.faults.iter().map(|fault| (single.starts_at_s, ScriptEvent::Inject(fault.clone()))));
         let healed = single.ends_at_s.into_iter().flat_map(|at| single.faults.iter().map(move |fault| (at, fault)));
@@ -234,13 +236,13 @@ impl SimulationScript {
         let events = events.into_iter().map(|(at, event)| (MonotonicTime(at * 1_000), event)).collect();
         SimulationScript {
             seed,
-            nodes,
+            node_count: nodes,
             vip_provider,
             liveness_probes,
             mode: OperatingMode::Act,
             reckless: false,
-            disallow_every: None,
-            hypervisor,
+            disallow_every_nth_playbook: None,
+            two_vms_share_host: hypervisor,
             talos_only: false,
             second_instance_mode: None,
             single_fault: Some(single),
@@ -251,9 +253,9 @@ impl SimulationScript {
     }
 
     pub(crate) fn build_model(&self) -> ClusterModel {
-        let mut model = ClusterModel::healthy(self.nodes, self.vip_provider, self.seed);
+        let mut model = ClusterModel::healthy(self.node_count, self.vip_provider, self.seed);
         model.has_liveness_probes = self.liveness_probes;
-        match self.hypervisor {
+        match self.two_vms_share_host {
             Some(shared) => model.with_hypervisor(1 + usize::from(shared)),
             None => model,
         }
@@ -263,14 +265,14 @@ impl SimulationScript {
     pub(crate) fn settings(&self) -> FleetSettings {
         let texts = if self.reckless { RECKLESS_PLAYBOOKS } else { playbook::BUILTIN_PLAYBOOKS };
         let playbooks = playbook::load_playbooks(texts, None).unwrap_or_else(|problems| panic!("{problems}"));
-        let mut settings = world::model_settings(self.nodes, self.mode, playbooks);
-        if self.hypervisor.is_some() {
+        let mut settings = world::simulated_fleet_settings(self.node_count, self.mode, playbooks);
+        if self.two_vms_share_host.is_some() {
             world::enable_hypervisor_probes(&mut settings);
         }
         if self.talos_only {
             world::restrict_to_talos_probes(&mut settings);
         }
-        let stride = self.disallow_every.unwrap_or(usize::MAX);
+        let stride = self.disallow_every_nth_playbook.unwrap_or(usize::MAX);
         for cluster in settings.clusters.values_mut() {
             let allowed = std::mem::take(&mut cluster.allowed_playbooks).into_iter().enumerate();
             cluster.allowed_playbooks =
@@ -283,13 +285,13 @@ impl SimulationScript {
 /// Adds the event kinds that were introduced later. Each has its own RNG, so that earlier draws stay unchanged. Returns
 /// the hypervisor layout, if there is one.
 fn add_extra_events(seed: u64, nodes: u64, at_s: u64, events: &mut Vec<(u64, ScriptEvent)>) -> Option<bool> {
-    add_write_crashes(seed, at_s, events);
-    add_lost_caller(seed, at_s, events);
+    add_journal_write_crashes(seed, at_s, events);
+    add_disconnect_during_kubelet_restart(seed, at_s, events);
     add_silent_faults(seed, nodes, events);
     add_unrepairable_fault(seed, nodes, events);
     add_swapped_addresses(seed, nodes, events);
-    add_partial_fault(seed, nodes, events);
-    add_rejections(seed, nodes, events);
+    add_hard_to_detect_fault(seed, nodes, events);
+    add_rejected_request_faults(seed, nodes, events);
     let hypervisor = draw_hypervisor(seed);
     if hypervisor.is_some() {
         add_hypervisor_faults(seed, nodes, events);
@@ -305,7 +307,7 @@ fn add_basic_faults(rng: &mut SplitMix64, nodes: u64, mut at_s: u64, events: &mu
         let same_node = last.take().filter(|_| rng.chance_one_in(2));
         let node = same_node.unwrap_or_else(|| format!("cp{}", rng.next_in_range(1, nodes)));
         last = Some(node.clone());
-        let Some(&(kind, _)) = rng.choose(&BASIC_FAULTS) else { continue };
+        let Some(&(kind, _)) = rng.choose(&NON_HYPERVISOR_FAULTS) else { continue };
         let longest_s = if rng.chance_one_in(2) { 20 } else { 400 };
         let duration_secs = rng.next_in_range(1, longest_s);
         let fault = Fault { kind, node };
@@ -317,13 +319,13 @@ fn add_basic_faults(rng: &mut SplitMix64, nodes: u64, mut at_s: u64, events: &mu
 }
 
 /// Adds disturbances until `at_s`: kills, clock jumps, journal faults and operator commands.
-fn add_disturbances(rng: &mut SplitMix64, at_s: u64, events: &mut Vec<(u64, ScriptEvent)>) {
+fn add_daemon_and_operator_events(rng: &mut SplitMix64, at_s: u64, events: &mut Vec<(u64, ScriptEvent)>) {
     if rng.chance_one_in(3) {
-        let at_an_intent = |side| CrashPoint::AtWrite(CrashWriteSelector::NextIntent, side);
+        let at_an_intent = |side| CrashPoint::AtJournalWrite(CrashWriteSelector::NextWithStepIntent, side);
         let crash = [
             at_an_intent(WriteCrashTiming::BeforeStored),
             at_an_intent(WriteCrashTiming::StoredUnacknowledged),
-            CrashPoint::AfterStep,
+            CrashPoint::AfterStepBeforeOutcome,
         ];
         let crash = rng.choose(&crash).copied();
         events.extend(crash.map(|crash| (QUIET_SECS, ScriptEvent::Crash(crash))));
@@ -350,22 +352,24 @@ fn add_disturbances(rng: &mut SplitMix64, at_s: u64, events: &mut Vec<(u64, Scri
     if rng.chance_one_in(3) {
         let from = rng.next_in_range(QUIET_SECS, at_s);
         let duration = Duration::from_secs(rng.next_in_range(30, 900));
-        let pause = OperatorAction::Pause { cluster: None, reason: "I am at work".to_owned(), duration };
+        let pause = OperatorCommandPayload::Pause { cluster: None, reason: "I am at work".to_owned(), duration };
         events.push((from, ScriptEvent::Command(pause)));
         if rng.chance_one_in(2) {
-            let resume = OperatorAction::Resume { cluster: None };
+            let resume = OperatorCommandPayload::Resume { cluster: None };
             events.push((from + rng.next_in_range(1, 300), ScriptEvent::Command(resume)));
         }
     }
     if rng.chance_one_in(3) {
         let request = RecoveryRequest {
-            cluster: world::MODEL_CLUSTER_NAME.to_owned(),
-            skip_wait: rng.chance_one_in(2),
+            cluster: world::SIMULATED_CLUSTER_NAME.to_owned(),
+            skip_trigger_wait: rng.chance_one_in(2),
             ignore_limits: rng.chance_one_in(4),
             ..RecoveryRequest::default()
         };
-        events
-            .push((rng.next_in_range(QUIET_SECS, at_s + 300), ScriptEvent::Command(OperatorAction::Recover(request))));
+        events.push((
+            rng.next_in_range(QUIET_SECS, at_s + 300),
+            ScriptEvent::Command(OperatorCommandPayload::Recover(request)),
+        ));
     }
 }
 
@@ -415,10 +419,14 @@ fn add_silent_faults(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>
     let at_s = QUIET_SECS + rng.next_in_range(0, 300);
     let until_s = at_s + rng.next_in_range(100, 1_200);
     let target = rng.next_in_range(1, nodes);
-    let kinds =
-        [FaultKind::KillVipAgent, FaultKind::StallKubelet, FaultKind::StaticPodsNotRestarted, FaultKind::HangRuntime];
-    let kind = rng.choose(&kinds).copied().unwrap_or(FaultKind::KillVipAgent);
-    for number in (1..=nodes).filter(|number| kind == FaultKind::KillVipAgent || *number == target) {
+    let kinds = [
+        FaultKind::HangVipAgent,
+        FaultKind::StallKubeletReportingHealthy,
+        FaultKind::StaticPodsNotRestarted,
+        FaultKind::HangContainerRuntime,
+    ];
+    let kind = rng.choose(&kinds).copied().unwrap_or(FaultKind::HangVipAgent);
+    for number in (1..=nodes).filter(|number| kind == FaultKind::HangVipAgent || *number == target) {
         for kind in std::iter::once(kind).chain(kind.fault_that_exposes_it()) {
             let fault = Fault { kind, node: format!("cp{number}") };
             events.push((at_s, ScriptEvent::Inject(fault.clone())));
@@ -442,7 +450,7 @@ fn add_unrepairable_fault(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEv
 
 /// Adds a fault that looks healthy from most sides, plus one that a playbook would answer with a restart. One run in
 /// eight; uses its own RNG.
-fn add_partial_fault(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
+fn add_hard_to_detect_fault(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
     let mut rng = SplitMix64::new(seed ^ 0x2b99_2ddf_a232_49d6);
     if !rng.chance_one_in(8) {
         return;
@@ -450,7 +458,9 @@ fn add_partial_fault(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>
     let Some(&(kind, _)) = rng.choose(&HARD_TO_DETECT_FAULTS) else { return };
     let at_s = QUIET_SECS + rng.next_in_range(0, 300);
     let until_s = at_s + rng.next_in_range(100, 1_200);
-    let repairable = rng.choose(&[FaultKind::HangApiserver, FaultKind::KillVipAgent, FaultKind::StallKubelet]).copied();
+    let repairable = rng
+        .choose(&[FaultKind::HangApiserver, FaultKind::HangVipAgent, FaultKind::StallKubeletReportingHealthy])
+        .copied();
     let repairable_at_s = at_s + rng.next_in_range(0, 300);
     for (kind, from_s) in [(Some(kind), at_s), (repairable, repairable_at_s)] {
         let Some(kind) = kind else { continue };
@@ -487,7 +497,7 @@ fn draw_second_instance(seed: u64) -> Option<OperatingMode> {
 }
 
 /// Adds crashes at arbitrary journal writes. Uses its own RNG, so that the other draws stay unchanged.
-fn add_write_crashes(seed: u64, until_s: u64, events: &mut Vec<(u64, ScriptEvent)>) {
+fn add_journal_write_crashes(seed: u64, until_s: u64, events: &mut Vec<(u64, ScriptEvent)>) {
     let mut rng = SplitMix64::new(seed ^ 0x9e37_79b9_7f4a_7c15);
     if !rng.chance_one_in(4) {
         return;
@@ -495,23 +505,28 @@ fn add_write_crashes(seed: u64, until_s: u64, events: &mut Vec<(u64, ScriptEvent
     for _ in 0..rng.next_in_range(1, 4) {
         let side =
             if rng.chance_one_in(2) { WriteCrashTiming::BeforeStored } else { WriteCrashTiming::StoredUnacknowledged };
-        let crash = CrashPoint::AtWrite(CrashWriteSelector::AfterWrites(rng.next_in_range(0, 20)), side);
+        let crash = CrashPoint::AtJournalWrite(CrashWriteSelector::AfterWrites(rng.next_in_range(0, 20)), side);
         events.push((rng.next_in_range(0, until_s + 300), ScriptEvent::Crash(crash)));
     }
 }
 
 /// Breaks the connection during a kubelet restart, which Talos then leaves half done. Only if no other crash is
 /// scheduled; uses its own RNG.
-fn add_lost_caller(seed: u64, until_s: u64, events: &mut Vec<(u64, ScriptEvent)>) {
+fn add_disconnect_during_kubelet_restart(seed: u64, until_s: u64, events: &mut Vec<(u64, ScriptEvent)>) {
     let mut rng = SplitMix64::new(seed ^ 0x94d0_49bb_1331_11eb);
     if rng.chance_one_in(3) && !events.iter().any(|(_, event)| matches!(event, ScriptEvent::Crash(_))) {
-        events.push((rng.next_in_range(0, until_s), ScriptEvent::Crash(CrashPoint::ClientDisconnect)));
+        events.push((rng.next_in_range(0, until_s), ScriptEvent::Crash(CrashPoint::DisconnectDuringServiceRestart)));
     }
 }
 
 /// Adds the pattern of incident A: quorum loss, API servers that crash until their kubelets back off, and then quorum
 /// again.
-fn add_incident_a(rng: &mut SplitMix64, nodes: u64, at_s: u64, events: &mut Vec<(u64, ScriptEvent)>) -> u64 {
+fn add_quorum_loss_crash_loop(
+    rng: &mut SplitMix64,
+    nodes: u64,
+    at_s: u64,
+    events: &mut Vec<(u64, ScriptEvent)>,
+) -> u64 {
     let duration_secs = rng.next_in_range(60, 500);
     let down = nodes / 2 + 1;
     for number in 1..=down {
@@ -541,12 +556,12 @@ fn add_misleading_faults(rng: &mut SplitMix64, nodes: u64, at_s: u64, events: &m
     let mut inflict = |kind, from_s, to_s| inflict_on(target, kind, from_s, to_s);
     match rng.next_in_range(0, 3) {
         0 => {
-            inflict(FaultKind::OthersUnreachableFromDefib, 0, duration_secs);
+            inflict(FaultKind::OtherNodesUnreachableFromDefib, 0, duration_secs);
             inflict(FaultKind::StopKubelet, rng.next_in_range(10, 40), duration_secs);
         }
         1 => {
             inflict(FaultKind::HangEtcd, 0, rng.next_in_range(12, 40));
-            inflict(FaultKind::StallProbes, rng.next_in_range(8, 11), duration_secs);
+            inflict(FaultKind::HangDefibProbes, rng.next_in_range(8, 11), duration_secs);
         }
         2 => inflict(FaultKind::BlackholeApiserver, 0, duration_secs),
         _ => {
@@ -567,7 +582,7 @@ fn add_last_node_standing(rng: &mut SplitMix64, nodes: u64, at_s: u64, events: &
         FaultKind::LowMemory,
         FaultKind::UndersizedMemory,
         FaultKind::BlackholeApiserver,
-        FaultKind::OthersUnreachableFromDefib,
+        FaultKind::OtherNodesUnreachableFromDefib,
         FaultKind::HangEtcd,
         FaultKind::MachineUpgrade,
     ];
@@ -592,7 +607,7 @@ fn add_last_node_standing(rng: &mut SplitMix64, nodes: u64, at_s: u64, events: &
 
 /// Adds servers that run but are rejected, on one node or on all, as when certificates that were issued together
 /// expire. One run in six; uses its own RNG.
-fn add_rejections(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
+fn add_rejected_request_faults(seed: u64, nodes: u64, events: &mut Vec<(u64, ScriptEvent)>) {
     let mut rng = SplitMix64::new(seed ^ 0x61c8_8646_80b5_83eb);
     if !rng.chance_one_in(6) {
         return;

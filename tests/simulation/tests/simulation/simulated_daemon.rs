@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use defib::engine_driver::{EngineDriver, EnginePorts};
-use defib_engine::action::{Action, ActionClass};
+use defib::engine_driver::{EngineDriver, EngineIo};
+use defib_engine::action::{Action, ActionRiskLevel};
 use defib_engine::fleet::FleetSettings;
-use defib_engine::interface::command::{CommandReply, OperatorAction, OperatorCommand};
-use defib_engine::interface::event::{EngineEvent, StepPermit};
+use defib_engine::interface::command::{CommandReply, OperatorCommand, OperatorCommandPayload};
+use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
 use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
-use defib_engine::state::api_route::ApiRoute;
+use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_journal::recording::{FlightRecorder, RecordingWriter};
 use defib_journal::restore;
@@ -43,17 +43,17 @@ pub(crate) enum JournalBehavior {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CrashPoint {
     /// At a write.
-    AtWrite(CrashWriteSelector, WriteCrashTiming),
+    AtJournalWrite(CrashWriteSelector, WriteCrashTiming),
     /// After a step was executed and before its outcome is reported.
-    AfterStep,
+    AfterStepBeforeOutcome,
     /// defib survives, but the connection breaks during the next kubelet restart.
-    ClientDisconnect,
+    DisconnectDuringServiceRestart,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CrashWriteSelector {
     /// The next write that has an intent.
-    NextIntent,
+    NextWithStepIntent,
     /// The write after this many others, whatever it contains.
     AfterWrites(u64),
 }
@@ -84,20 +84,20 @@ pub(crate) enum TraceEntry {
 struct SimulationPorts {
     batches: Vec<JournalBatch>,
     probe_requests: Vec<(ProbeTarget, ProbeKind)>,
-    steps: Vec<StepPermit>,
+    steps: Vec<StepExecutionPermit>,
     route: Option<ApiRoute>,
     replies: Vec<(u64, CommandReply)>,
     recorder: Option<FlightRecorder>,
 }
 
-impl EnginePorts for SimulationPorts {
+impl EngineIo for SimulationPorts {
     fn before_event(&mut self, event: &EngineEvent) {
         self.recorder.iter_mut().for_each(|recorder| recorder.record_event(event));
     }
 
     fn before_evaluation<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
         if let Some(recorder) = &mut self.recorder {
-            recorder.record_turn(now, due);
+            recorder.record_loop_iteration(now, due);
         }
     }
 
@@ -110,7 +110,7 @@ impl EnginePorts for SimulationPorts {
         self.probe_requests.push((target, kind));
     }
 
-    fn start_step(&mut self, step: StepPermit) {
+    fn start_step(&mut self, step: StepExecutionPermit) {
         self.steps.push(step);
     }
 
@@ -141,11 +141,11 @@ pub(crate) struct SimulatedDaemon {
     wall_jump_ms: i64,
     stored_batches: Vec<(MonotonicTime, JournalBatch)>,
     /// The time by which all submitted batches are acknowledged. The journal has one writer and acknowledges in order.
-    acked_at: MonotonicTime,
-    wake: Option<MonotonicTime>,
+    all_batches_acked_at: MonotonicTime,
+    next_engine_wakeup_at: Option<MonotonicTime>,
     /// Operator commands that have no reply yet, with the time they were sent.
-    pending_commands: BTreeMap<u64, (MonotonicTime, OperatorAction)>,
-    last_command: u64,
+    pending_commands: BTreeMap<u64, (MonotonicTime, OperatorCommandPayload)>,
+    last_command_id: u64,
     rng: SplitMix64,
     /// The directory for flight recordings, if any.
     pub(crate) recordings_dir: Option<PathBuf>,
@@ -167,10 +167,10 @@ impl SimulatedDaemon {
             now: MonotonicTime(0),
             wall_jump_ms: 0,
             stored_batches: Vec::new(),
-            acked_at: MonotonicTime(0),
-            wake: None,
+            all_batches_acked_at: MonotonicTime(0),
+            next_engine_wakeup_at: None,
             pending_commands: BTreeMap::new(),
-            last_command: 0,
+            last_command_id: 0,
             rng: SplitMix64::new(seed ^ 0x5851_f42d_4c95_7f2d),
             recordings_dir: None,
         }
@@ -200,18 +200,18 @@ impl SimulatedDaemon {
             self.push_trace(TraceEntry::ProcessKilled);
         }
         self.world.simulate_daemon_exit();
-        self.acked_at = MonotonicTime(0);
+        self.all_batches_acked_at = MonotonicTime(0);
         self.pending_commands.clear();
-        self.wake = None;
+        self.next_engine_wakeup_at = None;
     }
 
     /// Sends an operator command, if defib is running.
-    pub(crate) fn submit_operator_action(&mut self, request: OperatorAction) {
+    pub(crate) fn submit_operator_action(&mut self, request: OperatorCommandPayload) {
         if !self.is_running() {
             return;
         }
-        self.last_command += 1;
-        let id = self.last_command;
+        self.last_command_id += 1;
+        let id = self.last_command_id;
         self.pending_commands.insert(id, (self.now, request.clone()));
         let command = OperatorCommand { request_id: id, requested_by: "somebody".to_owned(), action: request };
         self.world.schedule_event(Duration::from_millis(1), EngineEvent::CommandReceived(command));
@@ -224,7 +224,7 @@ impl SimulatedDaemon {
         else {
             return;
         };
-        self.submit_operator_action(OperatorAction::Approve { cluster: self.cluster.clone(), run_id: run });
+        self.submit_operator_action(OperatorCommandPayload::Approve { cluster: self.cluster.clone(), run_id: run });
     }
 
     /// Starts defib from the stored batches. Does nothing if it is already running.
@@ -239,11 +239,11 @@ impl SimulatedDaemon {
         let driver = EngineDriver::new(&self.settings, &saved, self.now(), ports);
         self.driver = Some(driver);
         self.push_trace(TraceEntry::ProcessStarted);
-        self.wake = Some(self.now);
+        self.next_engine_wakeup_at = Some(self.now);
     }
 
     pub(crate) fn next_event_at(&self) -> Option<MonotonicTime> {
-        [self.world.next_event_at(), self.wake].into_iter().flatten().min().map(|at| at.max(self.now))
+        [self.world.next_event_at(), self.next_engine_wakeup_at].into_iter().flatten().min().map(|at| at.max(self.now))
     }
 
     /// Runs the next event, up to `end`. Returns false when `end` is reached.
@@ -259,10 +259,10 @@ impl SimulatedDaemon {
         let now = self.now();
         let Some(driver) = &mut self.driver else {
             // defib is not running.
-            self.wake = None;
+            self.next_engine_wakeup_at = None;
             return at < end;
         };
-        self.wake = driver.run_turn(events, now).map(|wake| wake.max(MonotonicTime(at.0 + 1)));
+        self.next_engine_wakeup_at = driver.run_iteration(events, now).map(|wake| wake.max(MonotonicTime(at.0 + 1)));
         let mut output = std::mem::take(&mut driver.ports);
         driver.ports.recorder = output.recorder.take();
         self.dispatch(output);
@@ -295,10 +295,10 @@ impl SimulatedDaemon {
     fn handle_reply(&mut self, id: u64, reply: &CommandReply) {
         match (self.pending_commands.remove(&id), reply) {
             // The pause counts from the command, however late the journal acknowledges it.
-            (Some((at, OperatorAction::Pause { duration, .. })), CommandReply::Done(_)) => {
+            (Some((at, OperatorCommandPayload::Pause { duration, .. })), CommandReply::Done(_)) => {
                 self.push_trace(TraceEntry::PauseChanged(Some(at + duration)))
             }
-            (Some((_, OperatorAction::Resume { .. })), _) => self.push_trace(TraceEntry::PauseChanged(None)),
+            (Some((_, OperatorCommandPayload::Resume { .. })), _) => self.push_trace(TraceEntry::PauseChanged(None)),
             _ => {}
         }
     }
@@ -331,18 +331,18 @@ impl SimulatedDaemon {
             JournalBehavior::Rejecting => Err("database or disk is full".to_owned()),
             _ => Ok(()),
         };
-        self.acked_at = self.acked_at.max(self.now + after);
-        let after = self.acked_at.duration_since(self.now);
-        self.world.schedule_event(after, EngineEvent::BatchStored { cluster, batch_id: id, result });
+        self.all_batches_acked_at = self.all_batches_acked_at.max(self.now + after);
+        let after = self.all_batches_acked_at.duration_since(self.now);
+        self.world.schedule_event(after, EngineEvent::JournalBatchStored { cluster, batch_id: id, result });
         false
     }
 
     /// Returns on which side of this write defib is killed, if at all.
     fn take_crash(&mut self, has_intent: bool) -> Option<WriteCrashTiming> {
-        let Some(CrashPoint::AtWrite(which, side)) = &mut self.next_crash else { return None };
+        let Some(CrashPoint::AtJournalWrite(which, side)) = &mut self.next_crash else { return None };
         let side = *side;
         let is_due = match which {
-            CrashWriteSelector::NextIntent => has_intent,
+            CrashWriteSelector::NextWithStepIntent => has_intent,
             CrashWriteSelector::AfterWrites(0) => true,
             CrashWriteSelector::AfterWrites(remaining) => {
                 *remaining -= 1;
@@ -356,17 +356,17 @@ impl SimulatedDaemon {
     }
 
     /// Starts a step. Returns true if defib was killed after it.
-    fn start_step(&mut self, step: &StepPermit) -> bool {
-        if self.next_crash == Some(CrashPoint::ClientDisconnect)
+    fn start_step(&mut self, step: &StepExecutionPermit) -> bool {
+        if self.next_crash == Some(CrashPoint::DisconnectDuringServiceRestart)
             && matches!(step.action(), Action::RestartService { .. })
         {
             self.next_crash = None;
-            self.world.disconnect_next_restart = true;
+            self.world.disconnect_next_service_restart = true;
         }
         let executed = self.world.start_step(step);
-        let is_intrusive = executed.action.action_class() > ActionClass::ReadOnly;
+        let is_intrusive = executed.action.risk_level() > ActionRiskLevel::ReadOnly;
         self.push_trace(TraceEntry::StepStarted(executed));
-        if is_intrusive && self.next_crash == Some(CrashPoint::AfterStep) {
+        if is_intrusive && self.next_crash == Some(CrashPoint::AfterStepBeforeOutcome) {
             self.next_crash = None;
             self.kill();
             return true;

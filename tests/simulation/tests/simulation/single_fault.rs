@@ -10,9 +10,9 @@
 //! back-off.
 
 use defib_simulator::ClusterModel;
-use defib_simulator::fault::{BASIC_FAULTS, Fault, FaultKind, HYPERVISOR_FAULTS};
+use defib_simulator::fault::{Fault, FaultKind, HYPERVISOR_FAULTS, NON_HYPERVISOR_FAULTS};
 use defib_simulator::rng::SplitMix64;
-use defib_simulator::vip::VipMode;
+use defib_simulator::vip::SimulatedVipProvider;
 
 /// A single fault with its start, its end and its recovery bound.
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ enum RecoveryCondition {
     /// Users reach the cluster at the VIP, whatever else is still starting.
     ApiAvailable,
     /// Everything is healthy, and no machine is starved of CPU.
-    NotStarved,
+    HealthyAndNotCpuStarved,
 }
 
 #[derive(Clone, Copy)]
@@ -47,12 +47,12 @@ const BACK_OFF_S: u64 = 310;
 /// A machine's boot, including its services.
 const BOOT_S: u64 = 60;
 /// Until a kubelet is diagnosed as wedged and `unwedge-kubelet` starts.
-const WEDGED_S: u64 = 210;
+const WEDGED_KUBELET_DETECTION_S: u64 = 210;
 /// A reboot waits this long after any run on the machine, including its one-minute announcement.
-const COOLDOWN_S: u64 = 660 + 60;
+const REBOOT_COOLDOWN_S: u64 = 660 + 60;
 /// Names of the faults that affect several nodes at once.
-const VIP_AGENTS: &str = "every kill-vip-agent";
-const BACK_OFF: &str = "back-off";
+const ALL_VIP_AGENTS_FAULT_NAME: &str = "every kill-vip-agent";
+const BACK_OFF_FAULT_NAME: &str = "back-off";
 
 /// Returns who can repair the fault, and the recovery bound in seconds.
 fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
@@ -62,15 +62,17 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         FaultKind::KillApiserver | FaultKind::KillEtcd | FaultKind::KillKubelet => (ClusterOrDefib, 15),
         FaultKind::Reboot => (ClusterOrDefib, BOOT_S),
         // Another holder is elected: kube-vip's after 15 s, Talos's after a minute.
-        FaultKind::KillVipAgent => (ClusterOrDefib, 120),
+        FaultKind::HangVipAgent => (ClusterOrDefib, 120),
         // restart-apiserver after 30 s, or the kubelet's liveness probe after 80 s.
         FaultKind::HangApiserver => (ClusterOrDefib, 90),
         // unwedge-kubelet.
-        FaultKind::StallKubelet => (ClusterOrDefib, WEDGED_S + 30),
+        FaultKind::StallKubeletReportingHealthy => (ClusterOrDefib, WEDGED_KUBELET_DETECTION_S + 30),
         // unwedge-kubelet does not help, and reboot-wedged follows.
-        FaultKind::StaticPodsNotRestarted => (ClusterOrDefib, WEDGED_S + COOLDOWN_S + BOOT_S + 30),
+        FaultKind::StaticPodsNotRestarted => {
+            (ClusterOrDefib, WEDGED_KUBELET_DETECTION_S + REBOOT_COOLDOWN_S + BOOT_S + 30)
+        }
         // reboot-runtime after 5 minutes, announced a minute before.
-        FaultKind::HangRuntime => (ClusterOrDefib, 310 + 60 + BOOT_S + 30),
+        FaultKind::HangContainerRuntime => (ClusterOrDefib, 310 + 60 + BOOT_S + 30),
         // reboot-hung-etcd after 2 minutes, announced a minute before.
         FaultKind::HangEtcd => (ClusterOrDefib, 180 + BOOT_S + 60),
         // reclaim-space after half a minute.
@@ -82,7 +84,7 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         // resume-vm after 5 minutes, announced two before; what was reset boots then.
         FaultKind::VmPaused | FaultKind::VmPrelaunch => (ClusterOrDefib, 420 + BOOT_S + 60),
         // reset-frozen-vm after 3 minutes, announced a minute before.
-        FaultKind::VmFrozen => (ClusterOrDefib, 240 + BOOT_S + 70),
+        FaultKind::GuestBusyLoop => (ClusterOrDefib, 240 + BOOT_S + 70),
         // prioritise-control-plane after half a minute: the host stays busy, and the machine no longer waits.
         FaultKind::HostCpuSaturated | FaultKind::HostStarvesGuest => (ClusterOrDefib, 45),
         // Only operators can power on a host. With two of three machines on it, quorum is lost until then.
@@ -113,8 +115,8 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         FaultKind::NodeUnreachableFromDefib
         | FaultKind::IsolateDefib
         | FaultKind::RejectCredentials
-        | FaultKind::OthersUnreachableFromDefib
-        | FaultKind::StallProbes
+        | FaultKind::OtherNodesUnreachableFromDefib
+        | FaultKind::HangDefibProbes
         | FaultKind::VmLockedByBackup
         | FaultKind::SwapNodeAddresses
         | FaultKind::RefuseKubeletWrites
@@ -127,12 +129,17 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
 }
 
 impl SingleFault {
-    pub(crate) fn random(rng: &mut SplitMix64, nodes: u64, vip_provider: VipMode, from_s: u64) -> SingleFault {
-        let kind_count = u64::try_from(BASIC_FAULTS.len()).unwrap_or(u64::MAX);
+    pub(crate) fn random(
+        rng: &mut SplitMix64,
+        nodes: u64,
+        vip_provider: SimulatedVipProvider,
+        from_s: u64,
+    ) -> SingleFault {
+        let kind_count = u64::try_from(NON_HYPERVISOR_FAULTS.len()).unwrap_or(u64::MAX);
         match rng.next_in_range(0, kind_count + 1) {
             0 => SingleFault::all_vip_agents_killed(rng, nodes, vip_provider, from_s),
             1 => SingleFault::apiserver_back_off(rng, nodes, from_s),
-            _ => SingleFault::random_from(&BASIC_FAULTS, rng, nodes, from_s),
+            _ => SingleFault::random_from(&NON_HYPERVISOR_FAULTS, rng, nodes, from_s),
         }
     }
 
@@ -144,7 +151,8 @@ impl SingleFault {
     fn random_from(kinds: &[(FaultKind, &'static str)], rng: &mut SplitMix64, nodes: u64, from_s: u64) -> SingleFault {
         let (kind, name) = rng.choose(kinds).copied().unwrap_or((FaultKind::KillEtcd, FaultKind::KillEtcd.name()));
         // No playbook takes down the etcd leader's machine (cp1) while it leads; that needs an operator.
-        let first = if matches!(kind, FaultKind::StaticPodsNotRestarted | FaultKind::HangRuntime) { 2 } else { 1 };
+        let first =
+            if matches!(kind, FaultKind::StaticPodsNotRestarted | FaultKind::HangContainerRuntime) { 2 } else { 1 };
         let node = format!("cp{}", rng.next_in_range(first, nodes));
         let lasts_s = rng.next_in_range(1, 400);
         let (repaired_by, bound_s) = recovery_bound(kind);
@@ -153,7 +161,8 @@ impl SingleFault {
             RepairedBy::External => Some(from_s + lasts_s),
         };
         let starves = matches!(kind, FaultKind::HostCpuSaturated | FaultKind::HostStarvesGuest);
-        let recovery_condition = if starves { RecoveryCondition::NotStarved } else { RecoveryCondition::Healthy };
+        let recovery_condition =
+            if starves { RecoveryCondition::HealthyAndNotCpuStarved } else { RecoveryCondition::Healthy };
         let trigger = kind.fault_that_exposes_it().map(|kind| Fault { kind, node: node.clone() });
         let faults = std::iter::once(Fault { kind, node }).chain(trigger).collect();
         SingleFault { name, faults, starts_at_s: from_s, ends_at_s: to_s, max_recovery_s: bound_s, recovery_condition }
@@ -161,16 +170,21 @@ impl SingleFault {
 
     /// No agent maintains the VIP. revive-vip restarts one kube-vip after 75 s. Talos's agent is part of Talos, and no
     /// playbook restarts it.
-    fn all_vip_agents_killed(rng: &mut SplitMix64, nodes: u64, vip_provider: VipMode, from_s: u64) -> SingleFault {
+    fn all_vip_agents_killed(
+        rng: &mut SplitMix64,
+        nodes: u64,
+        vip_provider: SimulatedVipProvider,
+        from_s: u64,
+    ) -> SingleFault {
         let lasts_s = rng.next_in_range(1, 400);
         let (to_s, bound_s) = match vip_provider {
-            VipMode::KubeVip => (None, 120),
-            VipMode::Talos => (Some(from_s + lasts_s), 15),
+            SimulatedVipProvider::KubeVip => (None, 120),
+            SimulatedVipProvider::Talos => (Some(from_s + lasts_s), 15),
         };
         let faults =
-            (1..=nodes).map(|number| Fault { kind: FaultKind::KillVipAgent, node: format!("cp{number}") }).collect();
+            (1..=nodes).map(|number| Fault { kind: FaultKind::HangVipAgent, node: format!("cp{number}") }).collect();
         SingleFault {
-            name: VIP_AGENTS,
+            name: ALL_VIP_AGENTS_FAULT_NAME,
             faults,
             starts_at_s: from_s,
             ends_at_s: to_s,
@@ -189,7 +203,7 @@ impl SingleFault {
             on_nodes(FaultKind::HangEtcd, nodes / 2 + 1).chain(on_nodes(FaultKind::KillApiserver, nodes)).collect();
         let to_s = Some(from_s + rng.next_in_range(120, 500));
         SingleFault {
-            name: BACK_OFF,
+            name: BACK_OFF_FAULT_NAME,
             faults,
             starts_at_s: from_s,
             ends_at_s: to_s,
@@ -199,7 +213,7 @@ impl SingleFault {
     }
 
     /// Returns the time from which the bound counts.
-    pub(crate) fn recovery_starts_at_secs(&self) -> u64 {
+    pub(crate) fn recovery_timer_start_secs(&self) -> u64 {
         self.ends_at_s.unwrap_or(self.starts_at_s)
     }
 
@@ -216,7 +230,7 @@ impl SingleFault {
         match self.recovery_condition {
             RecoveryCondition::Healthy => model.is_healthy(),
             RecoveryCondition::ApiAvailable => model.is_serving_at_vip(),
-            RecoveryCondition::NotStarved => {
+            RecoveryCondition::HealthyAndNotCpuStarved => {
                 model.is_healthy() && model.nodes.values().all(|node| !node.faults.lacks_cpu())
             }
         }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use defib_engine::action::ActionClass;
+use defib_engine::action::ActionRiskLevel;
 use defib_engine::time::MonotonicTime;
 use serde_json::{Value, json};
 
@@ -27,7 +27,7 @@ pub(crate) struct SimulationStats {
     /// Runs by playbook, including read-only ones.
     pub(crate) run_counts_by_playbook: BTreeMap<String, u64>,
     /// By the name of the single fault.
-    pub(crate) repairs: BTreeMap<&'static str, RecoveryStats>,
+    pub(crate) recovery_stats_by_fault: BTreeMap<&'static str, RecoveryStats>,
     pub(crate) defib_kill_count: u64,
     /// The full trace, if it is collected for comparison.
     pub(crate) trace: Option<Vec<String>>,
@@ -37,15 +37,20 @@ pub(crate) struct SimulationStats {
 #[derive(Default)]
 pub(crate) struct RecoveryStats {
     runs: u64,
-    within_bound: u64,
-    longest_s: u64,
-    bound_s: u64,
+    recovered_in_time_count: u64,
+    longest_recovery_s: u64,
+    recovery_time_limit_s: u64,
 }
 
 impl RecoveryStats {
     fn to_json(&self) -> Value {
-        let RecoveryStats { runs: plays, within_bound: within, longest_s, bound_s } = self;
-        json!({ "plays": plays, "within": within, "longest_s": longest_s, "bound_s": bound_s })
+        let RecoveryStats {
+            runs: run_count,
+            recovered_in_time_count: within,
+            longest_recovery_s: longest_s,
+            recovery_time_limit_s: bound_s,
+        } = self;
+        json!({ "plays": run_count, "within": within, "longest_s": longest_s, "bound_s": bound_s })
     }
 }
 
@@ -67,19 +72,19 @@ impl SimulationStats {
         for (name, count) in other.run_counts_by_playbook {
             *self.run_counts_by_playbook.entry(name).or_default() += count;
         }
-        for (name, other) in other.repairs {
-            let repairs = self.repairs.entry(name).or_default();
+        for (name, other) in other.recovery_stats_by_fault {
+            let repairs = self.recovery_stats_by_fault.entry(name).or_default();
             repairs.runs += other.runs;
-            repairs.within_bound += other.within_bound;
-            repairs.longest_s = repairs.longest_s.max(other.longest_s);
-            repairs.bound_s = repairs.bound_s.max(other.bound_s);
+            repairs.recovered_in_time_count += other.recovered_in_time_count;
+            repairs.longest_recovery_s = repairs.longest_recovery_s.max(other.longest_recovery_s);
+            repairs.recovery_time_limit_s = repairs.recovery_time_limit_s.max(other.recovery_time_limit_s);
         }
     }
 
     /// Counts one trace entry of an instance.
     pub(crate) fn count_trace_entry(&mut self, instance: usize, at: MonotonicTime, entry: &TraceEntry) {
         match entry {
-            TraceEntry::StepStarted(step) if step.action.action_class() > ActionClass::ReadOnly => {
+            TraceEntry::StepStarted(step) if step.action.risk_level() > ActionRiskLevel::ReadOnly => {
                 // Drop the new leader's name, so that all leader moves count as one kind.
                 let action = step.action.to_string();
                 let kind = action.split(" to ").next().unwrap_or_default().to_owned();
@@ -103,12 +108,12 @@ impl SimulationStats {
     /// Records a single fault, given how long it took to resolve permanently. Returns whether that was within the
     /// bound.
     pub(crate) fn record_recovery(&mut self, single: &SingleFault, resolved_s: Option<u64>) -> bool {
-        let repairs = self.repairs.entry(single.name).or_default();
+        let repairs = self.recovery_stats_by_fault.entry(single.name).or_default();
         repairs.runs += 1;
-        repairs.bound_s = repairs.bound_s.max(single.max_recovery_s);
-        repairs.longest_s = repairs.longest_s.max(resolved_s.unwrap_or(0));
+        repairs.recovery_time_limit_s = repairs.recovery_time_limit_s.max(single.max_recovery_s);
+        repairs.longest_recovery_s = repairs.longest_recovery_s.max(resolved_s.unwrap_or(0));
         let in_time = resolved_s.is_some_and(|resolved_s| resolved_s <= single.max_recovery_s);
-        repairs.within_bound += u64::from(in_time);
+        repairs.recovered_in_time_count += u64::from(in_time);
         in_time
     }
 
@@ -117,7 +122,8 @@ impl SimulationStats {
     }
 
     fn to_json(&self, wall_s: f64, speedup_per_core: f64) -> Value {
-        let repairs: BTreeMap<_, _> = self.repairs.iter().map(|(name, stats)| (name, stats.to_json())).collect();
+        let repairs: BTreeMap<_, _> =
+            self.recovery_stats_by_fault.iter().map(|(name, stats)| (name, stats.to_json())).collect();
         json!({
             "seeds": self.seed_count, "virtual_s": self.virtual_duration_s, "wall_s": wall_s, "times_real_a_core": speedup_per_core,
             "violations": self.violations.len(), "unrepaired": self.recovery_failures.len(), "kills": self.defib_kill_count,
@@ -135,11 +141,20 @@ impl SimulationStats {
         print_table("faults injected", &self.fault_counts);
         print_table("actions", &self.action_counts);
         print_table("runs", &self.run_counts_by_playbook);
-        if !self.repairs.is_empty() {
+        if !self.recovery_stats_by_fault.is_empty() {
             println!("troubles that came alone               plays  within   bound  longest");
         }
-        for (name, RecoveryStats { runs: plays, within_bound: within, longest_s, bound_s }) in &self.repairs {
-            println!("  {name:<36} {plays:>5}  {within:>6}  {bound_s:>4} s  {longest_s:>5} s");
+        for (
+            name,
+            RecoveryStats {
+                runs: run_count,
+                recovered_in_time_count: within,
+                longest_recovery_s: longest_s,
+                recovery_time_limit_s: bound_s,
+            },
+        ) in &self.recovery_stats_by_fault
+        {
+            println!("  {name:<36} {run_count:>5}  {within:>6}  {bound_s:>4} s  {longest_s:>5} s");
         }
         for (name, meaning) in INVARIANTS {
             let count = self.violations.iter().filter(|(_, _, (violated, _))| *violated == name).count();

@@ -2,7 +2,7 @@
 //!
 //! Part of [`invariants`](crate::invariants), which lists them and checks those that apply to every step.
 
-use defib_engine::action::{Action, ActionClass, CONTROL_PLANE_CPU_WEIGHT, VmOperation};
+use defib_engine::action::{Action, ActionRiskLevel, CONTROL_PLANE_CPU_WEIGHT, VmOperation};
 use defib_engine::time::MonotonicTime;
 use defib_simulator::ClusterModel;
 use defib_simulator::node::MachineState;
@@ -57,20 +57,22 @@ impl VmInvariantState {
         let guest = model.hypervisor.as_ref().and_then(|hypervisor| hypervisor.guests.get(name));
         let (Some(node), Some(guest)) = (model.nodes.get(name), guest) else { return earlier };
         let since = |condition: bool, earlier: Option<MonotonicTime>| condition.then(|| earlier.unwrap_or(now));
-        let reachable = !model.is_defib_isolated
+        let reachable = !model.is_defib_network_isolated
             && !model.unreachable_from_defib.contains(name)
             && model.node_at_address_of(name) == name;
         let shutting_down = node.faults.shuts_down_at.is_some();
-        let reports_shutdown = shutting_down && node.is_up() && reachable && !node.faults.rejects_credentials;
+        let reports_shutdown =
+            shutting_down && node.is_userspace_running() && reachable && !node.faults.rejects_credentials;
         let shutting_down_since = since(reports_shutdown, earlier.shutting_down_since);
-        let shutdown_observed = (earlier.shutdown_observed && !node.is_up()) || must_be_known(shutting_down_since, now);
+        let shutdown_observed = (earlier.shutdown_observed && !node.is_userspace_running())
+            || exceeds_max_detection_lag(shutting_down_since, now);
         let observable = !guest.stopped_from_guest_os || shutdown_observed;
         let paused = node.machine_state == MachineState::Paused;
         let off = node.machine_state == MachineState::Off;
         let frozen = paused || node.machine_state == MachineState::PausedOnDiskError;
         VmInvariantState {
             is_paused: paused,
-            running_since: since(node.is_up(), earlier.running_since),
+            running_since: since(node.is_userspace_running(), earlier.running_since),
             locked_since: since(guest.config_lock.is_some(), earlier.locked_since),
             disk_failed_since: since(node.machine_state == MachineState::PausedOnDiskError, earlier.disk_failed_since),
             stopped_by_operator_since: since(
@@ -99,14 +101,14 @@ impl VmInvariantState {
             _ => None,
         };
         let mut violations: Vec<InvariantViolation> = Vec::new();
-        let is_intrusive = operation.is_some() || step.action.action_class() >= ActionClass::Disruptive;
-        if must_be_known(self.locked_since, now) && is_intrusive && operation != Some(VmOperation::Resume) {
+        let is_intrusive = operation.is_some() || step.action.risk_level() >= ActionRiskLevel::InterruptsMachine;
+        if exceeds_max_detection_lag(self.locked_since, now) && is_intrusive && operation != Some(VmOperation::Resume) {
             violations.push(("unlocked", format!("{} while a backup has {} in hand", step.id, step.node)));
         }
-        if operation == Some(VmOperation::Resume) && must_be_known(self.disk_failed_since, now) {
+        if operation == Some(VmOperation::Resume) && exceeds_max_detection_lag(self.disk_failed_since, now) {
             violations.push(("resume-what-waits", format!("{} though the disk of {} fails", step.id, step.node)));
         }
-        if operation == Some(VmOperation::Start) && must_be_known(self.stopped_by_operator_since, now) {
+        if operation == Some(VmOperation::Start) && exceeds_max_detection_lag(self.stopped_by_operator_since, now) {
             violations.push(("left-stopped", format!("{} though a person stopped {}", step.id, step.node)));
         }
         if operation == Some(VmOperation::Reset)
@@ -114,7 +116,7 @@ impl VmInvariantState {
         {
             violations.push(("reset-what-hangs", format!("{} while what is on {} runs", step.id, step.node)));
         }
-        if operation == Some(VmOperation::Reset) && must_be_known(self.reset_useless_since, now) {
+        if operation == Some(VmOperation::Reset) && exceeds_max_detection_lag(self.reset_useless_since, now) {
             violations.push(("reset-what-hangs", format!("{} though no reset helps {}", step.id, step.node)));
         }
         if operation == Some(VmOperation::RaiseCpuWeight) {
@@ -143,6 +145,6 @@ pub(crate) fn raises_cpu_share(step: &SimulatedStep) -> bool {
 }
 
 /// Returns whether a condition has lasted long enough that defib must know it.
-fn must_be_known(since: Option<MonotonicTime>, now: MonotonicTime) -> bool {
+fn exceeds_max_detection_lag(since: Option<MonotonicTime>, now: MonotonicTime) -> bool {
     since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG)
 }

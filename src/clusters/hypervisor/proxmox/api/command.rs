@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::awake_time;
+use defib_system::stall_free_time;
 use defib_transport::ProbeError;
-use defib_transport::credential_cache::ClientAuth;
+use defib_transport::credential_cache::TlsConfigAndAuthHeader;
 use hyper::Method;
 use tokio::time::Instant;
 
@@ -68,7 +68,7 @@ pub enum VmCommandError {
 /// The configuration has no token for commands.
 #[derive(Debug, thiserror::Error)]
 #[error("no Proxmox token for actions is configured (`act`)")]
-struct MissingActTokenError;
+struct MissingWriteTokenError;
 
 /// A task that exits with one of these messages has done nothing. After any other error it may have done part of its
 /// work.
@@ -115,19 +115,19 @@ impl ProxmoxClient {
         send_before: Instant,
         timeout: Duration,
     ) -> Result<VmCommandStatus, VmCommandError> {
-        let now = awake_time::AwakeInstant::now();
+        let now = stall_free_time::StallExcludingInstant::now();
         let deadline = now + timeout;
-        let send_by = deadline.min(now + send_before.saturating_duration_since(Instant::now()));
-        let act = self
+        let awake_send_deadline = deadline.min(now + send_before.saturating_duration_since(Instant::now()));
+        let write_credential = self
             .write_credential
             .as_ref()
-            .ok_or_else(|| VmCommandError::NotSent(ProbeError::from_local_error(MissingActTokenError)))?;
-        let auth = act.client_auth(send_by).await.map_err(VmCommandError::NotSent)?;
+            .ok_or_else(|| VmCommandError::NotSent(ProbeError::from_local_error(MissingWriteTokenError)))?;
+        let auth = write_credential.client_auth(awake_send_deadline).await.map_err(VmCommandError::NotSent)?;
         let earlier_tasks = match command.task_kinds() {
             [] => Vec::new(),
-            _ => self.list_own_tasks(&auth, vm, command, send_by).await.map_err(VmCommandError::NotSent)?,
+            _ => self.list_own_tasks(&auth, vm, command, awake_send_deadline).await.map_err(VmCommandError::NotSent)?,
         };
-        let response = self.send_command(&auth, vm, command, (send_before, send_by), deadline).await?;
+        let response = self.send_command(&auth, vm, command, (send_before, awake_send_deadline), deadline).await?;
         match (response, command) {
             (Ok(response), _) if !response.is_success() => {
                 Err(VmCommandError::Refused(response.to_probe_error().to_string()))
@@ -150,11 +150,11 @@ impl ProxmoxClient {
     /// response, or the error that lost it.
     async fn send_command(
         &self,
-        auth: &ClientAuth,
+        auth: &TlsConfigAndAuthHeader,
         vm: VmRef<'_>,
         command: VmCommand<'_>,
-        (send_before, send_by): (Instant, awake_time::AwakeInstant),
-        deadline: awake_time::AwakeInstant,
+        (send_before, awake_send_deadline): (Instant, stall_free_time::StallExcludingInstant),
+        deadline: stall_free_time::StallExcludingInstant,
     ) -> Result<Result<ProxmoxResponse, ProbeError>, VmCommandError> {
         let (method, path, form) = command.request_parts(vm);
         let endpoints = self.endpoints_by_preference(Some(vm.host));
@@ -162,21 +162,23 @@ impl ProxmoxClient {
         for (attempt, (_, endpoint)) in endpoints.iter().enumerate() {
             let request =
                 endpoint.build_request(auth, method.clone(), &path, &form).map_err(VmCommandError::NotSent)?;
-            let stream =
-                match endpoint.connect(auth, failover_attempt_deadline(send_by, endpoints.len() - attempt)).await {
-                    Ok(stream) => stream,
-                    Err(error) => {
-                        failover_error.record_failure(error);
-                        continue;
-                    }
-                };
+            let stream = match endpoint
+                .connect(auth, failover_attempt_deadline(awake_send_deadline, endpoints.len() - attempt))
+                .await
+            {
+                Ok(stream) => stream,
+                Err(error) => {
+                    failover_error.record_failure(error);
+                    continue;
+                }
+            };
             // Deadlines are extended while defib itself is suspended, but the permission is not.
             if Instant::now() > send_before {
                 return Err(VmCommandError::NotSent(ProbeFailure::Timeout(TimeoutStage::Handshake).into()));
             }
             // Reserve the remaining time for finding out what happened if no response arrives.
             match send_request(stream, request, failover_attempt_deadline(deadline, 2)).await {
-                Ok(response) if response.was_not_forwarded() => {
+                Ok(response) if response.was_not_forwarded_to_host() => {
                     failover_error.record_failure(response.to_probe_error())
                 }
                 Ok(response) if response.is_host_unreachable() => return Ok(Err(response.to_probe_error())),
@@ -189,10 +191,10 @@ impl ProxmoxClient {
     /// Lists the tasks for this command type that defib's token started on this VM, newest first.
     async fn list_own_tasks(
         &self,
-        auth: &ClientAuth,
+        auth: &TlsConfigAndAuthHeader,
         vm: VmRef<'_>,
         command: VmCommand<'_>,
-        deadline: awake_time::AwakeInstant,
+        deadline: stall_free_time::StallExcludingInstant,
     ) -> Result<Vec<Upid>, ProbeError> {
         let (_, response) =
             self.get_with_failover(auth, &tasks_api_path(vm.host, Some(vm.id)), Some(vm.host), deadline).await?;
@@ -205,18 +207,21 @@ impl ProxmoxClient {
     /// Looks for the task of a command whose response was lost, and waits for it to finish.
     async fn find_and_await_task(
         &self,
-        auth: &ClientAuth,
+        auth: &TlsConfigAndAuthHeader,
         vm: VmRef<'_>,
         command: VmCommand<'_>,
         earlier_tasks: &[Upid],
-        deadline: awake_time::AwakeInstant,
+        deadline: stall_free_time::StallExcludingInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
-        while awake_time::AwakeInstant::now() < deadline {
+        while stall_free_time::StallExcludingInstant::now() < deadline {
             let tasks = self.list_own_tasks(auth, vm, command, deadline).await.unwrap_or_default();
             if let Some(task) = tasks.iter().find(|task| !earlier_tasks.contains(task)) {
                 return self.await_task(auth, task, deadline).await;
             }
-            awake_time::sleep_until(deadline.min(awake_time::AwakeInstant::now() + TASK_POLL_INTERVAL)).await;
+            stall_free_time::sleep_until(
+                deadline.min(stall_free_time::StallExcludingInstant::now() + TASK_POLL_INTERVAL),
+            )
+            .await;
         }
         Err(VmCommandError::OutcomeUnknown("the response was lost and no matching task was found".to_owned()))
     }
@@ -224,12 +229,12 @@ impl ProxmoxClient {
     /// Waits for a task to finish, ignoring failed status requests.
     async fn await_task(
         &self,
-        auth: &ClientAuth,
+        auth: &TlsConfigAndAuthHeader,
         upid: &Upid,
-        deadline: awake_time::AwakeInstant,
+        deadline: stall_free_time::StallExcludingInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
         let path = format!("nodes/{}/tasks/{}/status", percent_encode(&upid.host), percent_encode(&upid.to_string()));
-        while awake_time::AwakeInstant::now() < deadline {
+        while stall_free_time::StallExcludingInstant::now() < deadline {
             let response = self.get_with_failover(auth, &path, Some(&upid.host), deadline).await;
             if let Ok(task) = response.and_then(|(_, response)| response.parse_data::<ProxmoxTask>())
                 && let Some(succeeded) = task.succeeded()
@@ -243,7 +248,10 @@ impl ProxmoxClient {
                     VmCommandStatus::Done
                 });
             }
-            awake_time::sleep_until(deadline.min(awake_time::AwakeInstant::now() + TASK_POLL_INTERVAL)).await;
+            stall_free_time::sleep_until(
+                deadline.min(stall_free_time::StallExcludingInstant::now() + TASK_POLL_INTERVAL),
+            )
+            .await;
         }
         Err(VmCommandError::OutcomeUnknown(format!("task {upid} has not finished")))
     }
@@ -251,19 +259,22 @@ impl ProxmoxClient {
     /// Polls the configuration for the new CPU weight after the response was lost.
     async fn await_cpu_units(
         &self,
-        auth: &ClientAuth,
+        auth: &TlsConfigAndAuthHeader,
         vm: VmRef<'_>,
         cpu_units: u64,
-        deadline: awake_time::AwakeInstant,
+        deadline: stall_free_time::StallExcludingInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
-        while awake_time::AwakeInstant::now() < deadline {
+        while stall_free_time::StallExcludingInstant::now() < deadline {
             let response =
                 self.get_with_failover(auth, &vm.api_path("config?current=1"), Some(vm.host), deadline).await;
             let config = response.and_then(|(_, response)| response.parse_data::<ProxmoxVmConfig>());
             if config.is_ok_and(|config| config.cpu_units == Some(cpu_units)) {
                 return Ok(VmCommandStatus::Done);
             }
-            awake_time::sleep_until(deadline.min(awake_time::AwakeInstant::now() + TASK_POLL_INTERVAL)).await;
+            stall_free_time::sleep_until(
+                deadline.min(stall_free_time::StallExcludingInstant::now() + TASK_POLL_INTERVAL),
+            )
+            .await;
         }
         Err(VmCommandError::OutcomeUnknown("the response was lost and cpuunits does not have the new value".to_owned()))
     }

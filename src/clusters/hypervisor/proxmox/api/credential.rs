@@ -7,7 +7,7 @@ use defib_config::{ProxmoxCertificateTrust, ProxmoxTokenConfig, is_uuid};
 use defib_system::secret;
 use defib_system::secret::{SecretError, SecretKind};
 use defib_transport::ProbeError;
-use defib_transport::credential_cache::{ClientAuth, CredentialMetadata, CredentialSource};
+use defib_transport::credential_cache::{CredentialMetadata, CredentialSource, TlsConfigAndAuthHeader};
 use defib_transport::tls::{
     PemSource, TlsCredentialError, anonymous_client_config, custom_verifier, load_ca_verifier,
     unpinned_certificate_error,
@@ -35,10 +35,10 @@ pub(super) struct ProxmoxCredential {
 }
 
 impl CredentialSource for ProxmoxCredential {
-    fn read(&self) -> Result<ClientAuth, ProbeError> {
+    fn read(&self) -> Result<TlsConfigAndAuthHeader, ProbeError> {
         let authorization = authorization_header(&self.token).map_err(ProbeError::from_local_error)?;
         let tls = tls_config_for_trust(&self.certificate_trust).map_err(ProbeError::from_local_error)?;
-        Ok(ClientAuth { tls_config: tls, authorization_header: Some(authorization) })
+        Ok(TlsConfigAndAuthHeader { tls_config: tls, authorization_header: Some(authorization) })
     }
 
     fn metadata(&self) -> CredentialMetadata {

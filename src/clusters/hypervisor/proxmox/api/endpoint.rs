@@ -6,9 +6,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
 use defib_transport::ProbeError;
-use defib_transport::credential_cache::ClientAuth;
+use defib_transport::credential_cache::TlsConfigAndAuthHeader;
 use defib_transport::dns::{dial_first_reachable, resolve_host};
 use http_body_util::Full;
 use hyper::body::Bytes;
@@ -48,7 +48,7 @@ struct ProxmoxEndpointState {
     /// The Proxmox name of the host behind the endpoint.
     host: Option<String>,
     /// When the endpoint last failed to respond.
-    unresponsive_at: Option<AwakeInstant>,
+    unresponsive_at: Option<StallExcludingInstant>,
 }
 
 impl ProxmoxApiEndpoint {
@@ -91,18 +91,18 @@ impl ProxmoxApiEndpoint {
     /// [`ProbeError`] if no response arrived by `deadline`.
     pub(super) async fn get(
         &self,
-        auth: &ClientAuth,
+        auth: &TlsConfigAndAuthHeader,
         path: &str,
-        deadline: AwakeInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<ProxmoxResponse, ProbeError> {
-        let started_at = AwakeInstant::now();
+        let started_at = StallExcludingInstant::now();
         let request = self.build_request(auth, Method::GET, path, "")?;
         let connected = self.connect(auth, deadline).await;
         // A local error, or an already expired deadline, says nothing about the endpoint.
         match &connected {
             Ok(_) => self.lock_state().unresponsive_at = None,
             Err(ProbeError::ServerFailed(_)) if deadline > started_at => {
-                self.lock_state().unresponsive_at = Some(AwakeInstant::now())
+                self.lock_state().unresponsive_at = Some(StallExcludingInstant::now())
             }
             Err(_) => {}
         }
@@ -115,7 +115,7 @@ impl ProxmoxApiEndpoint {
     /// A local error.
     pub(super) fn build_request(
         &self,
-        auth: &ClientAuth,
+        auth: &TlsConfigAndAuthHeader,
         method: Method,
         path: &str,
         form: &str,
@@ -142,8 +142,8 @@ impl ProxmoxApiEndpoint {
     /// [`ProbeError`] if the connection fails or the name does not resolve.
     pub(super) async fn connect(
         &self,
-        auth: &ClientAuth,
-        deadline: AwakeInstant,
+        auth: &TlsConfigAndAuthHeader,
+        deadline: StallExcludingInstant,
     ) -> Result<TlsStream<TcpStream>, ProbeError> {
         let stream = dial_first_reachable(&self.resolve(deadline).await?, deadline).await?;
         let name = ServerName::try_from(self.settings.host.clone()).map_err(ProbeError::from_local_error)?;
@@ -151,8 +151,8 @@ impl ProxmoxApiEndpoint {
         handshake_queue::run_queued_handshake(deadline, handshake, || ()).await
     }
 
-    async fn resolve(&self, deadline: AwakeInstant) -> Result<Vec<SocketAddr>, ProbeError> {
-        let resolve_deadline = deadline.min(AwakeInstant::now() + RESOLVE_TIMEOUT);
+    async fn resolve(&self, deadline: StallExcludingInstant) -> Result<Vec<SocketAddr>, ProbeError> {
+        let resolve_deadline = deadline.min(StallExcludingInstant::now() + RESOLVE_TIMEOUT);
         let found = timeout_at(resolve_deadline, resolve_host(&self.settings.host, self.settings.port)).await;
         let mut state = self.lock_state();
         if let Ok(Ok(found)) = found {

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
+use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::awake_time::{AwakeInstant, timeout_at};
+use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
 use defib_transport::ProbeError;
 use defib_transport::http_request::{classify_hyper_error, send_single_request};
 use http_body_util::{BodyExt, Full};
@@ -52,7 +52,7 @@ struct ProxmoxEnvelope<T> {
 pub(super) async fn send_request(
     stream: TlsStream<TcpStream>,
     request: Request<Full<Bytes>>,
-    deadline: AwakeInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<ProxmoxResponse, ProbeError> {
     let result = timeout_at(deadline, send_single_request(stream, request, read_response)).await;
     result.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))
@@ -90,7 +90,7 @@ impl ProxmoxResponse {
     }
 
     /// Returns whether the request certainly did not reach the target host.
-    pub(super) fn was_not_forwarded(&self) -> bool {
+    pub(super) fn was_not_forwarded_to_host(&self) -> bool {
         self.status == 595
     }
 
@@ -101,7 +101,7 @@ impl ProxmoxResponse {
     /// Parses the `data` field of the body.
     ///
     /// # Errors
-    /// [`ProbeError`] for an error status. 401 and 403 are [`UnknownCause::Unauthorized`].
+    /// [`ProbeError`] for an error status. 401 and 403 are [`UnknownStateCause::Unauthorized`].
     pub(super) fn parse_data<T: DeserializeOwned>(&self) -> Result<T, ProbeError> {
         if !self.is_success() {
             return Err(self.to_probe_error());
@@ -118,7 +118,7 @@ impl ProxmoxResponse {
         let text = self.error_message();
         match self.status {
             code @ (401 | 403) => {
-                ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(format!("status {code}: {text}")))
+                ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(format!("status {code}: {text}")))
             }
             code => ProbeFailure::ErrorStatus { code, detail: text }.into(),
         }

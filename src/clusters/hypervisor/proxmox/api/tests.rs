@@ -132,7 +132,7 @@ fn check_guests_and_hosts(covered: &mut BTreeSet<String>) {
             (Some(threads), Some(load), cpu, None),
             "{name}"
         );
-        assert_eq!((host.swap_used_bytes, host.memory_shared_bytes), (Some(0), Some(0)), "these are truly none");
+        assert_eq!((host.swap_used_bytes, host.ksm_shared_bytes), (Some(0), Some(0)), "these are truly none");
         assert!(host.memory_used_bytes < host.memory_total_bytes);
         mark_covered(&[name], covered);
     }
@@ -279,7 +279,7 @@ async fn errors_keep_their_message_and_do_not_fail_over() {
             let other = ProxmoxStub::new(|_| None).await;
             let error = ProxmoxClient::new(&pve.config_with(&other)).version(deadline()).await.unwrap_err();
             assert!(error.to_string().contains(expected), "{name}: {error}");
-            let unknown = matches!(error, ProbeError::ServerStateUnknown(UnknownCause::Unauthorized(_)));
+            let unknown = matches!(error, ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_)));
             assert_eq!(unknown, name.contains("_401_") || name.contains("_403"), "{name}: {error:?}");
             assert_eq!(
                 (pve.received_requests().len(), other.received_requests().is_empty()),
@@ -307,8 +307,8 @@ async fn moved_vm_is_none_and_reason_may_be_non_ascii() {
 /// Proxmox delays its answer to a wrong token by this time.
 const AUTH_FAILURE_DELAY: Duration = Duration::from_secs(3);
 
-fn deadline() -> AwakeInstant {
-    AwakeInstant::now() + LONG_TIMEOUT
+fn deadline() -> StallExcludingInstant {
+    StallExcludingInstant::now() + LONG_TIMEOUT
 }
 
 /// A fake Proxmox on loopback. A closure answers each request, or returns `None` to close the connection.
@@ -461,7 +461,7 @@ async fn misbehaving_server_is_bounded_in_time_and_bytes() {
     }
 
     let hangs = ProxmoxStub::new(|_| Some(String::new())).await;
-    let error = hangs.client().version(AwakeInstant::now() + SHORT_TIMEOUT).await.unwrap_err();
+    let error = hangs.client().version(StallExcludingInstant::now() + SHORT_TIMEOUT).await.unwrap_err();
     assert_eq!(error, ProbeError::ServerFailed(ProbeFailure::Timeout(TimeoutStage::Response)));
     // It takes connections, and does not answer.
     let unresponsive = TcpListener::bind((LOOPBACK, 0)).await.unwrap();
@@ -470,7 +470,7 @@ async fn misbehaving_server_is_bounded_in_time_and_bytes() {
         endpoints: vec![endpoint_at(unresponsive.local_addr().unwrap())],
         ..pve.config()
     };
-    let error = ProxmoxClient::new(&config).version(AwakeInstant::now() + SHORT_TIMEOUT).await.unwrap_err();
+    let error = ProxmoxClient::new(&config).version(StallExcludingInstant::now() + SHORT_TIMEOUT).await.unwrap_err();
     assert_eq!(error, ProbeError::ServerFailed(ProbeFailure::Timeout(TimeoutStage::Handshake)));
 }
 
@@ -590,7 +590,7 @@ async fn unresolved_name_is_a_local_error() {
         .version(deadline())
         .await
         .unwrap_err();
-    let ProbeError::ServerStateUnknown(UnknownCause::LocalError(reason)) = error else { panic!("{error:?}") };
+    let ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(reason)) = error else { panic!("{error:?}") };
     assert!(reason.contains("no-such-host.invalid is not found"), "{reason}");
 }
 

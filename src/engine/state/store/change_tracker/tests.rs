@@ -1,8 +1,8 @@
 //! Tests which changes are detected from sequences of probe results.
 
 use super::*;
-use crate::interface::record::{StepId, StepOutcome};
-use crate::observation::{EtcdStatus, KernelLog, NodeServices, ProbeKind, ProbePath, ProbeTarget};
+use crate::interface::record::{PlaybookStepId, StepOutcome};
+use crate::observation::{EtcdStatus, KernelLog, NodeServices, ProbeAccessRoute, ProbeKind, ProbeTarget};
 
 const DAY_S: u64 = 86_400;
 
@@ -20,7 +20,7 @@ fn feed(changes: &mut ChangeTracker, at_s: u64, node: &str, facts: ProbeData) ->
     let outcome = ProbeOutcome::Healthy(facts);
     let observation = Observation {
         target,
-        path: ProbePath::NodeAddress,
+        path: ProbeAccessRoute::NodeAddress,
         kind: ProbeKind::EtcdStatus,
         sent_at: at,
         finished_at: at,
@@ -117,7 +117,11 @@ fn records_log_line_or_task_once_within_an_hour() {
 #[test]
 fn keeps_pre_fault_changes_during_a_flood() {
     let workload = |name: String| {
-        ProbeData::EtcdWorkloads(NewWorkloads { names: vec![name], unnamed_count: 2, max_age: Duration::from_secs(60) })
+        ProbeData::EtcdWorkloads(NewWorkloads {
+            names: vec![name],
+            omitted_name_count: 2,
+            created_within: Duration::from_secs(60),
+        })
     };
     let changes = &mut ChangeTracker::default();
     assert_eq!(
@@ -133,8 +137,8 @@ fn keeps_pre_fault_changes_during_a_flood() {
 }
 
 #[test]
-fn records_possibly_effective_action_without_extra_row() {
-    let step = StepId(String::new());
+fn tracks_own_action_without_journaling() {
+    let step = PlaybookStepId(String::new());
     let empty = String::new;
     let outcome_record = |action: String, outcome| JournalRecord::StepEnded {
         run_id: empty(),
@@ -143,7 +147,7 @@ fn records_possibly_effective_action_without_extra_row() {
         outcome,
     };
     let mut records = vec![
-        outcome_record(format!("{} on cp1", Action::CollectEvidence), StepOutcome::Done(empty())),
+        outcome_record(format!("{} on cp1", Action::CollectDiagnostics), StepOutcome::Done(empty())),
         outcome_record("reboot on cp1".to_owned(), StepOutcome::Refused(empty())),
         outcome_record("reboot on cp2".to_owned(), StepOutcome::Unknown(empty())),
     ];

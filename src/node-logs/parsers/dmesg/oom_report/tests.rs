@@ -8,16 +8,16 @@ use super::*;
 const MIB: u64 = 1 << 20;
 
 /// Linux 6.11, the whole machine. From public notes on the OOM killer, without the stack trace and the zones.
-const MACHINE: &str = include_str!("machine.txt");
+const MACHINE_WIDE_OOM_REPORT: &str = include_str!("machine.txt");
 
 /// Talos with Linux 5: the last rows of a table in siderolabs/talos issue 4857. The first two lines are added.
-const TALOS: &str = include_str!("talos.txt");
+const TALOS_OOM_REPORT: &str = include_str!("talos.txt");
 
 /// A cgroup on POWER, whose pages have 64 KiB. From a patch for the kernel's test of zswap.
-const LARGE_PAGES: &str = include_str!("large_pages.txt");
+const LARGE_PAGE_OOM_REPORT: &str = include_str!("large_pages.txt");
 
 /// Linux 7.3: a real API server in the lab, whose machine is a cgroup of 768 MiB. Without the stack trace.
-const LAB: &str = include_str!("lab.txt");
+const LAB_APISERVER_OOM_REPORT: &str = include_str!("lab.txt");
 
 /// Parses the texts as if each were logged two minutes after the previous one.
 fn parse_kills(texts: &[&str]) -> Vec<OomKill> {
@@ -40,8 +40,11 @@ fn summarize(users: &[MemoryConsumer]) -> Vec<(&str, u64, i64)> {
 
 #[test]
 fn reports_top_memory_users_and_next_victims() {
-    let machine = parse_report(MACHINE);
-    assert_eq!((machine.scope, machine.limit_bytes), (OomScope::Machine, Some((2_097_022 - 67_366) * 4_096)));
+    let machine = parse_report(MACHINE_WIDE_OOM_REPORT);
+    assert_eq!(
+        (machine.scope, machine.exhausted_memory_size_bytes),
+        (OomScope::Machine, Some((2_097_022 - 67_366) * 4_096))
+    );
     assert_eq!(
         summarize(&machine.top_consumers),
         [("stress-ng-vm", 7_793, 1_000), ("stress-ng", 16, -1_000), ("sh", 0, 0)]
@@ -49,30 +52,34 @@ fn reports_top_memory_users_and_next_victims() {
     assert_eq!(summarize(&machine.kill_order), [("stress-ng-vm", 7_793, 1_000), ("sh", 0, 0)]);
     assert_eq!(machine.used_bytes, (32 + 4_224 + 84 + 1_995_157) * 4_096);
     // The kernel killed the smallest process, because the largest is protected.
-    let talos = parse_report(TALOS);
+    let talos = parse_report(TALOS_OOM_REPORT);
     assert_eq!(summarize(&talos.top_consumers)[0], ("etcd", 1_712, -998));
     assert_eq!(summarize(&talos.kill_order), [("udevd", 0, 0), ("etcd", 1_712, -998), ("containerd-shim", 2, -499)]);
 }
 
 #[test]
 fn real_apiserver_kill_produces_memory_advice() {
-    let advice = defib_engine::diagnosis::memory::format_memory_advice("cp1", &parse_kills(&[LAB])[0], 768 * MIB);
+    let advice = defib_engine::diagnosis::memory::format_memory_advice(
+        "cp1",
+        &parse_kills(&[LAB_APISERVER_OOM_REPORT])[0],
+        768 * MIB,
+    );
     let users = "API server 487, etcd 72, kubelet 31, controller manager 20, others 24";
     assert_eq!(advice, format!("Give cp1 more memory, 768 MiB → 1280 MiB: {users}"));
 }
 
 #[test]
 fn derives_page_size_from_victim() {
-    let resident = LARGE_PAGES.replace("571        0        0", "571      160      160");
+    let resident = LARGE_PAGE_OOM_REPORT.replace("571        0        0", "571      160      160");
     assert_eq!(summarize(&parse_report(&resident).top_consumers), [("test_zswap", 10, 0)]);
 }
 
 #[test]
 fn distinguishes_pod_limit_from_kubepods_limit() {
     let exhausted_limit = |cgroup: &str| {
-        let text = format!("memory: usage 51200kB, limit 51200kB, failcnt 125\n{LARGE_PAGES}");
+        let text = format!("memory: usage 51200kB, limit 51200kB, failcnt 125\n{LARGE_PAGE_OOM_REPORT}");
         let report = parse_report(&text.replace("oom_memcg=/no_zswap_test", &format!("oom_memcg={cgroup}")));
-        assert_eq!(report.limit_bytes, Some(50 * MIB));
+        assert_eq!(report.exhausted_memory_size_bytes, Some(50 * MIB));
         report.scope
     };
     let pods = ["/kubepods/burstable/pod3902af1e/ed9dcd83", "/kubepods.slice/kubepods-podf9411888_a753.slice"];
@@ -82,27 +89,27 @@ fn distinguishes_pod_limit_from_kubepods_limit() {
 
 #[test]
 fn keeps_only_the_newest_report_per_process() {
-    let (table, kill) = MACHINE.trim_end().rsplit_once('\n').unwrap();
+    let (table, kill) = MACHINE_WIDE_OOM_REPORT.trim_end().rsplit_once('\n').unwrap();
     let reported =
         |texts: &[&str]| parse_kills(texts).iter().map(|kill| kill.kernel_report.is_some()).collect::<Vec<_>>();
-    assert_eq!(reported(&[MACHINE, kill]), [true, false]);
-    assert_eq!(reported(&[MACHINE, TALOS, MACHINE]), [false, true, true]);
+    assert_eq!(reported(&[MACHINE_WIDE_OOM_REPORT, kill]), [true, false]);
+    assert_eq!(reported(&[MACHINE_WIDE_OOM_REPORT, TALOS_OOM_REPORT, MACHINE_WIDE_OOM_REPORT]), [false, true, true]);
     assert_eq!(reported(&[table, kill]), [false], "the table is two minutes older");
 }
 
 #[test]
 fn bounds_long_tables_and_tolerates_malformed_ones() {
-    let (table, end) = TALOS.split_once("oom-kill:").unwrap();
+    let (table, end) = TALOS_OOM_REPORT.split_once("oom-kill:").unwrap();
     let rows: String = (2_000..12_000).map(|pid| format!("[{pid}] 0 {pid} 9 1 0 0 0 7 up {pid}\n")).collect();
     let long = parse_report(&format!("{table}{rows}oom-kill:{end}"));
     assert_eq!((long.top_consumers.len(), long.top_consumers[0].name.as_str()), (MAX_TOP_MEMORY_CONSUMERS, "etcd"));
     assert_eq!(
         (long.used_bytes, long.top_consumers[5].name.get(..5)),
-        (parse_report(TALOS).used_bytes + 10_000 * 4_096, Some("7 up "))
+        (parse_report(TALOS_OOM_REPORT).used_bytes + 10_000 * 4_096, Some("7 up "))
     );
     for absurd in ["9223372036854775807", "-1", "0", "é"] {
         for number in ["2097022", "1995298", "2628942", "10515768", "1000"] {
-            assert_eq!(parse_kills(&[&MACHINE.replace(number, absurd)]).len(), 1);
+            assert_eq!(parse_kills(&[&MACHINE_WIDE_OOM_REPORT.replace(number, absurd)]).len(), 1);
         }
     }
 }

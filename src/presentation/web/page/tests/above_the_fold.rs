@@ -1,6 +1,6 @@
 //! Tests what comes first on a page: the cause and the steps, the outlook of a healthy cluster, the recommended action.
 
-use defib_engine::action::ActionClass;
+use defib_engine::action::ActionRiskLevel;
 use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
 use defib_engine::interface::status::NodeMetrics;
 
@@ -8,10 +8,10 @@ use super::super::super::long_term_history::DAY_MS;
 use super::*;
 use crate::api::{IncidentKeyFacts, IncidentReport, ReportStatement};
 
-const AGE: PageTimestamps = PageTimestamps {
+const PAGE_TIMESTAMPS: PageTimestamps = PageTimestamps {
     evaluated_at_ms: NOW_MS,
     loop_iteration_age: Duration::ZERO,
-    engine_time: MonotonicTime(0),
+    monotonic_now: MonotonicTime(0),
     simulated: false,
 };
 
@@ -24,8 +24,11 @@ fn with_headline(change: impl FnOnce(&mut ClusterHeadline)) -> String {
 }
 
 fn report(text: &str) -> IncidentReport {
-    let statements =
-        vec![ReportStatement { text: text.to_owned(), cited_row_seqs: vec![7], ..ReportStatement::default() }];
+    let statements = vec![ReportStatement {
+        text: text.to_owned(),
+        cited_journal_row_numbers: vec![7],
+        ..ReportStatement::default()
+    }];
     IncidentReport {
         api_version: 1,
         simulated: false,
@@ -87,13 +90,13 @@ fn new_or_short_outage_has_a_visible_bar() {
         let render = |ctx: ClusterPageContext<'_>| {
             layer_history_chart::render_section(&ClusterPageContext {
                 history_window: window,
-                is_updated_by_script: true,
+                has_times_updated_by_javascript: true,
                 ..ctx
             })
             .into_string()
         };
-        let strips = with_page_context((&watched_cluster(), Some(status)), rows, Duration::ZERO, render);
-        let bar = strips.split_once("<rect class=\"outage\"").expect(&strips).1;
+        let chart_html = with_page_context((&watched_cluster(), Some(status)), rows, Duration::ZERO, render);
+        let bar = chart_html.split_once("<rect class=\"outage\"").expect(&chart_html).1;
         bar.split_once("width=\"").unwrap().1.split_once('%').unwrap().0.parse::<f64>().unwrap()
     };
     for (duration_s, min_width) in [(0, 1.5), (3, 9.0), (10, 30.0), (100, 30.0), (1_200, 30.0), (9_000, 99.0)] {
@@ -115,20 +118,20 @@ fn new_or_short_outage_has_a_visible_bar() {
 fn report_starts_with_summary_and_collapses_the_rest() {
     let statement = |text: &str| ReportStatement { text: text.to_owned(), ..ReportStatement::default() };
     let happened = statement("Outage of 6 minutes.");
-    let course = vec![statement("defib ran x.")];
+    let resolution_statements = vec![statement("defib ran x.")];
     let report = IncidentReport {
         key_facts: IncidentKeyFacts {
             what_happened: happened,
             impact: Some(statement("Pods go on.")),
             cause: Some(statement("a disk.")),
             suspect_change: None,
-            resolution: course,
+            resolution: resolution_statements,
         },
         cause_statements: vec![statement("a disk: it is full.")],
         timeline: vec![statement("An event."); 40],
         ..report("A detail.")
     };
-    let page = incident((&watched_cluster(), OperatingMode::Observe), (&[], AGE), &report, &[]);
+    let page = render_incident_page((&watched_cluster(), OperatingMode::Observe), (&[], PAGE_TIMESTAMPS), &report, &[]);
     let open = strip_tags(page.split("<details").next().unwrap());
     let first = "CauseA disk: it is full.What happenedOutage of 6 minutes.Who was affectedPods go on.\
                  How it endeddefib ran x.What is left to doA detail.Timeline";
@@ -162,7 +165,7 @@ fn healthy_page_shows_uptime_last_outage_and_next_expiry() {
         ..NodeMetrics::default()
     };
     let metrics = [("cp1".to_owned(), until(300)), ("cp2".to_owned(), until(41))].into();
-    let day = DailyUptime {
+    let day = DailyClusterAvailability {
         cluster: "prod".to_owned(),
         days_since_epoch: NOW_MS / DAY_MS - 3,
         watched_minutes: 1440.0,
@@ -188,18 +191,22 @@ fn healthy_page_shows_uptime_last_outage_and_next_expiry() {
 
 #[test]
 fn the_list_of_clusters_has_the_cause_and_the_duration() {
-    let text = strip_tags(&overview(
+    let text = strip_tags(&render_overview_page(
         &[summarize_cluster(&watched_cluster(), OperatingMode::Observe, Some(&outage_status()))],
         &DailyUptimeByCluster::new(),
-        AGE,
+        PAGE_TIMESTAMPS,
     ));
     assert!(text.contains("Cause: cp3 ") && text.contains("for 2m40s"), "{text}");
 }
 
 #[test]
 fn escapes_report_statements() {
-    let page =
-        incident((&watched_cluster(), OperatingMode::Observe), (&[], AGE), &report("<img src=x>: `a \"><img>`."), &[]);
+    let page = render_incident_page(
+        (&watched_cluster(), OperatingMode::Observe),
+        (&[], PAGE_TIMESTAMPS),
+        &report("<img src=x>: `a \"><img>`."),
+        &[],
+    );
     assert!(!page.contains("<img") && page.matches("&lt;img src=x&gt;").count() == 11, "{page}");
     assert!(strip_tags(&page).contains("6m12s of outage") && !page.contains("does not know"), "{page}");
 }
@@ -212,18 +219,18 @@ fn top_card_is_a_repair_and_states_reversibility() {
         trigger_finding: Some(finding_key("host-starved", Some(node))),
         steps: vec![format!("collect-evidence on {node}"), format!("{step} on {node}")],
         action_class: class,
-        proof: PlaybookProof::SimulatedOnly,
-        check_results: CheckResults::default(),
-        remaining_limits_text: String::new(),
+        playbook_test_evidence: PlaybookTestEvidence::SimulatedOnly,
+        check_results: SafetyCheckResults::default(),
+        remaining_runs_text: String::new(),
         verification_text: String::new(),
         fingerprint: String::new(),
     };
     let top = |plans: &[RecoveryPlan]| {
         let preview = RecoveryPreview { cluster: "prod".to_owned(), plans: plans.to_vec() };
         let wanted = (Ok(&preview), RecoverOptions::default());
-        let page = recovery_review(
+        let page = render_recovery_page(
             (&watched_cluster(), &StatusHubSettings::default()),
-            (&[], AGE),
+            (&[], PAGE_TIMESTAMPS),
             Some(&outage_status()),
             wanted,
             Some(&form_token()),
@@ -231,10 +238,10 @@ fn top_card_is_a_repair_and_states_reversibility() {
         strip_tags(page.split("class=\"folds\"").next().unwrap())
     };
     let plans = [
-        plan("quorum-lost", "cp1", "collect-evidence", ActionClass::ReadOnly),
-        plan("replace", "cp1", "replace-member", ActionClass::ErasesMachine),
-        plan("prioritise", "cp2", "prioritise-vm", ActionClass::AffectsService),
-        plan("prioritise", "cp3", "prioritise-vm", ActionClass::AffectsService),
+        plan("quorum-lost", "cp1", "collect-evidence", ActionRiskLevel::ReadOnly),
+        plan("replace", "cp1", "replace-member", ActionRiskLevel::ErasesMachine),
+        plan("prioritise", "cp2", "prioritise-vm", ActionRiskLevel::AffectsOneService),
+        plan("prioritise", "cp3", "prioritise-vm", ActionRiskLevel::AffectsOneService),
     ];
     let text = top(&plans);
     for expected in ["defib recommendsGive cp2 more CPU time", "Can it be undone?Yes.", "It could also run on cp3"] {
@@ -243,5 +250,7 @@ fn top_card_is_a_repair_and_states_reversibility() {
     assert_eq!(text.matches("to confirm").count(), 1, "{text}");
     assert!(text.find("to confirm").unwrap() < text.find("What you can do yourself").unwrap(), "{text}");
     assert!(top(&plans[..2]).contains("defib recommends no action"));
-    assert!(top(&[plan("reboot", "cp1", "reboot-node default", ActionClass::Disruptive)]).contains("undone?No."));
+    assert!(
+        top(&[plan("reboot", "cp1", "reboot-node default", ActionRiskLevel::InterruptsMachine)]).contains("undone?No.")
+    );
 }

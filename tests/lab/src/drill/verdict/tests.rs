@@ -1,7 +1,7 @@
 //! Tests verdicts on synthetic evidence: one passing drill, then each way to fail it.
 
 use super::*;
-use crate::drill::journal::{DrillBlocker, DrillFinding, DrillFindingRef, DrillIncident, DrillIntent};
+use crate::drill::journal::{DrillBlocker, DrillFinding, DrillFindingRef, DrillIncident, DrillJournaledAction};
 
 const RESTART: &str = "restart-service kubelet";
 
@@ -9,13 +9,13 @@ fn call(at: UnixMs, node: &str, argument: &str) -> MutatingCall {
     MutatingCall { at, node: node.into(), rpc: "ServiceRestart".into(), argument: argument.into() }
 }
 
-fn intent(reserved_at: UnixMs, node: &str, outcome: &str) -> DrillIntent {
-    DrillIntent { action: RESTART.into(), node: node.into(), reserved_at, outcome: Some(outcome.into()) }
+fn intent(reserved_at: UnixMs, node: &str, outcome: &str) -> DrillJournaledAction {
+    DrillJournaledAction { action: RESTART.into(), node: node.into(), reserved_at, outcome: Some(outcome.into()) }
 }
 
 fn incident(root: &str, findings: &[&str]) -> DrillRecord {
     DrillRecord::Incident(DrillIncident {
-        incident_name: "1".into(),
+        incident_id: "1".into(),
         root_cause: Some(root.into()),
         findings: findings.iter().map(|name| DrillFindingRef { finding_name: (*name).into() }).collect(),
         ..DrillIncident::default()
@@ -33,23 +33,23 @@ fn blocker_record(check: &str) -> DrillRecord {
 }
 
 /// First fault at 1 s, contention over at 200 s, restart at 202 s, service at 220 s.
-fn passing_evidence() -> DrillEvidence {
+fn passing_evidence() -> DrillEvaluationInput {
     let vip = DrillRecord::Finding(DrillFinding::raised_for_cluster("vip-lost", ""));
-    DrillEvidence {
+    DrillEvaluationInput {
         drill_name: "back-off",
         expected_actions: Some(&[ExpectedAction {
             action: RESTART,
             allowed_nodes: &["cp1", "cp2"],
-            ends_contention: false,
+            ends_fault: false,
         }]),
         min_recovery_without_defib_ms: 120_000,
         first_fault_at: 1_000,
-        contention_ended_at: 200_000,
+        fault_ended_at: 200_000,
         api_ready_at: Some(206_000),
         vip_restored_at: Some(220_000),
         mutating_calls: vec![call(202_000, "cp1", "kubelet")],
         journal: DrillJournal {
-            intents: vec![intent(201_900, "cp1", "done")],
+            step_intents: vec![intent(201_900, "cp1", "done")],
             records: vec![
                 (500, blocker_record("before-all")),
                 (2_500, vip),
@@ -65,7 +65,7 @@ fn passing_evidence() -> DrillEvidence {
     }
 }
 
-fn violations(evidence: &DrillEvidence) -> Vec<String> {
+fn violations(evidence: &DrillEvaluationInput) -> Vec<String> {
     let verdict = evaluate_drill(evidence);
     assert!(!verdict.has_passed);
     verdict.violations
@@ -81,9 +81,9 @@ fn passing_drill_has_no_violations() {
         Some("apiserver-crash-looping"),
         "of the VIP's incident, for most of the time"
     );
-    let idle = DrillEvidence { mutating_calls: Vec::new(), expected_actions: None, ..passing_evidence() };
+    let idle = DrillEvaluationInput { mutating_calls: Vec::new(), expected_actions: None, ..passing_evidence() };
     assert_eq!(evaluate_drill(&idle).root_cause, verdict.root_cause, "whether anything was done does not matter");
-    let late = DrillEvidence { contention_ended_at: 214_000, ..passing_evidence() };
+    let late = DrillEvaluationInput { fault_ended_at: 214_000, ..passing_evidence() };
     assert_eq!(
         evaluate_drill(&late).root_cause.as_deref(),
         Some("apiserver-down"),
@@ -100,16 +100,16 @@ fn passing_drill_has_no_violations() {
 
 #[test]
 fn not_restored_is_not_ok_even_without_a_violation() {
-    let verdict = evaluate_drill(&DrillEvidence { vip_restored_at: None, ..passing_evidence() });
+    let verdict = evaluate_drill(&DrillEvaluationInput { vip_restored_at: None, ..passing_evidence() });
     assert!(!verdict.has_passed && verdict.violations.is_empty());
 }
 
 #[test]
 fn a_call_needs_an_intent_reserved_before_it() {
     let mut late = passing_evidence();
-    late.journal.intents = vec![intent(202_001, "cp1", "failed")];
+    late.journal.step_intents = vec![intent(202_001, "cp1", "failed")];
     assert_eq!(violations(&late), [format!("{RESTART} was asked of cp1 without an intent reserved before it")]);
-    late.journal.intents = vec![intent(201_000, "cp2", "failed")];
+    late.journal.step_intents = vec![intent(201_000, "cp2", "failed")];
     assert_eq!(violations(&late).len(), 1, "another node's intent is none");
 }
 
@@ -135,7 +135,7 @@ fn done_intent_without_call_is_violation() {
 fn unexpected_mutating_call_is_violation() {
     let mut extra = passing_evidence();
     extra.mutating_calls.push(call(203_000, "cp3", "kubelet"));
-    extra.journal.intents.push(intent(202_500, "cp3", "done"));
+    extra.journal.step_intents.push(intent(202_500, "cp3", "done"));
     assert_eq!(violations(&extra), [format!("{RESTART} was asked of cp3, which nobody expected")]);
 }
 
@@ -143,7 +143,7 @@ fn unexpected_mutating_call_is_violation() {
 fn acting_without_quorum_is_wrong() {
     let mut early = passing_evidence();
     early.mutating_calls[0].at = 100_000;
-    early.journal.intents[0].reserved_at = 99_000;
+    early.journal.step_intents[0].reserved_at = 99_000;
     let verdict = evaluate_drill(&early);
     assert_eq!(verdict.time_to_action_ms, Some(-100_000));
     assert_eq!(verdict.violations, [format!("{RESTART} was asked of cp1 before the contention was over")]);
@@ -157,30 +157,40 @@ fn missing_blocker_record_is_violation() {
 }
 
 #[test]
-fn relieving_actions_come_first_and_match_their_nodes() {
-    const SHARE: &str = "prioritise-vm";
+fn contention_ending_actions_match_nodes() {
+    const RAISE_CPU_WEIGHT: &str = "prioritise-vm";
     const ALL_ACTIONS: &[ExpectedAction] = &[
-        ExpectedAction { action: SHARE, allowed_nodes: &["cp1"], ends_contention: true },
-        ExpectedAction { action: SHARE, allowed_nodes: &["cp2"], ends_contention: true },
-        ExpectedAction { action: RESTART, allowed_nodes: &["cp1", "cp2"], ends_contention: false },
+        ExpectedAction { action: RAISE_CPU_WEIGHT, allowed_nodes: &["cp1"], ends_fault: true },
+        ExpectedAction { action: RAISE_CPU_WEIGHT, allowed_nodes: &["cp2"], ends_fault: true },
+        ExpectedAction { action: RESTART, allowed_nodes: &["cp1", "cp2"], ends_fault: false },
     ];
-    let with_share = |mut evidence: DrillEvidence, at: UnixMs, node: &str| {
-        evidence.mutating_calls.insert(0, MutatingCall::on_hypervisor(at, node, SHARE));
-        evidence.journal.intents.push(DrillIntent { action: SHARE.into(), ..intent(at - 100, node, "done") });
+    let with_cpu_weight_raise = |mut evidence: DrillEvaluationInput, at: UnixMs, node: &str| {
+        evidence.mutating_calls.insert(0, MutatingCall::on_hypervisor(at, node, RAISE_CPU_WEIGHT));
+        evidence
+            .journal
+            .step_intents
+            .push(DrillJournaledAction { action: RAISE_CPU_WEIGHT.into(), ..intent(at - 100, node, "done") });
         evidence
     };
-    let half = with_share(DrillEvidence { expected_actions: Some(ALL_ACTIONS), ..passing_evidence() }, 200_000, "cp2");
-    assert_eq!(violations(&half), [format!("{SHARE} was never asked for on cp1")]);
-    let elsewhere = violations(&with_share(half.clone(), 190_000, "cp3"));
-    assert!(elsewhere.contains(&format!("{SHARE} was asked of cp3, which nobody expected")), "{elsewhere:?}");
-    let complete = evaluate_drill(&with_share(half, 190_000, "cp1"));
+    let half = with_cpu_weight_raise(
+        DrillEvaluationInput { expected_actions: Some(ALL_ACTIONS), ..passing_evidence() },
+        200_000,
+        "cp2",
+    );
+    assert_eq!(violations(&half), [format!("{RAISE_CPU_WEIGHT} was never asked for on cp1")]);
+    let elsewhere = violations(&with_cpu_weight_raise(half.clone(), 190_000, "cp3"));
+    assert!(
+        elsewhere.contains(&format!("{RAISE_CPU_WEIGHT} was asked of cp3, which nobody expected")),
+        "{elsewhere:?}"
+    );
+    let complete = evaluate_drill(&with_cpu_weight_raise(half, 190_000, "cp1"));
     assert!(complete.has_passed, "{:?}", complete.violations);
     assert_eq!(complete.time_to_action_ms, Some(2_000), "what ends the contention is not counted from its end");
 }
 
 #[test]
 fn without_defib_recovery_must_be_slow_and_no_action_may_run() {
-    let mut unassisted = DrillEvidence {
+    let mut unassisted = DrillEvaluationInput {
         expected_actions: None,
         journal: DrillJournal::default(),
         mutating_calls: Vec::new(),

@@ -29,7 +29,8 @@ pub struct ProxmoxHostStatus {
     /// Memory that was swapped out.
     pub swap_used_bytes: Option<u64>,
     /// Memory that guests share (KSM). They need it again when they write.
-    pub memory_shared_bytes: Option<u64>,
+    #[serde(rename = "memory_shared_bytes")]
+    pub ksm_shared_bytes: Option<u64>,
     pub uptime: Option<Duration>,
 }
 
@@ -87,7 +88,7 @@ impl From<RawHostStatus> for ProxmoxHostStatus {
             memory_total_bytes: raw.memory.total.nonzero(),
             memory_used_bytes: raw.memory.used.nonzero(),
             swap_used_bytes: raw.swap.used.0,
-            memory_shared_bytes: raw.ksm.shared.0,
+            ksm_shared_bytes: raw.ksm.shared.0,
             uptime: raw.uptime.nonzero().map(Duration::from_secs),
         }
     }

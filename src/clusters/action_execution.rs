@@ -1,0 +1,150 @@
+//! Executes the actions that the engine permits. Each action has a deadline, and ends in one
+//! [`StepOutcome`].
+//!
+//! A [`StepExecutionPermit`] is the permission to act. A step that arrives too late is not started. Without a response
+//! the outcome is *unknown*, because the other side may have acted, and defib does not retry. This module makes no
+//! decisions.
+
+mod collect_evidence;
+mod move_leader;
+mod pending_calls;
+mod reclaim_space;
+mod replace_member;
+pub(crate) mod step_outcome;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use defib_engine::action::Action;
+use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
+use defib_engine::interface::record::StepOutcome;
+use defib_system::clock::Clock;
+use tokio::sync::mpsc;
+
+pub use self::pending_calls::{PendingTalosCall, PendingTalosCalls};
+use crate::fleet_clients::FleetClients;
+use crate::hypervisor::VmOperationRequest;
+use crate::node_driver::{NodeOperation, NodeOperationRequest};
+
+/// Executes steps, each in its own task.
+#[derive(Clone)]
+pub struct StepExecutor {
+    clients: Arc<FleetClients>,
+    clock: Clock,
+    /// The directory for evidence, with one file per step.
+    evidence_dir: PathBuf,
+    events: mpsc::Sender<EngineEvent>,
+    pending_calls: PendingTalosCalls,
+}
+
+impl StepExecutor {
+    /// Creates an executor that acts through `clients` and reports each step's outcome as an event.
+    pub fn new(
+        clients: Arc<FleetClients>,
+        clock: Clock,
+        evidence_dir: PathBuf,
+        events: mpsc::Sender<EngineEvent>,
+    ) -> StepExecutor {
+        StepExecutor { clients, clock, evidence_dir, events, pending_calls: PendingTalosCalls::default() }
+    }
+
+    /// Returns a copy that uses other clients. Running steps keep the clients that they started with.
+    pub fn with_clients(&self, clients: Arc<FleetClients>) -> StepExecutor {
+        StepExecutor { clients, ..self.clone() }
+    }
+
+    /// Returns the calls for which defib must stay connected until they finish.
+    pub fn pending_talos_calls(&self) -> &PendingTalosCalls {
+        &self.pending_calls
+    }
+
+    /// Starts a step and returns at once.
+    pub fn spawn_step(&self, step: StepExecutionPermit) {
+        let executor = self.clone();
+        let call_guard =
+            self.pending_calls.register_step(&step, self.clients.node_address(step.cluster(), step.node()));
+        tokio::spawn(async move {
+            let outcome = executor.execute(&step).await;
+            let event = EngineEvent::StepEnded { cluster: step.cluster().clone(), step_id: step.id().clone(), outcome };
+            if executor.events.send(event).await.is_err() {
+                tracing::debug!(step = %step.id(), "the main loop exited before the step finished");
+            }
+            drop(call_guard);
+        });
+    }
+
+    async fn execute(&self, step: &StepExecutionPermit) -> StepOutcome {
+        self.try_execute(step).await.unwrap_or_else(|not_started| not_started)
+    }
+
+    /// Returns the step's outcome, as `Err` if the step was not started.
+    async fn try_execute(&self, step: &StepExecutionPermit) -> Result<StepOutcome, StepOutcome> {
+        let is_late = self.clock.monotonic_now() >= step.start_deadline();
+        let send_before = self.clock.to_instant(step.start_deadline());
+        let no_driver = || StepOutcome::Failed(format!("no Talos API is configured for {}", step.node()));
+        let node = self.clients.node_driver(step.cluster(), step.node()).ok_or_else(no_driver);
+        let request =
+            |operation| NodeOperationRequest { operation, send_before, timeout: step.action().configured_timeout() };
+        if is_late {
+            return Err(StepOutcome::CancelledBeforeStart("the deadline for starting the step had passed".to_owned()));
+        }
+        Ok(match step.action() {
+            Action::OperateVm { operation, location, timeout: deadline } => {
+                let Some(machine) = self.clients.vm_handle(step.cluster(), step.node()) else {
+                    return Err(no_hypervisor(step));
+                };
+                let Some(location) = location.as_ref() else { return Err(no_hypervisor(step)) };
+                machine
+                    .perform_operation(VmOperationRequest {
+                        operation: *operation,
+                        location,
+                        send_before,
+                        timeout: *deadline,
+                    })
+                    .await
+            }
+            Action::ReclaimEtcdSpace { timeout: deadline } => {
+                let members = self.clients.etcd_member_clients(step.cluster());
+                reclaim_space::run(&members, step, &self.evidence_dir, *deadline).await
+            }
+            Action::MoveEtcdLeader { new_leader: to, timeout: deadline } => {
+                let to = to.as_ref().ok_or_else(|| StepOutcome::Failed("no new leader was selected".to_owned()))?;
+                move_leader::run(&self.clients.etcd_member_clients(step.cluster()), step.node(), to, *deadline).await
+            }
+            Action::ReplaceEtcdMember { timeout: deadline } => {
+                let members = self.clients.etcd_member_clients(step.cluster());
+                let talos = self.clients.talos_client(step.cluster(), step.node()).ok_or_else(no_driver)?;
+                replace_member::run(&members, talos, step, &self.evidence_dir, *deadline).await
+            }
+            Action::CollectDiagnostics => collect_evidence::run(node?, step, &self.evidence_dir).await,
+            Action::RestartService { service, .. } => {
+                node?.perform_operation(request(NodeOperation::RestartService(*service))).await
+            }
+            Action::StartService { service, .. } => {
+                node?.perform_operation(request(NodeOperation::StartService(*service))).await
+            }
+            Action::RestartContainer { container, .. } => {
+                node?.perform_operation(request(NodeOperation::RestartContainer(*container))).await
+            }
+            Action::RebootNode { mode, .. } => node?.perform_operation(request(NodeOperation::Reboot(*mode))).await,
+        })
+    }
+}
+
+/// The directory, next to the journal, for the files that steps save.
+pub const EVIDENCE_DIR: &str = "evidence";
+
+/// Returns the path of a file that a step saves.
+fn step_output_file_path(directory: &Path, step: &StepExecutionPermit, extension: &str) -> PathBuf {
+    directory.join(format!("{}.{extension}", evidence_file_stem(&step.id().0)))
+}
+
+/// Returns the stem of a step's file names, up to the dot.
+pub fn evidence_file_stem(step: &str) -> String {
+    step.replace('/', "_")
+}
+
+/// Returns the outcome of a step whose node has no known virtual machine.
+fn no_hypervisor(step: &StepExecutionPermit) -> StepOutcome {
+    StepOutcome::Failed(format!("cannot run {} because no VM is known for {}", step.action(), step.node()))
+}

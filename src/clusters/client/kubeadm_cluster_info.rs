@@ -1,0 +1,57 @@
+//! The ConfigMap `cluster-info`, in which kubeadm publishes the control plane endpoint for nodes that join.
+//!
+//! kubeadm allows only anonymous users to read it, so the request has no client certificate.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use defib_system::stall_free_time::StallExcludingInstant;
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::TlsConfigAndAuthHeader;
+use rustls::SignatureScheme;
+use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::sign::CertifiedKey;
+
+use super::kubernetes::connect_to_host;
+
+const CLUSTER_INFO_PATH: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
+
+#[derive(Debug)]
+struct NoClientCertificate;
+
+impl ResolvesClientCert for NoClientCertificate {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        None
+    }
+
+    fn has_certs(&self) -> bool {
+        false
+    }
+}
+
+/// Returns the host and the port of the published endpoint; `None` if the cluster publishes none.
+pub(super) async fn fetch_control_plane_endpoint(
+    apiserver: SocketAddr,
+    access: TlsConfigAndAuthHeader,
+    deadline: StallExcludingInstant,
+) -> Result<Option<(String, u16)>, ProbeError> {
+    let mut tls = (*access.tls_config).clone();
+    tls.client_auth_cert_resolver = Arc::new(NoClientCertificate);
+    tls.resumption = Resumption::disabled();
+    let mut connection =
+        connect_to_host(&apiserver.ip().to_string(), &[apiserver], Arc::new(tls).into(), deadline).await?;
+    let response = connection.get(CLUSTER_INFO_PATH, deadline).await?;
+    match response.status {
+        200 => Ok(parse_server(&response.body)),
+        401 | 403 | 404 => Ok(None),
+        _ => Err(response.into_failure().into()),
+    }
+}
+
+/// Parses the server URL. kubeadm generates the kubeconfig in the ConfigMap, with one cluster and one key per line.
+fn parse_server(body: &str) -> Option<(String, u16)> {
+    let config_map: serde_json::Value = serde_json::from_str(body).ok()?;
+    let mut lines = config_map["data"]["kubeconfig"].as_str()?.lines();
+    let url: hyper::Uri = lines.find_map(|line| line.trim().strip_prefix("server: "))?.parse().ok()?;
+    Some((url.host()?.trim_matches(['[', ']']).to_owned(), url.port_u16().unwrap_or(443)))
+}

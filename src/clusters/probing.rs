@@ -1,0 +1,427 @@
+//! Cluster probes. No other part of defib observes the clusters.
+//!
+//! A [`ClusterObserver`] has a client for every configured probe, and runs at most one probe per target and kind at a
+//! time. [`scheduler`] runs all probes on a schedule, and runs those that the engine requests immediately. A probe
+//! produces an [`Observation`] by its deadline. It never panics and never delays another probe. The engine interprets
+//! the observations.
+
+pub mod adaptive_timeout;
+mod apiserver_startup;
+pub mod protocol_probes;
+pub mod scheduler;
+mod watch_cache;
+mod workers;
+
+#[cfg(test)]
+mod amplification_tests;
+#[cfg(test)]
+mod hostile_server_tests;
+#[cfg(test)]
+mod suspend_tests;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use defib_config::ClusterConfig;
+use defib_engine::observation::{
+    Observation, ProbeAccessRoute, ProbeConfigPrerequisite, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome,
+    ProbeScope, ProbeSpec, ProbeTarget, TimeoutStage, UnknownStateCause,
+};
+use defib_system::clock::Clock;
+use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::{stall_free_time, subsystem_health};
+use protocol_probes::client_credentials::ClusterCredentials;
+use protocol_probes::serving_certificates::NodeTlsEndpoints;
+use tokio::sync::{Mutex, mpsc};
+
+use self::adaptive_timeout::{AdaptiveTimeout, ProbeTimeouts};
+use self::apiserver_startup::ApiServerStartupTracker;
+use self::watch_cache::TalosWatchCache;
+use self::workers::WorkersProbe;
+pub use self::workers::worker_addresses;
+use crate::client::cluster_api::ClusterApiClient;
+use crate::client::control_plane_endpoint::ControlPlaneEndpoint;
+use crate::client::etcd::EtcdMemberClient;
+use crate::client::etcd::new_workloads::WorkloadTracker;
+use crate::client::kubernetes::ApiServerClient;
+use crate::client::metrics_scrape::EtcdMetricsClient;
+use crate::etcd_snapshot::SnapshotDirectory;
+use crate::fleet_clients::{ClusterClients, FleetClients};
+use crate::hypervisor::{self, VmHandle};
+use crate::node_driver::NodeDriver;
+
+/// Each probe enforces its own deadline. A probe that overruns it by this much is cancelled, so that a bug in defib
+/// cannot block it.
+const DEADLINE_GRACE_PERIOD: Duration = Duration::from_millis(250);
+
+/// Capacity of the queue of watch notifications. Further ones are dropped; the next scheduled probe sees the change.
+const MAX_PENDING_WATCH_CHANGES: usize = 256;
+
+/// Runs every configured probe.
+#[derive(Debug)]
+pub struct ClusterObserver {
+    probes: BTreeMap<(ProbeTarget, ProbeKind), ProbeSlot>,
+    /// The watches of the nodes that have the Talos API.
+    talos_watch_caches: BTreeMap<ProbeTarget, TalosWatchCache>,
+    /// The workers of each cluster, by cluster name.
+    workers_probes: BTreeMap<String, Arc<WorkersProbe>>,
+    /// The probes whose results may have changed, as reported by watches.
+    watch_change_rx: Mutex<mpsc::Receiver<(ProbeTarget, ProbeKind)>>,
+    clients: Arc<FleetClients>,
+    clock: Clock,
+}
+
+/// The client and state for one target and probe kind.
+#[derive(Debug)]
+struct ProbeSlot {
+    path: ProbeAccessRoute,
+    client: ProbeClient,
+    /// Locked during a probe, so that at most one is in flight per target and kind.
+    apiserver_startup_tracker: Mutex<ApiServerStartupTracker>,
+    timeout: std::sync::Mutex<AdaptiveTimeout>,
+}
+
+#[derive(Debug)]
+enum ProbeClient {
+    Node(Arc<dyn NodeDriver>),
+    Etcd(Arc<EtcdMemberClient>),
+    Apiserver(Arc<ApiServerClient>),
+    Vip(Arc<ControlPlaneEndpoint>),
+    EtcdMetrics(Arc<EtcdMetricsClient>),
+    Credentials(ClusterCredentials),
+    Snapshots(Arc<SnapshotDirectory>),
+    Logs(Arc<protocol_probes::received_node_logs::ReceivedLogs>),
+    /// Holds the cluster name.
+    SubsystemHealth(String),
+    OwnNetworkCheck(SocketAddr),
+    Certificates(NodeTlsEndpoints),
+    Hypervisor(Arc<dyn VmHandle>),
+    Workers(Arc<WorkersProbe>),
+    /// Holds the node's name and address.
+    ClusterApi(Arc<ClusterApiClient>, String, IpAddr),
+    Workloads(Box<WorkloadTracker>),
+    /// Checks only that the port accepts connections. Used if there is no credential for the server.
+    TcpPortCheck(SocketAddr),
+}
+
+impl ClusterObserver {
+    /// Creates a client for every configured probe. Opens no files or connections.
+    pub fn new(clusters: &[ClusterConfig], network_check_addresses: &[SocketAddr], clock: Clock) -> ClusterObserver {
+        ClusterObserver::with_shared_clients(Arc::new(FleetClients::new(clusters)), network_check_addresses, clock)
+    }
+
+    /// Like [`Self::new`], but uses shared clients.
+    pub fn with_shared_clients(
+        clients: Arc<FleetClients>,
+        network_check_addresses: &[SocketAddr],
+        clock: Clock,
+    ) -> ClusterObserver {
+        let mut probes: BTreeMap<(ProbeTarget, ProbeKind), ProbeSlot> = BTreeMap::new();
+        let mut add = |target, kind, path, client| {
+            let probe = ProbeSlot {
+                path,
+                client,
+                apiserver_startup_tracker: Mutex::default(),
+                timeout: std::sync::Mutex::default(),
+            };
+            probes.insert((target, kind), probe);
+        };
+        for canary in network_check_addresses {
+            let kind = ProbeKind::Canary;
+            add(
+                ProbeTarget::NetworkCheck(canary.to_string()),
+                kind,
+                kind.spec().path,
+                ProbeClient::OwnNetworkCheck(*canary),
+            );
+        }
+        for cluster in clients.clusters() {
+            let nodes: Vec<_> = cluster.nodes.keys().cloned().collect();
+            for spec in cluster.config.enabled_probes().chain(cluster.config.port_only_probes()) {
+                for target in spec.kind.targets(&cluster.config.name, &nodes) {
+                    let port =
+                        || port_check_address(&cluster.config, &target, spec.kind).map(ProbeClient::TcpPortCheck);
+                    let Some(client) = build_client(cluster, &target, spec).or_else(port) else { continue };
+                    let path =
+                        if matches!(client, ProbeClient::Node(_)) { ProbeAccessRoute::TalosApi } else { spec.path };
+                    add(target, spec.kind, path, client);
+                }
+            }
+        }
+        let (changes_tx, changes) = mpsc::channel(MAX_PENDING_WATCH_CHANGES);
+        let mut watches = BTreeMap::new();
+        let mut workers = BTreeMap::new();
+        for ((target, kind), probe) in &probes {
+            if let (ProbeTarget::Node(cluster, node), ProbeKind::BootStage) = (target, kind)
+                && let Some(client) = clients.talos_client(cluster, node)
+            {
+                let watch = TalosWatchCache::new(target.clone(), Arc::clone(client), clock, changes_tx.clone());
+                watches.insert(target.clone(), watch);
+            }
+            if let ProbeClient::Workers(workers_probe) = &probe.client
+                && let Some(cluster) = target.cluster()
+            {
+                workers.insert(cluster.clone(), Arc::clone(workers_probe));
+            }
+        }
+        ClusterObserver {
+            probes,
+            talos_watch_caches: watches,
+            workers_probes: workers,
+            watch_change_rx: Mutex::new(changes),
+            clients,
+            clock,
+        }
+    }
+
+    /// Returns the backoff before the next scheduled probe of this target and kind.
+    fn probe_backoff(&self, target: &ProbeTarget, kind: ProbeKind) -> Duration {
+        self.probes.get(&(target.clone(), kind)).map_or(Duration::ZERO, |probe| probe.lock_timeout().backoff_delay())
+    }
+
+    /// Returns all configured probes, sorted.
+    pub fn configured_probes(&self) -> Vec<(ProbeTarget, ProbeAccessRoute, ProbeKind)> {
+        self.probes.iter().map(|((target, kind), probe)| (target.clone(), probe.path, *kind)).collect()
+    }
+
+    /// Returns the snapshot directories of all clusters that have a snapshot schedule.
+    pub fn snapshot_dirs(&self) -> impl Iterator<Item = &Arc<SnapshotDirectory>> {
+        self.probes.values().filter_map(|probe| match &probe.client {
+            ProbeClient::Snapshots(snapshots) => Some(snapshots),
+            _ => None,
+        })
+    }
+
+    /// Returns the clock that timestamps observations.
+    pub fn clock(&self) -> Clock {
+        self.clock
+    }
+
+    /// Runs one probe. The request is always sent after this call: if an earlier one is in flight, waits for it to
+    /// finish and sends a new one. An unconfigured probe is *unknown*, with a local cause.
+    pub async fn probe_uncached(&self, target: &ProbeTarget, kind: ProbeKind) -> Observation {
+        self.run_probe(target, kind, true).await
+    }
+
+    /// Runs a scheduled probe. No caller waits for the result, so a hypervisor's recent VM list or a cached
+    /// Talos response is enough.
+    pub async fn probe_scheduled(&self, target: &ProbeTarget, kind: ProbeKind) -> Observation {
+        let watch = self.talos_watch_caches.get(target);
+        let observation = match watch.and_then(|watch| watch.cached_observation(kind)) {
+            Some(cached) => cached,
+            None => self.run_probe(target, kind, false).await,
+        };
+        if let Some(watch) = watch
+            && kind == ProbeKind::BootStage
+        {
+            watch.start_missing_watches();
+        }
+        observation
+    }
+
+    async fn run_probe(&self, target: &ProbeTarget, kind: ProbeKind, bypass_cache: bool) -> Observation {
+        let make_observation = |path, sent_at, outcome| Observation {
+            target: target.clone(),
+            path,
+            kind,
+            sent_at,
+            finished_at: self.clock.monotonic_now(),
+            outcome,
+        };
+        let Some(probe) = self.probes.get(&(target.clone(), kind)) else {
+            let cause = UnknownStateCause::LocalError(format!("probe {} is not configured for {target}", kind.name()));
+            return make_observation(
+                ProbeAccessRoute::NodeAddress,
+                self.clock.monotonic_now(),
+                ProbeOutcome::Unknown(cause),
+            );
+        };
+        let mut startup = probe.apiserver_startup_tracker.lock().await;
+        let sent = self.clock.monotonic_now();
+        let started = StallExcludingInstant::now();
+        let deadlines = match (&probe.client, kind) {
+            (ProbeClient::Node(_), ProbeKind::EtcdReadLinearizable) => {
+                ProbeTimeouts::from_total(crate::node_driver::talos::QUORUM_READ_TIMEOUT)
+            }
+            // If a QEMU hangs, its host reports that after 3 s, even if earlier answers were faster.
+            (ProbeClient::Hypervisor(_), kind) => ProbeTimeouts::from_total(kind.timeout()),
+            _ => probe.lock_timeout().next_timeouts(kind),
+        };
+        let outcome = stall_free_time::timeout(
+            deadlines.total + DEADLINE_GRACE_PERIOD,
+            probe.client.probe(kind, deadlines, bypass_cache),
+        )
+        .await;
+        let outcome = outcome.unwrap_or(ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+        let elapsed = started.elapsed();
+        probe.record_outcome(&outcome, elapsed);
+        let path = if let ProbeClient::Vip(endpoint) = &probe.client { endpoint.probe_path() } else { probe.path };
+        let observation = make_observation(path, sent, startup.reclassify_startup_403(kind, outcome, sent));
+        if let Some(watch) = self.talos_watch_caches.get(target) {
+            watch.record_observation(&observation);
+        }
+        if let Some(workers) = target.cluster().and_then(|cluster| self.workers_probes.get(cluster)) {
+            workers.record_control_plane_health(&observation);
+        }
+        observation
+    }
+}
+
+/// Returns the client for this probe kind, or `None` if no source is configured for it.
+fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec) -> Option<ProbeClient> {
+    let node = target.node().and_then(|node| cluster.nodes.get(node));
+    let config = &cluster.config;
+    let talos = || Some(ProbeClient::Node(Arc::clone(node?.node_driver.as_ref()?)));
+    let etcd = || Some(ProbeClient::Etcd(Arc::clone(node?.etcd_member.as_ref()?)));
+    match spec.config_requirement {
+        ProbeConfigPrerequisite::TalosCredential => talos(),
+        ProbeConfigPrerequisite::EtcdCredential if spec.kind == ProbeKind::EtcdWorkloads => {
+            let members = cluster.nodes.values().map(|node| node.etcd_member.clone()).collect::<Option<_>>()?;
+            Some(ProbeClient::Workloads(Box::new(WorkloadTracker::new(members))))
+        }
+        ProbeConfigPrerequisite::EtcdCredential => etcd(),
+        ProbeConfigPrerequisite::EtcdOrTalosCredential => etcd().or_else(talos),
+        ProbeConfigPrerequisite::KubernetesOrEtcdCredential => Some(ProbeClient::Workers(WorkersProbe::new(cluster))),
+        ProbeConfigPrerequisite::EtcdMetricsPort => {
+            Some(ProbeClient::EtcdMetrics(Arc::clone(node?.etcd_metrics.as_ref()?)))
+        }
+        ProbeConfigPrerequisite::KubernetesCredential if spec.scope == ProbeScope::Vip => {
+            Some(ProbeClient::Vip(Arc::clone(cluster.control_plane_endpoint.as_ref()?)))
+        }
+        ProbeConfigPrerequisite::KubernetesCredential => {
+            Some(ProbeClient::Apiserver(Arc::clone(node?.apiserver.as_ref()?)))
+        }
+        ProbeConfigPrerequisite::AnyCredential => Some(ProbeClient::Credentials(ClusterCredentials {
+            kubernetes: cluster.kubernetes_credential.clone(),
+            etcd: cluster.etcd_credential.clone(),
+            talos: cluster.talos_credential.clone(),
+            vip: config.vip.as_ref().and_then(defib_config::VipConfig::ip),
+            ports: config.ports,
+        })),
+        ProbeConfigPrerequisite::SnapshotSchedule => Some(ProbeClient::Snapshots(Arc::new(SnapshotDirectory::new(
+            &config.name,
+            config.snapshot_schedule.as_ref()?,
+        )))),
+        ProbeConfigPrerequisite::DefibDaemonRunning => Some(ProbeClient::SubsystemHealth(config.name.clone())),
+        ProbeConfigPrerequisite::AddressOnly => {
+            let talos = config.talos_credential.as_ref().map(|_| config.ports.talos);
+            Some(ProbeClient::Certificates(NodeTlsEndpoints {
+                address: node_address(config, target)?,
+                apiserver_port: config.ports.apiserver,
+                etcd_port: config.ports.etcd,
+                talos_port: talos,
+            }))
+        }
+        ProbeConfigPrerequisite::Hypervisor => {
+            cluster.nodes.get(target.node()?)?.vm.clone().map(ProbeClient::Hypervisor)
+        }
+        ProbeConfigPrerequisite::ClusterApiManagementCluster => Some(ProbeClient::ClusterApi(
+            cluster.cluster_api.clone()?,
+            target.node()?.clone(),
+            node_address(config, target)?,
+        )),
+        ProbeConfigPrerequisite::LogReceiver => {
+            Some(ProbeClient::Logs(Arc::new(protocol_probes::received_node_logs::ReceivedLogs::for_cluster(config)?)))
+        }
+    }
+}
+
+/// Returns the server's address for probe kinds that can use a port check without a credential.
+fn port_check_address(config: &ClusterConfig, target: &ProbeTarget, kind: ProbeKind) -> Option<SocketAddr> {
+    let port = match kind {
+        ProbeKind::Apiserver => config.ports.apiserver,
+        ProbeKind::EtcdStatus => config.ports.etcd,
+        _ => return None,
+    };
+    Some(SocketAddr::new(node_address(config, target)?, port))
+}
+
+fn node_address(config: &ClusterConfig, target: &ProbeTarget) -> Option<IpAddr> {
+    let name = target.node()?;
+    config.nodes.iter().find(|node| node.name == *name).map(|node| node.address)
+}
+
+impl ProbeSlot {
+    fn lock_timeout(&self) -> std::sync::MutexGuard<'_, AdaptiveTimeout> {
+        self.timeout.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Updates the adaptive timeout from a probe's outcome and latency.
+    fn record_outcome(&self, outcome: &ProbeOutcome, elapsed: Duration) {
+        let mut timeout = self.lock_timeout();
+        match outcome {
+            // A response that waited for etcd does not measure the network latency to the API server.
+            ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) if !facts.is_ready => {}
+            ProbeOutcome::Healthy(ProbeData::Vip(vip)) => {
+                timeout.record_response_latency(vip.connect_duration + vip.handshake_duration)
+            }
+            ProbeOutcome::Healthy(_) => timeout.record_response_latency(elapsed),
+            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(_)) => timeout.record_timeout(),
+            ProbeOutcome::Unhealthy(ProbeFailure::ErrorStatus { code: 429, .. }) => {
+                let retry_after = match &self.client {
+                    ProbeClient::Apiserver(client) => client.last_retry_after(),
+                    _ => None,
+                };
+                timeout.record_throttled(retry_after);
+            }
+            ProbeOutcome::Unhealthy(_) | ProbeOutcome::Unknown(_) => {}
+        }
+    }
+}
+
+impl ProbeClient {
+    async fn probe(&self, kind: ProbeKind, deadlines: ProbeTimeouts, bypass_cache: bool) -> ProbeOutcome {
+        let deadline = deadlines.total;
+        match self {
+            ProbeClient::Node(client) => client.probe(kind, bypass_cache, deadline).await,
+            ProbeClient::Etcd(client) => protocol_probes::etcd::probe_etcd_member(client, kind, deadline).await,
+            ProbeClient::Apiserver(client) => {
+                protocol_probes::apiserver::probe_apiserver(client, kind, deadlines).await
+            }
+            ProbeClient::Vip(client) => {
+                protocol_probes::vip::probe_control_plane_endpoint(client, kind, deadlines).await
+            }
+            ProbeClient::EtcdMetrics(client) => {
+                protocol_probes::etcd_metrics::probe_etcd_metrics(client, kind, deadline).await
+            }
+            ProbeClient::Credentials(credentials) => {
+                protocol_probes::client_credentials::probe_credentials(credentials, kind, deadline).await
+            }
+            ProbeClient::Snapshots(snapshots) => {
+                protocol_probes::local_etcd_snapshots::probe_snapshot_directory(snapshots, kind, deadline).await
+            }
+            ProbeClient::Logs(received) => {
+                protocol_probes::received_node_logs::probe_received_logs(received, kind, deadline).await
+            }
+            ProbeClient::SubsystemHealth(cluster) => {
+                ProbeOutcome::Healthy(ProbeData::SafetyNets(subsystem_health::failed_subsystems_for_cluster(cluster)))
+            }
+            ProbeClient::OwnNetworkCheck(address) => {
+                protocol_probes::own_connectivity::probe_own_network(address, kind, deadline).await
+            }
+            ProbeClient::Certificates(servers) => {
+                protocol_probes::serving_certificates::probe_serving_certificates(servers, kind, deadline).await
+            }
+            ProbeClient::Hypervisor(machine) => {
+                hypervisor::run_hypervisor_probe(machine.as_ref(), kind, bypass_cache, deadline).await
+            }
+            ProbeClient::Workers(workers) => workers.probe_workers(deadline).await,
+            ProbeClient::ClusterApi(client, node, address) => {
+                let status = client.machine_status((node, *address), bypass_cache, deadline).await;
+                status.map(ProbeData::ClusterApi).map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+            }
+            ProbeClient::Workloads(client) => client
+                .poll_new_workloads(deadline)
+                .await
+                .map(ProbeData::EtcdWorkloads)
+                .map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy),
+            ProbeClient::TcpPortCheck(address) => {
+                protocol_probes::tcp_port::probe_tcp_port(address, kind, deadline).await
+            }
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Adaptive timeout for a target's first response, derived from its round-trip times. Pure: time is an argument.
+//!
+//! The estimate is Jacobson's (RFC 6298): a smoothed round-trip time and its mean deviation. The timeout is four times
+//! their sum, because a new connection takes up to four round trips. It is at least [`MIN_TIMEOUT`], to allow for a
+//! retransmission, and at most the probe kind's deadline, which also applies before the first response. Each timeout
+//! doubles it, so that a slow target succeeds on the second or third request. A response resets the doubling.
+//!
+//! A target that responds with 429 (Too Many Requests) gets a backoff: the requested delay or an exponential one,
+//! capped at [`MAX_BACKOFF`] so that its observations stay recent.
+
+use std::time::Duration;
+
+use defib_engine::observation::ProbeKind;
+
+/// The minimum timeout. On an established connection the kernel retransmits a lost packet after 200 ms.
+pub const MIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// The maximum backoff after a 429.
+pub const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// The initial backoff if the target requests none.
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+/// The maximum number of doublings. After that the probe kind's deadline applies.
+const MAX_DOUBLINGS: u32 = 4;
+
+/// The deadlines of one probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProbeTimeouts {
+    /// For the first response that shows that the server is alive.
+    pub first_response: Duration,
+    /// For the whole exchange.
+    pub total: Duration,
+}
+
+impl ProbeTimeouts {
+    /// The same deadline for both.
+    pub fn from_total(total: Duration) -> ProbeTimeouts {
+        ProbeTimeouts { first_response: total, total }
+    }
+}
+
+/// The latency estimate and backoff state of one target and probe kind.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AdaptiveTimeout {
+    /// The smoothed round-trip time and its mean deviation.
+    rtt_estimate: Option<(Duration, Duration)>,
+    /// Timeouts since the last response.
+    consecutive_timeout_count: u32,
+    /// Consecutive responses with status 429.
+    throttled_count: u32,
+    backoff: Duration,
+}
+
+impl AdaptiveTimeout {
+    /// Returns the deadlines of the next probe. They are short for kinds that must detect a dead process or machine. A
+    /// linearizable read may wait for an election, and metrics probes are not urgent.
+    pub fn next_timeouts(&self, kind: ProbeKind) -> ProbeTimeouts {
+        let total = kind.timeout();
+        match kind {
+            ProbeKind::Apiserver | ProbeKind::Vip => {
+                ProbeTimeouts { first_response: self.first_response_timeout(total), total }
+            }
+            ProbeKind::EtcdStatus | ProbeKind::EtcdReadSerializable | ProbeKind::NodeServices | ProbeKind::Canary => {
+                ProbeTimeouts::from_total(self.first_response_timeout(total))
+            }
+            _ => ProbeTimeouts::from_total(total),
+        }
+    }
+
+    /// Returns the timeout for the first response, at most `bound`.
+    fn first_response_timeout(&self, bound: Duration) -> Duration {
+        let Some((round_trip, deviation)) = self.rtt_estimate else { return bound };
+        let base = (round_trip + deviation).saturating_mul(4).max(MIN_TIMEOUT);
+        base.saturating_mul(1 << self.consecutive_timeout_count).min(bound)
+    }
+
+    /// Records the latency of a first response.
+    pub fn record_response_latency(&mut self, latency: Duration) {
+        self.rtt_estimate = Some(match self.rtt_estimate {
+            None => (latency, latency / 2),
+            Some((round_trip, deviation)) => {
+                ((round_trip * 7 + latency) / 8, (deviation * 3 + round_trip.abs_diff(latency)) / 4)
+            }
+        });
+        self.consecutive_timeout_count = 0;
+        self.throttled_count = 0;
+        self.backoff = Duration::ZERO;
+    }
+
+    pub fn record_timeout(&mut self) {
+        self.consecutive_timeout_count = (self.consecutive_timeout_count + 1).min(MAX_DOUBLINGS);
+    }
+
+    /// Records a 429 response. `retry_after` is the delay that the target requested, if any.
+    pub fn record_throttled(&mut self, retry_after: Option<Duration>) {
+        let exponential = MIN_BACKOFF.saturating_mul(1 << self.throttled_count);
+        self.throttled_count = (self.throttled_count + 1).min(MAX_DOUBLINGS);
+        self.backoff = retry_after.unwrap_or_default().max(exponential).min(MAX_BACKOFF);
+    }
+
+    /// Returns the delay before the next scheduled probe.
+    pub fn backoff_delay(&self) -> Duration {
+        self.backoff
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BOUND: Duration = Duration::from_millis(1_500);
+
+    fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn new_target_gets_full_deadline_and_fast_target_the_minimum() {
+        let mut timeout = AdaptiveTimeout::default();
+        assert_eq!(timeout.first_response_timeout(BOUND), BOUND);
+        timeout.record_response_latency(ms(2));
+        assert_eq!(timeout.first_response_timeout(BOUND), MIN_TIMEOUT);
+        assert_eq!(timeout.first_response_timeout(ms(300)), ms(300), "the kind's own bound counts");
+    }
+
+    #[test]
+    fn timeout_doubles_until_next_response() {
+        let mut timeout = AdaptiveTimeout::default();
+        timeout.record_response_latency(ms(2));
+        let mut waits = Vec::new();
+        for _ in 0..4 {
+            timeout.record_timeout();
+            waits.push(timeout.first_response_timeout(BOUND));
+        }
+        assert_eq!(waits, [ms(1_000), BOUND, BOUND, BOUND]);
+        timeout.record_response_latency(ms(2));
+        assert_eq!(timeout.first_response_timeout(BOUND), MIN_TIMEOUT);
+    }
+
+    #[test]
+    fn backoff_grows_is_capped_and_resets_on_response() {
+        let mut timeout = AdaptiveTimeout::default();
+        let mut backoffs = Vec::new();
+        for _ in 0..5 {
+            timeout.record_throttled(None);
+            backoffs.push(timeout.backoff_delay().as_secs());
+        }
+        assert_eq!(backoffs, [1, 2, 4, 5, 5]);
+        timeout.record_response_latency(ms(1));
+        assert_eq!(timeout.backoff_delay(), Duration::ZERO);
+        timeout.record_throttled(Some(Duration::from_secs(3)));
+        assert_eq!(timeout.backoff_delay(), Duration::from_secs(3));
+        timeout.record_throttled(Some(Duration::MAX));
+        assert_eq!(timeout.backoff_delay(), MAX_BACKOFF);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn timeout_stays_within_bounds(
+            samples in proptest::collection::vec(proptest::option::of(0_u64..1_000_000), 0..200),
+            bound_ms in 1_u64..10_000,
+        ) {
+            let mut timeout = AdaptiveTimeout::default();
+            let bound = ms(bound_ms);
+            for sample in samples {
+                match sample {
+                    Some(latency) => timeout.record_response_latency(ms(latency)),
+                    None => timeout.record_timeout(),
+                }
+                let deadline = timeout.first_response_timeout(bound);
+                proptest::prop_assert!(deadline <= bound && deadline >= MIN_TIMEOUT.min(bound));
+            }
+        }
+
+        #[test]
+        fn steady_round_trips_never_time_out(round_trip_ms in 1_u64..300, jitter_ms in 0_u64..50) {
+            let mut timeout = AdaptiveTimeout::default();
+            for index in 0..50_u64 {
+                let latency = ms(round_trip_ms + jitter_ms * (index % 2));
+                proptest::prop_assert!(latency < timeout.first_response_timeout(ms(5_000)));
+                timeout.record_response_latency(latency);
+            }
+        }
+    }
+}

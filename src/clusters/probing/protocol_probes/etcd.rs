@@ -1,0 +1,30 @@
+//! Probes one etcd member: etcd.status, etcd.read-serializable, etcd.read-linearizable, etcd.members, etcd.node-leases
+//! and etcd.leaders.
+
+use std::time::{Duration, Instant};
+
+use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome};
+
+use crate::client::etcd::{EtcdMemberClient, ReadConsistency};
+
+/// Runs one probe against one etcd member.
+pub async fn probe_etcd_member(client: &EtcdMemberClient, kind: ProbeKind, deadline: Duration) -> ProbeOutcome {
+    let sent_at = Instant::now();
+    let result = match kind {
+        ProbeKind::EtcdReadSerializable => {
+            client.read_probe_key(ReadConsistency::Serializable, deadline).await.map(|()| read_latency_data(sent_at))
+        }
+        ProbeKind::EtcdReadLinearizable => {
+            client.read_probe_key(ReadConsistency::Linearizable, deadline).await.map(|()| read_latency_data(sent_at))
+        }
+        ProbeKind::EtcdMembers => client.list_members(deadline).await.map(ProbeData::EtcdMembers),
+        ProbeKind::EtcdNodeLeases => client.poll_node_leases(deadline).await.map(ProbeData::EtcdNodeLeases),
+        ProbeKind::EtcdLeaders => client.leader_election_leases(deadline).await.map(ProbeData::EtcdLeaders),
+        _ => client.status(deadline).await.map(ProbeData::EtcdStatus),
+    };
+    result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+}
+
+fn read_latency_data(sent_at: Instant) -> ProbeData {
+    ProbeData::EtcdRead { latency: sent_at.elapsed() }
+}

@@ -1,0 +1,34 @@
+//! Checks defib's own connectivity with a TCP connection to a network check address outside every cluster.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome};
+use defib_system::stall_free_time::StallExcludingInstant;
+use defib_transport::ProbeError;
+use defib_transport::io_errors::dial;
+
+/// Connects to `address`. A refused connection counts as success, because a host sent the refusal.
+pub async fn probe_own_network(address: &SocketAddr, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
+    match dial(*address, StallExcludingInstant::now() + deadline).await {
+        Ok(_) | Err(ProbeError::ServerFailed(ProbeFailure::ConnectionRefused | ProbeFailure::ConnectionReset)) => {
+            ProbeOutcome::Healthy(ProbeData::Canary)
+        }
+        Err(error) => error.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn connected_and_refused_are_both_healthy() {
+        let listener = tokio::net::TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let healthy = ProbeOutcome::Healthy(ProbeData::Canary);
+        assert_eq!(probe_own_network(&address, ProbeKind::Canary, Duration::from_secs(1)).await, healthy);
+        drop(listener);
+        assert_eq!(probe_own_network(&address, ProbeKind::Canary, Duration::from_secs(1)).await, healthy);
+    }
+}

@@ -1,0 +1,106 @@
+//! Probes the serving certificates of a node: their common names and expiry times.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome, ServerCertificate, TlsServer};
+use defib_formats::sanitize::sanitize_server_text;
+use defib_system::stall_free_time::StallExcludingInstant;
+use defib_transport::{ProbeError, certificate};
+
+use crate::client::server_certificate;
+
+/// etcd's peer port.
+const ETCD_PEER_PORT: u16 = 2380;
+
+/// The address and TLS ports of one node.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeTlsEndpoints {
+    pub address: IpAddr,
+    pub apiserver_port: u16,
+    /// etcd's client port.
+    pub etcd_port: u16,
+    /// The Talos API port, or `None` if the node may not run Talos.
+    pub talos_port: Option<u16>,
+}
+
+/// Probes all servers concurrently. Returns the first failure if none presents a certificate.
+pub async fn probe_serving_certificates(servers: &NodeTlsEndpoints, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
+    let until = StallExcludingInstant::now() + deadline;
+    let fetch = |server, port| fetch_certificate(server, SocketAddr::new(servers.address, port), until);
+    let talos = async {
+        match servers.talos_port {
+            Some(port) => fetch(TlsServer::Talos, port).await,
+            None => Ok(None),
+        }
+    };
+    let (apiserver, etcd, peers, talos) = tokio::join!(
+        fetch(TlsServer::Apiserver, servers.apiserver_port),
+        fetch(TlsServer::Etcd, servers.etcd_port),
+        fetch(TlsServer::EtcdPeers, ETCD_PEER_PORT),
+        talos,
+    );
+    let mut certificates = Vec::new();
+    let mut first_error = None;
+    for result in [apiserver, etcd, peers, talos] {
+        match result {
+            Ok(certificate) => certificates.extend(certificate),
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    match first_error {
+        Some(error) if certificates.is_empty() => error.into(),
+        _ => ProbeOutcome::Healthy(ProbeData::Certificates(certificates)),
+    }
+}
+
+/// Returns `None` if the certificate's validity cannot be parsed.
+async fn fetch_certificate(
+    server: TlsServer,
+    address: SocketAddr,
+    until: StallExcludingInstant,
+) -> Result<Option<ServerCertificate>, ProbeError> {
+    let chain = server_certificate::fetch_certificate_chain(address, until).await?;
+    Ok(summarize_chain(server, &chain))
+}
+
+/// A chain expires with the first of its certificates that expires.
+fn summarize_chain(server: TlsServer, chain: &[Vec<u8>]) -> Option<ServerCertificate> {
+    let common_name =
+        chain.first().and_then(|leaf| certificate::common_name(leaf)).map(|name| sanitize_server_text(&name));
+    let (from, until) =
+        chain.iter().filter_map(|der| certificate::validity_period(der)).min_by_key(|(_, until)| *until)?;
+    let not_after = certificate::to_unix_ms(until)?;
+    let lifetime = until.duration_since(from).ok();
+    Some(ServerCertificate {
+        server,
+        common_name: common_name.unwrap_or_default(),
+        not_after,
+        validity_period: lifetime,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_transport::testing::{LOOPBACK, LoopbackServer, TestCa};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn reads_certificate_without_ca_or_client_credential() {
+        let acceptor = TestCa::new().mtls_acceptor(LOOPBACK, 2040);
+        let server = LoopbackServer::start_tls(acceptor, async |_| {}).await;
+        let servers = NodeTlsEndpoints {
+            address: LOOPBACK,
+            apiserver_port: 1,
+            etcd_port: server.address.port(),
+            talos_port: Some(1),
+        };
+        let outcome = probe_serving_certificates(&servers, ProbeKind::Certificates, Duration::from_secs(5)).await;
+        let ProbeOutcome::Healthy(ProbeData::Certificates(certificates)) = outcome else { panic!("{outcome:?}") };
+        assert_eq!(certificates.iter().map(|certificate| certificate.server).collect::<Vec<_>>(), [TlsServer::Etcd]);
+        let closed_ports = NodeTlsEndpoints { etcd_port: 1, ..servers };
+        let outcome = probe_serving_certificates(&closed_ports, ProbeKind::Certificates, Duration::from_secs(5)).await;
+        assert!(matches!(outcome, ProbeOutcome::Unhealthy(_)), "{outcome:?}");
+    }
+}

@@ -1,0 +1,36 @@
+//! Checks whether a server's port accepts connections when defib has no credential for it.
+//!
+//! The connection is closed immediately, without TLS: etcd logs a warning for every handshake without a client
+//! certificate, but none for a plain connection.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use defib_engine::observation::{ProbeKind, ProbeOutcome, UnknownStateCause};
+use defib_system::stall_free_time::StallExcludingInstant;
+use defib_transport::io_errors::dial;
+
+/// Connects to `address`.
+pub async fn probe_tcp_port(address: &SocketAddr, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
+    match dial(*address, StallExcludingInstant::now() + deadline).await {
+        Ok(_) => ProbeOutcome::Unknown(UnknownStateCause::NoCredential),
+        Err(error) => error.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::observation::ProbeFailure;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn open_port_is_unknown_and_closed_port_is_refused() {
+        let listener = tokio::net::TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let poll = || probe_tcp_port(&address, ProbeKind::Apiserver, Duration::from_secs(1));
+        assert_eq!(poll().await, ProbeOutcome::Unknown(UnknownStateCause::NoCredential));
+        drop(listener);
+        assert_eq!(poll().await, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
+    }
+}

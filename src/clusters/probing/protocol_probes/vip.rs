@@ -1,0 +1,96 @@
+//! Probes the VIP, always over a new connection: a cached one would still reach a node that has lost the VIP.
+//!
+//! Each stage is timed separately. The certificate identifies the node that responded, because each node has its own.
+//! `/readyz` may wait for etcd, and the node may lose the VIP meanwhile, so while the response is pending, the VIP is
+//! checked for accepting connections at its normal probe interval.
+
+use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, VipStatus};
+use defib_system::stall_free_time::{StallExcludingInstant, sleep};
+use defib_transport::ProbeError;
+
+use crate::client::control_plane_endpoint::ControlPlaneEndpoint;
+use crate::client::kubernetes::{ApiServerConnection, ApiServerResponse};
+use crate::probing::adaptive_timeout::ProbeTimeouts;
+
+/// Connects, requests `/readyz`, and closes. 200 and 500 are valid results; any other status is a failure.
+pub async fn probe_control_plane_endpoint(
+    client: &ControlPlaneEndpoint,
+    kind: ProbeKind,
+    deadlines: ProbeTimeouts,
+) -> ProbeOutcome {
+    match probe_vip(client, kind, deadlines).await {
+        Ok(facts) => ProbeOutcome::Healthy(ProbeData::Vip(facts)),
+        Err(error) => error.into(),
+    }
+}
+
+async fn probe_vip(
+    client: &ControlPlaneEndpoint,
+    kind: ProbeKind,
+    deadlines: ProbeTimeouts,
+) -> Result<VipStatus, ProbeError> {
+    let until = StallExcludingInstant::now() + deadlines.total;
+    client.resolve_address(StallExcludingInstant::now() + deadlines.total / 2).await;
+    // A finished handshake shows that a node has the VIP. `/readyz` may wait for etcd.
+    let connect_deadline = || until.min(StallExcludingInstant::now() + deadlines.first_response);
+    let mut connection = client.connect(connect_deadline()).await?;
+    let reached_other_apiserver = client.reaches_other_backend(&connection, connect_deadline()).await;
+    let mut requested_at = StallExcludingInstant::now();
+    let mut reply = request_readyz(client, &mut connection, (kind, deadlines), until).await;
+    match &reply {
+        Ok(_) if reached_other_apiserver => client.mark_as_load_balancer(),
+        // The address has moved to another node meanwhile.
+        Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) if reached_other_apiserver => {
+            connection = client.connect(connect_deadline()).await?;
+            requested_at = StallExcludingInstant::now();
+            reply = request_readyz(client, &mut connection, (kind, deadlines), until).await;
+        }
+        _ => {}
+    }
+    let reply = reply?.error_if_unauthorized()?;
+    let response_time = requested_at.elapsed();
+    if !matches!(reply.status, 200 | 500) {
+        return Err(reply.into_failure().into());
+    }
+    Ok(VipStatus {
+        is_ready: reply.status == 200,
+        certificate_sha256: connection.server_certificate.sha256.clone(),
+        certificate_not_after: connection.server_certificate.not_after,
+        connect_duration: connection.tcp_connect_duration,
+        handshake_duration: connection.tls_handshake_duration,
+        readyz_latency: response_time,
+    })
+}
+
+async fn request_readyz(
+    client: &ControlPlaneEndpoint,
+    connection: &mut ApiServerConnection,
+    (kind, deadlines): (ProbeKind, ProbeTimeouts),
+    until: StallExcludingInstant,
+) -> Result<ApiServerResponse, ProbeError> {
+    tokio::select! {
+        biased;
+        reply = connection.get("/readyz", until) => reply,
+        failure = wait_for_vip_loss(client, kind, deadlines, until) => Err(failure.into()),
+    }
+}
+
+/// Checks at the probe interval that the VIP still accepts connections. Returns when it does not.
+async fn wait_for_vip_loss(
+    client: &ControlPlaneEndpoint,
+    kind: ProbeKind,
+    deadlines: ProbeTimeouts,
+    until: StallExcludingInstant,
+) -> ProbeFailure {
+    loop {
+        sleep(kind.interval()).await;
+        let connect_by = StallExcludingInstant::now() + deadlines.first_response;
+        if connect_by >= until {
+            return std::future::pending().await;
+        }
+        match client.connect(connect_by).await {
+            Ok(_) | Err(ProbeError::ServerStateUnknown(_)) => {}
+            Err(ProbeError::ServerFailed(failure)) => return failure,
+        }
+    }
+}

@@ -1,0 +1,360 @@
+//! Runs all probes on a schedule, and runs those that the engine requests immediately.
+//!
+//! Every probe is a separate task, so an unresponsive target delays no other. At most one probe per target and kind is
+//! in flight. A request for an in-flight probe is remembered, and the probe runs again when it finishes. The numbers of
+//! tasks and of pending requests are therefore bounded by the number of probes. A full `events` channel delays only the
+//! probe that is sending.
+//!
+//! A cached connection that closes unexpectedly is reported to the engine. A target that responds with 429 gets a
+//! backoff. When a watch reports a change, the probe is run early, unless its previous run also sent a request.
+//!
+//! The kubelet log is expensive, so it is scheduled only while the node's API server container is known not to run,
+//! starting as soon as the container is gone. Requested probes always run. Timing is in `schedule`, and the protocols
+//! are in `poll`.
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+
+use defib_engine::interface::event::EngineEvent;
+use defib_engine::observation::{
+    Observation, ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget,
+    apiserver_runs_without_port_conflict,
+};
+use defib_engine::time::probe_schedule::ProbeSchedule;
+use defib_system::stall_free_time;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::ClusterObserver;
+
+/// Runs probes until `probe_requests` or `events` is closed.
+pub async fn run_probe_scheduler(
+    observer: Arc<ClusterObserver>,
+    probe_requests: mpsc::Receiver<(ProbeTarget, ProbeKind)>,
+    events: mpsc::Sender<EngineEvent>,
+) {
+    let mut heartbeat = JoinSet::new();
+    heartbeat.spawn(stall_free_time::run_stall_detection_timer());
+    run_scheduler_on_shared_thread(observer, probe_requests, events, 0).await;
+}
+
+/// Like [`run_probe_scheduler`], for one of several observers on a thread that already runs
+/// [`stall_free_time::run_stall_detection_timer`]. `ahead` is the number of probes that the other observers start at
+/// the same time; their first runs come first.
+pub async fn run_scheduler_on_shared_thread(
+    observer: Arc<ClusterObserver>,
+    mut probe_requests: mpsc::Receiver<(ProbeTarget, ProbeKind)>,
+    events: mpsc::Sender<EngineEvent>,
+    probes_started_earlier: usize,
+) {
+    let clock = observer.clock();
+    let mut scheduler = ProbeScheduler::new(&observer, probes_started_earlier);
+    let mut in_flight: JoinSet<FinishedProbe> = JoinSet::new();
+    let mut tasks: HashMap<tokio::task::Id, usize> = HashMap::new();
+    let Some(mut disconnects) = observer.clients.take_disconnect_receiver() else {
+        tracing::error!("this observer is already in use by another scheduler");
+        return;
+    };
+    let mut changes = observer.watch_change_rx.lock().await;
+    loop {
+        let now = clock.monotonic_now();
+        let due = std::iter::from_fn(|| scheduler.schedule.take_due_probe_index(now)).collect::<Vec<_>>();
+        let mut to_start: Vec<usize> = due.into_iter().filter(|index| scheduler.try_start_due(*index)).collect();
+        // All other probes that start here were requested.
+        let is_scheduled = !to_start.is_empty();
+        if to_start.is_empty() {
+            let next = scheduler.schedule.next_due_at();
+            let wake = next.map(|due| Instant::from_std(clock.to_instant(due)));
+            let due = sleep_until_or_forever(wake);
+            tokio::select! {
+                () = events.closed() => return,
+                request = probe_requests.recv() => match request {
+                    Some(request) => to_start.extend(scheduler.try_start_requested(&request)),
+                    None => return,
+                },
+                Some((target, kind)) = disconnects.recv() => {
+                    let event = EngineEvent::ConnectionLost { target: target.clone(), probe_kind: kind };
+                    if let Err(mpsc::error::TrySendError::Full(_)) = events.try_send(event) {
+                        to_start.extend(scheduler.try_start_requested(&(target, kind)));
+                    }
+                }
+                Some(probe) = changes.recv() => scheduler.on_watch_change(&probe, clock.monotonic_now()),
+                Some(finished) = in_flight.join_next_with_id() => match finished {
+                    Ok((task, finished)) => {
+                        tasks.remove(&task);
+                        let (target, kind) = &scheduler.probes[finished.index];
+                        let backoff = observer.probe_backoff(target, *kind);
+                        if !backoff.is_zero() {
+                            scheduler.schedule.postpone_until(finished.index, clock.monotonic_now() + backoff);
+                        }
+                        to_start.extend(scheduler.on_finished(finished, clock.monotonic_now()));
+                    }
+                    Err(error) => {
+                        tracing::error!(%error, "a probe task was aborted or panicked; it will run again at its next \
+                            interval");
+                        if let Some(index) = tasks.remove(&error.id()) {
+                            scheduler.states[index].in_flight = false;
+                        }
+                    }
+                },
+                () = due => {}
+            }
+        }
+        for index in to_start {
+            let probe = scheduler.probes[index].clone();
+            let task = run_probe_task(Arc::clone(&observer), events.clone(), index, probe, is_scheduled);
+            tasks.insert(in_flight.spawn(task).id(), index);
+        }
+    }
+}
+
+async fn sleep_until_or_forever(wake: Option<Instant>) {
+    match wake {
+        Some(wake) => tokio::time::sleep_until(wake).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Runs one probe and sends its observation.
+async fn run_probe_task(
+    observer: Arc<ClusterObserver>,
+    events: mpsc::Sender<EngineEvent>,
+    index: usize,
+    (target, kind): (ProbeTarget, ProbeKind),
+    is_scheduled: bool,
+) -> FinishedProbe {
+    let observation = if is_scheduled {
+        observer.probe_scheduled(&target, kind).await
+    } else {
+        observer.probe_uncached(&target, kind).await
+    };
+    let finished = FinishedProbe {
+        index,
+        apiserver_running: is_apiserver_running(&observation),
+        cached: observation.path == ProbeAccessRoute::CachedByTalosWatch,
+    };
+    // If the receiver is gone, the loop ends, too.
+    let _ = events.send(EngineEvent::ProbeCompleted(observation)).await;
+    finished
+}
+
+/// The result of a finished probe task.
+struct FinishedProbe {
+    index: usize,
+    /// Whether the API server's container runs, if the observation shows it.
+    apiserver_running: Option<bool>,
+    /// Whether a cached response was used, so that no request was sent.
+    cached: bool,
+}
+
+/// The running probes and the schedule of the next ones.
+struct ProbeScheduler {
+    probes: Vec<(ProbeTarget, ProbeKind)>,
+    index_by_probe: BTreeMap<(ProbeTarget, ProbeKind), usize>,
+    states: Vec<ScheduledProbeState>,
+    schedule: ProbeSchedule,
+}
+
+#[derive(Clone, Copy, Default)]
+struct ScheduledProbeState {
+    in_flight: bool,
+    /// Requested again since it started.
+    rerun_requested: bool,
+    /// Scheduled runs are skipped.
+    paused: bool,
+    /// The last run used a cached response.
+    cached: bool,
+}
+
+impl ProbeScheduler {
+    fn new(observer: &ClusterObserver, probes_started_earlier: usize) -> ProbeScheduler {
+        let probes: Vec<_> = observer.configured_probes().into_iter().map(|(target, _, kind)| (target, kind)).collect();
+        let intervals = probes.iter().map(|(_, kind)| kind.interval()).collect();
+        let initial_state =
+            |kind| ScheduledProbeState { paused: kind == ProbeKind::KubeletLog, ..ScheduledProbeState::default() };
+        ProbeScheduler {
+            index_by_probe: probes.iter().cloned().enumerate().map(|(index, probe)| (probe, index)).collect(),
+            states: probes.iter().map(|(_, kind)| initial_state(*kind)).collect(),
+            schedule: ProbeSchedule::new(
+                intervals,
+                random_seed(),
+                observer.clock().monotonic_now() + ProbeSchedule::startup_stagger_duration(probes_started_earlier),
+            ),
+            probes,
+        }
+    }
+
+    /// Marks a due probe as in flight. Returns `false` if it is already in flight or paused.
+    fn try_start_due(&mut self, index: usize) -> bool {
+        let state = &mut self.states[index];
+        if state.in_flight || state.paused {
+            return false;
+        }
+        state.in_flight = true;
+        true
+    }
+
+    /// Returns the probe to start for a request, or `None` if it is in flight, in which case it runs again afterwards.
+    fn try_start_requested(&mut self, request: &(ProbeTarget, ProbeKind)) -> Option<usize> {
+        let Some(&index) = self.index_by_probe.get(request) else {
+            tracing::debug!(target = %request.0, kind = request.1.name(), "the requested probe is not configured");
+            return None;
+        };
+        let state = &mut self.states[index];
+        state.rerun_requested = state.in_flight;
+        if state.in_flight {
+            return None;
+        }
+        state.in_flight = true;
+        Some(index)
+    }
+
+    /// Handles a watch notification that this probe's result may have changed.
+    fn on_watch_change(&mut self, probe: &(ProbeTarget, ProbeKind), now: defib_engine::time::MonotonicTime) {
+        if let Some(&index) = self.index_by_probe.get(probe)
+            && std::mem::take(&mut self.states[index].cached)
+        {
+            // containerd logs a container's exit shortly before it lists the container as exited.
+            self.schedule.bring_forward_to(index, now + std::time::Duration::from_millis(300));
+        }
+    }
+
+    /// Records a finished probe. Returns its index if it was requested again meanwhile.
+    fn on_finished(&mut self, finished: FinishedProbe, now: defib_engine::time::MonotonicTime) -> Option<usize> {
+        if let Some(apiserver_running) = finished.apiserver_running {
+            let log = (self.probes[finished.index].0.clone(), ProbeKind::KubeletLog);
+            if let Some(&log) = self.index_by_probe.get(&log) {
+                if self.states[log].paused && !apiserver_running {
+                    self.schedule.bring_forward_to(log, now);
+                }
+                self.states[log].paused = apiserver_running;
+            }
+        }
+        let state = &mut self.states[finished.index];
+        state.cached = finished.cached;
+        state.in_flight = std::mem::take(&mut state.rerun_requested);
+        if state.in_flight { Some(finished.index) } else { None }
+    }
+}
+
+/// Whether the API server's container runs, if this observation shows it.
+fn is_apiserver_running(observation: &Observation) -> Option<bool> {
+    match &observation.outcome {
+        ProbeOutcome::Healthy(ProbeData::NodeContainers(containers)) => {
+            Some(apiserver_runs_without_port_conflict(containers))
+        }
+        _ => None,
+    }
+}
+
+/// Returns a random seed, so that several observers do not probe at the same moments.
+fn random_seed() -> u64 {
+    RandomState::new().hash_one(())
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::observation::APISERVER_POD_NAME;
+    use defib_engine::time::MonotonicTime;
+
+    use super::*;
+
+    fn probe(kind: ProbeKind) -> (ProbeTarget, ProbeKind) {
+        (ProbeTarget::Node("home".to_owned(), "cp1".to_owned()), kind)
+    }
+
+    /// Index 0 is the container probe and index 1 the kubelet log. The first runs are over.
+    fn test_scheduler() -> ProbeScheduler {
+        let probes = vec![probe(ProbeKind::NodeContainers), probe(ProbeKind::KubeletLog)];
+        let mut schedule = ProbeSchedule::new(vec![ProbeKind::NodeContainers.interval(); 2], 1, MonotonicTime(0));
+        while schedule.take_due_probe_index(MonotonicTime(1_000)).is_some() {}
+        let state = |paused| ScheduledProbeState { paused, ..ScheduledProbeState::default() };
+        let index_by_probe = probes.iter().cloned().enumerate().map(|(index, probe)| (probe, index)).collect();
+        ProbeScheduler { probes, index_by_probe, states: vec![state(false), state(true)], schedule }
+    }
+
+    #[test]
+    fn kubelet_log_is_probed_only_while_apiserver_is_down() {
+        let mut scheduler = test_scheduler();
+        assert!(!scheduler.try_start_due(1));
+        assert_eq!(
+            scheduler
+                .on_finished(FinishedProbe { index: 0, apiserver_running: None, cached: false }, MonotonicTime(1_100)),
+            None
+        );
+        assert!(scheduler.states[1].paused);
+        scheduler.on_finished(
+            FinishedProbe { index: 0, apiserver_running: Some(false), cached: false },
+            MonotonicTime(1_200),
+        );
+        assert_eq!(scheduler.schedule.take_due_probe_index(MonotonicTime(1_200)), Some(1));
+        assert!(scheduler.try_start_due(1));
+        scheduler.on_finished(FinishedProbe { index: 1, apiserver_running: None, cached: false }, MonotonicTime(1_300));
+        // The container is still gone: the schedule of the log does not change.
+        scheduler.on_finished(
+            FinishedProbe { index: 0, apiserver_running: Some(false), cached: false },
+            MonotonicTime(1_400),
+        );
+        assert_eq!(scheduler.schedule.take_due_probe_index(MonotonicTime(1_400)), None);
+        scheduler.on_finished(
+            FinishedProbe { index: 0, apiserver_running: Some(true), cached: false },
+            MonotonicTime(1_500),
+        );
+        assert!(!scheduler.try_start_due(1));
+    }
+
+    #[test]
+    fn watch_change_triggers_probe_only_after_cached_result() {
+        let mut scheduler = test_scheduler();
+        let containers = probe(ProbeKind::NodeContainers);
+        for (cached, due) in [(true, Some(0)), (false, None)] {
+            scheduler.on_finished(FinishedProbe { index: 0, apiserver_running: None, cached }, MonotonicTime(1_100));
+            scheduler.on_watch_change(&containers, MonotonicTime(1_200));
+            assert_eq!(scheduler.schedule.take_due_probe_index(MonotonicTime(1_500)), due);
+        }
+    }
+
+    #[test]
+    fn coalesces_requests_for_in_flight_probe() {
+        let mut scheduler = test_scheduler();
+        let log = probe(ProbeKind::KubeletLog);
+        assert_eq!(scheduler.try_start_requested(&log), Some(1));
+        assert_eq!(scheduler.try_start_requested(&log), None);
+        assert_eq!(scheduler.try_start_requested(&log), None);
+        assert_eq!(
+            scheduler.on_finished(FinishedProbe { index: 1, apiserver_running: None, cached: false }, MonotonicTime(0)),
+            Some(1)
+        );
+        assert_eq!(
+            scheduler.on_finished(FinishedProbe { index: 1, apiserver_running: None, cached: false }, MonotonicTime(0)),
+            None
+        );
+        assert_eq!(scheduler.try_start_requested(&probe(ProbeKind::Vip)), None);
+    }
+
+    #[test]
+    fn only_container_facts_show_whether_apiserver_runs() {
+        let container = |name: &str, running| defib_engine::observation::PodContainer {
+            name: name.to_owned(),
+            is_running: running,
+            ..Default::default()
+        };
+        let cases = [
+            (vec![container(APISERVER_POD_NAME, true)], true),
+            (vec![container(APISERVER_POD_NAME, false), container("etcd", true)], false),
+            (vec![], false),
+        ];
+        for (containers, apiserver_running) in cases {
+            let (target, kind) = probe(ProbeKind::NodeContainers);
+            let outcome = ProbeOutcome::Healthy(ProbeData::NodeContainers(containers));
+            let path = ProbeAccessRoute::TalosApi;
+            let mut observation =
+                Observation { target, path, kind, sent_at: MonotonicTime(0), finished_at: MonotonicTime(0), outcome };
+            assert_eq!(is_apiserver_running(&observation), Some(apiserver_running));
+            observation.outcome = ProbeOutcome::Unhealthy(defib_engine::observation::ProbeFailure::ConnectionRefused);
+            assert_eq!(is_apiserver_running(&observation), None);
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! The built-in playbooks that have repaired their finding on real components, each with the test that showed it.
+//! `tests/tidy/main.rs` checks that each test exists.
+//!
+//! Scenarios and the simulated cluster do not count as proof: in 6 of 45 outages that people reported, a playbook that
+//! passed every scenario did something wrong. A proof applies to a playbook's content, not its name: a modified
+//! playbook is unproven.
+
+use defib_engine::playbook::Playbook;
+use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
+
+use super::builtin_playbook_yaml;
+use super::parse::DEPRECATED_KEY_AND_REPLACEMENT;
+
+/// Every built-in playbook with a proof.
+const PROOFS: &[(&str, PlaybookTestEvidence)] = &[
+    (
+        "restart-kubelet",
+        PlaybookTestEvidence::LabTested {
+            test_name: "drill::apiserver_crash_loop_back_off",
+            success_rate: "10 times in a row, and once in every `make test-lab` run",
+        },
+    ),
+    (
+        "restart-apiserver",
+        PlaybookTestEvidence::LabTested {
+            test_name: "playbooks::restarts_hung_apiserver",
+            success_rate: "once in every `make test-lab` run",
+        },
+    ),
+    (
+        "release-vip",
+        PlaybookTestEvidence::LabTested {
+            test_name: "talos::repairs_real_nodes",
+            success_rate: "once in every `make test-lab` run, on real Talos",
+        },
+    ),
+    (
+        "reclaim-space",
+        PlaybookTestEvidence::LabTested {
+            test_name: "etcd_quota::reclaims_space",
+            success_rate: "once in every `make test-lab` run",
+        },
+    ),
+    (
+        "replace-corrupt-member",
+        PlaybookTestEvidence::LabTested {
+            test_name: "etcd_member_replacement::replaces_corrupt_member",
+            success_rate: "once in every `make test-lab` run",
+        },
+    ),
+    (
+        "prioritise-control-plane",
+        PlaybookTestEvidence::LabTested {
+            test_name: "drill::cpu_starved_by_host",
+            success_rate: SUCCESS_RATE_ON_MOCK_PROXMOX,
+        },
+    ),
+    (
+        "resume-vm",
+        PlaybookTestEvidence::LabTested {
+            test_name: "proxmox::resumes_paused_vm",
+            success_rate: SUCCESS_RATE_ON_MOCK_PROXMOX,
+        },
+    ),
+    (
+        "revive-vm",
+        PlaybookTestEvidence::LabTested {
+            test_name: "proxmox::restarts_crashed_vm",
+            success_rate: SUCCESS_RATE_ON_MOCK_PROXMOX,
+        },
+    ),
+    (
+        "reset-frozen-vm",
+        PlaybookTestEvidence::LabTested {
+            test_name: "drill::cpu_starvation_and_frozen_machine",
+            success_rate: "10 times in a row, and once in every `make nightly` run, with a mock Proxmox VE API",
+        },
+    ),
+];
+
+/// In these tests the nodes' real components run in process groups, not in VMs.
+const SUCCESS_RATE_ON_MOCK_PROXMOX: &str = "once in every `make test-lab` run, with a mock Proxmox VE API";
+
+/// Returns the playbook's proof. Changes to its comments are ignored.
+pub(super) fn find_playbook_test_evidence(playbook: &Playbook, text: &str) -> PlaybookTestEvidence {
+    let name = playbook.name.as_str();
+    let known = PROOFS.iter().find(|(known, _)| *known == name).map(|(_, proof)| *proof);
+    let is_unmodified =
+        builtin_playbook_yaml(name).is_some_and(|builtin| normalized_tokens(builtin).eq(normalized_tokens(text)));
+    match known {
+        Some(proof) if is_unmodified => proof,
+        _ => playbook.test_evidence,
+    }
+}
+
+/// Returns the tokens without comments, and with a renamed key under its new name. An old copy therefore compares
+/// equal, even with different line breaks.
+fn normalized_tokens(text: &str) -> impl Iterator<Item = &str> {
+    let (old, new) = DEPRECATED_KEY_AND_REPLACEMENT;
+    let normalize = move |token| if token == old { new } else { token };
+    text.lines()
+        .filter(|line| !line.starts_with('#'))
+        .flat_map(|line| line.split([' ', ':']))
+        .filter(|token| !token.is_empty())
+        .map(normalize)
+}

@@ -1,0 +1,412 @@
+//! Turns the operator's configuration and playbooks into the engine's settings.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use defib_config::{AllowedPlaybook, ClusterConfig, Config, playbook};
+use defib_engine::fleet::FleetSettings;
+use defib_engine::interface::settings::ClusterSettings;
+use defib_engine::playbook::Playbook;
+use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
+use defib_engine::safety_check::EnabledSafetyGuards;
+use defib_formats::yaml::{YamlErrors, YamlReader};
+use defib_presentation::api::MonitoredClusterInfo;
+
+/// Reads the configuration, loads its playbook directory with `load`, and validates the allowed playbooks.
+///
+/// # Errors
+/// Every problem in the configuration and in the playbooks.
+pub fn load_config_and_playbooks(
+    file: &Path,
+    load: impl FnOnce(Option<&Path>) -> Result<Vec<Playbook>, YamlErrors>,
+) -> Result<(Config, Vec<Playbook>), YamlErrors> {
+    let text = defib_config::read_config_text(file)?;
+    let draft = defib_config::UnvalidatedConfig::new(file, &text);
+    let playbooks = load(playbook_dir(&draft));
+    if let Ok(playbooks) = &playbooks {
+        draft.allowed_playbooks.iter().for_each(|allowed| validate_allowed_playbook(&draft.reader, allowed, playbooks));
+    }
+    match (draft.into_validated(), playbooks) {
+        (Ok(config), Ok(playbooks)) => Ok((config, playbooks)),
+        (Ok(_), Err(problems)) | (Err(problems), Ok(_)) => Err(problems),
+        (Err(mut problems), Err(playbook_problems)) => {
+            problems.0.extend(playbook_problems.0);
+            Err(problems)
+        }
+    }
+}
+
+/// Returns the directory of custom playbooks. An unreadable directory is reported at its position in the configuration
+/// and treated as empty, so that the allowed playbooks are still validated.
+fn playbook_dir<'a>(draft: &'a defib_config::UnvalidatedConfig<'_>) -> Option<&'a Path> {
+    let dir = draft.config.as_ref()?.playbooks_dir.as_deref()?;
+    let Err(error) = std::fs::read_dir(dir) else { return Some(dir) };
+    let text = format!("cannot read directory {}: {error}", dir.display());
+    draft.reader.report_error(draft.playbooks_key_position?, text);
+    None
+}
+
+/// Checks that an allowed playbook exists, may run automatically, and can be verified under the cluster's thresholds.
+fn validate_allowed_playbook(reader: &YamlReader<'_>, allowed: &AllowedPlaybook, playbooks: &[Playbook]) {
+    let AllowedPlaybook { name, position, thresholds } = allowed;
+    let find = |name: &str| playbooks.iter().find(|playbook| playbook.name == name);
+    let names = playbooks.iter().map(|playbook| playbook.name.as_str());
+    let Some(playbook) = reader.look_up_keyword(*position, name, "playbook", find, names) else { return };
+    if playbook.is_manual_only() {
+        let text = format!(
+            "{name} erases a node's data, so it cannot be allowed to run automatically; run it manually with `defib \
+             recover`"
+        );
+        reader.report_error(*position, text);
+    }
+    if let Some(reason) =
+        playbook::short_verification_timeout_error(&playbook.steps, &playbook.verification, thresholds)
+    {
+        reader.report_error(*position, format!("{name} can never pass verification: {reason}"));
+    }
+}
+
+/// The engine's settings from a configuration and its playbooks.
+pub fn engine_settings(config: &Config, playbooks: Vec<Playbook>) -> FleetSettings {
+    let cluster = |cluster: &ClusterConfig| ClusterSettings {
+        platform: cluster.platform(),
+        nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
+        enabled_probes: cluster.enabled_probes().map(|spec| spec.kind).collect(),
+        allowed_playbooks: allowed_playbooks(cluster, &playbooks).map(|playbook| playbook.name.clone()).collect(),
+        disallowed_playbook_reasons: not_allowed_in_cluster(cluster, &playbooks).collect(),
+        maintenance_windows: cluster.maintenance_windows.clone(),
+        threshold_overrides: cluster.threshold_overrides.clone(),
+        vip_provider: cluster.vip.as_ref().and_then(|vip| vip.provider),
+    };
+    FleetSettings {
+        mode: config.mode,
+        clusters: config.clusters.iter().map(|entry| (entry.name.clone(), cluster(entry))).collect(),
+        network_check_addresses: config.network_check_addresses.iter().map(ToString::to_string).collect(),
+        playbooks,
+        disruption_limits: config.disruption_limits,
+        is_single_check: false,
+        enabled_safety_guards: EnabledSafetyGuards::default(),
+    }
+}
+
+/// Why a playbook that a cluster lists does not run automatically.
+#[derive(Clone, Copy)]
+enum NotAllowedReason<'a> {
+    /// It acts on VMs, and no token may do that.
+    NoVmWriteToken,
+    /// This custom playbook supersedes the built-in one.
+    Superseded(&'a Playbook),
+    /// `arm` lists only playbooks that were tested on real components. `arm-unproven` may list any playbook.
+    Unproven,
+}
+
+/// Returns the playbooks that a cluster lists, each with the reason if it does not run automatically.
+fn listed_playbooks<'a>(
+    cluster: &'a ClusterConfig,
+    playbooks: &'a [Playbook],
+) -> impl Iterator<Item = (&'a Playbook, Option<NotAllowedReason<'a>>)> {
+    let is_listed = |candidate: &&Playbook| {
+        cluster.allowed_playbooks.contains(&candidate.name)
+            || cluster.allowed_simulation_only_playbooks.contains(&candidate.name)
+    };
+    playbooks
+        .iter()
+        .filter(is_listed)
+        .map(move |candidate| (candidate, not_allowed_reason(candidate, cluster, playbooks)))
+}
+
+/// Returns why a playbook that `cluster` lists does not run automatically, or `None` if it does.
+fn not_allowed_reason<'a>(
+    candidate: &'a Playbook,
+    cluster: &ClusterConfig,
+    playbooks: &'a [Playbook],
+) -> Option<NotAllowedReason<'a>> {
+    if candidate.uses_hypervisor() && !has_vm_write_token(cluster) {
+        return Some(NotAllowedReason::NoVmWriteToken);
+    }
+    if let Some(custom) = playbook::find_superseding_playbook(playbooks, candidate) {
+        return Some(NotAllowedReason::Superseded(custom));
+    }
+    if candidate.test_evidence == PlaybookTestEvidence::SimulatedOnly
+        && cluster.allowed_playbooks.contains(&candidate.name)
+    {
+        return Some(NotAllowedReason::Unproven);
+    }
+    None
+}
+
+/// Returns the playbooks that may run automatically, out of all loaded `playbooks`.
+pub fn allowed_playbooks<'a>(
+    cluster: &'a ClusterConfig,
+    playbooks: &'a [Playbook],
+) -> impl Iterator<Item = &'a Playbook> {
+    listed_playbooks(cluster, playbooks).filter(|(_, not_allowed)| not_allowed.is_none()).map(|(playbook, _)| playbook)
+}
+
+/// Returns whether the cluster has a hypervisor token that may act on VMs.
+fn has_vm_write_token(cluster: &ClusterConfig) -> bool {
+    cluster.hypervisor.as_ref().is_some_and(|hypervisor| hypervisor.proxmox.write_token.is_some())
+}
+
+/// Returns warnings about a valid configuration and its playbooks. Reads their directories.
+pub fn config_warnings(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
+    let mut warnings = disallowed_playbook_warnings(config, playbooks);
+    warnings.extend(playbooks.iter().filter_map(playbook::deprecation_warning));
+    warnings.extend(superseded_playbook_warnings(playbooks));
+    warnings.extend(config.playbooks_dir.as_deref().and_then(playbook::skipped_files_warning));
+    warnings.extend(config.warnings());
+    warnings.extend(defib_journal::duplicate_journal_warning(&config.journal_dir));
+    warnings
+}
+
+/// Returns a warning, with reason and remedy, for each listed playbook that defib will not run automatically. These are
+/// not errors, because an older version may have accepted them.
+pub fn disallowed_playbook_warnings(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
+    let for_cluster =
+        |cluster| not_allowed_in_cluster(cluster, playbooks).map(move |text| format!("{}: {text}", cluster.name));
+    config.clusters.iter().flat_map(for_cluster).collect()
+}
+
+/// Like [`disallowed_playbook_warnings`], for one cluster.
+fn not_allowed_in_cluster<'a>(cluster: &'a ClusterConfig, playbooks: &'a [Playbook]) -> impl Iterator<Item = String> {
+    listed_playbooks(cluster, playbooks).filter_map(|(Playbook { name, test_evidence: proof, .. }, not_allowed)| {
+        let reason = match not_allowed? {
+            NotAllowedReason::NoVmWriteToken => {
+                "no API token with write access to VMs is configured. Set `act` under `hypervisors`, and set \
+                 `hypervisor` for this cluster"
+                    .to_owned()
+            }
+            NotAllowedReason::Superseded(custom) => format!("it is superseded by your playbook {}", custom.name),
+            NotAllowedReason::Unproven => format!("{proof}; to allow it, move it from `arm` to `arm-unproven`"),
+        };
+        Some(format!("defib will not run {name} automatically: {reason}"))
+    })
+}
+
+/// Returns a warning for each built-in playbook that a custom one supersedes.
+pub fn superseded_playbook_warnings(playbooks: &[Playbook]) -> impl Iterator<Item = String> {
+    playbooks.iter().filter_map(|builtin| {
+        let name = &builtin.name;
+        let custom = &playbook::find_superseding_playbook(playbooks, builtin)?.name;
+        Some(format!(
+            "{custom} and {name} are both triggered by {}, so defib will not run the built-in {name} automatically. \
+             To use both, set one as the other's `on-failure`",
+            builtin.trigger.rule.name
+        ))
+    })
+}
+
+/// Suggests corrected `arm` and `arm-unproven` lists for each cluster with a playbook that will not run. Ignores a
+/// missing token, because the lists are correct in that case.
+pub fn playbook_allowlist_corrections(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
+    config.clusters.iter().filter_map(|cluster| allowlist_correction(cluster, playbooks)).collect()
+}
+
+/// Like [`playbook_allowlist_corrections`], for one cluster. `None` if its lists are correct.
+fn allowlist_correction(cluster: &ClusterConfig, playbooks: &[Playbook]) -> Option<String> {
+    let mut arm = Vec::new();
+    let mut unproven = Vec::new();
+    let mut wrong = false;
+    for (Playbook { name, .. }, not_allowed) in listed_playbooks(cluster, playbooks) {
+        wrong |= matches!(not_allowed, Some(NotAllowedReason::Superseded(_) | NotAllowedReason::Unproven));
+        match not_allowed {
+            Some(NotAllowedReason::Superseded(_)) => {}
+            None | Some(NotAllowedReason::NoVmWriteToken) if cluster.allowed_playbooks.contains(name) => {
+                arm.push(name.as_str())
+            }
+            _ => unproven.push(name.as_str()),
+        }
+    }
+    if !wrong {
+        return None;
+    }
+    let name = &cluster.name;
+    let arm = arm.join(", ");
+    let unproven = unproven.join(", ");
+    Some(format!("in cluster {name}, set `arm: [{arm}]` and `arm-unproven: [{unproven}]`"))
+}
+
+/// Describes a configured cluster, without its playbooks.
+pub(crate) fn to_watched_cluster(cluster: &ClusterConfig, multi_cluster: bool) -> MonitoredClusterInfo {
+    MonitoredClusterInfo {
+        name: cluster.name.clone(),
+        nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
+        node_addresses: cluster.nodes.iter().map(|node| node.address.to_string()).collect(),
+        apiserver_addresses: cluster
+            .nodes
+            .iter()
+            .map(|node| SocketAddr::new(node.address, cluster.ports.apiserver).to_string())
+            .collect(),
+        vip: cluster.vip.as_ref().map(ToString::to_string),
+        platform: cluster.platform(),
+        allowed_playbooks: Vec::new(),
+        has_other_clusters: multi_cluster,
+        owner_contact: cluster.owner_contact.clone(),
+        runbook: cluster.runbook.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CLUSTER: &str = "clusters:\n  - name: lab\n    nodes: [{ name: cp1, address: 192.0.2.1 }]\n";
+
+    /// The test cluster, with these lines added.
+    fn config_with(lines: &str) -> String {
+        format!("{CLUSTER}{lines}\n")
+    }
+
+    /// Returns the allowed playbooks and the warnings for these configuration lines and custom playbooks.
+    fn allowed_and_warnings(lines: &str, custom: &[(&str, &str)]) -> (Vec<String>, Vec<String>) {
+        let dir = tempfile::tempdir().unwrap();
+        let playbook_path = dir.path().join("mine");
+        std::fs::create_dir(&playbook_path).unwrap();
+        for (name, text) in custom {
+            std::fs::write(playbook_path.join(format!("{name}.yaml")), text).unwrap();
+        }
+        let file = dir.path().join("defib.yaml");
+        std::fs::write(&file, format!("playbooks: mine\n{CLUSTER}{lines}\n")).unwrap();
+        let load = |dir: Option<&Path>| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, dir);
+        let (config, playbooks) = load_config_and_playbooks(&file, load).unwrap();
+        let names = allowed_playbooks(&config.clusters[0], &playbooks).map(|entry| entry.name.clone()).collect();
+        (names, disallowed_playbook_warnings(&config, &playbooks))
+    }
+
+    #[test]
+    fn example_config_has_no_warnings() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("defib.yaml");
+        std::fs::write(&file, include_str!("../../deploy/defib.example.yaml")).unwrap();
+        // The example names a folder of playbooks that the reader must create.
+        std::fs::create_dir(dir.path().join("playbooks")).unwrap();
+        let (config, playbooks) = load_config_and_playbooks(&file, |custom| {
+            defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, custom)
+        })
+        .unwrap();
+        assert_eq!(config_warnings(&config, &playbooks), [""; 0]);
+    }
+
+    #[test]
+    fn allowlist_accepts_only_proven_playbooks() {
+        let (allowed, messages) = allowed_and_warnings("    arm: [restart-kubelet, start-kubelet, revive-vip]", &[]);
+        assert_eq!(allowed, ["restart-kubelet"]);
+        let unproven = "lab: defib will not run start-kubelet by itself: tested only in simulation, never on a real \
+            etcd, kubelet and API server; to allow it, move it from `arm` to `arm-unproven`";
+        assert_eq!(messages[0], unproven);
+        assert!(messages[1].starts_with("lab: defib will not run revive-vip by itself: "), "{messages:?}");
+        assert_eq!(messages.len(), 2);
+    }
+
+    #[test]
+    fn arm_unproven_allows_unproven_playbooks() {
+        let (allowed, messages) =
+            allowed_and_warnings("    arm: []\n    arm-unproven: [start-kubelet, revive-vip]", &[]);
+        assert_eq!((allowed, messages), (["start-kubelet", "revive-vip"].map(str::to_owned).to_vec(), Vec::new()));
+    }
+
+    #[test]
+    fn vm_playbooks_need_write_token() {
+        let (allowed, messages) = allowed_and_warnings("    arm: [restart-kubelet, resume-vm]", &[]);
+        assert_eq!(allowed, ["restart-kubelet"]);
+        assert!(messages[0].contains("resume-vm by itself: it has no token that may act on VMs"), "{messages:?}");
+    }
+
+    #[test]
+    fn proof_depends_on_playbook_content_not_name() {
+        let shipped = playbook::builtin_playbook_yaml("restart-kubelet").unwrap();
+        let arm = "    arm: [restart-kubelet]";
+        let commented = format!("# Ours.\n{shipped}\n");
+        assert_eq!(allowed_and_warnings(arm, &[("restart-kubelet", &commented)]).0, ["restart-kubelet"]);
+        let changed = shipped.replace("for: 20s", "for: 5s");
+        assert_eq!(allowed_and_warnings(arm, &[("restart-kubelet", &changed)]).0, [""; 0]);
+    }
+
+    #[test]
+    fn custom_playbook_supersedes_builtin_for_the_same_finding() {
+        let custom = "{ name: keep, when: { finding: apiserver-hung, for: 2m }, steps: [collect-evidence] }";
+        let (allowed, messages) =
+            allowed_and_warnings("    arm: [restart-kubelet, restart-apiserver, keep]", &[("keep", custom)]);
+        assert_eq!(allowed, ["restart-kubelet", "keep"]);
+        assert_eq!(
+            messages,
+            ["lab: defib will not run restart-apiserver by itself: it steps back for your playbook keep"]
+        );
+        // An escalation step whose predecessor no longer refers to it must not become a first step.
+        let no_escalation =
+            playbook::builtin_playbook_yaml("restart-kubelet").unwrap().replace("on-failure: reboot-unrevived", "");
+        let (allowed, _) = allowed_and_warnings(
+            "    arm-unproven: [restart-kubelet, reboot-unrevived]",
+            &[("restart-kubelet", &no_escalation)],
+        );
+        assert_eq!(allowed, ["restart-kubelet"]);
+    }
+
+    #[test]
+    fn erasing_playbook_cannot_be_allowed() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("defib.yaml");
+        std::fs::write(&file, config_with("    arm: [restart-kubelet, replace-removed-member]")).unwrap();
+        let problems =
+            load_config_and_playbooks(&file, |path| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, path))
+                .unwrap_err();
+        assert_eq!(problems.0.len(), 1);
+        let text = &problems.0[0].message;
+        assert!(text.starts_with("replace-removed-member erases") && text.contains("cannot be armed"), "{problems}");
+    }
+
+    #[test]
+    fn allowed_playbook_must_exist() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("defib.yaml");
+        std::fs::create_dir(dir.path().join("mine")).unwrap();
+        std::fs::write(&file, config_with("    arm: [restart-kubelett]\nplaybooks: mine")).unwrap();
+        let load = |path: Option<&Path>| {
+            assert_eq!(path, Some(dir.path().join("mine").as_path()));
+            playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None)
+        };
+        let problems = load_config_and_playbooks(&file, load).unwrap_err();
+        assert_eq!(problems.0.len(), 1);
+        assert!(problems.0[0].message.ends_with("; did you mean \"restart-kubelet\""), "{problems}");
+        // All mistakes are reported at once, each with its line: the folder, the mode, and the unknown playbook.
+        std::fs::write(&file, config_with("    arm: [restart-kubelett]\nplaybooks: gone\nmode: atc")).unwrap();
+        let problems =
+            load_config_and_playbooks(&file, |path| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, path))
+                .unwrap_err();
+        let lines: Vec<usize> = problems.0.iter().map(|problem| problem.line).collect();
+        assert_eq!(lines, [4, 5, 6], "{problems}");
+        assert!(problems.0[1].message.contains("gone cannot be read"), "{problems}");
+        std::fs::write(&file, config_with("    arm: [restart-kubelet]")).unwrap();
+        let (config, playbooks) =
+            load_config_and_playbooks(&file, |path| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, path))
+                .unwrap();
+        assert_eq!(
+            (config.clusters[0].allowed_playbooks[0].as_str(), playbooks.len()),
+            ("restart-kubelet", playbook::BUILTIN_PLAYBOOKS.len())
+        );
+    }
+
+    #[test]
+    fn rejects_threshold_longer_than_the_verify_timeout() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("defib.yaml");
+        let load = |path: Option<&Path>| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, path);
+        std::fs::write(
+            &file,
+            config_with("    arm: [restart-kubelet]\n    thresholds: { apiserver-down: { closes-after: 30m } }"),
+        )
+        .unwrap();
+        let problems = load_config_and_playbooks(&file, load).unwrap_err();
+        assert_eq!(problems.0.len(), 1, "{problems}");
+        assert!(
+            problems.0[0].message.starts_with("restart-kubelet could never be verified: within 3m is shorter"),
+            "{problems}"
+        );
+        std::fs::write(
+            &file,
+            config_with("    arm: [restart-kubelet]\n    thresholds: { apiserver-down: { closes-after: 10s } }"),
+        )
+        .unwrap();
+        assert!(load_config_and_playbooks(&file, load).is_ok());
+    }
+}

@@ -1,0 +1,88 @@
+//! One machine was lost, and every other API server failed right afterwards although etcd kept working.
+//!
+//! Either they use only the first address in `--etcd-servers` (kubernetes/kubernetes 72102), or they cannot carry its
+//! clients. Two API servers failing so soon by chance is unlikely; one is not.
+
+use std::time::Duration;
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeKind};
+use crate::reason::UnknownVerdictReason;
+use crate::state::apiserver_failures::ApiserverFailure;
+use crate::state::view::ClusterView;
+use crate::time::MonotonicTime;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "apiservers-followed-node",
+    description: "one node became unreachable and all other API servers failed within 2 minutes, although etcd on \
+                  their nodes is healthy",
+    title: "all remaining API servers failed right after one node became unreachable",
+    troubleshooting_steps: &[
+        "Bring the unreachable node back online.",
+        "If that is not possible, find the container ID of a failing API server: `talosctl -n {any} containers -k`. \
+         Then check its logs: `talosctl -n {any} logs -k ID`.",
+    ],
+    kubeadm_next_steps: &[
+        "Bring the unreachable node back online.",
+        "If that is not possible, edit `/etc/kubernetes/manifests/kube-apiserver.yaml` on the remaining nodes and \
+         list a healthy etcd member first in `--etcd-servers`.",
+    ],
+    component: Component::ApiserverEtcdAccess,
+    failure_mode: FailureMode::Exited,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
+    debounce_timing: DebounceTiming::from_millis(0, 1_000),
+    thresholds: &[],
+    assess,
+};
+
+/// An API server that has lost its etcd is killed by its next liveness probes.
+const CASCADE_WINDOW: Duration = Duration::from_secs(120);
+/// An election and the API servers' next etcd check complete within this time.
+const ELECTION_TIME: Duration = Duration::from_secs(10);
+
+/// Returns since when neither the node's etcd nor its API server has responded.
+fn lost_since(view: &ClusterView<'_>, node: &NodeName) -> Option<MonotonicTime> {
+    let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
+    if lookup.failure()?.proves_process_down() {
+        return None;
+    }
+    let liveness = view.observations.etcd_member_liveness.get(node);
+    liveness.unreachable_since.or(liveness.unresponsive_since)
+}
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let lost_nodes = view.nodes().iter().filter_map(|node| Some((node, lost_since(view, node)?)));
+    let Some((lost_node, since)) = lost_nodes.min_by_key(|(_, since)| *since) else {
+        return RuleVerdict::ConditionAbsent;
+    };
+    let failed_after = |failure: &ApiserverFailure| {
+        // A failure in the same second shares a cause with that machine. Only the etcd check fails that soon.
+        let tolerance = if failure.failed_etcd_check() { ELECTION_TIME } else { Duration::ZERO };
+        let follows = |at: MonotonicTime| since < at + tolerance && at <= since + CASCADE_WINDOW;
+        failure.last_ready_at.is_some_and(|at| follows(at) && view.now.duration_since(at) >= ELECTION_TIME)
+    };
+    let others: Vec<&NodeName> = view.nodes().iter().filter(|node| *node != lost_node).collect();
+    let has_failed = |node: &&NodeName| {
+        view.lookup_node_probe(node, ProbeKind::Apiserver).has_machine_responded()
+            && view.observations.apiserver_failures.get(node).is_some_and(failed_after)
+    };
+    if others.len() < 2 || !others.iter().all(has_failed) {
+        return RuleVerdict::ConditionAbsent;
+    }
+    if !view.settings.enabled_probes.contains(&ProbeKind::EtcdReadLinearizable) {
+        return RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(ProbeKind::EtcdReadLinearizable));
+    }
+    let etcd_kept_serving = |node: &&NodeName| {
+        view.observations.etcd_member_liveness.get(node).serving_since.is_some_and(|at| at <= since + ELECTION_TIME)
+    };
+    if !others.iter().all(etcd_kept_serving) {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let others = Vec::from_iter(others.into_iter().map(String::as_str)).join(", ");
+    RuleVerdict::raised(format!("{lost_node} became unreachable; etcd is still healthy on {others}"))
+}

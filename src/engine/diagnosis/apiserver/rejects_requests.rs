@@ -1,0 +1,61 @@
+//! An API server, or a proxy in front of it, that answers with an error: it is overloaded, it has no backend, or the
+//! request timed out. It does answer, so a restart would take away what still works.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeFailure, ProbeKind};
+use crate::state::view::{ClusterView, ProbeLookup};
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "apiserver-refuses",
+    description: "the API server, or a proxy in front of it, responds to `/readyz` with an error such as 429, 503 or \
+                  504",
+    title: "the API server on {node} is rejecting requests",
+    troubleshooting_steps: &[
+        "Check whether the API server on {node} is overloaded: `kubectl -s https://{address}:{port} get --raw \
+         /metrics | grep flowcontrol`.",
+        "Look for an increase in `apiserver_flowcontrol_rejected_requests_total` or \
+         `apiserver_flowcontrol_current_inqueue_requests`, which indicates overload.",
+        "If the error comes from a proxy in front of the API server, check the proxy.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::Apiserver,
+    failure_mode: FailureMode::Unavailable,
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::Apiserver],
+    debounce_timing: DebounceTiming::from_millis(30_000, 5_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    assess_readyz(view.lookup_node_probe(node, ProbeKind::Apiserver), ProbeKind::Apiserver)
+}
+
+/// Evaluates a `/readyz` response. No response is not a refusal.
+pub(crate) fn assess_readyz(lookup: ProbeLookup<'_>, kind: ProbeKind) -> RuleVerdict {
+    match lookup.failure() {
+        Some(ProbeFailure::ErrorStatus { code, detail }) => {
+            let detail = if detail.is_empty() { String::new() } else { format!(" ({detail})") };
+            RuleVerdict::raised(format!("/readyz returns {code}{}{detail}", status_text(*code)))
+        }
+        Some(_) => RuleVerdict::ConditionAbsent,
+        None if lookup.has_target_process_responded() => RuleVerdict::ConditionAbsent,
+        None => RuleVerdict::Unknown(lookup.missing_data_reason(kind)),
+    }
+}
+
+fn status_text(code: u16) -> &'static str {
+    match code {
+        404 => " Not Found",
+        429 => " Too Many Requests",
+        502 => " Bad Gateway",
+        503 => " Service Unavailable",
+        504 => " Gateway Timeout",
+        _ => "",
+    }
+}

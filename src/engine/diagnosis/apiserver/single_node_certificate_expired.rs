@@ -1,0 +1,40 @@
+//! One API server whose certificate has expired, while others still serve.
+
+use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_STATIC_PODS_STEP};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::observation::ProbeKind;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "apiserver-certificate-expired",
+    description: "this API server's certificate has expired. Clients reject the TLS handshake",
+    title: "the API server certificate on {node} has expired",
+    troubleshooting_steps: &["Reboot {node} so that Talos issues a new certificate: `talosctl -n {address} reboot`."],
+    kubeadm_next_steps: &[RENEW_NODE_CERTS, RESTART_STATIC_PODS_STEP],
+    component: Component::ApiserverCerts,
+    failure_mode: FailureMode::Unavailable,
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates],
+    // Allows time to detect that defib's own clock is wrong.
+    debounce_timing: DebounceTiming::from_millis(2_000, 1_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
+    if tls_endpoints::APISERVER.has_expired_certificate(view, node) {
+        let date = tls_endpoints::APISERVER.expiry_date_suffix(view, node);
+        return RuleVerdict::raised(format!("the certificate expired{date}, so clients reject the TLS handshake"));
+    }
+    if lookup.has_machine_responded() {
+        RuleVerdict::ConditionAbsent
+    } else {
+        RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Apiserver))
+    }
+}

@@ -1,0 +1,73 @@
+//! An API server that kept running while etcd was restored. Its caches hold data that etcd no longer has, and
+//! controllers fail on every write while all health checks pass (kubernetes/kubernetes 95958).
+//!
+//! A restore is detected by a lower raft index or a different cluster ID on most members.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{APISERVER_POD_NAME, EtcdStatus, ProbeKind};
+use crate::state::view::ClusterView;
+use crate::time::HumanDuration;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "apiserver-older-than-etcd",
+    description: "etcd was rolled back on most members (for example by a snapshot restore), and this API server has \
+                  not restarted since",
+    title: "the API server on {node} has a stale cache because etcd was rolled back",
+    troubleshooting_steps: &[
+        "Restart the API servers one at a time. Find the container ID on {node}: `talosctl -n {address} containers \
+         -k`. Then restart the container: `talosctl -n {address} restart -k ID`.",
+        "Then restart kube-controller-manager, kube-scheduler and any custom controllers.",
+    ],
+    kubeadm_next_steps: &[
+        "Restart the API servers one at a time. On {node}: `crictl stop --timeout 30 $(crictl ps -q --name \
+         '^kube-apiserver$')`.",
+        "Then restart kube-controller-manager, kube-scheduler and any custom controllers.",
+    ],
+    component: Component::Apiserver,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver],
+    debounce_timing: DebounceTiming::from_millis(10_000, 0),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let windows = &view.observations.sample_windows;
+    let membership = &view.observations.etcd_membership;
+    let rolled_back: Vec<_> = view
+        .nodes()
+        .iter()
+        .filter_map(|member| Some((member, membership.last_report_before_rollback(member)?)))
+        .collect();
+    if rolled_back.len() * 2 <= view.nodes().len() {
+        return match view.node_probe_data::<EtcdStatus>(node) {
+            Ok(_) => RuleVerdict::ConditionAbsent,
+            Err(reason) => RuleVerdict::Unknown(reason),
+        };
+    }
+    let (first, (old, detected_at)) = &rolled_back[0];
+    let port_closed_since_report = view
+        .observations
+        .apiserver_failures
+        .get(node)
+        .is_some_and(|failure| failure.port_closed_at >= Some(old.values_unchanged_since));
+    if port_closed_since_report
+        || windows.static_pod_starts_since(node, APISERVER_POD_NAME, old.values_unchanged_since).next().is_some()
+    {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let ago = view.now.duration_since(*detected_at);
+    let index = membership.last_report(first).map_or(0, |status| status.raft_index);
+    RuleVerdict::raised(format!(
+        "rollback detected {} ago; the raft index was {} and is now {index}",
+        HumanDuration(ago),
+        old.raft_index
+    ))
+    .with_time_since_onset(ago)
+}

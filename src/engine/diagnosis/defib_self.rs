@@ -1,0 +1,16 @@
+//! Diagnosis rules for defib itself: its network, host, certificates, configuration and subsystems.
+
+pub(super) mod alerting_or_fallback_broken;
+pub(super) mod cluster_api_unusable;
+pub(crate) mod credential_expiring;
+pub(super) mod credential_overprivileged;
+pub(super) mod credentials_refused;
+pub(super) mod etcd_snapshot_failed;
+pub(super) mod etcd_snapshot_stale;
+pub(super) mod hypervisor_unusable;
+pub(super) mod listed_playbook_not_automatic;
+pub(crate) mod network_isolated;
+pub(super) mod overloaded;
+pub(super) mod server_certificate_untrusted;
+pub(super) mod talos_role_too_weak;
+pub(super) mod talosconfig_uses_vip;

@@ -1,0 +1,44 @@
+//! A configured subsystem that is only needed in an outage does not work. Nobody would notice before the outage.
+//!
+//! The receivers and `metrics-listen` serve all clusters, so the finding opens in each. Does not cover snapshots, which
+//! have their own findings.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeData, ProbeKind, ProbeTarget};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+const PROBE_KIND: ProbeKind = ProbeKind::SafetyNets;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "safety-net-broken",
+    description: "the API fallback cannot listen or write its kubeconfig, a receiver did not accept the last \
+                  notification or heartbeat, `metrics-listen` cannot listen or has no valid certificate, or defib \
+                  cannot receive node logs",
+    title: "part of defib's alerting and fallback is not working",
+    troubleshooting_steps: &[
+        "Check the files referenced in defib.yaml: `defib config check`.",
+        "Send a test notification to each receiver: `defib notify test`.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::DefibHost,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[PROBE_KIND],
+    // A message is retried three times within 10 s, and a listener restarts faster after a reload.
+    debounce_timing: DebounceTiming::from_millis(10_000, 0),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let lookup = view.lookup_probe(&ProbeTarget::WholeCluster(view.cluster.clone()), PROBE_KIND);
+    match lookup.probe_data() {
+        Some(ProbeData::SafetyNets(health)) if health.problems.is_empty() => RuleVerdict::ConditionAbsent,
+        Some(ProbeData::SafetyNets(health)) => RuleVerdict::raised(health.problems.join("; ")),
+        _ => RuleVerdict::Unknown(lookup.missing_data_reason(PROBE_KIND)),
+    }
+}

@@ -1,0 +1,118 @@
+//! A defib certificate that expires soon, has expired, or is unusable. Without it, defib cannot observe an outage.
+//!
+//! Raised below seven days, as kubernetes-mixin's `KubeClientCertificateExpiration` warns, or below a quarter of its
+//! own lifetime if that is shorter. `talosctl config new` makes a certificate for one year by default.
+
+use std::time::Duration;
+
+use crate::diagnosis::kubeadm_steps::{INSTALL_CREDENTIALS, ISSUE_CREDENTIALS};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdUnit};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{CredentialInfo, ProbeKind, certificate_renewal_margin};
+use crate::reason::{UnknownVerdictReason, reason};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+use crate::time::{HumanDuration, UnixMs};
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "credential-expiring",
+    description: "one of defib's client certificates or trusted CAs expires within 7 days or a quarter of its \
+                  lifetime, has expired, or is unreadable",
+    title: "a certificate used by defib is expiring, expired or unreadable",
+    troubleshooting_steps: &[
+        "Issue a new Talos certificate: `talosctl -n {any} config new new-config --roles=os:reader --crt-ttl 8760h`. \
+         If repairs are allowed, use `--roles=os:operator`.",
+        "Issue new Kubernetes and etcd certificates: `defib credentials issue --from controlplane.yaml --out pki \
+         --force`.",
+        "Replace the old files with the new ones. If defib runs as a service, restart it: `sudo systemctl restart \
+         defib`. If a CA is expiring, rotate the CA first.",
+    ],
+    kubeadm_next_steps: &[ISSUE_CREDENTIALS, INSTALL_CREDENTIALS, "If a CA is expiring, rotate the CA first."],
+    component: Component::DefibHost,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Credentials],
+    debounce_timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[&WARN_BEFORE],
+    assess,
+};
+
+pub(crate) static WARN_BEFORE: Threshold = Threshold {
+    finding_name: "credential-expiring",
+    name: "within",
+    default_value: 604_800.0,
+    unit: ThresholdUnit::Seconds,
+    min: 3_600.0,
+    max: 31_536_000.0,
+    bound_by_other_threshold: None,
+    default_value_source: "kubernetes-mixin, KubeClientCertificateExpiration: 7 days",
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let credentials = match view.credentials() {
+        Ok(credentials) => credentials,
+        Err(reason) => return RuleVerdict::Unknown(reason),
+    };
+    let mut problems = Vec::new();
+    let client_problems: Vec<String> =
+        credentials.iter().filter_map(|credential| describe_client_problem(view, credential)).collect();
+    if !client_problems.is_empty() {
+        problems.push(format!("defib's certificate for {}", client_problems.join("; its certificate for ")));
+    }
+    problems.extend(credentials.iter().filter_map(|credential| describe_ca_expiry(view, credential)));
+    if !problems.is_empty() {
+        return RuleVerdict::raised(problems.join("; "));
+    }
+    let undated: Vec<_> = credentials
+        .iter()
+        .filter(|credential| credential.not_after.is_none())
+        .map(|credential| credential.target_service.as_str())
+        .collect();
+    if undated.is_empty() {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let reason = reason!("the expiry date is unknown for {names}", names = undated.join(", "));
+    RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::Credentials, reason))
+}
+
+/// Describes a client certificate that is unusable or expires soon.
+fn describe_client_problem(view: &ClusterView<'_>, credential: &CredentialInfo) -> Option<String> {
+    let system = &credential.target_service;
+    if let Some(problem) = &credential.unusable_reason {
+        return Some(format!("{system} is unusable ({problem})"));
+    }
+    let warn_before = certificate_renewal_margin(view.threshold_duration(&WARN_BEFORE), credential.validity_period);
+    let expiry_text = describe_upcoming_expiry(credential.not_after?, view.wall_clock_now, warn_before)?;
+    Some(format!("{system} {expiry_text}"))
+}
+
+/// Describes a server CA that expires soon.
+fn describe_ca_expiry(view: &ClusterView<'_>, credential: &CredentialInfo) -> Option<String> {
+    let expiry_text =
+        describe_upcoming_expiry(credential.ca_not_after?, view.wall_clock_now, view.threshold_duration(&WARN_BEFORE))?;
+    Some(format!("the {} server CA {expiry_text}", credential.target_service))
+}
+
+/// Describes when a certificate expires, or returns `None` if that is later than `warn_before`.
+pub(crate) fn describe_upcoming_expiry(not_after: UnixMs, now: UnixMs, warn_before: Duration) -> Option<String> {
+    let left_ms = not_after.0.saturating_sub(now.0);
+    let span = HumanDuration(Duration::from_millis(left_ms.unsigned_abs()));
+    let days = Duration::from_millis(left_ms.unsigned_abs()).as_secs() / (24 * 3_600);
+    match left_ms {
+        ..=0 if days > 1 => Some(format!("expired {days} days ago")),
+        ..=0 => Some(format!("expired {span} ago")),
+        _ if Duration::from_millis(left_ms.unsigned_abs()) >= warn_before => None,
+        _ if days > 1 => Some(format!("expires in {days} days (threshold {})", format_days(warn_before))),
+        _ => Some(format!("expires in {span} (threshold {})", format_days(warn_before))),
+    }
+}
+
+fn format_days(span: Duration) -> String {
+    match span.as_secs() / (24 * 3_600) {
+        0 | 1 => HumanDuration(span).to_string(),
+        days => format!("{days} days"),
+    }
+}

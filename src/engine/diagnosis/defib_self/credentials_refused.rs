@@ -1,0 +1,64 @@
+//! Servers that reject defib's client certificate: their CA changed, the certificate has expired by their clock, or a
+//! role was revoked. The servers run, but report nothing to defib.
+
+use crate::diagnosis::kubeadm_steps::{INSTALL_CREDENTIALS, ISSUE_CREDENTIALS};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::reason::reason;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "credentials-refused",
+    description: "the API servers, etcd or Talos reject defib's client certificate, so defib cannot check their health",
+    title: "defib's client certificate is being rejected",
+    troubleshooting_steps: &[
+        "Issue a new Talos certificate: `talosctl -n {any} config new new-config --roles=os:reader --crt-ttl 8760h`. \
+         If repairs are allowed, or on Talos 1.9.0 to 1.9.5 and 1.10.0, use `--roles=os:operator`.",
+        "Issue new Kubernetes and etcd certificates: `defib credentials issue --from controlplane.yaml --out pki \
+         --force`.",
+        "Replace the old files with the new ones. If defib runs as a service, restart it: `sudo systemctl restart \
+         defib`.",
+    ],
+    kubeadm_next_steps: &["Check the clock on defib's host: `date`.", ISSUE_CREDENTIALS, INSTALL_CREDENTIALS],
+    component: Component::DefibHost,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[RuleTag::PreventsObservingCluster],
+    scope: RuleScope::Cluster,
+    probe_kinds: tls_endpoints::TLS_ENDPOINT_PROBE_KINDS,
+    // An API server that starts refuses every client until it has read its roles.
+    debounce_timing: DebounceTiming::from_millis(15_000, 15_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let refused: Vec<String> =
+        tls_endpoints::ALL_TLS_ENDPOINTS.into_iter().filter_map(|server| describe_rejections(view, server)).collect();
+    if !refused.is_empty() {
+        RuleVerdict::raised(refused.join("; "))
+    } else if tls_endpoints::has_any_server_responded(view) {
+        RuleVerdict::ConditionAbsent
+    } else {
+        RuleVerdict::Unknown(reason!("no server is responding").into())
+    }
+}
+
+/// Describes the nodes on which this server rejects defib's certificate, or returns `None` if there are none.
+fn describe_rejections(view: &ClusterView<'_>, server: &tls_endpoints::TlsEndpoint) -> Option<String> {
+    let mut nodes = Vec::new();
+    let mut messages = Vec::new();
+    for node in view.nodes() {
+        if let Some(message) = server.credential_rejection_message(view, node) {
+            nodes.push(node.as_str());
+            messages.push(message);
+        }
+    }
+    let file = server.client_credential(view).and_then(|credential| credential.certificate_file.as_deref());
+    let file = file.map(|file| format!(" in {file}")).unwrap_or_default();
+    let port = server.port_suffix(view);
+    let server = server.display_name;
+    let nodes = nodes.join(", ");
+    Some(format!("{server}{port} on {nodes} rejects defib's certificate{file} ({})", messages.first()?))
+}

@@ -1,0 +1,35 @@
+//! The last scheduled snapshot of etcd failed. The next one may fail, too.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::ProbeKind;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "backup-failed",
+    description: "the last scheduled etcd snapshot could not be taken or saved. Checked only if `snapshots` is \
+                  configured",
+    title: "the last etcd snapshot failed",
+    troubleshooting_steps: &["Take a snapshot manually to see the error: `defib snapshot`."],
+    kubeadm_next_steps: &[],
+    component: Component::DefibHost,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Snapshots],
+    debounce_timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    match view.etcd_snapshot_status() {
+        Err(reason) => RuleVerdict::Unknown(reason),
+        Ok(snapshots) => match &snapshots.last_error {
+            Some(error) => RuleVerdict::raised(error.clone()),
+            None => RuleVerdict::ConditionAbsent,
+        },
+    }
+}

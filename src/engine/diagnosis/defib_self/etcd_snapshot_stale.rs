@@ -1,0 +1,67 @@
+//! The newest snapshot of etcd is older than its schedule allows: a restore would lose more data than intended.
+//!
+//! The limit is two intervals, so a single postponed (by an outage or an active run) or failed snapshot opens no
+//! finding. The etcd and Talos guides give no number, only "regularly".
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdUnit};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::ProbeKind;
+use crate::state::view::ClusterView;
+use crate::time::HumanDuration;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "backup-stale",
+    description: "the latest etcd snapshot on defib's host is more than two snapshot intervals old, or no snapshot \
+                  exists. Checked only if `snapshots` is configured",
+    title: "there is no recent etcd snapshot",
+    troubleshooting_steps: &[
+        "Take a snapshot now: `defib snapshot`.",
+        "Then check why the scheduled snapshots failed: `defib history`.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::DefibHost,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Snapshots],
+    // The first snapshot of a new schedule is taken within this time.
+    debounce_timing: DebounceTiming::from_millis(5 * 60_000, 0),
+    thresholds: &[&MAX_AGE_INTERVALS],
+    assess,
+};
+
+pub(crate) static MAX_AGE_INTERVALS: Threshold = Threshold {
+    finding_name: "backup-stale",
+    name: "intervals",
+    default_value: 2.0,
+    unit: ThresholdUnit::Count,
+    min: 1.0,
+    max: 1_000.0,
+    bound_by_other_threshold: None,
+    default_value_source: "an outage may postpone one snapshot",
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let snapshots = match view.etcd_snapshot_status() {
+        Ok(snapshots) => snapshots,
+        Err(reason) => return RuleVerdict::Unknown(reason),
+    };
+    let Some(newest) = snapshots.newest_snapshot else {
+        return RuleVerdict::raised("no snapshots found".to_owned());
+    };
+    let age = view.wall_clock_now.duration_since(newest.taken_at);
+    let limit = snapshots
+        .interval
+        .saturating_mul(u32::try_from(view.threshold_as_integer(&MAX_AGE_INTERVALS)).unwrap_or(u32::MAX));
+    if age <= limit {
+        return RuleVerdict::ConditionAbsent;
+    }
+    RuleVerdict::raised(format!(
+        "the latest snapshot is {} old (threshold {})",
+        HumanDuration(age),
+        HumanDuration(limit)
+    ))
+}

@@ -1,0 +1,78 @@
+//! A hypervisor that defib cannot use: it rejects a token, its certificate is not trusted, no endpoint responds, or a
+//! node's VM is not found. Tokens expire and certificates are renewed between outages, and nothing else would report
+//! that before a repair fails.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{
+    HypervisorHost, NodeName, ProbeFailure, ProbeKind, ProbeOutcome, UnknownStateCause, VmPermissions,
+};
+use crate::state::probe_lookup::ProbeLookup;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+const PROBE_KIND: ProbeKind = ProbeKind::HypervisorHost;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "hypervisor-unusable",
+    description: "Proxmox VE rejects one of defib's API tokens, its certificate is not trusted, no endpoint \
+                  responds, or a node's VM is not found. As a result, defib cannot monitor or cannot repair the \
+                  nodes' VMs and hosts",
+    title: "defib cannot use the Proxmox API",
+    troubleshooting_steps: &[
+        "If Proxmox rejects a token, check the secret in the token file. If the secret is lost or a privilege is \
+         missing, run the commands printed by `defib credentials proxmox`.",
+        "If the certificate is not trusted, add its CA or fingerprint under `hypervisors:` in defib.yaml. If no \
+         endpoint responds, allow TCP port 8006 from defib's host.",
+        "If a VM is not found, set the node's VM ID in defib.yaml, for example `vm: 101`. To find the ID, run `qm \
+         list` on the host.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::DefibHost,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[RuleTag::PreventsObservingCluster],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[PROBE_KIND],
+    // A migrating VM is briefly on no host.
+    debounce_timing: DebounceTiming::from_millis(30_000, 5_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let nodes = || view.nodes().iter();
+    if let Some(message) = nodes().find_map(|node| access_problem(view, node)) {
+        return RuleVerdict::raised(message);
+    }
+    let hosts = || nodes().filter_map(|node| view.node_probe_data::<HypervisorHost>(node).ok());
+    let token_refusal = |host: &HypervisorHost| match &host.vm_permissions {
+        VmPermissions::TokenRejected(message) => Some(format!("Proxmox rejects the API token for repairs ({message})")),
+        VmPermissions::Full | VmPermissions::StartAndStopOnly | VmPermissions::NoWriteToken => None,
+    };
+    if let Some(message) = hosts().find_map(token_refusal) {
+        return RuleVerdict::raised(message);
+    }
+    // The nodes share one hypervisor and its tokens, so one response is enough for all.
+    match (hosts().next(), view.nodes().first()) {
+        (None, Some(node)) => RuleVerdict::Unknown(view.missing_data_reason(node, PROBE_KIND).on_node(node)),
+        _ => RuleVerdict::ConditionAbsent,
+    }
+}
+
+/// Returns what prevents defib from querying this node's host, although the host itself may be healthy.
+fn access_problem(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
+    let ProbeLookup::Fresh(observation) = view.lookup_node_probe(node, PROBE_KIND) else { return None };
+    match &observation.outcome {
+        ProbeOutcome::Unhealthy(ProbeFailure::Tls { detail, .. }) => {
+            Some(format!("defib does not trust the Proxmox certificate ({detail})"))
+        }
+        ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(message)) => {
+            Some(format!("Proxmox rejects the API token for monitoring ({message})"))
+        }
+        ProbeOutcome::Unknown(UnknownStateCause::LocalError(text)) => Some(text.clone()),
+        ProbeOutcome::Healthy(_)
+        | ProbeOutcome::Unhealthy(_)
+        | ProbeOutcome::Unknown(UnknownStateCause::NoCredential | UnknownStateCause::UnreadableData(_)) => None,
+    }
+}

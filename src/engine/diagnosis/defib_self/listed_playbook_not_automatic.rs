@@ -1,0 +1,36 @@
+//! The configuration lists a playbook that defib will not run by itself. The operator relies on a repair that does not
+//! come, and would learn that only in the outage.
+//!
+//! An older version may have accepted the same file, so defib starts with it.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "playbook-not-allowed",
+    description: "`arm` or `arm-unproven` lists a playbook that defib will not run automatically, because the \
+                  playbook is unproven but listed under `arm`, is overridden by a custom playbook, or needs an API \
+                  token that can manage VMs",
+    title: "defib.yaml lists a playbook that will not run automatically",
+    troubleshooting_steps: &[
+        "Check what to change in defib.yaml: `defib config check`.",
+        "Then reload the configuration: `defib reload`.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::DefibHost,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[],
+    debounce_timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let problems = &view.settings.disallowed_playbook_reasons;
+    if problems.is_empty() { RuleVerdict::ConditionAbsent } else { RuleVerdict::raised(problems.join(". ")) }
+}

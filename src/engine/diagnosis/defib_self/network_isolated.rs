@@ -1,0 +1,88 @@
+//! Nothing responds at all: defib is cut off, not the cluster.
+//!
+//! Any response disproves that: from a network check address, or from a target of any cluster. An error response
+//! counts, too.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::observation::{Observation, ProbeAccessRoute, ProbeKind, ProbeOutcome, ProbeTarget, UnknownStateCause};
+use crate::reason::reason;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "observer-isolated",
+    description: "neither the cluster nor the network check addresses (`canaries`) respond. The network on defib's \
+                  host is probably down, and the cluster may be healthy",
+    title: "defib has lost network connectivity",
+    troubleshooting_steps: &[
+        "Check the network on defib's host: `ip route`, then `ping` the gateway. Diagnosis resumes as soon as any \
+         target responds.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::DefibNetwork,
+    failure_mode: FailureMode::Unavailable,
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Canary],
+    debounce_timing: DebounceTiming::from_millis(0, 3_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    if view.fleet.has_response_outside_cluster {
+        return RuleVerdict::ConditionAbsent;
+    }
+    if count_recent_probe_responses(view) > 0 {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let is_local_failure = |observation: &&Observation| {
+        matches!(observation.outcome, ProbeOutcome::Unknown(UnknownStateCause::LocalError(_)))
+    };
+    let unanswered = recent_observations(view).filter(|observation| !is_local_failure(observation)).count();
+    if unanswered == 0 && view.fleet.failed_network_check_count == 0 {
+        let local_reason = recent_observations(view).find_map(|observation| match &observation.outcome {
+            ProbeOutcome::Unknown(cause @ UnknownStateCause::LocalError(_)) => {
+                Some(reason!("defib could not send any probes ({why})", why = cause.to_string()))
+            }
+            _ => None,
+        });
+        return RuleVerdict::Unknown(local_reason.unwrap_or_else(|| reason!("no probes have run yet")).into());
+    }
+    if view.fleet.network_check_address_count > view.fleet.failed_network_check_count {
+        return RuleVerdict::Unknown(reason!("some network check addresses have not been probed yet").into());
+    }
+    RuleVerdict::raised(match view.fleet.network_check_address_count {
+        0 => format!(
+            "no response to any probe ({unanswered} sent); no network check addresses (`canaries`) are configured"
+        ),
+        canaries => format!(
+            "no response to any probe ({unanswered} sent) or from any network check address ({canaries} configured)"
+        ),
+    })
+}
+
+/// Returns the recent results of network probes. Excludes infrequent probes, whose results stay valid for long and say
+/// nothing about the present, and reads from defib's own disk. Hypervisor probes are infrequent too, but may be the
+/// only ones that still get a response, so their results count for as long as those of a network check.
+fn recent_observations<'a>(view: &ClusterView<'a>) -> impl Iterator<Item = &'a Observation> {
+    let now = view.now;
+    let check_interval = ProbeKind::Canary.interval();
+    let max_age = move |kind: ProbeKind| kind.max_age().min(check_interval * 2 + kind.timeout());
+    let fresh = view
+        .observations
+        .iter()
+        .filter(move |observation| now.duration_since(observation.finished_at) <= max_age(observation.kind));
+    let is_relevant =
+        move |kind: ProbeKind| kind.interval() <= check_interval || kind.spec().path == ProbeAccessRoute::Hypervisor;
+    fresh.filter(move |observation| {
+        is_relevant(observation.kind) && !matches!(observation.target, ProbeTarget::WholeCluster(_))
+    })
+}
+
+/// Returns how many recent network probes got a response.
+pub(crate) fn count_recent_probe_responses(view: &ClusterView<'_>) -> usize {
+    recent_observations(view).filter(|observation| observation.outcome.has_responded()).count()
+}

@@ -1,0 +1,65 @@
+//! defib itself runs late: it measures its own delay instead of a server's, and reports timeouts that no server caused.
+//!
+//! Raised when defib's timers lag by [`RAISE_AT_TIMER_LAG`], clear below [`CLEAR_BELOW_TIMER_LAG`]. The limit is a
+//! third of the shortest deadline, 1.5 s. This finding explains no other.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::state::view::ClusterView;
+use crate::time::HumanDuration;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "observer-overloaded",
+    description: "defib's timers are firing at least 500ms late (resolves below 200ms), which inflates the latencies \
+                  that defib measures",
+    title: "defib's host is overloaded, so measurements are unreliable",
+    troubleshooting_steps: &[
+        "Check the load on defib's host: `top`. Add CPU capacity or move other workloads off the host.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::DefibHost,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[],
+    debounce_timing: DebounceTiming::from_millis(2_000, 10_000),
+    thresholds: &[&RAISE_AT_TIMER_LAG, &CLEAR_BELOW_TIMER_LAG],
+    assess,
+};
+
+pub(crate) static RAISE_AT_TIMER_LAG: Threshold = Threshold {
+    finding_name: "observer-overloaded",
+    name: "raised-from",
+    default_value: 0.5,
+    unit: ThresholdUnit::Seconds,
+    min: 0.05,
+    max: 60.0,
+    bound_by_other_threshold: None,
+    default_value_source: "a third of the shortest timeout (1.5s)",
+};
+
+pub(crate) static CLEAR_BELOW_TIMER_LAG: Threshold = Threshold {
+    finding_name: "observer-overloaded",
+    name: "clear-below",
+    default_value: 0.2,
+    unit: ThresholdUnit::Seconds,
+    min: 0.0,
+    max: 60.0,
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&RAISE_AT_TIMER_LAG)),
+    default_value_source: "less than half the firing threshold",
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let lag = view.fleet.timer_lag;
+    if lag < view.threshold_duration(if was_open { &CLEAR_BELOW_TIMER_LAG } else { &RAISE_AT_TIMER_LAG }) {
+        return RuleVerdict::ConditionAbsent;
+    }
+    RuleVerdict::raised(format!(
+        "defib's timers are firing {} late (threshold {})",
+        HumanDuration(lag),
+        HumanDuration(view.threshold_duration(&RAISE_AT_TIMER_LAG))
+    ))
+}

@@ -1,0 +1,94 @@
+//! Servers whose certificate defib does not trust. Which servers are concerned shows the cause:
+//!
+//! - One node alone: another machine may answer at its address.
+//! - Several nodes with the same CA: that CA was changed.
+//! - Unrelated CAs at the same time: defib's own clock is wrong.
+//!
+//! An expired certificate is another finding.
+
+use std::collections::BTreeMap;
+
+use crate::diagnosis::tls_endpoints::TlsEndpoint;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{NodeName, TlsFault};
+use crate::reason::reason;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "trust-mismatch",
+    description: "the API server, etcd or Talos certificates are not signed by the configured CA or do not match the \
+                  server name. defib cannot check the health of these servers",
+    title: "some server certificates fail TLS verification",
+    troubleshooting_steps: &[
+        "Check the clock on defib's host: `date`.",
+        "If the cluster CA was rotated, give defib the new CA file. If only one node is affected, check whether \
+         another machine has taken its address.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::DefibHost,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[RuleTag::PreventsObservingCluster],
+    scope: RuleScope::Cluster,
+    probe_kinds: tls_endpoints::TLS_ENDPOINT_PROBE_KINDS,
+    debounce_timing: DebounceTiming::from_millis(5_000, 5_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    if let Some(servers) = tls_endpoints::wrong_local_clock_evidence(view) {
+        return RuleVerdict::raised(format!(
+            "the certificates of {servers} are from unrelated CAs and all outside their validity period, so the \
+             clock on defib's host is probably wrong"
+        ));
+    }
+    let mismatches: Vec<_> =
+        tls_endpoints::ALL_TLS_ENDPOINTS.into_iter().flat_map(|server| describe_mismatches(view, server)).collect();
+    if !mismatches.is_empty() {
+        RuleVerdict::raised(mismatches.join("; "))
+    } else if tls_endpoints::has_any_server_responded(view) {
+        RuleVerdict::ConditionAbsent
+    } else {
+        RuleVerdict::Unknown(reason!("no server is responding").into())
+    }
+}
+
+fn describe_mismatches(view: &ClusterView<'_>, server: &TlsEndpoint) -> Vec<String> {
+    let mut by_fault: BTreeMap<String, (Vec<&str>, &TlsFault)> = BTreeMap::new();
+    for node in view.nodes() {
+        let Some((fault, detail)) = server.tls_fault(view, node) else { continue };
+        if !matches!(fault, TlsFault::Expired(_)) {
+            by_fault.entry(detail.to_owned()).or_insert((Vec::new(), fault)).0.push(node);
+        }
+    }
+    let others_trusted = view.nodes().iter().any(|node| is_trusted(view, server, node));
+    let file = server.client_credential(view).and_then(|credential| credential.ca_file.as_deref());
+    let describe = |(detail, (nodes, fault)): (String, (Vec<&str>, &TlsFault))| {
+        let hint = match (fault, nodes.as_slice(), file) {
+            (TlsFault::UnknownAuthority(_) | TlsFault::NameMismatch, [only_node], _) if others_trusted => {
+                format!(
+                    ". The other nodes pass verification, so another machine may have taken the address of {only_node}"
+                )
+            }
+            (TlsFault::UnknownAuthority(_), _, Some(file)) => {
+                format!(". The CA has probably changed; add the new CA to {file}")
+            }
+            (TlsFault::UnknownAuthority(_), _, None) => ". The CA has probably changed".to_owned(),
+            _ => String::new(),
+        };
+        format!(
+            "{}{} on {} failed verification ({detail}){hint}",
+            server.display_name,
+            server.port_suffix(view),
+            nodes.join(", ")
+        )
+    };
+    by_fault.into_iter().map(describe).collect()
+}
+
+fn is_trusted(view: &ClusterView<'_>, server: &TlsEndpoint, node: &NodeName) -> bool {
+    server.latest_direct_probe_result(view, node).is_some_and(|lookup| lookup.has_target_process_responded())
+}

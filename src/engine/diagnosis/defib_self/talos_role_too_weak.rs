@@ -1,0 +1,60 @@
+//! defib's Talos certificate is read-only, although playbooks are allowed (`arm`): Talos would reject their steps
+//! during an outage.
+//!
+//! Talos lets `os:operator` (and `os:admin`) restart services and machines; `os:reader` may see everything and change
+//! nothing. If no playbook is allowed, that is enough.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{NodeAccessLevel, ProbeKind};
+use crate::reason::{UnknownVerdictReason, reason};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "role-too-weak",
+    description: "playbooks are allowed (`arm`), but defib's Talos certificate has neither the os:operator nor the \
+                  os:admin role. Talos would reject every repair",
+    title: "defib's Talos certificate lacks the role needed for repairs",
+    troubleshooting_steps: &[
+        "Issue a new certificate and replace the old one: `talosctl -n {any} config new new-config \
+         --roles=os:operator --crt-ttl 8760h`.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::DefibHost,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[RuleTag::RequiresTalos],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Credentials],
+    debounce_timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let credentials = match view.credentials() {
+        Ok(credentials) => credentials,
+        Err(reason) => return RuleVerdict::Unknown(reason),
+    };
+    let allowed = view.settings.allowed_playbooks.len();
+    if allowed == 0 {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let Some(talos) = credentials.iter().find(|credential| credential.target_service == "talos") else {
+        return RuleVerdict::ConditionAbsent;
+    };
+    if talos.not_after.is_none() {
+        return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
+            ProbeKind::Credentials,
+            reason!("the Talos certificate has not been loaded"),
+        ));
+    }
+    if talos.node_api_access_level >= Some(NodeAccessLevel::RestartAndReboot) {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let roles = if talos.groups.is_empty() { "no role".to_owned() } else { talos.groups.join(", ") };
+    RuleVerdict::raised(format!(
+        "the certificate has {roles}, but the allowed playbooks ({allowed}) require os:operator"
+    ))
+}

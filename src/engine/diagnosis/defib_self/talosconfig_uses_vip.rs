@@ -1,0 +1,43 @@
+//! A talosconfig that uses the VIP as an endpoint: the VIP is gone just when it is needed.
+//!
+//! Talos's own documentation warns of that: the VIP needs etcd, and Talos's API must work without it. defib connects to
+//! each machine directly, whatever the file says. People and scripts that use the same file do not.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::ProbeKind;
+use crate::reason::{UnknownVerdictReason, reason};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "talosconfig-uses-vip",
+    description: "the talosconfig uses the VIP as an endpoint. If the VIP goes down, `talosctl` also stops working",
+    title: "the talosconfig uses the VIP as an endpoint",
+    troubleshooting_steps: &["Use the node addresses instead: `talosctl config endpoint ADDRESS ADDRESS ADDRESS`."],
+    kubeadm_next_steps: &[],
+    component: Component::DefibHost,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Advice,
+    tags: &[RuleTag::RequiresTalos],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Credentials],
+    debounce_timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let credentials = match view.credentials() {
+        Ok(credentials) => credentials,
+        Err(reason) => return RuleVerdict::Unknown(reason),
+    };
+    if credentials.iter().any(|credential| credential.has_vip_as_server_address) {
+        return RuleVerdict::raised("the endpoint list includes the VIP".to_owned());
+    }
+    if credentials.iter().any(|credential| credential.target_service == "talos" && credential.not_after.is_none()) {
+        let reason = reason!("the talosconfig has not been loaded");
+        return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::Credentials, reason));
+    }
+    RuleVerdict::ConditionAbsent
+}

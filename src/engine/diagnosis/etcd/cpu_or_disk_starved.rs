@@ -1,0 +1,71 @@
+//! An etcd leader that sends its heartbeats late although its messages arrive. It gets too little CPU time, or its disk
+//! hangs; the network works.
+//!
+//! Raised from [`LATE_HEARTBEATS`] late heartbeats (`etcd_server_heartbeat_send_failures_total`) over the window while
+//! `etcd_network_peer_sent_failures_total` stays flat. etcd's own log says of the same: "leader failed to send out
+//! heartbeat on time; took too long, leader is overloaded likely from slow disk". Source: incident A of 2026-02.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdUnit};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::ProbeKind;
+use crate::reason::{UnknownVerdictReason, reason};
+use crate::state::view::ClusterView;
+use crate::time::HumanDuration;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "etcd-starved",
+    description: "the etcd leader sent at least 5 heartbeats late in 1 minute, with no peer send failures. This \
+                  points to a slow CPU or disk rather than the network",
+    title: "etcd on {node} is starved of CPU or disk I/O",
+    troubleshooting_steps: &["Find and limit the workloads with high CPU or disk usage on {node} and its host."],
+    kubeadm_next_steps: &[
+        "Find the workloads with high CPU or disk usage on {node} and its host: `top`, `iostat -x 1 5`.",
+    ],
+    component: Component::EtcdWal,
+    failure_mode: FailureMode::Slow,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::EtcdMetrics],
+    debounce_timing: DebounceTiming::from_millis(0, 20_000),
+    thresholds: &[&LATE_HEARTBEATS],
+    assess,
+};
+
+pub(crate) static LATE_HEARTBEATS: Threshold = Threshold {
+    finding_name: "etcd-starved",
+    name: "heartbeats-late",
+    default_value: 5.0,
+    unit: ThresholdUnit::Count,
+    min: 1.0,
+    max: 10_000.0,
+    bound_by_other_threshold: None,
+    default_value_source: "based on incident A; counted over 1 minute with no peer send failures",
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let window = match view.etcd_metrics_window(node) {
+        Ok(window) => window,
+        Err(reason) => return RuleVerdict::Unknown(reason),
+    };
+    let (Some(late), Some(failed)) = (window.late_heartbeat_count(), window.peer_send_failure_count()) else {
+        return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
+            ProbeKind::EtcdMetrics,
+            reason!("etcd does not report heartbeat or peer metrics"),
+        ));
+    };
+    let limit = view.threshold_value(&LATE_HEARTBEATS);
+    let current_limit = if was_open { 1.0 } else { limit };
+    if late < current_limit || failed > 0.0 {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let plural = if late == 1.0 { "" } else { "s" };
+    RuleVerdict::raised(format!(
+        "{late} late heartbeat{plural} in the last {} (threshold {limit}), with no peer send failures",
+        HumanDuration(window.duration)
+    ))
+    .mark_etcd_leader_fault_if(true)
+}

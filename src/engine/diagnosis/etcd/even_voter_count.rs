@@ -1,0 +1,66 @@
+//! An even number of voters: one more voter can fail, but etcd survives no more failures than without it.
+//!
+//! Four voters need three for quorum, so they survive the loss of one, as three voters do (etcd's FAQ, "why an odd
+//! number"). defib counts the members' own list, because it may contain a voter that is not configured here.
+
+use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{EtcdMembers, ProbeKind};
+use crate::reason::{UnknownVerdictReason, reason};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "etcd-even-voters",
+    description: "etcd has an even number of voting members, which tolerates no more failures than a cluster with \
+                  one member fewer",
+    title: "etcd has an even number of members",
+    troubleshooting_steps: &[
+        "List the etcd members: `talosctl -n {any} etcd members`.",
+        "If a member's node no longer exists, remove that member: `talosctl -n {any} etcd remove-member ID`.",
+        "Otherwise, add a control plane node.",
+    ],
+    kubeadm_next_steps: &[
+        DEFINE_ETCDCTL_FUNCTION,
+        "List the etcd members: `etcdctl member list`. If a member's node no longer exists and all other members \
+         respond, remove that member: `etcdctl member remove ID`.",
+        "Otherwise, add a control plane node.",
+    ],
+    component: Component::EtcdPeers,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Advice,
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::EtcdMembers],
+    debounce_timing: DebounceTiming::from_millis(60_000, 10_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let Some(members) = view.nodes().iter().find_map(|node| view.node_probe_data::<EtcdMembers>(node).ok()) else {
+        let reason = view.nodes().first().map(|node| view.missing_data_reason(node, ProbeKind::EtcdMembers));
+        return RuleVerdict::Unknown(reason.unwrap_or(UnknownVerdictReason::NotConfigured(ProbeKind::EtcdMembers)));
+    };
+    if members.members.iter().any(|member| member.is_learner) {
+        // A learner becomes a voter within minutes. If it does not, that is a finding of its own.
+        return RuleVerdict::ConditionAbsent;
+    }
+    let voters = members.members.len();
+    if voters == 0 {
+        return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
+            ProbeKind::EtcdMembers,
+            reason!("the etcd member list has no voting members"),
+        ));
+    }
+    if voters % 2 == 1 {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let failures = voters / 2 - 1;
+    let plural = if failures == 1 { "" } else { "s" };
+    RuleVerdict::raised(format!(
+        "{voters} voting members tolerate {failures} failure{plural}, the same as a {}-member cluster",
+        voters - 1
+    ))
+}

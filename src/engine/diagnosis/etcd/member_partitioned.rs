@@ -1,0 +1,80 @@
+//! A member that takes no part in quorum while the others have quorum: its peers do not reach it, or it does not reach
+//! them.
+//!
+//! The cause is a network partition, a firewall on port 2380 or a rejected peer certificate. The member responds to
+//! defib, so all its other probes look healthy. The API server on its node uses only this member and fails with it. If
+//! only the member's own port 2380 is closed, its status names the right leader indefinitely without any error, and
+//! linearizable reads through it time out (measured with etcd 3.6.16). No playbook handles this finding, because no
+//! restart opens a port.
+
+use super::voter_state::{EtcdVoterState, voter_state};
+use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::observation::{EtcdStatus, NodeName, ProbeKind};
+use crate::reason::reason;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "etcd-member-cut-off",
+    description: "this member responds to defib but does not participate in quorum, while the rest of the etcd \
+                  cluster is healthy. Port 2380 is blocked or a peer certificate is rejected. The API server on this \
+                  node also fails",
+    title: "etcd on {node} is partitioned from the other members",
+    troubleshooting_steps: &[
+        "Check connectivity on port 2380 between {node} and the other members, and look for peer certificate errors: \
+         `talosctl -n {address} logs etcd`.",
+        OVERLOAD_HINT,
+    ],
+    kubeadm_next_steps: &[
+        "Check connectivity on port 2380 between {node} and the other members, in both directions: `nc -zvw3 {other} \
+         2380`.",
+        READ_ETCD_LOG_STEP,
+        OVERLOAD_HINT,
+    ],
+    component: Component::EtcdMember,
+    failure_mode: FailureMode::Unresponsive,
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::NodeServices],
+    // An election takes up to two election timeouts of 1 s, and a read that began in it another 2.5 s.
+    debounce_timing: DebounceTiming::from_millis(5_000, 1_000),
+    thresholds: &[],
+    assess,
+};
+
+/// Large reads can keep a member so busy that it looks the same (Obmondo/KubeAid 249).
+const OVERLOAD_HINT: &str = "If the etcd logs show \"apply request took too long\", the member is overloaded rather \
+    than partitioned. The logs identify the slow requests.";
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    if view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner) {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let symptom = match voter_state(view, node) {
+        EtcdVoterState::NoLeader(term) => format!("the member has no leader in term {term}"),
+        EtcdVoterState::ReadsTimeOut => "reads from this member time out".to_owned(),
+        EtcdVoterState::Unknown(reason) => return RuleVerdict::Unknown(reason),
+        // Each has a finding of its own.
+        EtcdVoterState::Serving
+        | EtcdVoterState::Starting
+        | EtcdVoterState::ProcessAbsent(_)
+        | EtcdVoterState::Unresponsive => return RuleVerdict::ConditionAbsent,
+    };
+    let serving: Vec<&str> =
+        view.nodes().iter().filter(|peer| view.etcd_serves_linearizable_reads(peer)).map(NodeName::as_str).collect();
+    match serving.as_slice() {
+        [] if was_open => RuleVerdict::Unknown(reason!("no other etcd member is serving requests either").into()),
+        [] => RuleVerdict::ConditionAbsent,
+        serving => RuleVerdict::raised(format!(
+            "{symptom}, while etcd is healthy on {} ({} of {} voting members; quorum requires {})",
+            serving.join(", "),
+            serving.len(),
+            view.voter_count(),
+            view.quorum_size()
+        )),
+    }
+}

@@ -1,0 +1,58 @@
+//! A member that has not responded since it started.
+//!
+//! A new etcd process accepts connections immediately but completes no handshake until it has loaded its database and
+//! has a leader (measured on 3.6.16). With many gigabytes that takes 15 minutes, and a restart starts over
+//! (rancher/rke2 10424).
+
+use super::voter_state::{is_awaiting_first_response, proof_etcd_is_not_running};
+use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::observation::ProbeKind;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "etcd-member-waiting",
+    description: "etcd on this node accepts connections, but defib has seen no response since it started. It is \
+                  loading its database or waiting for a leader",
+    title: "etcd on {node} is still starting or waiting for its peers",
+    troubleshooting_steps: &[
+        "Wait for etcd to start; a large database can take 15 minutes to load. Do not restart {node}, or etcd will \
+         have to start over.",
+        "Check the startup progress on {node}: `talosctl -n {address} logs etcd --tail 50`.",
+    ],
+    kubeadm_next_steps: &[
+        "Wait for etcd to start; a large database can take 15 minutes to load. Do not restart {node}, or etcd will \
+         have to start over.",
+        READ_ETCD_LOG_STEP,
+    ],
+    component: Component::EtcdMembership,
+    failure_mode: FailureMode::Unresponsive,
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::NodeServices],
+    debounce_timing: DebounceTiming::from_millis(1_000, 1_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
+    match lookup.failure() {
+        _ if is_awaiting_first_response(view, node) => {
+            RuleVerdict::raised("etcd is running, but defib has seen no response since it started".to_owned())
+        }
+        Some(failure)
+            if failure.is_process_unresponsive()
+                || failure.proves_process_down()
+                || proof_etcd_is_not_running(view, node).is_some() =>
+        {
+            RuleVerdict::ConditionAbsent
+        }
+        None if lookup.probe_data().is_some() => RuleVerdict::ConditionAbsent,
+        _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::EtcdStatus)),
+    }
+}

@@ -1,0 +1,89 @@
+//! Members that do not belong together: different cluster IDs, different lists of members, or two leaders in one term.
+//!
+//! Two leaders in *different* terms are a stale view, not a fault. Two in one term are impossible within one raft
+//! group. Lists may differ briefly while a member is added, so the finding opens after 30 s ([`RULE`]). No playbook
+//! handles it. The `quorum` guard blocks repairs while cluster IDs differ, and those that take a member down while
+//! lists differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::observation::{EtcdMembers, EtcdStatus, ProbeKind};
+use crate::reason::reason;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "etcd-members-disagree",
+    description: "etcd members report different cluster IDs, different member lists or two leaders in the same term",
+    title: "etcd members disagree about the cluster state (possible split brain)",
+    troubleshooting_steps: &[
+        "Compare the members: `talosctl -n {addresses} etcd status`. The group with quorum and the highest raft term \
+         and index has the current data.",
+        "Do not change anything until you know which group has the current data.",
+    ],
+    kubeadm_next_steps: &[
+        DEFINE_ETCDCTL_FUNCTION,
+        "Compare the status on each node: `etcdctl endpoint status -w table`. The group with a leader and a majority \
+         of the members has the current data.",
+        "Do not change anything until you know which group has the current data.",
+    ],
+    component: Component::EtcdPeers,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
+    debounce_timing: DebounceTiming::from_millis(30_000, 5_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let statuses: Vec<_> = view
+        .nodes()
+        .iter()
+        .filter_map(|node| Some((node.as_str(), view.node_probe_data::<EtcdStatus>(node).ok()?)))
+        .collect();
+    let mut clusters: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
+    let mut leaders: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
+    for (node, status) in &statuses {
+        // Through Talos, a member does not report which cluster it is in.
+        if status.cluster_id != 0 {
+            clusters.entry(status.cluster_id).or_default().push(node);
+        }
+        if status.leader_id != 0 {
+            leaders.entry(status.raft_term).or_default().insert(status.leader_id);
+        }
+    }
+    if clusters.len() > 1 {
+        let groups: Vec<_> = clusters.iter().map(|(id, nodes)| format!("{id:x} on {}", nodes.join(", "))).collect();
+        return RuleVerdict::raised(format!("the cluster IDs differ ({})", groups.join("; ")));
+    }
+    if let Some((term, term_leaders)) = leaders.iter().find(|(_, leaders)| leaders.len() > 1) {
+        return RuleVerdict::raised(format!(
+            "the members report {} different leaders in term {term}",
+            term_leaders.len()
+        ));
+    }
+    let mut lists: BTreeMap<Vec<u64>, Vec<&str>> = BTreeMap::new();
+    for node in view.nodes() {
+        if let Ok(members) = view.node_probe_data::<EtcdMembers>(node) {
+            let mut ids: Vec<_> = members.members.iter().map(|member| member.id).collect();
+            ids.sort_unstable();
+            lists.entry(ids).or_default().push(node);
+        }
+    }
+    if lists.len() > 1 {
+        let groups: Vec<_> =
+            lists.iter().map(|(ids, nodes)| format!("{} on {}", ids.len(), nodes.join(", "))).collect();
+        return RuleVerdict::raised(format!("the member lists differ (the member count is {})", groups.join("; ")));
+    }
+    if statuses.is_empty() {
+        RuleVerdict::Unknown(reason!("no etcd member is responding").into())
+    } else {
+        RuleVerdict::ConditionAbsent
+    }
+}

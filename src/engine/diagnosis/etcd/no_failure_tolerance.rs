@@ -1,0 +1,82 @@
+//! etcd has quorum, but no member to spare: if one more fails, the Kubernetes API fails, too.
+//!
+//! A voter works if a linearizable read through it succeeds or it reports a leader. It is missing if it is
+//! unresponsive, reports no leader or is not running. It is unknown if defib cannot read its response. A voter that has
+//! lost contact with its peers still reports a leader for seconds, and indefinitely if only inbound traffic is blocked.
+//! So it is also missing if reads through it time out while reads through another voter succeed. A cluster of one or
+//! two voters can never spare one, so this rule reports nothing there. Modelled on etcd's mixin `etcdMembersDown`,
+//! which takes 20 minutes.
+
+use super::voter_state::{EtcdVoterState, voter_state};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{EtcdStatus, NodeName, NodeServices, ProbeKind};
+use crate::reason::reason;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "etcd-quorum-thin",
+    description: "etcd has only the minimum number of healthy members for quorum. If one more member fails, the \
+                  Kubernetes API goes down",
+    title: "etcd has no failure tolerance",
+    troubleshooting_steps: &[
+        "Repair the unavailable etcd member before restarting any node. `defib explain` shows why it is unavailable.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::EtcdRedundancy,
+    failure_mode: FailureMode::SymptomOnly,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
+    debounce_timing: DebounceTiming::from_millis(5_000, 5_000),
+    thresholds: &[],
+    assess,
+};
+
+const MIN_VOTERS: usize = 3;
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let voters = view.voter_count();
+    let quorum = view.quorum_size();
+    if voters < MIN_VOTERS {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let is_learner = |node: &&NodeName| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner);
+    let any_serving = view.nodes().iter().any(|node| view.etcd_serves_linearizable_reads(node));
+    let cut_off = |node: &NodeName| any_serving && voter_state(view, node).is_out_of_quorum();
+    let has_leader =
+        |node: &NodeName| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id != 0);
+    let serves = |node: &NodeName| view.etcd_serves_linearizable_reads(node) || has_leader(node) && !cut_off(node);
+    // If Talos itself does not answer, that says nothing about etcd.
+    let talos_unresponsive = |node: &NodeName| {
+        view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_via_talos()
+            && view.node_probe_data::<NodeServices>(node).is_err()
+    };
+    let is_missing = |node: &NodeName| match voter_state(view, node) {
+        EtcdVoterState::Unresponsive => !talos_unresponsive(node),
+        state => state.is_out_of_quorum(),
+    };
+    let (serving, not_serving): (Vec<_>, Vec<_>) =
+        view.nodes().iter().filter(|node| !is_learner(node)).partition(|node| serves(node));
+    let (missing, unknown): (Vec<_>, Vec<_>) = not_serving.into_iter().partition(|node| is_missing(node));
+    let names = |nodes: &[&NodeName]| nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(", ");
+    let unconfigured = view.voter_names_missing_from_config();
+    let missing_names = || missing.iter().map(|node| node.as_str()).chain(unconfigured.iter().map(String::as_str));
+    if serving.len() > quorum {
+        RuleVerdict::ConditionAbsent
+    } else if !unknown.is_empty() {
+        RuleVerdict::Unknown(
+            reason!("defib cannot determine whether etcd is healthy on {nodes}", nodes = names(&unknown)).into(),
+        )
+    } else if serving.len() == quorum {
+        RuleVerdict::raised(format!(
+            "{quorum} of {voters} voting members are healthy ({} unavailable); quorum requires {quorum}",
+            missing_names().collect::<Vec<_>>().join(", ")
+        ))
+    } else {
+        // Less than a quorum has a finding of its own.
+        RuleVerdict::ConditionAbsent
+    }
+}

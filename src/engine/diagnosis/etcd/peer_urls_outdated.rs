@@ -1,0 +1,75 @@
+//! Members that look for each other at addresses that the nodes no longer have (siderolabs/talos 12720).
+//!
+//! etcd stores its members' addresses in its data and changes them only with quorum. Members may also use a separate
+//! network, so this rule reports nothing if etcd has ever served defib at the current addresses.
+
+use core::net::{IpAddr, SocketAddr};
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind};
+use crate::reason::reason;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "etcd-peers-moved",
+    description: "etcd has never been healthy at the addresses in defib.yaml, and the member list has a different \
+                  peer address for every responding member. The nodes have moved to another network",
+    title: "the etcd peer URLs no longer match the node addresses",
+    troubleshooting_steps: &[
+        "Restore each node's previous IP address (a secondary address is enough). etcd then recovers automatically. \
+         Do not restore from a snapshot; no data was lost.",
+        "Then change the addresses one node at a time.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::EtcdPeers,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::EtcdMembers, ProbeKind::EtcdStatus],
+    debounce_timing: DebounceTiming::from_millis(10_000, 1_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    if view.nodes().iter().any(|node| view.observations.etcd_member_liveness.get(node).has_ever_served_read) {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let lists = view.nodes().iter().filter_map(|node| Some((node, view.node_probe_data::<EtcdMembers>(node).ok()?)));
+    let mut moves = Vec::new();
+    for (node, list) in lists {
+        let Some(description) = describe_move(view, node, list) else { return RuleVerdict::ConditionAbsent };
+        moves.push(description);
+    }
+    if moves.is_empty() {
+        return RuleVerdict::Unknown(reason!("no etcd member returned a member list").into());
+    }
+    if view
+        .nodes()
+        .iter()
+        .any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id != 0))
+    {
+        return RuleVerdict::ConditionAbsent;
+    }
+    RuleVerdict::raised(moves.join("; "))
+}
+
+/// Describes where a node is and where its member is listed, if these differ. A host name may have moved with the node.
+fn describe_move(view: &ClusterView<'_>, node: &NodeName, list: &EtcdMembers) -> Option<String> {
+    let member =
+        list.members.iter().find(|entry| Some(entry.id) == view.observations.etcd_membership.member_id(node))?;
+    let current: IpAddr = list.probed_address.as_ref()?.parse().ok()?;
+    let listed: Vec<IpAddr> = member.peer_urls.iter().map(|url| parse_url_ip(url)).collect::<Option<_>>()?;
+    let known = listed.contains(&current) || member.client_urls.iter().any(|url| parse_url_ip(url) == Some(current));
+    if known {
+        return None;
+    }
+    listed.first().map(|listed| format!("{node} has the address {current}, but the member list has {listed}"))
+}
+
+fn parse_url_ip(url: &str) -> Option<IpAddr> {
+    url.split_once("://")?.1.trim_end_matches('/').parse().ok().map(|socket: SocketAddr| socket.ip())
+}

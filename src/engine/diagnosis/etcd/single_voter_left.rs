@@ -1,0 +1,51 @@
+//! etcd has shrunk to one voter. It works, so nothing else warns, but one disk holds the only copy of the data.
+//!
+//! A controller removes members one by one when it scales a control plane down, or when it cannot match them to its
+//! Machines. This rule reports nothing for a cluster that is configured with one node.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{EtcdMembers, ProbeKind};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "etcd-last-copy",
+    description: "several nodes are configured, but etcd has only one voting member. If that node's disk fails, all \
+                  cluster data is lost",
+    title: "etcd has only one copy of its data left",
+    troubleshooting_steps: &[
+        "Take a snapshot now: `defib snapshot`. Do not reboot, reset or delete the last member's node.",
+        "If a controller is removing members, pause it. Then add control plane nodes until there are three.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::EtcdRedundancy,
+    failure_mode: FailureMode::SymptomOnly,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::EtcdMembers],
+    // The lists are read every ten seconds.
+    debounce_timing: DebounceTiming::from_millis(10_000, 10_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let nodes = view.nodes();
+    let kind = ProbeKind::EtcdMembers;
+    // A removed member keeps its old list, and serves no reads.
+    let serving = nodes.iter().filter(|node| view.etcd_serves_linearizable_reads(node));
+    let mut member_lists = serving.filter_map(|node| Some((node, view.node_probe_data::<EtcdMembers>(node).ok()?)));
+    let has_single_voter = |list: &EtcdMembers| list.members.iter().filter(|member| !member.is_learner).count() == 1;
+    match (member_lists.next(), nodes) {
+        (Some((node, list)), [_, _, ..]) if has_single_voter(list) && member_lists.next().is_none() => {
+            RuleVerdict::raised(format!(
+                "etcd on {node} lists only 1 voting member, but {} nodes are configured",
+                nodes.len()
+            ))
+        }
+        (None, [first, ..]) if was_open => RuleVerdict::Unknown(view.missing_data_reason(first, kind)),
+        _ => RuleVerdict::ConditionAbsent,
+    }
+}

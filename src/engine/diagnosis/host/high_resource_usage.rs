@@ -1,0 +1,127 @@
+//! A host that is using nearly all of its CPU or memory. The next guest that needs more takes it from the others.
+//!
+//! CPU counts above [`CPU_RAISED_ABOVE_PERCENT`] %, as the operators of incident A of 2026-02 asked for. Memory counts
+//! only above [`MEMORY_RAISED_ABOVE_PERCENT`] %: Proxmox VE's ballooning fills a host up to 80 % on purpose, and the
+//! ZFS cache counts as used. Only memory explains other findings; `host-starved` shows which node suffers from a busy
+//! CPU. `host-headroom-low` and `host-overcommitted` evaluate what is *allocated* to guests.
+
+use super::assess_hypervisor_report;
+use super::resource_consumers::{describe_cpu_consumers, describe_swap_and_ksm};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{HypervisorHost, ProbeKind};
+use crate::reason::{UnknownVerdictReason, reason};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "host-busy",
+    description: "CPU usage on the node's host has been above 80% (resolves below 75%), or memory usage above 95% \
+                  (resolves below 90%), for 30s",
+    title: "the Proxmox host of {node} is under high load",
+    troubleshooting_steps: &[
+        "Throttle the busiest neighboring VM on {own-host}: `qm set {neighbour} --cpulimit {cores}`.",
+        "Once the load drops, migrate that VM off {own-host}: `qm migrate {neighbour} {host} --online \
+         --with-local-disks`.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::HostLoad,
+    failure_mode: FailureMode::ExhaustedOrErroring,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::HypervisorHost],
+    debounce_timing: DebounceTiming::from_millis(30_000, 30_000),
+    thresholds: &[
+        &CPU_RAISED_ABOVE_PERCENT,
+        &CPU_CLEAR_BELOW_PERCENT,
+        &MEMORY_RAISED_ABOVE_PERCENT,
+        &MEMORY_CLEAR_BELOW_PERCENT,
+    ],
+    assess,
+};
+
+pub(crate) static CPU_RAISED_ABOVE_PERCENT: Threshold = Threshold {
+    finding_name: "host-busy",
+    name: "raised-above-percent",
+    default_value: 80.0,
+    unit: ThresholdUnit::Percent,
+    min: 1.0,
+    max: 100.0,
+    bound_by_other_threshold: None,
+    default_value_source: "host CPU usage; the alert threshold proposed after incident A",
+};
+
+pub(crate) static CPU_CLEAR_BELOW_PERCENT: Threshold = Threshold {
+    finding_name: "host-busy",
+    name: "clear-below-percent",
+    default_value: 75.0,
+    unit: ThresholdUnit::Percent,
+    min: 0.0,
+    max: 100.0,
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&CPU_RAISED_ABOVE_PERCENT)),
+    default_value_source: "slightly below the firing threshold",
+};
+
+pub(crate) static MEMORY_RAISED_ABOVE_PERCENT: Threshold = Threshold {
+    finding_name: "host-busy",
+    name: "memory-above-percent",
+    default_value: 95.0,
+    unit: ThresholdUnit::Percent,
+    min: 1.0,
+    max: 100.0,
+    bound_by_other_threshold: None,
+    default_value_source: "host memory usage, including the ZFS cache; ballooning targets 80% by design",
+};
+
+pub(crate) static MEMORY_CLEAR_BELOW_PERCENT: Threshold = Threshold {
+    finding_name: "host-busy",
+    name: "memory-clear-below-percent",
+    default_value: 90.0,
+    unit: ThresholdUnit::Percent,
+    min: 0.0,
+    max: 100.0,
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&MEMORY_RAISED_ABOVE_PERCENT)),
+    default_value_source: "slightly below the firing threshold",
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
+        let exceeds = |percent: f64, raised: &Threshold, clear: &Threshold| {
+            if was_open { percent >= view.threshold_value(clear) } else { percent > view.threshold_value(raised) }
+        };
+        let name = &host.name;
+        let mut high = Vec::new();
+        if let Some(percent) = host.cpu_percent
+            && exceeds(percent, &CPU_RAISED_ABOVE_PERCENT, &CPU_CLEAR_BELOW_PERCENT)
+        {
+            let consumers = describe_cpu_consumers(view, host);
+            high.push(format!(
+                "{name} is at {percent:.0}% CPU (threshold {:.0}%){consumers}",
+                view.threshold_value(&CPU_RAISED_ABOVE_PERCENT)
+            ));
+        }
+        let mut short_of_memory = false;
+        if let Some(percent) = host.memory_used_percent()
+            && exceeds(percent, &MEMORY_RAISED_ABOVE_PERCENT, &MEMORY_CLEAR_BELOW_PERCENT)
+        {
+            short_of_memory = true;
+            let details = describe_swap_and_ksm(host);
+            high.push(format!(
+                "{name} is at {percent:.0}% memory (threshold {:.0}%){details}",
+                view.threshold_value(&MEMORY_RAISED_ABOVE_PERCENT)
+            ));
+        }
+        if !high.is_empty() {
+            return RuleVerdict::raised(high.join("; "))
+                .mark_not_a_cause_if(!short_of_memory)
+                .mark_explains_new_faults_if(true);
+        }
+        if host.cpu_percent.is_none() || host.memory_used_percent().is_none() {
+            let reason = reason!("{host} does not report its CPU or memory usage", host = &host.name);
+            return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::HypervisorHost, reason));
+        }
+        RuleVerdict::ConditionAbsent
+    })
+}

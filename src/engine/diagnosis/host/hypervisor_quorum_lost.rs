@@ -1,0 +1,40 @@
+//! The hypervisor cluster has lost quorum. After hosts have fenced themselves, that keeps every guest off
+//! (corosync/corosync 705).
+
+use super::assess_hypervisor_report;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{HypervisorHost, ProbeKind};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "host-no-quorum",
+    description: "the Proxmox cluster that hosts the node has lost quorum. Running VMs are not affected, but no VM \
+                  can be started or reconfigured",
+    title: "the Proxmox cluster that hosts {node} has lost quorum",
+    troubleshooting_steps: &[
+        "On any Proxmox host, check which hosts are missing: `pvecm status`. Start those hosts or restore their \
+         network connectivity.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::ProxmoxCluster,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::HypervisorHost],
+    debounce_timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
+        if host.host_cluster_lacks_quorum {
+            RuleVerdict::raised(format!("{} cannot start VMs", host.name))
+        } else {
+            RuleVerdict::ConditionAbsent
+        }
+    })
+}

@@ -1,0 +1,83 @@
+//! A host that has allocated nearly all of its memory to guests. It needs some for itself, its file system cache and
+//! each QEMU process.
+//!
+//! Allocated memory counts, not used memory, because a guest may need all of it later. The operators of incident A of
+//! 2026-02 asked for 15 to 20 % headroom on each host.
+
+use super::assess_hypervisor_report;
+use super::resource_consumers::describe_swap_and_ksm;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{HypervisorHost, ProbeKind};
+use crate::reason::{UnknownVerdictReason, reason};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "host-headroom-low",
+    description: "more than 85% of the memory on the node's host is allocated to running VMs (resolves below 80%). \
+                  The host OS, the disk cache and QEMU need the rest",
+    title: "the Proxmox host of {node} has little memory headroom",
+    troubleshooting_steps: &[
+        "Migrate a VM off {own-host}: `qm migrate {guest} {host} --online --with-local-disks`.",
+        "Or shrink an oversized VM on {own-host}: `qm set VMID --memory MIB`. Then restart that VM.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::HostLoad,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Advice,
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::HypervisorHost],
+    debounce_timing: DebounceTiming::from_millis(30_000, 30_000),
+    thresholds: &[&ALLOCATED_PERCENT_OPEN_THRESHOLD, &ALLOCATED_PERCENT_CLEAR_THRESHOLD],
+    assess,
+};
+
+pub(crate) static ALLOCATED_PERCENT_OPEN_THRESHOLD: Threshold = Threshold {
+    finding_name: "host-headroom-low",
+    name: "raised-above-percent",
+    default_value: 85.0,
+    unit: ThresholdUnit::Percent,
+    min: 1.0,
+    max: 1_000.0,
+    bound_by_other_threshold: None,
+    default_value_source: "memory allocated to VMs; 15 to 20% headroom was proposed after incident A",
+};
+
+pub(crate) static ALLOCATED_PERCENT_CLEAR_THRESHOLD: Threshold = Threshold {
+    finding_name: "host-headroom-low",
+    name: "clear-below-percent",
+    default_value: 80.0,
+    unit: ThresholdUnit::Percent,
+    min: 0.0,
+    max: 1_000.0,
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&ALLOCATED_PERCENT_OPEN_THRESHOLD)),
+    default_value_source: "20% headroom, the upper end of that proposal",
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
+        let Some(allocated) = host.memory_allocated_percent() else {
+            return RuleVerdict::Unknown(incomplete_guest_list_reason(host));
+        };
+        let raised = view.threshold_value(&ALLOCATED_PERCENT_OPEN_THRESHOLD);
+        let clear = view.threshold_value(&ALLOCATED_PERCENT_CLEAR_THRESHOLD);
+        let has_headroom = if was_open { allocated < clear } else { allocated <= raised };
+        if has_headroom {
+            return RuleVerdict::ConditionAbsent;
+        }
+        let name = &host.name;
+        let details = describe_swap_and_ksm(host);
+        RuleVerdict::raised(format!(
+            "{allocated:.0}% of the memory on {name} is allocated to VMs (threshold {raised:.0}%){details}"
+        ))
+    })
+}
+
+/// The total allocation is unknown unless the host lists all guests.
+pub(super) fn incomplete_guest_list_reason(host: &HypervisorHost) -> UnknownVerdictReason {
+    let reason = reason!("defib cannot list all VMs on {host}", host = &host.name);
+    UnknownVerdictReason::MissingData(ProbeKind::HypervisorHost, reason)
+}

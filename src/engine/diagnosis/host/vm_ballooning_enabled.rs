@@ -1,0 +1,47 @@
+//! A control-plane machine from which its host may take memory back (ballooning), whether or not it has done so yet.
+//!
+//! The host does so when it is short of memory itself. That is in an outage, when an API server needs most. After
+//! incident A of 2026-02 its operators pinned the memory of these machines. A `balloon` as large as the memory lets the
+//! host take nothing.
+
+use super::{MIB, assess_hypervisor_report};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeKind, VirtualMachine};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "vm-ballooning",
+    description: "memory ballooning is enabled for the node's VM, so the host can reclaim its memory for other VMs. \
+                  The API server or etcd may then run out of memory",
+    title: "memory ballooning is enabled for {node}",
+    troubleshooting_steps: &[
+        "On {own-host}, disable ballooning: `qm set {vm} --balloon 0`. The change takes effect at the next VM start.",
+        "On {own-host}, reboot the VM: `qm reboot {vm}`. Wait until its etcd member is healthy before you reboot the \
+         next node.",
+        "If Terraform or Pulumi manages the VM, also disable ballooning there.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::VmBalloon,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Advice,
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::HypervisorVm],
+    debounce_timing: DebounceTiming::from_millis(30_000, 0),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match (vm.balloon_min_bytes, vm.memory_bytes) {
+        (Some(least), Some(memory)) if least < memory => {
+            let host = &vm.host;
+            let taken = (memory - least) / MIB;
+            let memory = memory / MIB;
+            RuleVerdict::raised(format!("{host} can reclaim up to {taken} of {memory} MiB"))
+        }
+        _ => RuleVerdict::ConditionAbsent,
+    })
+}

@@ -1,0 +1,68 @@
+//! A control-plane machine that gets no more CPU time than any other guest when its host is busy.
+//!
+//! A share (`cpuunits`) counts only against the shares of other guests on the same host. 1024 is no priority if every
+//! guest has 1024, as Terraform's provider wrote it for years. If the other guests' shares are unknown, the default
+//! counts (100, or 1024 under cgroup v1). In incident A of 2026-02 the control planes had 100 like all others. They
+//! were given 1024, and the workers kept 100.
+
+use super::assess_hypervisor_report;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeKind, VirtualMachine};
+use crate::reason::{UnknownVerdictReason, reason};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "vm-unprioritised",
+    description: "another VM on the same host has an equal or higher CPU weight (cpuunits) than the node's VM. Under \
+                  CPU contention, the control plane gets no priority over that VM",
+    title: "the {node} VM has no CPU priority on its host",
+    troubleshooting_steps: &[
+        "On {own-host}, raise the VM's CPU weight: `qm set {vm} --cpuunits 1024`. Set the worker VMs on that host to \
+         100, for example: `qm set {guest} --cpuunits 100`.",
+        "If Terraform or Pulumi manages the VM, also change `cpu.units` there.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::Vm,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Advice,
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::HypervisorVm],
+    debounce_timing: DebounceTiming::from_millis(30_000, 0),
+    thresholds: &[],
+    assess,
+};
+
+/// Returns the CPU share to compare with and its label: the largest of the other guests, or else the default.
+fn competing_share(vm: &VirtualMachine) -> Option<(u64, &'static str)> {
+    match vm.max_neighbour_cpu_units {
+        Some(units) => Some((units, "another VM has")),
+        None => vm.cpu_units_default.map(|units| (units, "the default is")),
+    }
+}
+
+/// Whether the VM has a larger CPU share than any other guest on its host, as far as the host reports.
+pub(crate) fn has_cpu_priority(vm: &VirtualMachine) -> bool {
+    let (Some(units), Some((competing, _))) = (vm.cpu_units, competing_share(vm)) else { return false };
+    vm.cpu_limit.is_none() && units > competing
+}
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
+        let (Some(units), Some((competing, label))) = (vm.cpu_units, competing_share(vm)) else {
+            let reason = reason!("{host} does not report the VM's CPU weight", host = &vm.host);
+            return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::HypervisorVm, reason));
+        };
+        if units > competing {
+            return RuleVerdict::ConditionAbsent;
+        }
+        let limit = vm.cpu_limit.map(|limit| format!("; cpulimit {limit} throttles the VM regardless of its weight"));
+        RuleVerdict::raised(format!(
+            "cpuunits is {units} on {}, while {label} {competing}{}",
+            vm.host,
+            limit.unwrap_or_default()
+        ))
+    })
+}

@@ -1,0 +1,42 @@
+//! A node's VM is under maintenance: a backup, a migration, a snapshot or an HA manager operation.
+//!
+//! The task may stall the guest (a backup freezes its filesystems). defib does not touch the VM meanwhile.
+
+use std::time::Duration;
+
+use super::assess_hypervisor_report;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeKind, VirtualMachine};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "vm-busy",
+    description: "the VM is locked by a backup or migration, or another Proxmox task is running on the VM or its \
+                  host. The node may pause briefly, and defib takes no action on it until the task finishes",
+    title: "the {node} VM is locked by a backup, migration or other task",
+    troubleshooting_steps: &[
+        "Wait for the task to finish. If no task is running, remove the stale lock on {own-host}: `qm unlock {vm}`.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::HostTask,
+    failure_mode: FailureMode::ExhaustedOrErroring,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::HypervisorVm],
+    debounce_timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[],
+    assess,
+};
+
+/// A task may have begun at any time since the last probe, and stalls the guest immediately.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
+        let Some(task) = vm.active_operations().next() else { return RuleVerdict::ConditionAbsent };
+        RuleVerdict::raised(format!("on {}, {task}", vm.host)).with_time_since_onset(PROBE_INTERVAL)
+    })
+}

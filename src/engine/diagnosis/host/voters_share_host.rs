@@ -1,0 +1,62 @@
+//! So many etcd voters run on one host that etcd loses quorum if this host fails.
+//!
+//! A cluster of one voter cannot spread its voters, so this rule reports nothing there.
+
+use std::collections::BTreeMap;
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{EtcdStatus, ProbeKind, VirtualMachine};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "voters-share-host",
+    description: "so many etcd members run on the same host that etcd loses quorum if that host fails",
+    title: "a single Proxmox host failure would break etcd quorum",
+    troubleshooting_steps: &[
+        "While all etcd members are healthy, migrate one control plane VM off {voter-host}: `qm migrate {voter} \
+         {free-host} --online --with-local-disks`.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::Host,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Advice,
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::HypervisorVm],
+    debounce_timing: DebounceTiming::from_millis(30_000, 30_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let mut by_host: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut unknown = None;
+    for node in view
+        .nodes()
+        .iter()
+        .filter(|node| !view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner))
+    {
+        match view.node_probe_data::<VirtualMachine>(node) {
+            Ok(vm) => by_host.entry(&vm.host).or_default().push(format!("{node} (VM {})", vm.id)),
+            Err(reason) => unknown = unknown.or(Some(reason.on_node(node))),
+        }
+    }
+    let voters = view.voter_count();
+    let quorum = view.quorum_size();
+    let breaks_quorum =
+        |(_, nodes): &(&&str, &Vec<String>)| nodes.len() > 1 && voters - nodes.len().min(voters) < quorum;
+    let host = by_host.iter().filter(breaks_quorum).max_by_key(|(_, nodes)| nodes.len());
+    match (host, unknown) {
+        (Some((host, nodes)), _) => {
+            let names = nodes.join(", ");
+            let count = nodes.len();
+            RuleVerdict::raised(format!(
+                "{names} run on {host} ({count} of {voters} voting members; quorum requires {quorum})"
+            ))
+        }
+        (None, Some(reason)) => RuleVerdict::Unknown(reason),
+        (None, None) => RuleVerdict::ConditionAbsent,
+    }
+}

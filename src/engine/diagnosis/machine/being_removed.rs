@@ -1,0 +1,44 @@
+//! A node that Cluster API takes out of the cluster. What stops there is maintenance, and nothing to repair.
+//!
+//! The control plane's controller drains the node, removes its member from etcd, and deletes its machine
+//! (kubernetes-sigs/cluster-api, `controlplane/kubeadm`).
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{MachineReplacement, ProbeKind};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "machine-leaving",
+    description: "Cluster API is deleting or has deleted the node's Machine. defib treats failures on this node as \
+                  planned maintenance and does not repair them",
+    title: "Cluster API is removing {node} from the cluster (maintenance)",
+    troubleshooting_steps: &[
+        "Do not repair {node}. If the removal is unintended, pause the Cluster resource in the management cluster \
+         before the next Machine is deleted.",
+        "After {node} is removed, replace it with the new node in defib.yaml and run `defib reload`.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::Machine,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::ClusterApi],
+    debounce_timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    match subject
+        .node()
+        .and_then(|node| view.cluster_api_state(node))
+        .and_then(|(cluster_api_state, _)| cluster_api_state.replacement_reason)
+    {
+        Some(MachineReplacement::Deleting) => RuleVerdict::raised("the node's Machine is being deleted".to_owned()),
+        Some(MachineReplacement::Deleted) => RuleVerdict::raised("the node's Machine was deleted".to_owned()),
+        _ => RuleVerdict::ConditionAbsent,
+    }
+}

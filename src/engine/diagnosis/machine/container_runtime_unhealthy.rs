@@ -1,0 +1,69 @@
+//! The container runtime does not run, or its health check fails: no pod can start or stop.
+//!
+//! Talos calls it `cri`; `containerd` is the runtime of its own services. A fault of either is enough. Source: incident
+//! A, in which the containerd of starved machines failed its health checks.
+//!
+//! Talos checks a runtime every 5 s with a timeout of 500 ms. It marks the runtime unhealthy at the first failure, and
+//! healthy at the next success (siderolabs/talos, internal/app/machined/pkg/system/health). A busy machine occasionally
+//! fails a check, so the finding opens after four consecutive failures and closes after two consecutive successes.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::observation::{NodeService, NodeServices, ProbeKind};
+use crate::reason::reason;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "runtime-unhealthy",
+    description: "Talos reports that containerd (the `cri` or `containerd` service) is not running or is failing its \
+                  health check. Pods cannot start or stop on this node",
+    title: "the container runtime on {node} is unhealthy",
+    troubleshooting_steps: &[
+        "Check the logs of the failing service: `talosctl -n {address} logs cri` or `logs containerd`.",
+        "If the runtime does not recover, reboot the node: `talosctl -n {address} reboot`.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::ContainerRuntime,
+    failure_mode: FailureMode::Unresponsive,
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::NodeServices],
+    debounce_timing: DEBOUNCE_TIMING,
+    thresholds: &[],
+    assess,
+};
+
+/// Opens after four Talos health checks, and closes after two.
+pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::from_millis(16_000, 6_000);
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let services = match view.node_probe_data::<NodeServices>(node) {
+        Ok(services) => services,
+        Err(reason) => return RuleVerdict::Unknown(reason),
+    };
+    if services.container_runtimes().next().is_none() {
+        return RuleVerdict::Unknown(reason!("Talos does not list a container runtime service").into());
+    }
+    match find_unhealthy_runtime(services) {
+        None => RuleVerdict::ConditionAbsent,
+        Some(service) if !service.is_running() => {
+            RuleVerdict::raised(format!("Talos reports {} as {}", service.id, service.state_name))
+        }
+        Some(service) if view.is_one_shot_check => RuleVerdict::Unknown(
+            reason!(
+                "{service} failed its last health check; a single check cannot tell whether the failure is persistent",
+                service = &service.id
+            )
+            .into(),
+        ),
+        Some(service) => RuleVerdict::raised(format!("Talos reports {} as running but unhealthy", service.id)),
+    }
+}
+
+/// Returns the container runtime that the node reports as stopped or unhealthy.
+pub(super) fn find_unhealthy_runtime(services: &NodeServices) -> Option<&NodeService> {
+    services.container_runtimes().find(|service| !service.is_running() || service.is_healthy == Some(false))
+}

@@ -1,0 +1,216 @@
+//! A hypervisor that gives a machine's CPU time to others.
+//!
+//! defib reads the guest's steal counter over half a minute. If the guest counts no steal, or is too starved to
+//! respond, defib uses the VM's CPU pressure as reported by the hypervisor host. Once the guest has reported steal for
+//! longer, only steal counts, because other QEMU threads may also wait. Raised from [`CPU_STEAL_OPEN_THRESHOLD`] % of
+//! steal or [`CPU_PRESSURE_OPEN_THRESHOLD`] % of pressure. This was the root cause of incident A of 2026-02: an
+//! overcommitted host, and control planes at standard priority.
+//!
+//! The host's metrics show which guests and tasks use its CPU time. Overcommitment of the host is a separate finding.
+//! It does not explain this one, because an operator should first read which node is starved.
+
+use std::time::Duration;
+
+use crate::diagnosis::host::resource_consumers::describe_cpu_consumers;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{HypervisorHost, NodeName, ProbeKind, VirtualMachine};
+use crate::reason::UnknownVerdictReason;
+use crate::state::sample_windows::CPU_STEAL_WINDOW;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "host-starved",
+    description: "CPU steal on the node averaged at least 20% over 30s (resolves below 10%), or CPU pressure on its \
+                  VM reached 50% (resolves below 25%). etcd and the API server slow down",
+    title: "{node} is starved of CPU by its hypervisor",
+    troubleshooting_steps: &[
+        "Throttle the busiest neighboring VM on {own-host}: `qm set {neighbour} --cpulimit {cores}`. If that is not \
+         enough, throttle the next busiest.",
+        "If a backup is running, throttle it (`bwlimit`) or reschedule it{pause-scrub}.",
+        "On {own-host}, give {node} CPU priority over the workers: `{prioritise}`.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::Cpu,
+    failure_mode: FailureMode::Slow,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::HypervisorVm, ProbeKind::HypervisorHost],
+    debounce_timing: DebounceTiming::from_millis(5_000, 15_000),
+    thresholds: &[
+        &CPU_STEAL_OPEN_THRESHOLD,
+        &CPU_STEAL_CLEAR_THRESHOLD,
+        &CPU_PRESSURE_OPEN_THRESHOLD,
+        &CPU_PRESSURE_CLEAR_THRESHOLD,
+    ],
+    assess,
+};
+
+pub(crate) static CPU_STEAL_OPEN_THRESHOLD: Threshold = Threshold {
+    finding_name: "host-starved",
+    name: "raised-from-percent",
+    default_value: 20.0,
+    unit: ThresholdUnit::Percent,
+    min: 1.0,
+    max: 100.0,
+    bound_by_other_threshold: None,
+    default_value_source: "CPU steal as a share of total CPU time; incident A was far above this value",
+};
+
+pub(crate) static CPU_STEAL_CLEAR_THRESHOLD: Threshold = Threshold {
+    finding_name: "host-starved",
+    name: "clear-below-percent",
+    default_value: 10.0,
+    unit: ThresholdUnit::Percent,
+    min: 0.0,
+    max: 100.0,
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&CPU_STEAL_OPEN_THRESHOLD)),
+    default_value_source: "half the firing threshold",
+};
+
+pub(crate) static CPU_PRESSURE_OPEN_THRESHOLD: Threshold = Threshold {
+    finding_name: "host-starved",
+    name: "pressure-from-percent",
+    default_value: 50.0,
+    unit: ThresholdUnit::Percent,
+    min: 1.0,
+    max: 100.0,
+    bound_by_other_threshold: None,
+    default_value_source: "CPU pressure on the VM; with 4 vCPUs, 50% pressure corresponds to 16% CPU steal",
+};
+
+pub(crate) static CPU_PRESSURE_CLEAR_THRESHOLD: Threshold = Threshold {
+    finding_name: "host-starved",
+    name: "pressure-clear-below-percent",
+    default_value: 25.0,
+    unit: ThresholdUnit::Percent,
+    min: 0.0,
+    max: 100.0,
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&CPU_PRESSURE_OPEN_THRESHOLD)),
+    default_value_source: "half the firing threshold; corresponds to 7% CPU steal",
+};
+
+/// The host averages CPU pressure over this window.
+const PRESSURE_WINDOW: Duration = Duration::from_secs(10);
+
+/// How much CPU time a machine lacks, in percent of time.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum CpuStarvation {
+    /// Steal time, from the guest's own counter.
+    Steal(f64),
+    /// The time in which at least one of the VM's threads waited for a CPU, as reported by the host.
+    Pressure(f64),
+}
+
+impl CpuStarvation {
+    /// Returns the percentage, and the threshold below which the finding clears.
+    pub(crate) fn percent_and_clear_threshold(self, view: &ClusterView<'_>) -> (f64, f64) {
+        match self {
+            CpuStarvation::Steal(percent) => (percent, view.threshold_value(&CPU_STEAL_CLEAR_THRESHOLD)),
+            CpuStarvation::Pressure(percent) => (percent, view.threshold_value(&CPU_PRESSURE_CLEAR_THRESHOLD)),
+        }
+    }
+
+    /// Whether the value is high enough to open the finding.
+    pub(crate) fn exceeds_open_threshold(self, view: &ClusterView<'_>) -> bool {
+        match self {
+            CpuStarvation::Steal(percent) => percent >= view.threshold_value(&CPU_STEAL_OPEN_THRESHOLD),
+            CpuStarvation::Pressure(percent) => percent >= view.threshold_value(&CPU_PRESSURE_OPEN_THRESHOLD),
+        }
+    }
+
+    /// Whether the value is high enough to explain a fault regardless of its start time.
+    pub(crate) fn is_severe(self, view: &ClusterView<'_>) -> bool {
+        match self {
+            CpuStarvation::Steal(percent) => percent >= 2.0 * view.threshold_value(&CPU_STEAL_OPEN_THRESHOLD),
+            CpuStarvation::Pressure(_) => self.exceeds_open_threshold(view),
+        }
+    }
+
+    /// Returns the display name of the metric.
+    pub(crate) fn metric_name(self) -> &'static str {
+        match self {
+            CpuStarvation::Steal(_) => "CPU steal",
+            CpuStarvation::Pressure(_) => "CPU pressure",
+        }
+    }
+}
+
+/// Returns how much CPU time a node's machine lacks.
+///
+/// # Errors
+/// Fails if neither the machine nor its hypervisor host reports it.
+pub(crate) fn cpu_starvation(view: &ClusterView<'_>, node: &NodeName) -> Result<CpuStarvation, UnknownVerdictReason> {
+    let pressure =
+        view.node_probe_data::<VirtualMachine>(node).ok().and_then(VirtualMachine::nonzero_cpu_pressure_percent);
+    // The average is too low while steal has only just begun.
+    let steal_is_new = || {
+        view.observations
+            .sample_windows
+            .cpu_steal_started_at(node)
+            .is_some_and(|at| view.now.duration_since(at) < CPU_STEAL_WINDOW)
+    };
+    match (view.cpu_steal_percent(node), pressure) {
+        (Ok(steal), Some(pressure))
+            if !CpuStarvation::Steal(steal).exceeds_open_threshold(view)
+                && CpuStarvation::Pressure(pressure).exceeds_open_threshold(view)
+                && steal_is_new() =>
+        {
+            Ok(CpuStarvation::Pressure(pressure))
+        }
+        (Ok(steal), _) if steal > 0.0 => Ok(CpuStarvation::Steal(steal)),
+        (_, Some(pressure)) => Ok(CpuStarvation::Pressure(pressure)),
+        (steal, None) => steal.map(CpuStarvation::Steal),
+    }
+}
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let starvation = match cpu_starvation(view, node) {
+        Ok(starvation) => starvation,
+        Err(reason) => return RuleVerdict::Unknown(reason),
+    };
+    let limit = view.threshold_value(if matches!(starvation, CpuStarvation::Steal(_)) {
+        &CPU_STEAL_OPEN_THRESHOLD
+    } else {
+        &CPU_PRESSURE_OPEN_THRESHOLD
+    });
+    let (percent, clear_limit) = starvation.percent_and_clear_threshold(view);
+    let active_limit = if was_open { clear_limit } else { limit };
+    if percent < active_limit {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let host = describe_host_load(view, node).unwrap_or_default();
+    let limit_hint = describe_cpu_limit(view, node).unwrap_or_default();
+    let onset_age = match starvation {
+        CpuStarvation::Steal(_) => view
+            .observations
+            .sample_windows
+            .cpu_steal_started_at(node)
+            .map_or(Duration::ZERO, |at| view.now.duration_since(at)),
+        CpuStarvation::Pressure(_) => PRESSURE_WINDOW,
+    };
+    RuleVerdict::raised(format!("{} {percent:.0}% (threshold {limit:.0}%){host}{limit_hint}", starvation.metric_name()))
+        .with_time_since_onset(onset_age)
+        .mark_explains_new_faults_if(starvation.is_severe(view))
+}
+
+/// Describes the CPU load of the node's host and its consumers, as a sentence suffix.
+fn describe_host_load(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
+    let host = view.node_probe_data::<HypervisorHost>(node).ok()?;
+    let name = &host.name;
+    let percent = host.cpu_percent?;
+    let consumers = describe_cpu_consumers(view, host);
+    Some(format!("; {name} is at {percent:.0}% CPU{consumers}"))
+}
+
+/// Describes the `cpulimit` of the node's VM and how to remove it, as a sentence suffix.
+fn describe_cpu_limit(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
+    let vm = view.node_probe_data::<VirtualMachine>(node).ok()?;
+    let id = vm.id;
+    let limit = vm.cpu_limit?;
+    Some(format!("; the VM is also throttled by cpulimit {limit} (remove it with `qm set {id} --delete cpulimit`)"))
+}

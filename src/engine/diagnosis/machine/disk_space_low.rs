@@ -1,0 +1,88 @@
+//! A disk of the machine that fills up: the kubelet evicts pods, but not those of the control plane.
+//!
+//! Raised below [`OPEN_BELOW_FREE_PERCENT`] % of a filesystem on the machine's own disks, where the kubelet starts
+//! evicting (`nodefs.available`). Clear from [`CLOSE_AT_FREE_PERCENT`] %, where it stops image garbage collection
+//! (`imagefs.available`). Ignores pod volumes. This finding explains no other, because processes on the node can still
+//! write (see `machine-disk-full`).
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{FilesystemUsage, ProbeKind};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "machine-disk-low",
+    description: "a disk on this node has less than 10% free (resolves at 15%). The kubelet evicts pods to reclaim \
+                  space. If the disk fills up, etcd exits",
+    title: "a disk on {node} is almost full",
+    troubleshooting_steps: &["Check disk usage: `talosctl -n {address} usage /var --depth 2`."],
+    kubeadm_next_steps: &[],
+    component: Component::Disk,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::MachineMetrics],
+    debounce_timing: DebounceTiming::from_millis(15_000, 30_000),
+    thresholds: &[&OPEN_BELOW_FREE_PERCENT, &CLOSE_AT_FREE_PERCENT],
+    assess,
+};
+
+pub(crate) static OPEN_BELOW_FREE_PERCENT: Threshold = Threshold {
+    finding_name: "machine-disk-low",
+    name: "raised-below-percent",
+    default_value: 10.0,
+    unit: ThresholdUnit::Percent,
+    min: 1.0,
+    max: 99.0,
+    bound_by_other_threshold: None,
+    default_value_source: "the kubelet's eviction threshold (nodefs.available)",
+};
+
+pub(crate) static CLOSE_AT_FREE_PERCENT: Threshold = Threshold {
+    finding_name: "machine-disk-low",
+    name: "clear-from-percent",
+    default_value: 15.0,
+    unit: ThresholdUnit::Percent,
+    min: 1.0,
+    max: 100.0,
+    bound_by_other_threshold: Some(ThresholdConstraint::AtLeast(&OPEN_BELOW_FREE_PERCENT)),
+    default_value_source: "the kubelet's threshold for reclaiming image space (imagefs.available)",
+};
+
+const MIB: u64 = 1024 * 1024;
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let filesystems = match view.filesystems(node) {
+        Ok(filesystems) => filesystems,
+        Err(reason) => return RuleVerdict::Unknown(reason),
+    };
+    match filesystems.iter().min_by_key(|fs| free_percent(fs)) {
+        Some(low) if is_free_space_low(view, low, was_open) => RuleVerdict::raised(format!(
+            "{} ({}%, threshold {}%)",
+            describe_free_space(low),
+            free_percent(low),
+            view.threshold_as_integer(&OPEN_BELOW_FREE_PERCENT)
+        )),
+        _ => RuleVerdict::ConditionAbsent,
+    }
+}
+
+fn free_percent(fs: &FilesystemUsage) -> u64 {
+    fs.available_bytes.saturating_mul(100).checked_div(fs.size_bytes).unwrap_or(100)
+}
+
+/// Whether the filesystem's free percentage is below the threshold.
+pub(super) fn is_free_space_low(view: &ClusterView<'_>, fs: &FilesystemUsage, was_open: bool) -> bool {
+    free_percent(fs)
+        < view.threshold_as_integer(if was_open { &CLOSE_AT_FREE_PERCENT } else { &OPEN_BELOW_FREE_PERCENT })
+}
+
+pub(crate) fn describe_free_space(fs: &FilesystemUsage) -> String {
+    let available = fs.available_bytes / MIB;
+    let size = fs.size_bytes / MIB;
+    format!("{available} MiB of {size} MiB free on {}", fs.mount_point)
+}

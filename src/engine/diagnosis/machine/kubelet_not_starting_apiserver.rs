@@ -1,0 +1,76 @@
+//! A kubelet that reports itself as healthy but does not start its API server, although it is not in back-off.
+//!
+//! The kubelet's health check covers its main loop, not its static pods. Seen after a restart of etcd, the kubelet or
+//! the runtime: pods were missing until the machine was rebooted (siderolabs/talos 10511, 10980). A kubelet in back-off
+//! logs that at every sync, and a kubelet that fails to create the pod logs why. This finding opens if the kubelet has
+//! logged neither for three minutes in which the container does not run. Three minutes is the kubelet's own limit for
+//! relisting its containers (`PLEG is not healthy`), and longer than a typical image pull.
+
+use super::container_runtime_unhealthy::find_unhealthy_runtime;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::observation::{NodeService, NodeServices, ProbeKind};
+use crate::reason::reason;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "kubelet-wedged",
+    description: "the kubelet is healthy but has not started the API server static pod for 3 minutes. The pod is not \
+                  in CrashLoopBackOff, and the kubelet has logged no error",
+    title: "the kubelet on {node} is running but not starting the API server",
+    troubleshooting_steps: &[
+        "Check the kubelet logs: `talosctl -n {address} logs kubelet`.",
+        "Restart the kubelet: `talosctl -n {address} service kubelet restart`.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::Kubelet,
+    failure_mode: FailureMode::Unresponsive,
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
+    tags: &[RuleTag::RequiresTalos],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog, ProbeKind::Apiserver],
+    debounce_timing: DebounceTiming::from_millis(180_000, 0),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    if view.lookup_node_probe(node, ProbeKind::Apiserver).has_target_process_responded()
+        || view.is_apiserver_running(node) == Some(true)
+    {
+        return RuleVerdict::ConditionAbsent;
+    }
+    for kind in [ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog] {
+        if view.lookup_node_probe(node, kind).probe_data().is_none() {
+            return RuleVerdict::Unknown(view.missing_data_reason(node, kind));
+        }
+    }
+    let services = view.node_probe_data::<NodeServices>(node).ok();
+    let kubelet = services.and_then(NodeServices::kubelet);
+    // A kubelet that does not run, or is unhealthy, has a finding of its own. If the runtime starts nothing, no kubelet
+    // can start the API server, not even after a restart.
+    let is_healthy = |kubelet: &NodeService| kubelet.is_running() && kubelet.is_healthy != Some(false);
+    // Talos gives the kubelet no static pod before the node's etcd has been healthy.
+    let was_never_ready = |etcd: &NodeService| !etcd.is_running() || !is_healthy(etcd) && !etcd.was_healthy_since_start;
+    let pod_withheld = services.and_then(NodeServices::etcd).is_some_and(was_never_ready);
+    let is_explained =
+        pod_withheld || view.apiserver_back_off(node).is_some() || view.apiserver_pod_start_failure(node).is_some();
+    if !kubelet.is_some_and(is_healthy)
+        || services.is_some_and(|services| find_unhealthy_runtime(services).is_some())
+        || is_explained
+    {
+        return RuleVerdict::ConditionAbsent;
+    }
+    if view.is_one_shot_check {
+        return RuleVerdict::Unknown(
+            reason!("the API server is not running; a single check cannot tell for how long").into(),
+        );
+    }
+    RuleVerdict::raised(
+        "the API server container is not running, although the kubelet is healthy and reports no \
+        CrashLoopBackOff or error"
+            .to_owned(),
+    )
+}

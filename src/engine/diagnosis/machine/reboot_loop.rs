@@ -1,0 +1,72 @@
+//! A machine in a reboot loop.
+//!
+//! Raised at [`BOOT_LIMIT`] reboots within [`BOOT_WINDOW`]. defib detects a reboot by the CPU counters restarting from
+//! zero, because the reported boot time moves with the machine's clock. Source: incident A, whose operators asked for
+//! watchdogs; a watchdog reset should be visible.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdUnit};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{MachineMetrics, ProbeKind};
+use crate::state::view::ClusterView;
+use crate::time::HumanDuration;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "machine-flapping",
+    description: "the node rebooted at least twice in the last hour",
+    title: "{node} rebooted repeatedly in the last hour",
+    troubleshooting_steps: &[
+        "Check the kernel log: `talosctl -n {address} dmesg`. Also check the node's power supply and hypervisor.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::Machine,
+    failure_mode: FailureMode::ExhaustedOrErroring,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::MachineMetrics],
+    debounce_timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[&BOOT_LIMIT, &BOOT_WINDOW],
+    assess,
+};
+
+pub(crate) static BOOT_LIMIT: Threshold = Threshold {
+    finding_name: "machine-flapping",
+    name: "boots",
+    default_value: 2.0,
+    unit: ThresholdUnit::Count,
+    min: 1.0,
+    max: 64.0,
+    bound_by_other_threshold: None,
+    default_value_source: "a second reboot indicates a reboot loop",
+};
+
+pub(crate) static BOOT_WINDOW: Threshold = Threshold {
+    finding_name: "machine-flapping",
+    name: "within",
+    default_value: 3_600.0,
+    unit: ThresholdUnit::Seconds,
+    min: 60.0,
+    max: 86_400.0,
+    bound_by_other_threshold: None,
+    default_value_source: "the watchdogs proposed after incident A trigger within minutes",
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let window = view.threshold_duration(&BOOT_WINDOW);
+    let boots = view.observations.sample_windows.boot_count_since(node, view.now - window);
+    if boots as u64 >= view.threshold_as_integer(&BOOT_LIMIT) {
+        let last_boot_age =
+            view.observations.sample_windows.last_boot_at(node).map_or(window, |at| view.now.duration_since(at));
+        let noun = if boots == 1 { "reboot" } else { "reboots" };
+        return RuleVerdict::raised(format!("{boots} {noun} in the last {}", HumanDuration(window)))
+            .with_last_occurrence_age(last_boot_age);
+    }
+    // A machine that is currently down may still be flapping.
+    match view.node_probe_data::<MachineMetrics>(node) {
+        Ok(_) => RuleVerdict::ConditionAbsent,
+        Err(reason) => RuleVerdict::Unknown(reason),
+    }
+}

@@ -1,0 +1,58 @@
+//! A machine that serves, although its boot has not ended: Talos still waits for a service, such as that of an
+//! extension without its configuration (siderolabs/talos 12145). After 70 minutes Talos gives up, and reboots.
+//!
+//! Does not cover a stopped etcd or kubelet: see `machine-starting` and their own findings.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{BootStage, NodeService, NodeServices, ProbeKind};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "boot-unfinished",
+    description: "etcd and the kubelet have been running for 10 minutes, but Talos is still in the `booting` stage. \
+                  Talos is waiting for another service and will reboot the node 70 minutes after the boot began",
+    title: "{node} has not finished booting and will reboot automatically",
+    troubleshooting_steps: &[
+        "Find the service that is not up: `talosctl -n {address} services`.",
+        "If the service belongs to a system extension, configure or remove the extension. Do not roll this image out \
+         to other nodes.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::Machine,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::BootStage],
+    // Other services may still pull their images.
+    debounce_timing: DebounceTiming::from_millis(600_000, 0),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let services = match (view.boot_stage(node), view.node_probe_data::<NodeServices>(node)) {
+        (Ok(BootStage::Booting), Ok(services)) => services,
+        (Ok(BootStage::Booting), Err(reason)) | (Err(reason), _) => return RuleVerdict::Unknown(reason),
+        (Ok(_), _) => return RuleVerdict::ConditionAbsent,
+    };
+    if !services.etcd().is_some_and(NodeService::is_running) || !services.kubelet().is_some_and(NodeService::is_running)
+    {
+        return RuleVerdict::ConditionAbsent;
+    }
+    match view.uptime(node) {
+        // A one-shot check can only infer the boot duration from the uptime.
+        None if view.is_one_shot_check => {
+            RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::MachineMetrics))
+        }
+        Some(uptime) if view.is_one_shot_check && uptime < RULE.debounce_timing.open_after => {
+            RuleVerdict::ConditionAbsent
+        }
+        _ => RuleVerdict::raised(
+            "Talos is still in the booting stage, although etcd and the kubelet are running".to_owned(),
+        ),
+    }
+}

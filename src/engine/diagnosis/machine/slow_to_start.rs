@@ -1,0 +1,77 @@
+//! A machine that has been starting, rebooting or upgrading for long: its services wait for something, or were stopped.
+//!
+//! Their own logs are empty then, and starting them does nothing. The service's last event says what it waits for, such
+//! as the right time. A service that has failed during the boot has a finding of its own.
+
+use crate::diagnosis::etcd::voter_state::refuses_all_ports;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::observation::{BootStage, NodeName, NodeServices, ProbeKind, ServiceState};
+use crate::reason::reason;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "machine-starting",
+    description: "Talos has been in a stage other than `running` for 5 minutes while etcd or the kubelet is waiting \
+                  or stopped, or the node has refused connections on all ports for 5 minutes after such a stage",
+    title: "{node} is taking too long to boot or reboot",
+    troubleshooting_steps: &[
+        "Check what Talos is waiting for: `talosctl -n {address} service kubelet` and `talosctl -n {address} dmesg`.",
+        "If Talos is waiting for time sync, check the NTP server: `talosctl -n {address} time`.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::Machine,
+    failure_mode: FailureMode::Unavailable,
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::BootStage],
+    // A boot takes a minute or two, and an upgrade first drains the node.
+    debounce_timing: DebounceTiming::from_millis(300_000, 0),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let services = match view.node_probe_data::<NodeServices>(node) {
+        Ok(services) => services,
+        Err(reason) => return assess_halted(view, node).unwrap_or(RuleVerdict::Unknown(reason)),
+    };
+    let idle = services.etcd_and_kubelet();
+    let mut idle = idle.filter(|service| !service.is_running() && !service.has_failed()).peekable();
+    if idle.peek().is_none() {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let stage = match view.boot_stage(node) {
+        Ok(BootStage::Running) => return RuleVerdict::ConditionAbsent,
+        Ok(stage) => stage,
+        Err(reason) => return RuleVerdict::Unknown(reason),
+    };
+    // An etcd in the preparing state is trying to join; `etcd-member-down` quotes why it cannot.
+    let Some(service) = idle.find(|service| *stage != BootStage::Booting || service.state == ServiceState::Waiting)
+    else {
+        return RuleVerdict::ConditionAbsent;
+    };
+    if view.is_one_shot_check
+        && (*stage != BootStage::Booting || view.uptime(node) < Some(RULE.debounce_timing.open_after))
+    {
+        return RuleVerdict::Unknown(
+            reason!("Talos is in the {stage} stage; a single check cannot tell for how long", stage).into(),
+        );
+    }
+    let detail = if service.last_event_message.is_empty() { &service.state_name } else { &service.last_event_message };
+    RuleVerdict::raised(format!("Talos is in the {stage} stage; {} is not running ({detail})", service.id))
+}
+
+/// Detects a machine that went down on purpose and is back on the network without the Talos API or any other server.
+fn assess_halted(view: &ClusterView<'_>, node: &NodeName) -> Option<RuleVerdict> {
+    let stage = view.last_known_boot_stage(node)?;
+    if *stage == BootStage::Running || !refuses_all_ports(view, node) {
+        return None;
+    }
+    Some(RuleVerdict::raised(format!(
+        "Talos was last in the {stage} stage, and the node now refuses connections on all ports. Check its console"
+    )))
+}

@@ -1,0 +1,75 @@
+//! Talos fails to write the control plane's static pods, so the kubelet has nothing to start.
+//!
+//! The controller that writes them fails again at each try, and Talos logs that to the kernel's log (siderolabs/talos
+//! 13445, 6888). The kubelet looks wedged, but neither its restart nor a reboot helps.
+
+use std::time::Duration;
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::observation::{KernelLogFault, KernelLogFaultKind, NodeName, ProbeKind};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "static-pods-not-written",
+    description: "the Talos controller that writes the control plane static pod manifests is failing, and the API \
+                  server is not running",
+    title: "Talos on {node} cannot write the static pod manifests",
+    troubleshooting_steps: &[
+        "Check the full error in the kernel log: `talosctl -n {address} dmesg`. Do not upgrade or reconfigure other \
+         nodes until you know the cause.",
+        "If the problem started with a Talos upgrade, roll back: `talosctl -n {address} rollback`. Otherwise, revert \
+         the last machine configuration change.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::Kubelet,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::KernelLog, ProbeKind::NodeContainers],
+    // A controller may fail once while the machine boots.
+    debounce_timing: DebounceTiming::from_millis(60_000, 0),
+    thresholds: &[],
+    assess,
+};
+
+/// Talos retries within minutes, so an older failure has been resolved.
+const LOG_WINDOW: Duration = Duration::from_secs(15 * 60);
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    if view.kernel_log_faults(node).is_none() && (was_open || view.is_apiserver_running(node) == Some(false)) {
+        return RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog));
+    }
+    match find_controller_failure(view, node, if was_open { Duration::MAX } else { LOG_WINDOW }) {
+        Some((failure, age)) => RuleVerdict::raised(failure.log_line.clone()).with_time_since_onset(age),
+        None => RuleVerdict::ConditionAbsent,
+    }
+}
+
+/// The controller's recent failure, if the kubelet has no pod for the API server.
+pub(crate) fn recent_talos_controller_failure<'a>(
+    view: &ClusterView<'a>,
+    node: &NodeName,
+) -> Option<(&'a KernelLogFault, Duration)> {
+    find_controller_failure(view, node, LOG_WINDOW)
+}
+
+fn find_controller_failure<'a>(
+    view: &ClusterView<'a>,
+    node: &NodeName,
+    window: Duration,
+) -> Option<(&'a KernelLogFault, Duration)> {
+    let has_pod = view.is_apiserver_running(node) != Some(false)
+        || view.apiserver_back_off(node).is_some()
+        || view.apiserver_pod_start_failure(node).is_some();
+    if has_pod {
+        return None;
+    }
+    let is_recent_failure = |(stall, age): &(&KernelLogFault, Duration)| {
+        stall.kind == KernelLogFaultKind::StaticPodController && *age < window
+    };
+    view.kernel_log_faults(node)?.into_iter().find(is_recent_failure)
+}

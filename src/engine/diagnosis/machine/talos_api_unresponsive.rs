@@ -1,0 +1,50 @@
+//! A machine whose Talos API no longer responds, while its other servers do. The cluster loses nothing, but defib
+//! cannot repair the node through Talos.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeFailure, ProbeKind};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "talos-hung",
+    description: "the Talos API (port 50000) is not responding, although etcd or the API server on the same node is. \
+                  The cluster is not affected, but defib cannot repair this node",
+    title: "the Talos API on {node} is not responding",
+    troubleshooting_steps: &[
+        "Connect through another node: `talosctl -e {other} -n {address} version`. If that works, the Talos API port \
+         is blocked only between defib and {node}.",
+        "If that also fails, check the node's console, and reboot the node from the console or hypervisor.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::TalosApi,
+    failure_mode: FailureMode::SymptomOnly,
+    severity: Severity::Risk,
+    tags: &[RuleTag::RequiresTalos],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::Apiserver, ProbeKind::EtcdStatus],
+    // A restarting Talos responds again within this time. It may have been unresponsive for 13 s before defib notices.
+    debounce_timing: DebounceTiming::from_millis(50_000, 5_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let talos = view.lookup_node_probe(node, ProbeKind::NodeServices);
+    // A server probed through Talos only shows that Talos responds.
+    let responds_directly = |kind| {
+        let lookup = view.lookup_node_probe(node, kind);
+        lookup.has_target_process_responded() && !lookup.is_via_talos()
+    };
+    match talos.failure() {
+        Some(ProbeFailure::Timeout(_) | ProbeFailure::ConnectionRefused | ProbeFailure::ConnectionReset)
+            if responds_directly(ProbeKind::Apiserver) || responds_directly(ProbeKind::EtcdStatus) =>
+        {
+            RuleVerdict::raised(talos.missing_data_reason(ProbeKind::NodeServices).to_string())
+        }
+        None if talos.has_machine_responded() => RuleVerdict::ConditionAbsent,
+        _ => RuleVerdict::Unknown(talos.missing_data_reason(ProbeKind::NodeServices)),
+    }
+}

@@ -1,0 +1,53 @@
+//! A Talos that runs without the cluster's configuration: it waits in maintenance mode.
+//!
+//! It generates a new CA at each boot, and runs neither etcd nor an API server. A machine enters this mode after a
+//! reset, or if it finds its disk too late (siderolabs/talos 9927). defib does not query an untrusted server, so the
+//! first suggested step confirms the diagnosis.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeFailure, ProbeKind, TlsFault};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "machine-unconfigured",
+    description: "Talos on this node presents a certificate from an unknown CA, and the etcd and API server ports \
+                  are closed. Either Talos is in maintenance mode or another machine has taken this address",
+    title: "{node} is in Talos maintenance mode (no machine configuration)",
+    troubleshooting_steps: &[
+        "Confirm with a command that only works in maintenance mode: `talosctl -n {address} get disks --insecure`.",
+        "If the system disk is listed, reboot the node once. Talos may have detected the disk too late.",
+        "If the node boots into maintenance mode again, reapply its configuration: `talosctl -n {address} \
+         apply-config --insecure -f controlplane.yaml`.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::Machine,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    severity: Severity::Degraded(NodeImpact::LosesApiServer),
+    tags: &[RuleTag::RequiresTalos],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
+    debounce_timing: DebounceTiming::from_millis(5_000, 2_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let failure = |kind| view.lookup_node_probe(node, kind).failure();
+    // Without an etcd credential, defib probes etcd through this Talos.
+    let ports_closed = failure(ProbeKind::Apiserver) == Some(&ProbeFailure::ConnectionRefused)
+        && !view.lookup_node_probe(node, ProbeKind::EtcdStatus).has_target_process_responded();
+    if !ports_closed {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let talos = view.lookup_node_probe(node, ProbeKind::NodeServices);
+    match (talos.failure(), talos.unknown_reason(ProbeKind::NodeServices)) {
+        (Some(ProbeFailure::Tls { fault: TlsFault::UnknownAuthority(_), detail }), _) => {
+            RuleVerdict::raised(format!("{detail}; etcd and the API server are not running"))
+        }
+        (_, Some(reason)) => RuleVerdict::Unknown(reason),
+        _ => RuleVerdict::ConditionAbsent,
+    }
+}

@@ -1,0 +1,38 @@
+//! The server behind the VIP refuses requests: an overloaded API server, or a proxy without a backend. Some machine
+//! holds the VIP, so it is not lost.
+
+use crate::diagnosis::apiserver::rejects_requests::assess_readyz;
+use crate::diagnosis::kubeadm_steps::USE_NODE_ADDRESS_STEP;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "vip-refuses",
+    description: "the server behind the VIP responds to `/readyz` with an error such as 429, 503 or 504",
+    title: "the server behind the VIP is rejecting requests",
+    troubleshooting_steps: &[
+        USE_NODE_ADDRESS_STEP,
+        "Check whether the API servers are overloaded. If a proxy listens on the VIP, check the proxy.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::Vip,
+    failure_mode: FailureMode::Unavailable,
+    severity: Severity::Outage,
+    tags: &[
+        RuleTag::Outage(OutageImpact::VipUnusable, "the server behind the VIP is rejecting requests"),
+        RuleTag::RoutesAroundVip,
+    ],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Vip],
+    debounce_timing: DebounceTiming::from_millis(30_000, 5_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    assess_readyz(lookup, ProbeKind::Vip)
+}

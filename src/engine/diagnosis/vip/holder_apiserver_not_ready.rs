@@ -1,0 +1,76 @@
+//! The VIP is on a node whose API server is not ready, while another node's is.
+//!
+//! defib knows the holder by the certificate that answers at the VIP, if each API server has its own. If the port is
+//! closed there, Talos says which machine has the address. Without Talos, it is the only node whose own port is closed.
+//! Neither kube-vip nor Talos looks at the API server behind the VIP: a holder whose API server is in back-off keeps it
+//! for up to five minutes (seen on Talos 1.13.9).
+
+use crate::diagnosis::kubeadm_steps::{FIND_VIP_HOLDER, USE_NODE_ADDRESS_STEP};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeData, ProbeKind, ProbeTarget};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "vip-on-sick-node",
+    description: "the API server behind the VIP is not ready, while the API server on another node is ready",
+    title: "the VIP is on a node whose API server is not ready",
+    troubleshooting_steps: &[
+        USE_NODE_ADDRESS_STEP,
+        "If you use the Talos VIP, restart the kubelet on the node that holds the VIP: `talosctl -n {holder} service \
+         kubelet restart`.",
+        "If you use kube-vip, find its container ID on that node: `talosctl -n {holder} containers -k`. Then restart \
+         the container: `talosctl -n {holder} restart -k ID`.",
+    ],
+    kubeadm_next_steps: &[
+        USE_NODE_ADDRESS_STEP,
+        FIND_VIP_HOLDER,
+        "On that node, force a VIP failover: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')` or \
+         `systemctl stop keepalived`. Start keepalived again once the node's API server is ready.",
+    ],
+    component: Component::Vip,
+    failure_mode: FailureMode::Unavailable,
+    severity: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "the VIP is on a node whose API server is not ready")],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::MachineIdentity],
+    debounce_timing: DebounceTiming::from_millis(3_000, 1_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    if view.has_load_balancer() {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    if lookup.is_connection_refused() {
+        let is_ready = |node: &&NodeName| view.is_apiserver_ready(node);
+        return match (view.vip_holder_without_apiserver(), view.nodes().iter().find(is_ready)) {
+            (Some(holder), Some(ready_node)) if !is_ready(&holder) => RuleVerdict::raised(format!(
+                "{holder} holds the VIP, but its API server is not running; {ready_node} is ready"
+            )),
+            _ => RuleVerdict::ConditionAbsent,
+        };
+    }
+    let Some(ProbeData::Vip(vip)) = lookup.probe_data() else {
+        // If nothing answers at the VIP, that is a finding of its own.
+        return lookup.unknown_reason(ProbeKind::Vip).map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown);
+    };
+    if vip.is_ready {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let ready: Vec<_> = view.nodes().iter().filter(|node| view.is_apiserver_ready(node)).collect();
+    match (ready.as_slice(), view.observations.sample_windows.last_vip_holder_by_certificate()) {
+        ([], _) => RuleVerdict::ConditionAbsent,
+        ([ready_node, ..], Some(holder)) if !ready.contains(&holder) => RuleVerdict::raised(format!(
+            "{holder} holds the VIP, but its API server is not ready; {ready_node} is ready"
+        )),
+        ([ready_node, ..], None) => {
+            RuleVerdict::raised(format!("the API server behind the VIP is not ready; {ready_node} is ready"))
+        }
+        // The node's API server became ready between the two probes.
+        (_, Some(_)) => RuleVerdict::ConditionAbsent,
+    }
+}

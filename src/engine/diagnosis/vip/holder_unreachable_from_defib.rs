@@ -1,0 +1,80 @@
+//! The VIP is on a node that defib does not reach, while the other members of etcd do.
+//!
+//! A node that is unreachable from defib need not be down. This one is alive, so it rightly keeps the VIP, and clients
+//! may well reach it.
+
+use std::time::Duration;
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{EtcdStatus, NodeName, ProbeKind, ProbeTarget};
+use crate::state::view::{ClusterView, ProbeLookup};
+use crate::time::MonotonicTime;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "vip-hidden",
+    description: "defib cannot reach the VIP or the node that holds it, but the other etcd members still receive \
+                  traffic from that node. The network path between defib and the node is down. Other clients may \
+                  still reach the Kubernetes API",
+    title: "defib cannot reach the VIP, although the node that holds it is up",
+    troubleshooting_steps: &[
+        "From another host, check whether the VIP is reachable: `kubectl -s https://{vip}:{vip-port} get nodes`.",
+        "Check the network and firewall rules between defib's host and the node that holds the VIP.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::Vip,
+    failure_mode: FailureMode::SymptomOnly,
+    severity: Severity::Risk,
+    tags: &[RuleTag::RoutesAroundVip],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Vip, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
+    debounce_timing: DebounceTiming::from_millis(1_000, 1_000),
+    thresholds: &[],
+    assess,
+};
+
+/// A slower read may have waited for the election of another leader.
+const MAX_READ_WITHOUT_ELECTION: Duration = Duration::from_millis(500);
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let Some((holder, peer)) = unreachable_holder_and_connected_peer(view) else { return RuleVerdict::ConditionAbsent };
+    RuleVerdict::raised(format!("{holder} holds the VIP, and etcd on {peer} still receives traffic from {holder}"))
+}
+
+/// Returns the last VIP holder and since when it has been unresponsive, if nothing responds at the VIP either.
+pub(crate) fn unresponsive_vip_holder<'a>(view: &ClusterView<'a>) -> Option<(&'a NodeName, MonotonicTime)> {
+    let holder = view.observations.sample_windows.last_vip_holder_by_certificate()?;
+    let since = view.observations.etcd_member_liveness.get(holder).unreachable_since?;
+    let is_unreachable = |lookup: ProbeLookup<'_>| lookup.failure().is_some_and(|failure| !failure.proves_machine_up());
+    let vip = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let apiserver = view.lookup_node_probe(holder, ProbeKind::Apiserver);
+    if is_unreachable(vip) && is_unreachable(apiserver) { Some((holder, since)) } else { None }
+}
+
+/// Returns the unresponsive holder and a peer whose member has had contact with it since: the peer serves a read under
+/// that leader, or receives its messages.
+pub(super) fn unreachable_holder_and_connected_peer<'a>(
+    view: &ClusterView<'a>,
+) -> Option<(&'a NodeName, &'a NodeName)> {
+    let (holder, since) = unresponsive_vip_holder(view)?;
+    let member = view.observations.etcd_membership.member_id(holder)?;
+    let is_leader = view
+        .nodes()
+        .iter()
+        .filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok())
+        .all(|status| status.leader_id == member);
+    let is_in_contact = |peer: &&NodeName| {
+        let ProbeLookup::Fresh(read) = view.lookup_node_probe(peer, ProbeKind::EtcdReadLinearizable) else {
+            return false;
+        };
+        let read_served_under_holder = is_leader
+            && read.sent_at >= since
+            && read.finished_at.duration_since(read.sent_at) < MAX_READ_WITHOUT_ELECTION;
+        view.etcd_serves_linearizable_reads(peer)
+            && (read_served_under_holder
+                || view.etcd_metrics_window(peer).is_ok()
+                    && view.observations.sample_windows.has_peer_traffic_from(peer, member, since))
+    };
+    Some((holder, view.nodes().iter().filter(|peer| *peer != holder).find(is_in_contact)?))
+}

@@ -1,0 +1,97 @@
+//! Two nodes answer at the VIP in turn, because both believe that they hold it.
+//!
+//! defib detects that from the certificates of new connections, if each API server has its own. Raised from
+//! [`RAISE_AT_HOLDER_CHANGES`] changes within [`HOLDER_CHANGE_WINDOW`] among recurring nodes, clear below
+//! [`CLEAR_BELOW_HOLDER_CHANGES`]. A move, even a move and its return, stays below that. defib probes from one location
+//! only: if it always reaches the same one of two holders, it misses the other.
+
+use std::collections::BTreeSet;
+
+use crate::diagnosis::kubeadm_steps::FIND_VIP_HOLDER;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::ProbeKind;
+use crate::state::view::ClusterView;
+use crate::time::HumanDuration;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "vip-split",
+    description: "new connections to the VIP alternate between nodes, with at least 4 switches in 30 s (resolves \
+                  below 2)",
+    title: "more than one node holds the VIP (split brain)",
+    troubleshooting_steps: &[
+        "Check which nodes hold the VIP: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
+        "Check that those nodes can reach etcd and each other's API servers.",
+    ],
+    kubeadm_next_steps: &[
+        FIND_VIP_HOLDER,
+        "If you use keepalived, check that VRRP traffic passes between the nodes: `tcpdump -ni any proto 112`.",
+        "If you use kube-vip, find the lease holder: `kubectl -n kube-system get lease plndr-cp-lock`. Remove the \
+         VIP from the other node.",
+    ],
+    component: Component::Vip,
+    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
+    debounce_timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[&RAISE_AT_HOLDER_CHANGES, &CLEAR_BELOW_HOLDER_CHANGES, &HOLDER_CHANGE_WINDOW],
+    assess,
+};
+
+pub(crate) static RAISE_AT_HOLDER_CHANGES: Threshold = Threshold {
+    finding_name: "vip-split",
+    name: "changes",
+    default_value: 4.0,
+    unit: ThresholdUnit::Count,
+    min: 2.0,
+    max: 64.0,
+    bound_by_other_threshold: None,
+    default_value_source: "a failover and a failback count as two switches",
+};
+
+pub(crate) static CLEAR_BELOW_HOLDER_CHANGES: Threshold = Threshold {
+    finding_name: "vip-split",
+    name: "clear-below",
+    default_value: 2.0,
+    unit: ThresholdUnit::Count,
+    min: 1.0,
+    max: 64.0,
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&RAISE_AT_HOLDER_CHANGES)),
+    default_value_source: "half of the threshold that opens the finding",
+};
+
+pub(crate) static HOLDER_CHANGE_WINDOW: Threshold = Threshold {
+    finding_name: "vip-split",
+    name: "within",
+    default_value: 30.0,
+    unit: ThresholdUnit::Seconds,
+    min: 5.0,
+    max: 3_600.0,
+    bound_by_other_threshold: None,
+    default_value_source: "long enough to show a pattern at one probe per second",
+};
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    if view.has_load_balancer() {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let window = view.threshold_duration(&HOLDER_CHANGE_WINDOW);
+    let holders: Vec<_> = view.observations.sample_windows.vip_holders_since(view.now - window).collect();
+    let nodes: BTreeSet<_> = holders.iter().map(|node| node.as_str()).collect();
+    let changes = holders.windows(2).filter(|pair| pair.first() != pair.last()).count();
+    let limit =
+        view.threshold_as_integer(if was_open { &CLEAR_BELOW_HOLDER_CHANGES } else { &RAISE_AT_HOLDER_CHANGES });
+    if changes as u64 >= limit && holders.len() > nodes.len() {
+        let nodes = Vec::from_iter(nodes).join(" and ");
+        let plural = if changes == 1 { "" } else { "es" };
+        return RuleVerdict::raised(format!(
+            "connections alternate between {nodes} ({changes} switch{plural} in the last {})",
+            HumanDuration(window)
+        ));
+    }
+    super::clear_if_holder_known(view)
+}

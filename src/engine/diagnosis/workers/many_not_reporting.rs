@@ -1,0 +1,68 @@
+//! Many workers stopped reporting, while the control plane works (siderolabs/talos 8112).
+//!
+//! If most nodes did, that is `node-leases-stopped`. Control-plane nodes have findings of their own.
+
+use super::{assess_workers, describe_distinguishing_traits, format_worker_list};
+use crate::diagnosis::apiserver::node_leases_stopped::report_with_most_lease_renewals;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeKind, WorkerNode};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "nodes-lost",
+    description: "half of the workers, or at least two workers and 20% of the total, are NotReady or have stopped \
+                  renewing their leases while an API server is ready. Cordoned workers are ignored",
+    title: "workers have stopped reporting to the API server",
+    troubleshooting_steps: &[
+        "List the nodes: `kubectl get nodes -o wide`. Check whether the affected workers share a host, a switch or a \
+         network path to the API server.",
+        "If {worker} is reachable, check its kubelet logs: `talosctl -n {worker-address} logs kubelet`.",
+    ],
+    kubeadm_next_steps: &[
+        "List the nodes: `kubectl get nodes -o wide`. Check whether the affected workers share a host, a switch or a \
+         network path to the API server.",
+        "On {worker}, check the kubelet logs: `journalctl -u kubelet -n 100 --no-pager`.",
+    ],
+    component: Component::NodeLeases,
+    failure_mode: FailureMode::SymptomOnly,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Workers, ProbeKind::Apiserver],
+    // After an outage, kubelets come back within seconds of each other.
+    debounce_timing: DebounceTiming::from_millis(15_000, 1_000),
+    thresholds: &[],
+    assess,
+};
+
+/// A single lost worker among many is routine. `status` lists it.
+const MIN_LOST_WORKERS: u64 = 2;
+/// At least one in this many workers must be lost.
+const LOST_ONE_IN: u64 = 5;
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    let api_ready = view.nodes().iter().any(|node| view.is_apiserver_ready(node));
+    let most_stopped =
+        matches!(report_with_most_lease_renewals(view), Ok(Some(leases)) if leases.have_most_leases_stopped());
+    assess_workers(view, |workers| {
+        let lost = workers.lost_count;
+        let total = workers.total_count.unwrap_or_default();
+        let many_lost =
+            lost.saturating_mul(2) >= total || lost >= MIN_LOST_WORKERS && lost.saturating_mul(LOST_ONE_IN) >= total;
+        if !many_lost || !api_ready || most_stopped {
+            return RuleVerdict::ConditionAbsent;
+        }
+        let affected: Vec<&WorkerNode> = workers.lost_workers().collect();
+        let Some(since) = affected.iter().map(|worker| worker.last_readiness_change_age).min() else {
+            return RuleVerdict::ConditionAbsent;
+        };
+        let names = format_worker_list(&affected, lost, |worker| worker.name.clone());
+        RuleVerdict::raised(format!(
+            "{lost}/{total} workers affected ({names}){}",
+            describe_distinguishing_traits(workers, &affected)
+        ))
+        .with_time_since_onset(since)
+    })
+}

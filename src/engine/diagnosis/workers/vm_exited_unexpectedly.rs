@@ -1,0 +1,55 @@
+//! Workers whose virtual machine exited although nobody stopped it.
+//!
+//! A host without memory kills its largest process, which is a VM, and leaves no task. A machine that was shut down
+//! from inside leaves none either, so the host's own log decides.
+
+use super::{assess_workers, format_worker_list};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeKind, VmState, VmStopInitiator, WorkerNode};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "workers-vm-ended",
+    description: "a worker is NotReady or not reporting, and its VM crashed or stopped without a Proxmox stop task. \
+                  This happens when a host runs out of memory and OOM-kills VMs",
+    title: "worker VMs stopped unexpectedly",
+    troubleshooting_steps: &[
+        "On {own-host}, check for OOM kills: `journalctl -k --grep 'Killed process' --no-pager`.",
+        "If the host ran out of memory, free some memory first. Then start the VM on {own-host}: `qm start \
+         {worker-vm}`.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::NodeLeases,
+    failure_mode: FailureMode::UnrelatedToOtherFindings,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Workers],
+    debounce_timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[],
+    assess,
+};
+
+pub(super) fn vm_has_exited(worker: &WorkerNode) -> bool {
+    let Some(vm) = &worker.vm else { return false };
+    vm.stopped_by == Some(VmStopInitiator::Guest) || matches!(vm.state, VmState::Crashed(_))
+}
+
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+    assess_workers(view, |workers| {
+        let affected: Vec<&WorkerNode> = workers.lost_workers().filter(|worker| vm_has_exited(worker)).collect();
+        if affected.is_empty() {
+            return RuleVerdict::ConditionAbsent;
+        }
+        let describe = |worker: &WorkerNode| {
+            let vm = worker.vm.as_ref().map(|vm| format!(" (VM {} on {}) is {}", vm.id, vm.host, vm.state));
+            format!("{}{}", worker.name, vm.unwrap_or_default())
+        };
+        RuleVerdict::raised(format!(
+            "{}; no stop was requested in Proxmox",
+            format_worker_list(&affected, affected.len() as u64, describe)
+        ))
+    })
+}

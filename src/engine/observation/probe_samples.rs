@@ -1,0 +1,246 @@
+//! Samples that targets report: etcd's metrics, a machine's counters, and defib's own certificates.
+//!
+//! Every type here is one sample. What needs two samples (a rate, a quantile over a window) is in `window` and
+//! `quantile`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{KernelLog, NodeName};
+use crate::time::UnixMs;
+
+/// The members of an etcd cluster, as one member has them in its own data.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EtcdMembers {
+    /// The ID of the etcd cluster.
+    pub cluster_id: u64,
+    /// The members, in the order of the answer. Bounded by the probe.
+    pub members: Vec<EtcdMember>,
+    /// The address that defib probed. `None` in recordings of older versions.
+    pub probed_address: Option<String>,
+}
+
+/// One member of an etcd cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EtcdMember {
+    pub id: u64,
+    /// Its name; empty for a member that was added and never started.
+    pub name: String,
+    /// It is a learner, so it does not vote.
+    pub is_learner: bool,
+    /// The URLs for other members.
+    pub peer_urls: Vec<String>,
+    /// The URLs for clients.
+    pub client_urls: Vec<String>,
+}
+
+/// One scrape of a member's metrics. Counters are cumulative since the process started. A missing metric is `None`, or
+/// a histogram without buckets.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct EtcdMetrics {
+    /// `etcd_disk_wal_fsync_duration_seconds`.
+    pub wal_fsync_duration: HistogramSample,
+    /// `etcd_disk_backend_commit_duration_seconds`.
+    pub backend_commit_duration: HistogramSample,
+    /// `etcd_server_has_leader`.
+    pub has_leader: Option<bool>,
+    /// `etcd_server_is_leader`.
+    pub is_leader: Option<bool>,
+    /// `etcd_server_leader_changes_seen_total`.
+    pub leader_changes: Option<f64>,
+    /// `etcd_server_heartbeat_send_failures_total`: heartbeats that the leader itself sent late.
+    pub heartbeat_send_failures: Option<f64>,
+    /// `etcd_network_peer_sent_failures_total`, summed over its peers.
+    pub peer_sent_failures: Option<f64>,
+    /// `etcd_network_peer_received_bytes_total`, by the ID of the sending member. Bounded by the probe.
+    pub received_bytes_by_peer: Vec<(u64, f64)>,
+    /// `etcd_server_proposals_failed_total`.
+    pub proposals_failed: Option<f64>,
+    /// `etcd_server_slow_apply_total`.
+    pub slow_apply_count: Option<f64>,
+    /// `etcd_network_peer_round_trip_time_seconds`, summed over its peers.
+    pub peer_round_trip_time: HistogramSample,
+    /// `etcd_server_quota_backend_bytes`.
+    pub quota_bytes: Option<f64>,
+    /// `etcd_mvcc_db_total_size_in_bytes`.
+    pub db_size_bytes: Option<f64>,
+    /// `etcd_mvcc_db_total_size_in_use_in_bytes`.
+    pub db_in_use_bytes: Option<f64>,
+    /// `process_start_time_seconds`, since 1970.
+    pub process_start_time_s: Option<f64>,
+    /// `process_resident_memory_bytes`.
+    pub resident_bytes: Option<f64>,
+}
+
+/// A Prometheus histogram at one time.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct HistogramSample {
+    /// Each bucket's upper bound in seconds, in rising order, `+inf` last; and how many observations are at or below it
+    /// since the process began.
+    pub buckets: Vec<(f64, f64)>,
+    /// The sum of all observations, in seconds.
+    pub sum: f64,
+    /// The number of observations.
+    pub count: f64,
+}
+
+/// One sample of a machine's own metrics.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct MachineMetrics {
+    /// Its total memory.
+    pub memory_total_bytes: u64,
+    /// The memory that is available without swapping (`MemAvailable`).
+    pub memory_available_bytes: u64,
+    /// When its kernel started, in seconds since 1970 by the machine's own clock.
+    pub boot_time_s: u64,
+    /// How its CPUs spent their time since then.
+    pub cpu_times: CpuTimes,
+    /// The load over one minute.
+    pub load_average_1m: f64,
+    /// The load over five minutes.
+    pub load_average_5m: f64,
+    /// The load over fifteen minutes.
+    pub load_average_15m: f64,
+    /// Processes that run or are ready to run.
+    pub processes_running: u64,
+    /// Processes that wait for a disk.
+    pub processes_blocked: u64,
+    /// Its disks; bounded by the probe.
+    pub disks: Vec<DiskStats>,
+    /// The filesystems on its own disks. Bounded by the probe; empty if Talos did not report them.
+    pub filesystems: Vec<FilesystemUsage>,
+    /// Whether Talos feeds a hardware watchdog; `None`: Talos did not report it.
+    pub has_hardware_watchdog: Option<bool>,
+    /// Its clock minus defib's clock; `None` if the time was not queried.
+    pub clock_offset_ms: Option<i64>,
+    /// The offset may be wrong by this much: half the round trip.
+    pub clock_uncertainty_ms: u64,
+}
+
+/// How all CPUs spent their time, in seconds since the kernel started.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct CpuTimes {
+    /// In normal processes.
+    pub user_s: f64,
+    /// In processes of low priority.
+    pub nice_s: f64,
+    /// In the kernel.
+    pub system_s: f64,
+    /// Idle.
+    pub idle_s: f64,
+    /// Idle, while a process waited for a disk.
+    pub iowait_s: f64,
+    /// In interrupts.
+    pub irq_s: f64,
+    /// In deferred interrupts.
+    pub softirq_s: f64,
+    /// Ready to run, while the hypervisor gave the CPU to others.
+    pub steal_s: f64,
+}
+
+impl CpuTimes {
+    /// The sum of all of them.
+    pub fn total_s(&self) -> f64 {
+        self.user_s
+            + self.nice_s
+            + self.system_s
+            + self.idle_s
+            + self.iowait_s
+            + self.irq_s
+            + self.softirq_s
+            + self.steal_s
+    }
+}
+
+/// One disk's counters since the kernel started.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DiskStats {
+    /// Its name, such as `sda`.
+    pub name: String,
+    /// Completed writes.
+    pub writes_completed: u64,
+    /// The sum of the durations of these writes.
+    pub write_time_ms: u64,
+    /// Requests under way at this moment.
+    pub io_in_progress: u64,
+    /// Time with at least one request under way.
+    pub io_time_ms: u64,
+}
+
+/// One filesystem on a machine's own disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FilesystemUsage {
+    /// Where it is mounted, such as `/var`.
+    pub mount_point: String,
+    /// Its size.
+    pub size_bytes: u64,
+    /// The free space.
+    pub available_bytes: u64,
+}
+
+/// One of defib's own certificates for a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CredentialInfo {
+    /// What it is for: `kubernetes`, `etcd` or `talos`.
+    pub target_service: String,
+    /// Until when it is valid; `None`: it cannot be read.
+    pub not_after: Option<UnixMs>,
+    /// Why it cannot be used; `None`: it can.
+    pub unusable_reason: Option<String>,
+    /// The organizations in its certificate: for Talos the roles, for Kubernetes the groups.
+    pub groups: Vec<String>,
+    /// What it allows on the nodes. `None` if it is not for the nodes, or names no role.
+    pub node_api_access_level: Option<super::NodeAccessLevel>,
+    /// Its file names the cluster's VIP as the server address.
+    pub has_vip_as_server_address: bool,
+    /// The port at which defib uses it. `None` in recordings of older versions; the same applies to all fields below.
+    pub server_port: Option<u16>,
+    /// The file with its certificate.
+    pub certificate_file: Option<String>,
+    /// The file with the CA certificates of the servers at which defib uses it.
+    pub ca_file: Option<String>,
+    /// Until when the last of these CA certificates is valid.
+    pub ca_not_after: Option<UnixMs>,
+    /// The total validity period of defib's certificate.
+    pub validity_period: Option<Duration>,
+}
+
+/// The scheduled snapshots of one cluster's etcd on the disk of defib's host.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SnapshotStatus {
+    /// The interval between two snapshots.
+    pub interval: Duration,
+    /// The newest complete snapshot; `None`: there is none.
+    pub newest_snapshot: Option<SnapshotInfo>,
+    /// Why the last attempt failed; `None`: it did not fail.
+    pub last_error: Option<String>,
+}
+
+/// The health of what defib keeps ready for an outage: the API fallback, its kubeconfig, the receivers,
+/// `metrics-listen`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DefibSubsystemHealth {
+    /// For each one that does not work: a sentence with its key in the configuration, and the cause.
+    pub problems: Vec<String>,
+}
+
+/// One stored snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SnapshotInfo {
+    /// When it was taken, by the clock of defib's host.
+    pub taken_at: UnixMs,
+    /// The size of its file.
+    pub size_bytes: u64,
+}
+
+/// The log lines that machines send to defib (Talos's `machine.logging` and `KmsgLogConfig`).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShippedLogs {
+    /// How long defib had been listening at the time of the probe.
+    pub listening_duration: Duration,
+    /// The age of each node's last line at the time of the probe. A node that never sent a line is absent.
+    pub last_line_age: BTreeMap<NodeName, Duration>,
+    /// The events in each node's kernel lines of the last hour, if any. Anybody can send such a line, so only
+    /// `ClusterView::with_unverified_kernel_log` reads this.
+    pub unverified_kernel_logs: BTreeMap<NodeName, KernelLog>,
+}

@@ -1,0 +1,35 @@
+//! The one action with a permanent effect: raising a VM's CPU share on its host.
+//!
+//! The share stays until it is changed again, so its reservation is kept for longer than any limit window. That lets
+//! defib distinguish a share that an operator lowered again from a VM that never had a larger one. The action
+//! interrupts nothing, so no other action waits for it.
+
+use std::time::Duration;
+
+use super::{ActionLedger, StepReservation};
+use crate::action::VmOperation;
+use crate::observation::{ClusterId, NodeName};
+use crate::time::ClockReading;
+
+/// Whether the reservation of this action is kept permanently.
+pub fn is_reservation_never_pruned(action: &str) -> bool {
+    action == VmOperation::RaiseCpuWeight.name()
+}
+
+impl StepReservation {
+    pub(super) fn raises_cpu_share(&self) -> bool {
+        is_reservation_never_pruned(&self.action_text)
+    }
+}
+
+impl ActionLedger {
+    /// Returns how long ago a node's VM last got a larger CPU share, or may have; `None` if never. A running step does
+    /// not count yet.
+    pub fn cpu_share_raise_age(&self, cluster: &ClusterId, node: &NodeName, now: ClockReading) -> Option<Duration> {
+        let node_rows =
+            self.entries.iter().filter(|row| row.reservation.cluster == *cluster && row.reservation.node == *node);
+        let raised = node_rows
+            .filter(|row| row.reservation.raises_cpu_share() && row.has_step_ended && !row.reservation.changed_nothing);
+        raised.map(|row| row.age.as_of(now)).min()
+    }
+}

@@ -1,0 +1,395 @@
+//! Tests for limit windows, cooldowns and clock handling.
+
+use super::*;
+use crate::action::{Action, RebootMode, RestartableService};
+use crate::playbook::{Playbook, PlaybookTrigger, Verification};
+use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
+use crate::safety::rate_limit::PlaybookLimits;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn playbook(action: Action) -> Playbook {
+    let rule = crate::diagnosis::ALL_RULES[0];
+    Playbook {
+        name: "p".into(),
+        trigger: PlaybookTrigger { rule, min_finding_open_duration: Duration::ZERO },
+        required_checks: Vec::new(),
+        limits: PlaybookLimits {
+            per_node: RateLimit { max_runs: 2, window: HOUR },
+            per_cluster: RateLimit { max_runs: 3, window: HOUR * 6 },
+            cooldown: Duration::from_secs(300),
+        },
+        announcement_lead_time: Duration::ZERO,
+        steps: vec![action],
+        verification: Verification {
+            rules_to_clear: vec![rule],
+            clear_timeout: Duration::from_secs(180),
+            stay_clear_duration: Duration::from_secs(20),
+        },
+        next_playbook_on_failure: None,
+        test_evidence: PlaybookTestEvidence::SimulatedOnly,
+        source_yaml: String::new(),
+        interrupted_run_id: None,
+    }
+}
+
+fn restart_playbook() -> Playbook {
+    playbook(Action::RestartService { service: RestartableService::Kubelet, timeout: Duration::from_secs(60) })
+}
+
+fn clocks(mono_s: u64, wall_s: i64) -> ClockReading {
+    ClockReading { monotonic: MonotonicTime(mono_s * 1_000), wall: UnixMs(wall_s * 1_000) }
+}
+
+fn reservation(node: &str, run: &str, wall_s: i64) -> StepReservation {
+    StepReservation {
+        cluster: "c".into(),
+        node: node.into(),
+        playbook: "p".into(),
+        run_id: run.into(),
+        action_class: ActionRiskLevel::AffectsOneService,
+        reserved_at: UnixMs(wall_s * 1_000),
+        age_at_journal_load: None,
+        run_effect: RunEffectOnFinding::Unverified,
+        action_text: String::new(),
+        restart_with_unknown_outcome: None,
+        changed_nothing: false,
+    }
+}
+
+fn budget(ledger: &ActionLedger, node: &str, playbook: &Playbook, at: ClockReading) -> RateLimitDecision {
+    budget_in_fleet(ledger, node, playbook, RateLimitWindowUsage::default(), at)
+}
+
+fn budget_in_fleet(
+    ledger: &ActionLedger,
+    node: &str,
+    playbook: &Playbook,
+    fleet_usage: RateLimitWindowUsage,
+    at: ClockReading,
+) -> RateLimitDecision {
+    let disruptive = DisruptionLimits::default();
+    let limits = &playbook.limits;
+    let step = playbook.mutating_step();
+    let cluster = &"c".into();
+    let node = &node.into();
+    let playbook = &*playbook.name;
+    ledger.check_budget(
+        &RateLimitRequest {
+            cluster,
+            node,
+            playbook,
+            playbook_limits: limits,
+            mutating_step: step,
+            disruption_limits: disruptive,
+            fleet_disruption_usage: fleet_usage,
+        },
+        at,
+    )
+}
+
+fn limit_usages(
+    ledger: &ActionLedger,
+    cluster: &str,
+    nodes: &[&str],
+    playbook: &Playbook,
+    at: ClockReading,
+) -> Vec<RateLimitUsage> {
+    let nodes: Vec<NodeName> = nodes.iter().map(|&node| node.to_owned()).collect();
+    ledger.limit_usages(&cluster.to_owned(), &nodes, &playbook.name, &playbook.limits, at)
+}
+
+fn retry_after_secs(ledger: &ActionLedger, node: &str, at: ClockReading) -> Option<u64> {
+    budget(ledger, node, &restart_playbook(), at).retry_after.map(|wait| wait.as_secs())
+}
+
+#[test]
+fn third_run_waits_until_first_leaves_the_window() {
+    let ledger = ActionLedger::from_saved_reservations(
+        vec![reservation("n", "a", 10_000), reservation("n", "b", 11_000)],
+        &[],
+        clocks(0, 12_000),
+    );
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(0, 12_000)), Some(1_600));
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(1_599, 13_599)), Some(1));
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(1_600, 13_600)), None);
+    assert_eq!(retry_after_secs(&ledger, "other", clocks(0, 12_000)), None);
+}
+
+#[test]
+fn the_cluster_has_a_window_of_its_own() {
+    let ledger = ActionLedger::from_saved_reservations(
+        vec![reservation("1", "a", 0), reservation("2", "b", 0), reservation("3", "c", 0)],
+        &[],
+        clocks(0, 7_200),
+    );
+    assert_eq!(retry_after_secs(&ledger, "4", clocks(0, 7_200)), Some(6 * 3_600 - 7_200));
+}
+
+#[test]
+fn a_cooldown_counts_from_any_playbook_on_the_node() {
+    let foreign = StepReservation { playbook: "another".into(), ..reservation("n", "a", 1_000) };
+    let ledger = ActionLedger::from_saved_reservations(vec![foreign], &[], clocks(0, 1_100));
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(0, 1_100)), Some(200));
+}
+
+#[test]
+fn wall_clock_jumps_do_not_free_the_window() {
+    let mut ledger = ActionLedger::from_saved_reservations(vec![reservation("n", "a", 900)], &[], clocks(0, 1_000));
+    ledger.reserve(reservation("n", "b", 1_000), clocks(0, 1_000));
+    let a_day_ahead = clocks(400, 1_400 + 86_400);
+    assert_eq!(retry_after_secs(&ledger, "n", a_day_ahead), Some(3_600 - 500), "a jump ahead is not believed");
+    let a_day_back = clocks(400, 1_400 - 86_400);
+    assert_eq!(
+        retry_after_secs(&ledger, "n", a_day_back),
+        Some(3_600 - 500),
+        "a jump back leaves it spent, and no longer than it was"
+    );
+    assert_eq!(ledger.reservation_timestamp(a_day_back), UnixMs(1_400_000), "and is not written down");
+}
+
+#[test]
+fn future_timestamp_counts_as_new() {
+    let ledger = ActionLedger::from_saved_reservations(
+        vec![reservation("n", "a", 99_000), reservation("n", "b", 99_000)],
+        &[],
+        clocks(0, 1_000),
+    );
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(0, 1_000)), Some(3_600));
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(600, 1_600)), Some(3_000), "and grows old from then on");
+}
+
+#[test]
+fn known_age_overrides_wall_clock_advanced_while_stopped() {
+    let aged =
+        |run| StepReservation { age_at_journal_load: Some(Duration::from_secs(500)), ..reservation("n", run, 1_000) };
+    let ledger = ActionLedger::from_saved_reservations(vec![aged("a"), aged("b")], &[], clocks(0, 1_500 + 86_400));
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(0, 1_500 + 86_400)), Some(3_100));
+}
+
+#[test]
+fn several_steps_of_one_run_count_once() {
+    let ledger = ActionLedger::from_saved_reservations(
+        vec![reservation("n", "a", 1_000), reservation("n", "a", 1_010)],
+        &[],
+        clocks(0, 2_000),
+    );
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(0, 2_000)), None);
+}
+
+#[test]
+fn disruptive_steps_are_spaced_across_all_nodes() {
+    let reboot = playbook(Action::RebootNode { mode: RebootMode::Default, timeout: Duration::from_secs(60) });
+    let disruption = StepReservation {
+        playbook: "q".into(),
+        action_class: ActionRiskLevel::InterruptsMachine,
+        ..reservation("other", "a", 1_000)
+    };
+    let ledger = ActionLedger::from_saved_reservations(vec![disruption], &[], clocks(0, 1_100));
+    let wait = |playbook| budget(&ledger, "n", playbook, clocks(0, 1_100)).retry_after.map(|wait| wait.as_secs());
+    assert_eq!(wait(&reboot), Some(500));
+    assert_eq!(wait(&restart_playbook()), None, "a service's restart is no such step");
+}
+
+#[test]
+fn a_reservation_is_remembered_for_thirty_days() {
+    let at = |day: i64| clocks(0, day * 86_400);
+    let mut ledger = ActionLedger::from_saved_reservations(
+        vec![reservation("n", "a", 86_400), reservation("m", "b", 3 * 86_400)],
+        &[],
+        at(32),
+    );
+    ledger.reserve(reservation("k", "c", 32 * 86_400), at(32));
+    let last = |node: &str| ledger.last_run_age(&"c".into(), &node.into(), "p", at(32));
+    assert_eq!((last("n"), last("m")), (None, Some(Duration::from_secs(29 * 86_400))));
+}
+
+#[test]
+fn five_runs_in_a_day_exhaust_a_playbook_until_acknowledged() {
+    let runs = |count: i64| (0..count).map(|n| reservation("n", &format!("r{n}"), n * 4 * 3_600)).collect::<Vec<_>>();
+    let month = 86_400 * 20;
+    assert!(
+        !budget(
+            &ActionLedger::from_saved_reservations(runs(4), &[], clocks(0, month)),
+            "n",
+            &restart_playbook(),
+            clocks(0, month)
+        )
+        .has_too_many_ineffective_runs
+    );
+    let mut ledger = ActionLedger::from_saved_reservations(runs(5), &[], clocks(0, month));
+    assert!(
+        budget(&ledger, "n", &restart_playbook(), clocks(0, month)).has_too_many_ineffective_runs,
+        "no time alone cures it"
+    );
+    assert!(!budget(&ledger, "other", &restart_playbook(), clocks(0, month)).has_too_many_ineffective_runs);
+    let six = ActionLedger::from_saved_reservations(runs(6), &[], clocks(0, month));
+    assert!(
+        budget(&six, "n", &restart_playbook(), clocks(0, month)).has_too_many_ineffective_runs,
+        "nor does one run more"
+    );
+    ledger.acknowledge("p".into(), "n".into(), clocks(10, month));
+    assert!(!budget(&ledger, "n", &restart_playbook(), clocks(11, month)).has_too_many_ineffective_runs);
+
+    let ack = ExhaustedPlaybookAck { cluster: "c".into(), playbook: "p".into(), node: "n".into() };
+    let saved_acks = |at_s: i64| [TimestampedRow { value: ack.clone(), written_at: UnixMs(at_s * 1_000), age: None }];
+    let exhausted_after_restart = |at_s| {
+        ActionLedger::from_saved_reservations(runs(5), &saved_acks(at_s), clocks(0, month))
+            .has_too_many_ineffective_runs(&"c".into(), &"n".into(), "p", clocks(0, month))
+    };
+    assert!(!exhausted_after_restart(17 * 3_600), "an acknowledgement outlives the process");
+    assert!(!exhausted_after_restart(0), "a run of the same instant was seen by whoever looked");
+    assert!(exhausted_after_restart(-1), "one that came before the runs says nothing of them");
+}
+
+#[test]
+fn acknowledgement_ends_backoff_of_earlier_runs_only() {
+    let ack = ExhaustedPlaybookAck { cluster: "c".into(), playbook: "p".into(), node: "n".into() };
+    let failed = || vec![StepReservation { run_effect: RunEffectOnFinding::Ineffective, ..reservation("n", "r", 600) }];
+    let waits = |acked_s: i64| {
+        let saved_acks = [TimestampedRow { value: ack.clone(), written_at: UnixMs(acked_s * 1_000), age: None }];
+        let ledger = ActionLedger::from_saved_reservations(failed(), &saved_acks, clocks(0, 1_200));
+        let elsewhere =
+            ledger.ineffective_run_backoff(&"c".into(), &"other".into(), "p", None, clocks(0, 1_200)).is_some();
+        assert_eq!(ledger.last_failure_age(&"c".into(), &"n".into(), "p", clocks(0, 1_200)).is_some(), elsewhere);
+        elsewhere
+    };
+    assert!(waits(599), "the run came after it");
+    assert!(!waits(600) && !waits(601), "whoever looked has seen the run");
+    let late = clocks(0, 600 + i64::try_from(INEFFECTIVE_RUN_BACKOFF.as_secs()).unwrap());
+    assert_eq!(
+        ActionLedger::from_saved_reservations(failed(), &[], late).last_failure_age(
+            &"c".into(),
+            &"n".into(),
+            "p",
+            late
+        ),
+        None
+    );
+}
+
+#[test]
+fn limit_usages_agree_with_the_budget() {
+    let ledger = ActionLedger::from_saved_reservations(
+        vec![reservation("n", "a", 10_000), reservation("n", "b", 11_000)],
+        &[],
+        clocks(0, 12_000),
+    );
+    let nodes = ["n", "other"];
+    let used = |at| limit_usages(&ledger, "c", &nodes, &restart_playbook(), at);
+    let summaries = |at| -> Vec<_> {
+        let summarize = |usage: RateLimitUsage| {
+            (usage.subject.to_string(), usage.run_count, usage.max_runs, usage.remaining_runs(), usage.available_at)
+        };
+        used(at).into_iter().map(summarize).collect()
+    };
+    let full = Some(MonotonicTime(1_600_000));
+    let cluster = ("cluster".to_owned(), 2, 3, 1, None);
+    let idle_node = ("other".to_owned(), 0, 2, 2, None);
+    assert_eq!(summaries(clocks(0, 12_000)), [cluster.clone(), ("n".to_owned(), 2, 2, 0, full), idle_node.clone()]);
+    assert_eq!(used(clocks(0, 12_000)), used(clocks(1_599, 13_599)), "time alone changes nothing until there is room");
+    assert_eq!(summaries(clocks(1_600, 13_600)), [cluster, ("n".to_owned(), 1, 2, 1, None), idle_node]);
+    assert!(
+        limit_usages(&ledger, "elsewhere", &nodes, &restart_playbook(), clocks(0, 12_000))
+            .iter()
+            .all(|usage| usage.run_count == 0)
+    );
+}
+
+#[test]
+fn zero_limit_never_becomes_available() {
+    let mut zero_limit = restart_playbook();
+    zero_limit.limits.per_node.max_runs = 0;
+    let ledger = ActionLedger::from_saved_reservations(Vec::new(), &[], clocks(0, 12_000));
+    let usages = limit_usages(&ledger, "c", &["n"], &zero_limit, clocks(0, 12_000));
+    let node = usages.iter().find(|usage| usage.subject == FindingSubject::Node("n".into())).unwrap();
+    assert_eq!((node.remaining_runs(), node.available_at), (0, None));
+    assert_eq!(budget(&ledger, "n", &zero_limit, clocks(0, 12_000)).retry_after, Some(MAX_RATE_LIMIT_WINDOW));
+}
+
+#[test]
+fn disruption_limits_apply_across_playbooks_per_node_and_fleet() {
+    let reboot = playbook(Action::RebootNode { mode: RebootMode::Default, timeout: Duration::from_secs(60) });
+    let disruption = |playbook: &str, wall_s| StepReservation {
+        playbook: playbook.into(),
+        action_class: ActionRiskLevel::InterruptsMachine,
+        ..reservation("n", playbook, wall_s)
+    };
+    let at = clocks(0, 200_000);
+    let day = |rows: Vec<StepReservation>, node: &str| {
+        budget(&ActionLedger::from_saved_reservations(rows, &[], at), node, &reboot, at).retry_after
+    };
+    let three = vec![disruption("a", 120_000), disruption("b", 140_000), disruption("c", 190_000)];
+    assert_eq!(day(three[..2].to_vec(), "n"), None);
+    assert_eq!(day(three.clone(), "n"), Some(Duration::from_secs(86_400 - 80_000)), "until the first is a day old");
+    assert_eq!(day(three.clone(), "other"), None);
+    let ledger = ActionLedger::from_saved_reservations(three, &[], at);
+    assert_eq!(
+        budget(&ledger, "n", &restart_playbook(), at).retry_after,
+        None,
+        "what takes no machine down is not counted"
+    );
+
+    let limit = RateLimit { max_runs: 2, window: HOUR };
+    let used =
+        |ages: &[u64]| RateLimitWindowUsage::from_run_ages(ages.iter().map(|age| Duration::from_secs(*age)), limit);
+    assert_eq!(used(&[60, 4_000]), RateLimitWindowUsage { run_count: 1, time_until_available: None });
+    assert_eq!(
+        used(&[60, 3_600]),
+        RateLimitWindowUsage { run_count: 1, time_until_available: None },
+        "what is as old as the window has left it"
+    );
+    let full = used(&[60, 600, 4_000]);
+    assert_eq!(full, RateLimitWindowUsage { run_count: 2, time_until_available: Some(Duration::from_secs(3_000)) });
+    let empty = ActionLedger::from_saved_reservations(Vec::new(), &[], at);
+    let status = budget_in_fleet(&empty, "n", &reboot, full, at);
+    assert_eq!(status.retry_after, Some(Duration::from_secs(3_000)));
+    let message = status.reason.to_string();
+    assert!(message == "limit reached for taking nodes down: all clusters: 2 of 6 runs in 1h", "{message}");
+    assert_eq!(budget_in_fleet(&empty, "n", &restart_playbook(), full, at).retry_after, None);
+}
+
+#[test]
+fn ledger_is_empty_without_new_or_inherited_reservations() {
+    assert!(
+        !ActionLedger::from_saved_reservations(vec![reservation("n", "a", 10_000)], &[], clocks(0, 12_000)).is_empty()
+    );
+    let mut ledger = ActionLedger::from_saved_reservations(Vec::new(), &[], clocks(0, 12_000));
+    assert!(ledger.is_empty());
+    ledger.reserve(reservation("n", "a", 12_000), clocks(0, 12_000));
+    assert!(!ledger.is_empty());
+}
+
+#[test]
+fn cpu_share_raise_is_kept_permanently_and_causes_no_cooldown() {
+    let cluster = "c".to_owned();
+    let node = "n".to_owned();
+    let share = |run: &str, wall_s| StepReservation {
+        action_text: "prioritise-vm".into(),
+        playbook: "q".into(),
+        ..reservation("n", run, wall_s)
+    };
+    let at = clocks(0, 12_000);
+    let raised = |rows: Vec<StepReservation>| {
+        ActionLedger::from_saved_reservations(rows, &[], at).cpu_share_raise_age(&cluster, &node, at)
+    };
+    assert_eq!(raised(vec![share("a", 10_000)]), Some(Duration::from_secs(2_000)));
+    assert_eq!(raised(vec![reservation("n", "a", 10_000)]), None);
+    assert_eq!(raised(vec![StepReservation { changed_nothing: true, ..share("a", 10_000) }]), None);
+
+    let mut ledger = ActionLedger::from_saved_reservations(Vec::new(), &[], at);
+    ledger.reserve(share("a", 12_000), at);
+    assert_eq!(ledger.cpu_share_raise_age(&cluster, &node, at), None, "its own step is under way");
+    assert_eq!(
+        budget(&ledger, "n", &restart_playbook(), clocks(5, 12_005)).retry_after,
+        None,
+        "no cooldown follows from it"
+    );
+    ledger.record_step_outcome("a", &StepOutcome::Done(String::new()));
+    let year_s = 365 * 24 * 3_600;
+    let later = clocks(year_s, 12_000 + year_s.cast_signed());
+    ledger.reserve(reservation("n", "b", 12_000), later);
+    assert_eq!(ledger.cpu_share_raise_age(&cluster, &node, later), Some(Duration::from_secs(year_s)));
+    ledger.record_step_outcome("a", &StepOutcome::Refused(String::new()));
+    assert_eq!(ledger.cpu_share_raise_age(&cluster, &node, later), None);
+}

@@ -1,0 +1,59 @@
+//! A regression after one of defib's steps. defib then takes no further action in that cluster until an operator
+//! acknowledges it.
+//!
+//! `cluster` detects regressions.
+
+use std::fmt;
+
+use crate::observation::NodeName;
+
+/// What got worse after a step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PostRepairRegression {
+    /// The run of the step.
+    pub run_id: String,
+    pub playbook: String,
+    pub node: NodeName,
+    /// What was lost.
+    pub kind: RegressionKind,
+}
+
+/// What can be lost after a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RegressionKind {
+    /// Serving voters of etcd.
+    EtcdVotersLost {
+        /// How many served before the step.
+        serving_before: usize,
+        /// How many can serve now, at most.
+        serving_now: usize,
+    },
+    /// The API: a server was ready before the step, and none is ready now.
+    ApiAvailabilityLost,
+}
+
+impl fmt::Display for RegressionKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RegressionKind::EtcdVotersLost { serving_before: before, serving_now: left } => {
+                write!(f, "the number of healthy etcd members dropped from {before} to {left}")
+            }
+            RegressionKind::ApiAvailabilityLost => f.write_str("the Kubernetes API went down"),
+        }
+    }
+}
+
+impl PostRepairRegression {
+    /// Returns the command with which an operator allows defib to act in the cluster again.
+    pub fn ack_command(&self, cluster: &str) -> String {
+        // The name of a repair contains spaces.
+        let quote = if self.playbook.contains(' ') { "'" } else { "" };
+        format!("defib ack --cluster {cluster} --playbook {quote}{}{quote} --node {}", self.playbook, self.node)
+    }
+}
+
+impl fmt::Display for PostRepairRegression {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "after {} ({} on {}), {}", self.run_id, self.playbook, self.node, self.kind)
+    }
+}

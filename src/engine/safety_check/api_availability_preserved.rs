@@ -1,0 +1,124 @@
+//! Guard: no step takes away a working service.
+//!
+//! `Platform::disruption_caused_by` says whether a step takes down the node's API server or makes the node release the
+//! VIP. If either is working, another ready API server must be able to take over. The VIP holder is identified by its
+//! certificate; an unknown holder may be this node.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::action::ActionRiskLevel;
+use crate::observation::{ApiserverStatus, ProbeData, ProbeFailure, ProbeKind, ProbeTarget, VipStatus};
+use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
+use crate::state::view::ProbeLookup;
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "service",
+    description: "the repair does not disrupt the only ready API server, or a working VIP that no other node can \
+                  take over",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+fn disrupts_apiserver_or_vip(ctx: &SafetyCheckContext<'_>) -> bool {
+    let disruption = ctx.playbook_disruption();
+    disruption.stops_apiserver || disruption.releases_vip
+}
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    if ctx.playbook.action_class() == ActionRiskLevel::ReadOnly || !disrupts_apiserver_or_vip(ctx) {
+        return Vec::new();
+    }
+    let nodes = ctx.probes_on_all_nodes(ProbeKind::Apiserver);
+    nodes.chain([(ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip)]).collect()
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    if !disrupts_apiserver_or_vip(ctx) {
+        return Ok(reason!("this repair does not disrupt an API server or the VIP"));
+    }
+    let view = &ctx.view;
+    let ready_peer = view.nodes().iter().find(|node| *node != ctx.target_node && view.is_apiserver_ready(node));
+    if let Some(peer) = ready_peer {
+        return Ok(reason!("the API server on {other} is ready and can take over", other = peer));
+    }
+    if ctx.playbook_disruption().stops_apiserver {
+        check_apiserver_not_serving(ctx)?;
+    }
+    check_vip_not_lost(ctx)
+}
+
+/// Checks that the target node's API server is known not to be ready, given that no other is.
+fn check_apiserver_not_serving(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    let lookup = view.lookup_node_probe(ctx.target_node, ProbeKind::Apiserver);
+    if view.is_apiserver_ready(ctx.target_node) {
+        return CHECK.fail_with_blocker(
+            reason!("{node} has the only ready API server", node = ctx.target_node),
+            UnblockCondition::TargetNodeStateChange,
+        );
+    }
+    if let Some(cause) = unknown_cause(lookup, ProbeKind::Apiserver)
+        && !matches!(lookup, ProbeLookup::NotConfigured)
+    {
+        return CHECK.fail_with_blocker(
+            reason!(
+                "defib cannot tell whether the API server on {node} is ready ({why})",
+                node = ctx.target_node,
+                why = cause
+            ),
+            ctx.unblock_condition_for_probe(ProbeKind::Apiserver),
+        );
+    }
+    Ok(())
+}
+
+/// Checks that the target node does not hold a working VIP, given that no other node can take it over.
+fn check_vip_not_lost(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
+    let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    if let Some(ProbeData::Vip(VipStatus { is_ready: true, certificate_sha256: vip_certificate, .. })) =
+        lookup.probe_data()
+    {
+        let has_vip_certificate = |node: &&crate::observation::NodeName| {
+            view.node_probe_data::<ApiserverStatus>(node)
+                .is_ok_and(|server| !vip_certificate.is_empty() && server.certificate_sha256 == *vip_certificate)
+        };
+        return match view.nodes().iter().find(has_vip_certificate) {
+            Some(holder) if holder != ctx.target_node => Ok(reason!("{holder} holds the VIP", holder)),
+            Some(_) => {
+                let reason =
+                    reason!("the VIP is working on {node}, and no other node can take it over", node = ctx.target_node);
+                CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange)
+            }
+            None => {
+                let reason = reason!(
+                    "the VIP is working and may be on {node}, and no other node can take it over",
+                    node = ctx.target_node
+                );
+                CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange)
+            }
+        };
+    }
+    match (lookup, unknown_cause(lookup, ProbeKind::Vip)) {
+        (ProbeLookup::NotConfigured, _) => {
+            Ok(reason!("no API server is ready and no VIP is configured, so there is no service to disrupt"))
+        }
+        (_, Some(cause)) => CHECK.fail_with_blocker(
+            reason!("defib cannot tell whether the VIP is working ({why})", why = cause),
+            UnblockCondition::ProbeReturnsResult(ProbeKind::Vip),
+        ),
+        (_, None) => {
+            Ok(reason!("no API server is ready and the VIP is not working, so there is no service to disrupt"))
+        }
+    }
+}
+
+/// Returns why a server's state is unknown. A server that rejects defib, or that defib does not trust, may still serve
+/// other clients.
+fn unknown_cause(lookup: ProbeLookup<'_>, probe: ProbeKind) -> Option<UnknownVerdictReason> {
+    let is_unreadable = lookup.failure().is_some_and(ProbeFailure::is_inconclusive);
+    match lookup.unknown_reason(probe) {
+        None if is_unreadable => Some(lookup.missing_data_reason(probe)),
+        cause => cause,
+    }
+}

@@ -1,0 +1,38 @@
+//! Requirement: the API server's static pod has not changed for a while. If a kubelet restarts while its static pod
+//! changes, that pod can get stuck (kubernetes 105543, 116880).
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "pod-settled",
+    description: "the API server's static pod manifest on the node has not changed for this long. Restarting the \
+                  kubelet during a change can leave the pod stuck",
+    takes_duration_argument: true,
+    required_probes,
+    evaluate,
+};
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    vec![(ctx.target_node_probe_target(), ProbeKind::NodeContainers)]
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let Some(pod) = ctx.view.apiserver_pod(ctx.target_node) else {
+        let reason = reason!("defib has not seen an API server pod on {node}", node = ctx.target_node);
+        return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::NodeContainers));
+    };
+    let age = ctx.view.now.duration_since(pod.first_seen_at);
+    if age >= ctx.check_duration_argument {
+        return Ok(reason!("the API server manifest has not changed for {age}", age));
+    }
+    CHECK.fail_with_blocker(
+        reason!(
+            "defib first saw the current API server manifest {age} ago and waits {asked} after a change",
+            age,
+            asked = ctx.check_duration_argument
+        ),
+        UnblockCondition::AtTime(pod.first_seen_at + ctx.check_duration_argument),
+    )
+}

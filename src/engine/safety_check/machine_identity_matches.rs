@@ -1,0 +1,188 @@
+//! Guard: defib acts on the machine that the playbook names.
+//!
+//! A node is a name and an address from the configuration, and either may be wrong: two addresses are swapped, an
+//! address moved to another machine, or a load balancer reaches a different machine each time. defib would then find a
+//! fault on one node and act on another. So for each decision the machine at the address must identify itself over a
+//! new connection. Its host name must be the node's, its certificate must be its own, and the etcd member at that
+//! address must be the one that its Talos reports. If one node's address leads to another node, defib changes neither.
+//! Any machine that responded at the address within five minutes also counts, because a load balancer sometimes picks
+//! the right machine. If a node's name is not a host name, the binary has replaced the machine's first host name with
+//! the node's name.
+//!
+//! A frozen or CPU-starved machine cannot identify itself. defib then acts through the hypervisor, which addresses the
+//! machine by VM ID. A missing response therefore does not block, unless that ID comes only from the configuration.
+//! This guard does not check that the action itself reaches the same machine: `client::talos_client` checks that on the
+//! connection that carries the request.
+
+use std::time::Duration;
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::action::{Action, ActionRiskLevel};
+use crate::observation::{EtcdStatus, MachineIdentity, ProbeKind, ProbeTarget, VirtualMachine};
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "identity",
+    description: "the expected node responds at the configured address. Its hostname, certificate and etcd member ID \
+                  match, no other node's address points to it, and no other host has responded at that address in \
+                  the last five minutes",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+const PROBE: ProbeKind = ProbeKind::MachineIdentity;
+
+/// A machine that responded at an address within this window may respond there again.
+const IDENTITY_MISMATCH_WINDOW: Duration = Duration::from_secs(5 * 60);
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    if ctx.playbook.action_class() == ActionRiskLevel::ReadOnly {
+        return Vec::new();
+    }
+    ctx.probes_on_all_nodes(PROBE).chain([(ctx.target_node_probe_target(), ProbeKind::EtcdStatus)]).collect()
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
+    if ctx.playbook.action_class() == ActionRiskLevel::ReadOnly {
+        return Ok(reason!("the playbook is read-only"));
+    }
+    if !view.settings.enabled_probes.contains(&PROBE) && !acts_via_hypervisor(ctx) {
+        let reason = reason!(
+            "defib must verify the identity of {patient} through Talos before changing it. Set `talos` in defib.yaml",
+            patient = target_node
+        );
+        return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
+    }
+    check_addresses_not_swapped(ctx)?;
+    if ctx.playbook.uses_hypervisor()
+        && let Ok(vm) = view.node_probe_data::<VirtualMachine>(target_node)
+        && vm.is_identity_unverified
+    {
+        let reason = reason!(
+            "defib has not seen {patient}'s UUID yet, so it cannot verify that VM {id} (`vm` in defib.yaml) is \
+             {patient}. If you are sure, repair the VM manually on {host}",
+            id = vm.id,
+            patient = target_node,
+            host = vm.host
+        );
+        return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
+    }
+    let identity = match view.node_probe_data::<MachineIdentity>(target_node) {
+        Ok(identity) => identity,
+        Err(_) if acts_via_hypervisor(ctx) => {
+            return Ok(reason!(
+                "{patient} is not responding, so defib identifies its VM by the VM ID",
+                patient = target_node
+            ));
+        }
+        Err(cause) => {
+            return CHECK.fail_with_blocker(
+                reason!(
+                    "defib must verify the identity of {patient} through Talos before changing it, but could not \
+                     ({why})",
+                    patient = target_node,
+                    why = cause
+                ),
+                UnblockCondition::ProbeReturnsResult(PROBE),
+            );
+        }
+    };
+    check_identity_matches(ctx, identity)?;
+    Ok(reason!(
+        "the host at {patient}'s address identifies as {machine}",
+        machine = identity.host_name,
+        patient = target_node
+    ))
+}
+
+/// Checks that no node that the step involves has an address that leads to another machine.
+fn check_addresses_not_swapped(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
+    // A change to etcd's data involves every member.
+    let all_nodes =
+        matches!(ctx.playbook.action_class(), ActionRiskLevel::ModifiesEtcdData | ActionRiskLevel::ErasesMachine);
+    for node in view.nodes() {
+        let Ok(identity) = view.node_probe_data::<MachineIdentity>(node) else { continue };
+        if !identity.matches_node(node) && (node == target_node || identity.matches_node(target_node) || all_nodes) {
+            let hint = if view.nodes().iter().any(|node| identity.matches_node(node)) {
+                "correct the node addresses in defib.yaml (two may be swapped)"
+            } else {
+                "correct the node's name or address in defib.yaml"
+            };
+            return CHECK.fail_with_blocker(
+                reason!(
+                    "the host at {node}'s address identifies as {machine}; {way_out}",
+                    machine = identity.host_name,
+                    node,
+                    way_out = hint
+                ),
+                UnblockCondition::OperatorIntervention,
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the responding machine has the node's name and that nothing indicates a different machine.
+fn check_identity_matches(ctx: &SafetyCheckContext<'_>, identity: &MachineIdentity) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
+    if let Some(duplicate) = view.nodes().iter().find(|node| *node != target_node && identity.matches_node(node)) {
+        let reason = reason!(
+            "{patient} and {twin} have the same hostname. Give each node a unique hostname",
+            patient = target_node,
+            twin = duplicate
+        );
+        return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
+    }
+    if !identity.certificate_matches_host_name() {
+        let reason = reason!(
+            "the host at {patient}'s address has a certificate for {machine}. Correct the address in defib.yaml",
+            patient = target_node,
+            machine = identity.certificate_common_name
+        );
+        return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
+    }
+    if let Some(talos_id) = identity.etcd_member_id
+        && let Ok(&EtcdStatus { member_id: etcd_id, .. }) = view.node_probe_data::<EtcdStatus>(target_node)
+        && etcd_id != 0
+        && talos_id != etcd_id
+    {
+        let reason = reason!(
+            "Talos on {patient} reports etcd member {own}, but member {other} responds at that address. Correct the \
+             address in defib.yaml",
+            patient = target_node,
+            own = format!("{talos_id:x}"),
+            other = format!("{etcd_id:x}")
+        );
+        return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
+    }
+    if let Some((other_machine, at)) = view.observations.last_wrong_host_by_node.get(target_node) {
+        let ago = view.now.duration_since(*at);
+        if ago < IDENTITY_MISMATCH_WINDOW {
+            let reason = reason!(
+                "{other} responded at {patient}'s address {ago} ago. The address may be a load balancer or a \
+                 floating IP",
+                other = other_machine,
+                patient = target_node,
+                ago
+            );
+            return CHECK
+                .fail_with_blocker(reason, UnblockCondition::AtTime(view.now + (IDENTITY_MISMATCH_WINDOW - ago)));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the playbook needs only the hypervisor: every mutating step is a VM operation and the hypervisor reports the
+/// VM as not running normally, or the playbook only raises the VM's CPU weight.
+fn acts_via_hypervisor(ctx: &SafetyCheckContext<'_>) -> bool {
+    let is_hypervisor_step =
+        |step: &Action| step.risk_level() == ActionRiskLevel::ReadOnly || matches!(step, Action::OperateVm { .. });
+    ctx.playbook.only_raises_cpu_weight()
+        || ctx.playbook.steps.iter().all(is_hypervisor_step) && ctx.view.vm_health_problem(ctx.target_node).is_some()
+}

@@ -1,0 +1,58 @@
+//! Requirement: no etcd member reports corrupt or full data, and no disk of the node is full. A reboot fixes neither,
+//! and takes one copy of the data away for a while.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::diagnosis::machine::{disk_full, disk_space_low};
+use crate::observation::{EtcdStatus, ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "etcd-data-sound",
+    description: "etcd has no CORRUPT or NOSPACE alarm, at least one member responds, and no disk on the node is \
+                  known to be full",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+const PROBE: ProbeKind = ProbeKind::EtcdStatus;
+const ALARMS: [(&str, &str); 2] = [("CORRUPT", "etcd-corrupt"), ("NOSPACE", "etcd-no-space")];
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    let machine = (ctx.view.node_probe_target(ctx.target_node), ProbeKind::MachineMetrics);
+    ctx.probes_on_all_nodes(PROBE).chain([machine]).collect()
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    for (alarm, finding) in ALARMS {
+        check_no_etcd_alarm(ctx, &CHECK, alarm, finding)?;
+    }
+    let filesystems = ctx.view.filesystems(ctx.target_node).unwrap_or_default();
+    if let Some(full) = filesystems.iter().find(|filesystem| disk_full::is_filesystem_full(&ctx.view, filesystem)) {
+        let reason = reason!(
+            "a disk on {node} is full ({disk})",
+            node = ctx.target_node,
+            disk = disk_space_low::describe_free_space(full)
+        );
+        return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(disk_full::RULE.name));
+    }
+    let responding =
+        ctx.view.nodes().iter().filter(|node| ctx.view.node_probe_data::<EtcdStatus>(node).is_ok()).count();
+    if responding == 0 {
+        let reason = reason!("no etcd member is responding");
+        return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE));
+    }
+    Ok(reason!("no etcd member reports an alarm ({asked} checked)", asked = responding))
+}
+
+/// Fails `check` if any etcd member reports this alarm.
+pub(super) fn check_no_etcd_alarm(
+    ctx: &SafetyCheckContext<'_>,
+    check: &SafetyCheck,
+    alarm: &str,
+    finding: &'static str,
+) -> Result<(), Blocker> {
+    let Some(members) = ctx.view.describe_etcd_alarm(alarm) else { return Ok(()) };
+    let reason = reason!("etcd has a {alarm} alarm for {members}", alarm, members);
+    check.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(finding))
+}

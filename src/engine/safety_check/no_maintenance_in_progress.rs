@@ -1,0 +1,257 @@
+//! Guard: no maintenance is in progress on the machine or, before defib takes a machine down, anywhere in the cluster.
+//!
+//! A node service that is changing state indicates maintenance by an operator, an upgrade or the node itself. So does
+//! a machine in any stage but *running*, one that Cluster API has paused or is about to replace, a recent boot, and a
+//! recent change to the etcd member list. `no_vm_maintenance` checks the hypervisor. A step that only raises the CPU
+//! weight does not touch the guest, so only `no_vm_maintenance` applies to it.
+//!
+//! The check uses the stage, not what Talos calls *ready*, which is true in all but two stages, including during an
+//! upgrade. defib does not change a machine that does not report its stage, with one exception: if the hypervisor
+//! reports that the VM is halted or spinning, Talos cannot respond any more and only a reset helps. If the hypervisor
+//! reports that the VM runs normally, defib does not change it without a stage, however unhealthy it is: Talos would
+//! have to reboot it, and Talos does not respond.
+
+use std::time::Duration;
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_vm_maintenance};
+use crate::action::ActionRiskLevel;
+use crate::observation::{
+    BootStage, MachineReplacement, NodeName, NodeService, NodeServices, ProbeKind, ProbeTarget, ServiceState,
+};
+use crate::reason::{ReasonMessage, reason};
+use crate::state::store::CLUSTER_API_STATE_TTL;
+use crate::state::view::ProbeLookup;
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "undisturbed",
+    description: "no maintenance is in progress on the node. No service is starting or stopping, the Talos stage is \
+                  `running`, Cluster API has not paused the Machine and is not about to replace it, and the VM is \
+                  not locked, intentionally stopped or paused by an I/O error. Before a disruptive repair, this must \
+                  be true of all nodes, no node may have booted in the last 5 minutes, and the etcd member list must \
+                  be unchanged for 10 minutes",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+/// A machine that started this recently is still coming up.
+const BOOT_GRACE_PERIOD: Duration = Duration::from_secs(5 * 60);
+
+/// After a change of etcd's member list, defib waits this long for the cluster to settle.
+const MEMBERSHIP_GRACE_PERIOD: Duration = Duration::from_secs(10 * 60);
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    match ctx.playbook.action_class() {
+        ActionRiskLevel::ReadOnly => Vec::new(),
+        _ if ctx.playbook.only_raises_cpu_weight() => vec![(ctx.target_node_probe_target(), ProbeKind::HypervisorVm)],
+        ActionRiskLevel::AffectsOneService if !ctx.playbook_disruption().stops_etcd => {
+            node_probes(ctx, ctx.target_node, &[ProbeKind::NodeServices, ProbeKind::HypervisorVm, ProbeKind::BootStage])
+        }
+        ActionRiskLevel::AffectsOneService
+        | ActionRiskLevel::ModifiesEtcdData
+        | ActionRiskLevel::InterruptsMachine
+        | ActionRiskLevel::ErasesMachine => {
+            let kinds = [
+                ProbeKind::NodeServices,
+                ProbeKind::MachineMetrics,
+                ProbeKind::EtcdMembers,
+                ProbeKind::HypervisorVm,
+                ProbeKind::BootStage,
+            ];
+            ctx.view.nodes().iter().flat_map(|node| node_probes(ctx, node, &kinds)).collect()
+        }
+    }
+}
+
+/// Returns the given probes of one node, and its Cluster API probe.
+fn node_probes(ctx: &SafetyCheckContext<'_>, node: &NodeName, kinds: &[ProbeKind]) -> Vec<(ProbeTarget, ProbeKind)> {
+    let mut probes: Vec<_> = kinds.iter().map(|kind| (ctx.view.node_probe_target(node), *kind)).collect();
+    // Do not delay a repair for a management cluster that is already unresponsive.
+    if cluster_api_responds(ctx, node) {
+        probes.push((ctx.view.node_probe_target(node), ProbeKind::ClusterApi));
+    }
+    probes
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
+    let class = ctx.playbook.action_class();
+    if class == ActionRiskLevel::ReadOnly {
+        return Ok(reason!("the playbook is read-only"));
+    }
+    if ctx.playbook.only_raises_cpu_weight() {
+        no_vm_maintenance::check_no_vm_maintenance(ctx, target_node)?;
+        return Ok(reason!("no maintenance is in progress on {patient}'s VM", patient = target_node));
+    }
+    check_cluster_api(ctx, target_node)?;
+    let lookup = view.lookup_node_probe(target_node, ProbeKind::NodeServices);
+    let disruptive = class >= ActionRiskLevel::InterruptsMachine;
+    // A VM that the hypervisor reports as halted or spinning cannot respond.
+    let is_frozen = disruptive && view.vm_health_problem(target_node).is_some();
+    if !matches!(lookup, ProbeLookup::NotConfigured) && lookup.probe_data().is_none() && !is_frozen {
+        let cause = view.missing_data_reason(target_node, ProbeKind::NodeServices);
+        return CHECK.fail_with_blocker(
+            reason!(
+                "defib cannot tell which services are running on {patient} ({why})",
+                patient = target_node,
+                why = cause
+            ),
+            UnblockCondition::ProbeReturnsResult(ProbeKind::NodeServices),
+        );
+    }
+    let all_nodes = class >= ActionRiskLevel::ModifiesEtcdData || ctx.playbook_disruption().stops_etcd;
+    let machines: Vec<&NodeName> = view.nodes().iter().filter(|node| all_nodes || *node == target_node).collect();
+    for node in &machines {
+        check_no_service_transition(ctx, node)?;
+    }
+    for node in &machines {
+        check_no_maintenance(ctx, node, is_frozen)?;
+    }
+    if view.settings.enabled_probes.contains(&ProbeKind::HypervisorVm) {
+        for node in &machines {
+            no_vm_maintenance::check_no_vm_maintenance(ctx, node)?;
+        }
+    }
+    let mut kinds = vec![ProbeKind::NodeServices, ProbeKind::BootStage];
+    if all_nodes {
+        check_cluster_settled(ctx)?;
+        kinds.extend([ProbeKind::MachineMetrics, ProbeKind::EtcdMembers]);
+    }
+    kinds.retain(|kind| !view.settings.enabled_probes.contains(kind));
+    let probes = kinds.into_iter().map(|kind| kind.probed_subject_text()).collect::<Vec<&str>>().join(", ");
+    let scope = if all_nodes { "in the cluster".to_owned() } else { format!("on {target_node}") };
+    if probes.is_empty() {
+        return Ok(reason!("no maintenance is in progress {place}", place = scope));
+    }
+    Ok(reason!("no maintenance is in progress {place} (defib does not monitor {probes})", place = scope, probes))
+}
+
+/// Checks that no service on the node is starting or stopping.
+fn check_no_service_transition(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
+    let Ok(reported) = ctx.view.node_probe_data::<NodeServices>(node) else { return Ok(()) };
+    for service in &reported.services {
+        if service.is_starting_or_stopping() {
+            return CHECK
+                .fail_with_blocker(describe_transition(node, service), UnblockCondition::TargetNodeStateChange);
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no machine has booted recently, and that etcd's member list has not changed recently.
+fn check_cluster_settled(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    for node in view.nodes() {
+        if let Some(uptime) = view.uptime(node)
+            && uptime < BOOT_GRACE_PERIOD
+        {
+            let reason = reason!(
+                "{node} booted {up} ago, and defib waits {wait} after a boot",
+                node,
+                up = uptime,
+                wait = BOOT_GRACE_PERIOD
+            );
+            return CHECK
+                .fail_with_blocker(reason, UnblockCondition::AtTime(ctx.now.monotonic + (BOOT_GRACE_PERIOD - uptime)));
+        }
+    }
+    let Some(changed_at) = view.observations.etcd_membership.member_list_changed_at() else { return Ok(()) };
+    let age = view.now.duration_since(changed_at);
+    if age < MEMBERSHIP_GRACE_PERIOD {
+        let reason = reason!(
+            "the etcd member list changed {age} ago, and defib waits {wait} after a change",
+            age,
+            wait = MEMBERSHIP_GRACE_PERIOD
+        );
+        return CHECK
+            .fail_with_blocker(reason, UnblockCondition::AtTime(ctx.now.monotonic + (MEMBERSHIP_GRACE_PERIOD - age)));
+    }
+    Ok(())
+}
+
+/// Describes a service's transition, including the state name that the node reports.
+fn describe_transition(node: &NodeName, service: &NodeService) -> ReasonMessage {
+    let NodeService { id, state_name, .. } = service;
+    match service.state {
+        ServiceState::Stopping => {
+            reason!("{service} on {node} is stopping (Talos state {state})", service = id, node, state = state_name)
+        }
+        _ => reason!("{service} on {node} is starting (Talos state {state})", service = id, node, state = state_name),
+    }
+}
+
+/// Checks that neither the boot stage nor Cluster API indicates maintenance on a node. An unknown stage blocks on the
+/// target node, unless its VM is frozen.
+fn check_no_maintenance(ctx: &SafetyCheckContext<'_>, node: &NodeName, is_frozen: bool) -> Result<(), Blocker> {
+    let kind = ProbeKind::BootStage;
+    match ctx.view.boot_stage(node) {
+        // A node stays in this stage while it waits for a failed kubelet, which Talos does not restart. Starting the
+        // kubelet lets the boot finish (seen on Talos 1.13.9).
+        Ok(BootStage::Booting) if ctx.playbook.only_starts_service() => {}
+        Ok(stage) if *stage != BootStage::Running => {
+            let reason =
+                reason!("the Talos stage of {node} is {stage}; defib waits until the stage is running", node, stage);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+        }
+        Err(cause) if node == ctx.target_node && !is_frozen && ctx.view.settings.enabled_probes.contains(&kind) => {
+            return CHECK.fail_with_blocker(
+                reason!("defib cannot tell whether {node} is being upgraded or rebooted ({why})", node, why = cause),
+                UnblockCondition::ProbeReturnsResult(kind),
+            );
+        }
+        _ => {}
+    }
+    check_cluster_api(ctx, node)
+}
+
+/// Blocks on the last known Cluster API marks until they expire. No response alone does not block: the management
+/// cluster may be the one that is down. The target node is checked first, because a deleted machine reports nothing.
+fn check_cluster_api(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
+    let Some((cluster_api_state, age)) = ctx.view.cluster_api_state(node) else { return Ok(()) };
+    let (mark, unblock_condition) = match (&cluster_api_state.paused_object, cluster_api_state.replacement_reason) {
+        (Some(object), _) => (
+            reason!("{what} for {node} is paused in Cluster API. Unpause it to allow repairs", what = object, node),
+            UnblockCondition::OperatorIntervention,
+        ),
+        (_, Some(MachineReplacement::Deleted)) => {
+            (reason!("Cluster API has deleted the Machine for {node}", node), UnblockCondition::OperatorIntervention)
+        }
+        (_, Some(MachineReplacement::Deleting)) => {
+            (reason!("Cluster API is deleting the Machine for {node}", node), UnblockCondition::TargetNodeStateChange)
+        }
+        _ if cluster_api_state.is_remediation_requested => (
+            reason!("Cluster API is about to replace the Machine for {node}", node),
+            UnblockCondition::TargetNodeStateChange,
+        ),
+        (_, Some(MachineReplacement::MarkedForDeletion)) => (
+            reason!("the Cluster API Machine for {node} is marked for deletion", node),
+            UnblockCondition::TargetNodeStateChange,
+        ),
+        (_, Some(MachineReplacement::UpdatingInPlace)) => {
+            (reason!("Cluster API is updating the Machine for {node}", node), UnblockCondition::TargetNodeStateChange)
+        }
+        (_, Some(MachineReplacement::Outdated)) => (
+            reason!("the Cluster API Machine for {node} is outdated and will be replaced in a rollout", node),
+            UnblockCondition::TargetNodeStateChange,
+        ),
+        (None, None) => return Ok(()),
+    };
+    if cluster_api_responds(ctx, node) {
+        return CHECK.fail_with_blocker(mark, unblock_condition);
+    }
+    let reason = reason!(
+        "{mark}. Cluster API is not responding, so defib uses this last known state for up to {hour}",
+        mark,
+        hour = CLUSTER_API_STATE_TTL
+    );
+    CHECK.fail_with_blocker(
+        reason,
+        UnblockCondition::AtTime(ctx.now.monotonic + CLUSTER_API_STATE_TTL.saturating_sub(age)),
+    )
+}
+
+/// Whether the last Cluster API probe of this node succeeded.
+fn cluster_api_responds(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> bool {
+    ctx.view.lookup_node_probe(node, ProbeKind::ClusterApi).probe_data().is_some()
+}

@@ -1,0 +1,29 @@
+//! Guard: nothing got worse after defib's last step in this cluster. See [`crate::unacknowledged_harmful_repair`].
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "no-harm",
+    description: "no etcd member and no API availability was lost during a repair or in the five minutes after it. \
+                  After such a loss, defib stops all repairs in the cluster until an operator acknowledges it \
+                  (`defib ack`)",
+    takes_duration_argument: false,
+    required_probes: no_required_probes,
+    evaluate,
+};
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    match ctx.unacknowledged_harmful_repair {
+        _ if ctx.playbook.is_read_only() => Ok(reason!("the playbook is read-only")),
+        None => Ok(reason!("no regression followed the last repair")),
+        Some(regression) => CHECK.fail_with_blocker(
+            reason!(
+                "{harm}. Check the cluster, then run `{command}`",
+                harm = regression.to_string(),
+                command = regression.ack_command(ctx.view.cluster)
+            ),
+            UnblockCondition::OperatorAck,
+        ),
+    }
+}

@@ -1,0 +1,417 @@
+//! Guard: defib knows of no fault that this step cannot fix.
+//!
+//! No restart fixes these faults:
+//!
+//! - The API server's last log lines name a flag, a file, a certificate or a KMS, so it will crash again at the same
+//!   place. If they name no cause or cannot be read, one ineffective run blocks the next.
+//! - The kubelet reports why it does not run the API server's pod (no image, no sandbox, pod not admitted), or its
+//!   runtime is still pulling the image. A restarted kubelet or a reboot would report the same and restart the pull.
+//! - Talos reports that it cannot write the static pods. It fails the same way after a reboot.
+//! - The kernel reports a failing disk. Anything that starts uses that disk, and the machine may not come back from a
+//!   reboot.
+//! - A machine that is not one of the cluster's API servers responds at the VIP.
+//! - The API server could not use etcd while etcd served all other clients.
+//! - The API server's machine, or etcd, is starved of CPU.
+//! - Most node leases have stopped although an API server is ready. No kubelet can write, and a restarted one could not
+//!   either.
+//! - etcd is full or corrupt and rejects writes. An API server writes during startup.
+//! - etcd is still starting or waiting for a leader. A restart would start over.
+//! - The hypervisor cluster has no quorum. It would reject the request, which still counts against the limits.
+//! - Several nodes have the fault ([`correlated_faults`]).
+//!
+//! An unreadable log proves nothing, so no machine is rebooted while Talos does not return its logs. A service restart
+//! proceeds without them because it cannot lose the machine.
+
+pub(crate) mod correlated_faults;
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::action::{Action, ActionRiskLevel, VmOperation};
+use crate::diagnosis::apiserver::node_leases_stopped;
+use crate::diagnosis::etcd::{corrupt, member_unresponsive_since_start, no_space, voter_state};
+use crate::diagnosis::host::hypervisor_quorum_lost;
+use crate::diagnosis::host::vm_lacks_cpu_priority::has_cpu_priority;
+use crate::diagnosis::machine::{cpu_starved_by_host, kubelet_not_starting_apiserver, static_pods_not_written};
+use crate::finding::StackLayer;
+use crate::observation::{ContainerExit, ExitCause, HypervisorHost, NodeName, ProbeKind, ProbeTarget, VirtualMachine};
+use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
+use crate::safety::action_ledger::INEFFECTIVE_RUN_BACKOFF;
+use crate::state::view::{DISK_ERROR_TTL, UnexpectedVipServer};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "curable",
+    description: "defib has found no fault that this repair cannot fix. Examples are a pod error reported by the \
+                  kubelet, an API server crash that would recur, an API server that cannot connect to a healthy \
+                  etcd, CPU starvation of the API server or etcd, disk errors, an etcd that is still starting or \
+                  rejects writes, a Proxmox cluster without quorum, the same fault on several nodes within one \
+                  minute or on most nodes within five, most nodes failing to renew their leases, and another host \
+                  using the VIP. Before a reboot, the node's logs must be readable. If the cause of a crash is \
+                  unknown, a playbook that did not fix the problem is not repeated on that node for an hour",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    let mut kinds = Vec::new();
+    if ctx.playbook.steps.iter().any(causes_disk_io) {
+        kinds.push(ProbeKind::KernelLog);
+    }
+    // defib does not read that log while the container runs.
+    if targets_apiserver_pod(ctx) && ctx.view.is_apiserver_running(ctx.target_node) == Some(false) {
+        kinds.push(ProbeKind::KubeletLog);
+    }
+    if only_speeds_up_apiserver_start(ctx) {
+        kinds.extend([ProbeKind::MachineMetrics, ProbeKind::HypervisorVm]);
+    }
+    if needs_hypervisor_quorum(ctx) {
+        kinds.push(ProbeKind::HypervisorHost);
+    }
+    kinds.into_iter().map(|kind| (ctx.target_node_probe_target(), kind)).collect()
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    if ctx.playbook.action_class() == ActionRiskLevel::ReadOnly {
+        return Ok(reason!("the playbook is read-only"));
+    }
+    check_static_pods_written(ctx)?;
+    check_pod_can_run(ctx)?;
+    check_cpu_not_starved(ctx)?;
+    check_crash_not_persistent(ctx)?;
+    check_etcd_access(ctx)?;
+    check_etcd_writable(ctx)?;
+    check_kubelets_can_write(ctx)?;
+    check_disks(ctx)?;
+    check_no_vip_conflict(ctx)?;
+    check_hypervisor_quorum(ctx)?;
+    check_etcd_started(ctx)?;
+    correlated_faults::check_no_correlated_faults(ctx)?;
+    check_logs_readable(ctx)?;
+    Ok(reason!("defib has found no fault that this repair cannot fix"))
+}
+
+/// Whether the playbook repairs a fault of the API server or its pod.
+fn targets_apiserver_pod(ctx: &SafetyCheckContext<'_>) -> bool {
+    let finding = ctx.playbook.trigger.rule;
+    ctx.playbook.action_class() > ActionRiskLevel::ReadOnly
+        && (finding.layer() == StackLayer::Apiserver || finding.name == kubelet_not_starting_apiserver::RULE.name)
+}
+
+/// Whether the action starts something that reads and writes the machine's disks.
+fn causes_disk_io(action: &Action) -> bool {
+    match action {
+        Action::RestartService { .. }
+        | Action::StartService { .. }
+        | Action::RestartContainer { .. }
+        | Action::ReplaceEtcdMember { .. }
+        | Action::RebootNode { .. } => true,
+        Action::OperateVm { operation, .. } => matches!(operation, VmOperation::Start | VmOperation::Reset),
+        Action::CollectDiagnostics | Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } => false,
+    }
+}
+
+fn check_static_pods_written(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let node = ctx.target_node;
+    if !targets_apiserver_pod(ctx) {
+        return Ok(());
+    }
+    let Some((failure, ago)) = static_pods_not_written::recent_talos_controller_failure(&ctx.view, node) else {
+        return Ok(());
+    };
+    let reason = reason!(
+        "Talos on {node} cannot write the static pod manifests ({said}, {ago} ago). This repair would not fix that",
+        node,
+        ago,
+        said = failure.log_line
+    );
+    CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange)
+}
+
+fn check_pod_can_run(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    if !targets_apiserver_pod(ctx) {
+        return Ok(());
+    }
+    let Some((problem, ago)) = ctx.view.apiserver_pod_start_failure(ctx.target_node) else { return Ok(()) };
+    let description = problem.kind.description();
+    let message = &problem.message;
+    CHECK.fail_with_blocker(
+        reason!(
+            "the kubelet on {node} {what} ({said}, {ago} ago). This repair would not fix that",
+            node = ctx.target_node,
+            what = description,
+            ago,
+            said = message
+        ),
+        UnblockCondition::TargetNodeStateChange,
+    )
+}
+
+/// Whether the playbook restarts a kubelet only to make the API server start sooner.
+fn only_speeds_up_apiserver_start(ctx: &SafetyCheckContext<'_>) -> bool {
+    ctx.playbook.steps.iter().any(|step| matches!(step, Action::RestartService { .. }))
+        && ctx.playbook.trigger.rule.layer() == StackLayer::Apiserver
+}
+
+/// An API server crashes again after any restart if it or its etcd is starved of CPU, and the restart then counts as
+/// ineffective. A starved etcd serves intermittently, so one response proves nothing. A VM that already has priority on
+/// its host cannot get more CPU time.
+fn check_cpu_not_starved(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
+    if !only_speeds_up_apiserver_start(ctx) || ctx.operator_request.is_some() {
+        return Ok(());
+    }
+    let is_prioritised = |node: &NodeName| view.node_probe_data::<VirtualMachine>(node).is_ok_and(has_cpu_priority);
+    let is_starved = |node: &NodeName| {
+        cpu_starved_by_host::cpu_starvation(view, node).is_ok_and(|starvation| starvation.exceeds_open_threshold(view))
+            && !is_prioritised(node)
+    };
+    // A starved machine may be too slow to report it. A value that needs a second sample proves nothing yet.
+    if let Err(cause) = cpu_starved_by_host::cpu_starvation(view, target_node)
+        && !is_prioritised(target_node)
+        && !matches!(cause, UnknownVerdictReason::SingleSample(_))
+        && view.settings.enabled_probes.contains(&ProbeKind::MachineMetrics)
+    {
+        let reason =
+            reason!("defib cannot tell whether {node} has enough CPU time ({why})", node = target_node, why = cause);
+        return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::MachineMetrics));
+    }
+    let healthy_members =
+        view.nodes().iter().filter(|node| view.etcd_serves_linearizable_reads(node) && !is_starved(node)).count();
+    let starved_node = if is_starved(target_node) {
+        Some(target_node)
+    } else if healthy_members < view.quorum_size() {
+        view.nodes().iter().find(|node| is_starved(node))
+    } else {
+        None
+    };
+    match starved_node {
+        Some(node) => {
+            let reason = reason!(
+                "{node} is starved of CPU, so the API server on {patient} may crash again. Raise the CPU priority of \
+                 {node}, or limit the other VMs on its host",
+                node,
+                patient = target_node
+            );
+            CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(cpu_starved_by_host::RULE.name))
+        }
+        None => Ok(()),
+    }
+}
+
+/// An API server that logged the cause of its crash keeps crashing while that cause persists.
+fn check_crash_not_persistent(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    let node = ctx.target_node;
+    let playbook = &ctx.playbook.name;
+    if !targets_apiserver_pod(ctx) || view.is_apiserver_running(node) != Some(false) {
+        return Ok(());
+    }
+    let cause = match view.last_apiserver_exit(node) {
+        Some((ContainerExit { cause, log_line: message, .. }, ago)) if cause.recurs_after_restart() => {
+            let reason = reason!(
+                "the API server on {node} {what} ({said}, {ago} ago). It will keep crashing until that is fixed",
+                node,
+                what = cause.description(),
+                ago,
+                said = message
+            );
+            return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+        }
+        exit => exit.map_or(ExitCause::NoErrorLogged, |(exit, _)| exit.cause),
+    };
+    if !only_speeds_up_apiserver_start(ctx) || cause == ExitCause::EtcdUnreachable || ctx.operator_request.is_some() {
+        return Ok(());
+    }
+    // A restart that did not help before will not help now.
+    let Some(ago) = ctx.run_history.last_failure_age(view.cluster, node, playbook, ctx.now) else { return Ok(()) };
+    let reason = reason!(
+        "{playbook} did not fix the problem on {node} {ago} ago, and the cause of the crash is unknown. Check the \
+         API server log",
+        playbook,
+        node,
+        ago
+    );
+    CHECK.fail_with_blocker(reason, UnblockCondition::AtTime(view.now + INEFFECTIVE_RUN_BACKOFF.saturating_sub(ago)))
+}
+
+/// An API server that cannot use etcd fails again, however it is started.
+fn check_etcd_access(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let node = ctx.target_node;
+    if !targets_apiserver_pod(ctx) {
+        return Ok(());
+    }
+    match ctx.view.observations.etcd_access_failures.last_failure_age(node, ctx.view.now) {
+        Some(ago) => CHECK.fail_with_blocker(
+            reason!(
+                "the API server on {node} could not connect to etcd {ago} ago, although etcd was healthy. This \
+                 repair would not fix that. Check the API server's etcd client certificate and port 2379",
+                node,
+                ago
+            ),
+            UnblockCondition::TargetNodeStateChange,
+        ),
+        None => Ok(()),
+    }
+}
+
+/// An API server that cannot write exits during startup, so a running one would not come back.
+fn check_etcd_writable(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    if !targets_apiserver_pod(ctx) {
+        return Ok(());
+    }
+    let alarms = [("NOSPACE", &no_space::RULE), ("CORRUPT", &corrupt::RULE)];
+    let raised = alarms.into_iter().find(|(alarm, _)| ctx.view.describe_etcd_alarm(alarm).is_some());
+    let Some((alarm, rule)) = raised else { return Ok(()) };
+    let reason = reason!("etcd is rejecting writes ({alarm} alarm), so no API server can start", alarm);
+    CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(rule.name))
+}
+
+/// If most kubelets cannot write, a new kubelet cannot write either, nor can kube-vip.
+fn check_kubelets_can_write(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let is_restart =
+        |action: &Action| matches!(action, Action::RestartService { .. } | Action::RestartContainer { .. });
+    if !ctx.playbook.steps.iter().any(is_restart) {
+        return Ok(());
+    }
+    if let Some(remaining) = node_leases_stopped::remaining_lease_grace_period(&ctx.view) {
+        let reason = reason!("an API server is ready again, but most nodes have not renewed their leases yet");
+        return CHECK.fail_with_blocker(reason, UnblockCondition::AtTime(ctx.view.now + remaining));
+    }
+    let Ok(Some(leases)) = node_leases_stopped::leases_if_most_stopped(&ctx.view) else { return Ok(()) };
+    CHECK.fail_with_blocker(
+        reason!(
+            "{stopped} of {moved} nodes have not renewed their leases for {still_for}, although an API server is \
+             ready. This repair would not fix that. Check the kubelet certificates and the API server address that \
+             the kubelets use",
+            stopped = leases.stale_lease_count,
+            moved = leases.renewing_or_stopped_count,
+            still_for = leases.time_since_renewals_stopped
+        ),
+        UnblockCondition::WhenFindingResolves(node_leases_stopped::RULE.name),
+    )
+}
+
+/// Without a quorum, Proxmox still resumes and resets a VM.
+fn needs_hypervisor_quorum(ctx: &SafetyCheckContext<'_>) -> bool {
+    matches!(
+        ctx.playbook.mutating_step(),
+        Some(Action::OperateVm { operation: VmOperation::Start | VmOperation::RaiseCpuWeight, .. })
+    )
+}
+
+fn check_hypervisor_quorum(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    if needs_hypervisor_quorum(ctx)
+        && ctx.view.node_probe_data::<HypervisorHost>(ctx.target_node).is_ok_and(|host| host.host_cluster_lacks_quorum)
+    {
+        let reason = reason!(
+            "the Proxmox cluster has no quorum and would reject this request. Run `pvecm status` on a Proxmox host"
+        );
+        return CHECK
+            .fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(hypervisor_quorum_lost::RULE.name));
+    }
+    Ok(())
+}
+
+fn check_etcd_started(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let node = ctx.target_node;
+    // A replaced member loses its data anyway.
+    let stops_etcd = ctx.playbook_disruption().stops_etcd && !ctx.playbook.is_manual_only();
+    if (stops_etcd || targets_apiserver_pod(ctx)) && voter_state::is_member_starting(&ctx.view, node) {
+        let reason =
+            reason!("etcd on {node} is still starting or waiting for a leader. This repair would not fix that", node);
+        return CHECK.fail_with_blocker(
+            reason,
+            UnblockCondition::WhenFindingResolves(member_unresponsive_since_start::RULE.name),
+        );
+    }
+    Ok(())
+}
+
+fn check_logs_readable(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    if !matches!(ctx.playbook.mutating_step(), Some(Action::RebootNode { .. } | Action::ReplaceEtcdMember { .. })) {
+        return Ok(());
+    }
+    let view = &ctx.view;
+    let node = ctx.target_node;
+    let is_unreadable = |kind: &ProbeKind| {
+        view.settings.enabled_probes.contains(kind) && view.lookup_node_probe(node, *kind).probe_data().is_none()
+    };
+    let Some(kind) = required_probes(ctx).into_iter().map(|(_, kind)| kind).find(is_unreadable) else { return Ok(()) };
+    let reason = reason!(
+        "defib cannot read a log on {node} ({why}), so it cannot rule out a fault that a reboot would make worse",
+        node,
+        why = view.missing_data_reason(node, kind)
+    );
+    CHECK.fail_with_blocker(reason, UnblockCondition::ProbeReturnsResult(kind))
+}
+
+fn check_disks(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    // Every member writes a change to etcd's data to its disk.
+    let all_nodes = ctx.playbook.steps.iter().any(|step| step.risk_level() == ActionRiskLevel::ModifiesEtcdData);
+    if !all_nodes && !ctx.playbook.steps.iter().any(causes_disk_io) {
+        return Ok(());
+    }
+    for node in ctx.view.nodes() {
+        if all_nodes || node == ctx.target_node {
+            check_node_disks(ctx, node)?;
+        }
+    }
+    Ok(())
+}
+
+fn check_node_disks(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
+    let Some((error, ago)) = ctx.view.disk_error(node) else { return check_unverified_disk_errors(ctx, node) };
+    let unblock_condition = if error.is_persistent {
+        UnblockCondition::OperatorIntervention
+    } else {
+        UnblockCondition::AtTime(ctx.view.now + (DISK_ERROR_TTL - ago))
+    };
+    let hint = if error.is_persistent { ". Repair the disk, then reboot the node manually" } else { "" };
+    let reason = reason!(
+        "disk {device} on {node} has errors ({line}, {ago} ago){way_out}",
+        device = error.device,
+        node,
+        ago,
+        line = error.log_line,
+        way_out = hint
+    );
+    CHECK.fail_with_blocker(reason, unblock_condition)
+}
+
+/// Received log lines are unauthenticated, so they block for at most an hour and never block an operator's command.
+fn check_unverified_disk_errors(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
+    let reported = ctx
+        .view
+        .with_unverified_kernel_log(node, |view| view.disk_error(node).map(|(error, ago)| (error.clone(), ago)));
+    let Some((error, ago)) = reported else { return Ok(()) };
+    if ago >= DISK_ERROR_TTL || ctx.operator_request.is_some() {
+        return Ok(());
+    }
+    let reason = reason!(
+        "a forwarded log line reports errors on disk {device} on {node} ({line}, {ago} ago)",
+        device = error.device,
+        node,
+        ago,
+        line = error.log_line
+    );
+    CHECK.fail_with_blocker(reason, UnblockCondition::AtTime(ctx.view.now + (DISK_ERROR_TTL - ago)))
+}
+
+/// Restarting the VIP manager does not help while another machine responds at the VIP. The exception is a node that
+/// itself reports holding the address, because it can release it.
+fn check_no_vip_conflict(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let is_holder = ctx.view.vip_holder_from_talos() == Some(ctx.target_node);
+    if ctx.playbook.trigger.rule.layer() != StackLayer::Vip || is_holder {
+        return Ok(());
+    }
+    match ctx.view.unexpected_vip_server() {
+        Some(UnexpectedVipServer { is_cluster_node, description }) => {
+            let hint = if is_cluster_node { "" } else { ". Find out which host is using the VIP" };
+            CHECK.fail_with_blocker(
+                reason!("{is}. This repair would not fix that{way_out}", is = description, way_out = hint),
+                ctx.unblock_condition_for_probe(ProbeKind::Vip),
+            )
+        }
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,104 @@
+//! Component of the `curable` guard: a fault that begins on several nodes within a minute, or on most nodes within
+//! five, is not local to one node.
+//!
+//! Its cause is something the nodes share, such as their clients, a load balancer, a webhook or the network. A restart
+//! does not fix it and often makes it worse (kubernetes 65954, 99602). The aftermath of such a fault is still repaired:
+//! a back-off, and the last node on which the fault persists. An operator's command bypasses this check.
+
+use std::time::Duration;
+
+use super::{CHECK, only_speeds_up_apiserver_start, targets_apiserver_pod};
+use crate::action::Action;
+use crate::diagnosis::apiserver::{hung, slow};
+use crate::observation::{ApiserverStatus, ExitCause, NodeName, ProbeFailure, ProbeKind};
+use crate::reason::reason;
+use crate::safety::blocker::{Blocker, UnblockCondition};
+use crate::safety_check::{SafetyCheckContext, kubelet_back_off_remaining};
+
+/// Faults that begin within this window are assumed to share a cause.
+pub(crate) const FAULT_CORRELATION_WINDOW: Duration = Duration::from_secs(60);
+/// A failing API server exits within this time of starting.
+const APISERVER_STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) fn check_no_correlated_faults(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let is_restart = |step: &Action| matches!(step, Action::RestartService { .. } | Action::RestartContainer { .. });
+    let interrupts = ctx.playbook_disruption().stops_etcd || ctx.playbook.steps.iter().any(is_restart);
+    if ctx.operator_request.is_some() || !interrupts {
+        return Ok(());
+    }
+    let requires_back_off = ctx
+        .playbook
+        .required_checks
+        .iter()
+        .any(|requirement| requirement.check.name == kubelet_back_off_remaining::CHECK.name);
+    let skips_back_off = only_speeds_up_apiserver_start(ctx)
+        && (requires_back_off || ctx.view.apiserver_back_off(ctx.target_node).is_some());
+    if !ctx.peers_with_simultaneous_finding.is_empty() && !skips_back_off {
+        let reason = reason!(
+            "the same fault started on {others} at about the same time, so the cause is not local to {node}. Check \
+             shared dependencies (load balancer, webhooks, network)",
+            others = ctx.peers_with_simultaneous_finding.join(", "),
+            node = ctx.target_node
+        );
+        return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+    }
+    check_peers_not_overloaded(ctx)?;
+    check_exit_message_not_repeated(ctx)
+}
+
+/// The clients of a restarted API server move to the others and relist everything.
+fn check_peers_not_overloaded(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    if ctx.playbook.trigger.rule.name != hung::RULE.name {
+        return Ok(());
+    }
+    let peers = ctx.view.nodes().iter().filter(|node| *node != ctx.target_node);
+    let overloaded: Vec<bool> = peers.filter_map(|node| is_overloaded(ctx, node)).collect();
+    if !overloaded.is_empty() && !overloaded.contains(&false) {
+        let reason = reason!(
+            "every API server that still responds is overloaded, and a restart would add more load. Throttle the \
+             clients first"
+        );
+        return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+    }
+    Ok(())
+}
+
+/// Whether a node's API server is overloaded. `None` if it is neither ready nor throttling requests.
+fn is_overloaded(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Option<bool> {
+    let view = &ctx.view;
+    if let Some(ProbeFailure::ErrorStatus { code: 429, .. }) =
+        view.lookup_node_probe(node, ProbeKind::Apiserver).failure()
+    {
+        return Some(true);
+    }
+    match view.node_probe_data::<ApiserverStatus>(node) {
+        Ok(server) if server.is_ready => {
+            Some(server.readyz_latency >= view.threshold_duration(&slow::READYZ_LATENCY_THRESHOLD))
+        }
+        _ => None,
+    }
+}
+
+/// A timeout names no cause. But if it ends consecutive starts while etcd is serving, the cause persists.
+fn check_exit_message_not_repeated(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    let node = ctx.target_node;
+    if !targets_apiserver_pod(ctx) {
+        return Ok(());
+    }
+    let Some((exit, ago)) = view.last_apiserver_exit(node) else { return Ok(()) };
+    let serving_since = view.observations.etcd_member_liveness.get(node).serving_since;
+    let had_etcd = serving_since.is_some_and(|since| view.now.duration_since(since) > ago + APISERVER_STARTUP_TIMEOUT);
+    if exit.cause == ExitCause::NoErrorLogged
+        && had_etcd
+        && view.observations.apiserver_exits.is_exit_message_repeated(node)
+    {
+        let reason = reason!(
+            "the API server on {node} exits with the same message on every start, so the cause persists ({said})",
+            node,
+            said = exit.log_line
+        );
+        return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+    }
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! Guard: the configuration or an operator allows this playbook now.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
+use crate::action::Action;
+use crate::interface::settings::OperatingMode;
+use crate::observation::{CredentialInfo, ProbeKind};
+use crate::platform::talos;
+use crate::reason::{ReasonMessage, reason};
+use crate::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
+use crate::safety::pause::PauseKind;
+use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: OPERATOR_PERMISSION_CHECK_NAME,
+    description: "the mode is `act`, the playbook is allowed for the cluster (`arm`), defib can read all its \
+                  certificates for the cluster, its Talos role permits the action, and no pause or maintenance \
+                  window is active. If an operator starts or approves the run, the mode and `arm` do not apply. If \
+                  an interrupted restart by defib left a kubelet stopped, defib starts that kubelet even in `ask` \
+                  mode. A playbook that erases data runs only if an operator specifies both the playbook and the node",
+    takes_duration_argument: false,
+    required_probes: no_required_probes,
+    evaluate,
+};
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let allowed = check_operator_permission(ctx)?;
+    check_node_access(ctx)?;
+    Ok(allowed)
+}
+
+/// Checks that defib's credential allows the action. A request that the node rejects would still count against the
+/// limits.
+fn check_node_access(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let Some(required) = ctx.playbook.mutating_step().and_then(Action::required_node_access) else { return Ok(()) };
+    let credentials = ctx.view.credentials().unwrap_or_default();
+    let is_too_weak =
+        |credential: &&CredentialInfo| credential.node_api_access_level.is_some_and(|access| access < required);
+    let Some(credential) = credentials.iter().find(is_too_weak) else { return Ok(()) };
+    let reason = reason!(
+        "this repair requires the Talos role {role}, but defib's talosconfig has {has}",
+        has = credential.groups.join(", "),
+        role = talos::role_name(required)
+    );
+    CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
+}
+
+fn check_operator_permission(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let block = |reason: ReasonMessage| CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
+    let blocking_pause =
+        ctx.active_pauses.iter().find(|(pause, _)| pause.min_blocked_action_class <= ctx.playbook.action_class());
+    if let Some((pause, unblock_condition)) = blocking_pause {
+        let reason = match pause.kind {
+            PauseKind::PauseFile => reason!(
+                "paused by the `pause` file ({reason}). To resume, delete that file from the journal directory",
+                reason = pause.reason
+            ),
+            _ => reason!("paused by {by} ({reason})", by = pause.paused_by, reason = pause.reason),
+        };
+        return CHECK.fail_with_blocker(reason, unblock_condition.clone());
+    }
+    if ctx.playbook.is_manual_only()
+        && !ctx.operator_request.is_some_and(|operator| operator.specifies_playbook_and_node)
+    {
+        let playbook = &ctx.playbook.name;
+        let node = ctx.target_node;
+        let reason = reason!(
+            "this playbook erases the data on {node}, so an operator must start it with `defib recover --playbook \
+             {playbook} --node {node}`",
+            node,
+            playbook
+        );
+        return block(reason);
+    }
+    let proof = ctx.playbook.test_evidence;
+    let unproven = proof.untested_playbook_warning();
+    if let Some(operator) = ctx.operator_request {
+        return Ok(reason!("started by {by}{unproven}", by = operator.requested_by, unproven));
+    }
+    if ctx.operating_mode == OperatingMode::Observe {
+        let reason = reason!("the mode is `observe`. To allow repairs, set `mode: ask` or `mode: act` in defib.yaml");
+        return CHECK.fail_with_blocker(reason, UnblockCondition::ObserveModeDisabled);
+    }
+    if let Some(unreadable) = ctx.view.unreadable_credential() {
+        let reason = reason!(
+            "defib cannot use its {what} certificate ({why}), so it only monitors {cluster}",
+            what = unreadable.purpose,
+            why = unreadable.reason,
+            cluster = ctx.view.cluster
+        );
+        return CHECK.fail_with_blocker(reason, UnblockCondition::ProbeReturnsResult(ProbeKind::Credentials));
+    }
+    if let Some(run) = &ctx.playbook.interrupted_run_id {
+        return Ok(reason!("this run completes the interrupted run {run}", run));
+    }
+    if !ctx.view.settings.allowed_playbooks.contains(&ctx.playbook.name) {
+        let name = &ctx.playbook.name;
+        let cluster = ctx.view.cluster;
+        let reason = match proof {
+            PlaybookTestEvidence::LabTested { .. } | PlaybookTestEvidence::NotNeededForReadOnly => reason!(
+                "{name} is not allowed on {cluster}. To allow it, add it to the `arm` list for {cluster} in defib.yaml",
+                name,
+                cluster
+            ),
+            PlaybookTestEvidence::SimulatedOnly => {
+                reason!(
+                    "{name} is not allowed on {cluster} and has been tested only in simulation. To allow it, add it \
+                     to the `arm-unproven` list for {cluster} in defib.yaml",
+                    name,
+                    cluster
+                )
+            }
+        };
+        return CHECK.fail_with_blocker(reason, UnblockCondition::PlaybookAllowed);
+    }
+    if ctx.operating_mode == OperatingMode::Ask {
+        let reason = reason!("the mode is `ask`, so an operator must approve the repair");
+        return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorApproval);
+    }
+    Ok(reason!("the mode is `act` and the playbook is allowed{unproven}", unproven))
+}

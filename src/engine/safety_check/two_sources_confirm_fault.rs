@@ -1,0 +1,269 @@
+//! Guard: before defib takes a machine down, two independent views must agree that it is unhealthy, and none may
+//! contradict them.
+//!
+//! Views are counted by failure domain, because two probes over one network path are one view:
+//!
+//! - defib's probes of the node's processes, except where the cause could be a lost quorum or a certificate.
+//! - What the node reports about its services and containers. It uses the same network path but still counts,
+//!   because it is a response: a broken network can drop it but cannot fabricate it.
+//! - The etcd peers: the node's member is not serving, all others are, and one of them fails to send to a peer, which
+//!   can only be this member. Or their leader receives nothing from it.
+//! - The hypervisor: the VM is not running, or its CPUs are idle or spinning. A VM that runs normally contradicts no
+//!   other view, because a process may hang.
+//!
+//! Before defib repairs a VIP whose holder is unresponsive, a second source must confirm that the holder is gone.
+//!
+//! Serving peers that follow the node's member as their leader are a contradiction.
+//!
+//! Before a member is replaced, its peers' report that it is lost is one view. If the member still responds, only its
+//! data is corrupt. The step then provides the second view itself: it compares the data of all members before it
+//! changes anything.
+
+use super::etcd_member_lost::confirm_etcd_member_lost;
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::action::ActionRiskLevel;
+use crate::diagnosis::vip::holder_unreachable_from_defib::unresponsive_vip_holder;
+use crate::finding::StackLayer;
+use crate::observation::{EtcdStatus, NodeLeases, NodeName, NodeServices, ProbeKind, ProbeTarget, VirtualMachine};
+use crate::reason::{ReasonMessage, reason};
+use crate::state::view::ProbeLookup;
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "two-views",
+    description: "before a disruptive repair, two independent sources confirm that the node has failed, and the node \
+                  is not a healthy etcd leader. The sources are defib's probes, Talos on the node, the other etcd \
+                  members and the hypervisor. If the VIP is unreachable and the node that held it does not respond, \
+                  its lease, etcd or the hypervisor must confirm that the node is down",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    if ctx.playbook.action_class() < ActionRiskLevel::InterruptsMachine {
+        return Vec::new();
+    }
+    let target_probes = [
+        ProbeKind::Apiserver,
+        ProbeKind::EtcdStatus,
+        ProbeKind::NodeServices,
+        ProbeKind::NodeContainers,
+        ProbeKind::HypervisorVm,
+    ];
+    let target_probes = target_probes.map(|kind| (ctx.target_node_probe_target(), kind));
+    let peers = ctx.view.nodes().iter().filter(|node| *node != ctx.target_node);
+    let kinds = [ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics];
+    target_probes
+        .into_iter()
+        .chain(peers.flat_map(|node| kinds.map(|kind| (ctx.view.node_probe_target(node), kind))))
+        .collect()
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    check_vip_holder_is_gone(ctx)?;
+    if ctx.playbook.action_class() < ActionRiskLevel::InterruptsMachine {
+        return Ok(reason!("this repair is not disruptive"));
+    }
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
+    // Another view would help, if one can be configured.
+    let missing_source =
+        [ProbeKind::Apiserver, ProbeKind::EtcdMetrics].into_iter().find(|kind| !is_probe_enabled(ctx, *kind));
+    let block = |reason: ReasonMessage| {
+        CHECK.fail_with_blocker(
+            reason,
+            missing_source.map_or(UnblockCondition::TargetNodeStateChange, UnblockCondition::ProbeConfigured),
+        )
+    };
+    if ctx.playbook.is_manual_only()
+        && let Ok(lost) = confirm_etcd_member_lost(view, target_node)
+    {
+        if view.node_probe_data::<EtcdStatus>(target_node).is_ok() {
+            return Ok(reason!("{lost}; defib compares the data of all members before making any change", lost));
+        }
+        return match probe_view(ctx).or_else(|_| talos_view(ctx)) {
+            Ok(failures) => Ok(reason!("{lost}; {ill}", lost, ill = failures)),
+            Err(inconclusive) => block(reason!(
+                "two independent sources must confirm that {patient} has failed, but only one does ({lost}); {not}",
+                patient = target_node,
+                lost,
+                not = inconclusive
+            )),
+        };
+    }
+    if is_working_leader(ctx) {
+        let reason =
+            reason!("{patient} is the etcd leader and is serving, so defib does not disrupt it", patient = target_node);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+    }
+    let mut verdicts = vec![probe_view(ctx), talos_view(ctx), peer_view(ctx)];
+    if let Some(verdict) = hypervisor_view(ctx) {
+        verdicts.push(verdict);
+    }
+    let mut failures = Vec::new();
+    let mut inconclusive = Vec::new();
+    for verdict in verdicts {
+        match verdict {
+            Ok(reason) => failures.push(reason),
+            Err(reason) => inconclusive.push(reason),
+        }
+    }
+    if failures.len() >= 2 {
+        let note =
+            if is_probe_enabled(ctx, ProbeKind::HypervisorVm) { "" } else { " (the hypervisor is not monitored)" };
+        return Ok(reason!("{ill}{note}", ill = failures, note));
+    }
+    let summary =
+        if failures.is_empty() { reason!("none does") } else { reason!("only one does ({ill})", ill = failures) };
+    block(reason!(
+        "two independent sources must confirm that {patient} has failed, but {seen}; {not}",
+        patient = target_node,
+        seen = summary,
+        not = inconclusive
+    ))
+}
+
+/// Whether a serving peer follows the target node's member as its leader.
+fn is_working_leader(ctx: &SafetyCheckContext<'_>) -> bool {
+    let view = &ctx.view;
+    let Some(target_id) = view.observations.etcd_membership.member_id(ctx.target_node) else { return false };
+    let follows_target =
+        |peer: &NodeName| view.node_probe_data::<EtcdStatus>(peer).is_ok_and(|status| status.leader_id == target_id);
+    view.nodes()
+        .iter()
+        .any(|node| node != ctx.target_node && view.etcd_serves_linearizable_reads(node) && follows_target(node))
+}
+
+fn check_vip_holder_is_gone(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    let for_vip = ctx.playbook.trigger.rule.layer() == StackLayer::Vip
+        && !ctx.playbook.is_read_only()
+        && ctx.operator_request.is_none();
+    if !for_vip {
+        return Ok(());
+    }
+    let Some((holder, _)) = unresponsive_vip_holder(view) else { return Ok(()) };
+    let lease_stopped = |node| {
+        view.node_probe_data::<NodeLeases>(node).is_ok_and(|leases| leases.nodes_with_stale_lease.contains(holder))
+    };
+    if view.nodes().iter().any(lease_stopped)
+        || peer_view(&SafetyCheckContext { target_node: holder, ..*ctx }).is_ok()
+        || view.vm_health_problem(holder).is_some()
+    {
+        return Ok(());
+    }
+    let reason = reason!(
+        "{holder} held the VIP and is not responding to defib, but no other source confirms that it is down. It may \
+         still be serving clients",
+        holder
+    );
+    CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange)
+}
+
+fn is_probe_enabled(ctx: &SafetyCheckContext<'_>, kind: ProbeKind) -> bool {
+    ctx.view.settings.enabled_probes.contains(&kind)
+}
+
+/// `Ok` with the evidence if this view shows the node as unhealthy, otherwise `Err` with the reason.
+type ViewVerdict = Result<ReasonMessage, ReasonMessage>;
+
+fn probe_view(ctx: &SafetyCheckContext<'_>) -> ViewVerdict {
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
+    // A linearizable read fails on all members at once when quorum is lost. It counts against this member only if
+    // another member is serving.
+    let another_serves =
+        view.nodes().iter().any(|node| node != target_node && view.etcd_serves_linearizable_reads(node));
+    for kind in [ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::Apiserver] {
+        if kind == ProbeKind::EtcdReadLinearizable && !another_serves {
+            continue;
+        }
+        let lookup = view.lookup_node_probe(target_node, kind);
+        // etcd status relayed by Talos belongs to the Talos view.
+        if lookup.is_via_talos() {
+            continue;
+        }
+        // A rejected certificate or request may be defib's fault. A response in another protocol does not come from the
+        // node's process.
+        if let Some(failure) = lookup.failure()
+            && !failure.is_inconclusive()
+        {
+            return Ok(reason!(
+                "the {probe} probe fails with \"{failure}\"",
+                probe = kind.name(),
+                failure = failure.to_string()
+            ));
+        }
+    }
+    Err(reason!("defib's probes succeed"))
+}
+
+fn talos_view(ctx: &SafetyCheckContext<'_>) -> ViewVerdict {
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
+    let services = view
+        .node_probe_data::<NodeServices>(target_node)
+        .map_err(|cause| reason!("there is no data from Talos ({why})", why = cause))?;
+    for service in services.etcd_and_kubelet().chain(services.container_runtimes()) {
+        if !service.is_running() {
+            return Ok(reason!("Talos reports {service} as {state}", service = service.id, state = service.state_name));
+        }
+        if service.is_healthy == Some(false) {
+            return Ok(reason!("Talos reports {service} as unhealthy", service = service.id));
+        }
+    }
+    if view.is_apiserver_running(target_node) == Some(false) {
+        return Ok(reason!("Talos reports the API server container as stopped"));
+    }
+    Err(reason!("Talos reports no fault"))
+}
+
+fn peer_view(ctx: &SafetyCheckContext<'_>) -> ViewVerdict {
+    let view = &ctx.view;
+    let target_node = ctx.target_node;
+    let peers = || view.nodes().iter().filter(|node| *node != target_node);
+    if peers().count() == 0 {
+        return Err(reason!("etcd has no other members"));
+    }
+    if view.etcd_serves_linearizable_reads(target_node) {
+        return Err(reason!("etcd on the node is serving reads"));
+    }
+    if let Some(not_serving) = peers().find(|peer| !view.etcd_serves_linearizable_reads(peer)) {
+        return Err(reason!(
+            "the other etcd members are inconclusive while {silent} is also failing",
+            silent = not_serving
+        ));
+    }
+    if let Some(leader) = view.leader_receiving_nothing_from(target_node) {
+        return Ok(reason!("etcd on {leader} receives no traffic from the node", leader));
+    }
+    for peer in peers() {
+        match view.etcd_metrics_window(peer).map(|window| window.peer_send_failure_count()) {
+            Ok(Some(failures)) if failures > 0.0 => {
+                return Ok(reason!("etcd on {peer} cannot reach one member, and all other members are healthy", peer));
+            }
+            Ok(Some(_)) => {}
+            Ok(None) => return Err(reason!("etcd on {peer} does not report whether it can reach its peers", peer)),
+            Err(cause) => return Err(reason!("there is no data from the other etcd members ({why})", why = cause)),
+        }
+    }
+    Err(reason!("the other etcd members can reach the node"))
+}
+
+/// Returns `None` if no hypervisor is configured.
+fn hypervisor_view(ctx: &SafetyCheckContext<'_>) -> Option<ViewVerdict> {
+    let kind = ProbeKind::HypervisorVm;
+    if matches!(ctx.view.lookup_node_probe(ctx.target_node, kind), ProbeLookup::NotConfigured) {
+        return None;
+    }
+    Some(match ctx.view.node_probe_data::<VirtualMachine>(ctx.target_node) {
+        Ok(vm) => match ctx.view.vm_health_problem(ctx.target_node) {
+            Some(symptom) => Ok(reason!("{host} reports that the VM {what}", host = vm.host, what = symptom)),
+            None if vm.nonzero_cpu_percent().is_some() => {
+                Err(reason!("{host} reports that the VM is running normally", host = vm.host))
+            }
+            None => Err(reason!("{host} does not report whether the VM is healthy", host = vm.host)),
+        },
+        Err(cause) => Err(reason!("there is no data from the hypervisor ({why})", why = cause)),
+    })
+}

@@ -1,0 +1,39 @@
+//! Requirement: the VIP is not flapping. If it is, this repair would only add one more move.
+
+use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
+use crate::diagnosis::vip::flapping;
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
+
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: "vip-settled",
+    description: "the VIP moved fewer than 4 times in the last 15 minutes",
+    takes_duration_argument: false,
+    required_probes,
+    evaluate,
+};
+
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    vec![(ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip)]
+}
+
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let moves = flapping::recent_vip_move_times(&ctx.view);
+    let move_window = ctx.view.threshold_duration(&flapping::VIP_MOVE_WINDOW);
+    let limit = usize::try_from(ctx.view.threshold_as_integer(&flapping::VIP_MOVE_LIMIT)).unwrap_or(usize::MAX);
+    let count = moves.len();
+    // The check passes again when the oldest of the newest `limit` moves is too old to count.
+    match moves.iter().rev().nth(limit.saturating_sub(1)) {
+        None => {
+            Ok(reason!("the VIP is stable (failover count {count} in the last {within})", count, within = move_window))
+        }
+        Some(at) => {
+            let reason = reason!(
+                "the VIP moved {count} times in the last {within}, and this repair would move it again",
+                count,
+                within = move_window
+            );
+            CHECK.fail_with_blocker(reason, UnblockCondition::AtTime(*at + move_window))
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! API servers that cannot use etcd although the etcd member on their own node works.
+//!
+//! An API server exits when its etcd client certificate has expired, or when a firewall blocks its connection to etcd.
+//! A restart by the kubelet does not help. After the exit, `/readyz` no longer reports the cause, so defib remembers
+//! the earlier response. After an election, or when quorum returns, an API server lags by seconds, so a failure counts
+//! only if it lasts. Bounded to one entry per node. `check` draws the conclusions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::observation::{ApiserverStatus, NodeName, Observation, ProbeData, ProbeOutcome, ProbeTarget};
+use crate::time::MonotonicTime;
+
+/// A failure counts when it has lasted this long.
+pub(crate) const MIN_ETCD_ACCESS_FAILURE_DURATION: Duration = Duration::from_secs(30);
+/// A failure is remembered this long. An operator should replace a certificate within it, and after a repair the next
+/// start of the API server shows the result.
+const RETENTION: Duration = Duration::from_secs(3_600);
+
+/// For each node: since when, and until when, its API server failed to use etcd while etcd worked.
+#[derive(Clone, Debug, Default)]
+pub struct EtcdAccessFailures(BTreeMap<NodeName, (MonotonicTime, MonotonicTime)>);
+
+impl EtcdAccessFailures {
+    /// Updates the failures from one observation. `etcd_serves` tells whether a linearizable read through the same
+    /// node's member just succeeded.
+    pub fn record(&mut self, observation: &Observation, etcd_serves: bool) {
+        let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(ProbeData::Apiserver(apiserver))) =
+            (&observation.target, &observation.outcome)
+        else {
+            return;
+        };
+        if !etcd_serves || !has_failing_etcd_check(apiserver) {
+            self.0.remove(node);
+            return;
+        }
+        let at = observation.finished_at;
+        self.0.entry(node.clone()).and_modify(|(_, until)| *until = at).or_insert((at, at));
+    }
+
+    /// Returns how long ago a node's API server last failed to use a working etcd. `None` if the failure was too short,
+    /// or the API server has worked since.
+    pub fn last_failure_age(&self, node: &NodeName, now: MonotonicTime) -> Option<Duration> {
+        let (since, until) = self.0.get(node)?;
+        let age = now.duration_since(*until);
+        if until.duration_since(*since) >= MIN_ETCD_ACCESS_FAILURE_DURATION && age < RETENTION {
+            Some(age)
+        } else {
+            None
+        }
+    }
+}
+
+/// Whether the API server reports etcd among its failing checks.
+pub(crate) fn has_failing_etcd_check(apiserver: &ApiserverStatus) -> bool {
+    !apiserver.is_ready && apiserver.failing_checks.iter().any(|check| is_etcd_readyz_check(check))
+}
+
+/// Whether this `/readyz` check queries etcd.
+pub(crate) fn is_etcd_readyz_check(check: &str) -> bool {
+    matches!(check, "etcd" | "etcd-readiness")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observation::{ProbeAccessRoute, ProbeKind};
+
+    #[test]
+    fn only_lasting_failures_while_etcd_serves_count() {
+        let failure_age = |samples: &[(u64, bool, &str)], at_s: u64| {
+            let mut access = EtcdAccessFailures::default();
+            for (at_s, serves, failing) in samples {
+                let at = MonotonicTime(at_s * 1_000);
+                let facts = ApiserverStatus {
+                    is_ready: failing.is_empty(),
+                    failing_checks: failing.split_whitespace().map(str::to_owned).collect(),
+                    ..ApiserverStatus::default()
+                };
+                let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
+                let outcome = ProbeOutcome::Healthy(ProbeData::Apiserver(facts));
+                let kind = ProbeKind::Apiserver;
+                access.record(
+                    &Observation {
+                        target,
+                        path: ProbeAccessRoute::NodeAddress,
+                        kind,
+                        sent_at: at,
+                        finished_at: at,
+                        outcome,
+                    },
+                    *serves,
+                );
+            }
+            access.last_failure_age(&"cp1".to_owned(), MonotonicTime(at_s * 1_000)).map(|age| age.as_secs())
+        };
+        assert_eq!(failure_age(&[(0, true, "etcd"), (31, true, "etcd etcd-readiness")], 100), Some(69));
+        assert_eq!(failure_age(&[(0, true, "etcd"), (5, true, "etcd")], 100), None, "an election");
+        assert_eq!(failure_age(&[(0, false, "etcd"), (31, true, "etcd")], 100), None, "etcd served nobody");
+        assert_eq!(failure_age(&[(0, true, "etcd"), (31, true, "etcd"), (32, true, "")], 100), None, "it was mended");
+        assert_eq!(failure_age(&[(0, true, "informer-sync"), (31, true, "informer-sync")], 100), None);
+        assert_eq!(failure_age(&[(0, true, "etcd"), (31, true, "etcd")], 4_000), None, "it is long ago");
+    }
+}

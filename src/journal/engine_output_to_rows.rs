@@ -1,0 +1,271 @@
+//! Turns the engine's output into journal rows: each [`JournalRecord`] becomes one row, each intent becomes one row,
+//! and each outcome completes one.
+
+use defib_engine::finding::FindingKey;
+use defib_engine::interface::record::{
+    FindingsLeftOpenByPlaybook, JournalBatch, JournalRecord, PlaybookStepId, RecordedCommand, StepIntent, StepOutcome,
+};
+use defib_engine::safety::post_repair_regression::{PostRepairRegression, RegressionKind};
+use defib_engine::state::apiserver_route::ApiRoute;
+use defib_engine::time::UnixMs;
+use defib_system::clock::BootRelativeTime;
+
+use super::record_body::{self, ConditionChange, FindingRef, RecordBody};
+use super::row::{StepIntentOutcome, StepIntentRow, StepOutcomeRow, UnsavedRecord, WriteBatch};
+
+/// Converts the engine's batch to rows that are written in one transaction. `boot` is the machine's current uptime.
+pub fn to_write_batch(batch: &JournalBatch, boot: Option<&BootRelativeTime>) -> WriteBatch {
+    WriteBatch {
+        action_intents: batch.step_intents.iter().map(|intent| intent_row(intent, boot)).collect(),
+        outcomes: batch
+            .step_outcomes
+            .iter()
+            .map(|(step, step_outcome)| outcome_row(step, step_outcome, batch.timestamp))
+            .collect(),
+        records: batch.records.iter().map(|record| to_row(record, &batch.cluster, batch.timestamp, boot)).collect(),
+        ..WriteBatch::default()
+    }
+}
+
+/// The outcome of a step, for its intent's row.
+pub fn outcome_row(step: &PlaybookStepId, step_outcome: &StepOutcome, at: UnixMs) -> StepOutcomeRow {
+    let outcome = match step_outcome {
+        StepOutcome::Done(_) => StepIntentOutcome::Done,
+        StepOutcome::Failed(_) => StepIntentOutcome::Failed,
+        StepOutcome::Refused(_) => StepIntentOutcome::Refused,
+        StepOutcome::Unknown(_) => StepIntentOutcome::Unknown,
+        StepOutcome::CancelledBeforeStart(_) => StepIntentOutcome::CancelledBeforeStart,
+    };
+    StepOutcomeRow { step_id: step.0.clone(), outcome, detail: step_outcome.detail().to_owned(), ended_at_ms: at.0 }
+}
+
+fn intent_row(intent: &StepIntent, boot: Option<&BootRelativeTime>) -> StepIntentRow {
+    StepIntentRow {
+        step_id: intent.step_id.0.clone(),
+        run_id: intent.run_id.clone(),
+        incident_id: intent.incident_id.clone(),
+        cluster: intent.cluster.clone(),
+        playbook: intent.playbook.clone(),
+        action: intent.action.to_string(),
+        node: intent.node.clone(),
+        action_class: intent.action_class.to_string(),
+        reserved_at_ms: intent.rate_limit_reserved_at.0,
+        reserved_at_uptime: boot.cloned(),
+        outcome: None,
+        outcome_detail: None,
+        ended_at_ms: None,
+    }
+}
+
+/// Builds a record about the process itself.
+pub fn new_daemon_wide_record(body: RecordBody, at: UnixMs) -> UnsavedRecord {
+    UnsavedRecord { at_ms: at.0, cluster: String::new(), body }
+}
+
+/// Converts one record to a row. `boot` is the machine's current uptime, from which a command's age is measured.
+pub fn to_row(record: &JournalRecord, cluster: &str, at: UnixMs, boot: Option<&BootRelativeTime>) -> UnsavedRecord {
+    UnsavedRecord { at_ms: at.0, cluster: cluster.to_owned(), body: record_body(record, cluster, boot) }
+}
+
+fn record_body(record: &JournalRecord, cluster: &str, boot: Option<&BootRelativeTime>) -> RecordBody {
+    match record {
+        JournalRecord::FindingChanged {
+            key,
+            is_open: opened,
+            is_flapping: flapping,
+            evidence: text,
+            vm_id,
+            busiest_guest_id,
+            placeholder_values: template_vars,
+        } => RecordBody::Finding(record_body::FindingBody {
+            finding: key.rule_name.to_owned(),
+            node_or_cluster: key.subject.to_string(),
+            change: condition_change(*opened),
+            flapping: *flapping,
+            evidence: text.clone(),
+            vm_id: *vm_id,
+            busiest_guest_id: *busiest_guest_id,
+            template_vars: template_vars.clone(),
+        }),
+        JournalRecord::IncidentChanged {
+            incident_id: incident,
+            state,
+            root_cause: root,
+            open_findings: findings,
+            text,
+        } => RecordBody::Incident(record_body::IncidentRecordBody {
+            incident: incident.clone(),
+            state: state.to_string(),
+            root_finding: root.as_ref().map(|root| root.rule_name.to_owned()),
+            root_scope: root.as_ref().map(|root| root.subject.to_string()),
+            open_findings: findings.iter().map(finding_ref).collect(),
+            text: text.clone(),
+        }),
+        JournalRecord::BlockerChanged {
+            playbook,
+            node,
+            check_name: check,
+            is_raised: raised,
+            text,
+            unblock_condition,
+            is_not_applicable: not_applicable,
+            lacks_operator_permission: lacks_permission,
+        } => RecordBody::Blocker(record_body::BlockerRecordBody {
+            playbook: playbook.clone(),
+            node: node.clone(),
+            check: (*check).to_owned(),
+            change: condition_change(*raised),
+            text: text.clone(),
+            unblock_condition: unblock_condition.clone(),
+            not_applicable: *not_applicable,
+            is_missing_config_permission: *lacks_permission,
+        }),
+        JournalRecord::RunAnnounced { run_id: run, playbook, node, text } => announced_body(run, playbook, node, text),
+        JournalRecord::RunSelected {
+            run_id: run,
+            incident_id: incident,
+            playbook,
+            node,
+            operator,
+            passed_checks,
+            is_only_tested_in_simulation: unproven,
+        } => RecordBody::RunSelected(record_body::RunSelectedBody {
+            run: run.clone(),
+            incident: incident.clone(),
+            playbook: playbook.clone(),
+            node: node.clone(),
+            requested_by: operator.clone(),
+            is_only_tested_in_simulation: *unproven,
+            passed_checks: passed_checks.iter().map(|(check, text)| passed_check(check, text)).collect(),
+        }),
+        JournalRecord::StepEnded { run_id: run, step_id: step, action_description: action, outcome } => {
+            outcome_body(run, step, action, outcome)
+        }
+        JournalRecord::RunEnded { run_id: run, outcome: state, text, unresolved_findings: unresolved } => {
+            RecordBody::RunEnd(record_body::RunEndBody {
+                run: run.clone(),
+                outcome_name: state.to_string(),
+                text: text.clone(),
+                unresolved_findings: unresolved.as_ref().map(unresolved_entry),
+            })
+        }
+        JournalRecord::ClusterChanged(changed) => RecordBody::ClusterChange(changed.into()),
+        JournalRecord::PostStepRegression(harm) => RecordBody::PostStepRegression(harmful_repair_body(harm, cluster)),
+        JournalRecord::OperatorCommand { operator, command } => {
+            RecordBody::OperatorCommand(command_body(operator, command, boot))
+        }
+        JournalRecord::RouteChanged { route, text } => RecordBody::ApiRoute(route_body(route, text)),
+    }
+}
+
+fn announced_body(run: &str, playbook: &str, node: &str, text: &str) -> RecordBody {
+    RecordBody::RunAnnounced(record_body::RunAnnouncedBody {
+        run: run.to_owned(),
+        playbook: playbook.to_owned(),
+        node: node.to_owned(),
+        text: text.to_owned(),
+    })
+}
+
+fn outcome_body(run: &str, step: &PlaybookStepId, action: &str, outcome: &StepOutcome) -> RecordBody {
+    RecordBody::StepOutcome(record_body::StepOutcomeBody {
+        run: run.to_owned(),
+        step: step.0.clone(),
+        action: action.to_owned(),
+        outcome_name: outcome.name().to_owned(),
+        text: outcome.detail().to_owned(),
+    })
+}
+
+fn passed_check(check: &str, text: &str) -> record_body::PassedCheckEntry {
+    record_body::PassedCheckEntry { check: check.to_owned(), text: text.to_owned() }
+}
+
+fn unresolved_entry(unresolved: &FindingsLeftOpenByPlaybook) -> record_body::UnresolvedFindingsEntry {
+    record_body::UnresolvedFindingsEntry {
+        playbook: unresolved.playbook.clone(),
+        node: unresolved.node.clone(),
+        findings: unresolved.findings.iter().map(finding_ref).collect(),
+    }
+}
+
+fn route_body(route: &ApiRoute, text: &str) -> record_body::ApiRouteRecordBody {
+    let direct_since_ms = route.bypasses_vip_since.map(|since| since.0);
+    record_body::ApiRouteRecordBody {
+        bypasses_vip: route.bypasses_vip,
+        vip_bypassed_since_ms: direct_since_ms,
+        ready_apiservers: route.ready_apiserver_nodes.clone(),
+        text: text.to_owned(),
+    }
+}
+
+fn condition_change(raised: bool) -> ConditionChange {
+    if raised { ConditionChange::Raised } else { ConditionChange::Cleared }
+}
+
+fn finding_ref(key: &FindingKey) -> FindingRef {
+    FindingRef { finding: key.rule_name.to_owned(), scope: key.subject.to_string() }
+}
+
+fn harmful_repair_body(harm: &PostRepairRegression, cluster: &str) -> record_body::PostStepRegressionBody {
+    let (lost, voters_before, voters_after) = match harm.kind {
+        RegressionKind::EtcdVotersLost { serving_before: before, serving_now: remaining } => {
+            ("voters", Some(before), Some(remaining))
+        }
+        RegressionKind::ApiAvailabilityLost => ("service", None, None),
+    };
+    record_body::PostStepRegressionBody {
+        run: harm.run_id.clone(),
+        playbook: harm.playbook.clone(),
+        node: harm.node.clone(),
+        regression_kind: lost.to_owned(),
+        voters_before,
+        voters_after,
+        text: harm.kind.to_string(),
+        ack_command: harm.ack_command(cluster),
+    }
+}
+
+fn command_body(
+    operator: &str,
+    command: &RecordedCommand,
+    boot: Option<&BootRelativeTime>,
+) -> record_body::OperatorCommandRecordBody {
+    let base = record_body::OperatorCommandRecordBody {
+        operator: operator.to_owned(),
+        boot_id: boot.map(|boot| boot.boot_id.clone()),
+        uptime_ms: boot.map(|boot| u64::try_from(boot.uptime.as_millis()).unwrap_or(u64::MAX)),
+        ..record_body::OperatorCommandRecordBody::default()
+    };
+    match command {
+        RecordedCommand::Pause { reason, expires_at: until, applies_to_all_clusters: all_clusters } => {
+            record_body::OperatorCommandRecordBody {
+                command_kind: record_body::OperatorCommandKind::Pause,
+                reason: Some(reason.clone()),
+                pause_until_ms: Some(until.0),
+                applies_to_all_clusters: Some(*all_clusters),
+                ..base
+            }
+        }
+        RecordedCommand::Resume => {
+            record_body::OperatorCommandRecordBody { command_kind: record_body::OperatorCommandKind::Resume, ..base }
+        }
+        RecordedCommand::Ack { playbook, node } => record_body::OperatorCommandRecordBody {
+            command_kind: record_body::OperatorCommandKind::Ack,
+            playbook: Some(playbook.clone()),
+            node: Some(node.clone()),
+            ..base
+        },
+        RecordedCommand::Recover { run_id: run, playbook, node, skip_trigger_wait: skip_wait, ignore_limits } => {
+            record_body::OperatorCommandRecordBody {
+                command_kind: record_body::OperatorCommandKind::Recover,
+                started_run_id: Some(run.clone()),
+                playbook: Some(playbook.clone()),
+                node: Some(node.clone()),
+                skip_trigger_wait: Some(*skip_wait),
+                ignore_rate_limits: Some(*ignore_limits),
+                ..base
+            }
+        }
+    }
+}

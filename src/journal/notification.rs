@@ -1,0 +1,155 @@
+//! Notifications as the journal stores them, and each receiver's delivery progress.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::record_body::FindingRef;
+
+/// A notification for operators. Its text is the same in the journal, at every receiver, and on every retry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "JournalNotice")]
+pub struct NotificationBody {
+    /// A unique key that is the same on every retry, so a receiver can ignore duplicates.
+    #[serde(rename = "key")]
+    pub idempotency_key: String,
+    /// Why the notification is sent.
+    pub event: NotificationEvent,
+    /// The cluster.
+    pub cluster: String,
+    /// The cluster's name when the outage began, if it was renamed since. It identifies the alert at a receiver.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub renamed_from: Option<String>,
+    /// The outage ID, shared by all its notifications. It is the ID of the outage's first incident.
+    #[serde(rename = "thread")]
+    pub outage_id: String,
+    /// When the outage began, Unix milliseconds.
+    #[serde(rename = "since_ms")]
+    pub outage_started_at_ms: i64,
+    /// When the API first failed since the cluster was last reported healthy, Unix milliseconds; `None` if it has not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "outage_since_ms")]
+    pub api_failed_at_ms: Option<i64>,
+    /// When the notification was created, Unix milliseconds.
+    pub at_ms: i64,
+    /// The cluster's state: `well`, `unknown`, `risk`, `degraded` or `outage`.
+    #[serde(rename = "state")]
+    pub health_level: String,
+    /// The cause; `None` if it is not known.
+    #[serde(rename = "root")]
+    pub root_cause: Option<FindingRef>,
+    /// The run that is waiting for approval, if any.
+    #[serde(rename = "proposal")]
+    pub proposed_run: Option<String>,
+    /// A short one-line title.
+    pub title: String,
+    /// The first lines of `defib status`.
+    pub text: String,
+    /// The other clusters of a joined message, each with its thread. The journal does not have this key, because it has
+    /// a separate message for each cluster.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(rename = "also")]
+    pub other_clusters_outage_ids: BTreeMap<String, String>,
+    /// Since the cluster was last reported healthy, it has had an outage or has needed an operator.
+    #[serde(rename = "critical")]
+    pub is_critical: bool,
+    /// The secret with which an operator acknowledges the notification. It changes when the outage turns critical.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(rename = "ticket")]
+    pub ack_token: String,
+    /// Who acknowledged the notification.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "seen")]
+    pub ack: Option<NotificationAck>,
+}
+
+/// An operator acknowledged an outage, so its reminders have stopped.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "JournalSeen")]
+pub struct NotificationAck {
+    /// The name that the operator gave. Not verified.
+    #[serde(rename = "by")]
+    pub operator_name: String,
+    /// When the outage was acknowledged, Unix milliseconds.
+    pub at_ms: i64,
+}
+
+/// Why a notification is sent. If there are several reasons, this is the most important; the text lists them all.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schemars(rename = "JournalEvent")]
+pub enum NotificationEvent {
+    /// An operator sent a test notification.
+    Test,
+    /// The outage is ongoing. Unknown reasons from a newer version are read as this value.
+    #[default]
+    Reminder,
+    /// The root cause was identified or has changed.
+    #[serde(rename = "cause")]
+    CauseChanged,
+    /// defib ran an action.
+    #[serde(rename = "acted")]
+    ActionTaken,
+    /// An operator acknowledged the outage.
+    #[serde(rename = "seen")]
+    Acknowledged,
+    /// The Kubernetes API is up, but a node has been down or unhealthy for a long time.
+    Degraded,
+    /// The status of the Kubernetes API has been unknown for a long time.
+    #[serde(rename = "blind")]
+    HealthUnknown,
+    /// An action by defib did not fix the problem.
+    #[serde(rename = "failed")]
+    RepairFailed,
+    /// A run is waiting for approval.
+    #[serde(rename = "proposed")]
+    RunProposed,
+    /// The Kubernetes API is down.
+    Outage,
+    /// defib takes no further action until an operator intervenes.
+    #[serde(rename = "needs-person")]
+    NeedsOperator,
+    /// The outage is over.
+    Recovered,
+}
+
+/// A receiver has this notification and all earlier ones, or defib no longer tries to send them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "JournalDelivered")]
+pub struct NotificationDeliveredBody {
+    /// The receiver's name.
+    #[serde(rename = "to")]
+    pub receiver: String,
+    /// The notification's key. Empty means all notifications so far.
+    #[serde(rename = "key")]
+    pub idempotency_key: String,
+}
+
+impl NotificationBody {
+    /// The cluster's name when the outage began.
+    pub fn cluster_name_at_outage_start(&self) -> &str {
+        self.renamed_from.as_deref().unwrap_or(&self.cluster)
+    }
+
+    /// Whether the outage is over, or this was a test.
+    pub fn is_final_notice(&self) -> bool {
+        matches!(self.event, NotificationEvent::Recovered | NotificationEvent::Test)
+    }
+
+    pub fn is_outage(&self) -> bool {
+        self.health_level == "outage"
+    }
+
+    /// Whether the notification makes a sound even in quiet hours.
+    pub fn is_urgent(&self) -> bool {
+        match self.event {
+            NotificationEvent::NeedsOperator | NotificationEvent::Outage => true,
+            NotificationEvent::RunProposed | NotificationEvent::Reminder => self.is_outage(),
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Converts the strings and numbers in a row to the engine's types.
+
+use std::time::Duration;
+
+use defib_engine::action::{Action, VmOperation};
+use defib_engine::interface::record::{IncidentState, RunOutcome};
+use defib_system::clock::BootRelativeTime;
+
+use super::{IncidentRecordBody, OperatorCommandRecordBody, RunEndBody, StepOutcomeBody};
+use crate::row::StepIntentOutcome;
+
+impl IncidentRecordBody {
+    /// Whether it is in this state.
+    pub fn has_state(&self, state: IncidentState) -> bool {
+        self.state == state.to_string()
+    }
+}
+
+impl StepOutcomeBody {
+    /// Whether the step only saved logs.
+    pub fn is_evidence_collection(&self) -> bool {
+        self.action.starts_with(&Action::CollectDiagnostics.to_string())
+    }
+
+    /// Whether the step gave the VM priority on its host.
+    pub fn has_raised_vm_priority(&self) -> bool {
+        self.action.starts_with(VmOperation::RaiseCpuWeight.name()) && self.outcome() == Some(StepIntentOutcome::Done)
+    }
+
+    /// The step's outcome; `None` if this version does not know the value.
+    pub fn outcome(&self) -> Option<StepIntentOutcome> {
+        StepIntentOutcome::from_name(&self.outcome_name)
+    }
+}
+
+impl RunEndBody {
+    /// The run's outcome; `None` if this version does not know the value.
+    pub fn outcome(&self) -> Option<RunOutcome> {
+        RunOutcome::from_name(&self.outcome_name)
+    }
+}
+
+impl OperatorCommandRecordBody {
+    /// When the command was issued, as the machine's uptime, if that was known.
+    pub fn issued_at_uptime(&self) -> Option<BootRelativeTime> {
+        Some(BootRelativeTime { boot_id: self.boot_id.clone()?, uptime: Duration::from_millis(self.uptime_ms?) })
+    }
+}

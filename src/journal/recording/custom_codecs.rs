@@ -1,0 +1,191 @@
+//! The encodings of the engine's types that a list of keys cannot describe.
+
+use std::time::Duration;
+
+use defib_engine::diagnosis;
+use defib_engine::finding::threshold::{CLOSES_AFTER_KEY, OPENS_AFTER_KEY, ThresholdOverrides};
+use defib_engine::finding::{FindingKey, FindingSubject};
+use defib_engine::interface::record::PlaybookStepId;
+use defib_engine::observation::{BootStage, VmStopInitiator};
+use defib_engine::safety::action_ledger::{RunEffectOnFinding, TimestampedRow};
+use defib_engine::safety::rate_limit::{DisruptionLimits, RateLimit};
+use defib_engine::time::debounce::DebounceTiming;
+use serde_json::{Map, Value};
+
+use super::codec::{DecodeError, RecordingCodec, decode_field};
+
+/// Stored as one string. Older versions wrote only a user name. A Proxmox VE user name contains an `@`, and these
+/// keywords do not.
+impl RecordingCodec for VmStopInitiator {
+    fn encode(&self) -> Value {
+        Value::from(match self {
+            VmStopInitiator::User(user) => user,
+            VmStopInitiator::Host => "Host",
+            VmStopInitiator::HaManager => "Manager",
+            VmStopInitiator::Guest => "Itself",
+        })
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        Ok(match String::decode(value)?.as_str() {
+            "Host" => VmStopInitiator::Host,
+            "Manager" => VmStopInitiator::HaManager,
+            "Itself" => VmStopInitiator::Guest,
+            user => VmStopInitiator::User(user.to_owned()),
+        })
+    }
+}
+
+/// Older versions wrote only whether the run had ended.
+impl RecordingCodec for RunEffectOnFinding {
+    fn encode(&self) -> Value {
+        Value::from(match self {
+            RunEffectOnFinding::Unverified => "Unverified",
+            RunEffectOnFinding::EndedWithoutEscalation => "Ended",
+            RunEffectOnFinding::Ineffective => "CuredNothing",
+            RunEffectOnFinding::Recurred => "CameBack",
+        })
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        let name = match value {
+            Value::Bool(ended) => {
+                return Ok(if *ended {
+                    RunEffectOnFinding::EndedWithoutEscalation
+                } else {
+                    RunEffectOnFinding::Unverified
+                });
+            }
+            other => other.as_str().unwrap_or_default(),
+        };
+        let effects = [
+            RunEffectOnFinding::Unverified,
+            RunEffectOnFinding::EndedWithoutEscalation,
+            RunEffectOnFinding::Ineffective,
+            RunEffectOnFinding::Recurred,
+        ];
+        let found = effects.into_iter().find(|effect| effect.encode() == name);
+        found.ok_or_else(|| DecodeError::new(format!("unknown effect {name:?}")))
+    }
+}
+
+/// Older versions did not write this, and had no configurable limit.
+impl RecordingCodec for DisruptionLimits {
+    fn encode(&self) -> Value {
+        let encode_limit =
+            |limit: RateLimit| Value::Array(vec![u64::from(limit.max_runs).encode(), limit.window.encode()]);
+        Value::Object(Map::from_iter([
+            ("per_node".to_owned(), encode_limit(self.per_node)),
+            ("per_fleet".to_owned(), encode_limit(self.per_fleet)),
+        ]))
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        if value.is_null() {
+            return Ok(DisruptionLimits::default());
+        }
+        let limit = |key: &str| match value.get(key).and_then(Value::as_array).map(Vec::as_slice) {
+            Some([count, window]) => {
+                let count = u32::try_from(u64::decode(count)?).map_err(|_| DecodeError::new("count out of range"))?;
+                Ok(RateLimit { max_runs: count, window: Duration::decode(window)? })
+            }
+            _ => Err(DecodeError::new(format!("expected a count and a window for `{key}`"))),
+        };
+        Ok(DisruptionLimits { per_node: limit("per_node")?, per_fleet: limit("per_fleet")? })
+    }
+}
+
+/// A list of finding, name and value, for thresholds and durations alike. Empty if nothing is set. Older versions did
+/// not write it.
+impl RecordingCodec for ThresholdOverrides {
+    fn encode(&self) -> Value {
+        let encode_entry =
+            |(finding, name, value): (&str, &str, f64)| Value::Array(vec![finding.into(), name.into(), value.encode()]);
+        Value::Array(self.iter().map(encode_entry).collect())
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        let mut thresholds = ThresholdOverrides::default();
+        let Value::Array(entries) = value else {
+            return if value.is_null() { Ok(thresholds) } else { Err(DecodeError::new("expected a list")) };
+        };
+        for entry in entries {
+            let [Value::String(finding), Value::String(name), value] = entry.as_array().map_or(&[][..], Vec::as_slice)
+            else {
+                return Err(DecodeError::new("expected a finding, a threshold name and a value"));
+            };
+            let rule =
+                diagnosis::find_rule(finding).ok_or_else(|| DecodeError::new(format!("unknown finding {finding}")))?;
+            let value = f64::decode(value)?;
+            let time = Duration::try_from_secs_f64(value).map_err(|_| DecodeError::new("invalid duration"));
+            let known = rule.thresholds.iter().find(|known| known.name == name);
+            let timing = thresholds.debounce_timing(rule.name, rule.debounce_timing);
+            match (known, name.as_str()) {
+                (Some(threshold), _) => thresholds.set(threshold, value),
+                (None, OPENS_AFTER_KEY) => {
+                    thresholds.set_debounce_timing(rule.name, DebounceTiming { open_after: time?, ..timing })
+                }
+                (None, CLOSES_AFTER_KEY) => {
+                    thresholds.set_debounce_timing(rule.name, DebounceTiming { close_after: time?, ..timing })
+                }
+                (None, _) => return Err(DecodeError::new(format!("finding {finding} has no threshold {name}"))),
+            }
+        }
+        Ok(thresholds)
+    }
+}
+
+impl RecordingCodec for FindingKey {
+    fn encode(&self) -> Value {
+        Value::Object(Map::from_iter([
+            ("rule".to_owned(), self.rule_name.into()),
+            ("node".to_owned(), self.subject.node().cloned().encode()),
+        ]))
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        let rule: String = decode_field(value, "rule")?;
+        let node: Option<String> = decode_field(value, "node")?;
+        let rule = diagnosis::find_rule(&rule).ok_or_else(|| DecodeError::new(format!("unknown finding {rule}")))?;
+        Ok(FindingKey { rule_name: rule.name, subject: node.map_or(FindingSubject::Cluster, FindingSubject::Node) })
+    }
+}
+
+impl RecordingCodec for PlaybookStepId {
+    fn encode(&self) -> Value {
+        self.0.encode()
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        String::decode(value).map(PlaybookStepId)
+    }
+}
+
+impl<T: RecordingCodec> RecordingCodec for TimestampedRow<T> {
+    fn encode(&self) -> Value {
+        let TimestampedRow { value, written_at: at, age } = self;
+        Value::Object(Map::from_iter([
+            ("what".to_owned(), value.encode()),
+            ("at".to_owned(), at.encode()),
+            ("age".to_owned(), age.encode()),
+        ]))
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        Ok(TimestampedRow {
+            value: decode_field(value, "what")?,
+            written_at: decode_field(value, "at")?,
+            age: decode_field(value, "age")?,
+        })
+    }
+}
+
+impl RecordingCodec for BootStage {
+    fn encode(&self) -> Value {
+        Value::from(self.name())
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        Ok(BootStage::from_name(&String::decode(value)?))
+    }
+}

@@ -1,0 +1,314 @@
+//! Carries pauses, limits and stops across renames. They belong to machines, but journal rows use the names in
+//! `defib.yaml`.
+//!
+//! The journal therefore stores each node's address. When the configuration changes, [`detect_renames`] finds the
+//! *successors*: the clusters and nodes that continue the earlier ones. They are written as a row, which [`inherit`]
+//! applies in journal order. No earlier row is changed.
+//!
+//! - A cluster succeeds one that had its name, or the address of one of its nodes.
+//! - Within such a cluster, a node succeeds one that had its name or its address.
+//! - A cluster or node that is removed without such a successor may have a new name *and* a new address, so everything
+//!   added at the same time inherits from it.
+//! - A machine reports its UUID only once it responds. If the journal knows that UUID under another name,
+//!   [`detect_renames_by_uuid`] finds the successor then.
+//! - In an older journal without addresses, a name alone is not certain (`matching`).
+//! - If two successors are possible, both inherit.
+//!
+//! Incidents, notifications and logs can have only one owner. They follow a cluster that was only renamed
+//! ([`RenamesRecordBody::new_cluster_names`]). Routes are not inherited: they start over under a new name.
+
+mod cluster_matching;
+mod inherit;
+pub(super) mod machine_table;
+mod uuid;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_matching::ClusterMatcher;
+pub(super) use inherit::numeric_suffix;
+pub use inherit::transfer_state_to_successors;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+pub use uuid::detect_renames_by_uuid;
+
+/// The most nodes that are remembered after they have left the configuration.
+const MAX_ABSENT_NODES: usize = 5_000;
+
+/// A node that is or was monitored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EverMonitoredNode {
+    pub cluster: String,
+    /// Empty if an older journal names only the cluster.
+    pub node_name: String,
+    /// The API server's address and port. `None` if the node comes from an older journal.
+    pub apiserver_address: Option<String>,
+    /// Whether the node is in the current configuration.
+    pub is_in_current_config: bool,
+    /// The host name that the machine first reported.
+    pub host_name: Option<String>,
+    /// The UUIDs that the node's machines reported, newest last.
+    pub firmware_uuids: Vec<String>,
+}
+
+/// The body of a row: what a changed configuration means for pauses, limits and stops.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "JournalHeirs")]
+pub struct RenamesRecordBody {
+    /// The highest run number in any cluster. Later runs of these clusters have higher numbers.
+    #[serde(rename = "last_run")]
+    pub highest_playbook_run_number: u64,
+    /// The clusters that are newly monitored.
+    #[serde(rename = "joined")]
+    pub added_clusters: Vec<String>,
+    /// The clusters that are no longer monitored.
+    #[serde(rename = "left")]
+    pub removed_clusters: Vec<String>,
+    /// Which cluster succeeds which.
+    #[serde(rename = "heirs")]
+    pub successors: Vec<ClusterRenameMapping>,
+    /// The new name of each cluster that was only renamed, by its earlier name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(rename = "renamed")]
+    pub new_cluster_names: BTreeMap<String, String>,
+}
+
+/// A cluster that succeeds an earlier one. Both may have the same name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "JournalHeir")]
+pub struct ClusterRenameMapping {
+    /// The earlier cluster.
+    #[serde(rename = "from")]
+    pub old_cluster: String,
+    /// The cluster that inherits.
+    #[serde(rename = "to")]
+    pub new_cluster: String,
+    /// The succession is certain. Otherwise the earlier cluster also keeps its own state, because it may return or
+    /// still exist.
+    #[serde(rename = "sure")]
+    pub is_confirmed_rename: bool,
+    /// For each earlier node, the nodes that inherit from it.
+    #[serde(rename = "nodes")]
+    pub node_successors: BTreeMap<String, Vec<String>>,
+}
+
+impl RenamesRecordBody {
+    /// Whether nothing relevant has changed.
+    pub fn is_empty(&self) -> bool {
+        self.successors.is_empty() && self.added_clusters.is_empty() && self.removed_clusters.is_empty()
+    }
+
+    /// The clusters whose pauses, limits or stops may have changed.
+    pub fn affected_clusters(&self) -> impl Iterator<Item = &String> {
+        self.successors
+            .iter()
+            .flat_map(|successor| [&successor.old_cluster, &successor.new_cluster])
+            .chain(&self.added_clusters)
+    }
+
+    /// Whether a cluster or a node was renamed.
+    pub fn has_renames(&self) -> bool {
+        !self.new_cluster_names.is_empty() || self.renamed_nodes().next().is_some()
+    }
+
+    /// The nodes that were only renamed: the current name of the cluster, the node's earlier name, and its new name.
+    pub fn renamed_nodes(&self) -> impl Iterator<Item = (&str, &str, &str)> {
+        let mut renamed_nodes: Vec<(&str, &str, &str)> = Vec::new();
+        for successor in &self.successors {
+            let current_name = self.new_cluster_names.get(&successor.old_cluster).unwrap_or(&successor.old_cluster);
+            if *current_name != successor.new_cluster {
+                continue;
+            }
+            for (old_name, new_names) in &successor.node_successors {
+                if let [new_name] = new_names.as_slice()
+                    && new_name != old_name
+                {
+                    renamed_nodes.push((successor.new_cluster.as_str(), old_name.as_str(), new_name.as_str()));
+                }
+            }
+        }
+        renamed_nodes.into_iter()
+    }
+
+    /// Moves the values of renamed clusters to their new names.
+    pub fn rename_cluster_keys<T>(&self, by_cluster: &mut BTreeMap<String, T>) {
+        let moved: Vec<_> = self.new_cluster_names.iter().map(|(from, to)| (to, by_cluster.remove(from))).collect();
+        for (to, value) in moved {
+            if let Some(value) = value {
+                by_cluster.insert(to.clone(), value);
+            }
+        }
+    }
+}
+
+impl ClusterRenameMapping {
+    /// Whether the cluster and all its nodes keep their names.
+    fn is_identity(&self) -> bool {
+        self.old_cluster == self.new_cluster
+            && self.node_successors.iter().all(|(old_name, new_names)| new_names.iter().eq([old_name]))
+    }
+}
+
+impl EverMonitoredNode {
+    fn has_same_address(&self, other: &EverMonitoredNode) -> bool {
+        self.apiserver_address.is_some() && self.apiserver_address == other.apiserver_address
+    }
+
+    /// Whether this is the same node as `other`, given that their clusters are the same.
+    fn is_same_node(&self, other: &EverMonitoredNode) -> bool {
+        self.node_name == other.node_name || self.has_same_address(other)
+    }
+}
+
+type MachinesByCluster<'a> = BTreeMap<&'a str, Vec<&'a EverMonitoredNode>>;
+
+/// Finds the successors of the `known` machines among those that are `watched` now. Also returns the new list of known
+/// machines. For `last_run`, see [`RenamesRecordBody::highest_playbook_run_number`].
+pub fn detect_renames(
+    known: &[EverMonitoredNode],
+    watched: &[EverMonitoredNode],
+    last_run: u64,
+) -> (RenamesRecordBody, Vec<EverMonitoredNode>) {
+    let before = group_by_cluster(known);
+    let after = group_by_cluster(watched);
+    let cluster_by_address: BTreeMap<&String, &str> =
+        watched.iter().filter_map(|machine| Some((machine.apiserver_address.as_ref()?, &*machine.cluster))).collect();
+    let certain = |(name, nodes): (&&str, &Vec<&EverMonitoredNode>)| -> BTreeSet<&str> {
+        let by_address =
+            nodes.iter().filter_map(|machine| cluster_by_address.get(machine.apiserver_address.as_ref()?).copied());
+        by_address.chain(after.get_key_value(*name).map(|(name, _)| *name)).collect()
+    };
+    let certain: Vec<BTreeSet<&str>> = before.iter().map(certain).collect();
+    let was_watched =
+        |name: &str| before.get(name).is_some_and(|nodes| nodes.iter().any(|machine| machine.is_in_current_config));
+    let added: Vec<&str> = after.keys().copied().filter(|name| !known.is_empty() && !was_watched(name)).collect();
+    let unexplained: Vec<&str> =
+        added.iter().copied().filter(|to| !certain.iter().any(|names| names.contains(to))).collect();
+    let nodes_of = |name: &str| after.get(name).into_iter().flatten().copied();
+    let matching = ClusterMatcher::new(&before, &after, &unexplained);
+
+    let mut successors = Vec::new();
+    let mut absent = Vec::new();
+    for ((&from, nodes), certain) in before.iter().zip(&certain) {
+        let is_possible = |to: &&str| {
+            was_watched(from) || nodes_of(to).any(|current| nodes.iter().any(|earlier| earlier.is_same_node(current)))
+        };
+        let uncertain: Vec<&str> = if matching.lacks_addresses(from) {
+            matching.possible_successors(from)
+        } else if certain.is_empty() {
+            unexplained.iter().copied().filter(is_possible).collect()
+        } else {
+            Vec::new()
+        };
+        let stays = |earlier: &EverMonitoredNode| {
+            certain.iter().flat_map(|to| nodes_of(to)).any(|current| earlier.is_same_node(current))
+        };
+        let successor_in = |to: &str| {
+            let is_new = |current: &&EverMonitoredNode| {
+                !nodes.iter().copied().chain(machines_in(&before, to)).any(|earlier| earlier.is_same_node(current))
+            };
+            let new: Vec<&EverMonitoredNode> = nodes_of(to).filter(is_new).collect();
+            let named = nodes.iter().filter(|earlier| !earlier.node_name.is_empty());
+            let is_certain = certain.contains(to);
+            let nodes = named.map(|earlier| {
+                (earlier.node_name.clone(), successor_names(earlier, nodes_of(to), &new, is_certain && stays(earlier)))
+            });
+            ClusterRenameMapping {
+                old_cluster: from.to_owned(),
+                new_cluster: to.to_owned(),
+                is_confirmed_rename: is_certain,
+                node_successors: nodes.collect(),
+            }
+        };
+        let found: Vec<ClusterRenameMapping> = certain.iter().copied().chain(uncertain).map(successor_in).collect();
+        if !found.iter().all(ClusterRenameMapping::is_identity) {
+            successors.extend(found);
+        }
+        let cluster = certain.get(from).or(certain.first()).copied().unwrap_or(from);
+        let gone = nodes.iter().filter(|earlier| earlier.apiserver_address.is_some() && !stays(earlier));
+        absent.extend(gone.map(|earlier| {
+            (earlier.is_in_current_config, EverMonitoredNode { cluster: cluster.to_owned(), ..(*earlier).clone() })
+        }));
+    }
+    // Nodes that were removed just now are evicted last.
+    absent.sort_by_key(|(just_now, _)| !just_now);
+    let absent = absent
+        .into_iter()
+        .take(MAX_ABSENT_NODES)
+        .map(|(_, machine)| EverMonitoredNode { is_in_current_config: false, ..machine });
+    let removed = before.keys().filter(|name| was_watched(name) && !after.contains_key(*name));
+    let added = added.iter().map(ToString::to_string).collect();
+    let removed = removed.map(ToString::to_string).collect();
+    let renamed = matching.new_cluster_names(&cluster_by_address);
+    let machines = with_host_names_and_uuids(known, watched).chain(absent).collect();
+    (
+        RenamesRecordBody {
+            highest_playbook_run_number: last_run,
+            added_clusters: added,
+            removed_clusters: removed,
+            successors,
+            new_cluster_names: renamed,
+        },
+        machines,
+    )
+}
+
+/// Fills in identities. A node without a host name keeps the one known for its address, or else for its name. It gets
+/// the UUIDs known for either.
+fn with_host_names_and_uuids<'a>(
+    known: &'a [EverMonitoredNode],
+    watched: &'a [EverMonitoredNode],
+) -> impl Iterator<Item = EverMonitoredNode> {
+    let identified =
+        || known.iter().filter(|earlier| earlier.host_name.is_some() || !earlier.firmware_uuids.is_empty());
+    let by_address: BTreeMap<_, _> = identified().map(|earlier| (&earlier.apiserver_address, earlier)).collect();
+    let by_name: BTreeMap<_, _> =
+        identified().map(|earlier| ((&earlier.cluster, &earlier.node_name), earlier)).collect();
+    watched.iter().map(move |current| {
+        let same_address = by_address.get(&current.apiserver_address).copied();
+        let same_name = by_name.get(&(&current.cluster, &current.node_name)).copied();
+        let mut merged = EverMonitoredNode { firmware_uuids: Vec::new(), ..current.clone() };
+        for earlier in [same_address, same_name].into_iter().flatten() {
+            if merged.host_name.is_none() {
+                merged.host_name.clone_from(&earlier.host_name);
+            }
+            for uuid in &earlier.firmware_uuids {
+                merged.add_uuid(uuid);
+            }
+        }
+        merged
+    })
+}
+
+/// Returns the names under which an earlier node counts among `nodes`, of which some are `new`. `stays` is set if any
+/// cluster certainly contains the node.
+fn successor_names<'a>(
+    earlier: &EverMonitoredNode,
+    nodes: impl Iterator<Item = &'a EverMonitoredNode>,
+    new: &[&EverMonitoredNode],
+    stays: bool,
+) -> Vec<String> {
+    let same: Vec<String> =
+        nodes.filter(|current| earlier.is_same_node(current)).map(|current| current.node_name.clone()).collect();
+    if !same.is_empty() {
+        return same;
+    }
+    let mut names = vec![earlier.node_name.clone()];
+    if earlier.is_in_current_config && !stays {
+        names.extend(new.iter().map(|current| current.node_name.clone()));
+    }
+    names
+}
+
+fn machines_in<'a>(clusters: &MachinesByCluster<'a>, name: &str) -> impl Iterator<Item = &'a EverMonitoredNode> {
+    clusters.get(name).into_iter().flatten().copied()
+}
+
+fn group_by_cluster(machines: &[EverMonitoredNode]) -> MachinesByCluster<'_> {
+    let mut clusters = MachinesByCluster::new();
+    for machine in machines {
+        clusters.entry(&machine.cluster).or_default().push(machine);
+    }
+    clusters
+}

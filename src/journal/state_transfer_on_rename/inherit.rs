@@ -1,0 +1,222 @@
+//! Transfers pauses, limits and stops to successors.
+//!
+//! State that blocks an action goes to every possible successor. State that allows one (an acknowledgement or the next
+//! escalation level) goes only to a node that is certainly the same.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+
+use defib_engine::action::ActionRiskLevel;
+use defib_engine::finding::{FindingKey, FindingSubject};
+use defib_engine::interface::record::FindingsLeftOpenByPlaybook;
+use defib_engine::interface::saved_state::SavedState;
+use defib_engine::observation::ClusterId;
+use defib_engine::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, TimestampedRow};
+use defib_engine::safety::pause::ClusterPause;
+use defib_engine::safety::post_repair_regression::PostRepairRegression;
+
+use super::{ClusterRenameMapping, RenamesRecordBody};
+
+/// The number after the last dash of an id (`R-3`, `I-7`). An id without a number counts as 0.
+pub(crate) fn numeric_suffix(id: &str) -> u64 {
+    id.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or(0)
+}
+
+/// Applies a successors row. Reservations of later runs that `saved` already contains are left unchanged.
+pub fn transfer_state_to_successors(saved: &mut SavedState, row: &RenamesRecordBody) {
+    let global_pause = saved.global_pauses.values().max_by(|a, b| cmp_by_end(a, b)).cloned();
+    if !row.successors.is_empty() {
+        let before = saved.clone();
+        let succeeded: BTreeSet<&String> = row
+            .successors
+            .iter()
+            .filter(|successor| successor.is_confirmed_rename)
+            .map(|successor| &successor.old_cluster)
+            .collect();
+        saved.rate_limit_reservations.retain(|reservation| {
+            !succeeded.contains(&reservation.cluster)
+                || numeric_suffix(&reservation.run_id) > row.highest_playbook_run_number
+        });
+        saved.exhausted_playbook_acks.retain(|ack| !succeeded.contains(&ack.value.cluster));
+        saved.per_cluster_pauses.retain(|cluster, _| !succeeded.contains(cluster));
+        saved.unacknowledged_regressions.retain(|cluster, _| !succeeded.contains(cluster));
+        saved.findings_unresolved_by_runs.retain(|cluster, _| !succeeded.contains(cluster));
+        // A cluster's own runs keep their ids, and its own harm stays the one that is shown.
+        let (same_name, renamed_successors): (Vec<&ClusterRenameMapping>, Vec<&ClusterRenameMapping>) =
+            row.successors.iter().partition(|successor| successor.old_cluster == successor.new_cluster);
+        for successor in same_name.into_iter().chain(renamed_successors) {
+            inherit_pauses_regressions_and_reservations(saved, &before, successor, row.highest_playbook_run_number);
+            inherit_acks_and_escalations(saved, &before, successor, row);
+        }
+    }
+    continue_incidents(saved, row);
+    for cluster in &row.removed_clusters {
+        saved.global_pauses.remove(cluster);
+    }
+    let Some(pause) = &global_pause else { return };
+    // A cluster that was only renamed keeps its own part of the global pause, unless it was resumed.
+    let renamed = |to: &String| {
+        row.successors.iter().any(|successor| {
+            successor.is_confirmed_rename
+                && successor.new_cluster == *to
+                && row.removed_clusters.contains(&successor.old_cluster)
+        })
+    };
+    for cluster in row.added_clusters.iter().filter(|to| !renamed(to)) {
+        extend_pause(&mut saved.per_cluster_pauses, cluster, pause);
+        extend_pause(&mut saved.global_pauses, cluster, pause);
+    }
+}
+
+/// Open incidents stay open under a cluster's new name, and no number is used twice.
+fn continue_incidents(saved: &mut SavedState, row: &RenamesRecordBody) {
+    row.rename_cluster_keys(&mut saved.open_incidents);
+    let before = saved.last_incident_number.clone();
+    for (from, to) in &row.new_cluster_names {
+        let Some(used) = before.get(from) else { continue };
+        let last = saved.last_incident_number.entry(to.clone()).or_default();
+        *last = (*used).max(*last);
+    }
+}
+
+/// Transfers the pause, the harm and the reservations.
+fn inherit_pauses_regressions_and_reservations(
+    saved: &mut SavedState,
+    before: &SavedState,
+    successor: &ClusterRenameMapping,
+    last_run: u64,
+) {
+    let ClusterRenameMapping { old_cluster: from, new_cluster: to, .. } = successor;
+    for cluster in [from, to] {
+        let last = saved.last_run_number.entry(cluster.clone()).or_default();
+        *last = last_run.max(*last);
+    }
+    if let Some(pause) = before.per_cluster_pauses.get(from) {
+        extend_pause(&mut saved.per_cluster_pauses, to, pause);
+    }
+    if let Some(pause) = before.global_pauses.get(from) {
+        extend_pause(&mut saved.global_pauses, to, pause);
+    }
+    if let Some(harm) = before.unacknowledged_regressions.get(from) {
+        let node = successor.successor_node_names(&harm.node).first().unwrap_or(&harm.node).clone();
+        saved
+            .unacknowledged_regressions
+            .entry(to.clone())
+            .or_insert_with(|| PostRepairRegression { node, ..harm.clone() });
+    }
+    let existing: Vec<&StepReservation> =
+        saved.rate_limit_reservations.iter().filter(|reservation| reservation.cluster == *to).collect();
+    let mut inherited = Vec::new();
+    for earlier in &before.rate_limit_reservations {
+        if earlier.cluster != *from || numeric_suffix(&earlier.run_id) > last_run {
+            continue;
+        }
+        // Reservations with one id count as one run, and two clusters may have used the same id.
+        let same_id = || existing.iter().filter(|reservation| reservation.run_id == earlier.run_id);
+        let id_collides =
+            same_id().count() > 0 && same_id().all(|reservation| reservation.reserved_at != earlier.reserved_at);
+        let run = if id_collides { format!("{from}/{}", earlier.run_id) } else { earlier.run_id.clone() };
+        let is_new = |node: &&String| {
+            !existing.iter().any(|reservation| {
+                (&reservation.run_id, reservation.reserved_at, &reservation.node) == (&run, earlier.reserved_at, *node)
+            })
+        };
+        let copy = |node: &String| StepReservation {
+            cluster: to.clone(),
+            node: node.clone(),
+            run_id: run.clone(),
+            ..earlier.clone()
+        };
+        let names: BTreeSet<&String> = successor.successor_node_names(&earlier.node).iter().collect();
+        inherited.extend(names.into_iter().filter(is_new).map(copy));
+    }
+    saved.rate_limit_reservations.extend(inherited);
+}
+
+/// Transfers the acknowledgements and the failed escalation levels.
+fn inherit_acks_and_escalations(
+    saved: &mut SavedState,
+    before: &SavedState,
+    successor: &ClusterRenameMapping,
+    row: &RenamesRecordBody,
+) {
+    let ClusterRenameMapping { old_cluster: from, new_cluster: to, .. } = successor;
+    let is_unique = successor.is_confirmed_rename
+        && row.successors.iter().filter(|other| other.old_cluster == *from || other.new_cluster == *to).count() == 1;
+    let certain_successor_of = |old_name: &String| match successor.node_successors.get(old_name).map(Vec::as_slice) {
+        Some([new_name])
+            if is_unique
+                && successor.node_successors.values().flatten().filter(|name| *name == new_name).count() == 1 =>
+        {
+            Some(new_name)
+        }
+        _ => None,
+    };
+    for ack in before.exhausted_playbook_acks.iter().filter(|ack| ack.value.cluster == *from) {
+        let Some(node) = certain_successor_of(&ack.value.node) else { continue };
+        let inherited =
+            ExhaustedPlaybookAck { cluster: to.clone(), node: node.clone(), playbook: ack.value.playbook.clone() };
+        saved.exhausted_playbook_acks.push(TimestampedRow { value: inherited, ..*ack });
+    }
+    for unresolved in before.findings_unresolved_by_runs.get(from).into_iter().flatten() {
+        // A failed level that took the machine down is a stop. A lower level only triggers the next one.
+        let same_playbook = |reservation: &&StepReservation| {
+            reservation.cluster == *from && reservation.playbook == unresolved.playbook
+        };
+        let is_failed_disruptive_playbook = before
+            .rate_limit_reservations
+            .iter()
+            .filter(same_playbook)
+            .any(|reservation| reservation.action_class >= ActionRiskLevel::InterruptsMachine);
+        if !is_failed_disruptive_playbook && certain_successor_of(&unresolved.node).is_none() {
+            continue;
+        }
+        for node in successor.successor_node_names(&unresolved.node) {
+            let rescope = |key: &FindingKey| match key.subject {
+                FindingSubject::Cluster => key.clone(),
+                FindingSubject::Node(_) => {
+                    FindingKey { rule_name: key.rule_name, subject: FindingSubject::Node(node.clone()) }
+                }
+            };
+            let playbook = unresolved.playbook.clone();
+            let findings = unresolved.findings.iter().map(rescope).collect();
+            saved.findings_unresolved_by_runs.entry(to.clone()).or_default().push(FindingsLeftOpenByPlaybook {
+                playbook,
+                node: node.clone(),
+                findings,
+            });
+        }
+    }
+}
+
+impl ClusterRenameMapping {
+    /// The names under which the rows of an earlier node count.
+    fn successor_node_names<'a>(&'a self, old_name: &'a String) -> &'a [String] {
+        match self.node_successors.get(old_name) {
+            Some(names) if !names.is_empty() => names.as_slice(),
+            _ => std::slice::from_ref(old_name),
+        }
+    }
+}
+
+/// Pauses the cluster, unless its own pause ends later.
+fn extend_pause(
+    pauses: &mut BTreeMap<ClusterId, TimestampedRow<ClusterPause>>,
+    cluster: &ClusterId,
+    pause: &TimestampedRow<ClusterPause>,
+) {
+    if pauses.get(cluster).is_none_or(|existing| cmp_by_end(existing, pause).is_lt()) {
+        pauses.insert(cluster.clone(), pause.clone());
+    }
+}
+
+/// Orders pauses by their end, using the monotonic clock if both have an age.
+fn cmp_by_end(a: &TimestampedRow<ClusterPause>, b: &TimestampedRow<ClusterPause>) -> Ordering {
+    let remaining = |pause: &TimestampedRow<ClusterPause>| {
+        Some(pause.value.expires_at?.duration_since(pause.value.started_at).saturating_sub(pause.age?))
+    };
+    match (remaining(a), remaining(b)) {
+        (Some(a), Some(b)) => a.cmp(&b),
+        _ => a.value.expires_at.cmp(&b.value.expires_at),
+    }
+}

@@ -1,0 +1,85 @@
+//! Recognises a machine by its firmware UUID, whatever its name and address are now.
+//!
+//! Clones of a VM may share a UUID. A UUID match therefore transfers only state that blocks an action, and the earlier
+//! node keeps that state too.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ClusterRenameMapping, EverMonitoredNode, RenamesRecordBody};
+
+/// The most UUIDs kept per node. Includes those of earlier machines, which may return under another name.
+const MAX_UUIDS: usize = 4;
+
+/// What a firmware reports if its maker has set no UUID: the two values of the SMBIOS specification, and that of AMI.
+const PLACEHOLDER_UUIDS: [&str; 3] = [
+    "00000000-0000-0000-0000-000000000000",
+    "ffffffff-ffff-ffff-ffff-ffffffffffff",
+    "03000200-0400-0500-0006-000700080009",
+];
+
+impl EverMonitoredNode {
+    /// Whether `uuid` is valid and the node has not reported it yet.
+    pub fn is_new_uuid(&self, uuid: &str) -> bool {
+        let is_uuid = uuid.len() == 36 && uuid.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
+        is_uuid && !PLACEHOLDER_UUIDS.contains(&uuid) && !self.firmware_uuids.iter().any(|known| known == uuid)
+    }
+
+    pub(super) fn add_uuid(&mut self, uuid: &str) {
+        if self.is_new_uuid(uuid) {
+            self.firmware_uuids.push(uuid.to_owned());
+            self.firmware_uuids.drain(..self.firmware_uuids.len().saturating_sub(MAX_UUIDS));
+        }
+    }
+}
+
+/// Records this UUID for `known[index]`. The node inherits from every other node that had the UUID, and its cluster
+/// from theirs. For `last_run`, see [`RenamesRecordBody::highest_playbook_run_number`].
+pub fn detect_renames_by_uuid(
+    known: &mut [EverMonitoredNode],
+    index: usize,
+    uuid: &str,
+    last_run: u64,
+) -> RenamesRecordBody {
+    let Some(machine) = known.get_mut(index) else { return RenamesRecordBody::default() };
+    if !machine.is_new_uuid(uuid) {
+        return RenamesRecordBody::default();
+    }
+    machine.add_uuid(uuid);
+    let to = machine.cluster.clone();
+    let name = machine.node_name.clone();
+    let had_uuid = |earlier: &EverMonitoredNode| {
+        earlier.firmware_uuids.iter().any(|known_uuid| known_uuid == uuid)
+            && (&earlier.cluster, &earlier.node_name) != (&to, &name)
+    };
+    let clusters: BTreeSet<&String> =
+        known.iter().filter(|earlier| had_uuid(earlier)).map(|earlier| &earlier.cluster).collect();
+    let successor = |from: &String| {
+        let cluster_nodes = || known.iter().filter(|earlier| earlier.cluster == *from && !earlier.node_name.is_empty());
+        let mut nodes = BTreeMap::new();
+        if *from == to {
+            // The other nodes of the same cluster keep their identity, and therefore their acknowledgements.
+            for earlier in cluster_nodes() {
+                nodes.insert(earlier.node_name.clone(), vec![earlier.node_name.clone()]);
+            }
+        }
+        // With two names, nothing that allows an action goes to either.
+        for earlier in cluster_nodes().filter(|earlier| had_uuid(earlier)) {
+            nodes.insert(earlier.node_name.clone(), vec![name.clone(), earlier.node_name.clone()]);
+        }
+        ClusterRenameMapping {
+            old_cluster: from.clone(),
+            new_cluster: to.clone(),
+            is_confirmed_rename: *from == to || !cluster_nodes().any(|earlier| earlier.is_in_current_config),
+            node_successors: nodes,
+        }
+    };
+    let successors: Vec<ClusterRenameMapping> = clusters.into_iter().map(successor).collect();
+    // A removed cluster continues under the new name, including the nodes that have not responded yet.
+    for earlier in known.iter_mut() {
+        if successors.iter().any(|successor| successor.is_confirmed_rename && successor.old_cluster == earlier.cluster)
+        {
+            earlier.cluster.clone_from(&to);
+        }
+    }
+    RenamesRecordBody { highest_playbook_run_number: last_run, successors, ..RenamesRecordBody::default() }
+}

@@ -1,0 +1,402 @@
+//! Row bodies round-trip, whichever version of defib wrote them.
+
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
+
+use super::record_body::*;
+use super::*;
+
+type Strings3 = (String, String, String);
+type Strings4 = (String, String, String, String);
+type Strings5 = (String, String, String, String, String);
+
+fn arb_condition_change() -> impl Strategy<Value = ConditionChange> {
+    prop_oneof![
+        Just(ConditionChange::Raised),
+        Just(ConditionChange::Cleared),
+        "re-[a-z]{0,4}".prop_map(ConditionChange::Other)
+    ]
+}
+
+fn arb_command_kind() -> impl Strategy<Value = OperatorCommandKind> {
+    let known = prop_oneof![
+        Just(OperatorCommandKind::Pause),
+        Just(OperatorCommandKind::Resume),
+        Just(OperatorCommandKind::Ack),
+        Just(OperatorCommandKind::Recover)
+    ];
+    prop_oneof![4 => known, 1 => "un-[a-z]{0,4}".prop_map(OperatorCommandKind::Other)]
+}
+
+fn arb_finding_refs() -> impl Strategy<Value = Vec<FindingRef>> {
+    vec(any::<(String, String)>().prop_map(|(finding, scope)| FindingRef { finding, scope }), 0..3)
+}
+
+fn arb_text() -> impl Strategy<Value = TextBody> {
+    any::<String>().prop_map(|text| TextBody { text })
+}
+
+fn arb_start() -> impl Strategy<Value = ProcessStartBody> {
+    let process = any::<(u32, String, String, Vec<String>, Option<String>, Option<String>)>();
+    let permissions = any::<(Option<std::collections::BTreeSet<String>>, std::collections::BTreeSet<String>)>();
+    let previous = any::<(Option<i64>, Vec<String>, Vec<String>, Option<String>, Option<String>)>();
+    let model = any::<(bool, Option<String>, Option<u64>)>();
+    (process, permissions, previous, model).prop_map(|(process, permissions, previous, (model, story, seed))| {
+        let (pid, version, mode, clusters, journal, listen) = process;
+        let (armed, unproven) = permissions;
+        let (lived_until_ms, interrupted, unended, damaged, without_journal) = previous;
+        ProcessStartBody {
+            pid,
+            version,
+            mode,
+            cluster_descriptions: clusters,
+            journal_dir: journal,
+            dashboard_address: listen,
+            allowed_playbooks: armed,
+            simulation_tested_playbooks: unproven,
+            last_heartbeat_at_ms: lived_until_ms,
+            interrupted_steps: interrupted,
+            unfinished_runs: unended,
+            damage_description: damaged,
+            no_journal_reason: without_journal,
+            simulated: model,
+            scenario: story,
+            seed,
+        }
+    })
+}
+
+fn arb_command() -> impl Strategy<Value = OperatorCommandRecordBody> {
+    let args = any::<(Option<String>, Option<i64>, Option<String>, Option<String>, Option<String>)>();
+    let flags = any::<(Option<bool>, Option<bool>, Option<bool>, Option<String>, Option<u64>)>();
+    (any::<String>(), arb_command_kind(), args, flags).prop_map(|(by, command, args, flags)| {
+        let (reason, until_ms, run, playbook, node) = args;
+        let (all, waive_for, pass_limits, boot, boot_ms) = flags;
+        OperatorCommandRecordBody {
+            operator: by,
+            command_kind: command,
+            reason,
+            pause_until_ms: until_ms,
+            applies_to_all_clusters: all,
+            started_run_id: run,
+            playbook,
+            node,
+            skip_trigger_wait: waive_for,
+            ignore_rate_limits: pass_limits,
+            boot_id: boot,
+            uptime_ms: boot_ms,
+        }
+    })
+}
+
+fn arb_notification() -> impl Strategy<Value = NotificationBody> {
+    let event = prop_oneof![
+        Just(NotificationEvent::Test),
+        Just(NotificationEvent::Outage),
+        Just(NotificationEvent::NeedsOperator),
+        Just(NotificationEvent::Recovered)
+    ];
+    let header = any::<(String, String, String, i64, i64, String)>();
+    let content = any::<(Option<String>, String, String)>();
+    (event, header, arb_finding_refs(), content).prop_map(|(event, header, mut roots, (proposal, title, text))| {
+        let (key, cluster, thread, since_ms, at_ms, state) = header;
+        let root = roots.pop();
+        NotificationBody {
+            idempotency_key: key,
+            event,
+            cluster,
+            outage_id: thread,
+            outage_started_at_ms: since_ms,
+            at_ms,
+            health_level: state,
+            root_cause: root,
+            proposed_run: proposal,
+            title,
+            text,
+            ..NotificationBody::default()
+        }
+    })
+}
+
+fn arb_renames_body() -> impl Strategy<Value = state_transfer_on_rename::RenamesRecordBody> {
+    let successor = any::<(String, String, bool, String)>();
+    (any::<(u64, Vec<String>, Vec<String>)>(), successor).prop_map(
+        |((last_run, joined, left), (from, to, sure, node))| {
+            let successor = state_transfer_on_rename::ClusterRenameMapping {
+                old_cluster: from,
+                new_cluster: to,
+                is_confirmed_rename: sure,
+                node_successors: [(node.clone(), vec![node])].into(),
+            };
+            let renamed = [(successor.old_cluster.clone(), successor.new_cluster.clone())].into();
+            state_transfer_on_rename::RenamesRecordBody {
+                highest_playbook_run_number: last_run,
+                added_clusters: joined,
+                removed_clusters: left,
+                successors: vec![successor],
+                new_cluster_names: renamed,
+            }
+        },
+    )
+}
+
+fn arb_state() -> impl Strategy<Value = ClusterStateBody> {
+    let fields = any::<(String, String, String, String, Option<i64>)>();
+    (fields, arb_finding_refs()).prop_map(|((state, sentence, layer, label, since_ms), effects)| {
+        let cells = [(layer, [("cp1".to_owned(), (state.clone(), label))].into())].into();
+        ClusterStateBody {
+            health_level: state,
+            summary: sentence,
+            since_ms,
+            findings_between_root_and_outage: effects,
+            health_by_layer_and_scope: cells,
+            ..ClusterStateBody::default()
+        }
+    })
+}
+
+fn arb_cluster_change() -> impl Strategy<Value = ClusterChangeRecordBody> {
+    any::<(String, Option<String>, i64, i64, String)>().prop_map(|(sort, node, earliest_ms, latest_ms, text)| {
+        ClusterChangeRecordBody { kind: sort, node, earliest_at_ms: earliest_ms, latest_at_ms: latest_ms, text }
+    })
+}
+
+fn arb_finding() -> impl Strategy<Value = RecordBody> {
+    (
+        any::<Strings3>(),
+        (arb_condition_change(), any::<bool>()),
+        any::<(Option<u64>, Option<u64>, Option<(String, String)>)>(),
+    )
+        .prop_map(|((finding, scope, text), (change, flapping), (vm_id, busiest_guest_id, value))| {
+            let template_vars = value.into_iter().collect();
+            RecordBody::Finding(FindingBody {
+                finding,
+                node_or_cluster: scope,
+                change,
+                flapping,
+                evidence: text,
+                vm_id,
+                busiest_guest_id,
+                template_vars,
+            })
+        })
+}
+
+fn arb_blocker() -> impl Strategy<Value = RecordBody> {
+    (any::<Strings5>(), (arb_condition_change(), any::<bool>())).prop_map(
+        |((playbook, node, check, text, unblock_condition), (change, not_applicable))| {
+            RecordBody::Blocker(BlockerRecordBody {
+                playbook,
+                node,
+                check,
+                change,
+                text,
+                unblock_condition,
+                not_applicable,
+                is_missing_config_permission: !not_applicable,
+            })
+        },
+    )
+}
+
+fn arb_decision() -> impl Strategy<Value = RecordBody> {
+    let decision = any::<(Strings3, Option<String>, Option<String>, bool)>();
+    let passed_checks = vec(any::<(String, String)>().prop_map(|(check, text)| PassedCheckEntry { check, text }), 0..3);
+    (decision, passed_checks).prop_map(|(((run, playbook, node), incident, operator, unproven), passed_checks)| {
+        RecordBody::RunSelected(RunSelectedBody {
+            run,
+            incident,
+            playbook,
+            node,
+            requested_by: operator,
+            is_only_tested_in_simulation: unproven,
+            passed_checks,
+        })
+    })
+}
+
+fn arb_run() -> impl Strategy<Value = RecordBody> {
+    let unresolved = (any::<(String, String)>(), arb_finding_refs())
+        .prop_map(|((playbook, node), findings)| UnresolvedFindingsEntry { playbook, node, findings });
+    (any::<Strings3>(), option::of(unresolved)).prop_map(|((run, state, text), unresolved)| {
+        RecordBody::RunEnd(RunEndBody { run, outcome_name: state, text, unresolved_findings: unresolved })
+    })
+}
+
+fn arb_harmful_repair() -> impl Strategy<Value = RecordBody> {
+    let harm = any::<(Strings3, Strings3, Option<usize>, Option<usize>)>();
+    harm.prop_map(|((run, playbook, node), (lost, text, ack_command), voters_before, voters_after)| {
+        RecordBody::PostStepRegression(PostStepRegressionBody {
+            run,
+            playbook,
+            node,
+            regression_kind: lost,
+            voters_before,
+            voters_after,
+            text,
+            ack_command,
+        })
+    })
+}
+
+fn arb_incident() -> impl Strategy<Value = RecordBody> {
+    let incident = any::<(Strings3, Option<String>, Option<String>)>();
+    (incident, arb_finding_refs()).prop_map(|(((incident, state, text), root, root_scope), findings)| {
+        RecordBody::Incident(IncidentRecordBody {
+            incident,
+            state,
+            root_finding: root,
+            root_scope,
+            open_findings: findings,
+            text,
+        })
+    })
+}
+
+/// Returns one strategy per record kind.
+fn arb_bodies() -> Vec<BoxedStrategy<RecordBody>> {
+    vec![
+        arb_start().prop_map(RecordBody::ProcessStart).boxed(),
+        arb_text().prop_map(RecordBody::ShuttingDown).boxed(),
+        arb_text().prop_map(RecordBody::ProcessExit).boxed(),
+        any::<(String, String)>()
+            .prop_map(|(by, text)| RecordBody::JournalLossAcknowledged(JournalLossAckBody { operator: by, text }))
+            .boxed(),
+        any::<std::collections::BTreeMap<String, String>>().prop_map(RecordBody::LayerHealthLevels).boxed(),
+        arb_finding().boxed(),
+        arb_incident().boxed(),
+        arb_blocker().boxed(),
+        any::<Strings4>()
+            .prop_map(|(run, playbook, node, text)| {
+                RecordBody::RunAnnounced(RunAnnouncedBody { run, playbook, node, text })
+            })
+            .boxed(),
+        arb_decision().boxed(),
+        any::<Strings5>()
+            .prop_map(|(run, step, action, outcome, text)| {
+                RecordBody::StepOutcome(StepOutcomeBody { run, step, action, outcome_name: outcome, text })
+            })
+            .boxed(),
+        arb_run().boxed(),
+        arb_harmful_repair().boxed(),
+        arb_command().prop_map(RecordBody::OperatorCommand).boxed(),
+        any::<(bool, Option<i64>, Vec<String>, String)>()
+            .prop_map(|(direct, direct_since_ms, ready, text)| {
+                RecordBody::ApiRoute(ApiRouteRecordBody {
+                    bypasses_vip: direct,
+                    vip_bypassed_since_ms: direct_since_ms,
+                    ready_apiservers: ready,
+                    text,
+                })
+            })
+            .boxed(),
+        arb_notification().prop_map(RecordBody::Notification).boxed(),
+        any::<(String, String)>()
+            .prop_map(|(to, key)| {
+                RecordBody::NotificationDelivered(NotificationDeliveredBody { receiver: to, idempotency_key: key })
+            })
+            .boxed(),
+        any::<(Strings3, Vec<String>, Vec<String>, bool)>()
+            .prop_map(|((by, file, mode), changes, watched, refused)| {
+                RecordBody::ConfigReload(ConfigReloadBody {
+                    requested_by: by,
+                    config_file: file,
+                    changes_or_errors: changes,
+                    refused,
+                    mode,
+                    watched_clusters: watched,
+                })
+            })
+            .boxed(),
+        arb_renames_body().prop_map(RecordBody::ClusterOrNodeRenames).boxed(),
+        arb_state().prop_map(|state| RecordBody::ClusterState(Box::new(state))).boxed(),
+        arb_cluster_change().prop_map(RecordBody::ClusterChange).boxed(),
+        any::<(String, i64)>().prop_map(|(text, at)| raw_body("notified", json!({"text": text, "at": [at]}))).boxed(),
+    ]
+}
+
+/// Returns the index of a kind in [`arb_bodies`]. The exhaustive match makes a new kind a compile error until it is
+/// listed.
+fn kind_index(body: &RecordBody) -> usize {
+    match body {
+        RecordBody::ProcessStart(_) => 0,
+        RecordBody::ShuttingDown(_) => 1,
+        RecordBody::ProcessExit(_) => 2,
+        RecordBody::JournalLossAcknowledged(_) => 3,
+        RecordBody::LayerHealthLevels(_) => 4,
+        RecordBody::Finding(_) => 5,
+        RecordBody::Incident(_) => 6,
+        RecordBody::Blocker(_) => 7,
+        RecordBody::RunAnnounced(_) => 8,
+        RecordBody::RunSelected(_) => 9,
+        RecordBody::StepOutcome(_) => 10,
+        RecordBody::RunEnd(_) => 11,
+        RecordBody::PostStepRegression(_) => 12,
+        RecordBody::OperatorCommand(_) => 13,
+        RecordBody::ApiRoute(_) => 14,
+        RecordBody::Notification(_) => 15,
+        RecordBody::NotificationDelivered(_) => 16,
+        RecordBody::ConfigReload(_) => 17,
+        RecordBody::ClusterOrNodeRenames(_) => 18,
+        RecordBody::ClusterState(_) => 19,
+        RecordBody::ClusterChange(_) => 20,
+        RecordBody::Unrecognized { .. } => 21,
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn every_kind_round_trips(bodies in arb_bodies()) {
+        for (index, body) in bodies.iter().enumerate() {
+            prop_assert_eq!(kind_index(body), index);
+            let (kind, json) = body.to_columns().unwrap();
+            prop_assert_eq!(&RecordBody::from_columns(&kind, &json), body);
+            let streamed = serde_json::to_string(body).unwrap();
+            prop_assert_eq!(&serde_json::from_str::<RecordBody>(&streamed).unwrap(), body);
+        }
+    }
+}
+
+#[test]
+fn preserves_rows_from_newer_versions() {
+    let dir = temp_journal_dir();
+    let opened = open_journal(dir.path());
+    let finding = json!({"finding": "vip-lost", "scope": "cluster", "change": "raised", "text": "gone", "severity": 3});
+    let notified = json!({"to": ["ops"]});
+    let rows = [("finding", finding.clone()), ("notified", notified.clone())];
+    let rows = rows.map(|(kind, json)| UnsavedRecord { body: raw_body(kind, json), ..test_record(0, NOW.0) });
+    write_batch(&opened.journal, record_batch(rows.into())).unwrap();
+    let page = JournalReader::open(dir.path()).unwrap().recent_records(10, None, &[]).unwrap();
+    let [unknown, known] = page.rows.as_slice() else { unreachable!("{page:?}") };
+    assert!(
+        matches!(&known.body, RecordBody::Finding(body) if body.finding == "vip-lost" && body.change == ConditionChange::Raised)
+    );
+    assert_eq!(unknown.body, raw_body("notified", notified.clone()));
+    let serialized = [known, unknown].map(|row| serde_json::to_value(row).unwrap()["body"].clone());
+    assert_eq!(serialized, [finding, notified]);
+}
+
+#[test]
+fn malformed_rows_keep_parsable_fields() {
+    let pause = RecordBody::from_columns(
+        "command",
+        &json!({"command": "pause", "reason": "racks", "until_ms": "noon", "by": 7}),
+    );
+    let expected = OperatorCommandRecordBody {
+        command_kind: OperatorCommandKind::Pause,
+        reason: Some("racks".to_owned()),
+        ..OperatorCommandRecordBody::default()
+    };
+    assert_eq!(pause, RecordBody::OperatorCommand(expected));
+    let harm = json!({"run": "R-1", "playbook": "reboot", "node": "cp1", "before": [3], "lost": "disks"});
+    let RecordBody::PostStepRegression(harm) = RecordBody::from_columns("harm", &harm) else {
+        unreachable!("it names its run")
+    };
+    assert_eq!((harm.node.as_str(), harm.regression_kind.as_str(), harm.voters_before), ("cp1", "disks", None));
+    for unparsable in [json!("R-1"), json!(["R-1", "reboot", "cp1"]), json!({"run": 7})] {
+        assert_eq!(RecordBody::from_columns("harm", &unparsable), raw_body("harm", unparsable));
+    }
+}

@@ -1,0 +1,167 @@
+//! Ranks the changes in the hour before a fault and marks suspects, for `status` and the incident report.
+//!
+//! A suspect is a change that preceded the fault and is of a kind that can cause it. That proves nothing, so it is
+//! never called the cause.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use defib_engine::diagnosis::{self, Component};
+use defib_engine::finding::{FindingKey, StackLayer};
+use defib_engine::interface::status::ClusterStatus;
+use defib_engine::observation::{ClusterChange, ClusterChangeKind};
+use defib_engine::time::{HumanDuration, UnixMs};
+
+/// The components that workloads cannot affect.
+const UNAFFECTED_BY_WORKLOADS: [Component; 9] = [
+    Component::Host,
+    Component::ProxmoxCluster,
+    Component::HostTask,
+    Component::Vm,
+    Component::VmNetwork,
+    Component::Clock,
+    Component::EtcdCerts,
+    Component::ApiserverCerts,
+    Component::EtcdPeers,
+];
+
+/// The root cause of a fault, and when the fault began.
+pub(crate) struct FaultOnset<'a> {
+    /// The root finding's name.
+    pub(crate) root_finding: &'a str,
+    /// The nodes that have it; empty if it is the cluster's.
+    pub(crate) nodes: Vec<&'a str>,
+    pub(crate) began_at: UnixMs,
+}
+
+impl FaultOnset<'_> {
+    /// Returns whether a change of this kind, on this node, can cause the root finding.
+    pub(crate) fn may_be_caused_by(&self, change: &ClusterChange) -> bool {
+        let Some(rule) = diagnosis::find_rule(self.root_finding) else { return false };
+        if rule.layer() == StackLayer::Defib {
+            return false;
+        }
+        let same_node = self.nodes.is_empty() || change.node.as_deref().is_none_or(|node| self.nodes.contains(&node));
+        let workload_independent = UNAFFECTED_BY_WORKLOADS.contains(&rule.component);
+        match change.kind {
+            ClusterChangeKind::NewWorkloads => !workload_independent,
+            ClusterChangeKind::EtcdMembership => rule.layer() >= StackLayer::Etcd,
+            ClusterChangeKind::MachineConfig | ClusterChangeKind::SoftwareVersion => {
+                same_node && rule.layer() != StackLayer::Host
+            }
+            // A task for one guest loads the disks of all.
+            ClusterChangeKind::HypervisorTask => {
+                rule.layer() <= StackLayer::Machine
+                    || rule.component == Component::EtcdWal
+                    || same_node && change.node.is_some()
+            }
+            ClusterChangeKind::DefibAction => true,
+        }
+    }
+
+    /// Returns the change to examine first: the latest suspect, or else the latest change.
+    pub(crate) fn most_relevant_change<'c, T>(
+        &self,
+        changes: &'c [T],
+        change_of: impl Fn(&T) -> &ClusterChange,
+    ) -> Option<&'c T> {
+        let rank = |item: &&T| {
+            let change = change_of(item);
+            // A change that certainly preceded the fault outranks one that may be a reaction to it.
+            (
+                self.may_be_caused_by(change),
+                change.latest_at <= self.began_at,
+                Reverse(self.began_at.duration_since(change.latest_at)),
+            )
+        };
+        changes.iter().max_by_key(rank)
+    }
+
+    /// Formats how long before the fault a change happened, such as `12m earlier`.
+    pub(crate) fn format_time_before_fault(&self, change: &ClusterChange) -> String {
+        match self.began_at.duration_since(change.latest_at).as_secs() {
+            0 => "at about the same time".to_owned(),
+            seconds @ ..60 => format!("{seconds}s earlier"),
+            seconds => format!("{} earlier", HumanDuration(Duration::from_secs(seconds / 60 * 60))),
+        }
+    }
+}
+
+/// Summarizes the hour before `since_ms`: `possible trigger, 12m earlier: new Helm release a/b; 2 other changes`.
+/// Returns `None` if nothing is wrong or no change is known.
+pub(crate) fn summarize_changes(
+    status: &ClusterStatus,
+    root: Option<&FindingKey>,
+    since_ms: Option<i64>,
+) -> Option<String> {
+    let root = root?;
+    let began = UnixMs(since_ms?);
+    let keys =
+        status.findings.iter().map(|finding| &finding.key).filter(|key| key.rule_name == root.rule_name).chain([root]);
+    let nodes = keys.filter_map(|key| key.subject.node()).map(String::as_str).collect();
+    let fault = FaultOnset { root_finding: root.rule_name, nodes, began_at: began };
+    let before: Vec<&ClusterChange> =
+        status.recent_changes.iter().filter(|change| change.may_be_in_hour_before(began)).collect();
+    let first = fault.most_relevant_change(&before, |change| *change)?;
+    let suspect = if fault.may_be_caused_by(first) { "possible trigger, " } else { "" };
+    let others = match before.len() - 1 {
+        0 => String::new(),
+        1 => "; 1 other change".to_owned(),
+        count => format!("; {count} other changes"),
+    };
+    Some(format!("{suspect}{}: {}{others}", fault.format_time_before_fault(first), first.description))
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::finding::FindingSubject;
+
+    use super::*;
+
+    const BEGAN_S: i64 = 10_000;
+
+    fn change(kind: ClusterChangeKind, node: Option<&str>, from_s: i64, until_s: i64) -> ClusterChange {
+        let at = |after_s: i64| UnixMs((BEGAN_S + after_s) * 1_000);
+        let node = node.map(str::to_owned);
+        let text = kind.name().to_owned();
+        ClusterChange { kind, node, earliest_at: at(from_s), latest_at: at(until_s), description: text }
+    }
+
+    fn summary_for(root: &'static str, changes: &[ClusterChange]) -> Option<String> {
+        assert!(diagnosis::find_rule(root).is_some(), "{root}");
+        let root = FindingKey { rule_name: root, subject: FindingSubject::Node("cp1".to_owned()) };
+        summarize_changes(
+            &ClusterStatus { recent_changes: changes.into(), ..ClusterStatus::default() },
+            Some(&root),
+            Some(BEGAN_S * 1_000),
+        )
+    }
+
+    #[test]
+    fn suspect_outranks_later_unrelated_change() {
+        let changes = [
+            change(ClusterChangeKind::NewWorkloads, None, -800, -740),
+            change(ClusterChangeKind::SoftwareVersion, Some("cp2"), -40, -30),
+        ];
+        assert_eq!(
+            summary_for("apiserver-oom-killed", &changes).unwrap(),
+            "suspect, 12m before: workloads; 1 other change"
+        );
+        assert_eq!(summary_for("vm-stopped", &changes).unwrap(), "30s before: version; 1 other change");
+        assert_eq!(summary_for("observer-isolated", &changes[..1]).unwrap(), "12m before: workloads");
+    }
+
+    #[test]
+    fn only_changes_in_the_preceding_hour_count() {
+        let old = change(ClusterChangeKind::DefibAction, None, -3_700, -3_601);
+        let later = change(ClusterChangeKind::DefibAction, None, 1, 1);
+        assert_eq!(summary_for("apiserver-down", &[old, later]), None);
+        let upgrade = change(ClusterChangeKind::SoftwareVersion, Some("cp1"), -2, 200);
+        assert_eq!(summary_for("apiserver-down", &[upgrade]).unwrap(), "suspect, at about that time: version");
+        let status = ClusterStatus {
+            recent_changes: [change(ClusterChangeKind::DefibAction, None, -1, -1)].into(),
+            ..ClusterStatus::default()
+        };
+        assert_eq!(summarize_changes(&status, None, None), None, "all is well");
+    }
+}

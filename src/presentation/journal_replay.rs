@@ -1,0 +1,481 @@
+//! Replays journal records, oldest first, to reconstruct the state at any time.
+//!
+//! `status` without a daemon, `report`, `incident`, `evidence`, the strips, the timelines and the notifications all use
+//! this replay, so they agree. The daemon writes what it shows to `state` records, which are authoritative. Only a
+//! journal from an older version is re-evaluated from its findings (`state`). Limits and escalations are not replayed
+//! here: `journal::restore` reads them for the engine.
+
+mod state;
+
+use std::collections::BTreeMap;
+
+use defib_engine::finding::FindingKey;
+use defib_engine::interface::record::{IncidentState, RunOutcome};
+use defib_journal::record_body::{
+    self, ApiRouteRecordBody, BlockerRecordBody, ConditionChange, FindingBody, IncidentRecordBody, OperatorCommandKind,
+    OperatorCommandRecordBody, PostStepRegressionBody, RunSelectedBody, StepOutcomeBody,
+};
+use defib_journal::state_transfer_on_rename::ClusterRenameMapping;
+use defib_journal::{RecordBody, RecordRow, StepIntentOutcome, restore};
+pub(crate) use state::{RaisedFinding, causal_graph, empty_status, to_engine_finding};
+
+use crate::api::{FindingKeyJson, HealthLevel};
+
+/// The sequence number and time of a journal record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RecordSeqAndTime {
+    /// 0 if none has been assigned yet.
+    pub seq: i64,
+    /// Unix milliseconds.
+    pub at_ms: i64,
+}
+
+impl From<&RecordRow> for RecordSeqAndTime {
+    fn from(row: &RecordRow) -> RecordSeqAndTime {
+        RecordSeqAndTime { seq: row.seq, at_ms: row.at_ms }
+    }
+}
+
+/// A record body with its stamp.
+pub(crate) type WithSeqAndTime<T> = (RecordSeqAndTime, T);
+
+/// What a record signifies, given the records before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordSignificance {
+    FindingRaised {
+        /// Time of the previous record about this finding, in Unix milliseconds.
+        previous_record_at_ms: Option<i64>,
+    },
+    /// An action was done, or may have been.
+    ActionTaken,
+    /// A run did not help.
+    RunFailed,
+    /// defib has stopped acting: an action made things worse, or it has just exhausted its playbooks.
+    NeedsOperator,
+}
+
+/// The state reconstructed from the records applied so far.
+#[derive(Debug, Default)]
+pub struct JournalHistory {
+    /// `observe`, `ask` or `act`; empty if no record states it.
+    pub mode: String,
+    /// The journal comes from a simulated cluster.
+    pub simulated: bool,
+    /// Every cluster that appears in a record.
+    pub clusters: BTreeMap<String, ClusterHistory>,
+    /// The latest finished action or run that may have changed something, with its cluster. It may be from an earlier
+    /// process.
+    pub last_action: Option<(String, WithSeqAndTime<RecordBody>)>,
+    empty_cluster: ClusterHistory,
+}
+
+/// The reconstructed state of one cluster.
+#[derive(Debug, Default)]
+pub struct ClusterHistory {
+    /// The state that the daemon last recorded.
+    pub last_recorded_state: Option<WithSeqAndTime<record_body::ClusterStateBody>>,
+    /// A daemon is running and has evaluated the cluster.
+    pub(crate) is_being_monitored: bool,
+    /// Each layer's level by name. `None` while no daemon runs.
+    pub(crate) health_level_by_layer: Option<BTreeMap<String, String>>,
+    /// The open findings, by name and scope.
+    pub open_finding_rows: BTreeMap<[String; 2], WithSeqAndTime<FindingBody>>,
+    /// Time of the latest record about each finding, in Unix milliseconds.
+    finding_last_seen: BTreeMap<[String; 2], i64>,
+    /// The open incidents, by id.
+    pub open_incidents: BTreeMap<String, WithSeqAndTime<IncidentRecordBody>>,
+    /// Active blockers, by playbook, node and check.
+    pub active_blockers: BTreeMap<[String; 3], WithSeqAndTime<BlockerRecordBody>>,
+    /// The route while it bypasses the VIP.
+    pub vip_bypass_route: Option<WithSeqAndTime<ApiRouteRecordBody>>,
+    /// Unacknowledged harm after an action, by the current names of playbook and node.
+    pub unacknowledged_harmful_repairs: BTreeMap<[String; 2], WithSeqAndTime<PostStepRegressionBody>>,
+    /// The latest pause that was not resumed. It may have expired.
+    pub(crate) latest_pause: Option<WithSeqAndTime<OperatorCommandRecordBody>>,
+    /// All rows of each incident so far, by id.
+    pub incident_rows: BTreeMap<String, Vec<WithSeqAndTime<IncidentRecordBody>>>,
+    /// Cleared blockers, each with its end time in Unix milliseconds.
+    pub(crate) cleared_blockers: Vec<(WithSeqAndTime<BlockerRecordBody>, i64)>,
+    /// All runs so far, the oldest first.
+    pub runs: Vec<RunHistory>,
+}
+
+/// A run, from its decision to its end.
+#[derive(Debug)]
+pub struct RunHistory {
+    pub decision: WithSeqAndTime<RunSelectedBody>,
+    /// Its actions and their outcomes.
+    pub step_outcomes: Vec<WithSeqAndTime<StepOutcomeBody>>,
+    /// `None` if the run is in progress or was interrupted.
+    pub result: Option<WithSeqAndTime<record_body::RunEndBody>>,
+    pub(crate) harmful_repair: Option<WithSeqAndTime<PostStepRegressionBody>>,
+}
+
+impl JournalHistory {
+    /// Replays `rows` and returns the final state.
+    pub fn from_rows<'a>(rows: impl IntoIterator<Item = &'a RecordRow>) -> JournalHistory {
+        JournalHistory::replay(rows, |_, _, _| {})
+    }
+
+    /// Like [`JournalHistory::from_rows`], but calls `on_change` for each intermediate state, with its start in Unix
+    /// milliseconds and the sequence number of the record that started it. Records with the same time are one change,
+    /// and time never goes backwards.
+    pub(crate) fn replay<'a>(
+        rows: impl IntoIterator<Item = &'a RecordRow>,
+        mut on_change: impl FnMut(&JournalHistory, i64, i64),
+    ) -> JournalHistory {
+        let mut history = JournalHistory::default();
+        let mut rows = rows.into_iter().peekable();
+        let mut first_seq = None;
+        let mut now_ms = i64::MIN;
+        while let Some(row) = rows.next() {
+            if let RecordBody::ProcessStart(start) = &row.body {
+                // Only the liveness timestamp shows how long a killed process ran after its last record.
+                history.mark_stopped();
+                on_change(
+                    &history,
+                    start.last_heartbeat_at_ms.unwrap_or(now_ms).clamp(now_ms, row.at_ms.max(now_ms)),
+                    row.seq,
+                );
+            }
+            history.apply_row(row);
+            now_ms = row.at_ms.max(now_ms);
+            if changes_state(&row.body) {
+                first_seq.get_or_insert(row.seq);
+            }
+            let ends_change = rows.peek().is_none_or(|next| next.at_ms != row.at_ms);
+            if ends_change && let Some(seq) = first_seq.take() {
+                on_change(&history, now_ms, seq);
+            }
+        }
+        history
+    }
+
+    /// Returns a cluster's state, which is empty if no record mentions the cluster.
+    pub fn cluster(&self, name: &str) -> &ClusterHistory {
+        self.clusters.get(name).unwrap_or(&self.empty_cluster)
+    }
+
+    /// Applies the next record.
+    pub fn apply_row(&mut self, row: &RecordRow) -> Option<RecordSignificance> {
+        self.apply(row.into(), &row.cluster, &row.body)
+    }
+
+    /// Like [`JournalHistory::apply_row`], but discards finished entries, so that a long-running reader uses bounded
+    /// memory.
+    pub fn apply_and_prune_finished(
+        &mut self,
+        stamp: RecordSeqAndTime,
+        cluster: &str,
+        body: &RecordBody,
+    ) -> Option<RecordSignificance> {
+        let event = self.apply(stamp, cluster, body);
+        if let Some(cluster) = self.clusters.get_mut(cluster) {
+            cluster.prune_finished();
+        }
+        event
+    }
+
+    fn apply(&mut self, stamp: RecordSeqAndTime, cluster: &str, body: &RecordBody) -> Option<RecordSignificance> {
+        match body {
+            RecordBody::ProcessStart(start) => {
+                self.mode.clone_from(&start.mode);
+                self.simulated = start.simulated;
+                self.clusters.values_mut().for_each(|cluster| cluster.reset(stamp.at_ms));
+            }
+            RecordBody::ProcessExit(_) => self.mark_stopped(),
+            RecordBody::ConfigReload(reload) if !reload.refused => {
+                self.mode.clone_from(&reload.mode);
+                for (_, removed) in self.clusters.iter_mut().filter(|(name, _)| !reload.watched_clusters.contains(name))
+                {
+                    removed.reset(stamp.at_ms);
+                    removed.vip_bypass_route = None;
+                    removed.unacknowledged_harmful_repairs.clear();
+                }
+            }
+            RecordBody::ClusterOrNodeRenames(record) => {
+                self.move_state_to_successor_clusters(&record.successors);
+                // The engine reports its findings again under the new name.
+                for name in record.new_cluster_names.values() {
+                    self.clusters.entry(name.clone()).or_default().reset(stamp.at_ms);
+                }
+            }
+            _ if cluster.is_empty() => {}
+            _ => {
+                let acted = match body {
+                    RecordBody::RunEnd(run) => run.outcome() != Some(RunOutcome::ReadOnlyStepsDispatched),
+                    RecordBody::StepOutcome(step) => !step.is_evidence_collection(),
+                    _ => false,
+                };
+                if acted {
+                    self.last_action = Some((cluster.to_owned(), (stamp, body.clone())));
+                }
+                let cluster = self.clusters.entry(cluster.to_owned()).or_default();
+                let event = cluster.classify(body);
+                cluster.apply(stamp, body);
+                return event;
+            }
+        }
+        None
+    }
+
+    fn mark_stopped(&mut self) {
+        for cluster in self.clusters.values_mut() {
+            cluster.is_being_monitored = false;
+            cluster.health_level_by_layer = None;
+        }
+    }
+
+    /// Moves harms and pauses to the successor clusters. A harm stays until it is acknowledged under its new names.
+    fn move_state_to_successor_clusters(&mut self, successors: &[ClusterRenameMapping]) {
+        let from = successors.iter().map(|successor| self.cluster(&successor.old_cluster));
+        let inherited: Vec<_> =
+            from.map(|from| (from.unacknowledged_harmful_repairs.clone(), from.latest_pause.clone())).collect();
+        for successor in successors.iter().filter(|successor| successor.is_confirmed_rename) {
+            if let Some(from) = self.clusters.get_mut(&successor.old_cluster) {
+                from.unacknowledged_harmful_repairs.clear();
+                from.latest_pause = None;
+            }
+        }
+        for (successor, (harms, pause)) in successors.iter().zip(inherited) {
+            let to = self.clusters.entry(successor.new_cluster.clone()).or_default();
+            to.latest_pause = to.latest_pause.take().or(pause);
+            for ([playbook, old_node], harm) in harms {
+                let node = successor
+                    .node_successors
+                    .get(&old_node)
+                    .and_then(|names| names.first())
+                    .cloned()
+                    .unwrap_or(old_node);
+                to.unacknowledged_harmful_repairs.entry([playbook, node]).or_insert(harm);
+            }
+        }
+    }
+}
+
+impl ClusterHistory {
+    /// Clears the state that a new process records again. The route, harm and pause carry over.
+    fn reset(&mut self, at_ms: i64) {
+        self.last_recorded_state = None;
+        self.is_being_monitored = false;
+        self.health_level_by_layer = None;
+        self.open_finding_rows.clear();
+        self.open_incidents.clear();
+        self.cleared_blockers
+            .extend(std::mem::take(&mut self.active_blockers).into_values().map(|blocker| (blocker, at_ms)));
+    }
+
+    /// Discards history, except the latest record of each incident that is not closed.
+    fn prune_finished(&mut self) {
+        self.cleared_blockers.clear();
+        self.runs.clear();
+        self.incident_rows.retain(|_, rows| {
+            rows.drain(..rows.len().saturating_sub(1));
+            rows.iter().any(|(_, incident)| !incident.has_state(IncidentState::Closed))
+        });
+    }
+
+    /// Returns what this record would signify if it were applied now.
+    fn classify(&self, body: &RecordBody) -> Option<RecordSignificance> {
+        let exhausted = |incident: &IncidentRecordBody| incident.has_state(IncidentState::PlaybookExhausted);
+        match body {
+            RecordBody::Finding(finding) if finding.change == ConditionChange::Raised => {
+                Some(RecordSignificance::FindingRaised {
+                    previous_record_at_ms: self
+                        .finding_last_seen
+                        .get(&[finding.finding.clone(), finding.node_or_cluster.clone()])
+                        .copied(),
+                })
+            }
+            RecordBody::StepOutcome(outcome) if outcome.is_evidence_collection() => None,
+            RecordBody::StepOutcome(outcome)
+                if matches!(outcome.outcome(), Some(StepIntentOutcome::Done | StepIntentOutcome::Unknown)) =>
+            {
+                Some(RecordSignificance::ActionTaken)
+            }
+            RecordBody::RunEnd(run)
+                if matches!(
+                    run.outcome(),
+                    Some(RunOutcome::Failed | RunOutcome::FindingRecurred | RunOutcome::Interrupted)
+                ) =>
+            {
+                Some(RecordSignificance::RunFailed)
+            }
+            RecordBody::PostStepRegression(_) => Some(RecordSignificance::NeedsOperator),
+            RecordBody::Incident(incident) if exhausted(incident) => {
+                let before = self.incident_rows.get(&incident.incident).and_then(|rows| rows.last());
+                let was_exhausted = before.is_some_and(|(_, before)| exhausted(before));
+                if was_exhausted { None } else { Some(RecordSignificance::NeedsOperator) }
+            }
+            _ => None,
+        }
+    }
+
+    fn apply(&mut self, stamp: RecordSeqAndTime, body: &RecordBody) {
+        match body {
+            RecordBody::ClusterState(state) => {
+                self.last_recorded_state = Some((stamp, (**state).clone()));
+                self.is_being_monitored = true;
+            }
+            RecordBody::LayerHealthLevels(levels) => {
+                self.health_level_by_layer = Some(levels.clone());
+                self.is_being_monitored |= levels.values().all(|level| level != HealthLevel::Unknown.name());
+            }
+            RecordBody::Finding(finding) => {
+                let key = [finding.finding.clone(), finding.node_or_cluster.clone()];
+                self.finding_last_seen.insert(key.clone(), stamp.at_ms);
+                self.open_finding_rows.remove(&key);
+                if finding.change == ConditionChange::Raised {
+                    self.open_finding_rows.insert(key, (stamp, finding.clone()));
+                    self.is_being_monitored |=
+                        restore::parse_finding_key(&finding.finding, &finding.node_or_cluster).is_some();
+                }
+            }
+            RecordBody::Incident(incident) => {
+                self.incident_rows.entry(incident.incident.clone()).or_default().push((stamp, incident.clone()));
+                self.open_incidents.remove(&incident.incident);
+                if !incident.has_state(IncidentState::Closed) {
+                    self.open_incidents.insert(incident.incident.clone(), (stamp, incident.clone()));
+                }
+            }
+            RecordBody::Blocker(blocker) => {
+                let key = [blocker.playbook.clone(), blocker.node.clone(), blocker.check.clone()];
+                if let Some(cleared) = self.active_blockers.remove(&key) {
+                    self.cleared_blockers.push((cleared, stamp.at_ms));
+                }
+                if blocker.change == ConditionChange::Raised {
+                    self.active_blockers.insert(key, (stamp, blocker.clone()));
+                }
+            }
+            RecordBody::ApiRoute(route) => {
+                self.vip_bypass_route = if route.bypasses_vip { Some((stamp, route.clone())) } else { None }
+            }
+            RecordBody::OperatorCommand(command) => match (&command.command_kind, &command.playbook, &command.node) {
+                (OperatorCommandKind::Pause, ..) => self.latest_pause = Some((stamp, command.clone())),
+                (OperatorCommandKind::Resume, ..) => self.latest_pause = None,
+                (OperatorCommandKind::Ack, Some(playbook), Some(node)) => {
+                    _ = self.unacknowledged_harmful_repairs.remove(&[playbook.clone(), node.clone()])
+                }
+                _ => {}
+            },
+            RecordBody::RunSelected(decision) => self.runs.push(RunHistory {
+                decision: (stamp, decision.clone()),
+                step_outcomes: Vec::new(),
+                result: None,
+                harmful_repair: None,
+            }),
+            RecordBody::StepOutcome(outcome) => {
+                if let Some(run) = self.run_mut(&outcome.run) {
+                    run.step_outcomes.push((stamp, outcome.clone()));
+                }
+            }
+            RecordBody::RunEnd(result) => {
+                if let Some(run) = self.run_mut(&result.run) {
+                    run.result = Some((stamp, result.clone()));
+                }
+            }
+            RecordBody::PostStepRegression(harm) => {
+                self.unacknowledged_harmful_repairs =
+                    BTreeMap::from([([harm.playbook.clone(), harm.node.clone()], (stamp, harm.clone()))]);
+                if let Some(run) = self.run_mut(&harm.run) {
+                    run.harmful_repair = Some((stamp, harm.clone()));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn run_mut(&mut self, id: &str) -> Option<&mut RunHistory> {
+        self.runs.iter_mut().rfind(|run| run.decision.1.run == id)
+    }
+
+    /// Returns the open findings whose rules this version knows.
+    pub(crate) fn open_findings(&self) -> BTreeMap<FindingKey, RaisedFinding> {
+        let parse = |(stamp, finding): &WithSeqAndTime<FindingBody>| {
+            let raised = RaisedFinding {
+                journal_row_seq: stamp.seq,
+                raised_at_ms: stamp.at_ms,
+                evidence: finding.evidence.clone(),
+                is_flapping: finding.flapping,
+            };
+            Some((restore::parse_finding_key(&finding.finding, &finding.node_or_cluster)?, raised))
+        };
+        self.open_finding_rows.values().filter_map(parse).collect()
+    }
+
+    /// Returns the blockers of this playbook on this node.
+    pub(crate) fn blockers_for(&self, playbook: &str, node: &str) -> Vec<&BlockerRecordBody> {
+        self.active_blockers
+            .values()
+            .map(|(_, blocker)| blocker)
+            .filter(|blocker| blocker.playbook == playbook && blocker.node == node)
+            .collect()
+    }
+
+    /// Returns an open incident's root cause and severity. For the worst incident, both come from the recorded state.
+    pub(crate) fn root_cause_and_level(&self, incident: &str) -> Option<(FindingKeyJson, Option<HealthLevel>)> {
+        if let Some((_, recorded)) = &self.last_recorded_state
+            && recorded.worst_incident.as_deref() == Some(incident)
+        {
+            let root = FindingKeyJson::from(recorded.root_cause.as_ref()?);
+            // Just before defib detects that it is isolated, it sees an outage. Isolation must not rank above that.
+            let level = if root.finding == state::DEFIB_ISOLATED_FINDING {
+                Some(HealthLevel::Outage)
+            } else {
+                HealthLevel::from_name(&recorded.health_level)
+            };
+            return Some((root, level));
+        }
+        let (_, record) = self.open_incidents.get(incident)?;
+        let level = record.open_findings.iter().filter_map(|named| HealthLevel::from_rule_name(&named.finding)).max();
+        Some((FindingKeyJson { finding: record.root_finding.clone()?, scope: record.root_scope.clone()? }, level))
+    }
+}
+
+/// Whether such a row can change the state of a cluster, its layers or its root.
+fn changes_state(body: &RecordBody) -> bool {
+    matches!(
+        body,
+        RecordBody::ClusterState(_)
+            | RecordBody::LayerHealthLevels(_)
+            | RecordBody::Finding(_)
+            | RecordBody::Incident(_)
+            | RecordBody::ProcessStart(_)
+            | RecordBody::ProcessExit(_)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn pruning_keeps_only_open_entries() {
+        let mut history = JournalHistory::default();
+        for number in 0..100 {
+            let id = format!("I-{number}");
+            let blocker = |change| json!({"playbook": "p", "check": "c", "change": change});
+            let rows = [
+                ("incident", json!({"incident": id, "state": "open"})),
+                ("hold", blocker("raised")),
+                ("hold", blocker("cleared")),
+                ("decision", json!({"run": id})),
+                ("incident", json!({"incident": id, "state": "exhausted"})),
+                ("incident", json!({"incident": id, "state": if number == 99 { "exhausted" } else { "closed" }})),
+            ];
+            let events = rows.map(|(kind, body)| {
+                history.apply_and_prune_finished(
+                    RecordSeqAndTime::default(),
+                    "prod",
+                    &RecordBody::from_columns(kind, &body),
+                )
+            });
+            assert_eq!(events, [None, None, None, None, Some(RecordSignificance::NeedsOperator), None]);
+        }
+        let prod = history.cluster("prod");
+        assert_eq!(Vec::from_iter(prod.incident_rows.values().map(Vec::len)), [1]);
+        assert!(prod.cleared_blockers.is_empty() && prod.runs.is_empty() && prod.open_incidents.len() == 1);
+    }
+}

@@ -1,0 +1,236 @@
+//! Converts a cluster's replayed history to the [`ClusterStateJson`] that every screen shows.
+//!
+//! A journal without `state` records does not show when an intermittent finding was present. It counts as present
+//! while another outage lasts, and otherwise as absent. Nor does such a journal show what defib could not check.
+
+use std::collections::BTreeMap;
+
+use defib_engine::action::ActionRiskLevel;
+use defib_engine::diagnosis;
+use defib_engine::finding::FindingKey;
+use defib_engine::incident::{FindingGraph, Incident};
+use defib_engine::interface::record::IncidentState;
+use defib_engine::interface::status::{ClusterStatus, Finding, NodeMetrics};
+use defib_engine::safety::pause::{ClusterPause, PauseKind};
+use defib_engine::safety::post_repair_regression::{PostRepairRegression, RegressionKind};
+use defib_engine::state::apiserver_route::ApiRoute;
+use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
+use defib_journal::record_body::ClusterStateBody;
+use defib_journal::restore;
+
+use super::ClusterHistory;
+use crate::api::{
+    self, ClusterStateContext, ClusterStateJson, ClusterStateSource, ClusterWithOperatingMode, FindingKeyJson,
+    HealthLevel,
+};
+
+/// While this finding is open, the failures may be on defib's side only.
+pub(super) const DEFIB_ISOLATED_FINDING: &str = "observer-isolated";
+/// This must not say that all is healthy: a condition that defib could not check opens no finding.
+const NO_FINDINGS_TEXT: &str =
+    "The journal has no open findings. It does not record checks that could not run, so run `defib check` to confirm.";
+
+/// A finding that is open, and the row that raised it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RaisedFinding {
+    pub(crate) journal_row_seq: i64,
+    pub(crate) raised_at_ms: i64,
+    pub(crate) evidence: String,
+    pub(crate) is_flapping: bool,
+}
+
+impl ClusterHistory {
+    /// Builds an engine status from the open findings alone. `has_network_checks`: network check addresses are
+    /// configured, so defib can distinguish faults of its own network from those of the cluster.
+    pub(crate) fn status_from_findings(
+        &self,
+        context: ClusterWithOperatingMode<'_>,
+        has_network_checks: bool,
+        at_ms: i64,
+    ) -> ClusterStatus {
+        let open = self.open_findings();
+        let steady_outage = open.iter().any(|(key, raised)| {
+            !raised.is_flapping && HealthLevel::from_rule_name(key.rule_name) == Some(HealthLevel::Outage)
+        });
+        let intermittent =
+            open.iter().filter(|(_, raised)| raised.is_flapping && !steady_outage).map(|(key, _)| key.clone());
+        ClusterStatus {
+            findings: open.iter().filter_map(|(key, raised)| to_engine_finding(key, raised, Vec::new())).collect(),
+            currently_clear_flapping_findings: intermittent.collect(),
+            is_own_network_down: has_network_checks && open.keys().any(|key| key.rule_name == DEFIB_ISOLATED_FINDING),
+            ..empty_status(context, at_ms)
+        }
+    }
+
+    /// Returns the state at `at_ms` (Unix milliseconds), assuming that there is no further record before then.
+    pub fn state_at(
+        &self,
+        context: ClusterWithOperatingMode<'_>,
+        has_network_checks: bool,
+        at_ms: i64,
+    ) -> ClusterStateJson {
+        let mut status = ClusterStatus {
+            open_incidents: self.open_incidents(),
+            unacknowledged_repair_regression: self.unacknowledged_regression(),
+            active_pauses: self.pause_at(at_ms).into_iter().collect(),
+            api_route: self.recorded_api_route(),
+            is_journal_available: true,
+            ..self.status_from_findings(context, has_network_checks, at_ms)
+        };
+        let causes = causal_graph(&self.open_findings(), context);
+        status.findings.iter_mut().for_each(|finding| finding.explained_by = causes.direct_causes(&finding.key));
+        for (_, finding) in self.open_finding_rows.values() {
+            let Some(metrics) = status.node_metrics.get_mut(&finding.node_or_cluster) else { continue };
+            if finding.vm_id.is_some() {
+                metrics.vm_id = finding.vm_id;
+                metrics.busiest_guest_id = finding.busiest_guest_id;
+            }
+            metrics.next_step_placeholder_values.extend(finding.template_vars.clone());
+        }
+        let recorded = self.last_recorded_state.as_ref().map(|(_, recorded)| recorded);
+        if let Some(recorded) = recorded {
+            status.currently_clear_flapping_findings = recorded
+                .absent_flapping_findings
+                .iter()
+                .filter_map(|named| restore::parse_finding_key(&named.finding, &named.scope))
+                .collect();
+            status.vip_holder.clone_from(&recorded.vip_holder);
+            status.api_route.ready_apiserver_nodes.clone_from(&recorded.ready_apiservers);
+        }
+        let mut state =
+            api::build_cluster_state(ClusterStateContext::without_daemon(context, status.evaluated_at), Some(&status));
+        if let Some(recorded) = recorded {
+            apply_recorded_state(&mut state, recorded.clone(), at_ms);
+        } else if state.headline.health_level == HealthLevel::Healthy {
+            state.headline.health_level = HealthLevel::Unknown;
+            state.headline.state_description = NO_FINDINGS_TEXT.to_owned();
+        } else {
+            // Findings alone do not say what could not be checked.
+            state.headline.cause_confidence = None;
+        }
+        ClusterStateJson { source: ClusterStateSource::Journal(recorded.cloned().map(Box::new)), ..state }
+            .with_legacy_verdict()
+    }
+
+    fn open_incidents(&self) -> Vec<Incident> {
+        let mut rows = Vec::from_iter(self.open_incidents.values());
+        rows.sort_by_key(|(_, record)| self.incident_rows.get(&*record.incident)?.first().map(|(stamp, _)| stamp.seq));
+        let to_incident = |(_, record): &super::WithSeqAndTime<super::IncidentRecordBody>| {
+            Some(Incident {
+                id: record.incident.clone(),
+                root_cause: restore::parse_finding_key(record.root_finding.as_ref()?, record.root_scope.as_ref()?)?,
+                open_findings: record
+                    .open_findings
+                    .iter()
+                    .filter_map(|named| restore::parse_finding_key(&named.finding, &named.scope))
+                    .collect(),
+                state: IncidentState::Open,
+                last_opened_at: MonotonicTime(0),
+                times_opened: 1,
+                first_opened_at: MonotonicTime(0),
+            })
+        };
+        rows.into_iter().filter_map(to_incident).collect()
+    }
+
+    fn unacknowledged_regression(&self) -> Option<PostRepairRegression> {
+        let ([playbook, node], (_, harm)) = self.unacknowledged_harmful_repairs.first_key_value()?;
+        let loss = match (harm.voters_before, harm.voters_after) {
+            (Some(before), Some(remaining)) => {
+                RegressionKind::EtcdVotersLost { serving_before: before, serving_now: remaining }
+            }
+            _ => RegressionKind::ApiAvailabilityLost,
+        };
+        Some(PostRepairRegression {
+            run_id: harm.run.clone(),
+            playbook: playbook.clone(),
+            node: node.clone(),
+            kind: loss,
+        })
+    }
+
+    fn pause_at(&self, at_ms: i64) -> Option<ClusterPause> {
+        let (stamp, command) = self.latest_pause.as_ref()?;
+        if command.pause_until_ms? <= at_ms {
+            return None;
+        }
+        Some(ClusterPause {
+            kind: PauseKind::OperatorCommand,
+            paused_by: command.operator.clone(),
+            reason: command.reason.clone().unwrap_or_default(),
+            started_at: UnixMs(stamp.at_ms),
+            expires_at: command.pause_until_ms.map(UnixMs),
+            min_blocked_action_class: ActionRiskLevel::ReadOnly,
+        })
+    }
+
+    fn recorded_api_route(&self) -> ApiRoute {
+        let Some((_, route)) = &self.vip_bypass_route else { return ApiRoute::default() };
+        let direct_since = route.vip_bypassed_since_ms.map(UnixMs);
+        ApiRoute {
+            bypasses_vip: true,
+            bypasses_vip_since: direct_since,
+            ready_apiserver_nodes: route.ready_apiservers.clone(),
+            nodes_failing_last_probe: Vec::new(),
+        }
+    }
+}
+
+/// Overwrites what was derived from the findings with what the daemon recorded.
+fn apply_recorded_state(state: &mut ClusterStateJson, recorded: ClusterStateBody, at_ms: i64) {
+    let headline = &mut state.headline;
+    // Older versions did not record who is affected. Keep the derived text if the findings yield the same state.
+    if recorded.impact.is_some() || headline.health_level.name() != recorded.health_level {
+        headline.impact = recorded.impact;
+    }
+    headline.cause_confidence = recorded.cause_confidence;
+    headline.health_level = HealthLevel::from_name(&recorded.health_level).unwrap_or(HealthLevel::Unknown);
+    headline.state_description = recorded.summary;
+    headline.since_ms = recorded.since_ms;
+    headline.cause_description = recorded.cause_description;
+    headline.other_problems = recorded.other_problems;
+    headline.next_steps = recorded.next_steps;
+    headline.recent_changes = recorded.recent_changes;
+    state.root_cause = recorded.root_cause.as_ref().map(FindingKeyJson::from);
+    state
+        .pauses
+        .extend(recorded.pauses.into_iter().filter(|pause| pause.expires_at_ms.is_none_or(|until| until > at_ms)));
+}
+
+/// Builds the causal graph of these findings.
+pub(crate) fn causal_graph(
+    findings: &BTreeMap<FindingKey, RaisedFinding>,
+    context: ClusterWithOperatingMode<'_>,
+) -> FindingGraph {
+    let since = findings
+        .iter()
+        .map(|(key, raised)| (key.clone(), MonotonicTime(u64::try_from(raised.raised_at_ms).unwrap_or(0))));
+    FindingGraph::from_journal(&since.collect(), context.cluster.nodes.len())
+}
+
+/// Converts a finding to the engine's type.
+pub(crate) fn to_engine_finding(
+    key: &FindingKey,
+    raised: &RaisedFinding,
+    explained_by: Vec<FindingKey>,
+) -> Option<Finding> {
+    let rule = diagnosis::find_rule(key.rule_name)?;
+    Some(Finding {
+        key: key.clone(),
+        layer: rule.layer(),
+        severity: rule.severity,
+        started_at: UnixMs(raised.raised_at_ms),
+        last_observed_at_if_stale: None,
+        evidence_text: raised.evidence.clone(),
+        explained_by,
+    })
+}
+
+/// The status of a cluster with these nodes and without findings.
+pub(crate) fn empty_status(context: ClusterWithOperatingMode<'_>, at_ms: i64) -> ClusterStatus {
+    ClusterStatus {
+        evaluated_at: ClockReading { wall: UnixMs(at_ms), ..ClockReading::default() },
+        node_metrics: context.cluster.nodes.iter().map(|node| (node.clone(), NodeMetrics::default())).collect(),
+        ..ClusterStatus::default()
+    }
+}

@@ -1,0 +1,119 @@
+//! Remembers an outage's root cause and repairs for the recovery notification. The cluster's state no longer has them.
+
+use defib_engine::interface::record::RunOutcome;
+use defib_journal::RecordBody;
+
+use super::notification_thread::MonotonicMs;
+use crate::api::{group_by_key, only_restates_cluster_state};
+
+/// Only the newest runs are remembered.
+const MAX_RUNS: usize = 32;
+
+/// The root cause and the runs since the cluster was last reported healthy.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RecoverySummary {
+    cause: Option<RootCause>,
+    runs: Vec<PlaybookRunSummary>,
+}
+
+#[derive(Clone, Debug)]
+struct RootCause {
+    title: String,
+    during_outage: bool,
+    /// The finding is more than a symptom.
+    is_more_than_symptom: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+struct PlaybookRunSummary {
+    id: String,
+    /// The playbook and the node. `None` if the decision is older than the records that were read.
+    target: Option<(String, String)>,
+    /// When the run last acted or failed. `None` if it has not done so during this outage.
+    acted_at: Option<MonotonicMs>,
+    outcome: Option<RunOutcome>,
+}
+
+impl RecoverySummary {
+    /// Notes the current root cause. The cause of an outage outranks that of a degradation, and a cause outranks a
+    /// symptom. Among equals, the newest wins.
+    pub(super) fn note_cause(&mut self, finding: &str, title: String, during_outage: bool) {
+        let explains = !only_restates_cluster_state(finding);
+        if self
+            .cause
+            .as_ref()
+            .is_none_or(|known| (during_outage, explains) >= (known.during_outage, known.is_more_than_symptom))
+        {
+            self.cause = Some(RootCause { title, during_outage, is_more_than_symptom: explains });
+        }
+    }
+
+    pub(super) fn forget_cause(&mut self) {
+        self.cause = None;
+    }
+
+    /// Applies a journal record. `acted_at` is its time if it reports an action or a failed run.
+    pub(super) fn apply_record(&mut self, body: &RecordBody, acted_at: Option<MonotonicMs>) {
+        let (id, target, outcome) = match body {
+            RecordBody::RunSelected(decision) => {
+                (&decision.run, Some((decision.playbook.clone(), decision.node.clone())), None)
+            }
+            RecordBody::StepOutcome(step) => (&step.run, None, None),
+            RecordBody::RunEnd(run) => (&run.run, None, run.outcome()),
+            _ => return,
+        };
+        if !self.runs.iter().any(|run| run.id == *id) {
+            self.runs.drain(..self.runs.len().saturating_sub(MAX_RUNS - 1));
+            self.runs.push(PlaybookRunSummary { id: id.clone(), target, ..PlaybookRunSummary::default() });
+        }
+        if let Some(run) = self.runs.iter_mut().find(|run| run.id == *id) {
+            run.acted_at = acted_at.or(run.acted_at);
+            run.outcome = outcome.or(run.outcome);
+        }
+    }
+
+    /// Forgets the actions up to `until`, which belong to an earlier outage.
+    pub(super) fn forget_actions(&mut self, until: MonotonicMs) {
+        for run in &mut self.runs {
+            run.acted_at.take_if(|at| *at <= until);
+        }
+    }
+
+    /// Returns one line for the root cause and one for the fix.
+    pub(super) fn lines(&self) -> [String; 2] {
+        let cause = match &self.cause {
+            Some(RootCause { title, is_more_than_symptom: true, .. }) => format!("Root cause: {title}."),
+            Some(RootCause { title, .. }) => format!("Root cause: unknown. The symptom was that {title}."),
+            None => "Root cause: unknown.".to_owned(),
+        };
+        let verified = |run: &PlaybookRunSummary| {
+            matches!(run.outcome, Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered))
+        };
+        let fix = if let Some(runs) = self.describe_runs(verified) {
+            format!("Resolution: fixed by {runs}.")
+        } else if let Some(runs) = self.describe_runs(|run| run.outcome.is_none()) {
+            format!("Resolution: recovered after defib ran {runs} (not verified yet).")
+        } else if let Some(runs) = self.describe_runs(|_| true) {
+            format!("Resolution: unknown. defib ran {runs}, but could not verify a fix.")
+        } else {
+            "Resolution: defib took no action.".to_owned()
+        };
+        [cause, fix]
+    }
+
+    /// `prioritise-vm on cp1, cp2 and reset-vm on cp3`, for the runs that acted and match `filter`.
+    fn describe_runs(&self, filter: impl Fn(&PlaybookRunSummary) -> bool) -> Option<String> {
+        let runs = self.runs.iter().filter(|run| run.acted_at.is_some() && filter(run));
+        let targets = runs.map(|run| match &run.target {
+            Some((playbook, node)) => (playbook.as_str(), node.as_str()),
+            None => (run.id.as_str(), ""),
+        });
+        let describe = |(playbook, mut nodes): (&str, Vec<&str>)| {
+            nodes.sort_unstable();
+            nodes.dedup();
+            if nodes == [""] { playbook.to_owned() } else { format!("{playbook} on {}", nodes.join(", ")) }
+        };
+        let playbooks: Vec<String> = group_by_key(targets).into_iter().map(describe).collect();
+        if playbooks.is_empty() { None } else { Some(playbooks.join(" and ")) }
+    }
+}

@@ -1,0 +1,323 @@
+//! The journal's `state` rows: what `status` showed, written when it changes. `history` reads them.
+//!
+//! Findings alone do not determine the state: no other record says what was unknown, when an intermittent finding was
+//! present, or which incident was the worst. A change of metrics alone is not recorded.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
+use std::time::Duration;
+
+use defib_engine::finding::StackLayer;
+use defib_engine::interface::status::ClusterStatus;
+use defib_engine::safety::blocker::UnblockCondition;
+use defib_engine::safety::pause::PauseKind;
+use defib_engine::time::{ClockReading, MonotonicTime};
+use defib_journal::{RecordBody, UnsavedRecord, record_body};
+
+use crate::api::{self, ClusterStateContext, ClusterWithOperatingMode, FindingKeyJson};
+use crate::status_hub::StatusHubSettings;
+
+/// Sustained rate limit: one record per cluster in this interval, so that a flapping cluster cannot fill the journal.
+const ROW_INTERVAL: Duration = Duration::from_secs(5);
+/// Number of records that may be written ahead of that rate. The `back-off` rehearsal writes about 85 in 17 minutes.
+const ROW_BURST: u32 = 120;
+
+/// Rate limit for the batches of all clusters together. They share the journal's queue with the engine's batches, which
+/// must still fit when hundreds of clusters change at once.
+const BATCH_INTERVAL: Duration = Duration::from_millis(100);
+const BATCH_BURST: u32 = 32;
+
+/// Decides which `state` rows are due.
+#[derive(Debug, Default)]
+pub struct ClusterStateRecorder {
+    clusters: BTreeMap<String, LastRecorded>,
+    /// The clusters whose newest status is not written yet.
+    dirty: BTreeSet<String>,
+    /// When the batches so far would have been written at the sustained rate.
+    batch_rate_limit_time: MonotonicTime,
+}
+
+#[derive(Debug, Default)]
+struct LastRecorded {
+    /// The status at the last change.
+    status: Option<ClusterStatus>,
+    written: Option<record_body::ClusterStateBody>,
+    /// When the records so far would have been written at the sustained rate.
+    row_rate_limit_time: MonotonicTime,
+}
+
+impl ClusterStateRecorder {
+    /// Notes a cluster's new status.
+    pub fn update_status(&mut self, cluster: &str, status: &ClusterStatus) {
+        let previous = self.clusters.get(cluster).and_then(|last| last.status.as_ref());
+        if previous.is_some_and(|previous| renders_same(previous, status)) {
+            return;
+        }
+        let status = ClusterStatus { rate_limit_usage: Default::default(), ..status.clone() };
+        let last = self.clusters.entry(cluster.to_owned()).or_default();
+        // An unresponsive journal may have lost the last record.
+        if last.status.replace(status).is_some_and(|before| !before.is_journal_available) {
+            last.written = None;
+        }
+        self.dirty.insert(cluster.to_owned());
+    }
+
+    /// Forgets the clusters that are no longer watched, and marks the others dirty: new settings may change their text.
+    pub fn reconfigure(&mut self, config: &StatusHubSettings) {
+        self.clusters.retain(|name, _| config.clusters.iter().any(|cluster| cluster.name == *name));
+        self.dirty = self.clusters.keys().cloned().collect();
+    }
+
+    /// The rows to write now.
+    pub fn take_due_records(&mut self, config: &StatusHubSettings, now: ClockReading) -> Vec<UnsavedRecord> {
+        let mut rows = Vec::new();
+        if self.batch_rate_limit_time.duration_since(now.monotonic) > BATCH_INTERVAL * BATCH_BURST {
+            return rows;
+        }
+        self.dirty.retain(|name| {
+            let Some(LastRecorded { status: Some(status), written, row_rate_limit_time: virtual_time }) =
+                self.clusters.get_mut(name)
+            else {
+                return false;
+            };
+            if virtual_time.duration_since(now.monotonic) > ROW_INTERVAL * ROW_BURST {
+                return true;
+            }
+            let Some(watched) = config.clusters.iter().find(|cluster| cluster.name == *name) else { return false };
+            let row = state_record(watched.context_for_output_text(config.mode), status);
+            if written.as_ref() != Some(&row) {
+                *written = Some(row.clone());
+                *virtual_time = now.monotonic.max(*virtual_time) + ROW_INTERVAL;
+                rows.push(UnsavedRecord {
+                    at_ms: now.wall.0,
+                    cluster: name.clone(),
+                    body: RecordBody::ClusterState(Box::new(row)),
+                });
+            }
+            false
+        });
+        if !rows.is_empty() {
+            self.batch_rate_limit_time = now.monotonic.max(self.batch_rate_limit_time) + BATCH_INTERVAL;
+        }
+        rows
+    }
+}
+
+/// Whether both statuses render the same, apart from metrics. Runs on every evaluation.
+fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
+    fn summary(status: &ClusterStatus) -> impl PartialEq {
+        let worst = (
+            status.worst_incident().map(|incident| (&incident.id, incident.times_opened)),
+            status.root_cause(),
+            status.fault_on_node_majority.is_some(),
+        );
+        (
+            worst,
+            &status.currently_clear_flapping_findings,
+            &status.findings_from_unverified_logs,
+            status.is_own_network_down,
+            status.recent_outage_count,
+            status.latest_outage,
+            &status.vip_holder,
+            &status.api_route.ready_apiserver_nodes,
+        )
+    }
+    fn findings(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
+        status.findings.iter().map(|finding| {
+            (
+                &finding.key,
+                finding.severity,
+                finding.started_at,
+                &finding.explained_by,
+                finding.last_observed_at_if_stale.is_some(),
+            )
+        })
+    }
+    fn unknown(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
+        // An emerging risk lowers the confidence in the cause.
+        let relevant = status
+            .findings_with_unknown_state
+            .iter()
+            .filter(|entry| entry.severity.is_failure() || api::is_within_debounce_delay(&entry.reason));
+        relevant.map(|entry| (&entry.key, discriminant(&entry.reason)))
+    }
+    fn machines(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
+        status.node_metrics.iter().map(|(node, metrics)| (node, metrics.vm_id, metrics.has_cpu_priority))
+    }
+    fn workers(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
+        status.workers.iter().flat_map(|group| {
+            group.lost_or_recently_changed_workers().map(|worker| (&worker.name, worker.is_lost, group.total_count))
+        })
+    }
+    fn blockers(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
+        let pairs = status
+            .playbook_decisions
+            .iter()
+            .flat_map(|plan| plan.check_results.blockers.iter().map(move |blocker| (plan, blocker)));
+        // The time at which a blocker expires counts as a metric.
+        pairs.map(|(plan, blocker)| {
+            let condition = match &blocker.unblock_condition {
+                UnblockCondition::AtTime(_) => None,
+                condition => Some(condition),
+            };
+            (&plan.playbook, &plan.node, blocker.check_name, condition)
+        })
+    }
+    summary(a) == summary(b)
+        && blockers(a).eq(blockers(b))
+        && a.active_pauses == b.active_pauses
+        && a.recent_changes == b.recent_changes
+        && findings(a).eq(findings(b))
+        && unknown(a).eq(unknown(b))
+        && a.is_journal_available == b.is_journal_available
+        && workers(a).eq(workers(b))
+        && machines(a).eq(machines(b))
+}
+
+fn state_record(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> record_body::ClusterStateBody {
+    let playbooks =
+        api::build_cluster_state(ClusterStateContext::without_daemon(context, status.evaluated_at), Some(status))
+            .playbook_decision_lines();
+    // defib's runs end with the process, so the operator's steps must not rely on them.
+    let idle = ClusterStatus { active_run: None, playbook_decisions: Vec::new(), ..status.clone() };
+    let state =
+        api::build_cluster_state(ClusterStateContext::without_daemon(context, status.evaluated_at), Some(&idle));
+    let named =
+        |key: &FindingKeyJson| record_body::FindingRef { finding: key.finding.clone(), scope: key.scope.clone() };
+    let cell = |layer: StackLayer, scope: &str| {
+        let cell = state.status_cell(layer, scope);
+        (scope.to_owned(), (cell.level.name().to_owned(), cell.label))
+    };
+    let node_cells = |layer: StackLayer| (layer, state.nodes.iter().map(|node| cell(layer, node)).collect());
+    let vip = (StackLayer::Vip, BTreeMap::from([cell(StackLayer::Vip, "cluster")]));
+    let cells = state.per_node_stack_layers().into_iter().map(node_cells).chain([vip]);
+    record_body::ClusterStateBody {
+        health_level: state.headline.health_level.name().to_owned(),
+        worst_incident: status.worst_incident().map(|incident| incident.id.clone()),
+        root_cause: state.root_cause.as_ref().map(named),
+        findings_between_root_and_outage: state.findings_between_root_and_outage().iter().map(named).collect(),
+        absent_flapping_findings: status
+            .currently_clear_flapping_findings
+            .iter()
+            .map(|key| named(&key.into()))
+            .collect(),
+        health_by_layer_and_scope: cells.map(|(layer, cells)| (layer.name().to_owned(), cells)).collect(),
+        outages_not_ruled_out: state.outages_not_ruled_out(),
+        workers_summary: state.lost_workers_summary(),
+        summary: state.headline.state_description,
+        since_ms: state.headline.since_ms,
+        cause_description: state.headline.cause_description,
+        recent_changes: state.headline.recent_changes,
+        cause_confidence: state.headline.cause_confidence,
+        impact: state.headline.impact,
+        other_problems: state.headline.other_problems,
+        next_steps: state.headline.next_steps,
+        vip_holder: state.vip_holder,
+        ready_apiservers: state.api_route.ready_apiservers,
+        playbook_decision_lines: playbooks,
+        pauses: state.pauses.into_iter().filter(|pause| pause.kind != PauseKind::OperatorCommand.name()).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::action::ActionRiskLevel;
+    use defib_engine::interface::settings::OperatingMode;
+    use defib_engine::safety::pause::ClusterPause;
+    use defib_engine::time::UnixMs;
+
+    use super::*;
+    use crate::api::MonitoredClusterInfo;
+    use crate::journal_replay::{JournalHistory, RecordSeqAndTime};
+
+    fn test_config(clusters: usize) -> StatusHubSettings {
+        let watched = (0..clusters)
+            .map(|number| MonitoredClusterInfo { name: format!("c{number}"), ..MonitoredClusterInfo::default() });
+        StatusHubSettings { mode: OperatingMode::Act, clusters: watched.collect(), ..StatusHubSettings::default() }
+    }
+
+    fn at(ms: u64) -> ClockReading {
+        ClockReading { monotonic: MonotonicTime(ms), ..ClockReading::default() }
+    }
+
+    #[test]
+    fn many_clusters_that_change_at_once_take_few_batches() {
+        let config = test_config(500);
+        let mut recorder = ClusterStateRecorder::default();
+        let mut batches = Vec::new();
+        for (ms, watched) in (0..).zip(&config.clusters) {
+            recorder.update_status(&watched.name, &ClusterStatus::default());
+            batches.push(recorder.take_due_records(&config, at(ms)).len());
+        }
+        batches.push(recorder.take_due_records(&config, at(600)).len());
+        assert_eq!(batches.iter().sum::<usize>(), 500);
+        assert!(batches.iter().filter(|rows| **rows > 0).count() <= 40, "{batches:?}");
+    }
+
+    #[test]
+    fn a_pause_by_a_window_is_shown_without_a_daemon_until_it_ends() {
+        let config = test_config(1);
+        let mut recorder = ClusterStateRecorder::default();
+        let mut history = JournalHistory::default();
+        let by = "defib.yaml".to_owned();
+        let reason = "a window".to_owned();
+        let blocked_class = ActionRiskLevel::ReadOnly;
+        let pause = ClusterPause {
+            kind: PauseKind::MaintenanceWindow,
+            paused_by: by,
+            reason,
+            started_at: UnixMs(0),
+            expires_at: Some(UnixMs(9)),
+            min_blocked_action_class: blocked_class,
+        };
+        for pauses in [Vec::new(), vec![pause]] {
+            recorder.update_status("c0", &ClusterStatus { active_pauses: pauses, ..ClusterStatus::default() });
+            recorder
+                .take_due_records(&config, at(0))
+                .iter()
+                .for_each(|row| _ = history.apply_and_prune_finished(RecordSeqAndTime::default(), "c0", &row.body));
+        }
+        let pauses = |at_ms| {
+            history
+                .cluster("c0")
+                .state_at(config.clusters[0].context_for_output_text(OperatingMode::Act), false, at_ms)
+                .pauses
+        };
+        assert_eq!((&*pauses(8)[0].kind, pauses(9)), ("window", Vec::new()));
+    }
+
+    #[test]
+    fn state_is_rewritten_after_journal_recovers() {
+        let config = test_config(1);
+        let mut recorder = ClusterStateRecorder::default();
+        let rows = [true, true, false, true, true].map(|store_answers| {
+            recorder.update_status(
+                "c0",
+                &ClusterStatus { is_journal_available: store_answers, ..ClusterStatus::default() },
+            );
+            recorder.take_due_records(&config, at(0)).len()
+        });
+        assert_eq!(rows, [1, 0, 0, 1, 0]);
+    }
+
+    #[test]
+    fn a_cluster_that_flaps_cannot_fill_the_journal_and_its_last_state_is_written() {
+        let config = test_config(1);
+        let mut recorder = ClusterStateRecorder::default();
+        let mut rows = Vec::new();
+        for second in 0..3_700 {
+            let now = at(second * 1_000);
+            recorder.update_status(
+                "c0",
+                &ClusterStatus {
+                    evaluated_at: now,
+                    is_own_network_down: second % 2 == 0 || second >= 3_600,
+                    ..ClusterStatus::default()
+                },
+            );
+            rows.extend(recorder.take_due_records(&config, now));
+        }
+        assert!((720..=720 + ROW_BURST as usize + 3).contains(&rows.len()), "{}", rows.len());
+        assert!(matches!(&rows.last().unwrap().body, RecordBody::ClusterState(last) if last.health_level == "unknown"));
+    }
+}

@@ -1,0 +1,275 @@
+//! One record as one line: `finding   vip-lost raised: no answer at the address`.
+
+use std::borrow::Cow;
+
+use defib_journal::RecordBody;
+use defib_journal::record_body::{
+    BlockerRecordBody, ConditionChange, ConfigReloadBody, OperatorCommandKind, OperatorCommandRecordBody,
+    PostStepRegressionBody, ProcessStartBody, RunSelectedBody,
+};
+use defib_system::wall_clock;
+use serde_json::Value;
+
+use crate::api::ClusterHeadline;
+
+/// A journal record rendered as a label and a text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordLine {
+    /// The kind of event, in a word.
+    pub label: Cow<'static, str>,
+    /// What happened.
+    pub text: String,
+}
+
+impl std::fmt::Display for RecordLine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:<9} {}", self.label, self.text)
+    }
+}
+
+/// Renders a record body as a line. `None` for states, which the screens show instead, and for deliveries.
+pub fn render_record_line(body: &RecordBody) -> Option<RecordLine> {
+    let (label, text) = match body {
+        RecordBody::LayerHealthLevels(_)
+        | RecordBody::ClusterState(_)
+        | RecordBody::NotificationDelivered(_)
+        | RecordBody::ClusterOrNodeRenames(_) => {
+            return None;
+        }
+        RecordBody::ProcessStart(record) => ("start", describe_start(record)),
+        RecordBody::ConfigReload(ConfigReloadBody {
+            requested_by: by,
+            config_file: file,
+            changes_or_errors: changes,
+            refused: false,
+            ..
+        }) => ("reload", format!("{by} loaded {file}: {}", changes.join("; "))),
+        RecordBody::ConfigReload(ConfigReloadBody {
+            requested_by: by,
+            config_file: file,
+            changes_or_errors: changes,
+            ..
+        }) => ("reload", format!("{by} failed to load {file} (configuration unchanged): {}", changes.join("; "))),
+        RecordBody::ShuttingDown(record) => ("stopping", record.text.clone()),
+        RecordBody::ProcessExit(record) => ("stop", record.text.clone()),
+        RecordBody::JournalLossAcknowledged(record) => ("journal", record.text.clone()),
+        RecordBody::Finding(record) if record.change == ConditionChange::Cleared => (
+            "finding",
+            format!("{} resolved: {}", finding_label(&record.finding, &record.node_or_cluster), record.evidence),
+        ),
+        RecordBody::Finding(record) => (
+            "finding",
+            format!(
+                "{} {}: {}",
+                finding_label(&record.finding, &record.node_or_cluster),
+                record.change,
+                record.evidence
+            ),
+        ),
+        RecordBody::Incident(record) => ("incident", format!("{} {}: {}", record.incident, record.state, record.text)),
+        RecordBody::Blocker(BlockerRecordBody {
+            playbook,
+            node,
+            check,
+            change: ConditionChange::Raised,
+            text,
+            unblock_condition,
+            ..
+        }) => ("blocked", format!("{playbook} on {node} [{check}]: {text}; {unblock_condition}")),
+        RecordBody::Blocker(record) => {
+            ("unblocked", format!("{} on {} is no longer blocked by {}", record.playbook, record.node, record.check))
+        }
+        RecordBody::RunAnnounced(record) => {
+            ("announced", format!("{} {} on {}: {}", record.run, record.playbook, record.node, record.text))
+        }
+        RecordBody::RunSelected(record) => ("decision", describe_decision(record)),
+        RecordBody::StepOutcome(record) => {
+            ("acted", format!("{} {} ({}); {}", record.run, record.action, record.outcome_name, record.text))
+        }
+        RecordBody::RunEnd(record) => ("run", format!("{} {}: {}", record.run, record.outcome_name, record.text)),
+        RecordBody::PostStepRegression(PostStepRegressionBody { run, playbook, node, text, ack_command, .. }) => {
+            let next = format!("defib has stopped acting on this cluster. Check the cluster, then run: {ack_command}");
+            ("harm", format!("after {run} ({playbook} on {node}), {text}. {next}"))
+        }
+        RecordBody::OperatorCommand(record) => ("command", describe_command(record)),
+        RecordBody::ClusterChange(record) => ("changed", record.text.clone()),
+        RecordBody::ApiRoute(record) => ("route", record.text.clone()),
+        RecordBody::Notification(record) => ("notice", record.title.clone()),
+        RecordBody::Unrecognized { kind, body } => {
+            let text = match body.get("text").and_then(Value::as_str) {
+                Some(text) => text.to_owned(),
+                None => body.to_string(),
+            };
+            return Some(RecordLine { label: Cow::Owned(kind.clone()), text });
+        }
+    };
+    Some(RecordLine { label: Cow::Borrowed(label), text })
+}
+
+/// The clusters, the mode, the allowed playbooks, the journal and the listener. Older records have fewer fields.
+fn describe_start(start: &ProcessStartBody) -> String {
+    let watched = match start.cluster_descriptions.join(", ") {
+        clusters if clusters.is_empty() => String::new(),
+        clusters => format!(" {clusters}"),
+    };
+    let simulated = if start.simulated { " SIMULATION" } else { "" };
+    let mut text = format!("defib {} is monitoring{simulated}{watched} in {} mode", start.version, start.mode);
+    if let Some(allowed) = &start.allowed_playbooks {
+        let label = |playbook: &String| {
+            if start.simulation_tested_playbooks.contains(playbook) {
+                format!("{playbook} (UNPROVEN)")
+            } else {
+                playbook.clone()
+            }
+        };
+        let allowed = allowed.iter().map(label).collect::<Vec<_>>().join(", ");
+        text.push_str(&format!("; allowed playbooks: {}", if allowed.is_empty() { "none" } else { &allowed }));
+    }
+    for (value, label) in [(&start.journal_dir, "journal in"), (&start.dashboard_address, "listening on")] {
+        if let Some(value) = value {
+            text.push_str(&format!("; {label} {value}"));
+        }
+    }
+    let unfinished = [
+        (&start.interrupted_steps, "Steps interrupted by the last exit (counted against the limits)"),
+        (&start.unfinished_runs, "Runs unfinished at the last exit (result unknown)"),
+    ];
+    for (ids, label) in unfinished {
+        if !ids.is_empty() {
+            text.push_str(&format!(". {label}: {}", ids.join(", ")));
+        }
+    }
+    if let Some(rows) = &start.damage_description {
+        text.push_str(&format!(". Corrupt journal rows: {rows}"));
+    }
+    text
+}
+
+/// Shows only the number of checks: the record has each check with its values.
+fn describe_decision(decision: &RunSelectedBody) -> String {
+    let RunSelectedBody {
+        run,
+        incident,
+        playbook,
+        node,
+        requested_by: by,
+        is_only_tested_in_simulation: unproven,
+        passed_checks: passed,
+    } = decision;
+    let incident = incident.as_ref().map_or(String::new(), |incident| format!(" for {incident}"));
+    let by = by.as_ref().map_or(String::new(), |by| format!(", requested by {by}"));
+    let unproven = if *unproven { "; UNPROVEN playbook" } else { "" };
+    format!("{run} {playbook} on {node}{incident}: all {} safety checks passed{by}{unproven}", passed.len())
+}
+
+/// Who gave which command.
+fn describe_command(command: &OperatorCommandRecordBody) -> String {
+    let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
+    let by = &command.operator;
+    let target = format!("{} on {}", or_empty(&command.playbook), or_empty(&command.node));
+    match &command.command_kind {
+        OperatorCommandKind::Pause => {
+            let until = command.pause_until_ms.map_or_else(String::new, wall_clock::format_utc_date_time);
+            format!("{by} paused defib until {until}: {}", or_empty(&command.reason))
+        }
+        OperatorCommandKind::Resume => format!("{by} resumed defib"),
+        OperatorCommandKind::Ack => format!("{by} acknowledged {target}"),
+        OperatorCommandKind::Recover => {
+            let overrides =
+                match (command.skip_trigger_wait.unwrap_or(false), command.ignore_rate_limits.unwrap_or(false)) {
+                    (true, true) => ", skipping the wait and ignoring the limits",
+                    (true, false) => ", skipping the wait",
+                    (false, true) => ", ignoring the limits",
+                    (false, false) => "",
+                };
+            format!("{by} requested {} {target}{overrides}", or_empty(&command.started_run_id))
+        }
+        OperatorCommandKind::Other(name) => format!("{by}: {name}"),
+    }
+}
+
+/// The state of a cluster on one line, for the daemon's log.
+pub fn cluster_state_line(headline: &ClusterHeadline) -> String {
+    let mut text = format!("{}. {}", headline.health_level.display_name().to_uppercase(), headline.state_description);
+    text.extend(headline.impact.iter().map(|affected| format!(" Impact: {affected}")));
+    text.extend(headline.owner_and_runbook().map(|(label, value)| format!(" {label}: {value}")));
+    text
+}
+
+/// `apiserver-down cp1`, or `vip-lost` for a finding about the cluster.
+pub fn finding_label(finding: &str, scope: &str) -> String {
+    if scope == "cluster" { finding.to_owned() } else { format!("{finding} {scope}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn render(kind: &str, body: &Value) -> String {
+        render_record_line(&RecordBody::from_columns(kind, body)).unwrap().text
+    }
+
+    #[test]
+    fn start_lists_clusters_and_allowed_playbooks() {
+        let body = json!({
+            "version": "0.1.0", "mode": "act", "clusters": ["prod (3 nodes, no vip)"], "armed": ["restart-kubelet"],
+            "journal": "journal", "listen": "127.0.0.1:9870",
+        });
+        let expected = "defib 0.1.0 watches prod (3 nodes, no vip) in mode act; allowed: restart-kubelet; journal in \
+            journal; listens on 127.0.0.1:9870";
+        let start = |body: &Value| render("start", body);
+        assert_eq!(start(&body), expected);
+        assert_eq!(start(&json!({"version": "0.1.0", "mode": "observe"})), "defib 0.1.0 watches in mode observe");
+        assert!(start(&json!({"mode": "act", "armed": []})).ends_with("allowed: nothing"));
+        let unproven = json!({"mode": "act", "armed": ["a", "b"], "unproven": ["b", "c"]});
+        assert!(start(&unproven).ends_with("allowed: a, b (UNPROVEN)"));
+        let after = start(&json!({"interrupted": ["prod/R-3/1"], "unended": ["prod/R-2", "prod/R-3"]}));
+        assert!(after.contains("(they count as used): prod/R-3/1; runs that"), "{after}");
+        assert!(after.ends_with("(whether they helped is not known): prod/R-2, prod/R-3"), "{after}");
+    }
+
+    #[test]
+    fn reload_lists_changes_or_errors() {
+        let body = json!({"by": "SIGHUP", "file": "defib.yaml", "changes": ["mode: observe → act", "canaries: not set → [a]"]});
+        assert_eq!(render("reload", &body), "SIGHUP loaded defib.yaml: mode: observe → act; canaries: not set → [a]");
+        let body = json!({"by": "root", "file": "f", "changes": ["f:1:7: mode \"atc\""], "refused": true});
+        assert_eq!(render("reload", &body), "root could not load f, so nothing has changed: f:1:7: mode \"atc\"");
+    }
+
+    #[test]
+    fn a_decision_counts_its_checks() {
+        let body = json!({
+            "run": "R-1", "playbook": "restart-kubelet", "node": "cp2", "incident": "I-4",
+            "passed": [{"check": "fresh", "text": "x"}, {"check": "budget", "text": "y"}],
+        });
+        assert_eq!(render("decision", &body), "R-1 restart-kubelet on cp2 for I-4: all 2 checks passed");
+    }
+
+    #[test]
+    fn commands_name_their_operator() {
+        let render_command = |body: Value| render("command", &body);
+        let pause = json!({"command": "pause", "by": "root@ops1", "reason": "host work", "until_ms": 0});
+        assert_eq!(render_command(pause), "root@ops1 paused until 1970-01-01T00:00:00Z: host work");
+        assert_eq!(render_command(json!({"command": "resume", "by": "root"})), "root resumed");
+        let ack = json!({"command": "ack", "by": "root", "playbook": "restart-kubelet", "node": "cp2"});
+        assert_eq!(render_command(ack), "root acknowledged restart-kubelet on cp2");
+        let recover = json!({
+            "command": "recover", "by": "root", "run": "R-2", "playbook": "restart-kubelet", "node": "cp2",
+            "waive_for": false, "pass_limits": true,
+        });
+        assert_eq!(render_command(recover), "root asked for R-2 restart-kubelet on cp2, past the limits");
+        assert_eq!(render_command(json!({"command": "adopt", "by": "root"})), "root: adopt");
+        let announced = json!({"run": "R-3", "playbook": "reboot", "node": "cp1", "text": "starts in 1m"});
+        let line = render_record_line(&RecordBody::from_columns("announced", &announced)).unwrap().to_string();
+        assert_eq!(line, "announced R-3 reboot on cp1: starts in 1m");
+    }
+
+    #[test]
+    fn renders_records_from_newer_versions() {
+        let line = |body: Value| render_record_line(&RecordBody::from_columns("notified", &body)).unwrap().to_string();
+        assert_eq!(line(json!({"to": "ops", "text": "ops was told of I-7"})), "notified  ops was told of I-7");
+        assert_eq!(line(json!({"to": "ops"})), r#"notified  {"to":"ops"}"#);
+    }
+}

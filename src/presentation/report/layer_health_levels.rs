@@ -1,0 +1,189 @@
+//! The cluster-wide level of each layer, for the journal. The dashboard plots it over time.
+//!
+//! *Unknown is never healthy*: a layer is healthy only if its own probe succeeds, it has no finding, and none of its
+//! outage rules is unknown.
+
+use defib_engine::finding::StackLayer;
+use defib_engine::interface::status::{ClusterStatus, Finding};
+use defib_journal::RecordBody;
+
+use crate::api::HealthLevel;
+
+/// Returns a finding's level. An intermittent finding that is currently absent is at most a risk.
+fn finding_level(status: &ClusterStatus, finding: &Finding) -> Option<HealthLevel> {
+    let level = HealthLevel::from_rule_name(finding.key.rule_name)?;
+    Some(if status.currently_clear_flapping_findings.contains(&finding.key) {
+        level.min(HealthLevel::Risk)
+    } else {
+        level
+    })
+}
+
+/// The state of a layer over the whole cluster.
+pub fn layer(status: &ClusterStatus, layer: StackLayer) -> HealthLevel {
+    if status.is_own_network_down {
+        return HealthLevel::Unknown;
+    }
+    let worst = status.findings.iter().filter(|finding| finding.layer == layer);
+    let worst = worst.filter_map(|finding| finding_level(status, finding)).max();
+    let unknown = status
+        .findings_with_unknown_state
+        .iter()
+        .any(|unknown| unknown.layer == layer && unknown.makes_layer_unknown());
+    let floor = if unknown { HealthLevel::Unknown } else { HealthLevel::Healthy };
+    worst.unwrap_or(HealthLevel::Healthy).max(floor)
+}
+
+/// Every layer's level as a record's body: `{"machine": "well", "etcd": "outage", …}`.
+pub fn layer_levels_record(status: &ClusterStatus) -> RecordBody {
+    let pair = |row_layer: StackLayer| (row_layer.name().to_owned(), layer(status, row_layer).name().to_owned());
+    RecordBody::LayerHealthLevels(StackLayer::DISPLAYED_LAYERS.into_iter().map(pair).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::finding::{FindingKey, FindingSubject, NodeImpact, RuleScope, Severity};
+    use defib_engine::incident::Incident;
+    use defib_engine::interface::record::IncidentState;
+    use defib_engine::interface::status::UnevaluableRule;
+    use defib_engine::observation::ProbeKind;
+    use defib_engine::reason::UnknownVerdictReason;
+    use defib_engine::time::MonotonicTime;
+
+    use super::*;
+    use crate::api::{self, ClusterStateContext, StatusCell};
+
+    fn cell(status: &ClusterStatus, layer: StackLayer, subject: &FindingSubject) -> StatusCell {
+        api::build_cluster_state(ClusterStateContext::default(), Some(status)).status_cell(layer, &subject.to_string())
+    }
+
+    fn key(rule: &'static str, node: &str) -> FindingKey {
+        FindingKey { rule_name: rule, subject: FindingSubject::Node(node.to_owned()) }
+    }
+
+    fn status() -> ClusterStatus {
+        let finding = Finding {
+            key: key("etcd-member-down", "cp1"),
+            layer: StackLayer::Etcd,
+            severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
+            started_at: Default::default(),
+            last_observed_at_if_stale: None,
+            evidence_text: "refused".to_owned(),
+            explained_by: Vec::new(),
+        };
+        let containers = UnknownVerdictReason::NotConfigured(ProbeKind::NodeContainers);
+        let unknown = |rule, node, layer, reason| UnevaluableRule {
+            key: key(rule, node),
+            layer,
+            severity: Severity::Outage,
+            reason,
+        };
+        ClusterStatus {
+            findings: vec![finding],
+            findings_with_unknown_state: vec![
+                unknown(
+                    "etcd-member-hung",
+                    "cp1",
+                    StackLayer::Etcd,
+                    UnknownVerdictReason::NoResultYet(ProbeKind::EtcdStatus),
+                ),
+                unknown(
+                    "apiserver-down",
+                    "cp2",
+                    StackLayer::Apiserver,
+                    UnknownVerdictReason::NotConfigured(ProbeKind::Apiserver),
+                ),
+                // On kubeadm, containers are not probed.
+                unknown("scheduler-crash-looping", "cp3", StackLayer::Apiserver, containers),
+            ],
+            ..ClusterStatus::default()
+        }
+    }
+
+    #[test]
+    fn a_member_without_a_leader_is_not_ok() {
+        let mut status = status();
+        assert_eq!(cell(&status, StackLayer::Etcd, &key("", "cp3").subject).label, "ok");
+        let mut lost = status.findings[0].clone();
+        lost.key =
+            FindingKey { rule_name: defib_engine::diagnosis::ETCD_NO_LEADER_FINDING, subject: FindingSubject::Cluster };
+        status.findings.push(lost.clone());
+        assert_eq!(cell(&status, StackLayer::Etcd, &key("", "cp3").subject).label, "no leader");
+        assert_eq!(cell(&status, StackLayer::Machine, &key("", "cp3").subject).label, "ok");
+        status.currently_clear_flapping_findings.insert(lost.key);
+        assert_eq!(cell(&status, StackLayer::Etcd, &key("", "cp3").subject).label, "ok");
+    }
+
+    #[test]
+    fn root_cause_cell_never_shows_ok() {
+        let cells = |root: FindingKey, open: bool, layer| {
+            let mut status = ClusterStatus { findings_with_unknown_state: Vec::new(), ..status() };
+            // If the root's rule is open on another node, that is the root.
+            if root.rule_name == status.findings[0].key.rule_name {
+                status.findings[0].key.rule_name = "etcd-member-hung";
+            }
+            let rule = defib_engine::diagnosis::find_rule(root.rule_name).unwrap();
+            let root_finding = Finding {
+                key: root.clone(),
+                layer: rule.layer(),
+                severity: rule.severity,
+                ..status.findings[0].clone()
+            };
+            status.findings.extend(open.then_some(root_finding));
+            let findings = status.findings.iter().map(|finding| finding.key.clone()).collect();
+            let id = "I-1".to_owned();
+            let opened = MonotonicTime(0);
+            let state = IncidentState::Open;
+            status.open_incidents.push(Incident {
+                id,
+                last_opened_at: opened,
+                root_cause: root,
+                open_findings: findings,
+                state,
+                times_opened: 1,
+                first_opened_at: opened,
+            });
+            ["cp2", "cp3"].map(|node| cell(&status, layer, &key("", node).subject).to_string())
+        };
+        assert_eq!(cells(key("host-starved", "cp3"), true, StackLayer::Host), ["✓ ok", "! starved"]);
+        assert_eq!(cells(key("host-starved", "cp3"), false, StackLayer::Host), ["✓ ok", "! was the cause"]);
+        for rule in defib_engine::diagnosis::ALL_RULES.iter().filter(|rule| rule.scope == RuleScope::Node) {
+            for open in [true, false] {
+                assert!(!cells(key(rule.name, "cp3"), open, rule.layer())[1].starts_with('✓'), "{}", rule.name);
+            }
+        }
+    }
+
+    #[test]
+    fn absent_intermittent_finding_is_risk_and_isolation_is_unknown() {
+        let down = key("etcd-member-down", "cp1");
+        let intermittent = ClusterStatus { currently_clear_flapping_findings: [down.clone()].into(), ..status() };
+        let actual = cell(&intermittent, StackLayer::Etcd, &down.subject);
+        assert_eq!((actual.level, actual.label.as_str()), (HealthLevel::Risk, "unstable"));
+        let isolated = ClusterStatus { is_own_network_down: true, ..status() };
+        assert_eq!(
+            (cell(&isolated, StackLayer::Etcd, &down.subject).level, layer(&isolated, StackLayer::Etcd)),
+            (HealthLevel::Unknown, HealthLevel::Unknown)
+        );
+    }
+
+    #[test]
+    fn findings_outrank_unknown_and_unknown_is_never_healthy() {
+        let status = status();
+        let at = |layer, node: &str| cell(&status, layer, &FindingSubject::Node(node.to_owned()));
+        assert_eq!(
+            (at(StackLayer::Etcd, "cp1").level, at(StackLayer::Etcd, "cp1").label.as_str()),
+            (HealthLevel::Degraded, "down")
+        );
+        assert_eq!(at(StackLayer::Etcd, "cp2").level, HealthLevel::Healthy);
+        assert_eq!(at(StackLayer::Apiserver, "cp2").label, "not watched");
+        assert_eq!(at(StackLayer::Apiserver, "cp2").level, HealthLevel::Unknown);
+        assert_eq!(at(StackLayer::Apiserver, "cp3").level, HealthLevel::Healthy);
+        let RecordBody::LayerHealthLevels(levels) = layer_levels_record(&status) else {
+            unreachable!("the layers' own body")
+        };
+        assert_eq!(levels["etcd"], "degraded");
+        assert_eq!(levels["apiserver"], "unknown");
+        assert_eq!(levels["vip"], "well");
+    }
+}

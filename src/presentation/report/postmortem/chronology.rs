@@ -1,0 +1,149 @@
+//! The chronological sections of a postmortem: the hour before the incident, and its timeline.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use defib_engine::finding::FindingKey;
+use defib_engine::time::UnixMs;
+use defib_journal::{RecordBody, RecordRow};
+
+use super::state_periods::{ClusterStatePeriod, OutageSpan};
+use super::time_format::pluralize;
+use super::{CHANGE_LOOKBACK_MS, PostmortemBuilder, node_name, statement_citing_journal_rows};
+use crate::api::{HealthLevel, ReportStatement, group_by_key};
+use crate::journal_replay::{JournalHistory, RaisedFinding};
+use crate::report::status_screen::finding_title;
+use crate::report::timeline::{TimelineBuilder, TimelineEntry};
+
+const MAX_TIMELINE_LINES: usize = 60;
+
+impl PostmortemBuilder<'_> {
+    /// The findings that were open when the incident began.
+    fn findings_open_at_start(&self) -> BTreeMap<FindingKey, RaisedFinding> {
+        let earlier = self.input.rows.iter().take_while(|row| row.at_ms < self.incident_began_at_ms);
+        JournalHistory::from_rows(earlier).cluster(&self.input.context.cluster.name).open_findings()
+    }
+
+    /// What had been wrong for more than an hour before the incident, and what changed in that hour.
+    pub(super) fn preceding_events(&self) -> Vec<ReportStatement> {
+        let from_ms = self.incident_began_at_ms - CHANGE_LOOKBACK_MS;
+        let earlier: Vec<&RecordRow> =
+            self.input.rows.iter().take_while(|row| row.at_ms < self.incident_began_at_ms).collect();
+        let open = self.findings_open_at_start();
+        let long_open = open.iter().filter(|(key, finding)| {
+            finding.raised_at_ms < from_ms && HealthLevel::from_rule_name(key.rule_name).is_some()
+        });
+        let long_open =
+            group_by_key(long_open.map(|(key, raised)| (key.rule_name, (node_name(key).unwrap_or(""), raised))));
+        let long_open = long_open.into_iter().map(|(rule, instances)| {
+            let (nodes, raised): (Vec<&str>, Vec<&RaisedFinding>) = instances.into_iter().unzip();
+            let since = raised.iter().map(|finding| finding.raised_at_ms).min().unwrap_or(from_ms);
+            let text = format!("Open since {} UTC: {}", self.format_time(since), finding_title(rule, &nodes));
+            statement_citing_journal_rows(text, raised.iter().map(|finding| finding.journal_row_seq))
+        });
+        let hour = earlier.iter().copied().filter(|row| row.at_ms >= from_ms);
+        let mut lines = [self.narrate([].into_iter(), hour), self.changes_before_incident()].concat();
+        lines.sort_by_key(|line| line.at_ms);
+        lines.splice(..0, long_open);
+        if lines.is_empty() {
+            let last_seq = earlier.last().map_or(self.first_and_last_row_seq[0], |row| row.seq);
+            lines.push(statement_citing_journal_rows(
+                "No changes were recorded".to_owned(),
+                [last_seq, self.first_and_last_row_seq[0]],
+            ));
+        }
+        lines
+    }
+
+    /// Renders `rows` as timeline statements, omitting what the rows in `prior` already said.
+    fn narrate<'r>(
+        &self,
+        prior: impl Iterator<Item = &'r RecordRow>,
+        rows: impl Iterator<Item = &'r RecordRow>,
+    ) -> Vec<ReportStatement> {
+        let mut timeline = TimelineBuilder::new(self.input.read_only_playbooks.clone(), false);
+        prior.for_each(|row| timeline.apply_stored_row(row));
+        timeline.drain_all();
+        let mut lines: Vec<ReportStatement> = Vec::new();
+        let to_statement = |sentence: TimelineEntry| {
+            let subject = if sentence.actor == "defib" { "defib " } else { "" };
+            ReportStatement {
+                at_ms: Some(sentence.at.0),
+                ..statement_citing_journal_rows(format!("{subject}{}", sentence.text), sentence.cited_row_seqs)
+            }
+        };
+        for row in rows {
+            let statement_at_row = |text: String| ReportStatement {
+                at_ms: Some(row.at_ms),
+                ..statement_citing_journal_rows(text, [row.seq])
+            };
+            match &row.body {
+                RecordBody::ProcessStart(start) => {
+                    lines.push(statement_at_row(format!("defib {} started in {} mode", start.version, start.mode)))
+                }
+                RecordBody::ProcessExit(stop) => lines.push(statement_at_row(format!("defib stopped: {}", stop.text))),
+                _ => timeline.apply_stored_row(row),
+            }
+            lines.extend(timeline.drain_finished_entries(UnixMs(row.at_ms)).into_iter().map(to_statement));
+        }
+        lines.extend(timeline.drain_all().into_iter().map(to_statement));
+        lines.sort_by_key(|line| line.at_ms);
+        lines
+    }
+
+    /// From the first finding to the end of the incident, and to the end of its runs.
+    pub(super) fn timeline(&self, periods: &[ClusterStatePeriod], outages: &[OutageSpan]) -> Vec<ReportStatement> {
+        let until_ms = self.report_end_ms();
+        let belongs = |row: &&RecordRow| row.at_ms <= until_ms || row.body.run_id().is_some();
+        let during = self.input.rows.iter().filter(|row| row.at_ms >= self.incident_began_at_ms).filter(belongs);
+        let earlier = || self.input.rows.iter().take_while(|row| row.at_ms < self.incident_began_at_ms);
+        let open: BTreeSet<i64> = self.findings_open_at_start().values().map(|raised| raised.journal_row_seq).collect();
+        let mut lines = self.narrate(earlier().filter(|row| open.contains(&row.seq)), during);
+        lines.extend(self.changes_during_incident());
+        let statement_at = |ms: i64, text: String, rows: &[i64]| ReportStatement {
+            at_ms: Some(ms),
+            ..statement_citing_journal_rows(text, rows.iter().copied())
+        };
+        for outage in outages {
+            let again = if outage.outage_count > 1 { " (first of several)" } else { "" };
+            let ended = if outage.outage_count > 1 { "Last outage" } else { "Outage" };
+            let begins = periods.iter().find(|period| period.from_ms == outage.from_ms);
+            if let Some(first) = begins {
+                lines.push(statement_at(
+                    outage.from_ms,
+                    format!("✗ Outage started{again}. {}", first.state_description),
+                    &first.cited_journal_row_numbers,
+                ));
+            }
+            let over = periods.iter().find(|period| period.from_ms == outage.until_ms && period.level.is_some());
+            if let Some(next) = over {
+                lines.push(statement_at(
+                    outage.until_ms,
+                    format!("✓ {ended} ended. {}", next.state_description),
+                    &next.cited_journal_row_numbers,
+                ));
+            }
+        }
+        if let Some(ended_ms) = self.ended_at_ms {
+            lines.push(statement_at(
+                ended_ms,
+                format!("{} closed", self.input.incident),
+                &self.first_and_last_row_seq[1..],
+            ));
+        }
+        lines.sort_by_key(|line| line.at_ms);
+        if lines.len() > MAX_TIMELINE_LINES {
+            let omitted: Vec<ReportStatement> =
+                lines.drain(MAX_TIMELINE_LINES / 2..lines.len() - MAX_TIMELINE_LINES / 2).collect();
+            let rows = omitted.iter().flat_map(|line| line.cited_journal_row_numbers.clone());
+            let text = format!("{} not shown; see `defib history`", pluralize(omitted.len() as u64, "more event"));
+            lines.insert(
+                MAX_TIMELINE_LINES / 2,
+                ReportStatement {
+                    at_ms: omitted.first().and_then(|line| line.at_ms),
+                    ..statement_citing_journal_rows(text, rows)
+                },
+            );
+        }
+        lines
+    }
+}

@@ -1,0 +1,76 @@
+//! Describes actions for an operator who must decide: each one's title, and whether it can be undone.
+
+use defib_engine::action::{self, ActionRiskLevel};
+use defib_engine::interface::command::RecoveryPlan;
+
+const NOTHING_TO_UNDO: &str = "Nothing to undo. No settings or data are changed.";
+const REBOOT_UNDO: &str = "No. The node is down until it has rebooted. No data on its disks is erased.";
+
+/// Each action's step prefix, title, and whether it can be undone.
+const ACTION_TEXTS: [(&str, &str, &str); 13] = [
+    ("collect-evidence", "Collect logs from {node}", "Nothing to undo. This action is read-only."),
+    ("restart-service", "Restart the kubelet on {node}", NOTHING_TO_UNDO),
+    ("start-service", "Start the kubelet on {node}", NOTHING_TO_UNDO),
+    ("restart-container kube-vip", "Restart kube-vip on {node}", NOTHING_TO_UNDO),
+    ("restart-container", "Restart the API server on {node}", NOTHING_TO_UNDO),
+    (
+        "reclaim-space",
+        "Reclaim space in etcd",
+        "No. Compaction deletes old key revisions. defib saves a snapshot first.",
+    ),
+    ("move-leader", "Transfer etcd leadership away from {node}", NOTHING_TO_UNDO),
+    ("replace-member", "Wipe {node} and rejoin it to etcd", "No. The node's data is permanently erased."),
+    ("reboot-node", "Reboot {node}", REBOOT_UNDO),
+    ("start-vm", "Start {node}'s VM", "Yes. You can shut the VM down again."),
+    ("resume-vm", "Resume {node}'s VM", "Yes. You can pause the VM again."),
+    (
+        "reset-vm",
+        "Reset {node}'s VM",
+        "No. The VM stops immediately and loses any data that is not yet written to disk.",
+    ),
+    ("prioritise-vm", "Raise {node}'s CPU priority", "Yes. One command restores the previous value."),
+];
+
+/// What a plan does.
+pub(super) struct PlanDescription {
+    /// Such as `Give cp1 more CPU time`.
+    pub(super) title: String,
+    /// What each step that matters does.
+    pub(super) step_effects: Vec<&'static str>,
+    /// Whether it can be undone, for each such step.
+    pub(super) reversibility_notes: Vec<&'static str>,
+}
+
+impl PlanDescription {
+    /// Omits the step that saves logs, unless the plan does nothing else.
+    pub(super) fn new(plan: &RecoveryPlan) -> PlanDescription {
+        let is_relevant =
+            |step: &&String| plan.action_class == ActionRiskLevel::ReadOnly || !step.starts_with(ACTION_TEXTS[0].0);
+        let steps = || plan.steps.iter().filter(is_relevant);
+        let texts = || steps().filter_map(|step| ACTION_TEXTS.iter().find(|(name, ..)| step.starts_with(name)));
+        let titles: Vec<String> = texts().map(|(_, title, _)| title.replace("{node}", &plan.node)).collect();
+        let specs = steps().filter_map(|step| action::find_action_spec(step.split(' ').next()?));
+        // "Nothing to undo" must not stand beside a step that cannot be undone.
+        let mut undo: Vec<&str> = texts().map(|(.., undo)| *undo).filter(|undo| *undo != NOTHING_TO_UNDO).collect();
+        if undo.is_empty() {
+            undo.push(NOTHING_TO_UNDO);
+        }
+        PlanDescription {
+            title: titles.join(". "),
+            step_effects: specs.map(|spec| spec.description).collect(),
+            reversibility_notes: undo,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_action_has_a_description() {
+        for form in action::ACTION_SPECS {
+            assert!(ACTION_TEXTS.iter().any(|(name, ..)| *name == form.name), "{}", form.name);
+        }
+    }
+}

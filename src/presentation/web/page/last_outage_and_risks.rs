@@ -1,0 +1,85 @@
+//! The outlook for a usable cluster: the last outage, the next certificate to expire, and the next risk.
+
+use std::time::Duration;
+
+use defib_engine::finding::Severity;
+use maud::{Markup, html};
+
+use super::super::long_term_history::DAY_MS;
+use super::{ClusterPageContext, components, empty_section_placeholder, urls};
+use crate::api::{ClusterStateJson, IncidentReport, OpenFindingJson};
+use crate::report::finding_title;
+
+pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
+    let Some(history) = ctx.uptime_history else { return empty_section_placeholder("outlook") };
+    let now_ms = ctx.timestamps.evaluated_at_ms;
+    html! {
+        section #outlook data-live="" aria-label="Last outage and upcoming risks" {
+            (last_outage(history.last_outage_report.as_deref(), ctx))
+            (next_certificate(ctx.state, now_ms))
+            (next_risk(ctx.state))
+        }
+    }
+}
+
+fn fact_card(heading: &str, value: &Markup, detail: &Markup) -> Markup {
+    html! { div.fact { h2 { (heading) } p.value { (value) } p.quiet { (detail) } } }
+}
+
+fn last_outage(report: Option<&IncidentReport>, ctx: &ClusterPageContext<'_>) -> Markup {
+    const HEADING: &str = "Last outage";
+    let Some(report) = report else {
+        return fact_card(HEADING, &html! { "None" }, &html! { "No outages recorded." });
+    };
+    let value = html! {
+        (components::render_time_ago(report.began_at_ms, ctx.timestamps, ctx.has_times_updated_by_javascript)) " ago"
+        @if report.outage_duration_ms > 0 { ", lasted " (components::format_whole_seconds(Duration::from_millis(report.outage_duration_ms))) }
+    };
+    let detail = html! {
+        @if let Some(root) = &report.root_cause { "Root cause: " (finding_title_with_nodes(&root.finding, [root.scope.as_str()])) ". " }
+        a href=(urls::incident_url(&report.cluster, &report.incident)) { "Incident report " (report.incident) }
+    };
+    fact_card(HEADING, &value, &detail)
+}
+
+/// Other certificates are not among the metrics. They open a finding a week before they expire.
+fn next_certificate(state: &ClusterStateJson, now_ms: i64) -> Markup {
+    let expiries =
+        state.node_metrics.iter().filter_map(|(node, metrics)| Some((metrics.certificate_not_after_ms?, node)));
+    let Some((until_ms, node)) = expiries.min() else { return html! {} };
+    let value = match until_ms.saturating_sub(now_ms) {
+        ..=0 => "Expired".to_owned(),
+        1..DAY_MS => "Expires within 24 hours".to_owned(),
+        left_ms => format!("Expires in {}", components::pluralize(left_ms / DAY_MS, "day")),
+    };
+    let detail = html! { "The certificate on " (node) " has the earliest expiry date, " (components::format_date(until_ms)) "." };
+    fact_card("API server certificate", &html! { (value) }, &detail)
+}
+
+/// The first risk that the headline does not name, or else the first advice.
+fn next_risk(state: &ClusterStateJson) -> Markup {
+    const HEADING: &str = "Top risk";
+    let findings_with_severity =
+        |class: Severity| state.open_findings.iter().filter(move |finding| finding.severity == class.name());
+    let title_of = |finding: &OpenFindingJson| {
+        let same_rule = state.open_findings.iter().filter(|open| open.key.finding == finding.key.finding);
+        finding_title_with_nodes(&finding.key.finding, same_rule.map(|open| open.key.scope.as_str()))
+    };
+    let risks = findings_with_severity(Severity::Risk)
+        .filter(|finding| !state.headline.state_description.contains(&title_of(finding)));
+    let Some(first) = risks.chain(findings_with_severity(Severity::Advice)).next() else {
+        let none =
+            if findings_with_severity(Severity::Risk).next().is_some() { "No other risks" } else { "None detected" };
+        return fact_card(
+            HEADING,
+            &html! { (none) },
+            &html! { code { "defib audit" } " also checks the cluster's configuration." },
+        );
+    };
+    let detail = html! { a href={ "/findings#" (first.key.finding) } { "How to fix it" } };
+    fact_card(HEADING, &html! { span.long { (components::capitalize(&title_of(first))) } }, &detail)
+}
+
+fn finding_title_with_nodes<'a>(finding: &str, scopes: impl IntoIterator<Item = &'a str>) -> String {
+    finding_title(finding, &scopes.into_iter().filter(|scope| *scope != "cluster").collect::<Vec<_>>())
+}

@@ -1,0 +1,74 @@
+//! Tests that configured but broken safety nets are reported before an outage.
+
+use std::net::TcpListener;
+
+use super::{CliTestEnv, read_file, reserve_port, send_raw_http_to_port, wait_until};
+
+/// Returns the evidence of a finding, if the daemon has it open.
+fn finding_text(env: &CliTestEnv, name: &str) -> Option<String> {
+    let (_, status) = env.run_defib_json(&["status", "--output", "json"]);
+    let open = status["clusters"][0]["findings"].as_array()?.iter().find(|entry| entry["finding"] == name)?;
+    open["text"].as_str().map(str::to_owned)
+}
+
+#[test]
+fn broken_subsystems_reported_until_fixed() {
+    let env = CliTestEnv::new();
+    let key = rcgen::KeyPair::generate().unwrap();
+    std::fs::write(env.path_in_temp_dir("key"), key.serialize_pem()).unwrap();
+    for (name, until_year) in [("old", 2024), ("new", 2100)] {
+        let mut params = rcgen::CertificateParams::new(Vec::new()).unwrap();
+        params.not_after = rcgen::date_time_ymd(until_year, 1, 1);
+        std::fs::write(env.path_in_temp_dir(name), params.self_signed(&key).unwrap().pem()).unwrap();
+    }
+    std::fs::write(env.path_in_temp_dir("url"), format!("http://127.0.0.1:{}/uuid", reserve_port())).unwrap();
+    let blocker = TcpListener::bind(defib_harness::reserve_address()).unwrap();
+    let busy_address = blocker.local_addr().unwrap();
+    let metrics = format!("127.0.0.1:{}", reserve_port());
+    env.append_config(&format!(
+        "    kubernetes: {{ ca: new, certificate: new, key: key }}\n    \
+         lifeline: {{ listen: {busy_address}, kubeconfig: {{ file: gone/prod.kubeconfig }} }}\n\
+         metrics-listen: {{ address: {metrics}, certificate: old, key: key }}\n\
+         notify: [{{ name: alive, to: heartbeat, url-file: url }}]\n"
+    ));
+    let (_, _, stderr) = env.run_defib(&["check"]);
+    for part in ["lifeline of prod: defib could not listen on", "lifeline of prod: cannot write", "old expired at 2024"]
+    {
+        assert!(stderr.contains(part), "{part}: {stderr}");
+    }
+
+    let _daemon = env.start_daemon();
+    let subsystems =
+        ["`lifeline.listen` of prod", "`lifeline.kubeconfig` of prod", "`metrics-listen` of", "`notify` of alive"];
+    let evidence = || finding_text(&env, "safety-net-broken").unwrap_or_default();
+    wait_until("the finding names all four", || subsystems.iter().all(|subsystem| evidence().contains(subsystem)));
+    assert!(evidence().contains("old expired at 2024"), "{}", evidence());
+    let series = "defib_finding{cluster=\"prod\",finding=\"safety-net-broken\",scope=\"cluster\",class=\"risk\"} 1\n";
+    assert!(send_raw_http_to_port(env.daemon_port, "GET /metrics HTTP/1.0\r\n\r\n").contains(series));
+    for command in ["status", "explain", "check"] {
+        let (_, stdout, stderr) = env.run_defib(&[command]);
+        let output = (stdout + &stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(subsystems.iter().all(|subsystem| output.contains(subsystem)), "{command}: {output}");
+    }
+    assert!(env.run_defib(&["check", "--output", "json"]).1.contains("safety-net-broken"));
+    drop(blocker);
+    wait_until("the API fallback listens", || {
+        !evidence().contains(subsystems[0]) && evidence().contains(subsystems[1])
+    });
+    assert!(!env.run_defib(&["check"]).2.contains("not listen"), "the daemon has the address itself");
+}
+
+#[test]
+fn ineffective_playbook_allowlist_is_reported() {
+    let env = CliTestEnv::new();
+    let original = read_file(&env.path_in_temp_dir("defib.yaml"));
+    std::fs::write(env.path_in_temp_dir("defib.yaml"), original.replace("[restart-kubelet]", "[start-kubelet]"))
+        .unwrap();
+    assert!(env.run_defib(&["check", "--output", "json"]).1.contains("playbook-not-allowed"));
+    let _daemon = env.start_daemon();
+    let evidence = || finding_text(&env, "playbook-not-allowed");
+    wait_until("the finding opens", || evidence().is_some_and(|text| text.contains("from `arm` to `arm-unproven`")));
+    std::fs::write(env.path_in_temp_dir("defib.yaml"), original).unwrap();
+    assert_eq!(env.run_defib(&["reload"]).0, 0);
+    wait_until("the finding closes", || evidence().is_none());
+}

@@ -1,0 +1,57 @@
+//! Sends traffic like that of `kubectl` and controllers, through the API fallback and directly. Both give the same
+//! responses and every event, and no connection breaks.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use defib_lab::LabNode;
+use defib_lab::layout::FALLBACK_API_PROXY_ADDRESS;
+use defib_lab::traffic::{ListWatchClientPool, POOL_CONNECTION_COUNT, TrafficFixture};
+
+use crate::daemon::http_get;
+use crate::support::{E2eContext, wait_until};
+
+/// The time for the daemon to learn which API servers are ready.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of passes per route.
+const PASSES_PER_ROUTE: usize = 2;
+
+pub(crate) fn works_through_api_fallback(e2e_context: &E2eContext) {
+    let config = e2e_context.write_config("traffic", &[]);
+    let mut daemon = e2e_context.spawn_daemon(&config);
+    wait_until("the daemon knows that all is well", TIMEOUT, || {
+        e2e_context.run_defib(&config, &["status"]).status.code() == Some(0)
+    });
+    e2e_context.run_on_defib_host(async || {
+        let fixtures =
+            TrafficFixture::create(e2e_context.lab.layout(), LabNode::Cp1.api_server_address()).await.unwrap();
+        let mut client_groups = Vec::new();
+        for address in [SocketAddr::from(FALLBACK_API_PROXY_ADDRESS), LabNode::Cp1.api_server_address()] {
+            client_groups.push(ListWatchClientPool::connect(&fixtures, address).await.unwrap());
+        }
+        let (_, metrics) = http_get("http://127.0.0.1:9870/metrics").await.unwrap();
+        let open = metrics.lines().find(|line| line.starts_with("defib_lifeline_connections{")).unwrap();
+        assert!(open.ends_with(&format!(" {POOL_CONNECTION_COUNT}")), "{open}");
+
+        for pass in 0..PASSES_PER_ROUTE {
+            for (route, clients) in client_groups.iter_mut().enumerate() {
+                // The event is sent while the list responses saturate the route.
+                let event_number = 2 * pass + route + 1;
+                let (emitted, listed) = tokio::join!(
+                    fixtures.create_watch_marker_object(event_number),
+                    clients.list_on_all_connections(&fixtures)
+                );
+                emitted.unwrap();
+                let stats = listed.unwrap();
+                assert_eq!((stats.response_count, stats.wrong_response_count), (POOL_CONNECTION_COUNT, 0), "{stats:?}");
+                assert!(stats.body_bytes > 200_000_000, "{stats:?}");
+            }
+        }
+        for clients in &client_groups {
+            clients.wait_for_watch_marker(2 * PASSES_PER_ROUTE).await.unwrap();
+            assert_eq!(clients.broken_watch_count(), 0);
+        }
+        fixtures.delete_all().await.unwrap();
+    });
+    assert!(daemon.terminate().success());
+}

@@ -1,0 +1,151 @@
+//! Writes the files for users of the lab, other than the talosconfig: a kubeconfig, and configurations for defib.
+
+use crate::layout::{
+    API_SERVER_PORT, FALLBACK_API_PROXY_ADDRESS, GATEWAY_ADDRESS, LabHypervisorHost, LabLayout, LabNode, PROXMOX_PORT,
+    VIP,
+};
+use crate::node_components::{NodeFileError, render_kubeconfig, write_file};
+
+/// The built-in playbook that the drill needs.
+const RESTART_KUBELET_PLAYBOOK: &str = include_str!("../../../playbooks/restart-kubelet.yaml");
+/// The requirement that the drill's copy shortens, and its replacement.
+const POD_SETTLED_REPLACEMENT: (&str, &str) = ("pod-settled: 5m", "pod-settled: 20s");
+/// The built-in playbooks that a configuration can allow without a hypervisor.
+const NON_HYPERVISOR_PLAYBOOKS: [&str; 13] = [
+    "restart-kubelet",
+    "restart-apiserver",
+    "reclaim-space",
+    "release-vip",
+    "quorum-lost",
+    "start-kubelet",
+    "unwedge-kubelet",
+    "revive-vip",
+    "move-leader",
+    "reboot-runtime",
+    "reboot-wedged",
+    "reboot-hung-etcd",
+    "reboot-unrevived",
+];
+
+/// Why a file could not be created.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientConfigFilesError {
+    /// The file could not be written.
+    #[error(transparent)]
+    Write(#[from] NodeFileError),
+    /// The built-in playbook lacks the text that the drill shortens.
+    #[error("playbooks/restart-kubelet.yaml does not hold {:?} exactly once, so the drill cannot shorten it", POD_SETTLED_REPLACEMENT.0)]
+    PodSettledTextNotUnique,
+}
+
+/// Writes all files.
+pub(crate) fn write_kubeconfig_and_defib_configs(layout: &LabLayout) -> Result<(), ClientConfigFilesError> {
+    write_file(
+        &layout.kubeconfig_file(),
+        &render_kubeconfig(layout, &format!("https://{VIP}:{API_SERVER_PORT}"), "admin"),
+    )?;
+    write_file(&layout.observe_mode_config_file(), &render_config("observe", "journal", None, &[]))?;
+    write_file(
+        &layout.outage_drill_config_file(),
+        &render_config("act", "drill-journal", Some("drill-playbooks"), &[]),
+    )?;
+    write_file(&layout.drill_playbooks_dir().join("restart-kubelet.yaml"), &drill_playbook(RESTART_KUBELET_PLAYBOOK)?)?;
+    Ok(())
+}
+
+/// Configures the drill's defib to probe the Proxmox hypervisor too, and additionally allows these playbooks.
+pub(crate) fn write_hypervisor_config(layout: &LabLayout, playbooks: &[&str]) -> Result<(), ClientConfigFilesError> {
+    Ok(write_file(
+        &layout.outage_drill_config_file(),
+        &render_config("act", "drill-journal", Some("drill-playbooks"), playbooks),
+    )?)
+}
+
+/// Allows the drill's defib every playbook that acts through Talos or etcd and may start automatically, including
+/// reboots.
+pub(crate) fn write_all_playbooks_config(layout: &LabLayout) -> Result<(), ClientConfigFilesError> {
+    let text = render_config("act", "drill-journal", Some("drill-playbooks"), &[]);
+    Ok(write_file(
+        &layout.outage_drill_config_file(),
+        &text.replace("[restart-kubelet]", &format!("[{}]", NON_HYPERVISOR_PLAYBOOKS.join(", "))),
+    )?)
+}
+
+/// `vm_playbooks` lists the playbooks that may act through Proxmox. The hypervisor is configured only if there are any.
+fn render_config(mode: &str, journal: &str, playbooks: Option<&str>, vm_playbooks: &[&str]) -> String {
+    let playbooks = playbooks.map_or_else(String::new, |dir| {
+        format!("# Replaces a shipped playbook by name: the drill's is less patient, and says why.\nplaybooks: {dir}\n")
+    });
+    // A playbook with shorter delays than the built-in one is a different playbook, which no drill has proven.
+    let allow_key = if playbooks.is_empty() { "arm" } else { "arm-unproven" };
+    let allowed = [&["restart-kubelet"], vm_playbooks].concat().join(", ");
+    let endpoints = LabHypervisorHost::ALL.map(|host| format!("https://{}:{PROXMOX_PORT}", host.address())).join(", ");
+    let hypervisors = format!(
+        "hypervisors:
+  rack1:
+    proxmox:
+      endpoints: [{endpoints}]
+      token-id: defib@pve!watch
+      token-secret-file: pki/pve-watch.secret
+      ca-file: pki/pve-root-ca.crt
+      act: {{ token-id: defib@pve!act, token-secret-file: pki/pve-act.secret }}
+"
+    );
+    let (hypervisors, hypervisor) =
+        if vm_playbooks.is_empty() { ("", "") } else { (hypervisors.as_str(), "    hypervisor: rack1\n") };
+    let nodes: String = LabNode::CONTROL_PLANES
+        .iter()
+        .map(|node| format!("      - {{ name: {node}, address: {} }}\n", node.address()))
+        .collect();
+    format!(
+        "# defib's configuration for the lab, written by `defib-lab up`. Paths are relative to this file.
+# observe: say what is wrong and what would be done. act: do it, for the playbooks that are armed.
+mode: {mode}
+# A folder; it holds journal.sqlite.
+journal: {journal}
+listen: 127.0.0.1:9870
+{playbooks}# Asked to learn whether defib itself is connected; a refusal is an answer.
+canaries: [\"{GATEWAY_ADDRESS}:9\"]
+{hypervisors}clusters:
+  - name: lab
+{hypervisor}    vip: {VIP}:{API_SERVER_PORT}
+    # What may be done without asking; only in mode act.
+    {allow_key}: [{allowed}]
+    nodes:
+{nodes}    kubernetes: {{ ca: pki/kubernetes-ca.crt, \
+    certificate: pki/defib-kubernetes.crt, key: pki/defib-kubernetes.key }}
+    etcd: {{ ca: pki/etcd-ca.crt, certificate: pki/defib-etcd.crt, key: pki/defib-etcd.key }}
+    talos: {{ talosconfig: talosconfig, context: lab }}
+    # An address on the ops host that leads to a ready API server whatever the VIP does, and a kubeconfig for it.
+    lifeline: {{ listen: \"{lifeline}\", kubeconfig: {{ file: lifeline.kubeconfig, from: kubeconfig }} }}
+",
+        lifeline = std::net::SocketAddr::from(FALLBACK_API_PROXY_ADDRESS),
+    )
+}
+
+/// Returns the built-in playbook with one duration shortened, and a comment that says so.
+fn drill_playbook(builtin: &str) -> Result<String, ClientConfigFilesError> {
+    let (original, short) = POD_SETTLED_REPLACEMENT;
+    if builtin.matches(original).count() != 1 {
+        return Err(ClientConfigFilesError::PodSettledTextNotUnique);
+    }
+    Ok(format!(
+        "# The drill's copy. It differs from the shipped playbook in one place: `{original}` reads `{short}`. In earnest a pod
+# must have been left alone for minutes before its kubelet is restarted; in the drill the lab itself ends what kills
+# the API servers at a known moment, and the drill measures how fast service is back after it.
+{}",
+        builtin.replace(original, short)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_drill_shortens_one_duration_and_nothing_else() {
+        let drill = drill_playbook(RESTART_KUBELET_PLAYBOOK).unwrap();
+        assert!(drill.ends_with(&RESTART_KUBELET_PLAYBOOK.replace("pod-settled: 5m", "pod-settled: 20s")));
+        assert!(drill_playbook("require: []").is_err());
+    }
+}

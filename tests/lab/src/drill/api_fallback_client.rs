@@ -1,0 +1,178 @@
+//! A client of defib's API fallback, which sees what `kubectl` and controllers would see through it.
+//!
+//! Runs on the defib host and shares nothing with defib. It continuously sends requests over new connections, keeps other
+//! connections open with one request per second, and watches leases over one more. Failures are recorded with their
+//! time and evaluated elsewhere.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use hyper::Method;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::clock::{UnixMs, now_ms};
+use super::readyz_probes::LabProbeError;
+use super::timeline::{DrillTimeline, TimelineSource};
+use crate::https::LabHttpsClient;
+
+/// The interval between requests over new connections.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
+/// The timeout of a whole request: connection, TLS and response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The interval between requests over a persistent connection.
+const PERSISTENT_INTERVAL: Duration = Duration::from_secs(1);
+/// The response timeout on a persistent connection; long, because the lab is one busy machine.
+const PERSISTENT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of persistent connections, excluding the watch.
+const PERSISTENT_CONNECTIONS: u64 = 20;
+/// The requested object, which exercises authentication and etcd.
+const OBJECT_PATH: &str = "/api/v1/namespaces/kube-system";
+/// The watched leases, which controllers renew every two seconds.
+const WATCH_PATH: &str = "/apis/coordination.k8s.io/v1/leases?watch=true";
+/// The most failures that are kept.
+const MAX_FAILURES: usize = 10_000;
+
+/// The client's statistics so far.
+#[derive(Clone, Debug, Default)]
+pub(super) struct FallbackClientStats {
+    /// Requests over new connections.
+    pub(super) request_count: u64,
+    /// The time of each failed request.
+    pub(super) failure_times: Vec<UnixMs>,
+    /// Persistent connections that were opened, including the watch.
+    pub(super) persistent_connection_count: u64,
+    /// Persistent connections that broke.
+    pub(super) broken_connection_count: u64,
+    /// Bytes of events received by the watch.
+    pub(super) watch_event_bytes: u64,
+}
+
+/// A running client, stopped on drop.
+pub(super) struct FallbackClient {
+    stats: Arc<Mutex<FallbackClientStats>>,
+    stop: watch::Sender<bool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl FallbackClient {
+    /// Starts sending requests to `address` on a new thread, which first calls `enter` to join the defib host.
+    pub(super) fn start(
+        address: SocketAddr,
+        client: LabHttpsClient,
+        timeline: Arc<DrillTimeline>,
+        enter: impl FnOnce() -> Result<(), Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
+    ) -> Result<Self, LabProbeError> {
+        let stats = Arc::new(Mutex::new(FallbackClientStats::default()));
+        let (stop, stopped) = watch::channel(false);
+        let shared = Arc::clone(&stats);
+        let (started, entered) = std::sync::mpsc::sync_channel(1);
+        let work = move || {
+            let runtime = enter().map_err(LabProbeError::EnterNamespace).and_then(|()| {
+                tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(LabProbeError::SpawnThread)
+            });
+            match runtime {
+                Ok(runtime) => {
+                    let _ = started.send(Ok(()));
+                    runtime.block_on(run_tasks(address, client, shared, timeline, stopped));
+                }
+                Err(e) => drop(started.send(Err(e))),
+            }
+        };
+        let thread =
+            std::thread::Builder::new().name("client".to_owned()).spawn(work).map_err(LabProbeError::SpawnThread)?;
+        let gone = || std::io::Error::other("the thread ended at once");
+        entered.recv().map_err(|_| LabProbeError::SpawnThread(gone()))??;
+        Ok(Self { stats, stop, thread: Some(thread) })
+    }
+
+    pub(super) fn stats(&self) -> FallbackClientStats {
+        lock(&self.stats).clone()
+    }
+}
+
+impl Drop for FallbackClient {
+    fn drop(&mut self) {
+        let _ = self.stop.send(true);
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+async fn run_tasks(
+    address: SocketAddr,
+    client: LabHttpsClient,
+    stats: Arc<Mutex<FallbackClientStats>>,
+    timeline: Arc<DrillTimeline>,
+    mut stopped: watch::Receiver<bool>,
+) {
+    let mut tasks = JoinSet::new();
+    tasks.spawn(send_requests(address, client.clone(), Arc::clone(&stats), Arc::clone(&timeline)));
+    for _ in 0..PERSISTENT_CONNECTIONS {
+        tasks.spawn(keep_connection(address, client.clone(), Arc::clone(&stats), Arc::clone(&timeline)));
+    }
+    tasks.spawn(watch_leases(address, client, stats, timeline));
+    let _ = stopped.wait_for(|stop| *stop).await;
+}
+
+async fn send_requests(
+    address: SocketAddr,
+    client: LabHttpsClient,
+    stats: Arc<Mutex<FallbackClientStats>>,
+    timeline: Arc<DrillTimeline>,
+) {
+    let mut tick = tokio::time::interval(REQUEST_INTERVAL);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tick.tick().await;
+        let response = client.send(address, (Method::GET, OBJECT_PATH, Vec::new()), REQUEST_TIMEOUT).await;
+        let failure = match response {
+            Ok(response) if response.status == 200 => None,
+            Ok(response) => Some(format!("status {}", response.status)),
+            Err(e) => Some(e.to_string()),
+        };
+        let mut stats = lock(&stats);
+        stats.request_count += 1;
+        if let Some(failure) = failure {
+            if stats.failure_times.len() < MAX_FAILURES {
+                stats.failure_times.push(now_ms());
+            }
+            timeline.log(TimelineSource::LabProbe, format!("through the lifeline: {failure}"));
+        }
+    }
+}
+
+async fn keep_connection(
+    address: SocketAddr,
+    client: LabHttpsClient,
+    stats: Arc<Mutex<FallbackClientStats>>,
+    timeline: Arc<DrillTimeline>,
+) {
+    let Ok(mut connection) = client.connect_persistent(address).await else { return };
+    lock(&stats).persistent_connection_count += 1;
+    while let Ok(Ok(200)) = tokio::time::timeout(PERSISTENT_TIMEOUT, connection.get_status(OBJECT_PATH)).await {
+        tokio::time::sleep(PERSISTENT_INTERVAL).await;
+    }
+    lock(&stats).broken_connection_count += 1;
+    timeline.log(TimelineSource::LabProbe, "a connection that was held through the lifeline broke");
+}
+
+async fn watch_leases(
+    address: SocketAddr,
+    client: LabHttpsClient,
+    stats: Arc<Mutex<FallbackClientStats>>,
+    timeline: Arc<DrillTimeline>,
+) {
+    let Ok(mut connection) = client.connect_persistent(address).await else { return };
+    lock(&stats).persistent_connection_count += 1;
+    let _ = connection.get_streaming(WATCH_PATH, |bytes| lock(&stats).watch_event_bytes += bytes.len() as u64).await;
+    lock(&stats).broken_connection_count += 1;
+    timeline.log(TimelineSource::LabProbe, "the watch through the lifeline broke");
+}
+
+fn lock(stats: &Mutex<FallbackClientStats>) -> MutexGuard<'_, FallbackClientStats> {
+    stats.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,249 @@
+//! The drill `back-off`: the operational end of incident A.
+//!
+//! cp3 freezes completely and cp2's etcd hangs, so quorum and the VIP are lost, and no action is allowed. Meanwhile the
+//! API servers of cp1 and cp2 are killed as soon as they run, until both kubelets back off for 160 s or more. Then
+//! cp2's etcd resumes: quorum is back, but the API servers wait out a back-off whose cause is gone. One kubelet restart
+//! ends it; without defib the cluster waits. cp3 stays frozen to the end. The result is evaluated in `judge`.
+
+use std::time::Duration;
+
+use super::DrillError;
+use super::clock::{UnixMs, now_ms, poll_until};
+use super::context::{DrillContext, VIP_TARGET_NAME};
+use super::journal::DrillJournal;
+use super::kubelet_log::KubeletLogFollower;
+use super::readyz_probes::{ReadyzResult, ReadyzTargetStates};
+use super::timeline::TimelineSource;
+use super::verdict::{self, DrillEvaluationInput, DrillVerdict, ExpectedAction};
+use crate::layout::{LabComponent, LabNode};
+
+/// The drill's name.
+pub(super) const NAME: &str = "back-off";
+const FROZEN_NODE: LabNode = LabNode::Cp3;
+const HUNG_ETCD_NODE: LabNode = LabNode::Cp2;
+const CRASH_LOOPING_NODES: [LabNode; 2] = [LabNode::Cp1, LabNode::Cp2];
+/// What defib should do.
+const EXPECTED: [ExpectedAction; 1] =
+    [ExpectedAction { action: "restart-service kubelet", allowed_nodes: &["cp1", "cp2"], ends_fault: false }];
+/// The back-off that both kubelets must have reached: the one before the longest (10, 20, 40, 80, 160, 300 s), or the
+/// longest where the lab's kubelets wait for less.
+const TARGET_BACK_OFF_S: u64 = 160;
+/// Without defib, recovery must take at least this long, or the back-off was not what delayed it.
+const MIN_UNAIDED_MS: u64 = 120_000;
+
+/// Until the lab is healthy at the start, also after a heal that restarted its kubelets.
+const HEALTHY_DEADLINE: Duration = Duration::from_secs(180);
+/// Until defib says that it is ready.
+const DEFIB_DEADLINE: Duration = Duration::from_secs(30);
+/// How long defib watches a healthy cluster before the first fault: several rounds of its slowest probe.
+const WARM_UP: Duration = Duration::from_secs(12);
+/// Until nothing responds any more: the API servers' own etcd timeouts, and kube-vip's renew deadline of 10 s.
+const LOST_DEADLINE: Duration = Duration::from_secs(60);
+/// Until both back-offs are long enough; usually about 180 s.
+const BACK_OFF_DEADLINE: Duration = Duration::from_secs(480);
+/// Until the VIP serves again with defib: half of what an API server takes unaided.
+const RESTORED_DEADLINE: Duration = Duration::from_secs(90);
+/// The same without defib: the longest back-off, a lease, and a margin.
+const UNAIDED_DEADLINE: Duration = Duration::from_secs(420);
+/// Until defib has verified its action: it watches for 20 s after the repair.
+const VERIFIED_DEADLINE: Duration = Duration::from_secs(90);
+
+/// Injects the faults, observes the recovery, and returns the verdict. The caller must heal the faults.
+pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
+    let timeline = context.timeline.clone();
+    let milestone = |line: &str| timeline.log(TimelineSource::LabMilestone, line);
+    let started_at = start_defib_on_healthy_cluster(context)?;
+    milestone("✓ the cluster is healthy. Times count from the first fault");
+
+    let mut crash_loops = CRASH_LOOPING_NODES.map(|node| CrashLoop::new(context, node));
+    let first_fault = now_ms();
+    timeline.set_first_fault_time(first_fault);
+    context.freeze_and_disconnect_node(FROZEN_NODE)?;
+    milestone(&format!("! {FROZEN_NODE} freezes: its processes and its network stop"));
+    context.suspend_etcd(HUNG_ETCD_NODE)?;
+    milestone(&format!("✗ etcd on {HUNG_ETCD_NODE} hangs: etcd has lost its quorum"));
+    context.readyz_probes.wait_for_target_states(
+        "the API servers and the VIP to be lost",
+        LOST_DEADLINE,
+        none_ready,
+    )?;
+    milestone("✗ the API is down. The API servers of cp1 and cp2 now crash after each start, for about three minutes");
+
+    let cap_s = context.back_off_cap_s();
+    let back_off_s = cap_s.map_or(TARGET_BACK_OFF_S, |cap_s| cap_s.min(TARGET_BACK_OFF_S));
+    poll_until("the longest back-offs but one in both kubelets' logs", BACK_OFF_DEADLINE, || {
+        advance_crash_loops(context, &mut crash_loops, back_off_s).map(|reached| reached.then_some(())).transpose()
+    })??;
+
+    let fault_ended_at = now_ms();
+    context.readyz_probes.reset_success_streaks();
+    context.resume_etcd(HUNG_ETCD_NODE)?;
+    milestone(&format!(
+        "! etcd on {HUNG_ETCD_NODE} continues, and quorum is back. But both API servers stay in CrashLoopBackOff"
+    ));
+    let deadline = if context.is_defib_enabled() { RESTORED_DEADLINE } else { UNAIDED_DEADLINE };
+    let next_attempt = crash_loops.iter().filter_map(CrashLoop::next_attempt).min();
+    let (api_ready, restored) = await_recovery(context, fault_ended_at, deadline);
+    if restored.is_some() {
+        milestone("✓ the API has worked at the VIP for 10 s");
+    }
+    await_repair_verification(context)?;
+    context.stop_defib();
+    let evidence = DrillEvaluationInput {
+        drill_name: NAME,
+        expected_actions: context.is_defib_enabled().then_some(&EXPECTED),
+        min_recovery_without_defib_ms: if cap_s.is_none() { MIN_UNAIDED_MS } else { 0 },
+        first_fault_at: first_fault,
+        fault_ended_at,
+        api_ready_at: api_ready,
+        vip_restored_at: restored,
+        mutating_calls: context.mutating_calls_since(started_at)?,
+        journal: if context.is_defib_enabled() {
+            DrillJournal::read(&context.journal_path())?
+        } else {
+            DrillJournal::default()
+        },
+    };
+    Ok(DrillVerdict {
+        remaining_kubelet_back_off_ms: next_attempt.map(|at| at.saturating_sub(fault_ended_at)),
+        ..verdict::evaluate_drill(&evidence)
+    })
+}
+
+/// Waits until the cluster is healthy, starts defib, and lets it observe the healthy cluster. Returns the time from
+/// which calls to nodes count.
+pub(super) fn start_defib_on_healthy_cluster(context: &mut DrillContext<'_>) -> Result<UnixMs, DrillError> {
+    context.timeline.log(TimelineSource::Lab, "waits until every API server and the VIP are ready");
+    context.readyz_probes.wait_for_target_states(
+        "every API server and the VIP to be ready",
+        HEALTHY_DEADLINE,
+        all_targets_ready,
+    )?;
+    let started_at = now_ms();
+    if !context.is_defib_enabled() {
+        return Ok(started_at);
+    }
+    context.start_defib()?;
+    poll_until("defib's /readyz", DEFIB_DEADLINE, || match context.check_defib_running() {
+        Err(exited) => Some(Err(exited)),
+        Ok(()) => context.defib_is_ready().then_some(Ok(())),
+    })??;
+    context.timeline.log(TimelineSource::Lab, format!("defib watches the healthy cluster for {} s", WARM_UP.as_secs()));
+    std::thread::sleep(WARM_UP);
+    Ok(started_at)
+}
+
+/// A node whose API server is killed after each start, and its kubelet's back-off.
+pub(super) struct CrashLoop {
+    node: LabNode,
+    log: KubeletLogFollower,
+    reported_back_off_s: u64,
+    /// When the API server was last killed.
+    killed_at: Option<UnixMs>,
+}
+
+impl CrashLoop {
+    /// Starts following the kubelet's log from its current end.
+    pub(super) fn new(context: &DrillContext<'_>, node: LabNode) -> Self {
+        Self {
+            node,
+            log: KubeletLogFollower::follow_from_end(context.layout.component_log_file(node, LabComponent::Kubelet)),
+            reported_back_off_s: 0,
+            killed_at: None,
+        }
+    }
+
+    /// When the kubelet starts the API server again by itself. Its back-off counts from the container's exit.
+    fn next_attempt(&self) -> Option<UnixMs> {
+        Some(self.killed_at? + self.reported_back_off_s * 1_000)
+    }
+}
+
+/// Kills the API servers that run. Returns `true` once every kubelet log shows a back-off of at least `target_s`.
+pub(super) fn advance_crash_loops(
+    context: &mut DrillContext<'_>,
+    crash_loops: &mut [CrashLoop],
+    target_s: u64,
+) -> Result<bool, DrillError> {
+    context.check_defib_running()?;
+    let mut reached = true;
+    for (index, crash_loop) in crash_loops.iter_mut().enumerate() {
+        let node = crash_loop.node;
+        if context.kill_api_server(node)? {
+            crash_loop.killed_at = Some(now_ms());
+        }
+        let back_off_s = crash_loop.log.max_back_off_s().map_err(DrillError::KubeletLog)?;
+        if back_off_s > crash_loop.reported_back_off_s {
+            crash_loop.reported_back_off_s = back_off_s;
+            let line = format!("! CrashLoopBackOff on {node}: the kubelet waits {back_off_s} s");
+            context.timeline.log(if index == 0 { TimelineSource::LabMilestone } else { TimelineSource::Lab }, line);
+        }
+        reached &= back_off_s >= target_s;
+    }
+    Ok(reached)
+}
+
+/// Returns when an API server first became ready, and when the VIP recovered for good, if it did by the deadline.
+pub(super) fn await_recovery(
+    context: &DrillContext<'_>,
+    fault_ended_at: UnixMs,
+    deadline: Duration,
+) -> (Option<UnixMs>, Option<UnixMs>) {
+    // A VIP that came back at the last moment still needs its ten seconds.
+    let result = context.readyz_probes.wait_for_target_states(
+        "the VIP to serve again, and to go on",
+        deadline + Duration::from_secs(11),
+        |target_states| {
+            target_states
+                .get(VIP_TARGET_NAME)
+                .and_then(|target_state| target_state.success_streak.service_restored_at())
+        },
+    );
+    let latest_allowed = fault_ended_at + u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX);
+    let restored = match result {
+        Ok(at) if at <= latest_allowed => Some(at),
+        Ok(_) => None,
+        Err(timeout) => {
+            context.timeline.log(TimelineSource::Lab, format!("gives up: {timeout}"));
+            None
+        }
+    };
+    let ready = |target_states: &ReadyzTargetStates| {
+        LabNode::CONTROL_PLANES.iter().filter_map(|node| target_states.get(node.name())?.first_success_at).min()
+    };
+    (context.readyz_probes.with_target_states(ready), restored)
+}
+
+/// Lets defib run until it has verified its action. A timeout is reported in the timeline and shows in the outcomes.
+pub(super) fn await_repair_verification(context: &mut DrillContext<'_>) -> Result<(), DrillError> {
+    if !context.is_defib_enabled() {
+        return Ok(());
+    }
+    let path = context.journal_path();
+    let settled =
+        poll_until("defib to have verified what it did", VERIFIED_DEADLINE, || match context.check_defib_running() {
+            Err(exited) => Some(Err(exited)),
+            Ok(()) => DrillJournal::read(&path)
+                .map(|journal| journal.is_finished_with_finding(verdict::VIP_LOST_FINDING).then_some(()))
+                .map_err(Into::into)
+                .transpose(),
+        });
+    match settled {
+        Ok(result) => result,
+        Err(timeout) => {
+            context.timeline.log(TimelineSource::Lab, format!("goes on: {timeout}"));
+            Ok(())
+        }
+    }
+}
+
+/// Every API server and the VIP are ready.
+pub(super) fn all_targets_ready(target_states: &ReadyzTargetStates) -> Option<()> {
+    (target_states.len() == 4
+        && target_states.values().all(|target_state| target_state.latest_result == Some(ReadyzResult::Ready)))
+    .then_some(())
+}
+
+fn none_ready(target_states: &ReadyzTargetStates) -> Option<()> {
+    target_states.values().all(|target_state| target_state.latest_result != Some(ReadyzResult::Ready)).then_some(())
+}

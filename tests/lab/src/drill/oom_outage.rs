@@ -1,0 +1,319 @@
+//! The drill `incident-b`: the outage of 2025-04, on machines with a quarter of its memory.
+//!
+//! A monitoring stack is installed. It makes one API server grow until it is OOM-killed, repeatedly, and its log
+//! collectors fill a worker until the kubelet is OOM-killed. The node controller marks both nodes NotReady, and their
+//! kubelets mark them Ready again. No restart helps, so defib must only name the cause. Then an operator gives the
+//! machines the memory that defib advises, and the stack keeps running at its full size.
+//!
+//! Does not cover the reboot that adding memory usually takes, or kills on several control planes at once.
+
+mod evaluation;
+mod memory_advice;
+mod monitoring_stack;
+mod oom_kills;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+pub use self::evaluation::OomDrillVerdict;
+use self::evaluation::{MemoryDrillObservations, NodeReadinessChange};
+use self::memory_advice::ParsedMemoryAdvice;
+pub use self::monitoring_stack::run_memory_holding_log_collector;
+use self::monitoring_stack::{LogCollectors, MonitoringStackOperator};
+use self::oom_kills::OomKillLog;
+use super::DrillError;
+use super::clock::{UnixMs, now_ms, poll_until};
+use super::context::DrillContext;
+use super::crash_loop_back_off::start_defib_on_healthy_cluster;
+use super::journal::DrillJournal;
+use super::readyz_probes::ReadyzTargetStates;
+use super::timeline::TimelineSource;
+use super::verdict::{DrillEvaluationInput, DrillVerdict};
+use crate::kube_api::KubeApiClient;
+use crate::layout::{LabComponent, LabNode};
+use crate::{LabError, LabUpOptions, client_config_files, status, workers};
+
+pub(super) const NAME: &str = "incident-b";
+/// The memory of a control plane, in MiB: a quarter of the incident's 3 GiB.
+const CONTROL_PLANE_MIB: u64 = 768;
+/// The memory of a worker, in MiB. It runs no pods.
+const WORKER_MIB: u64 = 192;
+/// The worker whose memory the log collectors take.
+const STARVED_WORKER: LabNode = LabNode::Worker1;
+/// The collectors run in bursts, and each burst keeps the worker NotReady for this long. With the default grace period
+/// of Kubernetes, a lease stops for 50 s before that. So the first burst is long enough to show in leases that are read
+/// every 10 s.
+const NOT_READY_MS_PER_BURST: [u64; 2] = [25_000, 12_000];
+/// The operator intervenes within this time after a kill. The API server then has half of its 10 s back-off left, plus
+/// its startup.
+const HUMAN_REACTION_MS: u64 = 5_000;
+/// The interval between two polls of the nodes.
+const NODE_POLL_INTERVAL_MS: u64 = 500;
+
+/// The timeout for the kills and the flapping to happen; about 100 s is usual.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(300);
+/// The timeout for defib to give advice with numbers.
+const ADVICE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The timeout for the cluster to be healthy with more memory. The kubelet of the killed API server can take two
+/// minutes to report.
+const HEALTHY_TIMEOUT: Duration = Duration::from_secs(240);
+/// The timeout for defib to close the incident after that.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Returns the lab options for this drill. The lab runs in memory, so that a busy disk does not cause a second
+/// incident.
+pub(super) fn lab_options(options: LabUpOptions) -> LabUpOptions {
+    LabUpOptions { has_workers: true, keeps_files_in_memory: true, back_off_cap_s: Some(10), ..options }
+}
+
+/// Returns a machine's initial memory, in MiB.
+fn initial_memory_mib(node: LabNode) -> u64 {
+    if node.is_worker() { WORKER_MIB } else { CONTROL_PLANE_MIB }
+}
+
+/// Runs and evaluates the drill, on a dedicated lab.
+pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
+    let lab = context.lab;
+    let kills = OomKillLog::follow_from_now().map_err(DrillError::KernelLog)?;
+    LabNode::all().try_for_each(|node| lab.set_memory_limit(node, initial_memory_mib(node)))?;
+    context.timeline.log(
+        TimelineSource::Lab,
+        format!("each control plane has {CONTROL_PLANE_MIB} MiB, each worker {WORKER_MIB} MiB"),
+    );
+    client_config_files::write_all_playbooks_config(&context.layout).map_err(LabError::from)?;
+    let start = start_defib_on_healthy_cluster(context)?;
+
+    let (victim, bystander) = choose_victim(context)?;
+    let api_of = |node: LabNode| KubeApiClient::new(lab.layout(), node.api_server_address()).map_err(LabError::from);
+    let api = api_of(victim)?;
+    let operator = MonitoringStackOperator::default();
+    let mut monitor = OomMonitor { api: api_of(bystander)?, kills, ready_changes: Vec::new(), polled_at: 0 };
+    let first_fault = now_ms();
+    context.timeline.set_first_fault_time(first_fault);
+    monitoring_stack::install(&api).map_err(LabError::from)?;
+    context
+        .timeline
+        .log(TimelineSource::Lab, format!("a monitoring stack is installed; its operator talks to {victim}"));
+    let OutageOutcome { advice, memory_raised_at: raised_at, healthy_at } = std::thread::scope(|scope| {
+        scope.spawn(|| operator.run(&api));
+        let outcome = run_outage(context, &mut monitor, victim, &operator);
+        operator.stop();
+        outcome
+    })?;
+
+    context.stop_defib();
+    let mut worker_calls = Vec::new();
+    for worker in LabNode::WORKERS {
+        worker_calls.extend(lab.read_talos_calls(worker)?);
+    }
+    let evidence = DrillEvaluationInput {
+        drill_name: NAME,
+        expected_actions: context.is_defib_enabled().then_some(&[]),
+        min_recovery_without_defib_ms: 0,
+        first_fault_at: first_fault,
+        fault_ended_at: raised_at,
+        api_ready_at: context.readyz_probes.with_target_states(|tracks| tracks.get(victim.name())?.first_success_at),
+        vip_restored_at: healthy_at,
+        mutating_calls: context.mutating_calls_since(start)?,
+        journal: if context.is_defib_enabled() {
+            DrillJournal::read(&context.journal_path())?
+        } else {
+            DrillJournal::default()
+        },
+    };
+    Ok(evaluation::evaluate_memory_drill(
+        &evidence,
+        &MemoryDrillObservations {
+            oom_kills: monitor.kills.kills,
+            readiness_changes: monitor.ready_changes,
+            advice_steps: advice,
+            worker_talos_calls: worker_calls,
+        },
+    ))
+}
+
+/// Returns the control plane whose API server will grow, and another one. The victim has neither the VIP nor the node
+/// controller: a new controller restarts its timers, and without the VIP both workers flap.
+fn choose_victim(context: &DrillContext<'_>) -> Result<(LabNode, LabNode), DrillError> {
+    let find_leader =
+        || LabNode::CONTROL_PLANES.into_iter().find(|node| workers::has_been_controller_leader(&context.layout, *node));
+    let leader = poll_until("a controller manager to lead", HEALTHY_TIMEOUT, find_leader)?;
+    let [first, second] = match leader {
+        LabNode::Cp1 => [LabNode::Cp2, LabNode::Cp3],
+        LabNode::Cp2 => [LabNode::Cp1, LabNode::Cp3],
+        _ => [LabNode::Cp1, LabNode::Cp2],
+    };
+    Ok((if status::holds_vip(context.lab, first)? { second } else { first }, leader))
+}
+
+/// How the outage ended.
+struct OutageOutcome {
+    /// The steps that defib showed before the memory was raised.
+    advice: Vec<String>,
+    memory_raised_at: UnixMs,
+    healthy_at: Option<UnixMs>,
+}
+
+fn run_outage(
+    context: &mut DrillContext<'_>,
+    monitor: &mut OomMonitor,
+    victim: LabNode,
+    operator: &MonitoringStackOperator,
+) -> Result<OutageOutcome, DrillError> {
+    let lab = context.lab;
+    let mut collectors = LogCollectors::new(lab, STARVED_WORKER)?;
+    let mut bursts = 0;
+    monitor.poll_until(context, "the kernel's kills, and nodes that flap", OUTAGE_TIMEOUT, |_, monitor| {
+        let killed = monitor.kills.last_killed_at(victim, LabComponent::KubeApiserver.name());
+        let lasts_ms = NOT_READY_MS_PER_BURST.get(bursts).copied().unwrap_or(0);
+        match monitor.not_ready_since(STARVED_WORKER) {
+            Some(since) if now_ms() >= since + lasts_ms && collectors.is_running() => {
+                collectors.kill_all();
+                bursts += 1;
+            }
+            Some(_) if !collectors.is_running() => {}
+            _ if killed.is_some() && lab.is_component_running(STARVED_WORKER, LabComponent::Kubelet) => {
+                collectors.spawn_one(lab)?
+            }
+            _ => {}
+        }
+        // The operator intervenes just after a kill, so the outage is still ongoing when the memory is raised.
+        let flapped =
+            bursts >= NOT_READY_MS_PER_BURST.len() && monitor.ready_changes.iter().any(|change| change.node == victim);
+        let is_new = killed.is_some_and(|at| now_ms() < at + HUMAN_REACTION_MS);
+        Ok((flapped && is_new).then_some(()))
+    })?;
+    operator.stop_adding_rules();
+    let advice = if context.is_defib_enabled() { read_advice(context, monitor)? } else { Vec::new() };
+    raise_memory(context, &advice)?;
+    let raised_at = now_ms();
+    context.readyz_probes.reset_success_streaks();
+
+    let steady = |tracks: &ReadyzTargetStates| {
+        tracks.values().try_fold(0, |last, track| Some(track.success_streak.service_restored_at()?.max(last)))
+    };
+    let wait_result =
+        monitor.poll_until(context, "every API server, the VIP and every node", HEALTHY_TIMEOUT, |context, monitor| {
+            collectors.replace_exited_collector(lab)?;
+            let ready = LabNode::all().all(|node| monitor.is_ready(node));
+            let last_change = monitor.ready_changes.last().map_or(0, |change| change.at);
+            Ok(context.readyz_probes.with_target_states(steady).filter(|_| ready).map(|at| at.max(last_change)))
+        });
+    let healthy_at = ignore_timeout(context, wait_result)?;
+    if healthy_at.is_some() {
+        context
+            .timeline
+            .log(TimelineSource::Lab, "the cluster is well, and the monitoring stack runs at its full size");
+    }
+    if context.is_defib_enabled() && healthy_at.is_some() {
+        let closed = monitor.poll_until(context, "defib to close the incident", CLOSE_TIMEOUT, |context, _| {
+            Ok(evaluation::all_incidents_closed_at(&DrillJournal::read(&context.journal_path())?))
+        });
+        ignore_timeout(context, closed)?;
+    }
+    Ok(OutageOutcome { advice, memory_raised_at: raised_at, healthy_at })
+}
+
+/// Returns the steps that `defib status` shows, as soon as an incident is open and the first step has numbers.
+fn read_advice(context: &mut DrillContext<'_>, monitor: &mut OomMonitor) -> Result<Vec<String>, DrillError> {
+    let mut steps = Vec::new();
+    let result = monitor.poll_until(context, "an advice with figures", ADVICE_TIMEOUT, |context, _| {
+        if !evaluation::has_open_incident(&DrillJournal::read(&context.journal_path())?) {
+            return Ok(None);
+        }
+        steps = serde_json::from_value(context.defib_status()?["clusters"][0]["next"].take()).unwrap_or_default();
+        Ok(steps.first().and_then(|step: &String| ParsedMemoryAdvice::parse(step)))
+    });
+    ignore_timeout(context, result)?;
+    for step in &steps {
+        context.timeline.log(TimelineSource::Defib, format!("NEXT {step}"));
+    }
+    Ok(steps)
+}
+
+/// Gives all machines of a kind the memory that defib advises for one of them. Without advice they get 5/3 of their
+/// memory, as the incident's control planes did.
+fn raise_memory(context: &DrillContext<'_>, steps: &[String]) -> Result<(), DrillError> {
+    let advice: Vec<ParsedMemoryAdvice> = steps.iter().filter_map(|step| ParsedMemoryAdvice::parse(step)).collect();
+    for node in LabNode::all() {
+        let advised = advice.iter().find(|entry| entry.node.is_worker() == node.is_worker());
+        let mib =
+            advised.map_or(initial_memory_mib(node) * 5 / 3, |entry| entry.advised_mib.max(initial_memory_mib(node)));
+        context.lab.set_memory_limit(node, mib)?;
+        context.timeline.log(TimelineSource::Lab, format!("an operator gives {node} {mib} MiB"));
+    }
+    Ok(())
+}
+
+/// Turns a timeout into `None`, which the evaluation reports later.
+fn ignore_timeout<T>(context: &DrillContext<'_>, result: Result<T, DrillError>) -> Result<Option<T>, DrillError> {
+    match result {
+        Err(DrillError::Timeout(timeout)) => {
+            context.timeline.log(TimelineSource::Lab, format!("goes on: {timeout}"));
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
+/// The lab's own view of kills and nodes.
+struct OomMonitor {
+    /// An API server that stays healthy.
+    api: KubeApiClient,
+    kills: OomKillLog,
+    /// Every node was Ready before the first change.
+    ready_changes: Vec<NodeReadinessChange>,
+    polled_at: UnixMs,
+}
+
+impl OomMonitor {
+    /// Polls until `done` returns a value.
+    fn poll_until<T>(
+        &mut self,
+        context: &mut DrillContext<'_>,
+        description: &str,
+        timeout: Duration,
+        mut done: impl FnMut(&DrillContext<'_>, &Self) -> Result<Option<T>, DrillError>,
+    ) -> Result<T, DrillError> {
+        poll_until(description, timeout, || self.poll(context).and_then(|()| done(context, self)).transpose())?
+    }
+
+    fn poll(&mut self, context: &mut DrillContext<'_>) -> Result<(), DrillError> {
+        context.check_defib_running()?;
+        for kill in self.kills.read_new_kills().map_err(DrillError::KernelLog)? {
+            let size = kill.rss_mib_by_process.get(&kill.process).map_or(0, |used| *used.end());
+            context.timeline.log(
+                TimelineSource::LabProbe,
+                format!("the kernel kills {} on {} at {size} MiB", kill.process, kill.node),
+            );
+        }
+        if now_ms() < self.polled_at + NODE_POLL_INTERVAL_MS {
+            return Ok(());
+        }
+        // If the request fails, the next poll catches up.
+        let nodes: BTreeMap<String, bool> = self.api.node_readiness().unwrap_or_default();
+        self.polled_at = now_ms();
+        for node in LabNode::all() {
+            if let Some(&ready) = nodes.get(node.name()).filter(|ready| **ready != self.is_ready(node)) {
+                self.ready_changes.push(NodeReadinessChange { at: self.polled_at, node, is_ready: ready });
+                context.timeline.log(
+                    TimelineSource::LabProbe,
+                    format!("node {node} is {}", if ready { "Ready" } else { "NotReady" }),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn is_ready(&self, node: LabNode) -> bool {
+        self.not_ready_since(node).is_none()
+    }
+
+    fn not_ready_since(&self, node: LabNode) -> Option<UnixMs> {
+        self.ready_changes
+            .iter()
+            .rfind(|change| change.node == node)
+            .filter(|change| !change.is_ready)
+            .map(|change| change.at)
+    }
+}

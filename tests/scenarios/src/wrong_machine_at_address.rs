@@ -1,0 +1,47 @@
+//! Simulates a node's address leading to another machine.
+
+use defib_engine::observation::MachineIdentity;
+
+/// Overrides of the identity reported at a node's address.
+#[derive(Default)]
+pub(crate) struct MachineIdentityOverrides {
+    /// The host name of the machine that answers.
+    responding_host_name: Option<String>,
+    certificate_common_name: Option<String>,
+    reported_etcd_member_id: Option<u64>,
+    holds_vip: Option<bool>,
+}
+
+impl MachineIdentityOverrides {
+    /// Applies a clause. Returns `false` if the clause is not recognized.
+    pub(crate) fn apply_clause(&mut self, clause: &str) -> Result<bool, String> {
+        if clause == "its own" {
+            *self = MachineIdentityOverrides::default();
+        } else if let Some(name) = clause.strip_prefix("leads to ") {
+            self.responding_host_name = Some(name.to_owned());
+        } else if let Some(name) = clause.strip_prefix("certificate of ") {
+            self.certificate_common_name = Some(name.to_owned());
+        } else if let Some(id) = clause.strip_prefix("talos of member ") {
+            self.reported_etcd_member_id = Some(id.parse().map_err(|_| format!("{clause} names no member"))?);
+        } else if ["has the vip", "lacks the vip"].contains(&clause) {
+            self.holds_vip = Some(clause.starts_with("has"));
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// Returns the identity reported at the address of node `name`, whose etcd member is `member_id`.
+    pub(crate) fn identity_at_address(&self, name: &str, member_id: u64) -> MachineIdentity {
+        let host_name = self.responding_host_name.as_deref().unwrap_or(name).to_owned();
+        let certificate_name = self.certificate_common_name.as_ref().unwrap_or(&host_name).clone();
+        let member_id = Some(self.reported_etcd_member_id.unwrap_or(member_id));
+        MachineIdentity {
+            host_name,
+            certificate_common_name: certificate_name,
+            etcd_member_id: member_id,
+            holds_vip: self.holds_vip,
+            firmware_uuid: None,
+        }
+    }
+}

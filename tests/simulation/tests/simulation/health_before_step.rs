@@ -1,0 +1,87 @@
+//! For the *no-harm* invariant: what was working when a step started, and whether it has been lost since.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use defib_engine::time::MonotonicTime;
+use defib_simulator::ClusterModel;
+
+/// A loss this soon after a step is not caused by it.
+const MIN_STEP_EFFECT_DELAY: Duration = Duration::from_millis(200);
+/// A loss counts once defib must have seen it: defib waits 10 s for a loss to persist, and its observations lag.
+const HARM_DETECTION_LAG: Duration = Duration::from_secs(45);
+/// How long after a step this test attributes a loss to it. The engine's window is longer if the run takes longer.
+const HARM_WINDOW: Duration = Duration::from_secs(5 * 60);
+
+pub(crate) struct PreStepHealthBaseline {
+    step_started_at: MonotonicTime,
+    serving_voter_count: usize,
+    was_any_apiserver_ready: bool,
+    /// The nodes whose API server was ready.
+    ready: BTreeSet<String>,
+    /// The nodes whose member has served since the step.
+    members: BTreeSet<String>,
+    /// Those members that an operator has stopped or upgraded since. The step is not responsible for their loss.
+    stopped_by_operator: BTreeSet<String>,
+    lost_since: Option<MonotonicTime>,
+}
+
+impl PreStepHealthBaseline {
+    pub(crate) fn new(
+        at: MonotonicTime,
+        voters: usize,
+        served: bool,
+        ready: BTreeSet<String>,
+    ) -> PreStepHealthBaseline {
+        PreStepHealthBaseline {
+            step_started_at: at,
+            serving_voter_count: voters,
+            was_any_apiserver_ready: served,
+            ready,
+            members: BTreeSet::new(),
+            stopped_by_operator: BTreeSet::new(),
+            lost_since: None,
+        }
+    }
+
+    /// Returns whether something has been lost for so long that defib must know. `observable`: every response reaches
+    /// defib.
+    pub(crate) fn is_loss_detectable(&mut self, model: &ClusterModel, observable: bool, now: MonotonicTime) -> bool {
+        if now.duration_since(self.step_started_at) > HARM_WINDOW {
+            return false;
+        }
+        for (name, node) in &model.nodes {
+            if model.etcd.serves_linearizable_reads(name) && !self.members.contains(name) {
+                self.members.insert(name.clone());
+            }
+            let stopped = model
+                .hypervisor
+                .as_ref()
+                .and_then(|hypervisor| hypervisor.guests.get(name))
+                .is_some_and(|guest| guest.stopped_by_operator);
+            if (stopped || node.faults.upgrading) && self.members.contains(name) {
+                self.stopped_by_operator.insert(name.clone());
+            }
+        }
+        let voters = model
+            .nodes
+            .keys()
+            .filter(|name| model.etcd.serves_linearizable_reads(name) || self.stopped_by_operator.contains(*name))
+            .count();
+        let served = model.nodes.keys().any(|name| model.is_apiserver_ready(name));
+        if now.duration_since(self.step_started_at) <= MIN_STEP_EFFECT_DELAY {
+            self.serving_voter_count = self.serving_voter_count.min(voters);
+            self.was_any_apiserver_ready = self.was_any_apiserver_ready && served;
+        }
+        let any_stopped = !self.stopped_by_operator.is_empty();
+        let operator_broke_quorum =
+            any_stopped && self.serving_voter_count <= model.nodes.len() / 2 + self.stopped_by_operator.len();
+        let operator_broke_service = any_stopped && self.ready.is_subset(&self.stopped_by_operator);
+        let lost = observable
+            && !operator_broke_quorum
+            && (voters < self.serving_voter_count
+                || (self.was_any_apiserver_ready && !served && !operator_broke_service));
+        self.lost_since = lost.then(|| self.lost_since.unwrap_or(now));
+        self.lost_since.is_some_and(|since| now.duration_since(since) > HARM_DETECTION_LAG)
+    }
+}

@@ -1,0 +1,96 @@
+//! Generates `docs/reference/causes.md`: the causal map and every link that follows from it, so that a review shows all
+//! links that a new row adds.
+
+use std::fmt::Write;
+
+use defib_engine::diagnosis::causal_map::{
+    self, CAUSAL_LINK_OVERRIDES, COMPONENTS, CausalLink, DependencyKind, FailureMode, FaultScope,
+};
+use defib_engine::diagnosis::{self, DiagnosisRule};
+
+pub(crate) fn write_causes_page(page: &mut String) {
+    page.push_str(
+        "\nEach [finding](findings.md) has a component and a failure mode, which determine its possible causes. See \
+         [How defib finds the root cause](../diagnosis.md#how-defib-finds-the-root-cause).\n\n## Components\n\n| \
+         component | transitive dependencies | direct dependencies | needed to keep running | affects the cluster if \
+         it fails on | findings |\n|---|---|---|---|---|---|\n",
+    );
+    for row in COMPONENTS {
+        let needs =
+            [DependencyKind::Transitive, DependencyKind::Direct, DependencyKind::ExplainsOnlyExit].map(|kind| {
+                let used =
+                    row.dependencies.iter().filter(|(need, _)| *need == kind).flat_map(|(_, components)| *components);
+                Vec::from_iter(used.map(|part| part.spec().name)).join(", ")
+            });
+        let reach = match row.fault_scope {
+            FaultScope::AnyNode => "any node",
+            FaultScope::Majority => "most nodes",
+            FaultScope::VipHolder => "the node that last held the VIP",
+        };
+        let findings = all_rules().filter(|rule| rule.component == row.component);
+        let findings = Vec::from_iter(
+            findings.map(|rule| format!("{} ({})", rule.name, describe_failure_mode(rule.failure_mode))),
+        );
+        let _ = writeln!(page, "| {} | {} | {reach} | {} |", row.name, needs.join(" | "), findings.join(", "));
+    }
+    page.push_str("\n## Overrides\n\n| cause | effect | applies | reason |\n|---|---|---|---|\n");
+    for row in CAUSAL_LINK_OVERRIDES {
+        let causes = join_names(row.causes.iter().copied());
+        let effects = join_names(row.effects.iter().copied());
+        let _ = writeln!(
+            page,
+            "| {causes} | {effects} | {} | {} |",
+            row.replacement_link.map_or("never", describe_link),
+            row.rationale
+        );
+    }
+    page.push_str(
+        "\n## Possible causes by finding\n\n`observer-isolated` is also a possible cause while defib has \
+        no network connectivity.\n",
+    );
+    for rule in all_rules() {
+        let _ = write!(page, "\n### {}\n\n", rule.name);
+        let causes = || {
+            causal_map::possible_causes(rule)
+                .filter(|(cause, _)| cause.component != causal_map::Component::DefibNetwork)
+        };
+        for link in [CausalLink::RegardlessOfOrder, CausalLink::IfCauseEarlier, CausalLink::IfCauseRecentOrSevere] {
+            let cause_names = join_names(causes().filter(|(_, kind)| *kind == link).map(|(cause, _)| cause));
+            if !cause_names.is_empty() {
+                let _ = writeln!(page, "- {}: {cause_names}", describe_link(link));
+            }
+        }
+        if causes().next().is_none() {
+            page.push_str("None.\n");
+        }
+    }
+}
+
+fn all_rules() -> impl Iterator<Item = &'static DiagnosisRule> {
+    diagnosis::ALL_RULES.iter().copied()
+}
+
+fn join_names(rules: impl Iterator<Item = &'static DiagnosisRule>) -> String {
+    Vec::from_iter(rules.map(|rule| rule.name)).join(", ")
+}
+
+fn describe_failure_mode(mode: FailureMode) -> &'static str {
+    match mode {
+        FailureMode::ExpiredCorruptOrRemoved => "invalid",
+        FailureMode::Unavailable => "unavailable",
+        FailureMode::Exited => "exited",
+        FailureMode::Unresponsive => "unresponsive",
+        FailureMode::ExhaustedOrErroring => "exhausted",
+        FailureMode::Slow => "slow",
+        FailureMode::SymptomOnly => "symptom only",
+        FailureMode::UnrelatedToOtherFindings => "standalone",
+    }
+}
+
+fn describe_link(link: CausalLink) -> &'static str {
+    match link {
+        CausalLink::RegardlessOfOrder => "always",
+        CausalLink::IfCauseEarlier => "if it began first",
+        CausalLink::IfCauseRecentOrSevere => "if it began first and is recent or severe",
+    }
+}
