@@ -58,7 +58,7 @@ play: build-tools ## run one case file and print its events and status screen (C
 
 diagnose: build-tools ## run public and generated outages and report how many get the correct root cause (CASES=PATH for one file or directory)
 	@EVERY_CREDENTIAL_SET=1 $(TEST) --quiet --test cases diagnose -- --nocapture
-	@[ -n "$(CASES)" ] || $(TEST) --quiet --test simulation root_causes::
+	@[ -n "$(CASES)" ] || $(TEST) --quiet --test simulation roots::
 
 check: policy lint doc ## run the quick checks (format, licenses, lints, docs, unit tests, scenarios); no root or Go required
 	$(TEST) --lib --test scenarios --test cases --test tidy --test older
@@ -198,7 +198,7 @@ MUTANTS_VERSION := 27.1.0
 MUTATED = --package defib-engine --file 'src/engine/safety_check/*.rs' --file src/engine/safety/action_ledger.rs \
   --file src/engine/safety/action_ledger/budget.rs $(if $(ONLY),--re '$(ONLY)') \
   --output target/mutants --baseline skip --timeout 120 --cargo-arg=--locked
-mutants: setup ## run mutation tests on the safety checks and the ledger; takes hours (ONLY=not_isolated runs a subset)
+mutants: setup ## run mutation tests on the safety checks and the ledger; takes hours (ONLY=defib_not_isolated runs a subset)
 	@test -x "$(TOOLS)/bin/cargo-mutants" || { echo "== installing cargo-mutants $(MUTANTS_VERSION) once into $(TOOLS)"; \
 	  cargo install --quiet --root "$(TOOLS)" --locked --version $(MUTANTS_VERSION) cargo-mutants; }
 	@# No first run without a change, for `make test` is that; the scenarios are played where the engine's own tests noticed

@@ -73,19 +73,19 @@ pub(crate) fn engine_depends_on_nothing(manifest: &str) -> Vec<String> {
 /// The engine's modules, lowest layer first. Each may use only those listed before it. A module that is not listed
 /// counts as its parent.
 const ENGINE_LAYERS: &[&str] = &[
-    "time time::schedule observation time::debounce time::flapping reason",
+    "time time::probe_schedule observation time::debounce time::flapping reason",
     // Domain types: actions, findings, blockers, records, events.
-    "action platform::talos platform safety::limit safety::proof finding::threshold finding",
-    "safety::blocker safety::pause safety::regression state::route",
+    "action platform::talos platform safety::rate_limit safety::playbook_test_evidence finding::threshold finding",
+    "safety::blocker safety::pause safety::post_repair_regression state::apiserver_route",
     "interface::record interface::command interface::event",
     // Action history and settings.
-    "safety::ledger interface::saved safety::maintenance interface::settings",
+    "safety::action_ledger interface::saved_state safety::maintenance_window interface::settings",
     // Observed state.
-    "state::quantile state::window state::etcd_access state::apiserver_exits state::member_liveness",
-    "state::apiserver_failures state::membership state::pod_start_failures",
+    "state::quantile state::sample_windows state::apiserver_etcd_access_failures state::apiserver_exits",
+    "state::etcd_member_liveness state::apiserver_failures state::etcd_membership state::pod_start_failures",
     "state::store state::probe_lookup state::view",
-    "diagnosis incident incident::restoration interface::status",
-    "check playbook playbook::repair",
+    "diagnosis incident incident::etcd_restore_plan interface::status",
+    "safety_check playbook playbook::finish_interrupted_restart",
     "cluster",
     "fleet",
 ];
@@ -99,7 +99,7 @@ pub(crate) fn modules_by_layer() -> impl Iterator<Item = &'static str> {
 }
 
 /// The only allowed cycle: a check evaluates a playbook, and a playbook lists the checks it requires.
-pub(crate) const ALLOWED_MODULE_CYCLE: [&str; 2] = ["check", "playbook"];
+pub(crate) const ALLOWED_MODULE_CYCLE: [&str; 2] = ["safety_check", "playbook"];
 
 pub(crate) struct ModuleDependency<'a> {
     pub(crate) from: String,
@@ -186,7 +186,6 @@ pub(crate) fn presentation_does_not_depend_on_clusters(manifest: &str) -> Vec<St
 
 /// Observers do not depend on the executor. Crate boundaries already separate them from storage and presentation.
 pub(crate) fn observers_do_not_use_executor(sources: &[SourceFile]) -> Vec<String> {
-    let modules = ["execute"];
     let observers = sources.iter().filter(|source| {
         source.is_under(&[
             "src/clusters/probing",
@@ -196,7 +195,7 @@ pub(crate) fn observers_do_not_use_executor(sources: &[SourceFile]) -> Vec<Strin
             "src/clusters/node_driver/talos/probes",
         ])
     });
-    observers.flat_map(|source| source.find_module_uses("crate", &modules)).collect()
+    observers.flat_map(|source| source.find_module_uses("crate", &["action_execution"])).collect()
 }
 
 /// Hypervisor drivers are used only through their trait. Only code that checks or creates their credentials names them.
@@ -229,7 +228,7 @@ pub(crate) fn presentation_avoids_engine_internals(sources: &[SourceFile]) -> Ve
 pub(crate) fn only_daemon_and_cli_wire_components(sources: &[SourceFile]) -> Vec<String> {
     let others = sources.iter().filter(|source| source.is_under(&["src"]) && !source.is_test());
     let others = others.filter(|source| !source.is_under(&["src/defib/daemon", "src/defib/cli", "src/defib/main"]));
-    others.flat_map(|source| source.find_module_uses("crate", &["daemon", "driver", "cli"])).collect()
+    others.flat_map(|source| source.find_module_uses("crate", &["daemon", "engine_driver", "cli"])).collect()
 }
 
 /// The command line talks to the daemon through the `api` types, and does not depend on the server.
@@ -244,8 +243,8 @@ pub(crate) fn guards_are_never_disabled(sources: &[SourceFile]) -> Vec<String> {
         sources.iter().filter(|source| source.is_under(&["src"]) && !source.is_under(&["src/engine/safety_check"]));
     let can_act = production.clone().filter(|source| !source.is_under(&["src/defib/daemon/replay"]));
     production
-        .flat_map(|source| source.find_names(&["all_but"]))
-        .chain(can_act.flat_map(|source| source.find_names(&["of_recording"])))
+        .flat_map(|source| source.find_names(&["all_except"]))
+        .chain(can_act.flat_map(|source| source.find_names(&["for_recording"])))
         .collect()
 }
 
@@ -269,10 +268,8 @@ pub(crate) fn file_modes_are_explicit(sources: &[SourceFile]) -> Vec<String> {
     let others = sources.iter().filter(|source| source.is_under(&["src"]) && !source.is_test());
     let others = others.filter(|source| !source.is_under(&["src/system/private_files"]));
     let hit = |source: &SourceFile| {
-        let find_creation = |line: &str| {
-            let line = line.replace("private_files::create_dir", "");
-            ["create_dir", "fs::write(", "File::create"].into_iter().find(|name| line.contains(name))
-        };
+        let find_creation =
+            |line: &str| ["create_dir", "fs::write(", "File::create"].into_iter().find(|name| line.contains(name));
         let hits = source.code_lines().filter_map(|(number, line)| Some((number, find_creation(line)?)));
         hits.map(|(number, name)| format!("{}:{number}: {name}", source.path)).collect::<Vec<_>>()
     };
@@ -307,13 +304,23 @@ pub(crate) fn own_messages_are_not_parsed(sources: &[SourceFile]) -> Vec<String>
 }
 
 /// Fields that hold defib's own messages or the data behind them.
-pub(crate) const MESSAGE_FIELDS: [&str; 10] = [
+pub(crate) const MESSAGE_FIELDS: &[&str] = &[
+    ".blocker_texts",
     ".cause",
+    ".cause_description",
+    ".cause_statements",
     ".check",
+    ".check_name",
+    ".description",
+    ".evidence",
+    ".evidence_text",
+    ".failure_message",
+    ".latest_evidence",
     ".message",
     ".rationale",
     ".reason",
     ".reasons",
+    ".safety_check_name",
     ".source",
     ".text",
     ".unblock_condition",
@@ -443,7 +450,7 @@ const NONSTANDARD_NAMES: &[(&str, &str)] = &[
     ("Typed", "Args"),
     ("VmDeed", "VmOperation"),
     ("closely", "bypass_cache"),
-    ("hearing", "member_liveness"),
+    ("hearing", "etcd_member_liveness"),
     ("hearsay", "unverified_logs"),
     ("heirs", "successors"),
     ("lapses", "apiserver_failures"),

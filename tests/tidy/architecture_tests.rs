@@ -28,13 +28,13 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         architecture::engine_respects_layers,
-        ("src/engine/diagnosis/x.rs", "    crate::check::requirement(name)"),
+        ("src/engine/diagnosis/x.rs", "    crate::safety_check::requirement(name)"),
         ("src/engine/safety_check/x.rs", "use crate::playbook::Playbook;"),
     ),
     (
         architecture::engine_respects_layers,
         ("src/engine/state/view.rs", "use crate::{time, fleet};"),
-        ("src/engine/playbook.rs", "use crate::check::SafetyCheck;"),
+        ("src/engine/playbook.rs", "use crate::safety_check::SafetyCheck;"),
     ),
     (
         architecture::drivers_are_used_through_their_trait,
@@ -43,13 +43,13 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         architecture::observers_do_not_use_executor,
-        ("src/clusters/probing/x.rs", "use crate::{client, execute};"),
+        ("src/clusters/probing/x.rs", "use crate::{client, action_execution};"),
         ("src/clusters/probing/x.rs", "use crate::client;"),
     ),
     (
         architecture::observers_do_not_use_executor,
-        ("src/clusters/client/etcd.rs", "crate::execute::x()"),
-        ("src/defib/cli/x.rs", "use crate::execute;"),
+        ("src/clusters/client/etcd.rs", "crate::action_execution::x()"),
+        ("src/defib/cli/x.rs", "use crate::action_execution;"),
     ),
     (
         architecture::presentation_avoids_engine_internals,
@@ -58,8 +58,8 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         architecture::only_daemon_and_cli_wire_components,
-        ("src/defib/engine_settings_from_config.rs", "use crate::driver::Driver;"),
-        ("src/defib/daemon.rs", "use crate::driver::Driver;"),
+        ("src/defib/engine_settings_from_config.rs", "use crate::engine_driver::EngineDriver;"),
+        ("src/defib/daemon.rs", "use crate::engine_driver::EngineDriver;"),
     ),
     (
         architecture::cli_does_not_use_web,
@@ -68,18 +68,18 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         architecture::guards_are_never_disabled,
-        ("src/defib/engine_settings_from_config.rs", "guards: GuardSet::all_but(\"quorum\"),"),
-        ("tests/simulation/tests/simulation/main.rs", "GuardSet::all_but(name)"),
+        ("src/defib/engine_settings_from_config.rs", "guards: EnabledSafetyGuards::all_except(\"quorum\"),"),
+        ("tests/simulation/tests/simulation/main.rs", "EnabledSafetyGuards::all_except(name)"),
     ),
     (
         architecture::file_modes_are_explicit,
         ("src/clusters/action_execution/x.rs", "    std::fs::write(&file, text)?;"),
-        ("src/clusters/action_execution/x.rs", "    private_files::write(&file, text)?;"),
+        ("src/clusters/action_execution/x.rs", "    private_files::write_atomic(&file, text)?;"),
     ),
     (
         architecture::file_modes_are_explicit,
         ("src/x.rs", "fs::create_dir_all(dir)"),
-        ("src/x.rs", "private_files::create_dir_all(dir)"),
+        ("src/x.rs", "private_files::create_private_dir_all(dir)"),
     ),
     (architecture::modules_have_doc_comments, ("src/x.rs", "use std::fmt;\n"), ("src/x.rs", "//! Why.\n")),
     (
@@ -99,8 +99,8 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         architecture::own_messages_are_not_parsed,
-        ("src/engine/x.rs", "    blockers.iter().all(|blocker| blocker.check == \"authority\")"),
-        ("src/engine/x.rs", "    blockers.iter().all(|blocker| blocker.check == AUTHORITY)"),
+        ("src/engine/x.rs", "    blockers.iter().all(|blocker| blocker.check_name == \"authority\")"),
+        ("src/engine/x.rs", "    blockers.iter().all(|blocker| blocker.check_name == AUTHORITY)"),
     ),
     (
         architecture::own_messages_are_not_parsed,
@@ -114,8 +114,8 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         architecture::engine_respects_layers,
-        ("src/engine/safety/action_ledger/budget.rs", "use crate::safety::maintenance::X;"),
-        ("src/engine/safety/action_ledger/budget.rs", "use crate::safety::limit::X;"),
+        ("src/engine/safety/action_ledger/budget.rs", "use crate::safety::maintenance_window::X;"),
+        ("src/engine/safety/action_ledger/budget.rs", "use crate::safety::rate_limit::X;"),
     ),
     (
         architecture::engine_respects_layers,
@@ -212,18 +212,28 @@ fn every_path_in_a_rule_exists() {
     let literals = include_str!("architecture.rs").split('"');
     let paths: Vec<&str> = literals.filter(|text| text.starts_with("src/") && !text.contains(' ')).collect();
     assert!(paths.len() > 20, "only {} paths were found", paths.len());
-    // Modules that the rules name without a path.
-    let modules = [
-        "src/clusters/action_execution",
-        "src/clusters/hypervisor/proxmox",
-        "src/defib/engine_driver",
-        "src/presentation/web",
-        "src/simulator",
-    ];
-    for path in paths.into_iter().chain(modules) {
+    // One rule names the simulator by its crate instead of its path.
+    for path in paths.into_iter().chain(["src/simulator"]) {
         let file = repo_root().join(path);
         assert!(file.exists() || file.with_extension("rs").exists(), "a rule names {path}, which does not exist");
     }
+}
+
+/// Reads the module names from the rules' own text, so that there is no second list to keep up to date.
+#[test]
+fn every_module_in_a_rule_exists() -> Result<(), String> {
+    let sources = read_rust_sources()?;
+    let calls = include_str!("architecture.rs").split(".find_module_uses(").skip(1);
+    let arguments = calls.filter_map(|call| call.split(')').next());
+    // The first literal is the crate.
+    let modules: Vec<&str> = arguments.flat_map(|text| text.split('"').skip(3).step_by(2)).collect();
+    assert!(modules.len() >= 8, "only {modules:?} were found");
+    for module in modules {
+        let suffix = format!("/{module}.rs");
+        let exists = sources.iter().any(|source| source.path.starts_with("src/") && source.path.ends_with(&suffix));
+        assert!(exists, "a rule names the module `{module}`, which does not exist");
+    }
+    Ok(())
 }
 
 #[test]
@@ -231,7 +241,7 @@ fn every_identifier_in_a_rule_exists() -> Result<(), String> {
     let sources = read_rust_sources()?;
     let fields =
         architecture::MESSAGE_FIELDS.iter().chain(&[".state_name"]).map(|field| field.replace('.', " ") + ": ");
-    for declaration in fields.chain(["fn all_but(", "fn of_recording("].map(str::to_owned)) {
+    for declaration in fields.chain(["fn all_except(", "fn for_recording("].map(str::to_owned)) {
         let exists = sources.iter().any(|source| source.path.starts_with("src/") && source.text.contains(&declaration));
         assert!(exists, "a rule names `{declaration}`, which does not exist");
     }
@@ -273,7 +283,7 @@ fn every_engine_module_has_a_layer() -> Result<(), String> {
     for (from, to) in [(first, second), (second, first)] {
         assert!(
             dependencies.iter().any(|dependency| dependency.from == from && dependency.to == to),
-            "{from} no longer uses {to}: remove ALLOWED_CYCLE"
+            "{from} no longer uses {to}: remove ALLOWED_MODULE_CYCLE"
         );
     }
     Ok(())

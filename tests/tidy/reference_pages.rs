@@ -9,7 +9,7 @@ use defib_engine::diagnosis::{self, DiagnosisRule, TemplateVars};
 use defib_engine::finding::RuleScope;
 use defib_engine::observation::PROBES;
 use defib_engine::platform::Platform;
-use defib_engine::playbook::Playbook;
+use defib_engine::playbook::{Playbook, Verification};
 use defib_engine::safety::action_ledger::{
     ACK_REQUIRED_RUN_WINDOW, INEFFECTIVE_RUN_BACKOFF, MAX_RATE_LIMIT_WINDOW, MIN_DISRUPTION_INTERVAL,
     RUNS_UNTIL_ACK_REQUIRED,
@@ -220,13 +220,7 @@ fn write_playbook(page: &mut String, playbook: &Playbook, shipped: &[Playbook]) 
             }),
         ),
     );
-    let success = format!(
-        "{} is resolved within {} of the action and stays resolved for {}",
-        verify.rules_to_clear.iter().map(|rule| rule.name).collect::<Vec<_>>().join(", "),
-        format_time(verify.clear_timeout),
-        format_time(verify.stay_clear_duration)
-    );
-    write_bullet(page, "verified when", &success);
+    write_bullet(page, "verified when", &describe_verification(verify));
     let is_escalation =
         shipped.iter().any(|candidate| candidate.next_playbook_on_failure.as_deref() == Some(name.as_str()));
     write_bullet(
@@ -234,6 +228,15 @@ fn write_playbook(page: &mut String, playbook: &Playbook, shipped: &[Playbook]) 
         "on failure",
         &describe_on_failure(on_failure.as_deref(), is_escalation, playbook.is_manual_only()),
     );
+}
+
+fn describe_verification(verify: &Verification) -> String {
+    format!(
+        "{} is resolved within {} of the action and stays resolved for {}",
+        verify.rules_to_clear.iter().map(|rule| rule.name).collect::<Vec<_>>().join(", "),
+        format_time(verify.clear_timeout),
+        format_time(verify.stay_clear_duration)
+    )
 }
 
 /// Writes the comment with which a built-in playbook starts.
