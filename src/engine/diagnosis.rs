@@ -15,6 +15,7 @@ pub(crate) mod placeholders;
 mod rule;
 pub(crate) mod tls_endpoints;
 pub(crate) mod vip;
+mod wording;
 mod workers;
 
 pub use causal_map::{Component, FailureMode};

@@ -86,7 +86,8 @@ components! {
     EtcdWal "etcd disk writes", Etcd, AnyNode, Direct [HostTask, Cpu, Memory, Disk, Kernel];
     EtcdCerts "the etcd certificates", Etcd, AnyNode;
     EtcdMember "the etcd member", Etcd, AnyNode, Transitive [Machine, EtcdCerts],
-        Direct [HostTask, Cpu, Memory, Disk, Kernel, Network, Clock, EtcdWal], ExplainsOnlyExit [ContainerRuntime, EtcdMemory];
+        Direct [HostTask, Cpu, Memory, Disk, Kernel, Network, Clock, EtcdWal],
+        ExplainsOnlyExit [ContainerRuntime, EtcdMemory];
     EtcdPeers "the etcd member list", Etcd, AnyNode;
     EtcdData "the etcd database", Etcd, AnyNode;
     EtcdQuorum "etcd quorum", Etcd, AnyNode, Transitive [Machine, EtcdData, EtcdMember], Direct [HostTask, Cpu, Network, EtcdWal, EtcdPeers];
@@ -96,7 +97,8 @@ components! {
     ApiserverCerts "the API server certificates", Apiserver, AnyNode;
     ApiserverMemory "API server memory usage", Apiserver, AnyNode, Direct [Memory];
     Apiserver "the API server", Apiserver, AnyNode, Transitive [Machine, EtcdQuorum, EtcdMembership, ApiserverEtcdAccess, ApiserverCerts],
-        Direct [Cpu, Memory, Disk, Kernel, Network, Clock, EtcdWal], ExplainsOnlyExit [ContainerRuntime, Kubelet, ApiserverMemory];
+        Direct [Cpu, Memory, Disk, Kernel, Network, Clock, EtcdWal],
+        ExplainsOnlyExit [ContainerRuntime, Kubelet, ApiserverMemory];
     ControllerManager "kube-controller-manager", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver],
         Direct [Cpu, Memory, EtcdWal], ExplainsOnlyExit [ContainerRuntime, Kubelet];
     Scheduler "kube-scheduler", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver], Direct [Cpu, Memory, EtcdWal], ExplainsOnlyExit [ContainerRuntime, Kubelet];

@@ -50,11 +50,11 @@ impl<'a> MemoryAdvice<'a> {
         MemoryAdvice { current_bytes, recommended_bytes: round_up(minimum, step), last_oom_kill: kill }
     }
 
-    /// `3 GiB → 5 GiB (usage at the last OOM kill was 1.5 GiB for API server, 0.9 GiB for other processes)`.
+    /// `(3 GiB → 5 GiB). Memory usage at the last OOM kill: API server 1.5 GiB, other processes 0.9 GiB`.
     pub(crate) fn summary(&self) -> String {
         let in_gib = self.current_bytes >= GIB_DISPLAY_MIN;
         let change =
-            format!("{} → {}", format_size(self.current_bytes, in_gib), format_size(self.recommended_bytes, in_gib));
+            format!("({} → {})", format_size(self.current_bytes, in_gib), format_size(self.recommended_bytes, in_gib));
         let Some(kill) = self.last_oom_kill else { return change };
         let victim =
             [MemoryConsumer { name: kill.process_name.clone(), resident_bytes: kill.rss_bytes, oom_score_adj: 0 }];
@@ -63,7 +63,7 @@ impl<'a> MemoryAdvice<'a> {
             _ => (&victim[..], 0),
         };
         let is_significant = |bytes: u64| bytes > self.current_bytes / 40;
-        let describe = |name: &str, bytes: u64| format!("{} for {name}", format_size(bytes, in_gib));
+        let describe = |name: &str, bytes: u64| format!("{name} {}", format_size(bytes, in_gib));
         let mut entries = Vec::new();
         let mut others = used;
         for consumer in
@@ -78,7 +78,7 @@ impl<'a> MemoryAdvice<'a> {
         if entries.is_empty() {
             change
         } else {
-            format!("{change} (usage at the last OOM kill was {})", entries.join(", "))
+            format!("{change}. Memory usage at the last OOM kill: {}", entries.join(", "))
         }
     }
 
@@ -102,17 +102,17 @@ impl<'a> MemoryAdvice<'a> {
     }
 }
 
-/// Returns what to do after an OOM kill, as a sentence without its full stop: `Give cp1 more memory, 3 GiB → 5 GiB`,
+/// Returns what to do after an OOM kill, as a sentence without its full stop: `Give cp1 more memory (3 GiB → 5 GiB)`,
 /// and the memory usage at that time. `total_bytes` is the total that the kernel reports. If a pod reached its own
 /// limit, the sentence is about that limit.
 pub fn format_memory_advice(node: &str, kill: &OomKill, total_bytes: u64) -> String {
     let Some(limit) = reached_pod_limit(kill) else {
-        return format!("Give {node} more memory, {}", MemoryAdvice::new(Some(kill), total_bytes).summary());
+        return format!("Give {node} more memory {}", MemoryAdvice::new(Some(kill), total_bytes).summary());
     };
     let in_gib = limit >= GIB_DISPLAY_MIN;
     let from = format_size(limit, in_gib);
     let to = format_size(raised_limit(limit), in_gib);
-    format!("Raise the memory limit of {} on {node}, {from} → {to}", process_display_name(&kill.process_name))
+    format!("Raise the memory limit of {} on {node} from {from} to {to}", process_display_name(&kill.process_name))
 }
 
 /// The limit of the killed process's pod, if the pod reached it.
@@ -187,9 +187,10 @@ pub(crate) fn memory_placeholder_values(
         critical_kill.is_none() && history.is_some_and(|history| history.was_recently_enlarged(view.now));
     let suffices = !is_short && (was_enlarged || limit.is_some());
     let empty_if = |needless: bool, value: String| if needless { String::new() } else { value };
-    let kill_note = if advice.last_oom_kill.is_some() { ". Otherwise, the OOM kills will continue" } else { "" };
+    let kill_note =
+        if advice.last_oom_kill.is_some() { ". Without more memory, the OOM kills will continue" } else { "" };
     let mut entries = vec![
-        (placeholders::MEMORY_SUMMARY, format!(", {}{kill_note}", advice.summary())),
+        (placeholders::MEMORY_SUMMARY, format!(" {}{kill_note}", advice.summary())),
         (placeholders::NEEDED_MEMORY_MIB, empty_if(suffices, (advice.recommended_bytes / MIB).to_string())),
         (
             placeholders::APISERVER_MEMORY_REQUEST,
@@ -220,8 +221,11 @@ pub(crate) fn describe_memory_growth(view: &ClusterView<'_>, node: &NodeName, ag
             continue;
         }
         let minutes = HumanDuration(Duration::from_secs(growth.period.as_secs().div_ceil(60).max(1) * 60));
-        let prefix =
-            if text.is_empty() { format!("; in the preceding {minutes}, {label} grew") } else { format!(", {label}") };
+        let prefix = if text.is_empty() {
+            format!(". In the preceding {minutes}, {label} grew")
+        } else {
+            format!(" and {label} grew")
+        };
         let _ = write!(text, "{prefix} from {} to {} MiB", growth.first_bytes / MIB, growth.peak_bytes / MIB);
     }
     text
@@ -230,15 +234,16 @@ pub(crate) fn describe_memory_growth(view: &ClusterView<'_>, node: &NodeName, ag
 /// Describes why the kernel chose this process, as a sentence suffix. Empty if the log does not say.
 pub fn describe_oom_victim_choice(kill: &OomKill) -> String {
     if let Some(limit) = reached_pod_limit(kill) {
-        return format!("; the process hit its memory limit of {} MiB", limit / MIB);
+        return format!(". The process hit its memory limit of {} MiB", limit / MIB);
     }
     let kill_order = kill.kernel_report.iter().flat_map(|report| &report.kill_order);
-    let kill_order: Vec<String> =
-        kill_order.map(|user| format!("{} ({})", process_display_name(&user.name), user.oom_score_adj)).collect();
+    let kill_order: Vec<String> = kill_order
+        .map(|user| format!("{} (oom_score_adj {})", process_display_name(&user.name), user.oom_score_adj))
+        .collect();
     if kill_order.len() < 2 {
         return String::new();
     }
-    format!("; the OOM killer's order by size and oom_score_adj is {}", kill_order.join(", "))
+    format!(". The top OOM kill candidates were {}", kill_order.join(", "))
 }
 
 /// Returns a process's display name. A process chooses its own name, so characters that could form a command are

@@ -3,6 +3,7 @@
 
 use super::causal_map::{Component, FailureMode};
 use super::placeholders::{CPU_PRIORITY_COMMAND_PLACEHOLDER, TemplateVars};
+use crate::diagnosis::wording::{and_list, title_for_several_nodes};
 use crate::finding::threshold::Threshold;
 use crate::finding::{FindingKey, FindingSubject, RuleScope, RuleVerdict, Severity, StackLayer};
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
@@ -111,12 +112,18 @@ impl DiagnosisRule {
         })
     }
 
-    /// Renders the title for the first node, and appends the other nodes.
+    /// Renders the title for the first node, or for all nodes if there are several.
     pub fn render_title(&self, nodes: &[&str]) -> String {
         let first = nodes.first().copied();
         let others = nodes.get(1..).unwrap_or_default();
-        let title = TemplateVars { node: first, ..TemplateVars::default() }.render(self.title);
-        if others.is_empty() { title } else { format!("{title} (also {})", others.join(", ")) }
+        let render = |node: Option<&str>, title: &str| TemplateVars { node, ..TemplateVars::default() }.render(title);
+        if others.is_empty() {
+            return render(first, self.title);
+        }
+        match title_for_several_nodes(self.title) {
+            Some(title) => render(Some(&and_list(nodes)), &title),
+            None => format!("{} (also {})", render(first, self.title), and_list(others)),
+        }
     }
 
     /// Returns the key of this rule's finding for the node, or for the cluster if the rule is cluster-scoped.

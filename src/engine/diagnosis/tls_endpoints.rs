@@ -29,7 +29,7 @@ pub(crate) struct TlsEndpoint {
 }
 
 pub(crate) static APISERVER: TlsEndpoint = TlsEndpoint {
-    display_name: "API server",
+    display_name: "the API server",
     credential: "kubernetes",
     probe_kind: ProbeKind::Apiserver,
     same_port_probes: &[ProbeKind::ApiserverVersion],

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use super::memory::{self, MemoryAdvice};
 use super::placeholders::{self, PlaceholderValues};
+use crate::diagnosis::wording::and_list;
 use crate::finding::RuleVerdict;
 use crate::observation::{WorkerNode, WorkerPool};
 use crate::state::view::ClusterView;
@@ -61,7 +62,7 @@ fn describe_distinguishing_traits(workers: &WorkerPool, affected: &[&WorkerNode]
     if traits.is_empty() {
         return String::new();
     }
-    let traits = traits.join(", ");
+    let traits = and_list(&traits);
     if workers.unhealthy_workers.len() >= WorkerPool::MAX_UNHEALTHY_WORKERS {
         // Nothing is known about the remaining workers.
         format!(". At least {} of these workers {traits}", affected.len())
@@ -109,7 +110,7 @@ pub fn worker_placeholder_values(workers: &WorkerPool, finding: &str) -> Option<
         (placeholders::WORKER_ADDRESS, worker.address.clone()),
         (placeholders::WORKER_VM_ID, worker.vm.as_ref().map(|vm| vm.id.to_string())),
         (placeholders::NODE_HYPERVISOR_HOST, worker.vm.as_ref().map(|vm| vm.host.clone())),
-        (placeholders::MEMORY_SUMMARY, advice.map(|advice| format!(", {}", advice.summary()))),
+        (placeholders::MEMORY_SUMMARY, advice.map(|advice| format!(" {}", advice.summary()))),
         (placeholders::NEEDED_MEMORY_MIB, advice.map(|advice| (advice.recommended_bytes / memory::MIB).to_string())),
     ];
     Some(placeholders::collect_placeholder_values(

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
@@ -83,6 +84,6 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
     if !others.iter().all(etcd_kept_serving) {
         return RuleVerdict::ConditionAbsent;
     }
-    let others = Vec::from_iter(others.into_iter().map(String::as_str)).join(", ");
+    let others = and_list(&Vec::from_iter(others));
     RuleVerdict::raised(format!("{lost_node} became unreachable; etcd is still healthy on {others}"))
 }

@@ -45,7 +45,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
         view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check);
     match view.observations.etcd_access_failures.last_failure_age(node, view.now) {
         Some(_) => RuleVerdict::raised(format!(
-            "the etcd check in /readyz failed while etcd on {node} was responding to defib"
+            "the API server's etcd readiness check failed while etcd on {node} was responding to defib"
         ))
         .with_time_since_onset(MIN_ETCD_ACCESS_FAILURE_DURATION),
         None if failed_etcd_check && !view.settings.enabled_probes.contains(&ProbeKind::EtcdReadLinearizable) => {

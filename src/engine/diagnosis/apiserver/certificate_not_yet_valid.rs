@@ -48,7 +48,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
         })
     };
     if tls_endpoints::ALL_TLS_ENDPOINTS.iter().any(has_valid_certificate) {
-        return RuleVerdict::raised(detail.to_owned());
+        return RuleVerdict::raised(format!("the TLS handshake with the API server fails because {detail}"));
     }
     RuleVerdict::Unknown(
         reason!("the API server certificate is not yet valid, but the clock on defib's host may be behind").into(),

@@ -83,19 +83,19 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             as u64;
     let verdict = match (view.is_apiserver_running(node), view.apiserver_back_off(node)) {
         (Some(false), Some(back_off)) if !back_off.remaining.is_zero() => RuleVerdict::raised(format!(
-            "the restart backoff is {} ({} remaining){}",
+            "the API server's restart backoff is {} ({} remaining){}",
             HumanDuration(back_off.total_duration),
             HumanDuration(back_off.remaining),
             describe_exit_cause(view, node)
         )),
         // Between the end of a back-off and the next crash, it is still the same loop.
         (Some(_), Some(back_off)) if was_open => RuleVerdict::raised(format!(
-            "still not responding after a restart backoff of {}{}",
+            "the API server is still not responding after a restart backoff of {}{}",
             HumanDuration(back_off.total_duration),
             describe_exit_cause(view, node)
         )),
         (Some(_), _) if starts >= view.threshold_as_integer(&START_COUNT_THRESHOLD) => RuleVerdict::raised(format!(
-            "started {starts} times in the last {} and is not responding{}",
+            "the API server started {starts} times in the last {} and is not responding{}",
             HumanDuration(within),
             describe_exit_cause(view, node)
         )),

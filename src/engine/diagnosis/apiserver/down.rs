@@ -45,15 +45,15 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let details = describe_exit_cause(view, node);
     let verdict = match lookup.failure() {
         Some(failure) if failure.proves_process_down() => RuleVerdict::raised(match is_running {
-            Some(false) => format!("the port is closed and the container is not running{details}"),
-            _ => format!("the port is closed{}", last_failed_checks(view, node)),
+            Some(false) => format!("the API server container is not running and its port is closed{details}"),
+            _ => format!("the API server port is closed{}", last_failed_checks(view, node)),
         }),
         // A server presented a certificate, so one is running.
         Some(ProbeFailure::Tls { .. }) if was_open && is_running.is_none() => RuleVerdict::ConditionAbsent,
         Some(failure)
             if failure.proves_machine_up() && (is_running == Some(false) || was_open && is_running != Some(true)) =>
         {
-            RuleVerdict::raised(format!("the container is not running ({failure}){details}"))
+            RuleVerdict::raised(format!("the API server container is not running ({failure}){details}"))
         }
         _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Apiserver)),
     };
@@ -66,7 +66,7 @@ pub(super) fn reports_cause_besides_cpu_memory(view: &ClusterView<'_>, node: &No
     matches!(problem, Some(PodStartFailureKind::ImageUnavailable | PodStartFailureKind::AdmissionRejected))
         || view.last_apiserver_exit(node).is_some_and(|(exit, _)| exit.cause.recurs_after_restart())
         // A CPU-starved API server is also stuck at its checks.
-        || view.observations.apiserver_failures.get(node).is_some_and(|failure| failure.stuck_non_etcd_readyz_checks().is_some())
+        || !last_failed_checks(view, node).is_empty()
             && !cpu_starvation(view, node).is_ok_and(|starvation| starvation.is_severe(view))
 }
 
@@ -75,7 +75,7 @@ fn last_failed_checks(view: &ClusterView<'_>, node: &NodeName) -> String {
     let checks =
         view.observations.apiserver_failures.get(node).and_then(ApiserverFailure::stuck_non_etcd_readyz_checks);
     match checks {
-        Some(checks) => format!("; /readyz was failing before the exit ({checks})"),
+        Some(checks) => format!(". Before the exit, /readyz was failing ({checks})"),
         None => String::new(),
     }
 }
@@ -83,14 +83,14 @@ fn last_failed_checks(view: &ClusterView<'_>, node: &NodeName) -> String {
 /// Describes why the container is not running, from the kubelet or its own last log lines. Empty if neither says.
 pub(super) fn describe_exit_cause(view: &ClusterView<'_>, node: &NodeName) -> String {
     if let Some((problem, _)) = view.apiserver_pod_start_failure(node) {
-        return format!("; the kubelet {} ({})", problem.kind.description(), problem.message);
+        return format!(". The kubelet {} ({})", problem.kind.description(), problem.message);
     }
     let cause = match view.last_apiserver_exit(node) {
         Some((exit, _)) if exit.cause != ExitCause::NoErrorLogged => {
             let message = if exit.log_line.is_empty() { String::new() } else { format!(" ({})", exit.log_line) };
-            format!("; the API server {}{message}", exit.cause.description())
+            format!(". The API server {}{message}", exit.cause.description())
         }
-        Some((exit, _)) if !exit.log_line.is_empty() => format!("; the API server exited ({})", exit.log_line),
+        Some((exit, _)) if !exit.log_line.is_empty() => format!(". The API server exited ({})", exit.log_line),
         _ => String::new(),
     };
     cause + &last_failed_checks(view, node)

@@ -5,6 +5,7 @@
 //! for that reason, defib remembers its last report. API servers are also not ready after quorum returns, because their
 //! kubelets are in back-off. Those did not fail while etcd was serving, so they do not count here.
 
+use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeName, ProbeFailure, ProbeKind};
@@ -55,7 +56,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
         Some(reason) if is_majority(without_etcd.len() + unknown.len() + 1) => RuleVerdict::Unknown(reason),
         None if is_majority(without_etcd.len()) => RuleVerdict::raised(format!(
             "etcd responds to defib, but the API server's etcd check fails on {}",
-            without_etcd.join(", ")
+            and_list(&without_etcd)
         )),
         _ => RuleVerdict::ConditionAbsent,
     }

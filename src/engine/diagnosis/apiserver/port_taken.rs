@@ -43,7 +43,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
     };
     match log.map(|log| &log.last_container_exit) {
         Ok(Some(ContainerExit { cause: ExitCause::PortInUse, log_line: message, .. })) => {
-            RuleVerdict::raised(message.clone())
+            RuleVerdict::raised(format!("the API server exited with \"{message}\""))
         }
         Ok(_) => RuleVerdict::ConditionAbsent,
         Err(reason) => RuleVerdict::Unknown(reason),

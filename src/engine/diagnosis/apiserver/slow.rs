@@ -86,7 +86,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_finding_open: bo
     let suffix =
         if is_majority { format!("; {slow} of {total} API servers are slow or unresponsive") } else { String::new() };
     RuleVerdict::raised(format!(
-        "/readyz latency is {} (threshold {}){suffix}",
+        "the API server's /readyz latency is {} (threshold {}){suffix}",
         HumanDuration(apiserver_status.readyz_latency),
         HumanDuration(limit)
     ))

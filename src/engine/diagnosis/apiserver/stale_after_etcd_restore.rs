@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Then restart kube-controller-manager, kube-scheduler and any custom controllers.",
     ],
     kubeadm_next_steps: &[
-        "Restart the API servers one at a time. On {node}: `crictl stop --timeout 30 $(crictl ps -q --name \
+        "Restart the API servers one at a time. On {node}, run `crictl stop --timeout 30 $(crictl ps -q --name \
          '^kube-apiserver$')`.",
         "Then restart kube-controller-manager, kube-scheduler and any custom controllers.",
     ],
@@ -65,7 +65,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
     let ago = view.now.duration_since(*detected_at);
     let index = membership.last_report(first).map_or(0, |status| status.raft_index);
     RuleVerdict::raised(format!(
-        "rollback detected {} ago; the raft index was {} and is now {index}",
+        "defib detected an etcd rollback {} ago (the raft index dropped from {} to {index})",
         HumanDuration(ago),
         old.raft_index
     ))

@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the API fallback cannot listen or write its kubeconfig, a receiver did not accept the last \
                   notification or heartbeat, `metrics-listen` cannot listen or has no valid certificate, or defib \
                   cannot receive node logs",
-    title: "part of defib's alerting and fallback is not working",
+    title: "defib has a problem with its notifications, metrics, log receiver or API fallback",
     troubleshooting_steps: &[
         "Check the files referenced in defib.yaml: `defib config check`.",
         "Send a test notification to each receiver: `defib notify test`.",

@@ -50,7 +50,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let Some(newest) = snapshots.newest_snapshot else {
-        return RuleVerdict::raised("no snapshots found".to_owned());
+        return RuleVerdict::raised("defib found no etcd snapshots".to_owned());
     };
     let age = view.wall_clock_now.duration_since(newest.taken_at);
     let limit = snapshots
@@ -60,7 +60,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
         return RuleVerdict::ConditionAbsent;
     }
     RuleVerdict::raised(format!(
-        "the latest snapshot is {} old (threshold {})",
+        "the latest etcd snapshot is {} old (threshold {})",
         HumanDuration(age),
         HumanDuration(limit)
     ))

@@ -56,10 +56,12 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
     }
     RuleVerdict::raised(match view.fleet.network_check_address_count {
         0 => format!(
-            "no response to any probe ({unanswered} sent); no network check addresses (`canaries`) are configured"
+            "defib got no response to any probe ({unanswered} sent), and no network check addresses (`canaries`) are \
+             configured"
         ),
         canaries => format!(
-            "no response to any probe ({unanswered} sent) or from any network check address ({canaries} configured)"
+            "defib got no response to any probe ({unanswered} sent) or from any network check address ({canaries} \
+             configured)"
         ),
     })
 }

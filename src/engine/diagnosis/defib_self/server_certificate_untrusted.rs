@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use crate::diagnosis::tls_endpoints::TlsEndpoint;
+use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, TlsFault};
@@ -80,10 +81,10 @@ fn describe_mismatches(view: &ClusterView<'_>, server: &TlsEndpoint) -> Vec<Stri
             _ => String::new(),
         };
         format!(
-            "{}{} on {} failed verification ({detail}){hint}",
+            "{}{} on {} failed TLS verification because {detail}{hint}",
             server.display_name,
             server.port_suffix(view),
-            nodes.join(", ")
+            and_list(&nodes)
         )
     };
     by_fault.into_iter().map(describe).collect()

@@ -55,6 +55,6 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
     }
     let roles = if talos.groups.is_empty() { "no role".to_owned() } else { talos.groups.join(", ") };
     RuleVerdict::raised(format!(
-        "the certificate has {roles}, but the allowed playbooks ({allowed}) require os:operator"
+        "defib's Talos certificate has {roles}, but the allowed playbooks ({allowed}) require os:operator"
     ))
 }

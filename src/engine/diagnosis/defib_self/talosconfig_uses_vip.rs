@@ -33,7 +33,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     if credentials.iter().any(|credential| credential.has_vip_as_server_address) {
-        return RuleVerdict::raised("the endpoint list includes the VIP".to_owned());
+        return RuleVerdict::raised("the talosconfig lists the VIP as an endpoint".to_owned());
     }
     if credentials.iter().any(|credential| credential.target_service == "talos" && credential.not_after.is_none()) {
         let reason = reason!("the talosconfig has not been loaded");

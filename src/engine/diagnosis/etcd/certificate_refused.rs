@@ -52,7 +52,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
             tls_endpoints::ETCD.expiry_date_suffix(view, node)
         )),
         Some((TlsFault::UnknownAuthority(_) | TlsFault::NotYetValid(_), detail)) => {
-            RuleVerdict::raised(detail.to_owned())
+            RuleVerdict::raised(format!("the TLS handshake with etcd fails because {detail}"))
         }
         None if tls_endpoints::ETCD.latest_direct_probe_result(view, node).is_none() => {
             RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(ProbeKind::EtcdReadSerializable))

@@ -64,7 +64,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     }
     let plural = if late == 1.0 { "" } else { "s" };
     RuleVerdict::raised(format!(
-        "{late} late heartbeat{plural} in the last {} (threshold {limit}), with no peer send failures",
+        "etcd sent {late} heartbeat{plural} late in the last {} (threshold {limit}) and reported no network errors \
+         to its peers",
         HumanDuration(window.duration)
     ))
     .mark_etcd_leader_fault_if(true)

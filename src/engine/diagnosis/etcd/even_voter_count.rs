@@ -60,7 +60,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
     let failures = voters / 2 - 1;
     let plural = if failures == 1 { "" } else { "s" };
     RuleVerdict::raised(format!(
-        "{voters} voting members tolerate {failures} failure{plural}, the same as a {}-member cluster",
+        "etcd has {voters} voting members and tolerates {failures} failure{plural}, the same as a {}-member cluster",
         voters - 1
     ))
 }

@@ -94,7 +94,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_finding_open: bo
         return RuleVerdict::ConditionAbsent;
     }
     RuleVerdict::raised(format!(
-        "only {} MiB of the {} MiB database file is in use ({percent}%)",
+        "only {} MiB of the {} MiB etcd database file is in use ({percent}%)",
         used / MIB,
         size / MIB
     ))

@@ -61,7 +61,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> 
     if elections >= current_limit {
         let plural = if elections == 1 { "" } else { "s" };
         return RuleVerdict::raised(format!(
-            "{elections} leader election{plural} in the last {} (threshold {limit})",
+            "etcd had {elections} leader election{plural} in the last {} (threshold {limit})",
             HumanDuration(ETCD_ELECTION_WINDOW)
         ));
     }

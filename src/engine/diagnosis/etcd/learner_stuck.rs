@@ -45,19 +45,20 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     match view.node_probe_data::<EtcdStatus>(node) {
         Err(_) if stale_learner_blocks_join(view, node) && !view.is_one_shot_check => RuleVerdict::raised(
-            "the member list contains a learner that is not running, so Talos cannot join the node to etcd".to_owned(),
+            "the etcd member list contains a learner that is not running, so Talos cannot join the node to etcd"
+                .to_owned(),
         ),
         // A learner that has exited has its own finding.
         Err(_) if proof_etcd_is_not_running(view, node).is_some() => RuleVerdict::ConditionAbsent,
         Err(reason) => RuleVerdict::Unknown(reason),
         // A one-shot check cannot tell a new learner from a stuck one.
         Ok(status) if status.is_learner && view.is_one_shot_check => RuleVerdict::Unknown(
-            reason!("the member is a learner, but a single check cannot tell whether it is stuck").into(),
+            reason!("the member is a learner, but a one-time check cannot tell whether it is stuck").into(),
         ),
         Ok(status) if status.is_learner => {
             let behind = leader_index(view).saturating_sub(status.raft_applied_index);
             RuleVerdict::raised(format!(
-                "not promoted to a voting member; its raft index is {behind} behind the leader"
+                "the etcd learner has not been promoted to a voting member; its raft index lag is {behind}"
             ))
         }
         Ok(_) => RuleVerdict::ConditionAbsent,

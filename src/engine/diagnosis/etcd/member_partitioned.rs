@@ -9,6 +9,7 @@
 
 use super::voter_state::{EtcdVoterState, voter_state};
 use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
+use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind};
@@ -55,8 +56,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         return RuleVerdict::ConditionAbsent;
     }
     let symptom = match voter_state(view, node) {
-        EtcdVoterState::NoLeader(term) => format!("the member has no leader in term {term}"),
-        EtcdVoterState::ReadsTimeOut => "reads from this member time out".to_owned(),
+        EtcdVoterState::NoLeader(term) => format!("this etcd member has no leader (raft term {term})"),
+        EtcdVoterState::ReadsTimeOut => "reads from this etcd member time out".to_owned(),
         EtcdVoterState::Unknown(reason) => return RuleVerdict::Unknown(reason),
         // Each has a finding of its own.
         EtcdVoterState::Serving
@@ -71,7 +72,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         [] => RuleVerdict::ConditionAbsent,
         serving => RuleVerdict::raised(format!(
             "{symptom}, while etcd is healthy on {} ({} of {} voting members; quorum requires {})",
-            serving.join(", "),
+            and_list(&serving),
             serving.len(),
             view.voter_count(),
             view.quorum_size()

@@ -4,6 +4,7 @@
 //! cluster of its own removes all others (k3s-io/k3s 11992).
 
 use crate::diagnosis::kubeadm_steps::REPLACE_ETCD_MEMBER;
+use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMember, EtcdMembers, NodeServices, ProbeFailure, ProbeKind};
@@ -17,8 +18,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "{node} is no longer an etcd member",
     troubleshooting_steps: &[
         "If a tool manages this cluster, find out why it removed the member. Then erase the old etcd data on {node} \
-         and rejoin: `defib recover --playbook replace-removed-member --node {node}`. This requires a talosconfig \
-         with the os:admin role.",
+         and add the member again: `defib recover --playbook replace-removed-member --node {node}`. This requires a \
+         talosconfig with the os:admin role.",
     ],
     kubeadm_next_steps: &[
         "Find out why the member was removed. The etcd data on {node} is stale, and the other members do not need it.",
@@ -62,7 +63,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     };
     match list.members.iter().map(|member| node_of(member).map(String::as_str)).collect::<Option<Vec<_>>>() {
         Some(listed) if !listed.is_empty() => {
-            RuleVerdict::raised(format!("the member list on {peer} contains only {}", listed.join(", ")))
+            RuleVerdict::raised(format!("the etcd member list on {peer} contains only {}", and_list(&listed)))
         }
         _ => RuleVerdict::ConditionAbsent,
     }

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
+use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, ProbeKind};
@@ -18,7 +19,7 @@ use crate::time::debounce::DebounceTiming;
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-members-disagree",
     description: "etcd members report different cluster IDs, different member lists or two leaders in the same term",
-    title: "etcd members disagree about the cluster state (possible split brain)",
+    title: "etcd may have a split brain because its members disagree about the cluster state",
     troubleshooting_steps: &[
         "Compare the members: `talosctl -n {addresses} etcd status`. The group with quorum and the highest raft term \
          and index has the current data.",
@@ -59,12 +60,12 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
         }
     }
     if clusters.len() > 1 {
-        let groups: Vec<_> = clusters.iter().map(|(id, nodes)| format!("{id:x} on {}", nodes.join(", "))).collect();
-        return RuleVerdict::raised(format!("the cluster IDs differ ({})", groups.join("; ")));
+        let groups: Vec<_> = clusters.iter().map(|(id, nodes)| format!("{id:x} on {}", and_list(nodes))).collect();
+        return RuleVerdict::raised(format!("the etcd cluster IDs differ ({})", groups.join("; ")));
     }
     if let Some((term, term_leaders)) = leaders.iter().find(|(_, leaders)| leaders.len() > 1) {
         return RuleVerdict::raised(format!(
-            "the members report {} different leaders in term {term}",
+            "the etcd members report {} different leaders in term {term}",
             term_leaders.len()
         ));
     }
@@ -77,9 +78,11 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
         }
     }
     if lists.len() > 1 {
-        let groups: Vec<_> =
-            lists.iter().map(|(ids, nodes)| format!("{} on {}", ids.len(), nodes.join(", "))).collect();
-        return RuleVerdict::raised(format!("the member lists differ (the member count is {})", groups.join("; ")));
+        let groups: Vec<_> = lists.iter().map(|(ids, nodes)| format!("{} on {}", ids.len(), and_list(nodes))).collect();
+        return RuleVerdict::raised(format!(
+            "the etcd member lists differ in size or content (the member count is {})",
+            groups.join("; ")
+        ));
     }
     if statuses.is_empty() {
         RuleVerdict::Unknown(reason!("no etcd member is responding").into())

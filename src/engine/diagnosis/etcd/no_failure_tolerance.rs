@@ -72,7 +72,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
         )
     } else if serving.len() == quorum {
         RuleVerdict::raised(format!(
-            "{quorum} of {voters} voting members are healthy ({} unavailable); quorum requires {quorum}",
+            "only {quorum} of {voters} etcd members are healthy ({} unavailable), which is the minimum for quorum",
             missing_names().collect::<Vec<_>>().join(", ")
         ))
     } else {

@@ -55,5 +55,5 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
         return RuleVerdict::Unknown(reason);
     }
     let term = voters().map(|status| status.raft_term).max().unwrap_or(0);
-    RuleVerdict::raised(format!("all responding members report no leader (raft term {term})"))
+    RuleVerdict::raised(format!("none of the responding etcd members has a leader (raft term {term})"))
 }

@@ -67,7 +67,7 @@ fn describe_move(view: &ClusterView<'_>, node: &NodeName, list: &EtcdMembers) ->
     if known {
         return None;
     }
-    listed.first().map(|listed| format!("{node} has the address {current}, but the member list has {listed}"))
+    listed.first().map(|listed| format!("{node} has the address {current}, but the etcd member list has {listed}"))
 }
 
 fn parse_url_ip(url: &str) -> Option<IpAddr> {

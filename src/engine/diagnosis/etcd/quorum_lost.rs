@@ -65,7 +65,7 @@ fn describe_missing(view: &ClusterView<'_>, responding: usize) -> String {
     let quorum = view.quorum_size();
     let verb = if responding == 1 { "is" } else { "are" };
     match quorum.saturating_sub(responding) {
-        0 => format!("{responding} of {voters} members {verb} up, but all reads fail"),
-        _ => format!("{responding} of {voters} members {verb} up; quorum requires {quorum}"),
+        0 => format!("{responding} of {voters} etcd members {verb} up, but all reads fail"),
+        _ => format!("{responding} of {voters} etcd members {verb} up; quorum requires {quorum}"),
     }
 }

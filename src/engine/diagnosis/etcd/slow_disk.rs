@@ -91,13 +91,13 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     if !slow.is_empty() {
         let iowait = match view.observations.sample_windows.iowait_percent(node) {
             Some(percent) if percent >= MIN_IOWAIT_PERCENT => {
-                format!("; iowait is {percent:.0}%")
+                format!("; I/O wait is {percent:.0}%")
             }
             _ => String::new(),
         };
         let longest = fsync.max(commit).unwrap_or_default();
         RuleVerdict::raised(format!(
-            "{} over the last {}{}",
+            "etcd's {} over the last {}{}",
             slow.join(" and "),
             HumanDuration(window.duration),
             iowait

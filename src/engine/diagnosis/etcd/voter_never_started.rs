@@ -48,7 +48,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
     };
     match list.members.iter().find(|member| member.name.is_empty() && !member.is_learner) {
         Some(member) => RuleVerdict::raised(format!(
-            "member {:x} is unstarted (peer URL {})",
+            "etcd member {:x} has never started (peer URL {})",
             member.id,
             member.peer_urls.join(", ")
         )),

@@ -3,6 +3,7 @@
 //! This is advice, and is reported once for the cluster, because the machines are healthy. But defib fails together
 //! with the host, and runs late while other guests use the host's CPU time.
 
+use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{DefibLocation, HypervisorHost, ProbeKind};
@@ -54,7 +55,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
         DefibLocation::Vm { id, name } => format!("in VM {id} ({name}) on {host}"),
         DefibLocation::Container { id, name } => format!("in container {id} ({name}) on {host}"),
     };
-    let nodes = colocated.join(", ");
+    let nodes = and_list(&colocated);
     RuleVerdict::raised(format!(
         "defib runs {location}, which also hosts {nodes}. If {host} fails, the cluster is not monitored. If {host} \
          is overloaded, defib slows down"

@@ -40,7 +40,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
             let host = &vm.host;
             let taken = (memory - least) / MIB;
             let memory = memory / MIB;
-            RuleVerdict::raised(format!("{host} can reclaim up to {taken} of {memory} MiB"))
+            RuleVerdict::raised(format!("{host} can reclaim up to {taken} MiB of the VM's {memory} MiB"))
         }
         _ => RuleVerdict::ConditionAbsent,
     })

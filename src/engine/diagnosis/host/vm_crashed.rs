@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match &vm.state {
-        VmState::Crashed(_) => RuleVerdict::raised(format!("{} on {}", vm.state, vm.host)),
+        VmState::Crashed(_) => RuleVerdict::raised(format!("VM {} on {} is {}", vm.id, vm.host, vm.state)),
         _ => clear_if_vm_state_known(vm),
     })
 }

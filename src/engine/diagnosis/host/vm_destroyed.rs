@@ -40,7 +40,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
             _ => String::new(),
         };
         if view.observations.nodes_with_destroyed_vm.contains(node) {
-            RuleVerdict::raised(format!("a qmdestroy task ran for VM {} on {}{by}", vm.id, vm.host))
+            RuleVerdict::raised(format!("a Proxmox task (qmdestroy) destroyed VM {} on {}{by}", vm.id, vm.host))
         } else if vm.state == VmState::NoLongerListed {
             RuleVerdict::raised(format!("{} no longer lists VM {}{by}", vm.host, vm.id))
         } else {

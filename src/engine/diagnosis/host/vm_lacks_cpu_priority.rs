@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-unprioritised",
     description: "another VM on the same host has an equal or higher CPU weight (cpuunits) than the node's VM. Under \
                   CPU contention, the control plane gets no priority over that VM",
-    title: "the {node} VM has no CPU priority on its host",
+    title: "the {node} VM has no CPU priority over other VMs",
     troubleshooting_steps: &[
         "On {own-host}, raise the VM's CPU weight: `qm set {vm} --cpuunits 1024`. Set the worker VMs on that host to \
          100, for example: `qm set {guest} --cpuunits 100`.",
@@ -60,7 +60,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
         }
         let limit = vm.cpu_limit.map(|limit| format!("; cpulimit {limit} throttles the VM regardless of its weight"));
         RuleVerdict::raised(format!(
-            "cpuunits is {units} on {}, while {label} {competing}{}",
+            "the VM's CPU weight (cpuunits) is {units} on {}, while {label} {competing}{}",
             vm.host,
             limit.unwrap_or_default()
         ))

@@ -74,7 +74,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         if reclaimed * 100.0 < total * limit || reclaimed <= 0.0 {
             return RuleVerdict::ConditionAbsent;
         }
-        RuleVerdict::raised(format!("{} has reclaimed {reclaimed:.1} of {total:.1} GiB", vm.host))
+        RuleVerdict::raised(format!("{} has reclaimed {reclaimed:.1} GiB of the VM's {total:.1} GiB", vm.host))
             .mark_explains_new_faults_if(true)
     })
 }

@@ -57,7 +57,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
         if memory >= limit {
             RuleVerdict::ConditionAbsent
         } else {
-            RuleVerdict::raised(format!("{memory} MiB (at least {limit} MiB recommended)"))
+            RuleVerdict::raised(format!("the VM has {memory} MiB of memory, but at least {limit} MiB is recommended"))
         }
     })
 }

@@ -60,7 +60,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         }
         if view.is_one_shot_check {
             return RuleVerdict::Unknown(
-                reason!("the VM is running; a single check cannot tell whether it is rebooting").into(),
+                reason!("the VM is running; a one-time check cannot tell whether it is rebooting").into(),
             );
         }
         RuleVerdict::raised(format!("VM {} is running on {} at {cpu:.0}% CPU", vm.id, vm.host))

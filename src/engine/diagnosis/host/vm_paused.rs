@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   waiting to be resumed after a reset (`prelaunch`)",
     title: "the {node} VM is paused",
     troubleshooting_steps: &[
-        "On {own-host}, check for full or failed storage, which pauses VMs: `pvesm status`.",
+        "Proxmox pauses VMs when storage is full or fails. Check the storage on {own-host}: `pvesm status`.",
         "Then resume the VM on {own-host}: `qm resume {vm}`.",
     ],
     kubeadm_next_steps: &[],
@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         if vm.state.is_resumable() || vm.state == VmState::IoError {
-            return RuleVerdict::raised(format!("{} on {}", vm.state, vm.host))
+            return RuleVerdict::raised(format!("VM {} on {} is {}", vm.id, vm.host, vm.state))
                 .mark_cause_known_if(vm.state == VmState::IoError);
         }
         clear_if_vm_state_known(vm)

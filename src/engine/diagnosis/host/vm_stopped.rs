@@ -40,13 +40,13 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
                 "; Proxmox HA is expected to restart the VM".to_owned()
             }
             Some(VmStopInitiator::Guest) => {
-                " without a Proxmox stop task, so the VM crashed, was killed or was shut down from the guest OS"
+                ", but Proxmox has no stop task for it. The VM crashed, was killed or was shut down from the guest OS"
                     .to_owned()
             }
-            Some(stopper) => format!(" by {stopper}"),
+            Some(stopper) => format!("; {stopper} stopped it"),
             None => String::new(),
         };
-        RuleVerdict::raised(format!("{} on {}{details}", vm.state, vm.host))
+        RuleVerdict::raised(format!("VM {} on {} is {}{details}", vm.id, vm.host, vm.state))
             .mark_cause_known_if(vm.stopped_by.as_ref().is_some_and(|stopper| *stopper != VmStopInitiator::Guest))
     })
 }

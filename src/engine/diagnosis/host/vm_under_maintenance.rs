@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::assess_hypervisor_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ProbeKind, VirtualMachine};
+use crate::observation::{ProbeKind, VirtualMachine, VmActivity};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -37,6 +37,12 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         let Some(task) = vm.active_operations().next() else { return RuleVerdict::ConditionAbsent };
-        RuleVerdict::raised(format!("on {}, {task}", vm.host)).with_time_since_onset(PROBE_INTERVAL)
+        let activity = match task {
+            VmActivity::Lock(lock) => format!("is locked for {lock}"),
+            VmActivity::Task(task) => format!("has a {task} task in progress"),
+            VmActivity::HaManager(state) => format!("is in the HA state {state}"),
+            VmActivity::QemuMigrationOrSave(state) => format!("is being migrated or saved ({state})"),
+        };
+        RuleVerdict::raised(format!("VM {} on {} {activity}", vm.id, vm.host)).with_time_since_onset(PROBE_INTERVAL)
     })
 }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind, VirtualMachine};
@@ -50,7 +51,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
     let host = by_host.iter().filter(breaks_quorum).max_by_key(|(_, nodes)| nodes.len());
     match (host, unknown) {
         (Some((host, nodes)), _) => {
-            let names = nodes.join(", ");
+            let names = and_list(nodes);
             let count = nodes.len();
             RuleVerdict::raised(format!(
                 "{names} run on {host} ({count} of {voters} voting members; quorum requires {quorum})"

@@ -13,7 +13,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-leaving",
     description: "Cluster API is deleting or has deleted the node's Machine. defib treats failures on this node as \
                   planned maintenance and does not repair them",
-    title: "Cluster API is removing {node} from the cluster (maintenance)",
+    title: "Cluster API is removing {node} from the cluster",
     troubleshooting_steps: &[
         "Do not repair {node}. If the removal is unintended, pause the Cluster resource in the management cluster \
          before the next Machine is deleted.",

@@ -92,7 +92,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_finding_open: bo
     let direction = if offset < 0 { "behind" } else { "ahead of" };
     let skew = HumanDuration(Duration::from_millis(offset.unsigned_abs()));
     RuleVerdict::raised(format!(
-        "{skew} {direction} defib's clock (threshold {}){explanation}",
+        "the node's clock is {skew} {direction} defib's clock (threshold {}){explanation}",
         HumanDuration(view.threshold_duration(&SKEW_OPEN_THRESHOLD))
     ))
     .mark_not_a_cause_if(is_defib_clock_wrong || skew.0 < CERTIFICATE_SKEW_LIMIT)
@@ -108,9 +108,9 @@ fn attribute_skew(view: &ClusterView<'_>, node: &NodeName) -> (bool, &'static st
     };
     match view.observations.sample_windows.last_clock_jump_at(node) {
         Some(at) if !jumped_locally(at) => {
-            (false, "; all node clocks jumped but defib's clock did not, so the nodes' NTP server is wrong")
+            (false, ". All node clocks jumped but defib's clock did not, so the nodes' NTP server is wrong")
         }
-        Some(_) => (true, "; the node clocks agree, and defib's clock jumped"),
-        None => (true, "; the node clocks agree, so defib's clock is probably wrong"),
+        Some(_) => (true, ". The node clocks agree, and defib's clock jumped"),
+        None => (true, ". The node clocks agree, so defib's clock is probably wrong"),
     }
 }

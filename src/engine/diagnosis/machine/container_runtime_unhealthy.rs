@@ -20,7 +20,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   health check. Pods cannot start or stop on this node",
     title: "the container runtime on {node} is unhealthy",
     troubleshooting_steps: &[
-        "Check the logs of the failing service: `talosctl -n {address} logs cri` or `logs containerd`.",
+        "Check the logs of the failing service: `talosctl -n {address} logs cri` or `talosctl -n {address} logs \
+         containerd`.",
         "If the runtime does not recover, reboot the node: `talosctl -n {address} reboot`.",
     ],
     kubeadm_next_steps: &[],
@@ -50,16 +51,19 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
     match find_unhealthy_runtime(services) {
         None => RuleVerdict::ConditionAbsent,
         Some(service) if !service.is_running() => {
-            RuleVerdict::raised(format!("Talos reports {} as {}", service.id, service.state_name))
+            RuleVerdict::raised(format!("Talos reports the {} service as {}", service.id, service.state_name))
         }
         Some(service) if view.is_one_shot_check => RuleVerdict::Unknown(
             reason!(
-                "{service} failed its last health check; a single check cannot tell whether the failure is persistent",
+                "{service} failed its last health check; a one-time check cannot tell whether the failure is \
+                 persistent",
                 service = &service.id
             )
             .into(),
         ),
-        Some(service) => RuleVerdict::raised(format!("Talos reports {} as running but unhealthy", service.id)),
+        Some(service) => {
+            RuleVerdict::raised(format!("Talos reports the {} service as running but unhealthy", service.id))
+        }
     }
 }
 

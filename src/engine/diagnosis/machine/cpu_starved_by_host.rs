@@ -25,10 +25,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-starved",
     description: "CPU steal on the node averaged at least 20% over 30s (resolves below 10%), or CPU pressure on its \
                   VM reached 50% (resolves below 25%). etcd and the API server slow down",
-    title: "{node} is starved of CPU by its hypervisor",
+    title: "{node} is starved of CPU by the hypervisor",
     troubleshooting_steps: &[
         "Throttle the busiest neighboring VM on {own-host}: `qm set {neighbour} --cpulimit {cores}`. If that is not \
-         enough, throttle the next busiest.",
+         enough, throttle the next busiest VM.",
         "If a backup is running, throttle it (`bwlimit`) or reschedule it{pause-scrub}.",
         "On {own-host}, give {node} CPU priority over the workers: `{prioritise}`.",
     ],
@@ -193,9 +193,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             .map_or(Duration::ZERO, |at| view.now.duration_since(at)),
         CpuStarvation::Pressure(_) => PRESSURE_WINDOW,
     };
-    RuleVerdict::raised(format!("{} {percent:.0}% (threshold {limit:.0}%){host}{limit_hint}", starvation.metric_name()))
-        .with_time_since_onset(onset_age)
-        .mark_explains_new_faults_if(starvation.is_severe(view))
+    RuleVerdict::raised(format!(
+        "{} is {percent:.0}% (threshold {limit:.0}%){host}{limit_hint}",
+        starvation.metric_name()
+    ))
+    .with_time_since_onset(onset_age)
+    .mark_explains_new_faults_if(starvation.is_severe(view))
 }
 
 /// Describes the CPU load of the node's host and its consumers, as a sentence suffix.
@@ -204,7 +207,7 @@ fn describe_host_load(view: &ClusterView<'_>, node: &NodeName) -> Option<String>
     let name = &host.name;
     let percent = host.cpu_percent?;
     let consumers = describe_cpu_consumers(view, host);
-    Some(format!("; {name} is at {percent:.0}% CPU{consumers}"))
+    Some(format!(". Host {name} is at {percent:.0}% CPU{consumers}"))
 }
 
 /// Describes the `cpulimit` of the node's VM and how to remove it, as a sentence suffix.
@@ -212,5 +215,5 @@ fn describe_cpu_limit(view: &ClusterView<'_>, node: &NodeName) -> Option<String>
     let vm = view.node_probe_data::<VirtualMachine>(node).ok()?;
     let id = vm.id;
     let limit = vm.cpu_limit?;
-    Some(format!("; the VM is also throttled by cpulimit {limit} (remove it with `qm set {id} --delete cpulimit`)"))
+    Some(format!(". The VM is also throttled by cpulimit {limit} (remove it with `qm set {id} --delete cpulimit`)"))
 }

@@ -55,7 +55,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
         match view.node_probe_data::<KubeletLog>(node) {
             Ok(KubeletLog { apiserver_back_off: Some(back_off), .. }) if back_off.wait_duration > limit => {
                 return RuleVerdict::raised(format!(
-                    "the restart backoff on {node} reached {}",
+                    "the API server's restart backoff on {node} reached {}",
                     HumanDuration(back_off.wait_duration)
                 ));
             }

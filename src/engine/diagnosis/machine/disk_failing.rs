@@ -42,12 +42,15 @@ const LOG_DELAY: Duration = Duration::from_secs(2);
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     match view.disk_error(node) {
-        Some((error, age)) => {
-            RuleVerdict::raised(format!("error on {} {} ago ({})", error.device, HumanDuration(age), error.log_line))
-                .with_time_since_onset(age + if error.log_line.contains("timeout") { DISK_TIMEOUT } else { LOG_DELAY })
-                .with_last_occurrence_age(age)
-                .mark_explains_new_faults_if(error.is_persistent)
-        }
+        Some((error, age)) => RuleVerdict::raised(format!(
+            "the kernel logged an error on {} {} ago ({})",
+            error.device,
+            HumanDuration(age),
+            error.log_line
+        ))
+        .with_time_since_onset(age + if error.log_line.contains("timeout") { DISK_TIMEOUT } else { LOG_DELAY })
+        .with_last_occurrence_age(age)
+        .mark_explains_new_faults_if(error.is_persistent),
         None if view.oom_kills(node).is_none() => {
             RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog))
         }

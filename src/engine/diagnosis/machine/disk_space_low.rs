@@ -84,5 +84,5 @@ pub(super) fn is_free_space_low(view: &ClusterView<'_>, fs: &FilesystemUsage, wa
 pub(crate) fn describe_free_space(fs: &FilesystemUsage) -> String {
     let available = fs.available_bytes / MIB;
     let size = fs.size_bytes / MIB;
-    format!("{available} MiB of {size} MiB free on {}", fs.mount_point)
+    format!("{available} MiB of {size} MiB is free on {}", fs.mount_point)
 }

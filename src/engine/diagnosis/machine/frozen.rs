@@ -5,6 +5,7 @@
 //! time. If the kernel does not respond either, the finding is `machine-unreachable`. Source: incident A of 2026-02, in
 //! which one node froze completely while its address still responded.
 
+use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
@@ -45,6 +46,14 @@ const PROCESS_PROBES: &[ProbeKind] = &[ProbeKind::NodeServices, ProbeKind::EtcdS
 /// One unresponsive process is a hung process. Two at once indicate a frozen machine.
 const MIN_UNRESPONSIVE: usize = 2;
 
+fn process_name(kind: ProbeKind) -> &'static str {
+    match kind {
+        ProbeKind::NodeServices => "Talos",
+        ProbeKind::EtcdStatus => "etcd",
+        _ => "the API server",
+    }
+}
+
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let mut unresponsive = Vec::new();
@@ -58,7 +67,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
             // An etcd probe proxied through a hung Talos also times out: that is one hung process, not two.
             (_, Some(failure))
                 if failure.is_process_unresponsive() && kind == ProbeKind::EtcdStatus && lookup.is_via_talos() => {}
-            (_, Some(failure)) if failure.is_process_unresponsive() => unresponsive.push(kind.probed_subject_text()),
+            (_, Some(failure)) if failure.is_process_unresponsive() => unresponsive.push(process_name(kind)),
             // A process responds, or the kernel is unreachable too, which is a separate finding.
             (_, Some(_)) => return RuleVerdict::ConditionAbsent,
             _ if lookup.has_target_process_responded() => return RuleVerdict::ConditionAbsent,
@@ -68,7 +77,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
     match unknown {
         Some(reason) => RuleVerdict::Unknown(reason),
         None if unresponsive.len() >= MIN_UNRESPONSIVE => {
-            RuleVerdict::raised(format!("no response from {}", unresponsive.join(", ")))
+            RuleVerdict::raised(format!("{} are not responding", and_list(&unresponsive)))
         }
         None => {
             let reason = reason!(

@@ -52,9 +52,11 @@ pub(super) fn assess_kernel_log(
     };
     let recent = stalls.into_iter().filter(|(stall, age)| kinds.contains(&stall.kind) && *age < window);
     match recent.min_by_key(|(_, age)| *age) {
-        Some((stall, age)) => RuleVerdict::raised(format!("logged {} ago ({})", HumanDuration(age), stall.log_line))
-            .with_time_since_onset(age + stall.duration())
-            .with_last_occurrence_age(age),
+        Some((stall, age)) => {
+            RuleVerdict::raised(format!("the kernel logged \"{}\" {} ago", stall.log_line, HumanDuration(age)))
+                .with_time_since_onset(age + stall.duration())
+                .with_last_occurrence_age(age)
+        }
         None => RuleVerdict::ConditionAbsent,
     }
 }

@@ -65,7 +65,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
     }
     if view.is_one_shot_check {
         return RuleVerdict::Unknown(
-            reason!("the API server is not running; a single check cannot tell for how long").into(),
+            reason!("the API server is not running; a one-time check cannot tell for how long").into(),
         );
     }
     RuleVerdict::raised(

@@ -40,7 +40,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
     if view.is_one_shot_check {
         return RuleVerdict::Unknown(
             reason!(
-                "the kubelet failed its last health check; a single check cannot tell whether the failure is persistent"
+                "the kubelet failed its last health check; a one-time check cannot tell whether the failure is \
+                 persistent"
             )
             .into(),
         );

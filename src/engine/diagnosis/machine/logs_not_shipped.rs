@@ -56,8 +56,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
     if gap <= limit {
         RuleVerdict::ConditionAbsent
     } else if ever_received {
-        RuleVerdict::raised(format!("no logs received for {}", HumanDuration(gap)))
+        RuleVerdict::raised(format!("defib has received no logs from the node for {}", HumanDuration(gap)))
     } else {
-        RuleVerdict::raised(format!("no logs received since defib started listening {} ago", HumanDuration(gap)))
+        RuleVerdict::raised(format!(
+            "defib has received no logs from the node since it started listening {} ago",
+            HumanDuration(gap)
+        ))
     }
 }

@@ -61,7 +61,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
         let last_boot_age =
             view.observations.sample_windows.last_boot_at(node).map_or(window, |at| view.now.duration_since(at));
         let noun = if boots == 1 { "reboot" } else { "reboots" };
-        return RuleVerdict::raised(format!("{boots} {noun} in the last {}", HumanDuration(window)))
+        return RuleVerdict::raised(format!("the node had {boots} {noun} in the last {}", HumanDuration(window)))
             .with_last_occurrence_age(last_boot_age);
     }
     // A machine that is currently down may still be flapping.

@@ -58,7 +58,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
         && (*stage != BootStage::Booting || view.uptime(node) < Some(RULE.debounce_timing.open_after))
     {
         return RuleVerdict::Unknown(
-            reason!("Talos is in the {stage} stage; a single check cannot tell for how long", stage).into(),
+            reason!("Talos is in the {stage} stage; a one-time check cannot tell for how long", stage).into(),
         );
     }
     let detail = if service.last_event_message.is_empty() { &service.state_name } else { &service.last_event_message };
@@ -72,6 +72,7 @@ fn assess_halted(view: &ClusterView<'_>, node: &NodeName) -> Option<RuleVerdict>
         return None;
     }
     Some(RuleVerdict::raised(format!(
-        "Talos was last in the {stage} stage, and the node now refuses connections on all ports. Check its console"
+        "Talos was last in the {stage} stage, and the node now refuses connections on all ports. Check the node's \
+         console"
     )))
 }

@@ -44,7 +44,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         return RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog));
     }
     match find_controller_failure(view, node, if was_open { Duration::MAX } else { LOG_WINDOW }) {
-        Some((failure, age)) => RuleVerdict::raised(failure.log_line.clone()).with_time_since_onset(age),
+        Some((failure, age)) => {
+            RuleVerdict::raised(format!("Talos logged \"{}\"", failure.log_line)).with_time_since_onset(age)
+        }
         None => RuleVerdict::ConditionAbsent,
     }
 }

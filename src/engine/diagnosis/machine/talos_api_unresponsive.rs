@@ -39,10 +39,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
         lookup.has_target_process_responded() && !lookup.is_via_talos()
     };
     match talos.failure() {
-        Some(ProbeFailure::Timeout(_) | ProbeFailure::ConnectionRefused | ProbeFailure::ConnectionReset)
-            if responds_directly(ProbeKind::Apiserver) || responds_directly(ProbeKind::EtcdStatus) =>
-        {
-            RuleVerdict::raised(talos.missing_data_reason(ProbeKind::NodeServices).to_string())
+        Some(
+            failure @ (ProbeFailure::Timeout(_) | ProbeFailure::ConnectionRefused | ProbeFailure::ConnectionReset),
+        ) if responds_directly(ProbeKind::Apiserver) || responds_directly(ProbeKind::EtcdStatus) => {
+            RuleVerdict::raised(format!("requests to the Talos API fail ({failure}), although the node is up"))
         }
         None if talos.has_machine_responded() => RuleVerdict::ConditionAbsent,
         _ => RuleVerdict::Unknown(talos.missing_data_reason(ProbeKind::NodeServices)),

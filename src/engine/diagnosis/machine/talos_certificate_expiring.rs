@@ -51,8 +51,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
                 view.wall_clock_now,
                 cert.validity_period.unwrap_or_default() / 4,
             );
-            expiry
-                .map_or(RuleVerdict::ConditionAbsent, |expiry| RuleVerdict::raised(format!("the certificate {expiry}")))
+            expiry.map_or(RuleVerdict::ConditionAbsent, |expiry| {
+                RuleVerdict::raised(format!("the Talos API certificate {expiry}"))
+            })
         }
         None if was_open => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::NodeServices)),
         _ => RuleVerdict::ConditionAbsent,

@@ -14,7 +14,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-unconfigured",
     description: "Talos on this node presents a certificate from an unknown CA, and the etcd and API server ports \
                   are closed. Either Talos is in maintenance mode or another machine has taken this address",
-    title: "{node} is in Talos maintenance mode (no machine configuration)",
+    title: "{node} is in Talos maintenance mode without a machine configuration",
     troubleshooting_steps: &[
         "Confirm with a command that only works in maintenance mode: `talosctl -n {address} get disks --insecure`.",
         "If the system disk is listed, reboot the node once. Talos may have detected the disk too late.",
@@ -44,9 +44,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
     }
     let talos = view.lookup_node_probe(node, ProbeKind::NodeServices);
     match (talos.failure(), talos.unknown_reason(ProbeKind::NodeServices)) {
-        (Some(ProbeFailure::Tls { fault: TlsFault::UnknownAuthority(_), detail }), _) => {
-            RuleVerdict::raised(format!("{detail}; etcd and the API server are not running"))
-        }
+        (Some(ProbeFailure::Tls { fault: TlsFault::UnknownAuthority(_), detail }), _) => RuleVerdict::raised(format!(
+            "the TLS handshake with Talos fails because {detail}. etcd and the API server are not running"
+        )),
         (_, Some(reason)) => RuleVerdict::Unknown(reason),
         _ => RuleVerdict::ConditionAbsent,
     }

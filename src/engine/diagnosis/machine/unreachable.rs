@@ -59,7 +59,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
             let is_planned = !stage_note.is_empty();
             failures.sort_unstable();
             failures.dedup();
-            RuleVerdict::raised(failures.join(", ") + &stage_note).mark_cause_known_if(is_planned)
+            RuleVerdict::raised(format!(
+                "the node is not responding on any probed port ({}){stage_note}",
+                failures.join(", ")
+            ))
+            .mark_cause_known_if(is_planned)
         }
         None => RuleVerdict::Unknown(reason!("defib has no credentials to probe the node").into()),
         Some(reason) => RuleVerdict::Unknown(reason),

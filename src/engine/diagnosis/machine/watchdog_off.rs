@@ -15,7 +15,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "watchdog-off",
     description: "Talos is not using a hardware watchdog on this node. If the node freezes, it stays frozen until it \
                   is reset",
-    title: "{node} has no watchdog to reset it after a freeze",
+    title: "{node} has no watchdog to recover from a freeze",
     troubleshooting_steps: &[
         "Check for a watchdog device: `talosctl -n {address} ls /sys/class/watchdog`. If there is none, add one on \
          {own-host}: `qm set {vm} --watchdog model=i6300esb,action=reset`. Then stop and start the VM.",
@@ -42,7 +42,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> 
     };
     match machine.has_hardware_watchdog {
         Some(true) => RuleVerdict::ConditionAbsent,
-        Some(false) => RuleVerdict::raised("no watchdog is active".to_owned()),
+        Some(false) => RuleVerdict::raised("Talos reports no active watchdog".to_owned()),
         None => RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
             ProbeKind::MachineMetrics,
             reason!("Talos did not report the watchdog status"),

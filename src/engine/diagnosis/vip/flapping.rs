@@ -78,7 +78,9 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> 
     if moves as u64 >= active_limit {
         let plural = if moves == 1 { "" } else { "s" };
         let window = HumanDuration(view.threshold_duration(&VIP_MOVE_WINDOW));
-        return RuleVerdict::raised(format!("{moves} VIP failover{plural} in the last {window} (threshold {limit})"));
+        return RuleVerdict::raised(format!(
+            "defib saw {moves} VIP failover{plural} in the last {window} (threshold {limit})"
+        ));
     }
     super::clear_if_holder_known(view)
 }

@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-split",
     description: "new connections to the VIP alternate between nodes, with at least 4 switches in 30 s (resolves \
                   below 2)",
-    title: "more than one node holds the VIP (split brain)",
+    title: "more than one node holds the VIP",
     troubleshooting_steps: &[
         "Check which nodes hold the VIP: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
         "Check that those nodes can reach etcd and each other's API servers.",
@@ -89,7 +89,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> 
         let nodes = Vec::from_iter(nodes).join(" and ");
         let plural = if changes == 1 { "" } else { "es" };
         return RuleVerdict::raised(format!(
-            "connections alternate between {nodes} ({changes} switch{plural} in the last {})",
+            "connections to the VIP alternate between {nodes} ({changes} switch{plural} in the last {})",
             HumanDuration(window)
         ));
     }

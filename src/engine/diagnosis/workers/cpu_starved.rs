@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   least 50%",
     title: "workers are starved of CPU by their hypervisor",
     troubleshooting_steps: &[
-        "On {own-host}, list the VMs: `qm list`. Migrate some to another host or throttle the busiest.",
+        "On {own-host}, list the VMs: `qm list`. Migrate some VMs to another host, or throttle the busiest VM.",
     ],
     kubeadm_next_steps: &[],
     component: Component::NodeLeases,

@@ -67,9 +67,9 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
 
 fn describe_worker(worker: &WorkerNode) -> String {
     let version = match worker.talos_report.as_ref().and_then(|machine| machine.node_status_resource_version_range) {
-        Some((first, current)) if first < current => format!(" (node status version {first} → {current})"),
-        Some((_, now)) => format!(" (node status version {now})"),
+        Some((first, current)) if first < current => format!(" (Talos NodeStatus version {first} → {current})"),
+        Some((_, now)) => format!(" (Talos NodeStatus version {now})"),
         None => String::new(),
     };
-    format!("{} changed state {} times{version}", worker.name, worker.readiness_change_count)
+    format!("{} switched between Ready and NotReady {} times{version}", worker.name, worker.readiness_change_count)
 }

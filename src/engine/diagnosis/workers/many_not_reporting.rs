@@ -60,7 +60,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) ->
         };
         let names = format_worker_list(&affected, lost, |worker| worker.name.clone());
         RuleVerdict::raised(format!(
-            "{lost}/{total} workers affected ({names}){}",
+            "{lost} of {total} workers are NotReady or not reporting ({names}){}",
             describe_distinguishing_traits(workers, &affected)
         ))
         .with_time_since_onset(since)

@@ -76,10 +76,12 @@ fn describe_worker(worker: &WorkerNode) -> String {
     let total = machine.memory_total_bytes / MIB;
     match last_oom_kill(machine) {
         Some(kill) => format!(
-            "{name} ran out of memory ({total} MiB total) {} ago and {} was OOM-killed",
+            "{name} used up its {total} MiB of memory {} ago, and the {} process was OOM-killed",
             HumanDuration(kill.age),
             memory::process_display_name(&kill.process_name)
         ),
-        None => format!("{name} has {} MiB of {total} MiB available", machine.memory_available_bytes / MIB),
+        None => {
+            format!("{name} has {} MiB of its {total} MiB of memory available", machine.memory_available_bytes / MIB)
+        }
     }
 }
