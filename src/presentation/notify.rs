@@ -33,6 +33,7 @@ mod outbox;
 mod pagerduty;
 mod receiver;
 mod recovery_summary;
+pub(crate) mod sentences;
 mod slack;
 mod teams;
 mod telegram;

@@ -1,11 +1,12 @@
 //! Fits a notification on a phone's screen. `receiver` applies this to everything that it sends.
 //!
-//! A line's first words determine its importance. Commands are never cut, and the next step is either whole or
-//! replaced, because its last sentence may be a warning.
+//! A line's first words determine its importance. Only whole lines and whole sentences are dropped. The next step
+//! is either whole or replaced, because its last sentence may be a warning.
 
 use defib_journal::NotificationBody;
 
-use super::text::{FALLBACK_NEXT_STEP, NotificationLineKind};
+use super::sentences::{split_at_mark, to_sentence};
+use super::text::{CAUSE_SEPARATOR, FALLBACK_NEXT_STEP, NotificationLineKind};
 
 /// Maximum number of characters in the title and the text together.
 pub(super) const MAX_MESSAGE_CHARS: usize = 500;
@@ -20,14 +21,16 @@ enum Reduction {
     Drop(NotificationLineKind),
     /// Drops all lines but the last, starting with the first.
     KeepNewest(NotificationLineKind),
-    /// Shortens lines to this number of characters.
+    /// Drops lines that have more than this number of characters, starting with the last.
+    DropLong(NotificationLineKind, usize),
+    /// Drops the last sentences of lines that have more than this number of characters. The first sentence stays.
     Shorten(NotificationLineKind, usize),
     /// Replaces a next step that has more than this number of characters.
     ReplaceStep(usize),
 }
 
 /// The reductions, starting with the smallest loss.
-const REDUCTIONS: [Reduction; 20] = [
+const REDUCTIONS: [Reduction; 24] = [
     Reduction::Drop(NotificationLineKind::RecentChanges),
     Reduction::Drop(NotificationLineKind::SimulationNotice),
     Reduction::Drop(NotificationLineKind::OtherProblem),
@@ -38,32 +41,58 @@ const REDUCTIONS: [Reduction; 20] = [
     Reduction::Shorten(NotificationLineKind::Evidence, 100),
     Reduction::Shorten(NotificationLineKind::Failure, 120),
     Reduction::Shorten(NotificationLineKind::DefibActivity, 130),
+    Reduction::DropLong(NotificationLineKind::Evidence, 160),
     // The summary still states the impact.
     Reduction::Drop(NotificationLineKind::Impact),
     Reduction::Shorten(NotificationLineKind::Evidence, 60),
     Reduction::Shorten(NotificationLineKind::DefibActivity, 70),
+    Reduction::DropLong(NotificationLineKind::DefibActivity, 110),
     Reduction::Drop(NotificationLineKind::Evidence),
+    Reduction::DropLong(NotificationLineKind::Failure, 200),
     Reduction::ReplaceStep(FALLBACK_NEXT_STEP.len()),
     Reduction::Drop(NotificationLineKind::Contact),
     Reduction::Drop(NotificationLineKind::CompletedAction),
     Reduction::Drop(NotificationLineKind::DefibActivity),
     Reduction::Drop(NotificationLineKind::Failure),
     Reduction::Shorten(NotificationLineKind::Summary, 150),
+    Reduction::DropLong(NotificationLineKind::Summary, 200),
 ];
 
 /// Returns `notice` within [`MAX_MESSAGE_CHARS`], less `reserved` characters that the receiver adds.
 pub(super) fn fit_to_message_limit(notice: &NotificationBody, reserved: usize) -> NotificationBody {
-    let title = shorten(&notice.title, MAX_TITLE_CHARS);
+    let (title, cause) = fit_title(&notice.title);
     let budget = MAX_MESSAGE_CHARS.saturating_sub(reserved + title.chars().count());
     let mut lines: Vec<String> = notice.text.lines().map(str::to_owned).collect();
+    if let Some(cause) = cause {
+        lines.insert(0, to_sentence(cause));
+    }
     let too_long = |lines: &[String]| lines.join("\n").chars().count() > budget;
     for reduction in REDUCTIONS {
         while too_long(&lines) && reduction.apply(&mut lines) {}
     }
-    while too_long(&lines) && lines.len() > 1 {
-        lines.pop();
+    while too_long(&lines) {
+        let last_other =
+            lines.iter().rposition(|line| NotificationLineKind::of(line) != NotificationLineKind::NextStep);
+        lines.remove(last_other.unwrap_or(0));
     }
-    NotificationBody { title, text: shorten(&lines.join("\n"), budget), ..notice.clone() }
+    // Some receivers reject an empty text.
+    if lines.is_empty() && !notice.text.is_empty() && FALLBACK_NEXT_STEP.chars().count() <= budget {
+        lines.push(FALLBACK_NEXT_STEP.to_owned());
+    }
+    NotificationBody { title, text: lines.join("\n"), ..notice.clone() }
+}
+
+/// Returns a title within [`MAX_TITLE_CHARS`], and its root cause if that must move into the text. Only extremely long
+/// names are truncated.
+fn fit_title(title: &str) -> (String, Option<&str>) {
+    if title.chars().count() <= MAX_TITLE_CHARS {
+        return (title.to_owned(), None);
+    }
+    let (state, cause) = title.split_once(CAUSE_SEPARATOR).map_or((title, None), |(state, cause)| (state, Some(cause)));
+    if state.chars().count() <= MAX_TITLE_CHARS {
+        return (state.to_owned(), cause);
+    }
+    (state.chars().take(MAX_TITLE_CHARS - 1).chain(['…']).collect(), cause)
 }
 
 impl Reduction {
@@ -71,10 +100,13 @@ impl Reduction {
     fn apply(self, lines: &mut Vec<String>) -> bool {
         let (kind, max_chars) = match self {
             Reduction::Drop(kind) | Reduction::KeepNewest(kind) => (kind, 0),
-            Reduction::Shorten(kind, max_chars) => (kind, max_chars),
+            Reduction::DropLong(kind, max_chars) | Reduction::Shorten(kind, max_chars) => (kind, max_chars),
             Reduction::ReplaceStep(max_chars) => (NotificationLineKind::NextStep, max_chars),
         };
-        let is_candidate = |line: &String| NotificationLineKind::of(line) == kind && line.chars().count() > max_chars;
+        let is_candidate = |line: &String| {
+            let can_apply = !matches!(self, Reduction::Shorten(..)) || without_last_sentence(line).is_some();
+            can_apply && NotificationLineKind::of(line) == kind && line.chars().count() > max_chars
+        };
         let (Some(first), Some(last)) = (lines.iter().position(is_candidate), lines.iter().rposition(is_candidate))
         else {
             return false;
@@ -82,40 +114,19 @@ impl Reduction {
         match self {
             Reduction::KeepNewest(_) if first == last => return false,
             Reduction::KeepNewest(_) => drop(lines.remove(first)),
-            Reduction::Drop(_) => drop(lines.remove(last)),
-            Reduction::Shorten(..) => lines[last] = shorten(&lines[last], max_chars),
+            Reduction::Drop(_) | Reduction::DropLong(..) => drop(lines.remove(last)),
+            Reduction::Shorten(..) => lines[last] = without_last_sentence(&lines[last]).unwrap_or_default(),
             Reduction::ReplaceStep(_) => FALLBACK_NEXT_STEP.clone_into(&mut lines[last]),
         }
         true
     }
 }
 
-/// Shortens `text` to at most `max_chars` characters: after a sentence or clause if possible, else after a word. Never
-/// cuts between backticks.
-fn shorten(text: &str, max_chars: usize) -> String {
-    if text.chars().count() <= max_chars {
-        return text.to_owned();
-    }
-    let (mut clause_end, mut word_end, mut char_end) = (None, None, None);
-    let (mut in_command, mut open_parentheses) = (false, 0_usize);
-    for (index, ch) in text.char_indices().take(max_chars) {
-        if !in_command {
-            char_end = Some(index);
-            match ch {
-                '(' => open_parentheses += 1,
-                ')' => open_parentheses = open_parentheses.saturating_sub(1),
-                '.' | ';' if open_parentheses == 0 && text[index + 1..].starts_with(' ') => clause_end = Some(index),
-                ' ' => word_end = Some(index),
-                _ => {}
-            }
-        }
-        in_command ^= ch == '`';
-    }
-    match (clause_end, word_end.or(char_end)) {
-        (Some(end), _) => format!("{}.", &text[..end]),
-        (None, Some(end)) => format!("{}…", text[..end].trim_end_matches([',', ':'])),
-        (None, None) => String::new(),
-    }
+/// Returns `None` if `line` has only one sentence.
+fn without_last_sentence(line: &str) -> Option<String> {
+    let mut sentences = split_at_mark(line, '.');
+    sentences.pop();
+    if sentences.is_empty() { None } else { Some(format!("{}.", sentences.join(". "))) }
 }
 
 #[cfg(test)]
@@ -171,9 +182,18 @@ mod tests {
     }
 
     #[test]
-    fn shortens_after_a_clause_or_a_word() {
-        assert_eq!(shorten("steal is 40 %; load is 9 (high; rising) now", 36), "steal is 40 %.");
-        assert_eq!(shorten("run this: `qm stop 101` now", 18), "run this…");
-        assert_eq!(shorten("ééééé", 3), "éé…");
+    fn drops_only_whole_sentences() {
+        assert_eq!(without_last_sentence("Steal is 40%. Load is 9 (high. Rising).").as_deref(), Some("Steal is 40%."));
+        assert_eq!(without_last_sentence("Run `cp . x`; the log says \"full. Retry\"."), None);
+        let evidence = format!("Evidence: {}.", "slow, ".repeat(90));
+        assert_eq!(fit_to_message_limit(&notice(&["Down.", &evidence, STEP]), 0), notice(&["Down.", STEP]));
+    }
+
+    #[test]
+    fn moves_a_long_cause_from_the_title_into_the_text() {
+        let cause = format!("{} is unreachable", "cp1".repeat(50));
+        let long = NotificationBody { title: format!("prod: Outage - {cause}"), ..notice(&[STEP]) };
+        let NotificationBody { title, text, .. } = fit_to_message_limit(&long, 0);
+        assert_eq!((title.as_str(), text), ("prod: Outage", format!("{cause}.\n{STEP}")));
     }
 }

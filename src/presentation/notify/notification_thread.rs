@@ -293,13 +293,10 @@ impl ClusterNotificationState {
         };
         let since_ms = previous.map(|notice| notice.outage_started_at_ms).or(state.headline.since_ms).unwrap_or(wall.0);
         let outage = state.headline.recent_outage.as_ref();
-        let ongoing_since_ms = match outage {
-            Some(outage) if outage.ended_at_ms.is_none() => Some(outage.began_at_ms),
-            _ => None,
-        };
+        let ongoing_since_ms = outage.filter(|outage| outage.ended_at_ms.is_none()).map(|outage| outage.began_at_ms);
         let outage_since_ms = self.unresolved_notice().and_then(|open| open.api_failed_at_ms).or(ongoing_since_ms);
+        let outage_period = outage_since_ms.zip(outage.and_then(|outage| outage.ended_at_ms));
         let proposal = state.proposed_run.as_ref().map(|proposal| proposal.run.clone());
-        let between = |from_ms: i64, until_ms: i64| HumanDuration(UnixMs(until_ms).duration_since(UnixMs(from_ms)));
         let level_since_ms = wall.0 - self.health_level_and_since.map_or(0, |(_, since)| at - since);
         let is_severe = state.headline.health_level == HealthLevel::Outage || event == NotificationEvent::NeedsOperator;
         let critical = is_severe || self.unresolved_notice().is_some_and(|open| open.is_critical);
@@ -311,10 +308,7 @@ impl ClusterNotificationState {
             NotificationEvent::Reminder => {
                 format!(" for {}", between(state.headline.since_ms.unwrap_or(since_ms), wall.0))
             }
-            NotificationEvent::Recovered => match (outage_since_ms, outage.and_then(|outage| outage.ended_at_ms)) {
-                (Some(began), Some(ended)) => format!(", recovered after an outage of {}", between(began, ended)),
-                _ => format!(", recovered after {}", between(since_ms, level_since_ms)),
-            },
+            NotificationEvent::Recovered => recovery_suffix(outage_period, since_ms, level_since_ms),
             _ => event_suffix(event, ack.as_ref(), proposal.as_deref()),
         };
         let updates = self.unreported_action_updates.as_ref().map_or("", |(_, text)| text);
@@ -376,10 +370,23 @@ impl ClusterNotificationState {
     }
 }
 
+fn between(from_ms: i64, until_ms: i64) -> HumanDuration {
+    HumanDuration(UnixMs(until_ms).duration_since(UnixMs(from_ms)))
+}
+
+/// Returns what the title of a recovery says after the state.
+fn recovery_suffix(outage_period: Option<(i64, i64)>, since_ms: i64, recovered_at_ms: i64) -> String {
+    match outage_period {
+        Some((began, ended)) => format!(", recovered after an outage of {}", between(began, ended)),
+        // The thread only reported actions.
+        None if recovered_at_ms - since_ms < SECOND => ", alert closed".to_owned(),
+        None => format!(", recovered after {}", between(since_ms, recovered_at_ms)),
+    }
+}
+
 /// Returns what a title says after the state, for the events without a duration.
 fn event_suffix(event: NotificationEvent, ack: Option<&NotificationAck>, proposal: Option<&str>) -> String {
     match event {
-        NotificationEvent::CauseChanged => ", root cause updated".to_owned(),
         NotificationEvent::ActionTaken => ", defib took action".to_owned(),
         NotificationEvent::Acknowledged => {
             format!(", acknowledged by {}", ack.map_or("an operator", |ack| &ack.operator_name))
@@ -391,6 +398,7 @@ fn event_suffix(event: NotificationEvent, ack: Option<&NotificationAck>, proposa
         | NotificationEvent::Outage
         | NotificationEvent::Degraded
         | NotificationEvent::HealthUnknown
+        | NotificationEvent::CauseChanged
         | NotificationEvent::Reminder
         | NotificationEvent::Recovered => String::new(),
     }

@@ -83,20 +83,20 @@ impl RecoverySummary {
     pub(super) fn lines(&self) -> [String; 2] {
         let cause = match &self.cause {
             Some(RootCause { title, is_more_than_symptom: true, .. }) => format!("Root cause: {title}."),
-            Some(RootCause { title, .. }) => format!("Root cause: unknown. The symptom was that {title}."),
+            Some(RootCause { title, .. }) => format!("Root cause: unknown. Symptom: {title}."),
             None => "Root cause: unknown.".to_owned(),
         };
         let verified = |run: &PlaybookRunSummary| {
             matches!(run.outcome, Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered))
         };
         let fix = if let Some(runs) = self.describe_runs(verified) {
-            format!("Resolution: fixed by {runs}.")
+            format!("Resolution: defib fixed the problem by running {runs}.")
         } else if let Some(runs) = self.describe_runs(|run| run.outcome.is_none()) {
-            format!("Resolution: recovered after defib ran {runs} (not verified yet).")
+            format!("Resolution: the cluster recovered after defib ran {runs}. The fix is not verified yet.")
         } else if let Some(runs) = self.describe_runs(|_| true) {
             format!("Resolution: unknown. defib ran {runs}, but could not verify a fix.")
         } else {
-            "Resolution: defib took no action.".to_owned()
+            "Resolution: the cluster recovered without any action by defib.".to_owned()
         };
         [cause, fix]
     }

@@ -9,6 +9,7 @@ use defib_system::wall_clock;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use super::length_limit::MAX_MESSAGE_CHARS;
+use super::sentences::{split_at_mark, to_sentence};
 use crate::api::{
     CAUSE_HINT_SEPARATOR, CAUSE_NOT_IDENTIFIED, CauseConfidence, ClusterStateJson, HealthLevel,
     RECOVER_SUGGESTION_PREFIX, SIMULATION_NOTICE, only_restates_cluster_state,
@@ -97,12 +98,21 @@ pub(super) fn title_cause_suffix(state: &ClusterStateJson) -> String {
         (HealthLevel::Healthy, _) | (HealthLevel::Risk, None) => return String::new(),
         (HealthLevel::Unknown, None) => "defib cannot determine cluster health".to_owned(),
         (_, None) => "root cause unknown".to_owned(),
-        (_, Some(title)) if only_symptom => format!("{title} (root cause unknown)"),
-        (_, Some(title)) if has_confidence(CauseConfidence::Unsure) => format!("{title} (cause unconfirmed)"),
-        (_, Some(title)) if has_confidence(CauseConfidence::Likely) => format!("{title} (likely cause)"),
+        (_, Some(title)) if only_symptom => with_note(&title, "cause unknown"),
+        (_, Some(title)) if has_confidence(CauseConfidence::Unsure) => with_note(&title, "possible cause"),
+        (_, Some(title)) if has_confidence(CauseConfidence::Likely) => with_note(&title, "likely cause"),
         (_, Some(title)) => title,
     };
     format!("{CAUSE_SEPARATOR}{cause}")
+}
+
+/// Appends `note` in parentheses, or inside those of `title`, so that a title has at most one pair.
+fn with_note(title: &str, note: &str) -> String {
+    match title.strip_suffix(')') {
+        Some(open) => format!("{open}; {note})"),
+        None if title.contains('(') => format!("{title}; {note}"),
+        None => format!("{title} ({note})"),
+    }
 }
 
 /// Renders the notification text for `state`. `updates` holds lines about actions and their results.
@@ -117,12 +127,12 @@ pub(super) fn render_notice_text(state: &ClusterStateJson, ack: Option<&Notifica
     }
     if headline.health_level != HealthLevel::Healthy {
         lines.extend(headline.impact.iter().map(|affected| format!("Impact: {affected}")));
-        lines.extend(evidence(state).map(|evidence| format!("Evidence: {}", defang(&evidence))));
+        lines.extend(evidence(state).map(|evidence| evidence_line(&evidence)));
         lines.push(headline.next_steps.first().map_or_else(|| FALLBACK_NEXT_STEP.to_owned(), |step| step_line(step)));
         lines.push(defang(&defib_activity_sentence(&headline.current_activity_text)));
     }
     lines.extend(updates.lines().map(defang));
-    lines.extend(headline.other_problems.iter().map(|problem| format!("Other problem: {}", defang(problem))));
+    lines.extend(headline.other_problems.iter().map(|problem| format!("Other problem: {}.", defang(problem))));
     lines.extend(headline.recent_changes.iter().map(|changes| format!("Recent changes: {}", defang(changes))));
     lines.extend(headline.owner_and_runbook().map(|(label, contact)| format!("{label}: {contact}")));
     join_below_summary(state, lines)
@@ -156,10 +166,17 @@ fn evidence(state: &ClusterStateJson) -> Option<String> {
     }
 }
 
+/// Gives each fact its own sentence, so that a long line can lose its last facts.
+fn evidence_line(evidence: &str) -> String {
+    let facts: Vec<String> = split_at_mark(evidence, ';').into_iter().map(to_sentence).collect();
+    format!("Evidence: {}", defang(&facts.join(" ")))
+}
+
 /// Gives the headline's activity its subject, or a label if it has another subject.
 pub(crate) fn defib_activity_sentence(activity: &str) -> String {
     let verb = activity.split(' ').next().unwrap_or_default();
-    let is_predicate = ["is", "has", "takes", "took", "cannot", "stopped"].contains(&verb);
+    let is_predicate =
+        ["is", "has", "takes", "took", "cannot", "stopped", "will", "would", "waits", "needs"].contains(&verb);
     format!("defib{} {activity}", if is_predicate { "" } else { ":" })
 }
 
@@ -177,21 +194,21 @@ fn step_line(step: &str) -> String {
 pub(super) fn action_update_line(body: &RecordBody) -> Option<String> {
     let text = match body {
         RecordBody::StepOutcome(outcome) if outcome.outcome() == Some(StepIntentOutcome::Done) => {
-            format!("Done: defib {} ({}).", describe_action(&outcome.action), outcome.run)
+            format!("Done: defib {} (run {}).", describe_action(&outcome.action), outcome.run)
         }
         RecordBody::StepOutcome(outcome) => {
             format!(
-                "Unconfirmed: defib may have {} ({}); {}",
+                "Unconfirmed: defib may have {} (run {}). {}",
                 describe_action(&outcome.action),
                 outcome.run,
-                outcome.text
+                to_sentence(&outcome.text)
             )
         }
-        RecordBody::RunEnd(run) => format!("Failed: {} ({})", run.text, run.run),
+        RecordBody::RunEnd(run) => format!("Failed: {} (run {}).", run.text, run.run),
         RecordBody::PostStepRegression(harm) => {
             format!("Stopped: after {} on {}, {}", harm.playbook, harm.node, harm.text)
         }
-        RecordBody::Incident(incident) => format!("Stopped: {} ({})", incident.text, incident.incident),
+        RecordBody::Incident(incident) => format!("Stopped: {} (incident {}).", incident.text, incident.incident),
         _ => format!("Stopped: {}", journal_record_line::render_record_line(body)?.text),
     };
     Some(single_line(&text))
@@ -201,6 +218,8 @@ pub(super) fn action_update_line(body: &RecordBody) -> Option<String> {
 /// container restart.
 fn describe_action(action: &str) -> String {
     match action.split(' ').collect::<Vec<_>>().as_slice() {
+        ["restart-service", "kubelet", "on", node] => format!("restarted the kubelet on {node}"),
+        ["start-service", "kubelet", "on", node] => format!("started the kubelet on {node}"),
         ["restart-service" | "restart-container", name, "on", node] => format!("restarted {name} on {node}"),
         ["start-service", name, "on", node] => format!("started {name} on {node}"),
         ["reclaim-space", .., node] => format!("reclaimed space in etcd on {node}"),

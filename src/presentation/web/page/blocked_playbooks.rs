@@ -3,7 +3,7 @@
 
 use maud::{Markup, html};
 
-use super::{ClusterPageContext, auto_updated_collapsed_section, empty_section_placeholder};
+use super::{ClusterPageContext, auto_updated_collapsed_section, components, empty_section_placeholder};
 use crate::report::blocked_playbooks;
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
@@ -21,8 +21,12 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
         ul.blocked {
             @for playbook in &blocked {
                 li {
-                    p { code { (playbook.playbook) } " " b { (playbook.nodes.join(" ")) } }
-                    ul { @for reason in &playbook.blocker_texts { li { (reason) } } }
+                    p { code { (playbook.playbook) } " on " b { (playbook.nodes.join(", ")) } }
+                    ul {
+                        @for reason in &playbook.blocker_texts {
+                            li { (components::render_inline_code(&components::to_sentence(reason))) }
+                        }
+                    }
                 }
             }
         }

@@ -29,8 +29,12 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
             (render_trees(state, &risks, None))
         }
         @if !unchecked.is_empty() {
-            h3 { "Unknown" }
-            ul.untold { @for text in &unchecked { li { (components::level_symbol(HealthLevel::Unknown)) " " (text) } } }
+            h3 { "Incomplete checks" }
+            ul.untold {
+                @for text in &unchecked {
+                    li { (components::level_symbol(HealthLevel::Unknown)) " " (components::capitalize(text)) }
+                }
+            }
         }
     };
     html! {
@@ -48,7 +52,7 @@ pub(super) fn render_advice_section(ctx: &ClusterPageContext<'_>) -> Markup {
     if advice.is_empty() {
         return empty_section_placeholder("advice");
     }
-    let summary = html! { "Recommendations " span.quiet { (advice.len()) } };
+    let summary = html! { "Recommendations " span.quiet { "(" (advice.len()) ")" } };
     auto_updated_collapsed_section("advice", &summary, &render_trees(ctx.state, &advice, None))
 }
 

@@ -8,6 +8,7 @@ use maud::{Markup, html};
 
 use super::PageTimestamps;
 use crate::api::HealthLevel;
+pub(super) use crate::notify::sentences::{capitalize, to_sentence};
 
 /// Words that introduce a command to run when they directly precede it.
 const COMMAND_CUES: [&str; 6] = ["run", "read", "with", "from", "then", "("];
@@ -48,19 +49,6 @@ pub(super) fn format_whole_seconds(duration: Duration) -> String {
 /// `1 day`, `2 days`.
 pub(super) fn pluralize(count: i64, unit: &str) -> String {
     format!("{count} {unit}{}", if count == 1 { "" } else { "s" })
-}
-
-/// Capitalizes the first letter of a sentence, unless it starts with a product name.
-pub(super) fn capitalize(text: &str) -> String {
-    // Node names stay lowercase too. Most contain a digit or a hyphen.
-    let first = text.split(' ').next().unwrap_or_default();
-    let is_name = first.contains(|ch: char| ch.is_ascii_digit() || ch == '-' || ch == '.');
-    if is_name || ["defib", "etcd"].iter().any(|name| text.starts_with(name)) {
-        return text.to_owned();
-    }
-    let mut chars = text.chars();
-    let Some(initial) = chars.next() else { return String::new() };
-    initial.to_uppercase().chain(chars).collect()
 }
 
 /// Renders backticked spans as `<code>`.

@@ -16,7 +16,7 @@ pub(in super::super) fn render_reference_page(tabs: &[ClusterSummary], age: Page
     let layers: Vec<(StackLayer, Vec<&DiagnosisRule>)> = group_by_key(rules.iter().map(|rule| (rule.layer(), *rule)));
     let main = html! {
         h1.title { "Findings reference" }
-        nav.contents aria-label="Findings by layer" {
+        nav.contents aria-label="Findings by component" {
             @for (layer, rules) in &layers {
                 @if let Some(first) = rules.first() {
                     a.button href={ "#" (first.name) } { (layer.name()) " " span.quiet { (rules.len()) } }

@@ -43,13 +43,13 @@ pub(in super::super) fn render_incident_page(
             div.stack {
                 (summary_card(report))
                 (card("Action items", "commands", &report.follow_ups))
-                (card("Gaps in the data", "plain", &report.journal_gaps))
+                (card("Monitoring gaps", "plain", &report.journal_gaps))
             }
             div.stack {
                 section #events.card {
                     h2 { "Timeline (UTC)" }
                     (statement_list("events", first))
-                    @if !later.is_empty() { (collapsed_details("later", &html! { (later.len()) " more" }, &statement_list("events", later))) }
+                    @if !later.is_empty() { (collapsed_details("later", &html! { "Later events (" (later.len()) ")" }, &statement_list("events", later))) }
                 }
                 div.folds {
                     (collapsed("impact", "Impact details", "plain", &report.impact))
@@ -57,7 +57,7 @@ pub(in super::super) fn render_incident_page(
                     (collapsed("would-have-run", "Playbooks that would have run if allowed", "plain", &report.playbooks_lacking_permission))
                     (collapsed("not-done", "Playbooks blocked by a safety check or a pause", "plain", &report.blocked_playbooks))
                     (collapsed("chain", "Causal chain", "plain", &report.causal_chain))
-                    (collapsed("before", "Changes in the hour before", "plain", &report.preceding_changes))
+                    (collapsed("before", "Changes in the hour before the incident", "plain", &report.preceding_changes))
                     @if !other_incidents.is_empty() {
                         section { (collapsed_details("others", &html! { "Other incidents in " (watched.name) }, &incident_links(&other_incidents))) }
                     }
@@ -89,7 +89,7 @@ fn header(report: &IncidentReport, timestamps: PageTimestamps) -> Markup {
     let (length, unit) = match outage_ms {
         0 => (
             components::saturating_duration_between(*began_ms, ended_ms.unwrap_or(timestamps.evaluated_at_ms)),
-            "total",
+            if ended_ms.is_some() { "in total" } else { "elapsed" },
         ),
         _ => (Duration::from_millis(*outage_ms), "of downtime"),
     };

@@ -123,7 +123,8 @@ fn draw_layer_timeline(layer: StackLayer, periods: &[HealthLevelPeriod], from_ms
                     Some(HealthLevel::Degraded) => ("degraded", 4, 15),
                     Some(HealthLevel::Outage) => ("outage", 1, 20),
                 };
-                @let min_ms = if period.level >= Some(HealthLevel::Degraded) { span_ms / MIN_BAR_WIDTH_DIVISOR } else { 0 };
+                @let is_unhealthy = period.level >= Some(HealthLevel::Degraded);
+                @let min_ms = if is_unhealthy { span_ms / MIN_BAR_WIDTH_DIVISOR } else { 0 };
                 @let length_ms = min_ms.max(period.until_ms - period.from_ms);
                 @let x = percent((period.from_ms - from_ms).min(span_ms - length_ms), span_ms);
                 @let width = percent(length_ms, span_ms);

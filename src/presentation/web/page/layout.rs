@@ -85,8 +85,8 @@ pub(super) fn render_page(
         footer {
             span { "defib " (env!("CARGO_PKG_VERSION")) }
             span { "Times are in UTC. Hover to see the date." }
-            a href="/findings" { "findings reference" }
-            a href="/metrics" { "metrics" }
+            a href="/findings" { "Findings reference" }
+            a href="/metrics" { "Metrics" }
             span.noscript { "JavaScript is disabled. Reload the page to update it." }
             p #copied role="status" {}
         }
@@ -202,7 +202,7 @@ fn mode(watched: &MonitoredClusterInfo, mode: OperatingMode) -> Markup {
         (_, []) => "no playbooks are allowed for this cluster".to_owned(),
         (_, allowed) => format!("allowed playbooks: {}", allowed.join(", ")),
     };
-    html! { span class={ "mode " (mode) } title=(capability) { "mode: " (mode) } }
+    html! { span class={ "mode " (mode) } title=(capability) { (mode) " mode" } }
 }
 
 /// Renders the page's age, worded so that it stays correct without JavaScript.

@@ -6,7 +6,7 @@ use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 
 use super::{ClusterPageContext, components, empty_section_placeholder, urls};
-use crate::api::{ApiRouteJson, ClusterHeadline, ClusterStateJson, HealthLevel};
+use crate::api::{ApiRouteJson, CAUSE_NOT_IDENTIFIED, CauseConfidence, ClusterHeadline, ClusterStateJson, HealthLevel};
 use crate::notify::defib_activity_sentence;
 use crate::report::finding_title;
 
@@ -30,15 +30,26 @@ pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
     html! {
         section #cause data-live="" aria-label="Root cause" {
             @if let Some(cause) = cause {
-                h2 { "Root cause " @if let Some(confidence) = confidence { span.tag title="Confidence" { (confidence) } " " } }
+                h2 { (cause_heading(ctx.state, cause, confidence.as_deref())) }
                 (components::render_cause(cause, cause.split_once(": ").map_or(cause.as_str(), |(title, _)| title)))
                 (consequences(ctx.state))
             }
-            @for problem in other_problems { p.beside { b.label { "Other problem " } (components::render_inline_code(problem)) "." } }
+            @for problem in other_problems { p.beside { b.label { "Other problem: " } (components::render_inline_code(problem)) "." } }
             @if let Some(changes) = recent_changes {
-                p.beside { b.label { "Recent changes " } (components::render_inline_code(changes)) }
+                p.beside { b.label { "Recent changes: " } (components::render_inline_code(changes)) }
             }
         }
+    }
+}
+
+/// Words the heading according to defib's confidence. A risk without an incident has only evidence.
+fn cause_heading(state: &ClusterStateJson, cause: &str, confidence: Option<&str>) -> &'static str {
+    match confidence {
+        _ if cause.starts_with(CAUSE_NOT_IDENTIFIED) => "Diagnosis",
+        _ if state.headline.health_level == HealthLevel::Risk && state.incidents.is_empty() => "Evidence",
+        Some(name) if name == CauseConfidence::Likely.name() => "Likely root cause",
+        Some(name) if name == CauseConfidence::Unsure.name() => "Possible root cause",
+        _ => "Root cause",
     }
 }
 
@@ -48,7 +59,7 @@ fn consequences(state: &ClusterStateJson) -> Markup {
     html! {
         @if !effects.is_empty() {
             div.beside.consequences {
-                b.label { "Consequences " }
+                b.label { "Consequences: " }
                 ul {
                     @for effect in effects.iter().take(MAX_CONSEQUENCES) {
                         @let node = if effect.scope == "cluster" { "" } else { effect.scope.as_str() };
@@ -107,14 +118,16 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
 fn route(route: &ApiRouteJson) -> Markup {
     html! {
         p.route {
-            b.label { "API route " }
+            b.label { "API route: " }
+            "defib is bypassing the VIP"
+            @if let Some(since) = route.vip_bypassed_since_ms { " (since " (components::render_time(since)) ")" }
+            " until the VIP has been healthy for " (HumanDuration(VIP_FAILBACK_DELAY)) ". "
             @match route.ready_apiservers.first() {
-                Some(first) => { "directly to " b { (first) } }
-                None => "bypasses the VIP, but no API server is ready",
+                Some(first) => { "Connect directly to " b { (first) } "." }
+                None => "No API server is ready.",
             }
-            @if let Some(since) = route.vip_bypassed_since_ms { ", since " (components::render_time(since)) }
-            ", until the VIP has been healthy for " (HumanDuration(VIP_FAILBACK_DELAY)) "."
-            @if let Some(command) = route.describe_apiserver_access().as_deref().and_then(|access| access.split('`').nth(1)) {
+            @let access = route.describe_apiserver_access();
+            @if let Some(command) = access.as_deref().and_then(|access| access.split('`').nth(1)) {
                 (components::render_copyable_command(command, true))
             }
         }

@@ -34,7 +34,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let content = html! {
         div.scroll tabindex="0" role="group" aria-label="Metrics by node" {
             table.grid {
-                thead { tr { th scope="col" { "figure" } @for node in nodes { th scope="col" { (node) } } } }
+                thead { tr { th scope="col" { "metric" } @for node in nodes { th scope="col" { (node) } } } }
                 tbody {
                     @for (name, metric) in &known {
                         tr.figure {
@@ -55,14 +55,14 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
 }
 
 fn format_percent(value: f64) -> String {
-    format!("{value:.0} %")
+    format!("{value:.0}%")
 }
 
 /// Shows a decimal below 10 ms, because a healthy disk responds within a few milliseconds.
 fn format_ms(ms: f64) -> String {
     match ms {
-        ..10.0 => format!("{ms:.1} ms"),
-        10.0..1_000.0 => format!("{ms:.0} ms"),
+        ..10.0 => format!("{ms:.1}ms"),
+        10.0..1_000.0 => format!("{ms:.0}ms"),
         _ => HumanDuration(Duration::try_from_secs_f64(ms / 1000.0).unwrap_or(Duration::MAX)).to_string(),
     }
 }

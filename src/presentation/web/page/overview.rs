@@ -57,7 +57,11 @@ fn section(
         section #overview data-live="" aria-label="Clusters by severity" {
             h1.title aria-live="polite" { (level_summary(cluster_summaries)) }
             ul.overview {
-                @for cluster_summary in sorted { li class=(cluster_summary.level) { (cluster_row(cluster_summary, days.get(&cluster_summary.name), timestamps, is_updated_by_script)) } }
+                @for summary in sorted {
+                    li class=(summary.level) {
+                        (cluster_row(summary, days.get(&summary.name), timestamps, is_updated_by_script))
+                    }
+                }
             }
         }
     }
@@ -76,7 +80,7 @@ fn cluster_row(
             span.what {
                 span.sentence { (cluster_summary.state_description) }
                 @if let Some(cause) = &cluster_summary.cause {
-                    " " span.quiet { b { "Root cause " } (components::render_inline_code(cause)) }
+                    " " span.quiet { b { "Root cause: " } (components::render_inline_code(cause)) }
                 }
             }
             @if let Some(since) = unhealthy_since {

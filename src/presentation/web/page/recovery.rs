@@ -77,7 +77,7 @@ pub(in super::super) fn render_recovery_page(
             }
             div.folds {
                 (recovery_page.collapsed_plans("called", "Other actions for the current problem", &triggered))
-                (recovery_page.collapsed_plans("others", "Actions unrelated to any open finding", &untriggered))
+                (recovery_page.collapsed_plans("others", "Actions for other problems", &untriggered))
             }
             p { a href=(urls::cluster_url(&watched.name)) { "Cancel" } }
         }
@@ -115,7 +115,8 @@ impl RecoveryPage<'_> {
         });
         let siblings: Vec<&str> = siblings.map(|sibling| sibling.node.as_str()).collect();
         html! {
-            p.label { @if plan.has_no_blockers() { "Recommended action" } @else { "No playbook can run now. Closest match:" } }
+            p.label { @if plan.has_no_blockers() { "Recommended action" } @else { "No repair can run now. The best \
+                candidate is blocked:" } }
             h2.deed { (PlanDescription::new(plan).title) }
             (self.plan_facts(plan))
             (self.action_area((index, plan), true))
@@ -156,7 +157,7 @@ impl RecoveryPage<'_> {
                 dt { "Effect" } dd { @for effect in effects { (components::render_inline_code(&components::capitalize(effect))) ". " } }
                 dt { "Can it be undone?" } dd { (components::render_inline_code(&undo.join(" "))) }
                 @if !plan.playbook_test_evidence.is_tested_or_harmless() {
-                    dt { "Unproven" }
+                    dt { "Warning" }
                     dd.warning { "This playbook has been tested only in simulation, not against a real etcd, kubelet \
                                   and API server." }
                 }
@@ -164,11 +165,28 @@ impl RecoveryPage<'_> {
                     dt { "Blocked by" }
                     dd {
                         @for blocker in &plan.check_results.blockers {
-                            p { (blocker.reason) "; " (blocker.unblock_condition.describe(self.engine_time)) " " code { (blocker.check_name) } }
+                            @let reason = components::to_sentence(&blocker.reason.to_string());
+                            p {
+                                code { (blocker.check_name) } ": " (components::render_inline_code(&reason))
+                                (components::render_inline_code(&self.unblock_sentence(&blocker.unblock_condition)))
+                            }
                         }
                     }
                 }
             }
+        }
+    }
+
+    /// Says how long a check blocks the plan, after a space. Empty if the check's reason already says what must change.
+    fn unblock_sentence(&self, condition: &UnblockCondition) -> String {
+        if matches!(condition, UnblockCondition::TargetNodeStateChange | UnblockCondition::ProbeReturnsResult(_)) {
+            return String::new();
+        }
+        let text = condition.describe(self.engine_time);
+        if text.starts_with("until ") || text.starts_with("for ") {
+            format!(" Blocked {text}.")
+        } else {
+            format!(" {}", components::to_sentence(&text))
         }
     }
 
@@ -191,7 +209,7 @@ impl RecoveryPage<'_> {
             (false, _, Some(needed)) => html! {
                 p {
                     a.button href={ (urls::recovery_url(self.cluster)) (needed.query_string()) } {
-                        "Review " (options_label(needed).unwrap_or_default())
+                        "Preview " (options_label(needed).unwrap_or_default())
                     }
                 }
             },

@@ -6,7 +6,7 @@ use std::time::Duration;
 use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 
-use super::{ClusterPageContext, auto_updated_collapsed_section, empty_section_placeholder};
+use super::{ClusterPageContext, auto_updated_collapsed_section, components, empty_section_placeholder};
 use crate::api::RunLimitJson;
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
@@ -34,7 +34,7 @@ fn gauge(limit: &RunLimitJson) -> Markup {
     let (max, value) =
         if limit.max_runs == 0 { (1, 1) } else { (limit.max_runs, limit.runs_in_window.min(limit.max_runs)) };
     let note = if limit.is_exhausted_until_acknowledged {
-        Some("! exhausted until acknowledged".to_owned())
+        Some("! limit reached, blocked until an operator runs defib ack".to_owned())
     } else if let Some(ms) = limit.retry_after_ms {
         Some(format!("! limit reached, next run allowed in {}", HumanDuration(Duration::from_millis(ms))))
     } else if full {
@@ -44,8 +44,9 @@ fn gauge(limit: &RunLimitJson) -> Markup {
     };
     html! {
         li class=(if full { "full" } else { "room" }) {
-            code { (limit.playbook) } " " b { (limit.scope) }
-            ": " (limit.runs_in_window) " of " (limit.max_runs) " in " (HumanDuration(Duration::from_secs(limit.window_s)))
+            code { (limit.playbook) } " (" b { (limit.scope) } ")"
+            ": " (limit.runs_in_window) " of " (components::pluralize(i64::from(limit.max_runs), "run"))
+            " in " (HumanDuration(Duration::from_secs(limit.window_s)))
             meter min="0" max=(max) value=(value) aria-label={ (limit.playbook) " " (limit.scope) ": runs used" } {}
             @if let Some(note) = note { span.lifts { (note) } }
         }

@@ -14,11 +14,11 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
         !matches!(ctx.state.headline.health_level, HealthLevel::Outage | HealthLevel::Unknown);
     let workers = if is_worker_status_current { ctx.state.workers.as_ref() } else { None };
     let content = html! {
-        div.scroll tabindex="0" role="group" aria-label="Layers by node" {
+        div.scroll tabindex="0" role="group" aria-label="Components by node" {
             table.grid {
                 thead {
                     tr {
-                        th scope="col" { "layer" }
+                        th scope="col" { "component" }
                         @for node in &ctx.cluster.nodes { th scope="col" { (node) } }
                     }
                 }

@@ -4,6 +4,7 @@ mod above_the_fold;
 
 use defib_engine::finding::{FindingKey, FindingSubject, Severity, StackLayer};
 use defib_engine::incident::Incident;
+use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
 use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{Finding, PlaybookDecision, RunStatus, UnevaluableRule};
@@ -533,10 +534,8 @@ fn a_pause_is_shown_with_its_author_its_reason_and_its_end() {
     assert!(!unpaused.contains("Resume prod") && unpaused.contains("Pause prod"));
 }
 
-#[test]
-fn recovery_page_offers_only_unblocked_plans() {
-    use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
-    let plan = |node: &str, blocked_by: Option<(&'static str, UnblockCondition)>| RecoveryPlan {
+fn restart_kubelet_plan(node: &str, blocked_by: Option<(&'static str, UnblockCondition)>) -> RecoveryPlan {
+    RecoveryPlan {
         playbook: "restart-kubelet".to_owned(),
         node: node.to_owned(),
         trigger_finding: Some(finding_key("apiserver-crash-looping", Some(node))),
@@ -557,14 +556,18 @@ fn recovery_page_offers_only_unblocked_plans() {
         remaining_runs_text: "cp1 0 of 2 per 1h used".to_owned(),
         verification_text: "apiserver-crash-looping gone within 3m".to_owned(),
         fingerprint: "f1".to_owned(),
-    };
+    }
+}
+
+#[test]
+fn recovery_page_offers_only_unblocked_plans() {
     let later = UnblockCondition::AtTime(MonotonicTime(60_000));
     let plans = vec![
-        plan("cp1", None),
-        plan("cp2", Some(("quorum", later.clone()))),
-        plan("cp3", Some(("budget", later.clone()))),
-        plan("cp4", Some(("budget", UnblockCondition::OperatorAck))),
-        plan("cp5", Some(("when", later))),
+        restart_kubelet_plan("cp1", None),
+        restart_kubelet_plan("cp2", Some(("quorum", later.clone()))),
+        restart_kubelet_plan("cp3", Some(("budget", later.clone()))),
+        restart_kubelet_plan("cp4", Some(("budget", UnblockCondition::OperatorAck))),
+        restart_kubelet_plan("cp5", Some(("when", later))),
     ];
     let preview = RecoveryPreview { cluster: "prod".to_owned(), plans };
     let config = StatusHubSettings::default();
@@ -697,7 +700,8 @@ fn activity_text_reflects_blockers() {
     assert_eq!(doing(vec![]), "about to run restart-kubelet (unproven) on cp1.");
     assert_eq!(
         doing(vec![blocker("authority")]),
-        "nothing by itself. restart-kubelet (unproven) on cp1 is ready to run, but it is so. `defib recover` runs it once."
+        "nothing by itself. restart-kubelet (unproven) on cp1 is ready to run, but it is so. `defib recover` runs it \
+         once."
     );
     let blocked = "does not run restart-kubelet (unproven) on cp1 now: it is so.";
     assert_eq!(doing(vec![blocker("quorum")]), blocked);

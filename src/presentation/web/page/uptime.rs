@@ -128,15 +128,15 @@ fn totals(days: &[DailyClusterAvailability]) -> (f64, f64) {
     days.iter().fold((0.0, 0.0), |(watched, outage), day| (watched + day.watched_minutes, outage + day.outage_minutes))
 }
 
-/// Formats the uptime as `99.98 %` of the observed time, rounded down, so that 100 % means no outage at all. `None` if
+/// Formats the uptime as `99.98%` of the observed time, rounded down, so that 100% means no outage at all. `None` if
 /// nothing was observed.
 pub(super) fn format_uptime(days: &[DailyClusterAvailability]) -> Option<String> {
     let (watched, outage) = totals(days);
     if watched > 0.0 && outage > 0.0 {
         let percent = ((watched - outage) * 10_000.0 / watched).floor().clamp(0.0, 9_999.0) / 100.0;
-        Some(format!("{percent:.2} %"))
+        Some(format!("{percent:.2}%"))
     } else if watched > 0.0 {
-        Some("100 %".to_owned())
+        Some("100%".to_owned())
     } else {
         None
     }
@@ -170,8 +170,8 @@ mod tests {
         let uptime_of = |watched, outage| format_uptime(&[day(1, watched, outage)]).unwrap();
         assert_eq!(
             [uptime_of(1440.0, 0.0), uptime_of(1440.0, 1e-9), uptime_of(1440.0, 6.2)],
-            ["100 %", "99.99 %", "99.56 %"]
+            ["100%", "99.99%", "99.56%"]
         );
-        assert_eq!((uptime_of(5.0, 5.0).as_str(), format_uptime(&[])), ("0.00 %", None));
+        assert_eq!((uptime_of(5.0, 5.0).as_str(), format_uptime(&[])), ("0.00%", None));
     }
 }
