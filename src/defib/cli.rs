@@ -132,13 +132,13 @@ enum CliCommand {
     Dashboard(daemon_commands::DashboardArgs),
     /// Reload the configuration of the running daemon
     ///
-    /// The file is applied as a whole. If it is invalid, defib lists every error with its line number and keeps the
-    /// current configuration. Rate limits, pauses, stops and the age of each finding are preserved. Changes to
+    /// If the file is invalid, nothing is applied; defib lists every error with its line number and keeps the
+    /// current configuration. Rate limits, pauses, safety stops and the age of each finding are preserved. Changes to
     /// `journal`, `listen`, `logs`, `metrics`, `metrics-listen` and `names` require a restart.
     Reload(daemon_commands::ReloadArgs),
-    /// Let defib act again after it stopped itself (see `explain`) or lost its journal
+    /// Re-enable repairs after a safety stop (see `explain`) or a lost journal
     Ack(daemon_commands::AckArgs),
-    /// Approve a repair that defib proposed in mode ask
+    /// Approve a repair that defib proposed in ask mode
     Approve(daemon_commands::ApproveArgs),
     /// Show the current cluster status from the daemon
     Status(status::StatusArgs),
@@ -326,15 +326,14 @@ fn load_config(file: &Path) -> Result<(Config, Vec<Playbook>), YamlErrors> {
 
 /// Prints all problems. If there is no configuration at all, also says how to get one.
 fn report_config_problems(file: &Path, problems: &YamlErrors) -> CliExit {
-    let hint = if file == Path::new(DEFAULT_CONFIG_FILE) && !file.exists() {
-        format!(
-            "; {SYSTEM_CONFIG} does not exist either. If defib runs on another host, run this command there. \
-             Otherwise, specify a file with --config FILE or {CONFIG_ENV_VAR}, or create one (see defib init --help)"
-        )
+    if file == Path::new(DEFAULT_CONFIG_FILE) && matches!(file.try_exists(), Ok(false)) {
+        print_error(&format!("defib: no configuration found (tried ./{DEFAULT_CONFIG_FILE} and {SYSTEM_CONFIG})."));
+        print_error("To create one, see `defib init --help`.");
+        print_error(&format!("To use another file, pass --config FILE or set {CONFIG_ENV_VAR}."));
+        print_error("If defib runs on another host, run this command there.");
     } else {
-        String::new()
-    };
-    print_error(&format!("{problems}{hint}"));
+        print_error(&problems.to_string());
+    }
     CliExit::UsageError
 }
 
@@ -442,8 +441,8 @@ fn reject_simulation_journal(config: &Config) -> Result<(), CliExit> {
     let file = config.file.display();
     let journal = config.journal_dir.display();
     print_error(&format!(
-        "defib: SIMULATION: this command needs a real cluster, so nothing was done.\nThe journal in {journal} \
-         belongs to a rehearsal.\nWhile it runs:       defib --config {file} status\nAfterward:           defib \
+        "defib: this command needs a real cluster, so nothing was done.\nThe journal in {journal} belongs to a \
+         rehearsal (SIMULATION).\nWhile it runs:       defib --config {file} status\nAfterward:           defib \
          --config {file} history\nTo keep it running:  defib rehearse NAME --keep"
     ));
     Err(CliExit::UsageError)

@@ -189,10 +189,7 @@ async fn run_loop(
     mut signals: SignalReceiver,
 ) -> Result<DaemonExit, DaemonError> {
     let clock = startup.clock;
-    let no_journal_reason = startup.journal.as_ref().err().map(|error| format_error_chain(error));
-    if let Some(reason) = &no_journal_reason {
-        tracing::error!("observing only, so no playbook will run: {reason}");
-    }
+    let no_journal_reason = report_missing_journal(&startup);
     let settings = engine_settings_from_config::engine_settings(&config, playbooks.clone());
     let is_daemon = listening.is_some();
     let is_daemon_with_journal = is_daemon && no_journal_reason.is_none();
@@ -215,8 +212,7 @@ async fn run_loop(
         start_record,
     };
     let make_backend = |hub: &Arc<StatusHub>| {
-        let snapshots = if is_daemon_with_journal { Some(Arc::clone(hub)) } else { None };
-        RealClusterBackend::start(&config, fallbacks, events, clock, snapshots)
+        RealClusterBackend::start(&config, fallbacks, events, clock, is_daemon_with_journal.then(|| Arc::clone(hub)))
     };
     let AssembledDaemon {
         status_hub: hub,
@@ -228,11 +224,8 @@ async fn run_loop(
     } = AssembledDaemon::new(parts, make_backend)?;
     driver.ports.append_to_journal(startup.configured_machines_batch);
     log_receiver::move_renamed_log_dirs(&ReceivedLogsRoot::in_journal_dir(&config.journal_dir), &startup.renames);
-    if no_journal_reason.is_none() {
-        tokio::spawn(self_monitor::keep_heartbeat_file_updated(config.journal_dir.clone()));
-    }
+    spawn_heartbeat_task(&config, no_journal_reason.is_none());
     driver.ports.systemd_notifier = if is_daemon { SystemdNotifier::from_env() } else { SystemdNotifier::default() };
-    let in_flight = driver.ports.cluster_backend.pending_talos_calls().clone();
     let notifier = NotifierThread::new(&hub, weak_journal, is_daemon);
     let loaded = ConfigWithPlaybooks { config, playbooks };
     let mut config_manager = ConfigManager::start(loaded, (saved, started_at), no_journal_reason, notifier)?;
@@ -252,13 +245,38 @@ async fn run_loop(
     };
     let (reason, exit) =
         run_until_exit(&mut driver, &mut config_manager, inputs, &mut journal_restored, is_daemon, clock).await;
-    let announce =
-        |text: String| driver.ports.write_lifecycle_record(RecordBody::ShuttingDown(TextBody { text }), clock);
-    let final_outcomes = drain_pending_talos_calls(&in_flight, &mut incoming, &mut signals, announce).await;
-    driver.ports.write_shutdown_records(reason, final_outcomes, clock);
+    finish_pending_steps(&mut driver, &mut incoming, &mut signals, reason, clock).await;
     drop(config_manager);
     close_journal(driver);
     Ok(exit)
+}
+
+/// Logs and returns the reason why there is no journal, if there is none.
+fn report_missing_journal(startup: &DaemonStartupState) -> Option<String> {
+    let reason = format_error_chain(startup.journal.as_ref().err()?);
+    tracing::error!("observing only, so no playbook will run: {reason}");
+    Some(reason)
+}
+
+fn spawn_heartbeat_task(config: &Config, has_journal: bool) {
+    if has_journal {
+        tokio::spawn(self_monitor::keep_heartbeat_file_updated(config.journal_dir.clone()));
+    }
+}
+
+/// Waits for the Talos calls that are in progress, and journals their outcomes and the shutdown.
+async fn finish_pending_steps(
+    driver: &mut EngineDriver<DaemonEngineIo<RealClusterBackend>>,
+    incoming: &mut mpsc::Receiver<EngineEvent>,
+    signals: &mut SignalReceiver,
+    reason: &'static str,
+    clock: Clock,
+) {
+    let in_flight = driver.ports.cluster_backend.pending_talos_calls().clone();
+    let announce =
+        |text: String| driver.ports.write_lifecycle_record(RecordBody::ShuttingDown(TextBody { text }), clock);
+    let final_outcomes = drain_pending_talos_calls(&in_flight, incoming, signals, announce).await;
+    driver.ports.write_shutdown_records(reason, final_outcomes, clock);
 }
 
 /// Builds the journal record that describes this start and what the previous process left.

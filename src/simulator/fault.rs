@@ -277,7 +277,7 @@ impl FaultKind {
             }
             FaultKind::ApiserverCertExpired => "the API server certificate expires, so clients reject it",
             FaultKind::EtcdCertExpired => "the etcd certificate expires, so API servers cannot open new connections",
-            FaultKind::ApiserverOverloaded => "the API server is overloaded and rejects requests (HTTP 429)",
+            FaultKind::ApiserverOverloaded => "the API server is overloaded and rejects requests with HTTP 429",
             FaultKind::HypervisorApiHung => "the hypervisor API hangs while the node stays healthy",
         }
     }

@@ -390,9 +390,11 @@ impl SimulatedNode {
         {
             return;
         }
-        if healthy
-            || matches!(self.apiserver, ProcessState::RunningSince(since) if now.duration_since(since) < APISERVER_READY_AFTER)
-        {
+        let is_starting = matches!(
+            self.apiserver,
+            ProcessState::RunningSince(since) if now.duration_since(since) < APISERVER_READY_AFTER
+        );
+        if healthy || is_starting {
             self.liveness_failing_since = None;
             return;
         }

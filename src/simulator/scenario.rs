@@ -246,18 +246,15 @@ fn single_fault(kind: FaultKind, name: &str) -> Scenario {
         _ => ("cp1", "the VIP holder and etcd leader"),
     };
     let revealing = kind.fault_that_exposes_it().map(|kind| Fault { kind, node: node.to_owned() });
-    let suffix = revealing.as_ref().map_or(String::new(), |fault| format!("; {}", fault.kind.description()));
+    let suffix = revealing.as_ref().map_or(String::new(), |fault| format!(", and then {}", fault.kind.description()));
     let mut injection = event(0, true, kind, &[node], &format!("{name} on {node}: {}{suffix}", kind.description()));
     injection.faults.extend(revealing);
     Scenario {
         name: name.to_owned(),
-        description: format!("{}{suffix} (on {node}, {role})", kind.description()),
+        description: format!("{}{suffix}. The fault is on {node}, {role}", kind.description()),
         vip_mode: SimulatedVipProvider::KubeVip,
         nodes_on_first_host: if kind.is_hypervisor_fault() { Some(1) } else { None },
-        events: vec![
-            injection,
-            event(duration_s, false, kind, &[node], &format!("the simulation removes the fault {name} from {node}")),
-        ],
+        events: vec![injection, event(duration_s, false, kind, &[node], &format!("fault {name} removed from {node}"))],
         recovery_start_event_index: 0,
         expected_findings: expected_findings(kind),
         is_outage_preventable: false,

@@ -83,6 +83,6 @@ fn validate_config(config: &Config, playbooks: &[Playbook], without_credentials:
         format!("{} ({}, allowed playbooks: {allowed})", cluster.name, pluralize(cluster.nodes.len(), "node"))
     };
     let clusters: Vec<String> = config.clusters.iter().map(describe_cluster).collect();
-    print_line(&format!("{} is valid (mode {}); {}", config.file.display(), config.mode, clusters.join(", ")));
+    print_line(&format!("{} is valid ({} mode); {}", config.file.display(), config.mode, clusters.join(", ")));
     CliExit::Success
 }

@@ -84,7 +84,7 @@ pub(super) struct ReloadArgs {
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-                  # Let defib act again after it stopped itself\n  \
+                  # Re-enable repairs after a safety stop\n  \
                   defib ack --playbook restart-kubelet --node cp2\n\n  \
                   # Continue after the journal was lost (does not require the daemon)\n  \
                   defib ack --journal\n\nExit codes:\n  \
@@ -93,14 +93,14 @@ pub(super) struct ReloadArgs {
                   3  rejected\n  \
                   4  the daemon did not respond in time")]
 pub(super) struct AckArgs {
-    /// Playbook that caused defib to stop (`explain` shows the full command)
+    /// Playbook that caused the safety stop (`explain` shows the full command)
     #[arg(long, value_name = "NAME", required_unless_present = "journal")]
     playbook: Option<String>,
     /// Node that the playbook ran on
     #[arg(long, value_name = "NODE", required_unless_present = "journal")]
     node: Option<String>,
-    /// Continue although the journal was lost or replaced by an older copy. The rate limit usage, pauses and stops that
-    /// were lost with it no longer apply
+    /// Continue after the journal was lost or replaced by an older copy. Pauses, safety stops and rate limit counters
+    /// that were lost with the journal no longer apply
     #[arg(long, conflicts_with_all = ["playbook", "node", "cluster"])]
     journal: bool,
     /// Cluster name (required if multiple clusters are configured)

@@ -21,12 +21,15 @@ use super::{
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-                  defib explain                                  all clusters\n  \
-                  defib explain prod --playbook restart-kubelet  one playbook with all its checks\n  \
-                  defib explain prod --node cp2 --output json\n  \
-                  defib explain --all                            all playbooks on all nodes, and what blocks \
-                  them\n\nExit codes: 0 healthy or at risk, 1 outage, 2 usage error, 4 unknown, 5 degraded (or at \
-                  risk with --strict)")]
+                  # Explain all clusters\n  \
+                  defib explain\n\n  \
+                  # Show one playbook with all its safety checks\n  \
+                  defib explain prod --playbook restart-kubelet\n\n  \
+                  # Explain one node, as JSON\n  \
+                  defib explain prod --node cp2 --output json\n\n  \
+                  # Show all playbooks on all nodes and what blocks them\n  \
+                  defib explain --all\n\nExit codes: 0 healthy or at risk, 1 outage, 2 usage error, 4 unknown, 5 \
+                  degraded (or at risk with --strict)")]
 pub(super) struct ExplainArgs {
     /// Limit the output to this cluster
     #[arg(value_name = "CLUSTER")]
@@ -163,7 +166,9 @@ fn ignored_options_warning(args: &ExplainArgs, config: &Config) -> Option<String
         format!(" --cluster {}", args.cluster.as_deref().unwrap_or("NAME"))
     };
     let command = format!("{} recover --dry-run{cluster} {options}", defib_command_prefix(config));
-    Some(format!("defib: a one-time check ignores {options}. To see what playbooks would do, run: {command}"))
+    Some(format!(
+        "defib: without the daemon, this command ignores {options}. To see what playbooks would do, run: {command}"
+    ))
 }
 
 async fn fetch_explanations(
@@ -224,7 +229,7 @@ fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String>
         1..=MAX_LISTED_PLAYBOOKS => state.allowed_playbooks.join(", "),
         count => format!("{count} playbooks"),
     };
-    let mut lines = vec![format!("PLAYBOOKS ({} mode; allowed: {allowed})", state.mode)];
+    let mut lines = vec![format!("PLAYBOOKS ({} mode; {allowed} allowed)", state.mode)];
     if let Some(reason) = &state.no_journal_reason {
         lines.push(format!("  Repairs are disabled ({reason})."));
     }

@@ -77,11 +77,11 @@ pub(super) fn print_getting_started(file: &Path) -> CliExit {
             ],
         ),
         Some(_) => (
-            format!("It is configured in {}, but the daemon is not running.", file.display()),
+            format!("The configuration is in {}, but the daemon is not running.", file.display()),
             &[("check", "Check your cluster once (read-only)"), ("run", "Monitor your cluster until stopped")],
         ),
         None if matches!(file.try_exists(), Ok(false)) => (
-            format!("It is not configured yet ({} not found).", file.display()),
+            format!("No configuration was found ({} does not exist).", file.display()),
             &[
                 ("rehearse", "Simulate an outage in ten seconds (no cluster needed)"),
                 ("init", "Generate defib.yaml for your cluster"),
@@ -89,7 +89,7 @@ pub(super) fn print_getting_started(file: &Path) -> CliExit {
             ],
         ),
         None => (
-            format!("It cannot read {}. The service's file requires sudo.", file.display()),
+            format!("Cannot read {}. To read the systemd service's configuration, use sudo.", file.display()),
             &[
                 ("config check", "Show the error"),
                 ("rehearse", "Simulate an outage in ten seconds (no cluster needed)"),

@@ -22,9 +22,13 @@ const BLOCKER_KIND: &str = "hold";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-                  defib history --limit 50\n  \
-                  defib history --actions     changes that defib made, with undo commands\n  \
-                  defib history --row 1234    the row that a report cites as [#1234]\n  \
+                  # Show the last 50 rows\n  \
+                  defib history --limit 50\n\n  \
+                  # Show the changes that defib made, with undo commands\n  \
+                  defib history --actions\n\n  \
+                  # Show the row that a report cites as [#1234]\n  \
+                  defib history --row 1234\n\n  \
+                  # Print the actions as JSON\n  \
                   defib history --cluster prod --output json | jq '.intents'")]
 pub(super) struct HistoryArgs {
     /// Limit the output to this cluster

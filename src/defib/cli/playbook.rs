@@ -131,10 +131,12 @@ fn show_playbook(name: &str, sources: &[PlaybookWithSource]) -> CliExit {
     };
     // Printed as a YAML comment, so that the output is a valid playbook.
     let copy_note = match source.playbook.test_evidence {
-        PlaybookTestEvidence::LabTested { .. } => "; a modified copy counts as unproven",
+        PlaybookTestEvidence::LabTested { .. } => {
+            ". A modified copy is unproven and must be allowed under `arm-unproven`"
+        }
         _ => "",
     };
-    let proof = format!("Proof: {}{copy_note}.", source.playbook.test_evidence);
+    let proof = format!("Testing: {}{copy_note}.", source.playbook.test_evidence);
     wrap_words(&proof, 0, TERMINAL_COLUMNS - 2).iter().for_each(|line| print_line(&format!("# {line}")));
     print_line("#");
     print_line(source.playbook.source_yaml.trim_end());
@@ -177,17 +179,17 @@ fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[Play
         let steps: Vec<String> = playbook.steps.iter().map(ToString::to_string).collect();
         let when = &playbook.trigger;
         let class = playbook.action_class();
-        print_line(&format!("{} ({class})", playbook.name));
+        print_line(&format!("{} (risk class: {class})", playbook.name));
         print_row(format!("  trigger    {} for {}", when.rule.name, HumanDuration(when.min_finding_open_duration)));
         print_row(format!("  steps      {}", steps.join(", then ")));
         print_row(format!("  on failure {}", playbook.next_playbook_on_failure.as_deref().unwrap_or("notify")));
         let allowed = allowed_clusters(playbook);
         let allowed = match (config, allowed.is_empty()) {
-            (None, _) => "nowhere (no configuration found)".to_owned(),
-            (Some(_), true) => "nowhere".to_owned(),
-            (Some(_), false) => allowed.join(", "),
+            (None, _) => "in no cluster (no configuration found)".to_owned(),
+            (Some(_), true) => "in no cluster".to_owned(),
+            (Some(_), false) => format!("in {}", allowed.join(", ")),
         };
-        print_row(format!("  proof      {}", playbook.test_evidence));
+        print_row(format!("  testing    {}", playbook.test_evidence));
         print_row(format!("  allowed    {allowed}"));
         if !source.is_builtin() {
             print_row(format!("  file       {}", source.file.display()));

@@ -64,15 +64,15 @@ const TEXT_INDENT: usize = 20;
                   # Send notifications to your receivers\n  \
                   defib rehearse vip-lost --notify\n\n  \
                   # Print the result as JSON\n  \
-                  defib rehearse --speed max --output json | jq .verdict\n\nThe cluster and the clock are simulated, \
-                  so no number is a real measurement.\n\nExit codes:\n  \
+                  defib rehearse --speed max --output json | jq .verdict\n\nThe cluster and all timings are \
+                  simulated.\n\nExit codes:\n  \
                   0  the API is up at the end, and defib detected the expected problems\n  \
                   1  the API did not recover, or defib missed an expected problem\n  \
                   2  usage error or invalid playbook\n  \
                   4  the rehearsal was interrupted")]
 pub(super) struct RehearseArgs {
     /// Scenario to run, such as incident-a, incident-b, back-off or vip-lost (see --list)
-    #[arg(value_name = "STORY", default_value = "incident-a")]
+    #[arg(value_name = "SCENARIO", default_value = "incident-a")]
     story: String,
     /// List all scenarios
     #[arg(long)]
@@ -419,8 +419,10 @@ impl RehearsalPrinter {
             && let Some(timeline) = &mut self.timeline
         {
             timeline.drain_all().iter().for_each(|entry| print_timeline_entry(entry, &self.command_prefix));
-            let hidden = pluralize(timeline.omitted_event_count, "minor event");
-            self.print_raw(&format!("{:>9}  ({hidden} hidden; use --all to show everything)", ""));
+            if timeline.omitted_event_count > 0 {
+                let hidden = pluralize(timeline.omitted_event_count, "minor event");
+                self.print_raw(&format!("{:>9}  ({hidden} hidden; use --all to show everything)", ""));
+            }
         }
         // A finished simulation takes no commands, and its directory may be gone. Show the steps for a real cluster.
         for line in verdict.render(if rehearsal.keep_running { &self.command_prefix } else { "defib" }) {
@@ -481,8 +483,8 @@ fn render_header(rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> Vec<String>
     let seed = rehearsal.random_seed;
     let paragraphs = [
         format!("SIMULATION  {name}: {description}."),
-        "defib is running against a simulated three-node cluster, so no number is a real measurement. All playbooks \
-         are allowed here, including unproven ones. On your cluster, defib runs only the playbooks that you allow."
+        "The three-node cluster and all timings are simulated. All playbooks are allowed here, even those tested \
+         only in simulation. On your cluster, defib runs only the playbooks that you allow."
             .to_owned(),
     ];
     let mut lines = Vec::new();
@@ -494,7 +496,7 @@ fn render_header(rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> Vec<String>
     lines.push(format!("  defib --config {} top", shell_quote(&dir.config_path())));
     lines.push("To slow it down and keep the journal:".to_owned());
     lines.push(format!("  defib rehearse {name} --speed 10 --journal DIR\n"));
-    lines.push(format!("Running in mode {mode} at {speed} (seed {seed})."));
+    lines.push(format!("Running in {mode} mode at {speed} (seed {seed})."));
     if mode == OperatingMode::Ask && rehearsal.speed_factor.is_some() {
         lines.push("The simulation slows to real time while defib waits for your approval.".to_owned());
     }

@@ -40,7 +40,7 @@ const DECISION_COLUMN_WIDTH: usize = 48;
                   defib replay prod-I-7-*.recording --set disruptive.per-node='1 per 24h'\n\n  \
                   # Change a finding's threshold\n  \
                   defib replay prod-I-7-*.recording --set etcd-slow-disk.fsync-from=50ms\n\n  \
-                  # Switch to mode act and allow a playbook\n  \
+                  # Switch to act mode and allow a playbook\n  \
                   defib replay prod-I-7-*.recording --mode act --arm restart-kubelet\n\nExit codes:\n  \
                   0  all actions match the recording\n  \
                   1  an action differs\n  \
@@ -152,7 +152,7 @@ fn apply_overrides(
     if let Some(mode) = args.mode
         && mode != header.mode
     {
-        changes.push(format!("mode {mode} instead of {}", header.mode));
+        changes.push(format!("{mode} mode instead of {} mode", header.mode));
         settings.mode = mode;
     }
     changes.extend(override_allowed_playbooks(args, &playbooks, &mut settings));
@@ -254,7 +254,7 @@ fn print_replay(recording: &Recording, changes: &[String], replay_result: &Repla
         print_line(SIMULATION_NOTICE);
     }
     print_wrapped_text(&format!(
-        "{} in {} ({nodes}, mode {}), recorded by defib {}",
+        "{} in {} ({nodes}, {} mode), recorded by defib {}",
         header.incident, header.cluster, header.mode, header.defib_version
     ));
     let before = header.incident_opened_at.monotonic.duration_since(header.first_iteration_at.monotonic);

@@ -17,8 +17,11 @@ use crate::engine_settings_from_config;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-                  defib report                     the latest outage\n  \
-                  defib report I-7 > I-7.md        save a report to share\n  \
+                  # Report on the latest outage\n  \
+                  defib report\n\n  \
+                  # Save a report to share\n  \
+                  defib report I-7 > I-7.md\n\n  \
+                  # Print the timeline as JSON\n  \
                   defib report I-7 --output json | jq '.timeline'\n\nNumbers in brackets are journal rows. To show a \
                   row, run `defib history --row 1234`.\n\nExit codes: 0 success, 2 usage error or incident not \
                   found, 4 no journal or no incidents")]

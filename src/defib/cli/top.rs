@@ -56,8 +56,7 @@ pub(super) fn main(args: &TopArgs, config: &Config) -> CliExit {
     let command_prefix = defib_command_prefix(config);
     if !io::stdin().is_terminal() || !output::is_ansi_terminal() {
         print_error(&format!(
-            "defib: top requires a terminal (use ssh -t over SSH). Without a terminal, run: {command_prefix} status \
-             --watch"
+            "defib: top requires a terminal. Over SSH, use `ssh -t`. Otherwise, run `{command_prefix} status --watch`"
         ));
         return CliExit::UsageError;
     }
@@ -152,7 +151,7 @@ fn error_hint(error: &DaemonClientError, config: &Config) -> String {
              for a one-time check."
                 .to_owned()
         }
-        error => format!("Cannot query the daemon ({error}). Run `defib check` to check without the daemon."),
+        error => format!("Cannot query the daemon ({error}). Run `defib check`, which does not need the daemon."),
     }
 }
 

@@ -89,11 +89,11 @@ impl PauseAndLimitStore {
             &successors.successors
         {
             if from != to {
-                tracing::warn!("the pauses, rate limits and stops of {from} now apply to {to}");
+                tracing::warn!("the pauses, rate limits and safety stops of {from} now apply to {to}");
             }
             for (old_name, names) in nodes {
                 for new_name in names.iter().filter(|new_name| *new_name != old_name) {
-                    tracing::warn!("{to}: the rate limits and stops of {old_name} now apply to {new_name}");
+                    tracing::warn!("{to}: the rate limits and safety stops of {old_name} now apply to {new_name}");
                 }
             }
         }

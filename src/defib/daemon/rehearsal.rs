@@ -12,8 +12,8 @@ mod progress;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use defib_config::NotificationReceiverConfig;
@@ -31,7 +31,7 @@ use defib_engine::time::{MonotonicTime, UnixMs};
 use defib_journal::record_body::ProcessStartBody;
 use defib_journal::{Journal, UnsavedRecord, vm_metrics};
 use defib_presentation::api::{ClusterHeadline, MonitoredClusterInfo};
-use defib_presentation::status_hub::{QueuedCommand, StatusHubSettings};
+use defib_presentation::status_hub::{QueuedCommand, StatusHub, StatusHubSettings};
 use defib_presentation::web::WebServerSetup;
 use defib_presentation::{api, metrics, notify, web};
 use defib_simulator::MODEL_TIME_STEP;
@@ -40,6 +40,7 @@ use defib_simulator::scenario::{Scenario, ScenarioEvent};
 use defib_simulator::world::{SIMULATED_CLUSTER_NAME, SIMULATION_START_TIME, SimulatedWorld};
 use defib_system::clock::{Clock, SimulatedClockHandle};
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 
 use self::progress::RehearsalProgress;
 use super::assembly::{AssembledDaemon, DaemonInputs};
@@ -173,12 +174,7 @@ pub async fn run_rehearsal(
         _servers,
         ..
     } = daemon;
-    let mut notifier = None;
-    if !rehearsal.notification_receivers.is_empty() {
-        let receivers = tokio::sync::watch::channel(rehearsal.notification_receivers.clone()).1;
-        notifier =
-            Some(tokio::spawn(notify::run_notifier(receivers, hub, weak_journal, rehearsal.journal_dir.clone())));
-    }
+    let notifier = spawn_notifier(&rehearsal, hub, weak_journal);
     let mut simulation = SimulationLoop {
         config: &rehearsal,
         clock,
@@ -204,13 +200,19 @@ pub async fn run_rehearsal(
         notifier.abort();
     }
     let mut driver = simulation.driver;
-    driver.ports.write_shutdown_records(
-        signal.unwrap_or("end of the scenario"),
-        ShutdownStepOutcomes::default(),
-        clock,
-    );
+    let reason = signal.unwrap_or("end of the scenario");
+    driver.ports.write_shutdown_records(reason, ShutdownStepOutcomes::default(), clock);
     close_journal(driver);
     Ok(())
+}
+
+/// Starts sending notifications, if the rehearsal has receivers.
+fn spawn_notifier(rehearsal: &RehearsalConfig, hub: Arc<StatusHub>, journal: Weak<Journal>) -> Option<JoinHandle<()>> {
+    if rehearsal.notification_receivers.is_empty() {
+        return None;
+    }
+    let receivers = tokio::sync::watch::channel(rehearsal.notification_receivers.clone()).1;
+    Some(tokio::spawn(notify::run_notifier(receivers, hub, journal, rehearsal.journal_dir.clone())))
 }
 
 /// Binds the dashboard's listener, and reports its address.

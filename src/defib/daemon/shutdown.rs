@@ -177,7 +177,7 @@ fn forced_exit_message(pending: &PendingTalosCall, signal_name: &str) -> String 
     match &pending.action {
         Action::RestartService { service, .. } => format!(
             "received {signal_name} again. Talos has not completed \"{description}\" on {node}, so the service may \
-             stay stopped. In mode ask or act, `defib run` starts it again within 15 minutes. To start it manually, \
+             stay stopped. In ask or act mode, `defib run` starts it again within 15 minutes. To start it manually, \
              run `talosctl -n {address} service {service} start`",
             service = service.talos_service_id()
         ),

@@ -98,10 +98,6 @@ fn simulate(
     let settings = scenario_settings(scenario, mode, playbooks);
     let hub_settings =
         StatusHubSettings { mode, clusters: vec![test_cluster()], simulated: true, ..StatusHubSettings::default() };
-    let clock_at = |mono: MonotonicTime| ClockReading {
-        monotonic: mono,
-        wall: SIMULATION_START_TIME.later_by(mono.duration_since(MonotonicTime(0))),
-    };
     let first_fault = MonotonicTime(0) + DELAY_BEFORE_FIRST_EVENT;
     let mut next_second = MonotonicTime(10_000);
     let mut world = SimulatedWorld::new(&settings, scenario.build_model(1), 1);
@@ -124,13 +120,7 @@ fn simulate(
         while let Some(scenario_event) =
             scenario_events.next_if(|scenario_event| first_fault + scenario_event.offset_from_start <= now.monotonic)
         {
-            for fault in &scenario_event.faults {
-                if scenario_event.injects_faults {
-                    world.model.inject_fault(fault)
-                } else {
-                    world.model.clear_fault(fault)
-                };
-            }
+            apply_scenario_event(&mut world, scenario_event);
         }
         let mut events = world.advance_to(now.monotonic, true);
         let health = DefibProcessHealth { timer_lag: Duration::ZERO, pause_reason_from_file: None };
@@ -166,11 +156,29 @@ fn simulate(
             break;
         }
     }
+    (to_numbered_rows(rows), seconds)
+}
+
+fn clock_at(monotonic: MonotonicTime) -> ClockReading {
+    ClockReading { monotonic, wall: SIMULATION_START_TIME.later_by(monotonic.duration_since(MonotonicTime(0))) }
+}
+
+fn apply_scenario_event(world: &mut SimulatedWorld, scenario_event: &scenario::ScenarioEvent) {
+    for fault in &scenario_event.faults {
+        if scenario_event.injects_faults {
+            world.model.inject_fault(fault)
+        } else {
+            world.model.clear_fault(fault)
+        };
+    }
+}
+
+fn to_numbered_rows(rows: Vec<UnsavedRecord>) -> Vec<RecordRow> {
     let to_row = |(seq, record): (i64, UnsavedRecord)| {
         let (kind, json) = record.body.to_columns().unwrap();
         RecordRow::from_columns(seq, record.at_ms, &record.cluster, &kind, json)
     };
-    ((1..).zip(rows).map(to_row).collect(), seconds)
+    (1..).zip(rows).map(to_row).collect()
 }
 
 /// Collapses whitespace.

@@ -201,7 +201,7 @@ impl RecoverSession<'_> {
             let class = &plan.action_class;
             let node = &plan.node;
             return Err(format!(
-                "this action is {class} and must be confirmed with the node name (add --confirm {node})"
+                "this action has risk class `{class}` and must be confirmed with the node name (add --confirm {node})"
             ));
         }
         let prompt = format!("Run {} on {} in cluster {}", plan.playbook, plan.node, self.cluster);

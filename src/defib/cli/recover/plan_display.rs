@@ -88,7 +88,8 @@ pub(crate) fn render_plan(plan: &OnDemandPlanJson) -> Vec<String> {
         None => "not triggered by any open finding".to_owned(),
     };
     let label = if plan.is_runnable { "PLAN" } else { "BLOCKED" };
-    let mut lines = vec![format!("{label}  {} on {}, {trigger} ({})", plan.playbook, plan.node, plan.action_class)];
+    let mut lines =
+        vec![format!("{label}  {} on {}, {trigger} (risk class: {})", plan.playbook, plan.node, plan.action_class)];
     if plan.is_only_tested_in_simulation {
         lines.push(UNPROVEN_PLAYBOOK_WARNING.to_owned());
     }
@@ -185,7 +186,7 @@ pub(crate) fn hidden_plans_note(count: usize) -> Option<String> {
     match count {
         0 => None,
         1 => Some("1 other playbook is hidden; use --all to show it".to_owned()),
-        _ => Some(format!("{count} other playbook and node combinations are hidden; use --all to show them")),
+        _ => Some(format!("{count} more playbook/node pairs are hidden; use --all to show them")),
     }
 }
 
@@ -200,7 +201,7 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[OnDema
             let text = match &state.active_run {
                 Some(run) => format!("defib is already running {} on {}; nothing else to do", run.playbook, run.node),
                 None if state.headline.health_level == HealthLevel::Risk => {
-                    "no problems found that a playbook can repair".to_owned()
+                    "the cluster is at risk, but there is nothing for a playbook to repair".to_owned()
                 }
                 None => "no problems found".to_owned(),
             };
@@ -208,8 +209,8 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[OnDema
         }
         ([], HealthLevel::Unknown) => {
             let text = format!(
-                "the cluster state is unknown ({} could not be checked); nothing was done",
-                pluralize(state.unknown_findings.len(), "condition")
+                "the cluster state is unknown because {} could not run; nothing was done",
+                pluralize(state.unknown_findings.len(), "check")
             );
             RecoverOutcome::new(CliExit::StateUnknown, "cannot-tell", text)
         }
@@ -249,7 +250,7 @@ fn blocked_message(plans: &[OnDemandPlanJson]) -> String {
         (_, true) => ". To override the rate limit, add --pass-limits",
         _ => "",
     };
-    format!("nothing was done. The closest match, {} on {}, is blocked: {reason}{hint}", plan.playbook, plan.node)
+    format!("nothing was done. {} on {} is blocked because {reason}{hint}", plan.playbook, plan.node)
 }
 
 /// Returns the progress message. It has no countdown, so that it does not change every second.

@@ -155,8 +155,8 @@ fn outcome_from_journal(journal: &Path, cluster: &str, run: &str) -> RecoverOutc
         }
         Some(StepIntentOutcome::Unknown) | None => {
             format!(
-                "defib restarted while {run} was in progress. The result of {action} on {node} is unknown, so it \
-                 counts as done"
+                "defib restarted while {run} was in progress. The result of {action} on {node} is unknown, so defib \
+                 assumes that it ran"
             )
         }
     })

@@ -74,7 +74,7 @@ pub(super) fn main(output: OutputFormat) -> CliExit {
         return print_json(&json!({"version": defib_presentation::api::API_VERSION, "model": true, "stories": rows}));
     }
     print_line(defib_presentation::api::SIMULATION_NOTICE);
-    print_line("Scenarios are grouped by their impact without defib. Unless noted, a fault hits");
+    print_line("Scenarios are grouped by their impact without defib. By default, the fault is on");
     print_line("cp1, the VIP holder and etcd leader. To run a scenario, use: defib rehearse NAME");
     // In a pipe, each story stays on one line, so that `grep` finds its name along with its description.
     let is_terminal = std::io::stdout().is_terminal();
@@ -97,5 +97,5 @@ fn describe_scenario(story: &Scenario) -> String {
     if !faults.first().is_some_and(|first| first.kind.name() == story.name && first.node == DEFAULT_FAULT_NODE) {
         return story.description.clone();
     }
-    faults.iter().map(|fault| fault.kind.description()).collect::<Vec<_>>().join("; ")
+    faults.iter().map(|fault| fault.kind.description()).collect::<Vec<_>>().join(", and then ")
 }

@@ -282,19 +282,23 @@ impl RehearsalVerdict {
         let mut rows: Vec<(&str, String)> = vec![("root cause", self.describe_cause())];
         let describe_action =
             |RehearsalAction { playbook, outcome, since_first_fault_ms: after_ms, .. }: &RehearsalAction| {
-                let unproven =
-                    if self.simulation_tested_playbooks.contains(playbook) { "; unproven playbook" } else { "" };
-                let outcome = if outcome == "unknown" { "result unknown" } else { outcome.as_str() };
-                format!("ran {playbook} ({outcome} at {}{unproven})", format_seconds(*after_ms))
+                let is_unproven = self.simulation_tested_playbooks.contains(playbook);
+                let unproven = if is_unproven { "; this playbook is tested only in simulation" } else { "" };
+                let outcome = match outcome.as_str() {
+                    "done" => String::new(),
+                    "unknown" => " (result unknown)".to_owned(),
+                    other => format!(" ({other})"),
+                };
+                format!("ran {playbook} at {}{outcome}{unproven}", format_seconds(*after_ms))
             };
         rows.extend(self.actions.iter().map(|action| ("defib", describe_action(action))));
         if let Some(after_ms) = self.time_to_vip_bypass_ms {
             let after = format_seconds(after_ms);
-            rows.push(("defib", format!("found a working API server while the VIP was down (first at {after})")));
+            rows.push(("defib", format!("found a working API server at {after}, while the VIP was down")));
         }
         if self.actions.is_empty() && self.time_to_vip_bypass_ms.is_none() {
             let reason = match (self.mode.as_str(), self.api_failed, self.api_recovery_ms) {
-                ("observe", ..) => "took no action (mode observe)",
+                ("observe", ..) => "took no action in observe mode",
                 ("ask", ..) if self.was_run_announced => "took no action because the proposal was not approved",
                 (_, true, Some(_)) => "took no action because the API recovered before a playbook could run",
                 _ => "took no action",
@@ -308,7 +312,7 @@ impl RehearsalVerdict {
                 format!("{}: {}", now.health_level.display_name().to_uppercase(), now.state_description),
             ));
             if now.health_level != HealthLevel::Healthy {
-                rows.push(("activity", now.current_activity_text.clone()));
+                rows.push(("defib", now.current_activity_text.clone()));
             }
         }
         // Preventing a recurrence matters more than a remaining risk.
@@ -381,13 +385,13 @@ impl RehearsalVerdict {
                 Some(0) => format!("recovered immediately after {since}"),
                 Some(ms) => format!("recovered {} after {since}", format_seconds(ms)),
             };
-            let baseline = self.recovery_without_defib_ms.map_or("it did not recover".to_owned(), format_seconds);
-            let ratio = match self.recovery_speedup {
-                Some(ratio) if ratio >= MIN_SIGNIFICANT_RATIO => {
-                    format!("without defib {baseline} ({ratio:.1} times as long)")
+            let ratio = match (self.recovery_without_defib_ms.map(format_seconds), self.recovery_speedup) {
+                (None, _) => "without defib, it did not recover".to_owned(),
+                (Some(baseline), Some(ratio)) if ratio >= MIN_SIGNIFICANT_RATIO => {
+                    format!("without defib, it took {baseline} ({ratio:.1} times as long)")
                 }
-                Some(_) => "same without defib".to_owned(),
-                None => format!("without defib {baseline}"),
+                (Some(_), Some(_)) => "the same as without defib".to_owned(),
+                (Some(baseline), None) => format!("without defib, it took {baseline}"),
             };
             rows.push(("API", format!("{with_defib}; {ratio}")));
         }
@@ -398,8 +402,8 @@ impl RehearsalVerdict {
             return rows;
         }
         let baseline = match self.downtime_ms.abs_diff(self.downtime_without_defib_ms) {
-            0 => "same without defib".to_owned(),
-            _ => format!("without defib {}", format_seconds(self.downtime_without_defib_ms)),
+            0 => "the same as without defib".to_owned(),
+            _ => format!("{} without defib", format_seconds(self.downtime_without_defib_ms)),
         };
         rows.push(("downtime", format!("{} in total at the VIP; {baseline}", format_seconds(self.downtime_ms))));
         rows
@@ -412,7 +416,7 @@ impl RehearsalVerdict {
             (_, true, _) => {
                 let activity = match self.actions.len() {
                     0 if self.time_to_vip_bypass_ms.is_some() => {
-                        "; in the meantime, defib pointed to a working API server".to_owned()
+                        ". During the outage, defib showed which API server still worked".to_owned()
                     }
                     0 if self.mode == "observe" => "; defib only reported what it would do".to_owned(),
                     0 => "; defib took no action".to_owned(),

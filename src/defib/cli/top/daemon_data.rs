@@ -145,7 +145,7 @@ impl TopDaemonData {
             }
             Some(_) => return None,
         };
-        Some(format!("{problem}, so no cluster is monitored. Run `defib check` to check without the daemon."))
+        Some(format!("{problem}, so no cluster is monitored. Run `defib check`, which does not need the daemon."))
     }
 
     /// Returns the age of the states in whole seconds, or `None` if there are none.

@@ -24,8 +24,8 @@ type MetricFormatter = fn(&NodeMetricsJson) -> Option<String>;
 
 /// Metrics shown after the layers, as far as there is room.
 const METRIC_COLUMNS: [(&str, MetricFormatter); 6] = [
-    ("steal", |metrics| metrics.cpu_steal_percent.map(|percent| format!("{percent:.0} %"))),
-    ("mem free", |metrics| metrics.memory_available_percent.map(|percent| format!("{percent:.0} %"))),
+    ("steal", |metrics| metrics.cpu_steal_percent.map(|percent| format!("{percent:.0}%"))),
+    ("mem free", |metrics| metrics.memory_available_percent.map(|percent| format!("{percent:.0}%"))),
     ("load", |metrics| metrics.load1.map(|load| format!("{load:.1}"))),
     ("commit p99", |metrics| metrics.commit_p99_ms.map(|ms| format_latency(Some(ms)))),
     ("etcd db", |metrics| metrics.db_size_bytes.map(|bytes| format!("{:.0} MiB", bytes / 1_048_576.0))),

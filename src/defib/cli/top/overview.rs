@@ -180,7 +180,7 @@ impl ClusterRenderer<'_> {
         }
         let limits = self.render_limit_gauges();
         if let Some(first) = limits.first() {
-            let more = if limits.len() > 1 { format!("  +{} more in view 2", limits.len() - 1) } else { String::new() };
+            let more = if limits.len() > 1 { format!("  +{} more (press 2)", limits.len() - 1) } else { String::new() };
             lines.push(pad_or_truncate(
                 concat_lines([
                     pad_or_truncate(styled_line(" limits", DIM), LABEL_WIDTH),
@@ -266,7 +266,7 @@ fn limit_gauge(limit: &RunLimitJson) -> StyledLine {
     let filled = if full { CELLS } else { (used.saturating_mul(CELLS) / max_runs).max(1) };
     let bar: String = (0..CELLS).map(|cell| if cell < filled { '■' } else { '□' }).collect();
     let usage = match retry_after_ms {
-        _ if *exhausted => "exhausted until acknowledged".to_owned(),
+        _ if *exhausted => "limit reached; needs `defib ack`".to_owned(),
         Some(ms) => format!("next run allowed in {}", format_seconds(Duration::from_secs(ms / 1000))),
         None => format!("{used} of {max_runs} in {}", HumanDuration(Duration::from_secs(*window_s))),
     };

@@ -42,7 +42,7 @@ const VIEWS: [(TopView, &str, &str); 5] = [
 
 const HELP: [(&str, &str); 16] = [
     ("1  Esc", "status: root cause, next steps, defib's plan and nodes"),
-    ("2", "all findings with their causes, and run limits in use"),
+    ("2", "all findings with their causes, and rate limit usage"),
     ("3", "events (findings, decisions and actions), newest first"),
     ("4", "all clusters, worst first; Enter opens the selected cluster"),
     ("Tab", "next view"),
@@ -130,7 +130,7 @@ impl TopScreen {
             for state in &daemon_data.cluster_states {
                 lines.push(concat_lines([state_label(state), styled_line(format!(" {}", state.cluster), BOLD)]));
             }
-            lines.push(styled_line("window too small; q quits", DIM));
+            lines.push(styled_line("Too small. Press q to quit", DIM));
             return lines;
         }
         let mut lines = vec![header_line(daemon_data, state, now, width)];
@@ -318,7 +318,7 @@ fn findings_view(renderer: &ClusterRenderer<'_>) -> Vec<StyledLine> {
     .collect();
     let limits = renderer.render_limit_gauges();
     if !limits.is_empty() {
-        lines.extend([StyledLine::default(), styled_line("LIMITS IN USE", BOLD)]);
+        lines.extend([StyledLine::default(), styled_line("RATE LIMIT USAGE", BOLD)]);
     }
     lines.extend(side_by_side(Vec::new(), 2, limits));
     lines.into_iter().map(|line| pad_or_truncate(line, renderer.width)).collect()

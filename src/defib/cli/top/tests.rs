@@ -137,7 +137,9 @@ fn assert_in_order(screen: &str, texts: &[&str]) {
 #[test]
 fn outage_fits_80_by_24_with_steps_below_the_cause() {
     let screen = TopHarness::new(vec![outage("prod")]).render_text(80, 24);
-    let steps = " why     (likely) the disk is slow\n you  1. Stop the scrub: zpool scrub -p tank.\n      2. Then defib -c x recover.\n";
+    let steps = " why     (likely) the disk is slow\n \
+                 you  1. Stop the scrub: zpool scrub -p tank.\n      \
+                 2. Then defib -c x recover.\n";
     let top =
         ["live 00:01:40Z", "✗ OUTAGE  prod for 1m04s", "▀█  ▄ █▀█ █ █\n", "Nothing can be written.", "Running pods"];
     let rest = [steps, "cp1 rebooted", "Ann", "wiki.example", "about to run", "■■□□ restart-kubelet cp1: 1 of 2 in 1h"];
@@ -194,7 +196,7 @@ fn worst_cluster_is_first_and_selection_persists() {
         &harness.render_text(80, 24),
         &["✗ 1 outage", "✓ 1 healthy", "OUTAGE  prod", "←→ cluster", "q quit"],
     );
-    assert_in_order(&harness.press_keys("2").render_text(80, 40), &["[etcd-member-hung]", "LIMITS IN USE"]);
+    assert_in_order(&harness.press_keys("2").render_text(80, 40), &["[etcd-member-hung]", "RATE LIMIT USAGE"]);
     assert_in_order(&harness.press_keys("\t").render_text(80, 24), &["00:00:40Z route     direct to cp2"]);
     assert_in_order(
         &harness.press_keys("4").render_text(80, 24),

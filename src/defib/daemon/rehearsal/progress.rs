@@ -108,7 +108,7 @@ impl RehearsalProgress {
                 {
                     let FindingKey { rule_name: rule, subject, .. } = &condition.key;
                     self.first_monitoring_gap =
-                        Some(format!("defib could not check {rule} on {subject}: {}", condition.reason));
+                        Some(format!("defib could not run the {rule} check on {subject}: {}", condition.reason));
                 }
             }
         }
