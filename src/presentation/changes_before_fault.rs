@@ -87,7 +87,7 @@ impl FaultOnset<'_> {
     }
 }
 
-/// Summarizes the hour before `since_ms`: `possible trigger, 12m earlier: new Helm release a/b; 2 other changes`.
+/// Summarizes the hour before `since_ms`: `12m earlier (possible trigger): new Helm release a/b; 2 other changes`.
 /// Returns `None` if nothing is wrong or no change is known.
 pub(crate) fn summarize_changes(
     status: &ClusterStatus,
@@ -103,13 +103,13 @@ pub(crate) fn summarize_changes(
     let before: Vec<&ClusterChange> =
         status.recent_changes.iter().filter(|change| change.may_be_in_hour_before(began)).collect();
     let first = fault.most_relevant_change(&before, |change| *change)?;
-    let suspect = if fault.may_be_caused_by(first) { "possible trigger, " } else { "" };
+    let suspect = if fault.may_be_caused_by(first) { " (possible trigger)" } else { "" };
     let others = match before.len() - 1 {
         0 => String::new(),
         1 => "; 1 other change".to_owned(),
         count => format!("; {count} other changes"),
     };
-    Some(format!("{suspect}{}: {}{others}", fault.format_time_before_fault(first), first.description))
+    Some(format!("{}{suspect}: {}{others}", fault.format_time_before_fault(first), first.description))
 }
 
 #[cfg(test)]

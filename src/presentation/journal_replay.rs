@@ -350,14 +350,7 @@ impl ClusterHistory {
             RecordBody::ApiRoute(route) => {
                 self.vip_bypass_route = if route.bypasses_vip { Some((stamp, route.clone())) } else { None }
             }
-            RecordBody::OperatorCommand(command) => match (&command.command_kind, &command.playbook, &command.node) {
-                (OperatorCommandKind::Pause, ..) => self.latest_pause = Some((stamp, command.clone())),
-                (OperatorCommandKind::Resume, ..) => self.latest_pause = None,
-                (OperatorCommandKind::Ack, Some(playbook), Some(node)) => {
-                    _ = self.unacknowledged_harmful_repairs.remove(&[playbook.clone(), node.clone()])
-                }
-                _ => {}
-            },
+            RecordBody::OperatorCommand(command) => self.apply_command(stamp, command),
             RecordBody::RunSelected(decision) => self.runs.push(RunHistory {
                 decision: (stamp, decision.clone()),
                 step_outcomes: Vec::new(),
@@ -380,6 +373,17 @@ impl ClusterHistory {
                 if let Some(run) = self.run_mut(&harm.run) {
                     run.harmful_repair = Some((stamp, harm.clone()));
                 }
+            }
+            _ => {}
+        }
+    }
+
+    fn apply_command(&mut self, stamp: RecordSeqAndTime, command: &OperatorCommandRecordBody) {
+        match (&command.command_kind, &command.playbook, &command.node) {
+            (OperatorCommandKind::Pause, ..) => self.latest_pause = Some((stamp, command.clone())),
+            (OperatorCommandKind::Resume, ..) => self.latest_pause = None,
+            (OperatorCommandKind::Ack, Some(playbook), Some(node)) => {
+                _ = self.unacknowledged_harmful_repairs.remove(&[playbook.clone(), node.clone()])
             }
             _ => {}
         }

@@ -27,9 +27,18 @@ use crate::api::{self, HealthLevel};
 /// Words the root finding's `title` as a cause. A symptom is not a cause.
 fn cause_text(finding: &str, title: String) -> String {
     if api::only_restates_cluster_state(finding) {
-        format!("not identified (the symptom was that {title})")
+        format!("not identified. The symptom was that {title}")
     } else {
         title
+    }
+}
+
+/// Joins names as in `cp1, cp2 and cp3`.
+fn join_with_and<S: AsRef<str>>(names: &[S]) -> String {
+    let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
+    match names.split_last() {
+        Some((last, others)) if !others.is_empty() => format!("{} and {last}", others.join(", ")),
+        _ => names.concat(),
     }
 }
 

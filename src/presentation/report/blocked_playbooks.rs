@@ -1,6 +1,7 @@
 //! Blocked playbooks, grouped by what blocks them: a missing quorum that blocks six playbooks is one line.
 
 use crate::api::{BlockerJson, UnblockCategory, distinct_blockers, group_by_key, main_blocker_per_playbook};
+use crate::report::join_with_and;
 
 /// A playbook, its node and its blockers.
 type BlockedEntry<'a> = (&'a str, &'a str, &'a [BlockerJson]);
@@ -19,7 +20,7 @@ pub fn render_lines_by_blocker<'a>(entries: impl Iterator<Item = BlockedEntry<'a
     let render = |(text, plans): (&str, Vec<(&str, &str)>)| {
         let plans: Vec<String> = group_by_key(plans.into_iter())
             .iter()
-            .map(|(playbook, nodes)| format!("{playbook} on {}", nodes.join(", ")))
+            .map(|(playbook, nodes)| format!("{playbook} on {}", join_with_and(nodes)))
             .collect();
         format!("{}: {text}", plans.join("; "))
     };
@@ -63,7 +64,7 @@ pub(crate) fn group_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'
 pub fn render_lines_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> Vec<String> {
     let mut lines = Vec::new();
     for blocked in group_by_playbook(entries) {
-        lines.push(format!("  {} on {}", blocked.playbook, blocked.nodes.join(", ")));
+        lines.push(format!("  {} on {}", blocked.playbook, join_with_and(&blocked.nodes)));
         lines.extend(blocked.blocker_texts.iter().map(|reason| format!("    ✗ {reason}")));
     }
     lines

@@ -1,12 +1,13 @@
-//! One record as one line: `finding   vip-lost raised: no answer at the address`.
+//! One record as one line: `finding   vip-lost detected: the request to the VIP failed`.
 
 use std::borrow::Cow;
 
-use defib_journal::RecordBody;
+use defib_engine::interface::record::RunOutcome;
 use defib_journal::record_body::{
-    BlockerRecordBody, ConditionChange, ConfigReloadBody, OperatorCommandKind, OperatorCommandRecordBody,
-    PostStepRegressionBody, ProcessStartBody, RunSelectedBody,
+    BlockerRecordBody, ConditionChange, ConfigReloadBody, FindingBody, OperatorCommandKind, OperatorCommandRecordBody,
+    PostStepRegressionBody, ProcessStartBody, RunEndBody, RunSelectedBody, StepOutcomeBody,
 };
+use defib_journal::{RecordBody, StepIntentOutcome};
 use defib_system::wall_clock;
 use serde_json::Value;
 
@@ -37,35 +38,11 @@ pub fn render_record_line(body: &RecordBody) -> Option<RecordLine> {
             return None;
         }
         RecordBody::ProcessStart(record) => ("start", describe_start(record)),
-        RecordBody::ConfigReload(ConfigReloadBody {
-            requested_by: by,
-            config_file: file,
-            changes_or_errors: changes,
-            refused: false,
-            ..
-        }) => ("reload", format!("{by} loaded {file}: {}", changes.join("; "))),
-        RecordBody::ConfigReload(ConfigReloadBody {
-            requested_by: by,
-            config_file: file,
-            changes_or_errors: changes,
-            ..
-        }) => ("reload", format!("{by} failed to load {file} (configuration unchanged): {}", changes.join("; "))),
+        RecordBody::ConfigReload(record) => ("reload", describe_reload(record)),
         RecordBody::ShuttingDown(record) => ("stopping", record.text.clone()),
         RecordBody::ProcessExit(record) => ("stop", record.text.clone()),
         RecordBody::JournalLossAcknowledged(record) => ("journal", record.text.clone()),
-        RecordBody::Finding(record) if record.change == ConditionChange::Cleared => (
-            "finding",
-            format!("{} resolved: {}", finding_label(&record.finding, &record.node_or_cluster), record.evidence),
-        ),
-        RecordBody::Finding(record) => (
-            "finding",
-            format!(
-                "{} {}: {}",
-                finding_label(&record.finding, &record.node_or_cluster),
-                record.change,
-                record.evidence
-            ),
-        ),
+        RecordBody::Finding(record) => ("finding", describe_finding(record)),
         RecordBody::Incident(record) => ("incident", format!("{} {}: {}", record.incident, record.state, record.text)),
         RecordBody::Blocker(BlockerRecordBody {
             playbook,
@@ -83,10 +60,10 @@ pub fn render_record_line(body: &RecordBody) -> Option<RecordLine> {
             ("announced", format!("{} {} on {}: {}", record.run, record.playbook, record.node, record.text))
         }
         RecordBody::RunSelected(record) => ("decision", describe_decision(record)),
-        RecordBody::StepOutcome(record) => {
-            ("acted", format!("{} {} ({}); {}", record.run, record.action, record.outcome_name, record.text))
+        RecordBody::StepOutcome(record) => ("action", format!("{} {}", record.run, describe_step(record))),
+        RecordBody::RunEnd(record) => {
+            ("run", format!("{} {}: {}", record.run, describe_run_outcome(record), record.text))
         }
-        RecordBody::RunEnd(record) => ("run", format!("{} {}: {}", record.run, record.outcome_name, record.text)),
         RecordBody::PostStepRegression(PostStepRegressionBody { run, playbook, node, text, ack_command, .. }) => {
             let next = format!("defib has stopped acting on this cluster. Check the cluster, then run: {ack_command}");
             ("harm", format!("after {run} ({playbook} on {node}), {text}. {next}"))
@@ -106,28 +83,77 @@ pub fn render_record_line(body: &RecordBody) -> Option<RecordLine> {
     Some(RecordLine { label: Cow::Borrowed(label), text })
 }
 
+fn describe_reload(reload: &ConfigReloadBody) -> String {
+    let ConfigReloadBody { requested_by: by, config_file: file, .. } = reload;
+    let details = reload.changes_or_errors.join("; ");
+    if reload.refused {
+        format!("{by} failed to load {file} (configuration unchanged): {details}")
+    } else {
+        format!("{by} loaded {file}: {details}")
+    }
+}
+
+fn describe_finding(record: &FindingBody) -> String {
+    let finding = finding_label(&record.finding, &record.node_or_cluster);
+    let evidence = &record.evidence;
+    match &record.change {
+        ConditionChange::Raised => format!("{finding} detected: {evidence}"),
+        ConditionChange::Cleared if evidence.starts_with("after ") => format!("{finding} resolved {evidence}"),
+        ConditionChange::Cleared => format!("{finding} resolved: {evidence}"),
+        change => format!("{finding} {change}: {evidence}"),
+    }
+}
+
+/// `restart-service kubelet on cp1 failed: connection refused`.
+pub(super) fn describe_step(step: &StepOutcomeBody) -> String {
+    let outcome = match step.outcome() {
+        Some(StepIntentOutcome::Done) => "completed",
+        Some(StepIntentOutcome::Failed) => "failed",
+        Some(StepIntentOutcome::Refused) => "was rejected",
+        Some(StepIntentOutcome::Unknown) => "has an unknown result",
+        Some(StepIntentOutcome::CancelledBeforeStart) => "was canceled",
+        None => &step.outcome_name,
+    };
+    format!("{} {outcome}: {}", step.action, step.text)
+}
+
+/// Returns a run's outcome as a predicate, or its stored name if this version does not know it.
+pub(super) fn describe_run_outcome(run: &RunEndBody) -> &str {
+    match run.outcome() {
+        Some(RunOutcome::Recovered) => "succeeded",
+        Some(RunOutcome::PartiallyRecovered) => "partially succeeded",
+        Some(RunOutcome::Failed) => "failed",
+        Some(RunOutcome::FindingRecurred) => "had no lasting effect",
+        Some(RunOutcome::RefusedByTarget) => "was rejected",
+        Some(RunOutcome::CancelledBeforeStart) => "was canceled",
+        Some(RunOutcome::ReadOnlyStepsDispatched) => "completed",
+        Some(RunOutcome::Interrupted) => "was interrupted",
+        None => &run.outcome_name,
+    }
+}
+
 /// The clusters, the mode, the allowed playbooks, the journal and the listener. Older records have fewer fields.
 fn describe_start(start: &ProcessStartBody) -> String {
     let watched = match start.cluster_descriptions.join(", ") {
         clusters if clusters.is_empty() => String::new(),
         clusters => format!(" {clusters}"),
     };
-    let simulated = if start.simulated { " SIMULATION" } else { "" };
-    let mut text = format!("defib {} is monitoring{simulated}{watched} in {} mode", start.version, start.mode);
+    let simulated = if start.simulated { " (SIMULATION)" } else { "" };
+    let mut text = format!("defib {} is monitoring{watched} in {} mode{simulated}", start.version, start.mode);
     if let Some(allowed) = &start.allowed_playbooks {
         let label = |playbook: &String| {
             if start.simulation_tested_playbooks.contains(playbook) {
-                format!("{playbook} (UNPROVEN)")
+                format!("{playbook} (tested only in simulation)")
             } else {
                 playbook.clone()
             }
         };
         let allowed = allowed.iter().map(label).collect::<Vec<_>>().join(", ");
-        text.push_str(&format!("; allowed playbooks: {}", if allowed.is_empty() { "none" } else { &allowed }));
+        text.push_str(&format!(". Allowed playbooks: {}", if allowed.is_empty() { "none" } else { &allowed }));
     }
-    for (value, label) in [(&start.journal_dir, "journal in"), (&start.dashboard_address, "listening on")] {
+    for (value, label) in [(&start.journal_dir, "Journal in"), (&start.dashboard_address, "Listening on")] {
         if let Some(value) = value {
-            text.push_str(&format!("; {label} {value}"));
+            text.push_str(&format!(". {label} {value}"));
         }
     }
     let unfinished = [
@@ -158,7 +184,7 @@ fn describe_decision(decision: &RunSelectedBody) -> String {
     } = decision;
     let incident = incident.as_ref().map_or(String::new(), |incident| format!(" for {incident}"));
     let by = by.as_ref().map_or(String::new(), |by| format!(", requested by {by}"));
-    let unproven = if *unproven { "; UNPROVEN playbook" } else { "" };
+    let unproven = if *unproven { ". This playbook has been tested only in simulation" } else { "" };
     format!("{run} {playbook} on {node}{incident}: all {} safety checks passed{by}{unproven}", passed.len())
 }
 
@@ -196,9 +222,9 @@ pub fn cluster_state_line(headline: &ClusterHeadline) -> String {
     text
 }
 
-/// `apiserver-down cp1`, or `vip-lost` for a finding about the cluster.
+/// `apiserver-down on cp1`, or `vip-lost` for a finding about the cluster.
 pub fn finding_label(finding: &str, scope: &str) -> String {
-    if scope == "cluster" { finding.to_owned() } else { format!("{finding} {scope}") }
+    if scope == "cluster" { finding.to_owned() } else { format!("{finding} on {scope}") }
 }
 
 #[cfg(test)]

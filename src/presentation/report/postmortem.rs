@@ -208,12 +208,7 @@ impl<'a> PostmortemBuilder<'a> {
                     }
                     // The incident's first row is written seconds after its first finding. A risk that explains it may
                     // be years older.
-                    began_ms = began_ms.or_else(|| {
-                        let severe = findings.iter().filter(|(key, _)| {
-                            HealthLevel::from_rule_name(key.rule_name) >= Some(HealthLevel::Degraded)
-                        });
-                        Some(severe.map(|(_, raised)| raised.raised_at_ms).fold(row.at_ms, i64::min))
-                    });
+                    began_ms = began_ms.or_else(|| Some(earliest_failure_ms(&findings, row.at_ms)));
                 }
                 _ => {}
             }
@@ -325,18 +320,16 @@ impl<'a> PostmortemBuilder<'a> {
         let (sentence, rows) = last.map_or(("", &[][..]), |period| {
             (period.state_description.as_str(), period.cited_journal_row_numbers.as_slice())
         });
-        let when = if self.input.daemon_running {
-            String::new()
-        } else {
-            format!(" at the end of the journal ({} UTC)", self.format_time(self.input.journal_end_ms))
-        };
-        let verdict = if last.is_some_and(|period| period.level != Some(HealthLevel::Outage)) {
-            "Not fully recovered"
-        } else {
-            "Not resolved"
+        let is_available = last.is_some_and(|period| period.level != Some(HealthLevel::Outage));
+        let when = format!("when the journal ended at {} UTC", self.format_time(self.input.journal_end_ms));
+        let verdict = match (is_available, self.input.daemon_running) {
+            (true, true) => "The cluster has not fully recovered".to_owned(),
+            (true, false) => format!("The cluster had not fully recovered {when}"),
+            (false, true) => "The incident is still open".to_owned(),
+            (false, false) => format!("The incident was still open {when}"),
         };
         statement_citing_journal_rows(
-            format!("{verdict}{when}. {sentence}").trim_end().to_owned(),
+            format!("{verdict}. {sentence}").trim_end().to_owned(),
             rows.iter().copied().chain([self.first_and_last_row_seq[1]]),
         )
     }
@@ -390,7 +383,7 @@ impl<'a> PostmortemBuilder<'a> {
         let degraded_ms: i64 = degraded.map(|period| period.until_ms - period.from_ms).sum();
         if let Some(period) = longest_period(periods, HealthLevel::Degraded) {
             let text = format!(
-                "Degraded for {}. Longest-lasting state: {}",
+                "Degraded for {}. Main status: {}",
                 format_duration(degraded_ms),
                 quoted(&period.state_description)
             );
@@ -435,7 +428,7 @@ impl<'a> PostmortemBuilder<'a> {
         };
         let cause =
             self.state_with_all_findings().headline.cause_description.unwrap_or_else(|| self.root_cause_title(root));
-        statement_citing_journal_rows(cause, self.row_seqs_that_raised_finding(&root.finding))
+        statement_citing_journal_rows(capitalize_plain_word(cause), self.row_seqs_that_raised_finding(&root.finding))
     }
 
     /// The tree of causes; empty if there is only one finding.
@@ -450,8 +443,8 @@ impl<'a> PostmortemBuilder<'a> {
 
     fn push_subtree(&self, subtree: &CauseTree<'_>, depth: usize, lines: &mut Vec<ReportStatement>) {
         let because = if depth > 0 { "because " } else { "" };
-        let above = if subtree.is_shown_above { " (see above)" } else { "" };
-        let text = format!("{because}{}{above}", subtree.title);
+        let above = if subtree.is_shown_above { ", as explained above" } else { "" };
+        let text = capitalize_plain_word(format!("{because}{}{above}", subtree.title));
         lines.push(ReportStatement {
             indent_level: depth,
             ..statement_citing_journal_rows(text, self.row_seqs_that_raised_finding(subtree.finding))
@@ -525,6 +518,22 @@ fn synthetic_incident(root: FindingKey, findings: BTreeSet<FindingKey>) -> incid
         times_opened: 1,
         first_opened_at: opened,
     }
+}
+
+/// Returns when the first finding that degrades the cluster was raised, or `latest_ms` if that is earlier.
+fn earliest_failure_ms(findings: &BTreeMap<FindingKey, RaisedFinding>, latest_ms: i64) -> i64 {
+    let severe =
+        findings.iter().filter(|(key, _)| HealthLevel::from_rule_name(key.rule_name) >= Some(HealthLevel::Degraded));
+    severe.map(|(_, raised)| raised.raised_at_ms).fold(latest_ms, i64::min)
+}
+
+/// Capitalizes a clause that starts a sentence, unless it starts with a name such as `etcd` or `cp1`.
+fn capitalize_plain_word(mut clause: String) -> String {
+    const PLAIN_WORDS: [&str; 9] = ["a", "an", "the", "all", "more", "most", "some", "root", "workers"];
+    if clause.split_once(' ').is_some_and(|(word, _)| PLAIN_WORDS.contains(&word)) {
+        clause[..1].make_ascii_uppercase();
+    }
+    clause
 }
 
 /// A sentence of `defib status`, in quotation marks.

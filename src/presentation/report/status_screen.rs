@@ -6,6 +6,7 @@
 //! healthy, ? is unknown.
 
 mod cause_tree;
+mod check_footer;
 mod layer_table;
 mod summary;
 
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 pub(crate) use cause_tree::CauseTree;
+use check_footer::{next_command, probe_summary, push_unchecked_risks};
 use defib_engine::diagnosis;
 use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
@@ -23,15 +25,13 @@ use crate::api::{
     CheckReport, ClusterStateJson, ClusterStateSource, FindingKeyJson, HealthLevel, OpenFindingJson,
     PlaybookDecisionJson, RestorePlanJson, SIMULATION_NOTICE, UnevaluatedFindingJson, UnknownReasonJson, group_by_key,
 };
-use crate::report::journal_record_line;
+use crate::report::{join_with_and, journal_record_line};
 
 const MAX_CHECK_SCREEN_LINES: usize = 30;
 /// The column at which the text after a label begins.
 const TEXT_COLUMN: usize = 10;
 /// Number of steps that a full screen always keeps. `explain` shows all of them.
 const MIN_NEXT_STEPS_SHOWN: usize = 2;
-/// How many of the risks that a one-shot check cannot evaluate are named.
-const MAX_UNCHECKED_NAMED: usize = 6;
 
 impl ClusterStateJson {
     /// Adds the first lines of every screen: the state, who is affected, the cause, the steps, and what defib is doing.
@@ -56,7 +56,11 @@ impl ClusterStateJson {
         if self.simulated {
             page.push_line(SIMULATION_NOTICE);
         }
-        page.push_line(&self.status_line());
+        let (headline, detail) = self.status_line();
+        page.push_line(&headline);
+        if let Some((label, text)) = detail {
+            page.push_with_hanging_indent(&with_label(label, text, invocation), TEXT_COLUMN);
+        }
         if let Some(note) = self.summary_after_status_line() {
             page.push_with_hanging_indent(&with_label("note", note, invocation), TEXT_COLUMN);
         }
@@ -107,7 +111,7 @@ impl ClusterStateJson {
             page.push_truncatable(&format!("  workers {workers}"), TEXT_COLUMN);
         }
         if let Some(changed) = &self.headline.recent_changes {
-            page.push_first_line_only(&format!("  changed {changed}"), TEXT_COLUMN);
+            page.push_truncatable(&format!("  changed {changed}"), TEXT_COLUMN);
         }
         // Not wrapped, so that URLs can be copied.
         for (label, value) in self.headline.owner_and_runbook() {
@@ -196,11 +200,12 @@ impl ClusterStateJson {
             let Some(first) = group.first() else { continue };
             let nodes: Vec<&str> = group.iter().map(|finding| node_name_or_empty(&finding.key)).collect();
             let causes = self.immediate_causes(&group);
-            let because = if causes.is_empty() { String::new() } else { format!("; caused by {}", causes.join(", ")) };
+            let because =
+                if causes.is_empty() { String::new() } else { format!(". Caused by {}", join_with_and(&causes)) };
             let since = match group.iter().map(|finding| finding.opened_at_ms).min() {
                 _ if intermittent => ", intermittent".to_owned(),
                 Some(since) if self.source != ClusterStateSource::OneOffCheck => {
-                    format!(" for {}", self.elapsed_since(since))
+                    format!(", open for {}", self.elapsed_since(since))
                 }
                 _ => String::new(),
             };
@@ -257,7 +262,7 @@ impl ClusterStateJson {
     }
 
     fn unchecked_list(&self) -> TitledList {
-        let mut list = TitledList::new("", "findings that could not be checked");
+        let mut list = TitledList::uncounted("", "checks that could not run");
         self.outages_not_ruled_out().iter().for_each(|text| list.push(&format!("  ? {text}")));
         list
     }
@@ -274,18 +279,22 @@ impl ClusterStateJson {
         let text = |(reason, group): (&str, Vec<&UnevaluatedFindingJson>)| {
             let scopes: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.scope.as_str()).collect();
             let findings: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.finding.as_str()).collect();
-            let scopes = scopes.into_iter().map(|scope| if scope == "cluster" { "the cluster" } else { scope });
-            let scopes = Vec::from_iter(scopes).join(", ");
+            let nodes = Vec::from_iter(scopes.iter().filter(|scope| **scope != "cluster"));
+            let scopes = match (nodes.is_empty(), scopes.contains("cluster")) {
+                (true, _) => "the cluster".to_owned(),
+                (false, true) => join_with_and(&[nodes.as_slice(), &[&"the cluster"]].concat()),
+                (false, false) => join_with_and(&nodes),
+            };
             match (findings.len(), findings.first()) {
-                (1, Some(finding)) => format!("cannot check {finding} on {scopes}: {}", group[0].message),
-                (count, _) => format!("cannot check {count} conditions on {scopes}: {reason}"),
+                (1, Some(finding)) => format!("cannot check {scopes} for {finding}: {}", group[0].message),
+                (count, _) => format!("cannot run {count} checks on {scopes}: {reason}"),
             }
         };
         group_by_key(unknowns.map(|unknown| (common_reason(unknown), unknown))).into_iter().map(text).collect()
     }
 
     fn playbook_list(&self) -> TitledList {
-        let mut list = TitledList::new("PLAYBOOKS", "groups of playbooks");
+        let mut list = TitledList::uncounted("PLAYBOOKS", "playbook details");
         self.playbook_decision_lines().iter().for_each(|text| list.push(&format!("  {text}")));
         list
     }
@@ -307,7 +316,7 @@ impl ClusterStateJson {
         });
         for ((playbook, blockers), nodes) in group_by_key(ready) {
             let blockers = if blockers.is_empty() { blockers } else { format!(", but {blockers}") };
-            lines.push(format!("ready    {playbook} on {}{blockers}", nodes.join(", ")));
+            lines.push(format!("ready    {playbook} on {}{blockers}", join_with_and(&nodes)));
         }
         let blocked_plans = expected().filter(|plan| !plan.lacks_only_operator_permission);
         let blocked_plans =
@@ -453,7 +462,7 @@ impl ClusterStateJson {
     fn causes_and_effects(&self, invocation: &str) -> TitledList {
         let is_relevant =
             |finding: &OpenFindingJson| finding.is_degraded_or_worse() || self.causes_degradation_or_outage(finding);
-        self.findings_list(invocation, "CAUSAL CHAIN (lowest layer first)", "findings", is_relevant)
+        self.findings_list(invocation, "CAUSAL CHAIN (causes before effects)", "findings", is_relevant)
     }
 
     /// Adds the findings that keep defib from observing part of the cluster. They are always shown, because nothing
@@ -484,66 +493,6 @@ impl ClusterStateJson {
         let same_rule = |cause: &FindingKeyJson| cause.finding == risk.key.finding;
         risk.severity == "risk" && lost.any(|finding| finding.explained_by.iter().any(same_rule))
     }
-}
-
-/// The command to run next, whether it is about one cluster, and what it does.
-fn next_command(report: &CheckReport, daemon_running: bool) -> (&'static str, bool, &'static str) {
-    match report.state.headline.health_level {
-        HealthLevel::Healthy | HealthLevel::Risk if daemon_running => {
-            ("status", false, "shows the status from the running daemon")
-        }
-        HealthLevel::Healthy | HealthLevel::Risk => ("run", false, "monitors continuously and records a journal"),
-        HealthLevel::Outage | HealthLevel::Degraded
-            if !daemon_running && report.missing_credentials.iter().any(|missing| missing.config_key == "talos") =>
-        {
-            ("run", false, "monitors the cluster while you repair it and reports when it recovers")
-        }
-        HealthLevel::Outage | HealthLevel::Degraded
-            if report.state.playbook_evaluations.iter().any(|plan| plan.lacks_only_operator_permission) =>
-        {
-            ("recover", true, "shows the repair plan and asks for confirmation")
-        }
-        HealthLevel::Outage | HealthLevel::Degraded => {
-            ("recover --dry-run", true, "shows each playbook's safety checks without making changes")
-        }
-        HealthLevel::Unknown => ("check -o json", false, "shows all probe results, checks and metrics"),
-    }
-}
-
-/// Summarizes a one-shot check: how many probes ran, and their outcomes.
-fn probe_summary(report: &CheckReport) -> String {
-    let count = |outcome: fn(&str) -> bool| report.probe_results.iter().filter(|probe| outcome(&probe.outcome)).count();
-    let healthy = count(|outcome| outcome == "healthy");
-    let unknown = count(|outcome| outcome == "unknown");
-    format!(
-        "Checked at {} with {} probes: {healthy} ok, {} failed, {unknown} unknown. No changes were made.",
-        wall_clock::format_utc_date_time(report.at_ms),
-        report.probe_results.len(),
-        report.probe_results.len() - healthy - unknown,
-    )
-}
-
-/// Adds a line for the risks that a one-shot check could not evaluate, so that they are not mistaken for healthy.
-fn push_unchecked_risks(report: &CheckReport, page: &mut TerminalPage) {
-    let unchecked: BTreeSet<_> = report
-        .state
-        .unknown_findings
-        .iter()
-        .filter(|unknown| !unknown.is_degraded_or_worse())
-        .map(|unknown| unknown.key.finding.as_str())
-        .collect();
-    let verb = match unchecked.len() {
-        0 => return,
-        1 => "risk",
-        _ => "risks",
-    };
-    let listed: Vec<_> = unchecked.iter().take(MAX_UNCHECKED_NAMED).copied().collect();
-    let more = if unchecked.len() > listed.len() { ", …" } else { "" };
-    page.push_line(&format!(
-        "? A one-time check cannot evaluate {} {verb}: {}{more}",
-        unchecked.len(),
-        listed.join(", ")
-    ));
 }
 
 /// The reason why a condition is unknown, without the probe: a target that does not answer fails every probe alike.

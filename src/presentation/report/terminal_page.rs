@@ -36,6 +36,8 @@ pub(crate) struct TitledList {
     noun: &'static str,
     entries: Vec<Vec<String>>,
     omitted: usize,
+    /// The number of missing entries means something to the reader.
+    is_counted: bool,
     /// It loses entries only after everything else has been shortened.
     truncate_last: bool,
 }
@@ -58,16 +60,6 @@ impl TerminalPage {
     /// Adds a line that is never wrapped, because people copy it.
     pub(crate) fn push_unwrapped(&mut self, text: &str) {
         self.parts.push(PagePart::Line(vec![blank_control_chars(text)]));
-    }
-
-    /// Adds the first line of a text, which is left out if nothing else can go. A page without a limit shows all of it.
-    pub(crate) fn push_first_line_only(&mut self, text: &str, indent: usize) {
-        let mut lines = wrap_words(text, indent, TERMINAL_COLUMNS);
-        if lines.len() > 1 && self.max_lines != usize::MAX {
-            lines =
-                wrap_words(text, indent, TERMINAL_COLUMNS - 2).into_iter().take(1).map(|line| line + " …").collect();
-        }
-        self.parts.push(PagePart::ShrinkLast(vec![Vec::new(), lines]));
     }
 
     /// Adds a text that loses lines, down to none, if nothing else can be removed.
@@ -178,6 +170,7 @@ impl TerminalPage {
     /// `2 risks, 5 playbooks`; empty if everything is shown.
     fn omitted_summary(&self) -> String {
         let omitted = self.parts.iter().filter_map(|part| match part {
+            PagePart::List(TitledList { omitted: 1.., is_counted: false, noun, .. }) => Some((*noun).to_owned()),
             PagePart::List(TitledList { omitted: 1, noun, .. }) => {
                 let (first, rest) = noun.split_at(noun.find(' ').unwrap_or(noun.len()));
                 Some(format!("1 {}{rest}", first.trim_end_matches('s')))
@@ -212,7 +205,12 @@ impl PagePart {
 impl TitledList {
     /// A list without entries. Without a heading it continues the part above it.
     pub(crate) fn new(heading: &'static str, noun: &'static str) -> TitledList {
-        TitledList { heading, noun, entries: Vec::new(), omitted: 0, truncate_last: false }
+        TitledList { heading, noun, entries: Vec::new(), omitted: 0, is_counted: true, truncate_last: false }
+    }
+
+    /// Like [`TitledList::new`], for entries that each group several items, so that their number is not shown.
+    pub(crate) fn uncounted(heading: &'static str, noun: &'static str) -> TitledList {
+        TitledList { is_counted: false, ..TitledList::new(heading, noun) }
     }
 
     /// Adds an entry. A long entry is wrapped.

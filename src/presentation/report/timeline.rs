@@ -219,9 +219,9 @@ impl TimelineBuilder {
             RecordBody::Blocker(blocker) if self.on_permission_blocker(at, cluster, blocker) => {}
             RecordBody::Blocker(blocker) if blocker.change == ConditionChange::Raised => {
                 let text = if self.show_blockers {
-                    format!("cannot run {} on {}: {}", blocker.playbook, blocker.node, blocker.text)
+                    format!("cannot run {} on {} because {}", blocker.playbook, blocker.node, blocker.text)
                 } else {
-                    format!("did not run {} on {}: {}", blocker.playbook, blocker.node, blocker.text)
+                    format!("did not run {} on {} because {}", blocker.playbook, blocker.node, blocker.text)
                 };
                 let is_first = self.show_blockers
                     || EXPLANATORY_GUARDS.contains(&blocker.check.as_str())
@@ -337,10 +337,14 @@ impl TimelineBuilder {
 
     fn on_run_end(&mut self, at: UnixMs, run: &RunEndBody) {
         let text = match run.outcome() {
-            Some(RunOutcome::Recovered) => format!("verified: {}", run.text),
+            Some(RunOutcome::Recovered) => format!("verified that {}", run.text),
             Some(RunOutcome::PartiallyRecovered) => format!("partially fixed the problem: {}", run.text),
             Some(RunOutcome::ReadOnlyStepsDispatched) => return,
-            _ => format!("did not fix the problem ({}): {}", run.outcome_name, run.text),
+            _ => format!(
+                "reported that the repair {}: {}",
+                super::journal_record_line::describe_run_outcome(run),
+                run.text
+            ),
         };
         let is_first = self.reported.contains(&run.run);
         self.push_if_first(is_first, at, text);
@@ -414,7 +418,11 @@ fn render_entry(PendingEntry { at, event, cited_row_seqs: rows }: PendingEntry) 
         TimelineEvent::Text(actor, text) => (actor, text),
         TimelineEvent::ApiLost => ("cluster", "✗ the API is down at the VIP".to_owned()),
         TimelineEvent::QuorumLost => ("cluster", "✗ etcd lost quorum; writes are failing".to_owned()),
-        TimelineEvent::Finding(finding, nodes) => ("defib", format!("detected that {}", title(&finding, &nodes))),
+        TimelineEvent::Finding(finding, nodes) => {
+            let title = title(&finding, &nodes);
+            let about_itself = title.strip_prefix("defib ").map(|predicate| format!("it {predicate}"));
+            ("defib", format!("detected that {}", about_itself.unwrap_or(title)))
+        }
         TimelineEvent::IntermittentFinding(finding, nodes) => {
             ("defib", format!("detected an intermittent problem: {}", title(&finding, &nodes)))
         }
@@ -423,9 +431,14 @@ fn render_entry(PendingEntry { at, event, cited_row_seqs: rows }: PendingEntry) 
             ("defib", format!("would run {playbook} on {node} now, but {reason}"))
         }
         TimelineEvent::KubeletBackoff(nodes, wait) => {
-            let also = if nodes.len() > 1 { format!(" (also {})", nodes[1..].join(", ")) } else { String::new() };
-            let text = format!("is backing off {} before restarting the API server{also}", HumanDuration(wait));
-            ("cluster", format!("the kubelet on {} {text}", nodes[0]))
+            let subject = match nodes.as_slice() {
+                [node] => format!("the kubelet on {node} waits"),
+                _ => format!("the kubelets on {} wait", super::join_with_and(&nodes)),
+            };
+            (
+                "cluster",
+                format!("{subject} {} before restarting the API server (CrashLoopBackOff)", HumanDuration(wait)),
+            )
         }
     };
     TimelineEntry { at, actor, text, cited_row_seqs: rows }

@@ -38,15 +38,15 @@ impl<'a> PostmortemBuilder<'a> {
             && !unresolved.iter().any(|(open_key, _)| open_key.rule_name == key.rule_name)
         {
             let is_risk = diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.severity == Severity::Risk);
-            let prefix = if is_risk { "Prevent a recurrence, if not already done" } else { "If this happens again" };
+            let purpose = if is_risk { "To prevent a recurrence" } else { "If this happens again" };
             push_item(
-                format!("{prefix}: {}", self.root_cause_title(root)),
+                format!("Original problem: {}. {purpose}, follow these steps", self.root_cause_title(root)),
                 &key,
                 self.row_seqs_that_raised_finding(key.rule_name),
             );
         }
         if self.last_incident_record.has_state(IncidentState::PlaybookExhausted) {
-            let text = "defib has exhausted its playbooks. Run `defib explain` to see which playbook needs `defib ack`";
+            let text = "defib has no more repairs to try. Run `defib explain` to see which playbook needs `defib ack`";
             lines.push(statement_citing_journal_rows(text.to_owned(), [self.first_and_last_row_seq[1]]));
         }
         lines.extend(self.harmful_repair_action_item());

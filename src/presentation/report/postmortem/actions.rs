@@ -13,6 +13,8 @@ use super::time_format::format_duration;
 use super::would_have_run::lacks_permission;
 use crate::api::{ReportStatement, group_by_key};
 use crate::journal_replay::{ClusterHistory, RecordSeqAndTime, RunHistory};
+use crate::report::join_with_and;
+use crate::report::journal_record_line::{describe_run_outcome, describe_step};
 
 /// Maximum number of reasons listed for why nothing was done.
 const MAX_REASONS: usize = 8;
@@ -77,7 +79,7 @@ impl IncidentRun<'_> {
             ..statement_citing_journal_rows(text, [row.seq])
         };
         for (row, step) in self.run.step_outcomes.iter().filter(|(_, step)| !step.is_evidence_collection()) {
-            lines.push(nested(format!("{} ({}); {}", step.action, step.outcome_name, step.text), row));
+            lines.push(nested(describe_step(step), row));
         }
         lines.push(match &self.run.result {
             Some((row, run)) => match run.outcome() {
@@ -86,10 +88,14 @@ impl IncidentRun<'_> {
                 Some(RunOutcome::RefusedByTarget | RunOutcome::CancelledBeforeStart) => {
                     nested(format!("No changes made: {}", run.text), row)
                 }
-                Some(RunOutcome::Interrupted) | None => {
-                    nested(format!("Result not known yet ({}): {}", run.outcome_name, run.text), row)
-                }
-                _ => nested(format!("Did not fix the problem ({}): {}", run.outcome_name, run.text), row),
+                Some(RunOutcome::Interrupted) | None => nested(
+                    format!("The run {}, so its result is not known yet: {}", describe_run_outcome(run), run.text),
+                    row,
+                ),
+                _ => nested(
+                    format!("The run {} and did not fix the problem: {}", describe_run_outcome(run), run.text),
+                    row,
+                ),
             },
             None => nested("The journal has no result for this run".to_owned(), row),
         });
@@ -132,7 +138,7 @@ pub(super) fn summarize_runs(runs: &[IncidentRun<'_>], fallback_rows: [i64; 2]) 
         let playbooks = group_by_key(matching.iter().map(|run| (run.playbook(), run.node())));
         let playbooks = playbooks.iter().map(|(playbook, nodes)| {
             let nodes = Vec::from_iter(nodes.iter().copied().collect::<BTreeSet<&str>>());
-            format!("{playbook} on {}", nodes.join(", "))
+            format!("{playbook} on {}", join_with_and(&nodes))
         });
         let outcome = if matching.len() == 1 { singular } else { plural };
         clauses.push(format!("{} ({outcome})", Vec::from_iter(playbooks).join("; ")));
@@ -166,7 +172,7 @@ pub(super) fn run_statements(
         }
     }
     if !nodes.is_empty() {
-        let nodes = Vec::from_iter(nodes).join(", ");
+        let nodes = join_with_and(&Vec::from_iter(nodes));
         lines.push(statement_citing_journal_rows(
             format!("defib saved logs from {nodes}. Run `defib evidence {incident}` to view them"),
             rows,
@@ -238,13 +244,12 @@ pub(super) fn blocked_playbook_statements(
     main.sort_by_key(|(_, plans)| std::cmp::Reverse(max_duration(plans)));
     main.retain(|(_, plans)| max_duration(plans) >= MIN_BLOCKED_MS);
     let lines = main.iter().take(MAX_REASONS).map(|(text, plans)| {
-        let nodes =
-            |summary: &BlockerSummary<'_>| summary.blocked_ms_by_node.keys().copied().collect::<Vec<_>>().join(", ");
+        let nodes = |summary: &BlockerSummary<'_>| join_with_and(&Vec::from_iter(summary.blocked_ms_by_node.keys()));
         let labels: Vec<String> =
-            plans.iter().map(|(playbook, summary)| format!("{playbook} ({})", nodes(summary))).collect();
+            plans.iter().map(|(playbook, summary)| format!("{playbook} on {}", nodes(summary))).collect();
         let rows = plans.iter().flat_map(|(_, summary)| summary.rows.clone());
         statement_citing_journal_rows(
-            format!("{}: blocked for {} because {text}", labels.join(", "), format_duration(max_duration(plans))),
+            format!("{}: blocked for {} because {text}", labels.join("; "), format_duration(max_duration(plans))),
             rows,
         )
     });

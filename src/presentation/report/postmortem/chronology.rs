@@ -80,6 +80,9 @@ impl PostmortemBuilder<'_> {
                 RecordBody::ProcessStart(start) => {
                     lines.push(statement_at_row(format!("defib {} started in {} mode", start.version, start.mode)))
                 }
+                RecordBody::ProcessExit(stop) if stop.text.starts_with("shut down") => {
+                    lines.push(statement_at_row(format!("defib {}", stop.text)))
+                }
                 RecordBody::ProcessExit(stop) => lines.push(statement_at_row(format!("defib stopped: {}", stop.text))),
                 _ => timeline.apply_stored_row(row),
             }
@@ -126,7 +129,7 @@ impl PostmortemBuilder<'_> {
         if let Some(ended_ms) = self.ended_at_ms {
             lines.push(statement_at(
                 ended_ms,
-                format!("{} closed", self.input.incident),
+                format!("Incident {} closed", self.input.incident),
                 &self.first_and_last_row_seq[1..],
             ));
         }

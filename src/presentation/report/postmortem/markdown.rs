@@ -18,7 +18,7 @@ pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String>
     let IncidentReport { cluster, incident, worst_level: worst, began_at_ms: began_ms, .. } = report;
     let date = wall_clock::format_utc_date_time(*began_ms);
     let date = date.split('T').next().unwrap_or_default();
-    let mut lines = vec![format!("# Incident {incident} in {cluster} on {date}: {worst}"), String::new()];
+    let mut lines = vec![format!("# Incident {incident} in cluster {cluster} on {date}: {worst}"), String::new()];
     if report.simulated {
         lines.extend([SIMULATION_NOTICE.to_owned(), String::new()]);
     }
@@ -34,7 +34,7 @@ pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String>
         ("Timeline (UTC)", &report.timeline),
         (LOG_HEADING, &report.node_logs),
         ("Actions taken", &report.actions_taken),
-        ("Playbooks that would have run if allowed in act mode", &report.playbooks_lacking_permission),
+        ("Playbooks that were ready but not allowed to run", &report.playbooks_lacking_permission),
         ("Playbooks blocked by a safety check or a pause", &report.blocked_playbooks),
         ("Gaps in the data", &report.journal_gaps),
         ("Action items", &report.follow_ups),

@@ -78,7 +78,7 @@ pub(super) fn would_have_run_statements(
     let describe = |(playbook, opportunities): (&str, Vec<(i64, &BlockedInterval<'_>)>)| {
         let (at_ms, first) = opportunities.first()?;
         let nodes: BTreeSet<&str> = opportunities.iter().map(|(_, interval)| interval.blocker.node.as_str()).collect();
-        let nodes = Vec::from_iter(nodes).join(", ");
+        let nodes = crate::report::join_with_and(&Vec::from_iter(nodes));
         let text = format!("{playbook} on {nodes} passed all safety checks, but {}", first.blocker.text);
         Some(ReportStatement {
             at_ms: Some(*at_ms),

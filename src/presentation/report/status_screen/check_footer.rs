@@ -1,0 +1,71 @@
+//! The last lines of the `check` screen: what was checked, what could not be, and the next command.
+
+use std::collections::BTreeSet;
+
+use defib_system::wall_clock;
+
+use super::TerminalPage;
+use crate::api::{CheckReport, HealthLevel};
+
+/// How many of the risks that a one-shot check cannot evaluate are named.
+const MAX_UNCHECKED_NAMED: usize = 6;
+
+/// The command to run next, whether it is about one cluster, and what it does.
+pub(super) fn next_command(report: &CheckReport, daemon_running: bool) -> (&'static str, bool, &'static str) {
+    match report.state.headline.health_level {
+        HealthLevel::Healthy | HealthLevel::Risk if daemon_running => {
+            ("status", false, "shows the status from the running daemon")
+        }
+        HealthLevel::Healthy | HealthLevel::Risk => ("run", false, "monitors continuously and records a journal"),
+        HealthLevel::Outage | HealthLevel::Degraded
+            if !daemon_running && report.missing_credentials.iter().any(|missing| missing.config_key == "talos") =>
+        {
+            ("run", false, "monitors the cluster while you repair it and reports when it recovers")
+        }
+        HealthLevel::Outage | HealthLevel::Degraded
+            if report.state.playbook_evaluations.iter().any(|plan| plan.lacks_only_operator_permission) =>
+        {
+            ("recover", true, "shows the repair plan and asks for confirmation")
+        }
+        HealthLevel::Outage | HealthLevel::Degraded => {
+            ("recover --dry-run", true, "shows each playbook's safety checks without making changes")
+        }
+        HealthLevel::Unknown => ("check -o json", false, "shows all probe results, checks and metrics"),
+    }
+}
+
+/// Summarizes a one-shot check: how many probes ran, and their outcomes.
+pub(super) fn probe_summary(report: &CheckReport) -> String {
+    let count = |outcome: fn(&str) -> bool| report.probe_results.iter().filter(|probe| outcome(&probe.outcome)).count();
+    let healthy = count(|outcome| outcome == "healthy");
+    let unknown = count(|outcome| outcome == "unknown");
+    format!(
+        "Checked at {} with {} probes: {healthy} ok, {} failed, {unknown} unknown. No changes were made.",
+        wall_clock::format_utc_date_time(report.at_ms),
+        report.probe_results.len(),
+        report.probe_results.len() - healthy - unknown,
+    )
+}
+
+/// Adds a line for the risks that a one-shot check could not evaluate, so that they are not mistaken for healthy.
+pub(super) fn push_unchecked_risks(report: &CheckReport, page: &mut TerminalPage) {
+    let unchecked: BTreeSet<_> = report
+        .state
+        .unknown_findings
+        .iter()
+        .filter(|unknown| !unknown.is_degraded_or_worse())
+        .map(|unknown| unknown.key.finding.as_str())
+        .collect();
+    let verb = match unchecked.len() {
+        0 => return,
+        1 => "risk",
+        _ => "risks",
+    };
+    let listed: Vec<_> = unchecked.iter().take(MAX_UNCHECKED_NAMED).copied().collect();
+    let more = if unchecked.len() > listed.len() { ", …" } else { "" };
+    page.push_line(&format!(
+        "? A one-time check cannot evaluate {} {verb}: {}{more}",
+        unchecked.len(),
+        listed.join(", ")
+    ));
+}
