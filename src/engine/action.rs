@@ -96,8 +96,8 @@ pub struct ActionParameter {
 pub static ACTION_SPECS: &[ActionSpec] = &[
     ActionSpec {
         name: "collect-evidence",
-        description: "saves the node's service list, container list and logs in the journal directory (10 s \
-                      timeout); the next step does not wait for it",
+        description: "saves the node's service list, container list and logs in the journal directory (10s timeout), \
+                      without delaying the next step",
         syntax: ActionSyntax::NoArgs(Action::CollectDiagnostics),
     },
     ActionSpec {
@@ -124,8 +124,8 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "restart-container",
-        description: "stops a static pod's container through Talos, with a 10 s grace period; the kubelet then \
-                      starts a new container",
+        description: "stops a static pod's container through Talos, with a 10s grace period; the kubelet then starts \
+                      a new container",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "container",
             allowed_values: &["kube-apiserver", "kube-vip"],
@@ -136,9 +136,9 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "reclaim-space",
-        description: "saves an etcd snapshot in the journal directory, compacts the keyspace history, defragments \
-                      the members one at a time (the leader last) and disarms the NOSPACE alarm if this freed at \
-                      least a fifth of the database; stops at the first error",
+        description: "saves an etcd snapshot in the journal directory, compacts the keyspace history, then \
+                      defragments the members one at a time (the leader last). Disarms the NOSPACE alarm if this \
+                      freed at least 20% of the database. Stops at the first error",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "store",
             allowed_values: &["etcd"],
@@ -193,7 +193,7 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "reset-vm",
-        description: "hard-resets the node's VM through the hypervisor",
+        description: "performs a hard reset of the node's VM through the hypervisor",
         syntax: ActionSyntax::WithTimeout(|deadline| Action::OperateVm {
             operation: VmOperation::Reset,
             location: None,
@@ -202,9 +202,8 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "prioritise-vm",
-        description: "raises the CPU weight (cpuunits) of the node's VM to 1024 (never higher), effective \
-                      immediately and without a restart; the journal records the old value, and `defib history` \
-                      shows the command that restores it",
+        description: "raises the CPU weight (cpuunits) of the node's VM to 1024 (never higher). This takes effect \
+                      without a restart. `defib history` shows the command that restores the old value",
         syntax: ActionSyntax::WithTimeout(|deadline| Action::OperateVm {
             operation: VmOperation::RaiseCpuWeight,
             location: None,

@@ -25,6 +25,7 @@ mod reconfigure;
 mod run_phases;
 mod run_proposals;
 mod run_verification;
+mod status_snapshot;
 mod tracked_finding;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,22 +45,19 @@ use probe_burst::{BurstScheduler, ProbeRateLimiter};
 use run_proposals::ProposalState;
 use tracked_finding::{FindingTable, TrackedFinding};
 
-use crate::action::{Action, ActionRiskLevel};
-use crate::diagnosis::defib_self::network_isolated;
-use crate::diagnosis::{self, DiagnosisRule, RuleTag};
+use crate::diagnosis::{DiagnosisRule, RuleTag};
 use crate::finding::{FindingKey, StackLayer};
-use crate::incident::{FindingGraph, IncidentTracker, etcd_restore_plan};
+use crate::incident::{FindingGraph, IncidentTracker};
 use crate::interface::event::{EngineEvent, PollOutput};
 use crate::interface::record::{
     FindingsLeftOpenByPlaybook, IncidentState, JournalBatch, JournalRecord, PlaybookStepId, RunOutcome,
 };
 use crate::interface::saved_state::OpenIncident;
 use crate::interface::settings::{ClusterSettings, OperatingMode};
-use crate::interface::status;
 use crate::interface::status::ClusterStatus;
 use crate::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
 use crate::playbook::Playbook;
-use crate::safety::action_ledger::{ActionLedger, RateLimitUsage, TimestampedRow};
+use crate::safety::action_ledger::{ActionLedger, TimestampedRow};
 use crate::safety::blocker::UnblockCondition;
 use crate::safety::pause::ClusterPause;
 use crate::safety::post_repair_regression::PostRepairRegression;
@@ -352,18 +350,7 @@ impl ClusterEngine {
         self.handle_recovery_commands(recovery_commands, &mut poll);
         self.write_incidents(&open_findings, &evaluations, &mut poll);
         self.update_route(&mut poll);
-        let fault_since = self
-            .status
-            .findings
-            .iter()
-            .filter(|finding| finding.severity.is_failure())
-            .map(|finding| finding.started_at)
-            .min();
-        self.observation_state.store.change_tracker.sync_with_journal_records(
-            &mut poll.journal_batch.records,
-            fault_since,
-            now,
-        );
+        self.sync_recent_changes(&mut poll);
         let unblock_at = next_unblock_time(&evaluations, now.monotonic);
         let mut status = self.build_status(&open_findings, evaluations, &poll);
         status.latest_outage = self.outages.update(&status);
@@ -391,6 +378,22 @@ impl ClusterEngine {
             && !self.action_policy.is_one_shot_check;
         self.poll_schedule.wake_at = self.next_wake_time(unblock_at, now.monotonic);
         Some(output)
+    }
+
+    /// Synchronizes the change history with the journal records of this poll.
+    fn sync_recent_changes(&mut self, poll: &mut PollContext) {
+        let fault_since = self
+            .status
+            .findings
+            .iter()
+            .filter(|finding| finding.severity.is_failure())
+            .map(|finding| finding.started_at)
+            .min();
+        self.observation_state.store.change_tracker.sync_with_journal_records(
+            &mut poll.journal_batch.records,
+            fault_since,
+            poll.now,
+        );
     }
 
     /// Returns when the next poll is due if no event arrives.
@@ -497,113 +500,6 @@ impl ClusterEngine {
             poll.journal_batch.records.push(JournalRecord::RouteChanged { route: route.clone(), text });
         }
         poll.output.changed_api_route = if route == before { None } else { Some(route) };
-    }
-
-    fn build_status(
-        &self,
-        open: &FindingGraph,
-        evaluations: Vec<PlaybookEvaluation>,
-        poll: &PollContext,
-    ) -> ClusterStatus {
-        let now = poll.now;
-        let findings = self.findings_for_status(open, now);
-        let absent = findings.iter().map(|finding| &finding.key).filter(|key| !open.contains_key(key));
-        let flapping_absent = open.absent_intermittent_findings.iter().chain(absent).cloned().collect();
-        // A flapping quorum does not count as lost.
-        let is_quorum_lost = |(key, tracked): (&FindingKey, &TrackedFinding)| {
-            key.rule_name == diagnosis::ETCD_QUORUM_LOST_FINDING && tracked.debouncer.open_since().is_some()
-        };
-        let quorum_lost = self.tracked_findings.iter().any(is_quorum_lost);
-        let status = ClusterStatus {
-            evaluated_at: now,
-            findings,
-            currently_clear_flapping_findings: flapping_absent,
-            fault_on_node_majority: None,
-            is_own_network_down: poll.fleet.network_check_address_count > 0
-                && open.keys().any(|key| key.rule_name == network_isolated::RULE.name),
-            findings_with_unknown_state: self.findings_with_unknown_state(open),
-            open_incidents: self.incidents.open_incidents(),
-            recent_outage_count: self.incidents.recent_outage_count(poll.now.monotonic),
-            latest_outage: None,
-            pending_findings: self.tracked_findings.keys_where(TrackedFinding::is_pending).collect(),
-            findings_from_unverified_logs: self
-                .tracked_findings
-                .keys_where(TrackedFinding::has_only_unverified_evidence)
-                .collect(),
-            playbook_decisions: evaluations
-                .into_iter()
-                .map(|evaluation| status::PlaybookDecision {
-                    playbook: evaluation.playbook.name.clone(),
-                    trigger_finding: evaluation.playbook.trigger.rule.finding_key(&evaluation.node),
-                    node: evaluation.node,
-                    check_results: evaluation.check_results,
-                    test_evidence: evaluation.playbook.test_evidence,
-                })
-                .collect(),
-            rate_limit_usage: self.limit_usage(now),
-            active_run: self.run_state.active_run.as_ref().map(|run| status::RunStatus {
-                id: run.id.clone(),
-                playbook: run.playbook.name.clone(),
-                node: run.target_node.clone(),
-                phase_description: run.phase.description(),
-                effect_description: run.playbook.mutating_step().and_then(Action::effect_description),
-                starts_at: run.phase.starts_at(),
-                modifies_node: run.playbook.action_class() != ActionRiskLevel::ReadOnly
-                    && !run.playbook.only_raises_cpu_weight(),
-            }),
-            proposed_run: self.proposal_status(now),
-            etcd_restore_plan: if quorum_lost {
-                etcd_restore_plan::build_restore_plan(&self.cluster_view(poll))
-            } else {
-                None
-            },
-            unacknowledged_repair_regression: self.past_runs.circuit_breaker.unacknowledged_regression().cloned(),
-            active_pauses: self.operator_commands.pauses_since(None).map(|(pause, _)| pause.clone()).collect(),
-            vip_holder: self.cluster_view(poll).vip_holder().cloned(),
-            load_balancer_port: self.cluster_view(poll).load_balancer_port(),
-            api_route: self.route_selector.current_route().clone(),
-            node_metrics: node_metrics::collect_node_metrics(&self.cluster_view(poll)),
-            workers: self.cluster_view(poll).workers().ok().cloned(),
-            unreadable_credentials: self.cluster_view(poll).unreadable_credential(),
-            is_journal_available: self.journal_outbox.is_journal_available(),
-            recent_changes: self.observation_state.store.change_tracker.history(),
-        };
-        ClusterStatus {
-            fault_on_node_majority: status.root_cause().and_then(|root| self.find_shared_fault(root, open)),
-            ..status
-        }
-    }
-
-    /// Returns the findings whose state is unknown. An open finding is not listed a second time as unknown.
-    fn findings_with_unknown_state(&self, open: &FindingGraph) -> Vec<status::UnevaluableRule> {
-        let mut conditions = Vec::new();
-        for (key, tracked) in self.tracked_findings.iter() {
-            if let Some(reason) = tracked.reportable_unknown_reason()
-                && !open.contains_key(key)
-            {
-                conditions.push(status::UnevaluableRule {
-                    key: key.clone(),
-                    layer: tracked.rule.layer(),
-                    severity: tracked.rule.severity,
-                    reason,
-                });
-            }
-        }
-        conditions
-    }
-
-    fn limit_usage(&self, now: ClockReading) -> Arc<[RateLimitUsage]> {
-        // Without a reservation, the use of the limits does not change.
-        if self.past_runs.action_ledger.is_empty() && !self.status.rate_limit_usage.is_empty() {
-            return Arc::clone(&self.status.rate_limit_usage);
-        }
-        let limited = self.action_policy.playbooks.iter().filter(|playbook| !playbook.is_read_only());
-        let id = &self.id;
-        let nodes = &self.settings.nodes;
-        let uses = |playbook: &Arc<Playbook>| {
-            self.past_runs.action_ledger.limit_usages(id, nodes, &playbook.name, &playbook.limits, now)
-        };
-        limited.flat_map(uses).collect()
     }
 }
 

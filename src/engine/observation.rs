@@ -175,9 +175,9 @@ pub enum UnknownStateCause {
 impl fmt::Display for UnknownStateCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            UnknownStateCause::Unauthorized(detail) => write!(f, "defib's credential was rejected ({detail})"),
-            UnknownStateCause::LocalError(detail) => write!(f, "the probe failed on defib's host ({detail})"),
-            UnknownStateCause::NoCredential => f.write_str("no credential is configured (the port is open)"),
+            UnknownStateCause::Unauthorized(detail) => write!(f, "defib's credential was rejected with \"{detail}\""),
+            UnknownStateCause::LocalError(detail) => write!(f, "the probe failed on defib's host with \"{detail}\""),
+            UnknownStateCause::NoCredential => f.write_str("the port is open but no credential is configured"),
             UnknownStateCause::UnreadableData(detail) => f.write_str(detail),
         }
     }
@@ -286,12 +286,12 @@ impl fmt::Display for ProbeFailure {
             ProbeFailure::Timeout(TimeoutStage::Connect) => f.write_str("connection timed out"),
             ProbeFailure::Timeout(TimeoutStage::Handshake) => f.write_str("TLS handshake timed out"),
             ProbeFailure::Timeout(TimeoutStage::Response) => f.write_str("response timed out"),
-            ProbeFailure::Tls { detail, .. } => write!(f, "TLS error ({detail})"),
+            ProbeFailure::Tls { detail, .. } => write!(f, "TLS error \"{detail}\""),
             ProbeFailure::ResponseTooLarge => f.write_str("response too large"),
-            ProbeFailure::MalformedResponse(detail) => write!(f, "malformed response ({detail})"),
-            ProbeFailure::ProtocolViolation(detail) => write!(f, "protocol error ({detail})"),
+            ProbeFailure::MalformedResponse(detail) => write!(f, "malformed response \"{detail}\""),
+            ProbeFailure::ProtocolViolation(detail) => write!(f, "protocol error \"{detail}\""),
             ProbeFailure::ErrorStatus { code, detail } if detail.is_empty() => write!(f, "status {code}"),
-            ProbeFailure::ErrorStatus { code, detail } => write!(f, "status {code} ({detail})"),
+            ProbeFailure::ErrorStatus { code, detail } => write!(f, "status {code} \"{detail}\""),
         }
     }
 }

@@ -80,7 +80,7 @@ impl fmt::Display for UnknownVerdictReason {
                 let limit = HumanDuration(probe.max_age());
                 write!(
                     f,
-                    "defib last checked {} {} ago (limit {limit})",
+                    "defib last checked {} {} ago, and results expire after {limit}",
                     probe.probed_subject_text(),
                     HumanDuration(*age)
                 )
@@ -94,7 +94,7 @@ impl fmt::Display for UnknownVerdictReason {
             UnknownVerdictReason::SingleSample(probe) => {
                 write!(f, "defib needs a second sample of {}", probe.probed_subject_text())
             }
-            UnknownVerdictReason::PendingDebounce(evidence) => write!(f, "not confirmed yet ({evidence})"),
+            UnknownVerdictReason::PendingDebounce(evidence) => write!(f, "{evidence}, but this is not confirmed yet"),
             UnknownVerdictReason::OnNode(node, cause) => match **cause {
                 UnknownVerdictReason::TargetFailed { .. } => write!(f, "{cause} on {node}"),
                 _ => write!(f, "on {node}, {cause}"),

@@ -259,7 +259,7 @@ impl ClusterEngine {
             return None;
         }
         let reason = reason!(
-            "{finding} has been open for {open}, and the playbook waits until it has been open for {asked}",
+            "{finding} must last {asked} before this playbook runs ({open} so far)",
             finding = name,
             open = open_for,
             asked = required
@@ -485,7 +485,10 @@ impl ClusterEngine {
                         turn.or_else(|| self.trigger_blocker(playbook, tracked, since, Some(operator), now))
                     }
                     None => {
-                        let reason = reason!("{finding} is not open", finding = key.to_string());
+                        let reason = reason!(
+                            "this playbook's trigger ({finding}) has not been detected",
+                            finding = key.to_string()
+                        );
                         Some(Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange))
                     }
                 };
@@ -526,13 +529,17 @@ impl ClusterEngine {
             let findings = verify.describe_resolved_state(node);
             let within = HumanDuration(verify.clear_timeout);
             let steady_for = HumanDuration(verify.stay_clear_duration);
-            format!("{findings} (within {within} of the action, stable for {steady_for})")
+            format!("defib waits up to {within} until {findings}, then checks that this holds for {steady_for}")
         };
         RecoveryPlan {
             playbook: playbook.name.clone(),
             node: node.clone(),
             trigger_finding: trigger,
-            remaining_runs_text: if is_read_only { "one run each time the finding opens".to_owned() } else { limits() },
+            remaining_runs_text: if is_read_only {
+                "one run each time the problem occurs".to_owned()
+            } else {
+                limits()
+            },
             verification_text: if is_read_only {
                 "nothing to verify (read-only playbook)".to_owned()
             } else {

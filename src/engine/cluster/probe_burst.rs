@@ -274,7 +274,8 @@ fn is_success(outcome: &ProbeOutcome) -> bool {
 
 /// Whether the probe failed. A 429 is not a failure, and must not cause more requests.
 fn is_failure(outcome: &ProbeOutcome) -> bool {
-    matches!(outcome, ProbeOutcome::Unhealthy(failure) if !matches!(failure, ProbeFailure::ErrorStatus { code: 429, .. }))
+    let ProbeOutcome::Unhealthy(failure) = outcome else { return false };
+    !matches!(failure, ProbeFailure::ErrorStatus { code: 429, .. })
 }
 
 /// A token bucket shared by the bursts of all clusters. Holds [`MAX_PROBES_PER_SEC`] probes and refills within a

@@ -114,7 +114,7 @@ impl TrackedFinding {
 
     /// Returns the last evidence if the finding has recurred repeatedly. For findings that are closed now.
     pub(crate) fn evidence_if_recurring(&self, now: MonotonicTime) -> Option<String> {
-        Some(format!("{}; seen {}", self.latest_evidence, self.recurrences.describe_if_recurring(now)?))
+        Some(format!("{}; this happened {}", self.latest_evidence, self.recurrences.describe_if_recurring(now)?))
     }
 
     /// Returns the latest evidence as display text.
@@ -122,8 +122,8 @@ impl TrackedFinding {
         // The debouncer closes only after the condition has been clear for a while.
         let is_clearing = self.is_open_ignoring_flapping() && !self.is_raised && self.last_unknown_reason.is_none();
         match self.flaps.as_ref().and_then(FlapTracker::describe_if_flapping) {
-            _ if is_clearing => format!("recovering; previously {}", self.latest_evidence),
-            Some(summary) => format!("{}; seen {summary}", self.latest_evidence),
+            _ if is_clearing => format!("{}, but the latest check passed", self.latest_evidence),
+            Some(summary) => format!("{}; this happened {summary}", self.latest_evidence),
             None => self.latest_evidence.clone(),
         }
     }

@@ -30,12 +30,12 @@ impl TrackedIncident {
     pub(super) fn opening_message(&self) -> String {
         let prefix = match (self.current.describe_recurrence(), &self.preceding_playbook_run_id) {
             (Some(again), _) => format!("{again}; "),
-            (None, Some(run)) => format!("started after an action of {run}; "),
+            (None, Some(run)) => format!("started after repair {run}; "),
             (None, None) => String::new(),
         };
         let others = join_keys(self.current.open_findings.iter().filter(|key| **key != self.current.root_cause));
         let also = if others.is_empty() { others } else { format!("; also detected {others}") };
-        format!("{}root cause is {}{also}", prefix, self.current.root_cause)
+        format!("{}root cause is {}{also}", prefix, describe_key(&self.current.root_cause))
     }
 
     /// Returns the record that this incident was merged into incident `id`.
@@ -58,13 +58,17 @@ impl TrackedIncident {
 }
 
 pub(super) const UNVERIFIABLE_MESSAGE: &str =
-    "no data on its findings for 15m, so defib cannot tell whether the incident is resolved";
+    "no probe data for 15m, so defib cannot tell whether the incident is resolved";
 
 /// Describes what changed since the last record.
 pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> String {
     let mut parts = Vec::new();
     if previous.root_cause != current.root_cause {
-        parts.push(format!("root cause is {}, previously {}", current.root_cause, previous.root_cause));
+        parts.push(format!(
+            "root cause changed from {} to {}",
+            describe_key(&previous.root_cause),
+            describe_key(&current.root_cause)
+        ));
     }
     if previous.state != current.state {
         parts.push(
@@ -73,7 +77,7 @@ pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> Strin
                 IncidentState::Verifying => "the action finished, and defib is verifying the repair",
                 IncidentState::Open if previous.state == IncidentState::Closed => "still active after defib restarted",
                 IncidentState::Open if previous.state == IncidentState::ResolutionUnknown => {
-                    "data on its findings is available again"
+                    "probe data is available again"
                 }
                 IncidentState::Open if previous.state == IncidentState::PlaybookExhausted => {
                     "acknowledged by an operator"
@@ -102,7 +106,15 @@ pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> Strin
 }
 
 fn join_keys<'a>(keys: impl Iterator<Item = &'a FindingKey>) -> String {
-    keys.map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    keys.map(describe_key).collect::<Vec<_>>().join(", ")
+}
+
+/// `apiserver-down on cp1`, or only the name for a finding about the cluster.
+fn describe_key(key: &FindingKey) -> String {
+    match key.subject.node() {
+        Some(node) => format!("{} on {node}", key.rule_name),
+        None => key.rule_name.to_owned(),
+    }
 }
 
 pub(super) fn incident_record(incident: &Incident, text: String) -> JournalRecord {

@@ -278,10 +278,10 @@ impl VmActivity<'_> {
 impl fmt::Display for VmActivity<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            VmActivity::Lock(lock) => write!(f, "it is locked for {lock}"),
+            VmActivity::Lock(lock) => write!(f, "the VM has a {lock} lock"),
             VmActivity::Task(task) => write!(f, "a {task} task is in progress"),
-            VmActivity::HaManager(state) => write!(f, "its HA state is {state}"),
-            VmActivity::QemuMigrationOrSave(state) => write!(f, "it is being migrated or saved ({state})"),
+            VmActivity::HaManager(state) => write!(f, "the VM's HA state is {state}"),
+            VmActivity::QemuMigrationOrSave(state) => write!(f, "the VM is being migrated or saved ({state})"),
         }
     }
 }

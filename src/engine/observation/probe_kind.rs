@@ -220,8 +220,10 @@ probes! {
     /// The Talos machine stage, such as `running` or `upgrading` (Talos `MachineStatus`).
     BootStage {
         subject_text: "the Talos machine stage",
-        name: "talos.stage", scope: ProbeScope::Node, path: ProbeAccessRoute::TalosApi, config_requirement: ProbeConfigPrerequisite::TalosCredential,
-        interval: ms(5_000), timeout: ms(3_000), empty_probe_data: || ProbeData::BootStage(BootStage::Other(String::new())),
+        name: "talos.stage", scope: ProbeScope::Node, path: ProbeAccessRoute::TalosApi,
+        config_requirement: ProbeConfigPrerequisite::TalosCredential,
+        interval: ms(5_000), timeout: ms(3_000),
+        empty_probe_data: || ProbeData::BootStage(BootStage::Other(String::new())),
     }
     /// The state of the node's Cluster API Machine and Cluster. One list request covers all nodes.
     ClusterApi {

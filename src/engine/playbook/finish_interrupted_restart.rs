@@ -141,7 +141,7 @@ fn check_machine_undisturbed(
         Ok(BootStage::Running) => {}
         Ok(stage) => {
             return OWN_RESTART_CHECK.fail_with_blocker(
-                reason!("the Talos stage of {node} is {stage}", node, stage),
+                reason!("Talos on {node} is in the \"{stage}\" stage", node, stage),
                 UnblockCondition::TargetNodeStateChange,
             );
         }

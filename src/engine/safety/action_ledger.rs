@@ -592,7 +592,7 @@ impl SlidingWindow {
         let used = self.run_count;
         let limit = u64::from(self.limit.max_runs);
         let window = self.limit.window;
-        reason!("{used} of {limit} runs in {window} on {by}", by = scope, used, limit, window)
+        reason!("{used} of {limit} runs used on {by} in the last {window}", by = scope, used, limit, window)
     }
 }
 

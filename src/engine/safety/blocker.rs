@@ -102,8 +102,8 @@ impl UnblockCondition {
             UnblockCondition::OperatorIntervention | UnblockCondition::ObserveModeDisabled => {
                 "until an operator intervenes".to_owned()
             }
-            UnblockCondition::OperatorApproval => "until an operator approves it (defib approve)".to_owned(),
-            UnblockCondition::OperatorAck => "until an operator acknowledges it (defib ack)".to_owned(),
+            UnblockCondition::OperatorApproval => "until an operator runs `defib approve`".to_owned(),
+            UnblockCondition::OperatorAck => "until an operator runs `defib ack`".to_owned(),
             UnblockCondition::TargetNodeStateChange => "until this condition changes".to_owned(),
             UnblockCondition::NeverOnThisNode => "not applicable to this node".to_owned(),
             UnblockCondition::PlaybookAllowed => "until the playbook is allowed".to_owned(),

@@ -36,7 +36,7 @@ impl PlaybookTestEvidence {
         if self.is_tested_or_harmless() {
             String::new()
         } else {
-            format!("; UNPROVEN ({})", PlaybookTestEvidence::SimulatedOnly)
+            format!("; this playbook is unproven ({})", PlaybookTestEvidence::SimulatedOnly)
         }
     }
 }

@@ -80,7 +80,7 @@ pub(crate) fn choose_next_etcd_leader<'a>(
                 best = Some((status.raft_applied_index, node));
             }
             Ok(_) => {}
-            Err(rejection) => rejected.push(reason!("{node} is ruled out because {why}", node, why = rejection)),
+            Err(rejection) => rejected.push(reason!("{node} is not eligible ({why})", node, why = rejection)),
         }
     }
     match best {
@@ -97,30 +97,26 @@ fn check_candidate<'a>(
 ) -> Result<&'a EtcdStatus, ReasonMessage> {
     let status = view.node_probe_data::<EtcdStatus>(node)?;
     if status.is_learner {
-        return Err(reason!("it is a learner"));
+        return Err(reason!("the member is a learner"));
     }
     if status.leader_id != leader.member_id || status.cluster_id != leader.cluster_id {
-        return Err(reason!("it follows a different leader"));
+        return Err(reason!("the member follows a different leader"));
     }
     if status.corrupt_members().next().is_some() {
-        return Err(reason!("it has the finding {finding}", finding = corrupt::RULE.name));
+        return Err(reason!("{finding} was detected", finding = corrupt::RULE.name));
     }
     if !view.etcd_serves_linearizable_reads(node) {
-        return Err(reason!("it is not serving reads"));
+        return Err(reason!("the member is not serving reads"));
     }
     if status.raft_applied_index.saturating_add(MAX_LAG_ENTRIES) < leader.raft_applied_index {
         return Err(reason!(
-            "it is {behind} entries behind",
+            "the member is {behind} entries behind",
             behind = leader.raft_applied_index - status.raft_applied_index
         ));
     }
     for rule in DISQUALIFYING_FINDINGS.iter().filter_map(|name| diagnosis::find_rule(name)) {
         if let RuleVerdict::Raised(evidence) = (rule.assess)(view, &FindingSubject::Node(node.clone()), true) {
-            return Err(reason!(
-                "it has the finding {finding} ({evidence})",
-                finding = rule.name,
-                evidence = evidence.text
-            ));
+            return Err(reason!("{finding}, {evidence}", finding = rule.name, evidence = evidence.text));
         }
     }
     Ok(status)

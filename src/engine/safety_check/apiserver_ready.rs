@@ -24,16 +24,12 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             Ok(reason!("the API server on {node} is ready", node = ctx.target_node))
         }
         Ok(_) => {
-            let reason =
-                reason!("this playbook requires the API server on {node}, which is not ready", node = ctx.target_node);
+            let reason = reason!("the API server on {node} is not ready", node = ctx.target_node);
             CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
         }
         Err(cause) => {
-            let reason = reason!(
-                "this playbook requires the API server on {node}, and its readiness is unknown ({why})",
-                node = ctx.target_node,
-                why = cause
-            );
+            let reason =
+                reason!("the API server on {node} may not be ready ({why})", node = ctx.target_node, why = cause);
             CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
         }
     }

@@ -44,8 +44,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         0 => reason!("no probe gets a response, so defib has probably lost network connectivity"),
         canaries => {
             reason!(
-                "no node and no network check address ({canaries} configured) responds, so defib has probably lost \
-                 network connectivity",
+                "defib has probably lost network connectivity (no response from any node or network check address, \
+                 {canaries} configured)",
                 canaries
             )
         }

@@ -61,7 +61,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     CHECK.fail_with_blocker(
         reason!(
-            "the kubelet retries in {remaining}; defib restarts it only if at least {asked} of backoff is left",
+            "the restart backoff ends in {remaining}, and this playbook needs at least {asked} left",
             remaining = back_off.remaining,
             asked = ctx.check_duration_argument
         ),

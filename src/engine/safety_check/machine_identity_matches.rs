@@ -51,7 +51,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     if !view.settings.enabled_probes.contains(&PROBE) && !acts_via_hypervisor(ctx) {
         let reason = reason!(
-            "defib must verify the identity of {patient} through Talos before changing it. Set `talos` in defib.yaml",
+            "the identity of {patient} cannot be verified without Talos access. Set `talos` in defib.yaml",
             patient = target_node
         );
         return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
@@ -80,19 +80,14 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         }
         Err(cause) => {
             return CHECK.fail_with_blocker(
-                reason!(
-                    "defib must verify the identity of {patient} through Talos before changing it, but could not \
-                     ({why})",
-                    patient = target_node,
-                    why = cause
-                ),
+                reason!("the identity of {patient} could not be verified ({why})", patient = target_node, why = cause),
                 UnblockCondition::ProbeReturnsResult(PROBE),
             );
         }
     };
     check_identity_matches(ctx, identity)?;
     Ok(reason!(
-        "the host at {patient}'s address identifies as {machine}",
+        "the host at {patient}'s address reports the hostname {machine}",
         machine = identity.host_name,
         patient = target_node
     ))
@@ -115,7 +110,7 @@ fn check_addresses_not_swapped(ctx: &SafetyCheckContext<'_>) -> Result<(), Block
             };
             return CHECK.fail_with_blocker(
                 reason!(
-                    "the host at {node}'s address identifies as {machine}; {way_out}",
+                    "the host at {node}'s address reports the hostname {machine}; {way_out}",
                     machine = identity.host_name,
                     node,
                     way_out = hint

@@ -175,9 +175,19 @@ fn describe_transition(node: &NodeName, service: &NodeService) -> ReasonMessage 
     let NodeService { id, state_name, .. } = service;
     match service.state {
         ServiceState::Stopping => {
-            reason!("{service} on {node} is stopping (Talos state {state})", service = id, node, state = state_name)
+            reason!(
+                "the {service} service on {node} is still stopping (state {state})",
+                service = id,
+                node,
+                state = state_name
+            )
         }
-        _ => reason!("{service} on {node} is starting (Talos state {state})", service = id, node, state = state_name),
+        _ => reason!(
+            "the {service} service on {node} is still starting (state {state})",
+            service = id,
+            node,
+            state = state_name
+        ),
     }
 }
 
@@ -190,8 +200,7 @@ fn check_no_maintenance(ctx: &SafetyCheckContext<'_>, node: &NodeName, is_frozen
         // kubelet lets the boot finish (seen on Talos 1.13.9).
         Ok(BootStage::Booting) if ctx.playbook.only_starts_service() => {}
         Ok(stage) if *stage != BootStage::Running => {
-            let reason =
-                reason!("the Talos stage of {node} is {stage}; defib waits until the stage is running", node, stage);
+            let reason = reason!("Talos on {node} is in the \"{stage}\" stage, not \"running\"", node, stage);
             return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
         }
         Err(cause) if node == ctx.target_node && !is_frozen && ctx.view.settings.enabled_probes.contains(&kind) => {

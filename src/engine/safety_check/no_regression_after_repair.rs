@@ -16,7 +16,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     match ctx.unacknowledged_harmful_repair {
         _ if ctx.playbook.is_read_only() => Ok(reason!("the playbook is read-only")),
-        None => Ok(reason!("no regression followed the last repair")),
+        None => Ok(reason!("no earlier repair made the cluster worse")),
         Some(regression) => CHECK.fail_with_blocker(
             reason!(
                 "{harm}. Check the cluster, then run `{command}`",

@@ -118,7 +118,8 @@ fn check_static_pods_written(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker
         return Ok(());
     };
     let reason = reason!(
-        "Talos on {node} cannot write the static pod manifests ({said}, {ago} ago). This repair would not fix that",
+        "Talos on {node} cannot write the static pod manifests ({said}). This repair would not fix that error, last \
+         seen {ago} ago",
         node,
         ago,
         said = failure.log_line
@@ -135,7 +136,7 @@ fn check_pod_can_run(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let message = &problem.message;
     CHECK.fail_with_blocker(
         reason!(
-            "the kubelet on {node} {what} ({said}, {ago} ago). This repair would not fix that",
+            "the kubelet on {node} {what} ({said}). This was logged {ago} ago, and the repair would not change it",
             node = ctx.target_node,
             what = description,
             ago,
@@ -209,7 +210,7 @@ fn check_crash_not_persistent(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocke
     let cause = match view.last_apiserver_exit(node) {
         Some((ContainerExit { cause, log_line: message, .. }, ago)) if cause.recurs_after_restart() => {
             let reason = reason!(
-                "the API server on {node} {what} ({said}, {ago} ago). It will keep crashing until that is fixed",
+                "the API server on {node} {what} ({said}). The last crash was {ago} ago, and a restart would not help",
                 node,
                 what = cause.description(),
                 ago,
@@ -338,7 +339,7 @@ fn check_logs_readable(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     };
     let Some(kind) = required_probes(ctx).into_iter().map(|(_, kind)| kind).find(is_unreadable) else { return Ok(()) };
     let reason = reason!(
-        "defib cannot read a log on {node} ({why}), so it cannot rule out a fault that a reboot would make worse",
+        "a log on {node} is unreadable ({why}), so a reboot may not be safe",
         node,
         why = view.missing_data_reason(node, kind)
     );
@@ -368,7 +369,7 @@ fn check_node_disks(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(),
     };
     let hint = if error.is_persistent { ". Repair the disk, then reboot the node manually" } else { "" };
     let reason = reason!(
-        "disk {device} on {node} has errors ({line}, {ago} ago){way_out}",
+        "disk {device} on {node} had errors {ago} ago ({line}){way_out}",
         device = error.device,
         node,
         ago,
@@ -388,7 +389,7 @@ fn check_unverified_disk_errors(ctx: &SafetyCheckContext<'_>, node: &NodeName) -
         return Ok(());
     }
     let reason = reason!(
-        "a forwarded log line reports errors on disk {device} on {node} ({line}, {ago} ago)",
+        "a forwarded log line reported errors on disk {device} on {node} {ago} ago ({line})",
         device = error.device,
         node,
         ago,

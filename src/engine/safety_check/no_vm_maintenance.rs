@@ -38,8 +38,7 @@ pub(super) fn check_no_vm_maintenance(ctx: &SafetyCheckContext<'_>, node: &NodeN
         matches!(ctx.playbook.mutating_step(), Some(Action::OperateVm { operation: VmOperation::Resume, .. }))
             && vm.state != VmState::Prelaunch;
     if let Some(work) = vm.active_operations().find(|work| !(resumes && work.is_backup())) {
-        let reason =
-            reason!("{node}'s VM on {host} is busy because {what}", node, host = vm.host, what = work.to_string());
+        let reason = reason!("{node}'s VM on {host} is busy ({what})", node, host = vm.host, what = work.to_string());
         return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(vm_under_maintenance::RULE.name));
     }
     if node != ctx.target_node {
@@ -47,11 +46,8 @@ pub(super) fn check_no_vm_maintenance(ctx: &SafetyCheckContext<'_>, node: &NodeN
     }
     match &vm.state {
         VmState::IoError => {
-            let reason = reason!(
-                "{host} paused {node}'s VM because of an I/O error. Repair the storage first",
-                host = vm.host,
-                node
-            );
+            let reason =
+                reason!("{host} paused {node}'s VM after an I/O error. Repair the storage first", host = vm.host, node);
             CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
         }
         VmState::NoLongerListed | VmState::Unknown(_) if disrupts => {
@@ -95,7 +91,7 @@ fn check_stop_unintended(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
         }
         (Some(VmStopInitiator::User(user)), _) => {
             return block(reason!(
-                "{who} stopped {node}'s VM on {host}. If it should be running, start it manually",
+                "{who} stopped {node}'s VM on {host}. If the VM should be running, start it manually",
                 who = user,
                 node,
                 host
@@ -119,8 +115,8 @@ fn check_stop_unintended(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
         }
         (Some(VmStopInitiator::Guest), Some(stage)) if !stage.is_booting_or_running() => {
             return block(reason!(
-                "the Talos stage of {node} was {stage} before the VM stopped, so the stop was intentional. If it \
-                 should be running, start it on {host}",
+                "{node} was stopped intentionally (Talos reported \"{stage}\"). If the VM should be running, start \
+                 it on {host}",
                 node,
                 stage,
                 host

@@ -44,8 +44,7 @@ fn check_node_access(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
 }
 
-fn check_operator_permission(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let block = |reason: ReasonMessage| CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
+fn check_not_paused(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let blocking_pause =
         ctx.active_pauses.iter().find(|(pause, _)| pause.min_blocked_action_class <= ctx.playbook.action_class());
     if let Some((pause, unblock_condition)) = blocking_pause {
@@ -58,6 +57,12 @@ fn check_operator_permission(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessa
         };
         return CHECK.fail_with_blocker(reason, unblock_condition.clone());
     }
+    Ok(())
+}
+
+fn check_operator_permission(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let block = |reason: ReasonMessage| CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
+    check_not_paused(ctx)?;
     if ctx.playbook.is_manual_only()
         && !ctx.operator_request.is_some_and(|operator| operator.specifies_playbook_and_node)
     {

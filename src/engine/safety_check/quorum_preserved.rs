@@ -153,7 +153,7 @@ fn block_without_quorum(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, B
         let reason = reason!("defib cannot tell whether etcd has quorum ({why})", why = cause);
         return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(ProbeKind::EtcdReadLinearizable));
     }
-    let reason = reason!("etcd has no quorum, which this repair requires");
+    let reason = reason!("this repair requires etcd quorum, which is lost");
     CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(quorum_lost::RULE.name))
 }
 

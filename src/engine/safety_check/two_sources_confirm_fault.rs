@@ -84,7 +84,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return match probe_view(ctx).or_else(|_| talos_view(ctx)) {
             Ok(failures) => Ok(reason!("{lost}; {ill}", lost, ill = failures)),
             Err(inconclusive) => block(reason!(
-                "two independent sources must confirm that {patient} has failed, but only one does ({lost}); {not}",
+                "no second source confirms that {patient} has failed ({lost}). Other results: {not}",
                 patient = target_node,
                 lost,
                 not = inconclusive
@@ -92,8 +92,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         };
     }
     if is_working_leader(ctx) {
-        let reason =
-            reason!("{patient} is the etcd leader and is serving, so defib does not disrupt it", patient = target_node);
+        let reason = reason!("{patient} is the working etcd leader and must not be disrupted", patient = target_node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
     }
     let mut verdicts = vec![probe_view(ctx), talos_view(ctx), peer_view(ctx)];
@@ -116,7 +115,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let summary =
         if failures.is_empty() { reason!("none does") } else { reason!("only one does ({ill})", ill = failures) };
     block(reason!(
-        "two independent sources must confirm that {patient} has failed, but {seen}; {not}",
+        "two independent sources must confirm that {patient} has failed, but {seen}. Other results: {not}",
         patient = target_node,
         seen = summary,
         not = inconclusive
@@ -189,7 +188,7 @@ fn probe_view(ctx: &SafetyCheckContext<'_>) -> ViewVerdict {
             && !failure.is_inconclusive()
         {
             return Ok(reason!(
-                "the {probe} probe fails with \"{failure}\"",
+                "the {probe} probe fails with {failure}",
                 probe = kind.name(),
                 failure = failure.to_string()
             ));

@@ -24,9 +24,11 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let count = moves.len();
     // The check passes again when the oldest of the newest `limit` moves is too old to count.
     match moves.iter().rev().nth(limit.saturating_sub(1)) {
-        None => {
-            Ok(reason!("the VIP is stable (failover count {count} in the last {within})", count, within = move_window))
-        }
+        None => Ok(reason!(
+            "the VIP is stable (failover count is {count} for the last {within})",
+            count,
+            within = move_window
+        )),
         Some(at) => {
             let reason = reason!(
                 "the VIP moved {count} times in the last {within}, and this repair would move it again",

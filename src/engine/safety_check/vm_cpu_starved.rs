@@ -50,7 +50,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             let pressure = format_percent(pressure);
             let threshold = format_percent(threshold);
             let reason = reason!(
-                "{patient}'s VM waits for CPU only {pressure} of the time (threshold {least})",
+                "{patient}'s VM is waiting for CPU only {pressure} of the time (threshold {least})",
                 patient = target_node,
                 pressure,
                 least = threshold

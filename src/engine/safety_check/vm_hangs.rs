@@ -52,9 +52,11 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     check_cpu_not_starved(ctx, vm)?;
     check_peers_lost_contact(ctx)?;
     match view.vm_health_problem(target_node) {
-        Some(symptom) => {
-            Ok(reason!("{patient} {what}, and etcd on it is not responding", patient = target_node, what = symptom))
-        }
+        Some(symptom) => Ok(reason!(
+            "{patient} {what}, and its etcd member is not responding",
+            patient = target_node,
+            what = symptom
+        )),
         None if vm.nonzero_cpu_percent().is_none() => {
             let reason = reason!(
                 "{host} does not report whether {patient}'s VM is healthy",

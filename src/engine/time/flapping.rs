@@ -98,7 +98,7 @@ impl RecurrenceTracker {
         if count < FLAPPING_MIN_CLOSE_COUNT {
             return None;
         }
-        Some(format!("{count} times in {}, but not at the moment", HumanDuration(RECURRENCE_WINDOW)))
+        Some(format!("{count} times in {}, but is not happening now", HumanDuration(RECURRENCE_WINDOW)))
     }
 }
 

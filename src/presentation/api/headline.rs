@@ -140,7 +140,7 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
             cause_description: None,
             cause_confidence: None,
             recent_changes: None,
-            current_activity_text: "is monitoring.".to_owned(),
+            current_activity_text: "is monitoring the cluster.".to_owned(),
             other_problems: Vec::new(),
             next_steps: Vec::new(),
             owner_contact: context.cluster.owner_contact.clone(),

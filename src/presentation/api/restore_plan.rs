@@ -89,7 +89,7 @@ fn describe_first_step(plan: &etcd_restore_plan::EtcdRestorePlan) -> String {
         }
         (missing, unresponsive) if missing == unresponsive => plan.unresponsive_nodes.join(" and "),
         (1, _) => format!("{} (one is enough)", plan.unresponsive_nodes.join(" or ")),
-        (missing, _) => format!("{missing} of {}", plan.unresponsive_nodes.join(", ")),
+        (missing, _) => format!("any {missing} of {}", plan.unresponsive_nodes.join(", ")),
     };
     format!("Repair {nodes}. etcd then recovers automatically without data loss.")
 }
@@ -189,7 +189,7 @@ impl RestorePlanJson {
                 "If that is not possible, restore from {source_node}, which has the newest readable data. Later \
                  writes will be lost:"
             )),
-            (None, Some(reason)) => lines.push(format!("Do not restore etcd now: {reason}.")),
+            (None, Some(reason)) => lines.push(format!("Do not restore etcd yet, because {reason}.")),
             (None, None) => {}
         }
         lines

@@ -68,7 +68,7 @@ impl ActionLedger {
             reason!("{blocks}", blocks = blocking.reasons)
         } else if disrupts {
             let disruption_usage_text = MessageValue::JoinedReasons(", ", disruption_usages);
-            reason!("{used}; for disruptive repairs, {machines}", used, machines = disruption_usage_text)
+            reason!("{used}. For all disruptive repairs, {machines}", used, machines = disruption_usage_text)
         } else {
             reason!("{used}", used)
         };

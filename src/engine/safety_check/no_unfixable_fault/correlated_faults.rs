@@ -94,7 +94,7 @@ fn check_exit_message_not_repeated(ctx: &SafetyCheckContext<'_>) -> Result<(), B
         && view.observations.apiserver_exits.is_exit_message_repeated(node)
     {
         let reason = reason!(
-            "the API server on {node} exits with the same message on every start, so the cause persists ({said})",
+            "the API server on {node} fails with the same error on every start ({said})",
             node,
             said = exit.log_line
         );

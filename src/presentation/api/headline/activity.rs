@@ -1,10 +1,13 @@
 //! Describes what defib is doing about a cluster, or why it does nothing.
 
+use std::time::Duration;
+
 use defib_engine::action::ActionRiskLevel;
 use defib_engine::finding::Severity;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{ClusterStatus, RunStatus};
 use defib_engine::safety::blocker::{OPERATOR_PERMISSION_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME};
+use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
 
 use crate::api::{
@@ -14,11 +17,13 @@ use crate::api::{
 
 pub(super) fn describe_defib_activity(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> String {
     if let Some(run) = &status.active_run {
-        let effect = match run.effect_description {
-            Some(effect) if run.starts_at.is_some() => format!(" {effect}"),
-            _ => String::new(),
-        };
-        return format!("{} on {} ({}) {}.{effect}", run.playbook, run.node, run.id, describe_run_phase(run));
+        let label = format!("{} on {} ({})", run.playbook, run.node, run.id);
+        let phase = describe_run_phase(run);
+        if run.starts_at.is_none() {
+            return format!("has started {label} and {phase}.");
+        }
+        let effect = run.effect_description.map(|effect| format!(" {effect}")).unwrap_or_default();
+        return format!("has scheduled {label}, which {phase}.{effect}");
     }
     if let Some(harm) = &status.unacknowledged_repair_regression {
         let ack_command = harm.ack_command(&context.cluster.name);
@@ -34,13 +39,12 @@ pub(super) fn describe_defib_activity(context: ClusterWithOperatingMode<'_>, sta
         return format!("automatic repairs are paused by {}.", pause.paused_by);
     }
     if status.is_own_network_down {
-        return "cannot act without network connectivity. The cluster may be healthy, so do not restart a node \
-                because of this."
+        return "cannot act without network connectivity. The cluster may be healthy, so do not restart any node yet."
             .to_owned();
     }
     if status.playbook_decisions.is_empty() {
         return if status.findings.iter().all(|finding| finding.severity == Severity::Advice) {
-            "is monitoring.".to_owned()
+            "is monitoring the cluster.".to_owned()
         } else {
             "has no playbook for this problem.".to_owned()
         };
@@ -69,7 +73,8 @@ fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> String {
         return match (status.effective_mode(mode), &status.unreadable_credentials) {
             (OperatingMode::Observe, Some(unreadable_credentials)) => {
                 format!(
-                    "is only observing until its credentials are fixed ({unreadable_credentials}). Repair the cluster manually."
+                    "is only observing until its credentials are fixed ({unreadable_credentials}). Repair the \
+                     cluster manually."
                 )
             }
             (OperatingMode::Observe, None) => {
@@ -88,7 +93,8 @@ fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> String {
         OperatingMode::Observe => match &status.unreadable_credentials {
             Some(unreadable_credentials) => {
                 format!(
-                    "is only observing until its credentials are fixed ({unreadable_credentials}). It would run {runnable}."
+                    "is only observing until its credentials are fixed ({unreadable_credentials}). It would run \
+                     {runnable}."
                 )
             }
             None => format!("takes no action in observe mode, but would run {runnable}.{recover_hint}"),
@@ -154,8 +160,7 @@ fn describe_proposal(status: &ClusterStatus, plans: &[PlaybookDecisionJson]) -> 
 /// Describes the playbook that would run first, and what it waits for.
 fn describe_nearest_plan(plans: &[PlaybookDecisionJson]) -> String {
     let Some((plan, blocker)) = first_applicable(plans) else {
-        return "has no allowed playbook for the current findings. `defib explain --all` lists all playbooks."
-            .to_owned();
+        return "has no allowed playbook for this problem. `defib explain --all` lists all playbooks.".to_owned();
     };
     let needs_only_wait_or_permission = plan.blockers.iter().all(|blocker| {
         [TRIGGER_FINDING_CHECK_NAME, OPERATOR_PERMISSION_CHECK_NAME].contains(&blocker.safety_check_name.as_str())
@@ -176,7 +181,13 @@ fn describe_nearest_plan(plans: &[PlaybookDecisionJson]) -> String {
             } else {
                 ""
             };
-            format!("is waiting {}, then runs {label} if still needed.{waive_hint}", blocker.unblock_text)
+            match blocker.unblock_condition {
+                UnblockConditionJson::TimePasses { remaining_ms } => format!(
+                    "is going to run {label} in {} if the problem persists.{waive_hint}",
+                    HumanDuration(Duration::from_millis(remaining_ms))
+                ),
+                _ => format!("is waiting {} before it runs {label}.{waive_hint}", blocker.unblock_text),
+            }
         }
         Some(blocker) if blocker.unblock_condition == UnblockConditionJson::Acknowledgement => {
             let PlaybookDecisionJson { playbook, node, .. } = plan;
@@ -203,7 +214,7 @@ fn is_read_only(plan: &PlaybookDecisionJson) -> bool {
 }
 
 fn format_plan(plan: &PlaybookDecisionJson) -> String {
-    let unproven = if plan.is_only_tested_in_simulation { " (unproven)" } else { "" };
+    let unproven = if plan.is_only_tested_in_simulation { " (tested only in simulation)" } else { "" };
     format!("{}{unproven} on {}", plan.playbook, plan.node)
 }
 

@@ -112,7 +112,7 @@ fn is_confirmed_by_probes(status: &ClusterStatus, finding: &Finding) -> bool {
 /// Returns how to find the cause of a risk that is only a symptom, or `None` if its evidence is its reason.
 fn risk_hint(rule: &DiagnosisRule) -> Option<&'static str> {
     Some(match (rule.component, rule.failure_mode) {
-        (Component::NodeLeases, FailureMode::SymptomOnly) => "check the kubelet logs on that node",
+        (Component::NodeLeases, FailureMode::SymptomOnly) => "check the kubelet logs on an affected node",
         (Component::Machine, FailureMode::SymptomOnly | FailureMode::ExhaustedOrErroring) => {
             "check the logs of the node and its host"
         }
@@ -192,7 +192,7 @@ fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule) -> Option<Strin
         UnknownVerdictReason::NotConfigured(probe)
             if probe.spec().config_requirement == ProbeConfigPrerequisite::TalosCredential =>
         {
-            format!("log in to the node (defib cannot check {component} without `talos` in defib.yaml)")
+            format!("log in to the node. defib needs `talos` in defib.yaml to check {component}")
         }
         UnknownVerdictReason::NotConfigured(probe) => {
             format!("add {} to defib.yaml so that defib can check {component}", probe.enabling_config_keys()?)
@@ -224,13 +224,13 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey, separator: &str) -> 
     // A cause also counts while it is absent, if it keeps returning or if its effects last.
     let absence_note = match status.worst_incident() {
         _ if !keys.is_empty() || open.is_some() => "",
-        Some(incident) if incident.times_opened > 1 => ". This is intermittent and not present right now",
-        Some(_) => ". This is resolved, but its effects persist",
+        Some(incident) if incident.times_opened > 1 => ". The problem is intermittent and is not occurring right now",
+        Some(_) => ". The cause is resolved, but the cluster has not recovered yet",
         None => "",
     };
     let shared = status.fault_on_node_majority.as_ref().map(|shared| {
         format!(
-            ". It started on {} nodes within {}",
+            ". The problem began on {} nodes within {}",
             shared.nodes.len(),
             HumanDuration(shared.onset_window.max(Duration::from_secs(1)))
         )
@@ -250,7 +250,7 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey, separator: &str) -> 
     let title = match status.api_route.ready_apiserver_nodes.len() {
         // The rule's title is already the first sentence. Saying what still works narrows down the cause.
         ready @ 1.. if impact_of(root.rule_name) == Some(OutageImpact::VipUnreachable) => {
-            format!("the VIP is unreachable although API servers are ready ({ready} of {})", status.node_metrics.len())
+            format!("the VIP is unreachable with {ready} of {} API servers ready", status.node_metrics.len())
         }
         _ => finding_title(&keys),
     };

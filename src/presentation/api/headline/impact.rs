@@ -11,11 +11,11 @@ use defib_system::wall_clock;
 use crate::api::health_level::{self, HealthLevel};
 
 /// The sentence used if defib cannot evaluate the cluster.
-pub(crate) const UNKNOWN_IMPACT_TEXT: &str = "Unknown; defib cannot determine whether the cluster works.";
+pub(crate) const UNKNOWN_IMPACT_TEXT: &str = "The impact on workloads is unknown.";
 
 /// The findings about workers, the worst first, and what happens to the pods there.
 const WORKER_IMPACTS: [(&str, &str); 3] = [
-    ("nodes-lost", "Pods on the lost nodes receive no traffic"),
+    ("nodes-lost", "Pods on the unreachable workers receive no traffic"),
     ("workers-memory-short", "Pods on the workers that are out of memory are being killed"),
     ("nodes-flapping", "Pods on the flapping nodes intermittently lose traffic"),
 ];
@@ -30,9 +30,9 @@ pub(super) fn describe_impact(state: HealthLevel, status: &ClusterStatus) -> Opt
     let open: Vec<&DiagnosisRule> =
         status.present_findings().filter_map(|finding| diagnosis::find_rule(finding.key.rule_name)).collect();
     Some(match (pod_impact(status, &open), control_plane_impact(status, &open)) {
-        (None, None) => format!("No current impact; workloads and kubectl work.{}", last_outage(status)),
+        (None, None) => format!("Workloads and kubectl are working normally.{}", last_outage(status)),
         (None, Some(failure)) => format!("Existing pods keep running, but {failure}."),
-        (Some(pods), None) => format!("{pods}; other pods and kubectl are unaffected."),
+        (Some(pods), None) => format!("{pods}. Other pods and kubectl are working normally."),
         (Some(pods), Some(failure)) => format!("{pods}; {failure}."),
     })
 }
@@ -71,7 +71,7 @@ fn pod_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<String>
     if nodes.is_empty() || control_plane_impact(status, open).is_some() {
         return None;
     }
-    Some(format!("Only pods running on {}", Vec::from_iter(nodes).join(", ")))
+    Some(format!("Pods on {} may be affected", Vec::from_iter(nodes).join(" or ")))
 }
 
 /// Describes what the control plane fails to do, or returns `None` if it fully works.
@@ -99,9 +99,9 @@ fn control_plane_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Opti
     } else if no_vip {
         "clients that use the VIP (kubectl, possibly kubelets) cannot reach the API"
     } else if has(OutageImpact::NoControllers) {
-        "failed pods are not replaced, and rollouts and scaling are stalled; kubectl works"
+        "failed pods are not replaced and rollouts and scaling are stalled. kubectl still works"
     } else if has(OutageImpact::NoScheduling) {
-        "new and replacement pods stay Pending; kubectl works"
+        "new and replacement pods stay Pending. kubectl still works"
     } else if has(OutageImpact::NodesNotReady) {
         "the API is up"
     } else if status.recent_outage_count > 1 || flapping.any(|rule| fails_requests(rule.severity)) {

@@ -38,7 +38,7 @@ pub(super) fn describe_state(
             // A probe that ran and failed says more than a probe that is not configured.
             let reason = unknown_outages.min_by_key(|unknown| unknown.reason.unconfigured_probe().is_some());
             let reason = reason.map(|unknown| format!(" ({})", unknown.reason)).unwrap_or_default();
-            format!("The cluster's availability cannot be determined{reason}.")
+            format!("defib cannot tell whether the cluster is available{reason}.")
         }
         HealthLevel::Risk => format!("The API is up{}.{unstable}", describe_risks(status)),
         HealthLevel::Degraded => {
@@ -94,7 +94,7 @@ fn describe_redundancy(status: &ClusterStatus) -> String {
                 status.node_metrics.keys().filter(|node| !lost.contains(node)).map(String::as_str).collect();
             format!(" {remaining} of {total} API servers are healthy, so do not restart {}.", working.join(" or "))
         }
-        _ => " Failure tolerance is reduced.".to_owned(),
+        _ => " Control plane redundancy is reduced.".to_owned(),
     }
 }
 
@@ -189,8 +189,8 @@ fn describe_risks(status: &ClusterStatus) -> String {
     let first = format!(", but {}{}", finding_title(keys), if *recurs { " (intermittent)" } else { "" });
     match risks.len() {
         1 => first,
-        2 => format!("{first}, plus 1 other risk"),
-        count => format!("{first}, plus {} other risks", count - 1),
+        2 => format!("{first}. There is 1 other risk"),
+        count => format!("{first}. There are {} other risks", count - 1),
     }
 }
 

@@ -1,0 +1,129 @@
+//! Builds the status that a poll publishes.
+
+use std::sync::Arc;
+
+use super::playbook_selection::PlaybookEvaluation;
+use super::tracked_finding::TrackedFinding;
+use super::{ClusterEngine, PollContext, node_metrics};
+use crate::action::{Action, ActionRiskLevel};
+use crate::diagnosis;
+use crate::diagnosis::defib_self::network_isolated;
+use crate::finding::FindingKey;
+use crate::incident::{FindingGraph, etcd_restore_plan};
+use crate::interface::status::{self, ClusterStatus};
+use crate::playbook::Playbook;
+use crate::safety::action_ledger::RateLimitUsage;
+use crate::time::ClockReading;
+
+impl ClusterEngine {
+    pub(super) fn build_status(
+        &self,
+        open: &FindingGraph,
+        evaluations: Vec<PlaybookEvaluation>,
+        poll: &PollContext,
+    ) -> ClusterStatus {
+        let now = poll.now;
+        let findings = self.findings_for_status(open, now);
+        let absent = findings.iter().map(|finding| &finding.key).filter(|key| !open.contains_key(key));
+        let flapping_absent = open.absent_intermittent_findings.iter().chain(absent).cloned().collect();
+        // A flapping quorum does not count as lost.
+        let is_quorum_lost = |(key, tracked): (&FindingKey, &TrackedFinding)| {
+            key.rule_name == diagnosis::ETCD_QUORUM_LOST_FINDING && tracked.debouncer.open_since().is_some()
+        };
+        let quorum_lost = self.tracked_findings.iter().any(is_quorum_lost);
+        let status = ClusterStatus {
+            evaluated_at: now,
+            findings,
+            currently_clear_flapping_findings: flapping_absent,
+            fault_on_node_majority: None,
+            is_own_network_down: poll.fleet.network_check_address_count > 0
+                && open.keys().any(|key| key.rule_name == network_isolated::RULE.name),
+            findings_with_unknown_state: self.findings_with_unknown_state(open),
+            open_incidents: self.incidents.open_incidents(),
+            recent_outage_count: self.incidents.recent_outage_count(poll.now.monotonic),
+            latest_outage: None,
+            pending_findings: self.tracked_findings.keys_where(TrackedFinding::is_pending).collect(),
+            findings_from_unverified_logs: self
+                .tracked_findings
+                .keys_where(TrackedFinding::has_only_unverified_evidence)
+                .collect(),
+            playbook_decisions: evaluations
+                .into_iter()
+                .map(|evaluation| status::PlaybookDecision {
+                    playbook: evaluation.playbook.name.clone(),
+                    trigger_finding: evaluation.playbook.trigger.rule.finding_key(&evaluation.node),
+                    node: evaluation.node,
+                    check_results: evaluation.check_results,
+                    test_evidence: evaluation.playbook.test_evidence,
+                })
+                .collect(),
+            rate_limit_usage: self.limit_usage(now),
+            active_run: self.active_run_status(),
+            proposed_run: self.proposal_status(now),
+            etcd_restore_plan: if quorum_lost {
+                etcd_restore_plan::build_restore_plan(&self.cluster_view(poll))
+            } else {
+                None
+            },
+            unacknowledged_repair_regression: self.past_runs.circuit_breaker.unacknowledged_regression().cloned(),
+            active_pauses: self.operator_commands.pauses_since(None).map(|(pause, _)| pause.clone()).collect(),
+            vip_holder: self.cluster_view(poll).vip_holder().cloned(),
+            load_balancer_port: self.cluster_view(poll).load_balancer_port(),
+            api_route: self.route_selector.current_route().clone(),
+            node_metrics: node_metrics::collect_node_metrics(&self.cluster_view(poll)),
+            workers: self.cluster_view(poll).workers().ok().cloned(),
+            unreadable_credentials: self.cluster_view(poll).unreadable_credential(),
+            is_journal_available: self.journal_outbox.is_journal_available(),
+            recent_changes: self.observation_state.store.change_tracker.history(),
+        };
+        ClusterStatus {
+            fault_on_node_majority: status.root_cause().and_then(|root| self.find_shared_fault(root, open)),
+            ..status
+        }
+    }
+
+    fn active_run_status(&self) -> Option<status::RunStatus> {
+self.run_state.active_run.as_ref().map(|run| status::RunStatus {
+                id: run.id.clone(),
+                playbook: run.playbook.name.clone(),
+                node: run.target_node.clone(),
+                phase_description: run.phase.description(),
+                effect_description: run.playbook.mutating_step().and_then(Action::effect_description),
+                starts_at: run.phase.starts_at(),
+                modifies_node: run.playbook.action_class() != ActionRiskLevel::ReadOnly
+                    && !run.playbook.only_raises_cpu_weight(),
+            })
+}
+
+    /// Returns the findings whose state is unknown. An open finding is not listed a second time as unknown.
+    fn findings_with_unknown_state(&self, open: &FindingGraph) -> Vec<status::UnevaluableRule> {
+        let mut conditions = Vec::new();
+        for (key, tracked) in self.tracked_findings.iter() {
+            if let Some(reason) = tracked.reportable_unknown_reason()
+                && !open.contains_key(key)
+            {
+                conditions.push(status::UnevaluableRule {
+                    key: key.clone(),
+                    layer: tracked.rule.layer(),
+                    severity: tracked.rule.severity,
+                    reason,
+                });
+            }
+        }
+        conditions
+    }
+
+    fn limit_usage(&self, now: ClockReading) -> Arc<[RateLimitUsage]> {
+        // Without a reservation, the use of the limits does not change.
+        if self.past_runs.action_ledger.is_empty() && !self.status.rate_limit_usage.is_empty() {
+            return Arc::clone(&self.status.rate_limit_usage);
+        }
+        let limited = self.action_policy.playbooks.iter().filter(|playbook| !playbook.is_read_only());
+        let id = &self.id;
+        let nodes = &self.settings.nodes;
+        let uses = |playbook: &Arc<Playbook>| {
+            self.past_runs.action_ledger.limit_usages(id, nodes, &playbook.name, &playbook.limits, now)
+        };
+        limited.flat_map(uses).collect()
+    }
+}
