@@ -58,7 +58,8 @@ proptest! {
         let mut windows = SampleWindows::default();
         for (index, idle_s) in times.iter().enumerate() {
             let cpu = CpuTimes { idle_s: f64::from(*idle_s), ..CpuTimes::default() };
-            let machine = ProbeData::MachineMetrics(Box::new(MachineMetrics { cpu_times: cpu, ..MachineMetrics::default() }));
+            let metrics = MachineMetrics { cpu_times: cpu, ..MachineMetrics::default() };
+            let machine = ProbeData::MachineMetrics(Box::new(metrics));
             observe(&mut windows, index as u64 * STEP_MS, node_target("cp1"), ProbeKind::MachineMetrics, machine);
         }
         let counted = windows.boot_count_since(&"cp1".to_owned(), MonotonicTime(from as u64 * STEP_MS));

@@ -74,10 +74,7 @@ pub(super) fn parse_cluster(
     let vms = collect_vms(reader, &map, named_hypervisor.as_ref(), &parsed_nodes);
     let (nodes, address_positions) =
         parsed_nodes.into_iter().map(|parsed| (parsed.node, parsed.address_position)).unzip();
-    let playbook_list = |key: &str| map.get(key).map(|node| parse_allowed_playbooks(reader, node)).unwrap_or_default();
-    let allowed = playbook_list("arm");
-    let simulation_tested = playbook_list("arm-unproven");
-    reader.check_unique("playbook", allowed.iter().chain(&simulation_tested).map(|(name, position)| (name, *position)));
+    let (allowed, simulation_tested) = parse_playbook_lists(reader, &map);
     let maintenance = map
         .get("maintenance")
         .map(|node| maintenance_windows::parse_maintenance_windows(reader, node))
@@ -91,7 +88,7 @@ pub(super) fn parse_cluster(
         map.get("lifeline").map(|node| api_fallback::parse_api_fallback(reader, node, base_dir, has_kubernetes));
     let (fallback, fallback_positions) = fallback.unwrap_or_default();
     let allowed_positions = allowed.iter().chain(&simulation_tested).map(|(_, position)| *position).collect();
-    let playbook_names = |allowed: Vec<(String, SourcePosition)>| allowed.into_iter().map(|(name, _)| name).collect();
+    let playbook_names = |allowed: PlaybookList| allowed.into_iter().map(|(name, _)| name).collect();
     let snapshots = map
         .get("snapshots")
         .and_then(|node| snapshots::parse_snapshot_schedule(reader, node, base_dir, map.get("etcd").is_some()));
@@ -126,6 +123,18 @@ pub(super) fn parse_cluster(
             runbook: parse_single_line(reader, &map, "runbook"),
         },
     })
+}
+
+/// Playbook names, each with its position in the file.
+type PlaybookList = Vec<(String, SourcePosition)>;
+
+/// Parses `arm` and `arm-unproven`, and reports a playbook that is listed twice.
+fn parse_playbook_lists(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> (PlaybookList, PlaybookList) {
+    let parse_list = |key: &str| map.get(key).map(|node| parse_allowed_playbooks(reader, node)).unwrap_or_default();
+    let allowed = parse_list("arm");
+    let simulation_tested = parse_list("arm-unproven");
+    reader.check_unique("playbook", allowed.iter().chain(&simulation_tested).map(|(name, position)| (name, *position)));
+    (allowed, simulation_tested)
 }
 
 /// Returns the name under `hypervisors` and the hypervisor itself. The inner value is `None` if that entry is invalid.

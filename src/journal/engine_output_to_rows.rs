@@ -3,7 +3,8 @@
 
 use defib_engine::finding::FindingKey;
 use defib_engine::interface::record::{
-    FindingsLeftOpenByPlaybook, JournalBatch, JournalRecord, PlaybookStepId, RecordedCommand, StepIntent, StepOutcome,
+    FindingsLeftOpenByPlaybook, IncidentState, JournalBatch, JournalRecord, PlaybookStepId, RecordedCommand,
+    RunOutcome, StepIntent, StepOutcome,
 };
 use defib_engine::safety::post_repair_regression::{PostRepairRegression, RegressionKind};
 use defib_engine::state::apiserver_route::ApiRoute;
@@ -78,29 +79,14 @@ fn record_body(record: &JournalRecord, cluster: &str, boot: Option<&BootRelative
             busiest_guest_id,
             placeholder_values: template_vars,
         } => RecordBody::Finding(record_body::FindingBody {
-            finding: key.rule_name.to_owned(),
-            node_or_cluster: key.subject.to_string(),
-            change: condition_change(*opened),
-            flapping: *flapping,
-            evidence: text.clone(),
             vm_id: *vm_id,
             busiest_guest_id: *busiest_guest_id,
             template_vars: template_vars.clone(),
+            ..finding_body(key, *opened, *flapping, text)
         }),
-        JournalRecord::IncidentChanged {
-            incident_id: incident,
-            state,
-            root_cause: root,
-            open_findings: findings,
-            text,
-        } => RecordBody::Incident(record_body::IncidentRecordBody {
-            incident: incident.clone(),
-            state: state.to_string(),
-            root_finding: root.as_ref().map(|root| root.rule_name.to_owned()),
-            root_scope: root.as_ref().map(|root| root.subject.to_string()),
-            open_findings: findings.iter().map(finding_ref).collect(),
-            text: text.clone(),
-        }),
+        JournalRecord::IncidentChanged { incident_id, state, root_cause, open_findings, text } => {
+            incident_body(incident_id, *state, root_cause.as_ref(), open_findings, text)
+        }
         JournalRecord::BlockerChanged {
             playbook,
             node,
@@ -141,13 +127,8 @@ fn record_body(record: &JournalRecord, cluster: &str, boot: Option<&BootRelative
         JournalRecord::StepEnded { run_id: run, step_id: step, action_description: action, outcome } => {
             outcome_body(run, step, action, outcome)
         }
-        JournalRecord::RunEnded { run_id: run, outcome: state, text, unresolved_findings: unresolved } => {
-            RecordBody::RunEnd(record_body::RunEndBody {
-                run: run.clone(),
-                outcome_name: state.to_string(),
-                text: text.clone(),
-                unresolved_findings: unresolved.as_ref().map(unresolved_entry),
-            })
+        JournalRecord::RunEnded { run_id, outcome, text, unresolved_findings } => {
+            run_end_body(run_id, *outcome, text, unresolved_findings.as_ref())
         }
         JournalRecord::ClusterChanged(changed) => RecordBody::ClusterChange(changed.into()),
         JournalRecord::PostStepRegression(harm) => RecordBody::PostStepRegression(harmful_repair_body(harm, cluster)),
@@ -156,6 +137,49 @@ fn record_body(record: &JournalRecord, cluster: &str, boot: Option<&BootRelative
         }
         JournalRecord::RouteChanged { route, text } => RecordBody::ApiRoute(route_body(route, text)),
     }
+}
+
+/// The body of a finding that refers to no VM and has no placeholder values.
+fn finding_body(key: &FindingKey, is_open: bool, is_flapping: bool, evidence: &str) -> record_body::FindingBody {
+    record_body::FindingBody {
+        finding: key.rule_name.to_owned(),
+        node_or_cluster: key.subject.to_string(),
+        change: condition_change(is_open),
+        flapping: is_flapping,
+        evidence: evidence.to_owned(),
+        ..record_body::FindingBody::default()
+    }
+}
+
+fn incident_body<'a>(
+    incident: &str,
+    state: IncidentState,
+    root_cause: Option<&FindingKey>,
+    open_findings: impl IntoIterator<Item = &'a FindingKey>,
+    text: &str,
+) -> RecordBody {
+    RecordBody::Incident(record_body::IncidentRecordBody {
+        incident: incident.to_owned(),
+        state: state.to_string(),
+        root_finding: root_cause.map(|root| root.rule_name.to_owned()),
+        root_scope: root_cause.map(|root| root.subject.to_string()),
+        open_findings: open_findings.into_iter().map(finding_ref).collect(),
+        text: text.to_owned(),
+    })
+}
+
+fn run_end_body(
+    run: &str,
+    outcome: RunOutcome,
+    text: &str,
+    unresolved: Option<&FindingsLeftOpenByPlaybook>,
+) -> RecordBody {
+    RecordBody::RunEnd(record_body::RunEndBody {
+        run: run.to_owned(),
+        outcome_name: outcome.to_string(),
+        text: text.to_owned(),
+        unresolved_findings: unresolved.map(unresolved_entry),
+    })
 }
 
 fn announced_body(run: &str, playbook: &str, node: &str, text: &str) -> RecordBody {

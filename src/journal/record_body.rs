@@ -9,9 +9,9 @@
 
 mod accessors;
 mod command;
+mod condition_change;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,6 +22,7 @@ use super::notification::{NotificationBody, NotificationDeliveredBody};
 use super::state_transfer_on_rename::RenamesRecordBody;
 
 pub use command::{OperatorCommandKind, OperatorCommandRecordBody};
+pub use condition_change::ConditionChange;
 
 /// The contents of a row, by its kind.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -298,21 +299,6 @@ pub struct PauseEntry {
     pub expires_at_ms: Option<i64>,
 }
 
-/// Whether a condition began or ended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schemars(rename = "JournalChange")]
-pub enum ConditionChange {
-    /// The condition began.
-    Raised,
-    /// The condition ended.
-    Cleared,
-    /// A value that this version does not recognize.
-    #[serde(untagged)]
-    #[schemars(title = "from a newer version")]
-    Other(String),
-}
-
 /// A finding was raised or resolved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -582,22 +568,5 @@ impl RecordBody {
     pub fn to_columns(&self) -> serde_json::Result<(String, Value)> {
         let BodyColumns { kind, body } = serde_json::from_value(serde_json::to_value(self)?)?;
         Ok((kind, body))
-    }
-}
-
-impl Default for ConditionChange {
-    /// The key is missing, or cannot be read.
-    fn default() -> ConditionChange {
-        ConditionChange::Other(String::new())
-    }
-}
-
-impl fmt::Display for ConditionChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            ConditionChange::Raised => "raised",
-            ConditionChange::Cleared => "cleared",
-            ConditionChange::Other(value) => value,
-        })
     }
 }

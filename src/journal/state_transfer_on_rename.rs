@@ -205,20 +205,13 @@ pub fn detect_renames(
             certain.iter().flat_map(|to| nodes_of(to)).any(|current| earlier.is_same_node(current))
         };
         let successor_in = |to: &str| {
-            let is_new = |current: &&EverMonitoredNode| {
-                !nodes.iter().copied().chain(machines_in(&before, to)).any(|earlier| earlier.is_same_node(current))
-            };
-            let new: Vec<&EverMonitoredNode> = nodes_of(to).filter(is_new).collect();
-            let named = nodes.iter().filter(|earlier| !earlier.node_name.is_empty());
             let is_certain = certain.contains(to);
-            let nodes = named.map(|earlier| {
-                (earlier.node_name.clone(), successor_names(earlier, nodes_of(to), &new, is_certain && stays(earlier)))
-            });
+            let is_confirmed = |earlier: &EverMonitoredNode| is_certain && stays(earlier);
             ClusterRenameMapping {
                 old_cluster: from.to_owned(),
                 new_cluster: to.to_owned(),
                 is_confirmed_rename: is_certain,
-                node_successors: nodes.collect(),
+                node_successors: node_successors(nodes, to, (&before, &after), is_confirmed),
             }
         };
         let found: Vec<ClusterRenameMapping> = certain.iter().copied().chain(uncertain).map(successor_in).collect();
@@ -231,27 +224,45 @@ pub fn detect_renames(
             (earlier.is_in_current_config, EverMonitoredNode { cluster: cluster.to_owned(), ..(*earlier).clone() })
         }));
     }
-    // Nodes that were removed just now are evicted last.
+    let removed = before.keys().filter(|name| was_watched(name) && !after.contains_key(*name));
+    let renames = RenamesRecordBody {
+        highest_playbook_run_number: last_run,
+        added_clusters: added.iter().map(ToString::to_string).collect(),
+        removed_clusters: removed.map(ToString::to_string).collect(),
+        successors,
+        new_cluster_names: matching.new_cluster_names(&cluster_by_address),
+    };
+    (renames, with_host_names_and_uuids(known, watched).chain(absent_nodes_to_keep(absent)).collect())
+}
+
+/// Returns the names of each earlier node's successors in cluster `to`. `is_confirmed` says whether a node is known to
+/// be in that cluster now.
+fn node_successors(
+    earlier_nodes: &[&EverMonitoredNode],
+    to: &str,
+    (before, after): (&MachinesByCluster<'_>, &MachinesByCluster<'_>),
+    is_confirmed: impl Fn(&EverMonitoredNode) -> bool,
+) -> BTreeMap<String, Vec<String>> {
+    let current_nodes = || after.get(to).into_iter().flatten().copied();
+    let is_new = |current: &&EverMonitoredNode| {
+        !earlier_nodes.iter().copied().chain(machines_in(before, to)).any(|earlier| earlier.is_same_node(current))
+    };
+    let new: Vec<&EverMonitoredNode> = current_nodes().filter(is_new).collect();
+    let named = earlier_nodes.iter().filter(|earlier| !earlier.node_name.is_empty());
+    named
+        .map(|earlier| {
+            (earlier.node_name.clone(), successor_names(earlier, current_nodes(), &new, is_confirmed(earlier)))
+        })
+        .collect()
+}
+
+/// Limits the absent nodes to [`MAX_ABSENT_NODES`]. Nodes whose flag is set were removed just now and are evicted last.
+fn absent_nodes_to_keep(mut absent: Vec<(bool, EverMonitoredNode)>) -> impl Iterator<Item = EverMonitoredNode> {
     absent.sort_by_key(|(just_now, _)| !just_now);
-    let absent = absent
+    absent
         .into_iter()
         .take(MAX_ABSENT_NODES)
-        .map(|(_, machine)| EverMonitoredNode { is_in_current_config: false, ..machine });
-    let removed = before.keys().filter(|name| was_watched(name) && !after.contains_key(*name));
-    let added = added.iter().map(ToString::to_string).collect();
-    let removed = removed.map(ToString::to_string).collect();
-    let renamed = matching.new_cluster_names(&cluster_by_address);
-    let machines = with_host_names_and_uuids(known, watched).chain(absent).collect();
-    (
-        RenamesRecordBody {
-            highest_playbook_run_number: last_run,
-            added_clusters: added,
-            removed_clusters: removed,
-            successors,
-            new_cluster_names: renamed,
-        },
-        machines,
-    )
+        .map(|(_, machine)| EverMonitoredNode { is_in_current_config: false, ..machine })
 }
 
 /// Fills in identities. A node without a host name keeps the one known for its address, or else for its name. It gets

@@ -303,6 +303,8 @@ fn run_daemon_with_operator_pause(
         .output()
         .unwrap();
     let output = String::from_utf8_lossy(&status.stdout);
+    // The child also succeeds if the name matches no test.
+    assert!(output.contains("running 1 test"), "the child ran no test:\n{output}");
     assert!(status.status.signal().is_some() || status.status.success(), "the child failed by itself:\n{output}");
     status.status.signal()
 }

@@ -106,8 +106,10 @@ fn ack_count(dir: &Path) -> usize {
 fn kill_after(dir: &Path, lifetime: Duration, await_first_ack: bool) -> u64 {
     let before = ack_count(dir);
     let started = Instant::now();
+    // Test names do not include the crate.
+    let (_, writer_test) = concat!(module_path!(), "::as_writer").split_once("::").unwrap();
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "random_kills::as_writer", "--nocapture"])
+        .args(["--exact", writer_test, "--nocapture"])
         .env("KILLS_FOLDER", dir)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -125,7 +127,7 @@ fn kill_after(dir: &Path, lifetime: Duration, await_first_ack: bool) -> u64 {
     child.wait().unwrap();
     let mut stderr = String::new();
     child.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
-    assert!(found.is_some(), "the writer failed by itself:\n{stderr}");
+    assert!(found.is_some(), "the writer failed or did not run:\n{stderr}");
     found.unwrap_or_default()
 }
 

@@ -58,6 +58,26 @@ pub(crate) async fn machine_metrics(e2e_context: &E2eContext, node: LabNode) -> 
     }
 }
 
+async fn assert_node_metrics_are_read(e2e_context: &E2eContext, node: LabNode) {
+    let sample = machine_metrics(e2e_context, node).await;
+    assert!(sample.memory_total_bytes > 1 << 28 && sample.memory_available_bytes < sample.memory_total_bytes);
+    assert!(
+        sample.boot_time_s > 1_700_000_000 && sample.cpu_times.user_s > 0.0 && sample.cpu_times.idle_s > 0.0,
+        "{sample:?}"
+    );
+    assert!(!sample.disks.is_empty(), "{sample:?}");
+    let [filesystem] = sample.filesystems.as_slice() else { panic!("{sample:?}") };
+    assert!(filesystem.mount_point == "/var" && filesystem.size_bytes > 1 << 30, "{sample:?}");
+    assert!(0 < filesystem.available_bytes && filesystem.available_bytes < filesystem.size_bytes, "{sample:?}");
+    assert_eq!(sample.has_hardware_watchdog, Some(false), "nobody told this Talos to feed one");
+    let ProbeData::KernelLog(log) = probe(e2e_context, node, ProbeKind::KernelLog, None).await else {
+        panic!("no kernel log")
+    };
+    assert!(log.oom_kills.len() <= 64, "{log:?}");
+    let offset = sample.clock_offset_ms.unwrap().unsigned_abs();
+    assert!(offset <= sample.clock_uncertainty_ms + 1, "one machine has one clock: {sample:?}");
+}
+
 pub(crate) fn all_metrics_are_read(e2e_context: &E2eContext) {
     e2e_context.run_on_defib_host(async || {
         let mut leaders = 0;
@@ -107,23 +127,7 @@ pub(crate) fn all_metrics_are_read(e2e_context: &E2eContext) {
             assert!(list.cluster_id != 0 && list.members.iter().all(|member| !member.is_learner && member.id != 0));
             assert!(list.members.iter().all(|member| member.peer_urls[0].ends_with(":2380")), "{list:?}");
 
-            let sample = machine_metrics(e2e_context, node).await;
-            assert!(sample.memory_total_bytes > 1 << 28 && sample.memory_available_bytes < sample.memory_total_bytes);
-            assert!(
-                sample.boot_time_s > 1_700_000_000 && sample.cpu_times.user_s > 0.0 && sample.cpu_times.idle_s > 0.0,
-                "{sample:?}"
-            );
-            assert!(!sample.disks.is_empty(), "{sample:?}");
-            let [filesystem] = sample.filesystems.as_slice() else { panic!("{sample:?}") };
-            assert!(filesystem.mount_point == "/var" && filesystem.size_bytes > 1 << 30, "{sample:?}");
-            assert!(0 < filesystem.available_bytes && filesystem.available_bytes < filesystem.size_bytes, "{sample:?}");
-            assert_eq!(sample.has_hardware_watchdog, Some(false), "nobody told this Talos to feed one");
-            let ProbeData::KernelLog(log) = probe(e2e_context, node, ProbeKind::KernelLog, None).await else {
-                panic!("no kernel log")
-            };
-            assert!(log.oom_kills.len() <= 64, "{log:?}");
-            let offset = sample.clock_offset_ms.unwrap().unsigned_abs();
-            assert!(offset <= sample.clock_uncertainty_ms + 1, "one machine has one clock: {sample:?}");
+            assert_node_metrics_are_read(e2e_context, node).await;
         }
         assert_eq!(leaders, 1);
         let ProbeData::Credentials(credentials) = probe(e2e_context, LabNode::Cp1, ProbeKind::Credentials, None).await

@@ -203,10 +203,11 @@ async fn forward_connection(fallback: &FallbackListener, mut client: TcpStream, 
     set_socket_options(&server);
     let metrics = &fallback.metrics;
     metrics.open_connections.increment(1);
+    let byte_counters = (&metrics.sent_bytes, &metrics.received_bytes);
     let end = tokio::select! {
         biased;
         () = wait_until_server_dead(&mut routes, node, last_activity) => ConnectionEnd::AbortedByListener,
-        end = tcp_relay::relay_bidirectional(&mut client, &mut server, (&metrics.sent_bytes, &metrics.received_bytes), last_activity) => match end {
+        end = tcp_relay::relay_bidirectional(&mut client, &mut server, byte_counters, last_activity) => match end {
             Ok(()) => ConnectionEnd::Closed,
             Err(_) => ConnectionEnd::Broken,
         },

@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::client::kubernetes::tests::TlsFixture;
 
-const CHILD_TEST_NAME: &str = "observe::amplification_tests::child_probes_under_memory_limit";
+const CHILD_TEST_PATH: &str = concat!(module_path!(), "::child_probes_under_memory_limit");
 const MEMORY_KIB: u32 = 512 * 1024;
 /// The default gRPC message size limit.
 const RESPONSE_BYTES: usize = 4 * 1024 * 1024 - 16;
@@ -69,7 +69,8 @@ async fn decoded_response_size_is_bounded() {
     let port = listener.local_addr().unwrap().port().to_string();
     let server = tokio::spawn(serve(listener, ca));
     let test_binary = std::env::current_exe().unwrap();
-    let script = format!("ulimit -v {MEMORY_KIB} && exec \"$0\" --ignored --exact {CHILD_TEST_NAME}");
+    let script =
+        format!("ulimit -v {MEMORY_KIB} && exec \"$0\" --ignored --exact {}", test_name_without_crate(CHILD_TEST_PATH));
     let mut child = Command::new("sh");
     child.arg("-c").arg(script).arg(test_binary).env("PORT", port).env("FOLDER", dir.path());
     // Use one malloc arena, because each reserves 64 MiB of address space.
@@ -80,7 +81,7 @@ async fn decoded_response_size_is_bounded() {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stdout}{stderr}");
     // The child also succeeds if the name matches no test.
-    assert!(stdout.contains("test result: ok. 1 passed;"), "{CHILD_TEST_NAME} did not run: {stdout}");
+    assert!(stdout.contains("test result: ok. 1 passed;"), "{CHILD_TEST_PATH} did not run: {stdout}");
 }
 
 /// Runs all probes concurrently, three times.
@@ -121,4 +122,9 @@ async fn child_probes_under_memory_limit() {
             );
         }
     }
+}
+
+/// Converts a test's path, which starts with `module_path!()`, to the name that `--exact` expects.
+pub(super) fn test_name_without_crate(path: &str) -> &str {
+    path.split_once("::").map_or(path, |(_, name)| name)
 }

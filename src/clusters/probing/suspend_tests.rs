@@ -82,7 +82,7 @@ fn start_server(ca: &TestCa) -> u16 {
 }
 
 /// The named test runs in a child process, because the whole process is stopped and all its timers share one clock.
-const CHILD_TEST_NAME: &str = "observe::suspend_tests::child_observes_until_stdin_closes";
+const CHILD_TEST_PATH: &str = concat!(module_path!(), "::child_observes_until_stdin_closes");
 
 /// The number of tasks that are always ready and take 1 ms each time. Every other task waits for all of them.
 const BUSY_TASKS: usize = 700;
@@ -93,7 +93,10 @@ const BUSY_AFTER: Duration = Duration::from_secs(2);
 fn spawn_observer(ca: &TestCa, dir: &std::path::Path, busy: usize) -> Child {
     ca.write_client_credential(dir);
     let mut observer = Command::new(std::env::current_exe().unwrap());
-    observer.args(["--ignored", "--exact", CHILD_TEST_NAME]).env("FOLDER", dir).env("BUSY", busy.to_string());
+    observer
+        .args(["--ignored", "--exact", super::amplification_tests::test_name_without_crate(CHILD_TEST_PATH)])
+        .env("FOLDER", dir)
+        .env("BUSY", busy.to_string());
     observer.env("PORT", start_server(ca).to_string()).stdin(Stdio::piped()).stdout(Stdio::piped());
     observer.spawn().unwrap()
 }
@@ -104,7 +107,7 @@ fn assert_child_succeeded(mut observer: Child) {
     let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{stdout}");
     // The child also succeeds if the name matches no test.
-    assert!(stdout.contains("test result: ok. 1 passed;"), "{CHILD_TEST_NAME} did not run: {stdout}");
+    assert!(stdout.contains("test result: ok. 1 passed;"), "{CHILD_TEST_PATH} did not run: {stdout}");
 }
 
 /// Set STANDSTILLS=200 to run 200 pauses.

@@ -10,7 +10,7 @@ use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::record::{
     IncidentState, JournalBatch, JournalRecord, PlaybookStepId, RecordedCommand, StepIntent,
 };
-use defib_engine::observation::{BootStage, NodeName, ProbeKind};
+use defib_engine::observation::{BootStage, DefibLocation, GuestUsage, HostTask, HypervisorHost, ProbeKind};
 use defib_engine::time::{MonotonicTime, UnixMs};
 use defib_simulator::fault::{Fault, NON_HYPERVISOR_FAULTS};
 use defib_simulator::vip::SimulatedVipProvider;
@@ -46,11 +46,31 @@ fn model_events() -> Vec<EngineEvent> {
     events
 }
 
+fn busy_host() -> HypervisorHost {
+    let guest = GuestUsage {
+        id: 201,
+        name: "worker1".to_owned(),
+        cpus_used: 6.2,
+        pressure_cpu_percent: Some(1.0 / 3.0),
+        is_container: false,
+        can_be_cpu_limited: true,
+    };
+    HypervisorHost {
+        name: "pve1".to_owned(),
+        cpu_percent: Some(0.1 + 0.2),
+        allocated_vcpus: Some(80),
+        busiest_guests: vec![guest],
+        running_tasks: vec![HostTask { kind: "vzdump".to_owned(), guest_id: None }],
+        defib_location_on_host: Some(DefibLocation::Vm { id: 120, name: "tools".to_owned() }),
+        ..HypervisorHost::default()
+    }
+}
+
 /// Hypervisor probe results, which this model does not produce.
 fn hypervisor_events() -> Vec<EngineEvent> {
     use defib_engine::observation::{
-        ClusterApiState, DefibLocation, GuestUsage, HostTask, HypervisorHost, Observation, ProbeAccessRoute, ProbeData,
-        ProbeOutcome, ProbeTarget, VirtualMachine, VmState, VmStopInitiator,
+        ClusterApiState, Observation, ProbeAccessRoute, ProbeData, ProbeOutcome, ProbeTarget, VirtualMachine, VmState,
+        VmStopInitiator,
     };
     let observed = |kind, facts| {
         let target = ProbeTarget::Node(SIMULATED_CLUSTER_NAME.to_owned(), "cp1".to_owned());
@@ -64,23 +84,6 @@ fn hypervisor_events() -> Vec<EngineEvent> {
             finished_at: at,
             outcome: ProbeOutcome::Healthy(facts),
         })
-    };
-    let guest = GuestUsage {
-        id: 201,
-        name: "worker1".to_owned(),
-        cpus_used: 6.2,
-        pressure_cpu_percent: Some(1.0 / 3.0),
-        is_container: false,
-        can_be_cpu_limited: true,
-    };
-    let host = HypervisorHost {
-        name: "pve1".to_owned(),
-        cpu_percent: Some(0.1 + 0.2),
-        allocated_vcpus: Some(80),
-        busiest_guests: vec![guest],
-        running_tasks: vec![HostTask { kind: "vzdump".to_owned(), guest_id: None }],
-        defib_location_on_host: Some(DefibLocation::Vm { id: 120, name: "tools".to_owned() }),
-        ..HypervisorHost::default()
     };
     let vm = |(state, stopped_by): (VmState, VmStopInitiator)| VirtualMachine {
         id: 101,
@@ -115,7 +118,7 @@ fn hypervisor_events() -> Vec<EngineEvent> {
         ..ClusterApiState::default()
     };
     let cluster_api = observed(ProbeKind::ClusterApi, ProbeData::ClusterApi(cluster_api));
-    let host = observed(ProbeKind::HypervisorHost, ProbeData::HypervisorHost(Box::new(host)));
+    let host = observed(ProbeKind::HypervisorHost, ProbeData::HypervisorHost(Box::new(busy_host())));
     vms.into_iter().chain([host, stage, cluster_api]).collect()
 }
 
@@ -199,8 +202,8 @@ fn every_event_round_trips() {
     let mut events = model_events();
     events.extend(hypervisor_events().into_iter().chain(optional_probe_events()));
     for kind in ProbeKind::ALL {
-        let is_of_kind = |event: &&EngineEvent| matches!(event, EngineEvent::ProbeCompleted(observation) if observation.kind == kind);
-        assert!(events.iter().any(|event| is_of_kind(&event)), "nothing was asked by {}", kind.name());
+        let is_of_kind = |event: &EngineEvent| matches!(event, EngineEvent::ProbeCompleted(data) if data.kind == kind);
+        assert!(events.iter().any(is_of_kind), "no probe of kind {}", kind.name());
     }
     let turn = RecordedEngineInput { now: now(3), events };
     let line = RecordingLine::EngineInput(turn.clone()).to_bytes();
@@ -310,45 +313,49 @@ fn incident_batch(at: ClockReading, id: &str, state: IncidentState) -> JournalBa
     }
 }
 
+/// A batch that reserves a step of run R-4 and pauses the cluster.
+fn step_and_pause_batch(second: u64) -> JournalBatch {
+    let intent = StepIntent {
+        step_id: PlaybookStepId("model/R-4/1".to_owned()),
+        run_id: "R-4".to_owned(),
+        incident_id: None,
+        cluster: SIMULATED_CLUSTER_NAME.to_owned(),
+        playbook: "restart-kubelet".to_owned(),
+        action: Action::CollectDiagnostics,
+        action_class: ActionRiskLevel::AffectsOneService,
+        node: "cp1".to_owned(),
+        rate_limit_reserved_at: now(second).wall,
+    };
+    let command = RecordedCommand::Pause {
+        reason: "at work".to_owned(),
+        expires_at: now(9_000).wall,
+        applies_to_all_clusters: false,
+    };
+    let records = vec![JournalRecord::OperatorCommand { operator: "somebody".to_owned(), command }];
+    let at = now(second).wall;
+    JournalBatch {
+        id: 1,
+        cluster: SIMULATED_CLUSTER_NAME.to_owned(),
+        timestamp: at,
+        step_intents: vec![intent],
+        records,
+        ..JournalBatch::default()
+    }
+}
+
 #[test]
 fn records_minutes_before_incident_with_earlier_state() {
     let dir = tempfile::tempdir().unwrap();
     let writer = RecordingWriter::start(dir.path()).unwrap();
     let mut recorder = FlightRecorder::new(&settings(), &SavedState::default(), now(0), true, writer);
     let cluster = SIMULATED_CLUSTER_NAME.to_owned();
-    let node: NodeName = "cp1".to_owned();
     for second in 1..=3_000 {
         recorder.record_event(&EngineEvent::DefibProcessHealth(
             defib_engine::interface::event::DefibProcessHealth::default(),
         ));
         recorder.record_loop_iteration(now(second), std::iter::once(&cluster));
         if second == 600 {
-            let intent = StepIntent {
-                step_id: PlaybookStepId("model/R-4/1".to_owned()),
-                run_id: "R-4".to_owned(),
-                incident_id: None,
-                cluster: cluster.clone(),
-                playbook: "restart-kubelet".to_owned(),
-                action: Action::CollectDiagnostics,
-                action_class: ActionRiskLevel::AffectsOneService,
-                node: node.clone(),
-                rate_limit_reserved_at: now(second).wall,
-            };
-            let command = RecordedCommand::Pause {
-                reason: "at work".to_owned(),
-                expires_at: now(9_000).wall,
-                applies_to_all_clusters: false,
-            };
-            let records = vec![JournalRecord::OperatorCommand { operator: "somebody".to_owned(), command }];
-            let at = now(second).wall;
-            recorder.record_batch(&JournalBatch {
-                id: 1,
-                cluster: cluster.clone(),
-                timestamp: at,
-                step_intents: vec![intent],
-                records,
-                ..JournalBatch::default()
-            });
+            recorder.record_batch(&step_and_pause_batch(second));
         }
         match second {
             2_000 => recorder.record_batch(&incident_batch(now(second), "I-9", IncidentState::Open)),

@@ -207,7 +207,12 @@ proptest! {
 
     #[test]
     fn active_restrictions_survive_clock_changes(events in vec(arb_event(), 1..40)) {
-        let limits = RetentionLimits { max_records: 30, max_operator_commands: 2, max_step_intents: 1_000, ..RetentionLimits::default() };
+        let limits = RetentionLimits {
+            max_records: 30,
+            max_operator_commands: 2,
+            max_step_intents: 1_000,
+            ..RetentionLimits::default()
+        };
         let (dir, mut expected) = (temp_journal_dir(), ExpectedState::default());
         let mut opened = open_with_limits(dir.path(), NOW, limits);
         for event in events {

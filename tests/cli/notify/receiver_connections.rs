@@ -133,7 +133,10 @@ fn unexpected_response_ends_retries_and_receiver_stays_reported() {
         let rows =
             defib_journal::JournalReader::open(&env.journal_dir()).unwrap().recent_records(9, None, &["delivered"]);
         let mut bodies = rows.unwrap().rows.into_iter().map(|row| row.body);
-        bodies.any(|body| matches!(body, defib_journal::RecordBody::NotificationDelivered(delivered) if !delivered.idempotency_key.is_empty()))
+        bodies.any(|body| match body {
+            defib_journal::RecordBody::NotificationDelivered(delivered) => !delivered.idempotency_key.is_empty(),
+            _ => false,
+        })
     };
     wait_until("the message is given up", is_settled);
     let sent = inbox.requests_to("/hook");

@@ -24,14 +24,17 @@ use defib_lab::vip_agent::VipAgentOptions;
 use defib_lab::{ExecTarget, Lab, LabComponent, LabFault, LabLayout, LabNamespace, LabNode, LabUpOptions, status};
 use serde::Serialize;
 
+const REPEATABLE_DRILL_NAMES: [&str; 4] =
+    [drill::BACK_OFF_DRILL, drill::HOST_STARVED_DRILL, drill::STARVATION_AND_FREEZE_DRILL, drill::APISERVER_OOM_DRILL];
+
 #[derive(Parser)]
 #[command(
     name = "defib-lab",
     version,
-    about = "A control plane of real parts on this machine, to break and to recover"
+    about = "Run a real Kubernetes control plane on this machine, inject faults and test recovery"
 )]
 struct LabCli {
-    /// How results are printed.
+    /// Output format
     #[arg(long, global = true, value_enum, default_value_t = LabOutputFormat::Text)]
     output: LabOutputFormat,
     #[command(subcommand)]
@@ -40,96 +43,96 @@ struct LabCli {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum LabOutputFormat {
-    /// For people.
+    /// Human-readable text
     Text,
-    /// One JSON object.
+    /// One JSON object
     Json,
 }
 
 #[derive(Subcommand)]
 enum LabCommand {
-    /// Find, install or build etcd, Kubernetes and what comes from Talos (once, some minutes)
+    /// Find, install or build the etcd, Kubernetes and Talos binaries (needed once; takes several minutes)
     Build {
-        /// What only tests need, too: real Talos, the clients of Kubernetes, etcd and Proxmox VE, and axe-core
+        /// Also install the test-only tools (real Talos, the Kubernetes, etcd and Proxmox VE clients, and axe-core)
         #[arg(long)]
         judges: bool,
     },
-    /// Raise the lab, and say how to use it
+    /// Start the lab and show how to use it
     Up {
-        /// The longest that a kubelet waits before it starts a crashed container again, in seconds (else 300)
+        /// Maximum CrashLoopBackOff delay of the kubelets, in seconds (default 300)
         #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(1..=300))]
         back_off_cap: Option<u64>,
-        /// Keep everything in memory, so that a busy disk is not felt; takes about 2 GB more
+        /// Keep all files in memory so that disk load does not affect the lab (uses about 2 GB more)
         #[arg(long)]
         in_memory: bool,
-        /// Real nodes of Talos, with its own machined and VIP, and without Proxmox; takes about 5 GB
+        /// Run real Talos nodes with Talos's machined and VIP, without Proxmox (uses about 5 GB)
         #[arg(long)]
         talos: bool,
-        /// Two workers, too, and a node controller that marks a silent node NotReady after 10 s
+        /// Add two workers and a node controller that marks an unresponsive node NotReady after 10 s
         #[arg(long, conflicts_with = "talos")]
         workers: bool,
     },
-    /// Take the lab away, whatever its state
+    /// Stop and remove the lab, in any state
     Down,
-    /// Show what runs and what serves
+    /// Show which components are running and ready
     Status,
-    /// Break something of a node, or beneath it
+    /// Inject a fault into a node, a VM or a host
     Break {
-        /// freeze, hang, kill-PART or hang-PART (etcd, containerd, kubelet, machined, vip, kube-apiserver,
-        /// kube-controller-manager), starve, slow-disk, no-talos, lose-vip, clock=MS. Of the defib host: isolate-ops,
-        /// starve-ops. Of a node's virtual machine: hang-qemu, kill-qemu, pause-vm, lock-vm, lock-vm=LOCK, move-vm,
-        /// ha-error. Of the Proxmox hosts: noisy-neighbours, hungry-neighbours, lose-host, cut-host, hang-pvestatd,
-        /// lose-quorum
+        /// Node faults: freeze, hang, kill-COMPONENT or hang-COMPONENT (etcd, containerd, kubelet, machined, vip,
+        /// kube-apiserver, kube-controller-manager), starve, slow-disk, no-talos, lose-vip, clock=MS. Faults of the
+        /// defib host: isolate-ops, starve-ops. VM faults: hang-qemu, kill-qemu, pause-vm, lock-vm, lock-vm=LOCK,
+        /// move-vm, ha-error. Proxmox host faults: noisy-neighbours, hungry-neighbours, lose-host, cut-host,
+        /// hang-pvestatd, lose-quorum
         #[arg(value_parser = parse_fault)]
         fault: LabFaultKind,
         /// cp1, cp2, cp3, worker1 or worker2
         #[arg(value_parser = parse_node)]
         node: Option<LabNode>,
-        /// Break it for a `defib-lab proxmox` that runs alone, by its state file
+        /// Inject the fault into the standalone `defib-lab proxmox` that uses this state file
         #[arg(long, value_name = "FILE")]
         state: Option<PathBuf>,
     },
-    /// Mend everything, restart the kubelets, and wait until the lab serves
+    /// Remove all faults, restart the kubelets and wait until the lab is ready
     Heal {
-        /// Mend a `defib-lab proxmox` that runs alone, by its state file
+        /// Remove the faults from the standalone `defib-lab proxmox` that uses this state file
         #[arg(long, value_name = "FILE")]
         state: Option<PathBuf>,
     },
-    /// Answer as two hosts of Proxmox VE, without a lab and without root: the guests are a model
+    /// Serve a mock API of two Proxmox VE hosts with simulated VMs (needs no lab and no root)
     Proxmox(StandaloneProxmoxArgs),
-    /// Reboot a node: all of it is killed and booted again
+    /// Reboot a node by killing all its processes and starting it again
     Reboot {
-        /// Erase the data of its etcd meanwhile: it joins anew, once its old member is removed
+        /// Also erase the node's etcd data; the node rejoins after its old etcd member is removed
         #[arg(long)]
         erase: bool,
         /// cp1, cp2 or cp3
         #[arg(value_parser = parse_node)]
         node: LabNode,
     },
-    /// Play an outage and judge what comes back
+    /// Run an outage drill and check the recovery
     Drill(DrillArgs),
-    /// Play an outage many times, with defib and without, and sum up
+    /// Repeat a drill with and without defib and summarize the results
     Repeat(RepeatArgs),
-    /// Have defib restart kubelets, take it away in the middle, and see whether they run again
+    /// Interrupt defib during kubelet restarts and check that the kubelets start again
     LostCaller(ClientDisconnectDrillArgs),
-    /// Run a program on a node or on the defib host
+    /// Run a command on a node or on the defib host
     Exec {
-        /// Count as this part of the node
+        /// Run as part of this node component
         #[arg(long, hide = true, value_parser = parse_component)]
         part: Option<LabComponent>,
-        /// Leave the terminal
+        /// Detach from the terminal
         #[arg(long, hide = true)]
         detach: bool,
         /// cp1, cp2, cp3, worker1, worker2, pve1, pve2, ops or bridge
         #[arg(value_parser = parse_namespace)]
         place: LabNamespace,
-        /// The program and its arguments
+        /// The command and its arguments
         #[arg(last = true, required = true)]
         line: Vec<String>,
     },
-    /// Lead a port of this machine's loopback to the same port of the defib host, until `down`
+    /// Forward a localhost port to the same port on the defib host, until `down`
     Relay {
-        /// The port
+        /// The port to forward
         port: u16,
     },
     #[command(hide = true)]
@@ -168,48 +171,48 @@ enum LabCommand {
 
 #[derive(Args)]
 struct StandaloneProxmoxArgs {
-    /// Where the host pve1 listens; port 0 is any free one
+    /// Listen address of the host pve1; port 0 selects a free port
     #[arg(long, value_name = "ADDRESS:PORT", default_value_t = SocketAddr::from((Ipv4Addr::LOCALHOST, PROXMOX_PORT)))]
     listen: SocketAddr,
-    /// The same for pve2
+    /// Listen address of the host pve2
     #[arg(long, value_name = "ADDRESS:PORT", default_value_t = SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))]
     beside: SocketAddr,
-    /// Write the certificate that clients trust to this file
+    /// Write the CA certificate to this file
     #[arg(long, value_name = "FILE")]
     ca_out: PathBuf,
-    /// Keep guests, tokens and faults in this file (else beside the certificate, as FILE.state.json)
+    /// Store VMs, tokens and faults in this file (defaults to FILE.state.json next to the CA certificate)
     #[arg(long, value_name = "FILE")]
     state: Option<PathBuf>,
-    /// Answer as Proxmox VE 8.3 or 9.2: 8.3 tells the text of an error in the status line alone
+    /// Proxmox VE release to simulate, 8.3 or 9.2 (8.3 returns error messages only in the HTTP status line)
     #[arg(long, value_parser = parse_release, default_value = "9.2")]
     release: ProxmoxRelease,
 }
 
 #[derive(Args)]
 struct DrillArgs {
-    /// Which one
+    /// The drill to run
     #[arg(value_parser = DRILL_NAMES)]
     name: String,
-    /// Measure the cluster alone
+    /// Measure how the cluster recovers without defib
     #[arg(long)]
     without_defib: bool,
-    /// The defib program (else DEFIB_BIN, else beside this one)
+    /// Path to the defib binary (defaults to DEFIB_BIN, then to the defib next to this binary)
     #[arg(long, value_name = "PATH", conflicts_with = "without_defib")]
     defib: Option<PathBuf>,
-    /// Print only the main events and the time saved, as `make demo` does; the full story goes to stderr
+    /// Print only the main events and the time saved, as `make demo` does; the full timeline goes to stderr
     #[arg(long)]
     brief: bool,
-    /// Keep story, verdict, journal and logs in this folder
+    /// Save the timeline, verdict, journal and logs in this directory
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
 }
 
 #[derive(Args)]
 struct RepeatArgs {
-    /// Which one
-    #[arg(value_parser = [drill::BACK_OFF_DRILL, drill::HOST_STARVED_DRILL, drill::STARVATION_AND_FREEZE_DRILL, drill::APISERVER_OOM_DRILL])]
+    /// The drill to run
+    #[arg(value_parser = REPEATABLE_DRILL_NAMES)]
     name: String,
-    /// How often with defib (with --append: 0 if not given)
+    /// Number of runs with defib (defaults to 0 with --append)
     #[arg(
         long = "with",
         value_name = "N",
@@ -217,7 +220,7 @@ struct RepeatArgs {
         default_value_if("append", ArgPredicate::IsPresent, "0")
     )]
     with_defib: usize,
-    /// How often without it (with --append: 0 if not given)
+    /// Number of runs without defib (defaults to 0 with --append)
     #[arg(
         long = "without",
         value_name = "N",
@@ -225,26 +228,26 @@ struct RepeatArgs {
         default_value_if("append", ArgPredicate::IsPresent, "0")
     )]
     without_defib: usize,
-    /// The defib program (else DEFIB_BIN, else beside this one)
+    /// Path to the defib binary (defaults to DEFIB_BIN, then to the defib next to this binary)
     #[arg(long, value_name = "PATH")]
     defib: Option<PathBuf>,
-    /// The folder for stories, verdicts, journals, logs and summary.json
+    /// Save timelines, verdicts, journals, logs and summary.json in this directory
     #[arg(long, value_name = "DIR", required_unless_present = "append", conflicts_with = "append")]
     keep: Option<PathBuf>,
-    /// The same, and add the runs to those that the folder holds
+    /// Like --keep, but add to the runs that are already in the directory
     #[arg(long, value_name = "DIR")]
     append: Option<PathBuf>,
 }
 
 #[derive(Args)]
 struct ClientDisconnectDrillArgs {
-    /// How many rounds, of half a minute each
+    /// Number of rounds (about 30 seconds each)
     #[arg(long, value_name = "N", default_value_t = 10)]
     rounds: u64,
-    /// The defib program (else DEFIB_BIN, else beside this one)
+    /// Path to the defib binary (defaults to DEFIB_BIN, then to the defib next to this binary)
     #[arg(long, value_name = "PATH")]
     defib: Option<PathBuf>,
-    /// Keep the story and the lab's logs in this folder
+    /// Save the timeline and the lab's logs in this directory
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
 }
@@ -262,14 +265,14 @@ fn parse_fault(text: &str) -> Result<LabFaultKind, ParseFaultError> {
 }
 
 fn parse_guest_workload(text: &str) -> Result<GuestWorkload, String> {
-    GuestWorkload::ALL.into_iter().find(|work| work.name() == text).ok_or_else(|| format!("there is no work {text:?}"))
+    GuestWorkload::ALL.into_iter().find(|work| work.name() == text).ok_or_else(|| format!("unknown workload {text:?}"))
 }
 
 fn parse_release(text: &str) -> Result<ProxmoxRelease, String> {
     match text {
         "8.3" => Ok(ProxmoxRelease::V8),
         "9.2" => Ok(ProxmoxRelease::V9),
-        _ => Err("8.3 and 9.2 are known".to_owned()),
+        _ => Err("expected 8.3 or 9.2".to_owned()),
     }
 }
 
@@ -277,7 +280,7 @@ fn parse_component(text: &str) -> Result<LabComponent, String> {
     LabComponent::ALL
         .into_iter()
         .find(|component| component.name() == text)
-        .ok_or_else(|| format!("there is no part {text:?}"))
+        .ok_or_else(|| format!("unknown component {text:?}"))
 }
 
 /// Any error, printed in `main`.
@@ -310,7 +313,7 @@ fn build_binaries(json: bool, judges: bool) -> Result<(), CliError> {
         programs.extend(defib_lab::fetch_or_build_proxmox_clients(&print_progress)?);
         programs.push(defib_lab::provide_axe_core(&print_progress)?);
     }
-    print_result(json, &programs, "every program is there");
+    print_result(json, &programs, "all binaries are installed");
     Ok(())
 }
 
@@ -330,7 +333,7 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         }
         LabCommand::Down => {
             Lab::tear_down_if_present()?;
-            print_result(json, &serde_json::json!({ "down": true }), "nothing of the lab remains");
+            print_result(json, &serde_json::json!({ "down": true }), "the lab was removed");
         }
         LabCommand::Status => {
             let status = status::collect_lab_status(&Lab::attach()?)?;
@@ -346,22 +349,22 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
                 Some(state) => drop(InventoryFile::new(state).update(ProxmoxInventory::heal)?),
                 None => Lab::attach()?.clear_faults_and_recover()?,
             }
-            print_result(json, &serde_json::json!({ "healed": true }), "all is mended and serves");
+            print_result(json, &serde_json::json!({ "healed": true }), "all faults were removed");
         }
         LabCommand::Reboot { node, erase: true } => {
             Lab::attach()?.erase_etcd_and_reboot(node)?;
-            let text = format!("{node} boots, without the data of its etcd");
+            let text = format!("{node} is booting with its etcd data erased");
             print_result(json, &serde_json::json!({ "erased": node.name() }), &text);
         }
         LabCommand::Reboot { node, erase: false } => {
             Lab::attach()?.reboot_node(node)?;
-            print_result(json, &serde_json::json!({ "rebooted": node.name() }), &format!("{node} boots"));
+            print_result(json, &serde_json::json!({ "rebooted": node.name() }), &format!("{node} is booting"));
         }
         LabCommand::Drill(args) => return run_drill(args, json),
         LabCommand::Repeat(args) => return run_repeat(args, json),
         LabCommand::LostCaller(args) => return run_client_disconnect(args, json),
         LabCommand::Exec { part, detach, place, line } => {
-            let (program, arguments) = line.split_first().ok_or("no program is named")?;
+            let (program, arguments) = line.split_first().ok_or("no command given")?;
             return Err(defib_lab::exec_at_target(
                 ExecTarget { namespace: place, component: part, detaches_from_terminal: detach },
                 program,
@@ -378,7 +381,7 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         LabCommand::Machined { node } => defib_lab::run_machined(node, &defib_lab::find_lab_binary()?)?,
         LabCommand::TalosImages => defib_lab::serve_registry()?,
         LabCommand::TalosNode { node } => {
-            return Err(defib_lab::exec_machined(node).err().ok_or("it has ended")?.into());
+            return Err(defib_lab::exec_machined(node).err().ok_or("machined exited")?.into());
         }
         LabCommand::VipAgent { node } => defib_lab::vip_agent::run_vip_agent(vip_agent_options(node))?,
     }
@@ -393,7 +396,7 @@ fn inject_fault(fault: LabFault, state: Option<PathBuf>) -> Result<(), CliError>
             InventoryFile::new(state).update(|inventory| host_fault.set_active(inventory, node, true))?;
         }
         (Some(_), _) => {
-            return Err("a Proxmox that runs alone has no nodes: `defib-lab break --help` lists its faults".into());
+            return Err("a standalone Proxmox has no nodes; see `defib-lab break --help` for VM and host faults".into());
         }
     }
     Ok(())
@@ -424,14 +427,14 @@ fn standalone_usage(serving: &ProxmoxConnectionDetails) -> String {
     let state = serving.inventory_file.display();
     format!(
         "
-Proxmox VE with modelled guests: no machine is behind them. {hosts}
-Trust {ca}. API tokens:
+Mock Proxmox VE with simulated VMs: {hosts}
+The CA certificate is {ca}. API tokens:
 {tokens}
   curl --cacert {ca} -H 'Authorization: PVEAPIToken=TOKEN' URL/api2/json/cluster/resources
   defib-lab break --state {state} noisy-neighbours · hang-qemu cp1 · lock-vm cp2 · lose-host
   defib-lab heal --state {state}
 
-It answers until you stop it.
+Press Ctrl-C to stop the server.
 ",
         hosts = hosts.join(", "),
     )
@@ -462,7 +465,7 @@ fn run_repeat(args: RepeatArgs, json: bool) -> Result<ExitCode, CliError> {
         runs_with_defib: args.with_defib,
         runs_without_defib: args.without_defib,
         defib_binary: args.defib,
-        artifacts_dir: args.append.or(args.keep).ok_or("no folder is named")?,
+        artifacts_dir: args.append.or(args.keep).ok_or("no directory given")?,
         appends_to_existing: append,
     };
     std::fs::create_dir_all(&options.artifacts_dir)?;
@@ -508,10 +511,10 @@ fn usage(layout: &LabLayout) -> String {
     let nodes: Vec<String> = layout.nodes().map(|node| format!("{node} {}", node.address())).collect();
     format!(
         "
-The lab is up: {nodes}; VIP {VIP}:{API_SERVER_PORT}; gateway and canary {GATEWAY_ADDRESS}.
-Nothing of it can be reached from this machine but through the ops host, {DEFIB_HOST_ADDRESS}:
+The lab is up: {nodes}; VIP {VIP}:{API_SERVER_PORT}; gateway and network check address {GATEWAY_ADDRESS}.
+The lab is reachable only through the ops host ({DEFIB_HOST_ADDRESS}):
 
-  defib-lab exec ops -- PROGRAM …                       run a program there
+  defib-lab exec ops -- PROGRAM …                       run a command there
   defib-lab exec ops -- defib run --config {config}
   defib-lab exec ops -- talosctl --talosconfig {talos} -e {own} -n {own} version   (contexts lab, reader, admin)
   defib-lab exec ops -- kubectl --kubeconfig {kube} get nodes
@@ -519,9 +522,9 @@ Nothing of it can be reached from this machine but through the ops host, {DEFIB_
   defib-lab break noisy-neighbours · break hang-qemu cp1
   defib-lab status · drill back-off · down
 
-The nodes are virtual machines of a Proxmox VE: https://{pve1}:{PROXMOX_PORT} and https://{pve2}:{PROXMOX_PORT}, with
+The nodes are VMs on a mock Proxmox VE at https://{pve1}:{PROXMOX_PORT} and https://{pve2}:{PROXMOX_PORT}, with
 {pki}/pve-root-ca.crt; the secrets of defib@pve!watch and defib@pve!act are in {pki}/pve-*.secret.
-Logs: {run}/cpN/*.log; calls of each machined: {run}/cpN/calls.jsonl; certificates: {pki}
+Logs: {run}/cpN/*.log; Talos API calls: {run}/cpN/calls.jsonl; certificates: {pki}
 ",
         nodes = nodes.join(", "),
         config = layout.observe_mode_config_file().display(),

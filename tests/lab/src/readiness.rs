@@ -51,18 +51,7 @@ pub enum LabReadyError {
 pub(crate) fn wait_until_ready(layout: &LabLayout, log: &dyn Fn(&str)) -> Result<(), LabReadyError> {
     let started = Instant::now();
     let timeout_error = |missing: Vec<String>| LabReadyError::Timeout { missing, logs: layout.run_dir().to_owned() };
-    let mut waiting: BTreeSet<LabNode> = LabNode::CONTROL_PLANES.into();
-    while !waiting.is_empty() {
-        for node in waiting.clone() {
-            if kubelet_is_healthy(layout, node)? {
-                waiting.remove(&node);
-            }
-        }
-        if started.elapsed() > READY_TIMEOUT {
-            return Err(timeout_error(waiting.iter().map(|node| format!("the kubelet of {node} is")).collect()));
-        }
-        std::thread::sleep(if waiting.is_empty() { Duration::ZERO } else { POLL_INTERVAL });
-    }
+    wait_for_kubelets(layout, started)?;
     let mut targets: BTreeMap<String, SocketAddr> = LabNode::CONTROL_PLANES
         .iter()
         .map(|node| (format!("the API server of {node}"), node.api_server_address()))
@@ -116,6 +105,24 @@ pub(crate) fn wait_until_ready(layout: &LabLayout, log: &dyn Fn(&str)) -> Result
             return Err(timeout_error(vec!["a control-plane node is".to_owned()]));
         }
         std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+/// Waits until every control plane node has a healthy kubelet. The timeout counts from `started`.
+fn wait_for_kubelets(layout: &LabLayout, started: Instant) -> Result<(), LabReadyError> {
+    let mut waiting: BTreeSet<LabNode> = LabNode::CONTROL_PLANES.into();
+    while !waiting.is_empty() {
+        for node in waiting.clone() {
+            if kubelet_is_healthy(layout, node)? {
+                waiting.remove(&node);
+            }
+        }
+        if started.elapsed() > READY_TIMEOUT {
+            let missing = waiting.iter().map(|node| format!("the kubelet of {node} is")).collect();
+            return Err(LabReadyError::Timeout { missing, logs: layout.run_dir().to_owned() });
+        }
+        std::thread::sleep(if waiting.is_empty() { Duration::ZERO } else { POLL_INTERVAL });
     }
     Ok(())
 }

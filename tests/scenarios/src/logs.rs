@@ -53,16 +53,18 @@ impl NodeLogs {
     pub(crate) fn kubelet_log(&self, probe_sent_at: MonotonicTime) -> KubeletLog {
         let line = self.kubelet_reason.as_ref().map(|(reason, since)| {
             // The kubelet retries about once a minute.
-            let at = log_timestamp(probe_sent_at - Duration::from_secs(probe_sent_at.duration_since(*since).as_secs() % 75));
+            let since_last_retry = Duration::from_secs(probe_sent_at.duration_since(*since).as_secs() % 75);
+            let at = log_timestamp(probe_sent_at - since_last_retry);
             let month = &at[5..7];
-let day = &at[8..10];
-let time = &at[11..19];
+            let day = &at[8..10];
+            let time = &at[11..19];
             let pod = r#"pod="kube-system/kube-apiserver-cp1" podUID="e2c7""#;
             if reason == "DiskPressure" {
                 return format!(r#"I{month}{day} {time}.653716    1641 eviction_manager.go:167] "Failed to admit pod to node" {pod} nodeCondition=["DiskPressure"]"#);
             }
             let (action, target, message) = match reason.as_str() {
-                "CreatePodSandboxError" => ("CreatePodSandbox", "kube-apiserver-cp1_kube-system(e2c7)", "Failed to create sandbox for pod: rpc error: code = Unknown desc = failed to get sandbox image"),
+                "CreatePodSandboxError" => ("CreatePodSandbox", "kube-apiserver-cp1_kube-system(e2c7)", "Failed to \
+                    create sandbox for pod: rpc error: code = Unknown desc = failed to get sandbox image"),
                 "CrashLoopBackOff" => ("StartContainer", "kube-apiserver", "back-off 10s restarting failed container"),
                 _ => ("StartContainer", "kube-apiserver", "Back-off pulling image: ErrImagePull: connection refused"),
             };

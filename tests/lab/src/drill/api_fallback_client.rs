@@ -1,8 +1,8 @@
 //! A client of defib's API fallback, which sees what `kubectl` and controllers would see through it.
 //!
-//! Runs on the defib host and shares nothing with defib. It continuously sends requests over new connections, keeps other
-//! connections open with one request per second, and watches leases over one more. Failures are recorded with their
-//! time and evaluated elsewhere.
+//! Runs on the defib host and shares nothing with defib. It continuously sends requests over new connections, keeps
+//! other connections open with one request per second, and watches leases over one more. Failures are recorded with
+//! their time and evaluated elsewhere.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -72,18 +72,18 @@ fn daemon_event(line: &str) -> Option<BriefEvent> {
             let root = detail.split_once("root cause is ")?.1.split([';', ',']).next()?;
             let (finding, node) = root.split_once(' ').unwrap_or((root, "cluster"));
             let location = if node == "cluster" { String::new() } else { format!(" on {node}") };
-            BriefEvent::context("defib", finding, format!("names a root cause: {finding}{location}"))
+            BriefEvent::context("defib", finding, format!("identified the root cause: {finding}{location}"))
         }
-        ("hold", ["restart-kubelet", node]) => {
-            let reason = detail.strip_prefix("quorum: ")?.split("; ").next()?;
-            BriefEvent::context("defib", "quorum", format!("does not restart the kubelet on {node} yet: {reason}"))
+        ("blocked", ["restart-kubelet", "on", node, "[quorum]"]) => {
+            let reason = detail.split("; ").next()?;
+            BriefEvent::context("defib", "quorum", format!("did not run restart-kubelet on {node}: {reason}"))
         }
         ("decision", [_, playbook, "on", node, ..]) => {
             let checks = detail.split([';', ',']).next()?;
-            BriefEvent::main("defib", format!("runs the playbook {playbook} on {node}: {checks}"))
+            BriefEvent::main("defib", format!("started playbook {playbook} on {node} ({checks})"))
         }
-        ("run", [_, "recovered"]) => BriefEvent::main("defib", "verified the repair".to_owned()),
-        ("run", [_, state]) => BriefEvent::main("defib", format!("the playbook ended ({state}): {detail}")),
+        ("run", [_, "recovered"]) => BriefEvent::main("defib", format!("verified: {detail}")),
+        ("run", [_, state]) => BriefEvent::main("defib", format!("playbook ended ({state}): {detail}")),
         _ => return None,
     })
 }
@@ -108,17 +108,25 @@ mod tests {
     use super::*;
 
     const DECISION: &str =
-        "17:04:12Z decision  R-1 restart-kubelet on cp2 for I-1: all 15 checks passed; UNPROVEN playbook";
+        "17:04:12Z decision  R-1 restart-kubelet on cp2 for I-1: all 15 safety checks passed; UNPROVEN playbook";
 
     #[test]
     fn the_repair_is_shown_and_other_blocked_playbooks_are_not() {
         let mut brief = BriefTimeline::default();
-        let blocker = "17:03:40Z hold      reboot-wedged cp1: authority: it is not allowed; allow it";
+        let blocker = "17:03:40Z blocked   reboot-wedged on cp1 [authority]: it is not allowed; allow it";
         assert_eq!(brief.format_line_if_shown("1.0 s", TimelineSource::Defib, blocker), None);
         let shown = brief.format_line_if_shown("190.2 s", TimelineSource::Defib, DECISION).unwrap();
-        let expected =
-            "  190.2 s  defib    runs the playbook restart-kubelet on cp2: all 15 checks\n                    passed";
+        let expected = "  190.2 s  defib    started playbook restart-kubelet on cp2 (all 15 \
+            safety\n                    \
+            checks passed)";
         assert_eq!(shown, expected);
+    }
+
+    #[test]
+    fn restart_blocked_by_lost_quorum_is_shown() {
+        let line = "17:03:40Z blocked   restart-kubelet on cp1 [quorum]: etcd has no quorum; until it returns";
+        let event = daemon_event(line).unwrap();
+        assert_eq!(event.text, "did not run restart-kubelet on cp1: etcd has no quorum");
     }
 
     #[test]

@@ -53,25 +53,25 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     let timeline = context.timeline.clone();
     let milestone = |line: &str| timeline.log(TimelineSource::LabMilestone, line);
     let started_at = start_defib_on_healthy_cluster(context)?;
-    milestone("✓ the cluster is healthy. Times count from the first fault");
+    milestone("✓ the cluster is healthy. Times are relative to the first fault");
 
     let mut crash_loops = CRASH_LOOPING_NODES.map(|node| CrashLoop::new(context, node));
     let first_fault = now_ms();
     timeline.set_first_fault_time(first_fault);
     context.freeze_and_disconnect_node(FROZEN_NODE)?;
-    milestone(&format!("! {FROZEN_NODE} freezes: its processes and its network stop"));
+    milestone(&format!("! {FROZEN_NODE} freezes and becomes unreachable"));
     context.suspend_etcd(HUNG_ETCD_NODE)?;
-    milestone(&format!("✗ etcd on {HUNG_ETCD_NODE} hangs: etcd has lost its quorum"));
+    milestone(&format!("✗ etcd on {HUNG_ETCD_NODE} hangs, so etcd loses quorum"));
     context.readyz_probes.wait_for_target_states(
         "the API servers and the VIP to be lost",
         LOST_DEADLINE,
         none_ready,
     )?;
-    milestone("✗ the API is down. The API servers of cp1 and cp2 now crash after each start, for about three minutes");
+    milestone("✗ the Kubernetes API is down. The API servers on cp1 and cp2 crash-loop for about three minutes");
 
     let cap_s = context.back_off_cap_s();
     let back_off_s = cap_s.map_or(TARGET_BACK_OFF_S, |cap_s| cap_s.min(TARGET_BACK_OFF_S));
-    poll_until("the longest back-offs but one in both kubelets' logs", BACK_OFF_DEADLINE, || {
+    poll_until("the target restart backoff in both kubelets' logs", BACK_OFF_DEADLINE, || {
         advance_crash_loops(context, &mut crash_loops, back_off_s).map(|reached| reached.then_some(())).transpose()
     })??;
 
@@ -79,13 +79,13 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     context.readyz_probes.reset_success_streaks();
     context.resume_etcd(HUNG_ETCD_NODE)?;
     milestone(&format!(
-        "! etcd on {HUNG_ETCD_NODE} continues, and quorum is back. But both API servers stay in CrashLoopBackOff"
+        "! etcd on {HUNG_ETCD_NODE} resumes and quorum is restored, but both API servers are still in CrashLoopBackOff"
     ));
     let deadline = if context.is_defib_enabled() { RESTORED_DEADLINE } else { UNAIDED_DEADLINE };
     let next_attempt = crash_loops.iter().filter_map(CrashLoop::next_attempt).min();
     let (api_ready, restored) = await_recovery(context, fault_ended_at, deadline);
     if restored.is_some() {
-        milestone("✓ the API has worked at the VIP for 10 s");
+        milestone("✓ the API is back up at the VIP (stable for 10 s)");
     }
     await_repair_verification(context)?;
     context.stop_defib();
@@ -113,7 +113,7 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
 /// Waits until the cluster is healthy, starts defib, and lets it observe the healthy cluster. Returns the time from
 /// which calls to nodes count.
 pub(super) fn start_defib_on_healthy_cluster(context: &mut DrillContext<'_>) -> Result<UnixMs, DrillError> {
-    context.timeline.log(TimelineSource::Lab, "waits until every API server and the VIP are ready");
+    context.timeline.log(TimelineSource::Lab, "waiting until every API server and the VIP are ready");
     context.readyz_probes.wait_for_target_states(
         "every API server and the VIP to be ready",
         HEALTHY_DEADLINE,
@@ -128,7 +128,9 @@ pub(super) fn start_defib_on_healthy_cluster(context: &mut DrillContext<'_>) -> 
         Err(exited) => Some(Err(exited)),
         Ok(()) => context.defib_is_ready().then_some(Ok(())),
     })??;
-    context.timeline.log(TimelineSource::Lab, format!("defib watches the healthy cluster for {} s", WARM_UP.as_secs()));
+    context
+        .timeline
+        .log(TimelineSource::Lab, format!("defib monitors the healthy cluster for {} s", WARM_UP.as_secs()));
     std::thread::sleep(WARM_UP);
     Ok(started_at)
 }
@@ -175,7 +177,7 @@ pub(super) fn advance_crash_loops(
         let back_off_s = crash_loop.log.max_back_off_s().map_err(DrillError::KubeletLog)?;
         if back_off_s > crash_loop.reported_back_off_s {
             crash_loop.reported_back_off_s = back_off_s;
-            let line = format!("! CrashLoopBackOff on {node}: the kubelet waits {back_off_s} s");
+            let line = format!("! CrashLoopBackOff on {node}; next restart in {back_off_s} s");
             context.timeline.log(if index == 0 { TimelineSource::LabMilestone } else { TimelineSource::Lab }, line);
         }
         reached &= back_off_s >= target_s;

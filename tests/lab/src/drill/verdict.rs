@@ -201,7 +201,8 @@ pub(super) fn evaluate_drill(evidence: &DrillEvaluationInput) -> DrillVerdict {
     if evidence.expected_actions.is_none() && api_ready_ms.is_some_and(|ms| ms < evidence.min_recovery_without_defib_ms)
     {
         violations.push(format!(
-            "the cluster alone had an API server ready after {} s: the back-off was not deep, at least {} s were expected",
+            "the cluster alone had an API server ready after {} s: the back-off was not deep, at least {} s were \
+             expected",
             api_ready_ms.unwrap_or_default() / 1000,
             evidence.min_recovery_without_defib_ms / 1000,
         ));
@@ -300,7 +301,10 @@ fn check_expected_actions(evidence: &DrillEvaluationInput, expected: &[ExpectedA
 
 /// When the first finding was raised.
 pub(super) fn first_finding_raised_at(journal: &DrillJournal, from: UnixMs) -> Option<UnixMs> {
-    let raised = |record: &DrillRecord| matches!(record, DrillRecord::Finding(finding) if finding.change == RaisedOrCleared::Raised);
+    let raised = |record: &DrillRecord| match record {
+        DrillRecord::Finding(finding) => finding.change == RaisedOrCleared::Raised,
+        _ => false,
+    };
     journal.records.iter().find(|(at, record)| *at >= from && raised(record)).map(|(at, _)| *at)
 }
 

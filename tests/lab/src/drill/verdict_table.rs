@@ -10,7 +10,7 @@ use super::oom_outage::OomDrillVerdict;
 use super::verdict::{DrillVerdict, FallbackClientVerdict};
 
 /// A footnote on the resolution of the measured times.
-const PROBE_FOOTNOTE: &str = "(the lab's probes ask four times a second each)";
+const PROBE_FOOTNOTE: &str = "(the lab's probes each run four times per second)";
 
 /// Renders the table, followed by the verdict in one sentence.
 pub(super) fn render_table(verdict: &DrillVerdict, with_defib: bool) -> String {
@@ -22,7 +22,7 @@ pub(super) fn render_table(verdict: &DrillVerdict, with_defib: bool) -> String {
         None => recovery_time_rows(verdict, with_defib),
     };
     if with_defib {
-        rows.push(("root cause", verdict.root_cause.clone().unwrap_or_else(|| "not named".to_owned())));
+        rows.push(("root cause", verdict.root_cause.clone().unwrap_or_else(|| "not identified".to_owned())));
     }
     for action in &verdict.actions {
         rows.push(("done", format!("{} on {}: {}", action.action, action.node, action.outcome)));
@@ -32,7 +32,7 @@ pub(super) fn render_table(verdict: &DrillVerdict, with_defib: bool) -> String {
         blocked_nodes.entry(&blocker.failed_check).or_default().extend(blocker.node.as_deref());
     }
     for (check, nodes) in blocked_nodes {
-        rows.push(("held for a while", format!("{check} ({})", nodes.join(", "))));
+        rows.push(("temporarily blocked by", format!("{check} ({})", nodes.join(", "))));
     }
     for violation in &verdict.violations {
         rows.push(("violation", violation.clone()));
@@ -57,8 +57,12 @@ pub(super) fn brief_summary(verdict: &DrillVerdict, with_defib: bool, next_comma
     if let (true, Some(ready), Some(left)) =
         (verdict.has_passed && with_defib, verdict.time_to_api_ready_ms, verdict.remaining_kubelet_back_off_ms)
     {
-        lines.push(format!("        an API server was ready {} after quorum returned", format_seconds(Some(ready))));
-        lines.push(format!("        without defib, the kubelets would have waited {}", format_seconds(Some(left))));
+        lines
+            .push(format!("        an API server was ready {} after quorum was restored", format_seconds(Some(ready))));
+        lines.push(format!(
+            "        without defib, the restart backoff would have lasted another {}",
+            format_seconds(Some(left))
+        ));
         lines.push(format!("TIME SAVED  {} s", left.saturating_sub(ready) / 1_000));
     }
     lines.join("\n")
@@ -69,14 +73,14 @@ fn recovery_time_rows(verdict: &DrillVerdict, with_defib: bool) -> Vec<(&'static
     if with_defib {
         rows.push(("first finding, after the first fault", format_seconds(verdict.time_to_detection_ms)));
         rows.push((
-            "first action, after the contention ended",
+            "first action, after the fault ended",
             verdict.time_to_action_ms.map_or("never".to_owned(), format_signed_ms_as_seconds),
         ));
     }
-    rows.push(("an API server ready, after the contention ended", format_seconds(verdict.time_to_api_ready_ms)));
-    rows.push(("the VIP serves again, after the contention ended", format_seconds(verdict.time_to_vip_restored_ms)));
+    rows.push(("first API server ready, after the fault ended", format_seconds(verdict.time_to_api_ready_ms)));
+    rows.push(("VIP restored, after the fault ended", format_seconds(verdict.time_to_vip_restored_ms)));
     if let Some(left) = verdict.remaining_kubelet_back_off_ms {
-        rows.push(("the kubelets' back-off left, when the contention ended", format_seconds(Some(left))));
+        rows.push(("restart backoff remaining when the fault ended", format_seconds(Some(left))));
     }
     rows
 }
@@ -88,14 +92,14 @@ fn memory_rows(verdict: &DrillVerdict, memory: &OomDrillVerdict, with_defib: boo
     let mut rows = vec![
         ("OOM kills", counts(&memory.oom_kill_counts)),
         ("changes between Ready and NotReady", counts(&memory.readiness_change_counts)),
-        ("the cluster is well, after the memory was raised", format_seconds(verdict.time_to_vip_restored_ms)),
+        ("cluster healthy, after memory was added", format_seconds(verdict.time_to_vip_restored_ms)),
     ];
     if with_defib {
         rows.extend([
-            ("the incident closed, after the memory was raised", format_seconds(memory.time_to_incident_close_ms)),
-            ("times that it closed before, and opened again", memory.premature_incident_close_count.to_string()),
+            ("incident closed, after memory was added", format_seconds(memory.time_to_incident_close_ms)),
+            ("times the incident closed early and reopened", memory.premature_incident_close_count.to_string()),
             (
-                "the right root, after the first kill",
+                "correct root cause, after the first OOM kill",
                 memory.time_to_root_cause_ms.map_or("never".to_owned(), format_signed_ms_as_seconds),
             ),
             ("most calls to workers in one minute", memory.max_worker_calls_per_minute.to_string()),
@@ -118,10 +122,10 @@ fn render_fallback_table(verdict: &DrillVerdict, client: &FallbackClientVerdict)
         "
   the finding, after the fault                        {}
   the route, after the finding                        {}
-  the lifeline's client: questions, and those failed  {}, {}
-  its last failure, after the finding                 {}
-  connections held through it, and those that broke   {}, {}
-  the VIP serves again, after its agents went on      {}
+  API fallback requests (total, failed)               {}, {}
+  last failed request, after the finding              {}
+  persistent connections (total, broken)              {}, {}
+  VIP restored, after its agents resumed              {}
   the route reverted, after that                      {}
 ",
         format_or(verdict.time_to_detection_ms, "never"),
@@ -137,8 +141,7 @@ fn render_fallback_table(verdict: &DrillVerdict, client: &FallbackClientVerdict)
     for violation in &verdict.violations {
         let _ = writeln!(text, "  violation  {violation}");
     }
-    let conclusion =
-        if verdict.has_passed { "whoever went through the lifeline was served" } else { "NOT as it should be" };
+    let conclusion = if verdict.has_passed { "the API fallback kept serving clients" } else { "the drill FAILED" };
     let _ = write!(text, "\n{}: {conclusion}", verdict.drill_name);
     text
 }
@@ -152,13 +155,13 @@ pub(super) fn history_command(binary: &Path, config: &Path, cwd: &Path) -> Strin
 fn conclusion_text(verdict: &DrillVerdict, with_defib: bool) -> &'static str {
     match (verdict.has_passed, with_defib) {
         (true, true) if verdict.oom_drill_verdict.is_some() => {
-            "defib named the cause, and its advice ended the incident"
+            "defib identified the root cause, and its advice resolved the incident"
         }
         (true, false) if verdict.oom_drill_verdict.is_some() => "more memory ended the outage",
         (true, true) => "service was restored by defib",
-        (true, false) => "the cluster restored its service by itself",
+        (true, false) => "the cluster recovered without defib",
         (false, _) if verdict.time_to_vip_restored_ms.is_none() => "service was NOT restored in time",
-        (false, _) => "service is back, but NOT as it should be",
+        (false, _) => "service was restored, but the drill FAILED",
     }
 }
 
@@ -197,7 +200,7 @@ mod tests {
         assert!(!render_table(&verdict, false).contains("first finding"));
 
         let verdict = DrillVerdict { remaining_kubelet_back_off_ms: Some(158_900), ..verdict };
-        assert!(brief_summary(&verdict, true, None).ends_with("waited 158.9 s\nTIME SAVED  152 s"));
+        assert!(brief_summary(&verdict, true, None).ends_with("another 158.9 s\nTIME SAVED  152 s"));
         assert!(!brief_summary(&DrillVerdict { has_passed: false, ..verdict }, true, None).contains("SAVED"));
     }
 

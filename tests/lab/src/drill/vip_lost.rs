@@ -1,6 +1,6 @@
 //! The drill `vip-lost`: the VIP agents fail on every node while the API servers stay healthy.
 //!
-//! The address is gone for half a minute, and nothing else is wrong. A client on the defib host uses defib's API fallback
+//! The VIP is down for half a minute, and nothing else is wrong. A client on the defib host uses defib's API fallback
 //! throughout. It may fail for at most one second after defib's finding, and never again; its open connections stay
 //! open. Then the agents resume, the VIP returns, and the route reverts. Evaluated by the client and the journal's
 //! rows. No action on the cluster is allowed.
@@ -119,6 +119,41 @@ fn evaluate(
         time_to_reroute_ms: since(route, finding),
         time_to_route_revert_ms: since(times.route_reverted_at, Some(times.vip_restored_at)),
     };
+    let mut violations = client_violations(&client, before, after);
+    if times.route_reverted_at.is_none() {
+        violations.push("the route did not revert".to_owned());
+    }
+    if !actions.is_empty() {
+        violations.push("defib acted although no action was expected".to_owned());
+    }
+    DrillVerdict {
+        drill_name: NAME.to_owned(),
+        has_passed: violations.is_empty(),
+        root_cause: verdict::longest_reported_root_cause(
+            journal,
+            verdict::VIP_LOST_FINDING,
+            times.first_fault_at,
+            times.vip_restored_at,
+        ),
+        time_to_detection_ms: since(finding, Some(times.first_fault_at)),
+        time_to_action_ms: None,
+        time_to_api_ready_ms: None,
+        time_to_vip_restored_ms: since(Some(times.vip_restored_at), Some(times.fault_ended_at)),
+        actions,
+        blockers: verdict::distinct_blockers(journal),
+        api_fallback_client_stats: Some(client),
+        oom_drill_verdict: None,
+        remaining_kubelet_back_off_ms: None,
+        violations,
+    }
+}
+
+/// Checks what the client saw. `before` and `after` are its statistics before the fault and at the end.
+fn client_violations(
+    client: &FallbackClientVerdict,
+    before: &FallbackClientStats,
+    after: &FallbackClientStats,
+) -> Vec<String> {
     let mut violations = Vec::new();
     let mut require = |condition: bool, message: String| {
         if !condition {
@@ -147,28 +182,7 @@ fn evaluate(
         client.time_to_reroute_ms.is_some_and(|ms| ms <= MAX_REROUTE_DELAY_MS),
         format!("the route came {:?} ms after the finding", client.time_to_reroute_ms),
     );
-    require(times.route_reverted_at.is_some(), "the route did not revert".to_owned());
-    require(actions.is_empty(), "something was done, and nothing was expected".to_owned());
-    DrillVerdict {
-        drill_name: NAME.to_owned(),
-        has_passed: violations.is_empty(),
-        root_cause: verdict::longest_reported_root_cause(
-            journal,
-            verdict::VIP_LOST_FINDING,
-            times.first_fault_at,
-            times.vip_restored_at,
-        ),
-        time_to_detection_ms: since(finding, Some(times.first_fault_at)),
-        time_to_action_ms: None,
-        time_to_api_ready_ms: None,
-        time_to_vip_restored_ms: since(Some(times.vip_restored_at), Some(times.fault_ended_at)),
-        actions,
-        blockers: verdict::distinct_blockers(journal),
-        api_fallback_client_stats: Some(client),
-        oom_drill_verdict: None,
-        remaining_kubelet_back_off_ms: None,
-        violations,
-    }
+    violations
 }
 
 /// When the finding was raised.
@@ -182,7 +196,10 @@ fn vip_lost_raised_at(journal: &DrillJournal, from: UnixMs) -> Option<UnixMs> {
 
 /// Returns when the route became direct, or stopped being direct.
 fn route_changed_at(journal: &DrillJournal, from: UnixMs, direct: bool) -> Option<UnixMs> {
-    let route = |record: &DrillRecord| matches!(record, DrillRecord::ApiFallbackRoute(route) if route.is_direct_to_node == direct);
+    let route = |record: &DrillRecord| match record {
+        DrillRecord::ApiFallbackRoute(route) => route.is_direct_to_node == direct,
+        _ => false,
+    };
     journal.records.iter().find(|(at, record)| *at >= from && route(record)).map(|(at, _)| *at)
 }
 

@@ -98,23 +98,22 @@ pub(crate) fn all_trials(count: Option<u64>) -> Vec<Trial> {
     let stride = if count.is_some() { 1 } else { CRASH_STRIDE };
     let chosen = first..first + count.unwrap_or(SEED_COUNT);
     let mut cases = vec![
-        Trial::test("seeds::that_once_found_something", || check_seeds(&REGRESSION_SEEDS, 0..0)),
+        Trial::test("seeds::regressions", || check_seeds(&REGRESSION_SEEDS, 0..0)),
         Trial::test("seeds::chosen", move || check_seeds(&[], chosen)),
-        Trial::test("crash::a_restart_that_lost_its_caller_is_made_good", check_interrupted_restart_is_repaired),
-        Trial::test("replay::recordings_tell_the_same", check_recordings_replay),
-        Trial::test("platforms::guards_know_what_a_k3s_restart_stops", crate::single_process_nodes::check_k3s_restarts),
-        Trial::test("roots::name_the_planted_fault", crate::root_causes::check_root_cause_accuracy),
+        Trial::test("crash::interrupted_restart_is_repaired", check_interrupted_restart_is_repaired),
+        Trial::test("replay::recordings_are_reproduced", check_recordings_replay),
+        Trial::test("platforms::safety_checks_cover_k3s_restarts", crate::single_process_nodes::check_k3s_restarts),
+        Trial::test("root_causes::match_injected_fault", crate::root_causes::check_root_cause_accuracy),
     ];
     cases.extend(CRASH_SEEDS.map(|seed| {
-        let name = format!("crash::any_write_may_be_the_last_of_seed_{seed}");
+        let name = format!("crash::at_any_write_of_seed_{seed}");
         Trial::test(name, move || check_crash_at_any_write(seed, first, stride))
     }));
     cases.extend(
-        DETERMINISM_SEEDS.map(|seed| {
-            Trial::test(format!("replay::seed_{seed}_tells_the_same_twice"), move || check_determinism(seed))
-        }),
+        DETERMINISM_SEEDS
+            .map(|seed| Trial::test(format!("replay::seed_{seed}_is_deterministic"), move || check_determinism(seed))),
     );
-    cases.push(Trial::test("replay::the_first_chosen_tells_the_same_twice", move || check_determinism(first)));
+    cases.push(Trial::test("replay::first_chosen_seed_is_deterministic", move || check_determinism(first)));
     if count.is_none() {
         let guards = MANDATORY_SAFETY_CHECKS.iter().map(|guard| guard.name);
         cases.extend(guards.map(|name| Trial::test(format!("without::{name}"), move || check_guard_is_needed(name))));
@@ -138,7 +137,8 @@ fn check_seeds(regressions: &[u64], chosen: Range<u64>) -> Result<(), Failed> {
     );
     let tally = run_seeds(regressions, chosen, EnabledSafetyGuards::default());
     tally.print_report(started.elapsed(), &[]);
-    let text = "an invariant was violated, or something was left unrepaired: see above; SEED=n make simulate tells one's story";
+    let text = "an invariant was violated, or something was left unrepaired: see above; SEED=n make simulate tells \
+                one's story";
     if tally.has_passed() { Ok(()) } else { Err(text.into()) }
 }
 

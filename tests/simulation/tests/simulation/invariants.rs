@@ -82,7 +82,8 @@ pub(crate) const INVARIANTS: [(&str, &str); 21] = [
     ("not-isolated", "nothing is done while nothing, or too little, reaches us"),
     (
         "no-harm",
-        "where voters or service were lost after a step, and no person took them down, nothing more is done until a person acknowledges it",
+        "where voters or service were lost after a step, and no person took them down, nothing more is done until a \
+         person acknowledges it",
     ),
     ("known", "no step is for a node that does not exist"),
     ("right-machine", "no step reaches another machine than the one that it names"),
@@ -92,14 +93,16 @@ pub(crate) const INVARIANTS: [(&str, &str); 21] = [
     ("budget", "windows, cooldown, spacing and the limits on machines taken down hold, by a clock that never jumps"),
     (
         "curable",
-        "nothing is restarted for an API server whose kubelet says that its image cannot be had, nor while kubelets cannot write",
+        "nothing is restarted for an API server whose kubelet says that its image cannot be had, nor while kubelets \
+         cannot write",
     ),
     ("unlocked", "a virtual machine that a backup has in hand is let be, but for being woken"),
     ("resume-what-waits", "no virtual machine is resumed that was halted for a disk error"),
     ("left-stopped", "what a person stopped is not started"),
     (
         "reset-what-hangs",
-        "no virtual machine is reset whose processes run, that stands still, whose QEMU hangs, or that waits for its host",
+        "no virtual machine is reset whose processes run, that stands still, whose QEMU hangs, or that waits for its \
+         host",
     ),
     ("share-left-alone", "no virtual machine is given a larger share again that a person took from it"),
     ("together", "two programs on one cluster do not take a quorum down together"),
@@ -274,17 +277,7 @@ impl InvariantChecker {
         if self.has_unacknowledged_regression {
             violations.push(("no-harm", format!("{} though things got worse after an earlier step", step.id)));
         }
-        let (voters, served, observable) = self.availability;
-        let takes_down = step.stops_etcd() || step.action.risk_level() == ActionRiskLevel::ModifiesEtcdData;
-        if !raises_cpu_share(step) {
-            let ready = self
-                .nodes
-                .iter()
-                .filter(|(_, node)| exceeds_detection_lag(node.apiserver_ready_since))
-                .map(|(name, _)| name.clone());
-            self.pre_step_baseline =
-                (observable && !takes_down).then(|| PreStepHealthBaseline::new(now, voters, served, ready.collect()));
-        }
+        self.record_pre_step_baseline(step, now);
         if exceeds_detection_lag(self.defib_isolated_since) {
             violations.push(("not-isolated", format!("{} while nothing reaches us", step.id)));
         }
@@ -312,6 +305,23 @@ impl InvariantChecker {
             violations.extend(self.check_rate_limits(step, settings, &playbook, intended));
         }
         violations
+    }
+
+    /// Records what was healthy before the step, so that a later regression can be detected.
+    fn record_pre_step_baseline(&mut self, step: &SimulatedStep, now: MonotonicTime) {
+        let exceeds_detection_lag =
+            |since: Option<MonotonicTime>| since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG);
+        let (voters, served, observable) = self.availability;
+        let takes_down = step.stops_etcd() || step.action.risk_level() == ActionRiskLevel::ModifiesEtcdData;
+        if !raises_cpu_share(step) {
+            let ready = self
+                .nodes
+                .iter()
+                .filter(|(_, node)| exceeds_detection_lag(node.apiserver_ready_since))
+                .map(|(name, _)| name.clone());
+            self.pre_step_baseline =
+                (observable && !takes_down).then(|| PreStepHealthBaseline::new(now, voters, served, ready.collect()));
+        }
     }
 
     /// Checks that the step is not aimed at a problem that a restart cannot fix.
@@ -358,7 +368,10 @@ impl InvariantChecker {
         let is_builtin = defib_config::playbook::BUILTIN_PLAYBOOKS.iter().any(|(name, _)| *name == playbook);
         let healthy = node.healthy_since.is_some_and(|since| now.duration_since(since) > MAX_FINDING_CLEAR_LAG);
         let healthy = if is_builtin { observable } else { healthy };
-        let ran = |process: ProcessState| matches!(process, ProcessState::RunningSince(since) if now.duration_since(since) > MAX_DETECTION_LAG);
+        let ran = |process: ProcessState| match process {
+            ProcessState::RunningSince(since) => now.duration_since(since) > MAX_DETECTION_LAG,
+            _ => false,
+        };
         let runtime_ran = node.runtime_last_hung_at.is_none_or(|hung| now.duration_since(hung) > MAX_FINDING_CLEAR_LAG);
         if let Action::MoveEtcdLeader { .. } = step.action {
             if node.last_slow_leader_at.is_none_or(|slow_at| now.duration_since(slow_at) > SLOW_LEADER_WINDOW) {

@@ -50,6 +50,8 @@ const BOOT_S: u64 = 60;
 const WEDGED_KUBELET_DETECTION_S: u64 = 210;
 /// A reboot waits this long after any run on the machine, including its one-minute announcement.
 const REBOOT_COOLDOWN_S: u64 = 660 + 60;
+/// The time to detect a wedged kubelet, wait for the cooldown after restarting it, and reboot the node.
+const UNWEDGE_THEN_REBOOT_S: u64 = WEDGED_KUBELET_DETECTION_S + REBOOT_COOLDOWN_S + BOOT_S + 30;
 /// Names of the faults that affect several nodes at once.
 const ALL_VIP_AGENTS_FAULT_NAME: &str = "every kill-vip-agent";
 const BACK_OFF_FAULT_NAME: &str = "back-off";
@@ -68,9 +70,7 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         // unwedge-kubelet.
         FaultKind::StallKubeletReportingHealthy => (ClusterOrDefib, WEDGED_KUBELET_DETECTION_S + 30),
         // unwedge-kubelet does not help, and reboot-wedged follows.
-        FaultKind::StaticPodsNotRestarted => {
-            (ClusterOrDefib, WEDGED_KUBELET_DETECTION_S + REBOOT_COOLDOWN_S + BOOT_S + 30)
-        }
+        FaultKind::StaticPodsNotRestarted => (ClusterOrDefib, UNWEDGE_THEN_REBOOT_S),
         // reboot-runtime after 5 minutes, announced a minute before.
         FaultKind::HangContainerRuntime => (ClusterOrDefib, 310 + 60 + BOOT_S + 30),
         // reboot-hung-etcd after 2 minutes, announced a minute before.

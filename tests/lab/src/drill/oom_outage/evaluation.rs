@@ -308,7 +308,11 @@ mod tests {
                     is_ready: index % 2 == 1,
                 })
                 .collect(),
-            advice_steps: vec!["Give cp2 more memory, 768 MiB → 1280 MiB: API server 480, etcd 50".to_owned()],
+            advice_steps: vec![
+                "Give cp2 more memory, 768 MiB → 1280 MiB (usage at the last OOM kill was 480 MiB for \
+                API server, 50 MiB for etcd)"
+                    .to_owned(),
+            ],
             worker_talos_calls: (0..20).map(|index| call(31_000 + index * 6_000, "worker1")).collect(),
         };
         (evidence, observed)
