@@ -76,10 +76,16 @@ const DESTRUCTIVE: &[TestCase] = &[
     ("talos_client::disconnect_leaves_kubelet_stopped", talos_client::disconnect_leaves_kubelet_stopped),
     ("talos_client::reports_etcd_failures_through_talos", talos_client::reports_etcd_failures_through_talos),
     ("healthy_cluster::stays_healthy_without_talos", healthy_cluster::stays_healthy_without_talos),
-    ("official_talos_clients::talos_client_decodes_every_call", official_talos_clients::talos_client_decodes_every_call),
+    (
+        "official_talos_clients::talos_client_decodes_every_call",
+        official_talos_clients::talos_client_decodes_every_call,
+    ),
     ("official_talos_clients::talosctl_commands", official_talos_clients::talosctl_commands),
     ("official_talos_clients::initial_talosconfig_suffices", official_talos_clients::initial_talosconfig_suffices),
-    ("talos_upstream_code_node::probes_node_and_restarts_kubelet", talos_upstream_code_node::probes_node_and_restarts_kubelet),
+    (
+        "talos_upstream_code_node::probes_node_and_restarts_kubelet",
+        talos_upstream_code_node::probes_node_and_restarts_kubelet,
+    ),
     ("proxmox::tasks_affect_machine", proxmox::tasks_affect_machine),
     ("metrics::detects_clock_skew", metrics::detects_clock_skew),
     ("metrics::detects_cpu_steal", metrics::detects_cpu_steal),
@@ -114,7 +120,11 @@ const EXCLUSIVE: &[TestCase] = &[
 ];
 
 /// Cases that occupy the machine for minutes. `make nightly` runs them, with `--ignored`.
-const NIGHTLY: &[&str] = &["drill::cpu_starvation_and_frozen_machine", "defib_cpu_starvation::raises_no_false_findings", "talos::run_long_outage_tests"];
+const NIGHTLY: &[&str] = &[
+    "drill::cpu_starvation_and_frozen_machine",
+    "defib_cpu_starvation::raises_no_false_findings",
+    "talos::run_long_outage_tests",
+];
 
 /// On a lab whose etcd members write to the machine's disk. The other labs keep everything in memory, so that a busy
 /// disk is not mistaken for a fault.
@@ -125,8 +135,10 @@ const WITH_WORKERS: &[TestCase] =
     &[("workers::reports_starved_and_killed_workers", workers::reports_starved_and_killed_workers)];
 
 /// On real Talos nodes, which take minutes to come up. Each case has its own cluster.
-const ON_TALOS: &[TestCase] =
-    &[("talos::repairs_real_nodes", talos::repairs_real_nodes), ("talos::run_long_outage_tests", talos::run_long_outage_tests)];
+const ON_TALOS: &[TestCase] = &[
+    ("talos::repairs_real_nodes", talos::repairs_real_nodes),
+    ("talos::run_long_outage_tests", talos::run_long_outage_tests),
+];
 
 /// Names the case that this process runs on the lab in `DEFIB_LAB`. If unset, the process runs all cases in child
 /// processes.

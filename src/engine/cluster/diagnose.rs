@@ -24,9 +24,9 @@ fn evaluate_rule(
     view: &ClusterView<'_>,
     rule: &DiagnosisRule,
     subject: &FindingSubject,
-    was_open: bool,
+    finding_was_open: bool,
 ) -> RuleVerdict {
-    let verdict = (rule.assess)(view, subject, was_open);
+    let verdict = (rule.assess)(view, subject, finding_was_open);
     let layer = rule.layer();
     let lacks_credential = || {
         let applies = layer == StackLayer::Etcd
@@ -72,10 +72,10 @@ impl ClusterEngine {
         let mut tracker = std::mem::take(&mut self.tracked_findings);
         for (key, tracked) in tracker.iter_mut_lowest_layer_first() {
             let rule = tracked.rule;
-            let was_open = tracked.debouncer.open_since().is_some();
-            let verdict = evaluate_rule(&self.cluster_view(poll), rule, &key.subject, was_open);
+            let finding_was_open = tracked.debouncer.open_since().is_some();
+            let verdict = evaluate_rule(&self.cluster_view(poll), rule, &key.subject, finding_was_open);
             let timing = self.debounce_timing(rule);
-            let raised = matches!(verdict, RuleVerdict::Raised(_)) && !was_open;
+            let raised = matches!(verdict, RuleVerdict::Raised(_)) && !finding_was_open;
             if raised && tracked.debouncer.pending_since().is_none() && rule.severity.is_failure() {
                 let target = match &key.subject {
                     FindingSubject::Cluster => ProbeTarget::Vip(self.id.clone()),

@@ -83,17 +83,17 @@ impl ClusterEngine {
     }
 
     fn active_run_status(&self) -> Option<status::RunStatus> {
-self.run_state.active_run.as_ref().map(|run| status::RunStatus {
-                id: run.id.clone(),
-                playbook: run.playbook.name.clone(),
-                node: run.target_node.clone(),
-                phase_description: run.phase.description(),
-                effect_description: run.playbook.mutating_step().and_then(Action::effect_description),
-                starts_at: run.phase.starts_at(),
-                modifies_node: run.playbook.action_class() != ActionRiskLevel::ReadOnly
-                    && !run.playbook.only_raises_cpu_weight(),
-            })
-}
+        self.run_state.active_run.as_ref().map(|run| status::RunStatus {
+            id: run.id.clone(),
+            playbook: run.playbook.name.clone(),
+            node: run.target_node.clone(),
+            phase_description: run.phase.description(),
+            effect_description: run.playbook.mutating_step().and_then(Action::effect_description),
+            starts_at: run.phase.starts_at(),
+            modifies_node: run.playbook.action_class() != ActionRiskLevel::ReadOnly
+                && !run.playbook.only_raises_cpu_weight(),
+        })
+    }
 
     /// Returns the findings whose state is unknown. An open finding is not listed a second time as unknown.
     fn findings_with_unknown_state(&self, open: &FindingGraph) -> Vec<status::UnevaluableRule> {

@@ -205,7 +205,7 @@ impl TrackedFinding {
             DebounceSignal::Unknown => self.was_known_clear = false,
             DebounceSignal::Raised => {}
         }
-        let was_open = self.open_since().is_some();
+        let finding_was_open = self.open_since().is_some();
         // defib's own observations take precedence.
         let is_observed =
             self.debouncer.open_since().is_some() || self.explanatory_warning_debouncer.open_since().is_some();
@@ -224,7 +224,7 @@ impl TrackedFinding {
         if let Some(flaps) = &mut self.flaps {
             flaps.update(&self.debouncer, now.monotonic);
         }
-        let record = match (was_open, self.open_since()) {
+        let record = match (finding_was_open, self.open_since()) {
             (false, Some(_)) => Some(self.on_open(key, now)),
             (true, None) => Some(self.on_close(key, now)),
             _ => None,

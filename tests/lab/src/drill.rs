@@ -30,6 +30,7 @@ mod vip_lost;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+pub use self::defib_process::DefibProcessError;
 pub use artifacts::ArtifactError;
 pub use client_disconnect::{
     ClientDisconnectKind, ClientDisconnectOptions, ClientDisconnectReport, ClientDisconnectRound,
@@ -37,7 +38,6 @@ pub use client_disconnect::{
 };
 pub use clock::WaitTimeoutError;
 use context::DrillContext;
-pub use defib_process::DefibProcessError;
 pub use journal::DrillJournalError;
 pub use oom_outage::{OomDrillVerdict, run_memory_holding_log_collector};
 pub use readyz_probes::LabProbeError;

@@ -38,7 +38,7 @@ impl NodeEdgeCases {
             }
             ("apiserver", "not live" | "live", _) => self.fails_apiserver_liveness = clause != "live",
             ("scheduler" | "controller-manager", "hangs", _) => {
-                drop(self.lease_renewal_stopped_since.insert(component.to_owned(), now))
+                self.lease_renewal_stopped_since.insert(component.to_owned(), now);
             }
             _ => {
                 if matches!(clause, "runs" | "well" | "Running") {

@@ -56,7 +56,7 @@ fn lost_since(view: &ClusterView<'_>, node: &NodeName) -> Option<MonotonicTime> 
     liveness.unreachable_since.or(liveness.unresponsive_since)
 }
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let lost_nodes = view.nodes().iter().filter_map(|node| Some((node, lost_since(view, node)?)));
     let Some((lost_node, since)) = lost_nodes.min_by_key(|(_, since)| *since) else {
         return RuleVerdict::ConditionAbsent;

@@ -49,7 +49,7 @@ pub(crate) static EXPIRY_WARNING_PERIOD: Threshold = Threshold {
     default_value_source: "the kubernetes-mixin alert KubeClientCertificateExpiration fires at 7 days",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     // An expired certificate of the API server is more than a risk, and has a finding of its own.
     if tls_endpoints::ETCD.has_expired_certificate(view, node) {
@@ -93,8 +93,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     match (newest, served) {
         _ if !expiring.is_empty() => RuleVerdict::raised(expiring.join("; ")),
         // What the missing probe reported before may still be true.
-        (_, Err(reason)) if was_open || expiries.is_empty() => RuleVerdict::Unknown(reason),
-        (Err(reason), _) if was_open && !knows_apiserver => RuleVerdict::Unknown(reason),
+        (_, Err(reason)) if finding_was_open || expiries.is_empty() => RuleVerdict::Unknown(reason),
+        (Err(reason), _) if finding_was_open && !knows_apiserver => RuleVerdict::Unknown(reason),
         _ => RuleVerdict::ConditionAbsent,
     }
 }

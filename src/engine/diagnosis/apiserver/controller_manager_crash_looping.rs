@@ -30,7 +30,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     probe_kinds: &[ProbeKind::NodeContainers],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assess: |view, subject, was_open| assess_crash_loop(view, subject, was_open, CONTROLLER_MANAGER_POD_NAME),
+    assess: |view, subject, finding_was_open| {
+        assess_crash_loop(view, subject, finding_was_open, CONTROLLER_MANAGER_POD_NAME)
+    },
 };
 
 pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::from_millis(0, 5_000);
@@ -44,7 +46,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(120);
 pub(super) fn assess_crash_loop(
     view: &ClusterView<'_>,
     subject: &FindingSubject,
-    was_open: bool,
+    finding_was_open: bool,
     name: &str,
 ) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
@@ -55,7 +57,7 @@ pub(super) fn assess_crash_loop(
     let starts = || view.observations.sample_windows.static_pod_starts_since(node, name, view.now - START_WINDOW);
     let Some(last) = starts().next_back() else { return RuleVerdict::ConditionAbsent };
     // At its longest back-off, a loop has fewer starts than it needed to open.
-    if !was_open && starts().count() < MIN_STARTS {
+    if !finding_was_open && starts().count() < MIN_STARTS {
         return RuleVerdict::ConditionAbsent;
     }
     let is_running = containers.iter().any(|container| container.name == name && container.is_running);

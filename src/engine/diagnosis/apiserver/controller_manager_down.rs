@@ -42,7 +42,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::EtcdLeaders],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assess: |view, _: &FindingSubject, was_open| assess_component_down(view, CONTROLLER_MANAGER_POD_NAME, was_open),
+    assess: |view, _: &FindingSubject, finding_was_open| {
+        assess_component_down(view, CONTROLLER_MANAGER_POD_NAME, finding_was_open)
+    },
 };
 
 pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::from_millis(60_000, 5_000);
@@ -57,7 +59,7 @@ const ONE_SHOT_LEASE_DURATION: Duration = Duration::from_secs(60);
 const ABANDONED_LEASE_AGE: Duration = Duration::from_secs(24 * 3_600);
 
 /// Evaluates by the lease. Returns `None` if the lease proves nothing.
-fn assess_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<RuleVerdict> {
+fn assess_lease(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> Option<RuleVerdict> {
     let reports: Vec<&LeaderElectionLeases> =
         view.nodes().iter().filter_map(|node| view.node_probe_data::<LeaderElectionLeases>(node).ok()).collect();
     if reports.is_empty() {
@@ -65,7 +67,7 @@ fn assess_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<Ru
     }
     let lease_duration = if view.is_one_shot_check { ONE_SHOT_LEASE_DURATION } else { LEASE_DURATION };
     Some(match reports.iter().filter_map(|leaders| leaders.renewal_age(name)).min() {
-        Some(ago) if ago >= ABANDONED_LEASE_AGE && !was_open => return None,
+        Some(ago) if ago >= ABANDONED_LEASE_AGE && !finding_was_open => return None,
         Some(ago) if ago >= lease_duration => RuleVerdict::raised(format!(
             "{name} has not renewed its leader lease for {}, so no instance is active",
             HumanDuration(ago)
@@ -76,7 +78,11 @@ fn assess_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<Ru
 }
 
 /// Evaluates a running container by its lease, once every API server has been ready for a lease duration.
-fn assess_running_container_by_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<RuleVerdict> {
+fn assess_running_container_by_lease(
+    view: &ClusterView<'_>,
+    name: &str,
+    finding_was_open: bool,
+) -> Option<RuleVerdict> {
     let is_ready_long_enough = |node| {
         view.observations
             .sample_windows
@@ -86,11 +92,11 @@ fn assess_running_container_by_lease(view: &ClusterView<'_>, name: &str, was_ope
     if !view.nodes().iter().all(is_ready_long_enough) {
         return None;
     }
-    assess_lease(view, name, was_open)
+    assess_lease(view, name, finding_was_open)
 }
 
 /// Raises if no machine runs a container of this name although some list one.
-pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, was_open: bool) -> RuleVerdict {
+pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> RuleVerdict {
     let mut exited = Vec::new();
     let mut runs_elsewhere = false;
     let mut unknown = None;
@@ -105,7 +111,8 @@ pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, was_open
         let mut matching = containers.iter().filter(|container| container.name == name);
         match matching.next() {
             Some(first) if first.is_running || matching.any(|container| container.is_running) => {
-                return assess_running_container_by_lease(view, name, was_open).unwrap_or(RuleVerdict::ConditionAbsent);
+                return assess_running_container_by_lease(view, name, finding_was_open)
+                    .unwrap_or(RuleVerdict::ConditionAbsent);
             }
             Some(_) => exited.push(node.as_str()),
             None => runs_elsewhere = true,
@@ -113,12 +120,12 @@ pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, was_open
     }
     match (unknown, exited.is_empty()) {
         // If the cluster runs it elsewhere, no control-plane node lists it, so the unknown nodes do not matter.
-        (Some(_), true) if runs_elsewhere && !was_open => RuleVerdict::ConditionAbsent,
-        (Some(reason), _) => assess_lease(view, name, was_open).unwrap_or(RuleVerdict::Unknown(reason)),
+        (Some(_), true) if runs_elsewhere && !finding_was_open => RuleVerdict::ConditionAbsent,
+        (Some(reason), _) => assess_lease(view, name, finding_was_open).unwrap_or(RuleVerdict::Unknown(reason)),
         (None, false) => {
             RuleVerdict::raised(format!("{name} exited on {} and is not running on any node", and_list(&exited)))
         }
-        (None, true) if was_open => RuleVerdict::raised(format!("no node has a {name} container anymore")),
+        (None, true) if finding_was_open => RuleVerdict::raised(format!("no node has a {name} container anymore")),
         (None, true) => RuleVerdict::ConditionAbsent,
     }
 }

@@ -68,7 +68,7 @@ pub(crate) static START_COUNT_WINDOW: Threshold = Threshold {
     default_value_source: "the restart backoff reaches its maximum of 5m after six starts (KEP-4603)",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
     if lookup.has_target_process_responded() {
@@ -89,7 +89,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             describe_exit_cause(view, node)
         )),
         // Between the end of a back-off and the next crash, it is still the same loop.
-        (Some(_), Some(back_off)) if was_open => RuleVerdict::raised(format!(
+        (Some(_), Some(back_off)) if finding_was_open => RuleVerdict::raised(format!(
             "the API server is still not responding after a restart backoff of {}{}",
             HumanDuration(back_off.total_duration),
             describe_exit_cause(view, node)

@@ -35,7 +35,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
     if lookup.has_target_process_responded() || lookup.is_port_open_without_credential() {
@@ -49,9 +49,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
             _ => format!("the API server port is closed{}", last_failed_checks(view, node)),
         }),
         // A server presented a certificate, so one is running.
-        Some(ProbeFailure::Tls { .. }) if was_open && is_running.is_none() => RuleVerdict::ConditionAbsent,
+        Some(ProbeFailure::Tls { .. }) if finding_was_open && is_running.is_none() => RuleVerdict::ConditionAbsent,
         Some(failure)
-            if failure.proves_machine_up() && (is_running == Some(false) || was_open && is_running != Some(true)) =>
+            if failure.proves_machine_up()
+                && (is_running == Some(false) || finding_was_open && is_running != Some(true)) =>
         {
             RuleVerdict::raised(format!("the API server container is not running ({failure}){details}"))
         }

@@ -42,7 +42,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// A healthy server responds long before the deadline, so a hang is at least this old when it is detected.
 const MIN_HANG_AGE: Duration = Duration::from_secs(2);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
     match lookup.failure() {

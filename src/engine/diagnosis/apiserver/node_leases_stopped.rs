@@ -50,7 +50,7 @@ const LEASE_RECOVERY_TIME: Duration = Duration::from_secs(45);
 /// A kubelet renews its lease every 10 s, so on average it last did this long before its fault.
 const MEAN_LEASE_AGE: Duration = Duration::from_secs(5);
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     if remaining_lease_grace_period(view).is_some() {
         return RuleVerdict::Unknown(
             reason!("an API server just became ready, so the kubelets may still be reconnecting").into(),

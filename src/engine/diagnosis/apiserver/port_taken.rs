@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let log = match view.node_probe_data::<Vec<PodContainer>>(node) {
         Ok(containers) if apiserver_runs_without_port_conflict(containers) => return RuleVerdict::ConditionAbsent,

@@ -21,5 +21,5 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     probe_kinds: &[ProbeKind::NodeContainers],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assess: |view, subject, was_open| assess_crash_loop(view, subject, was_open, SCHEDULER_POD_NAME),
+    assess: |view, subject, finding_was_open| assess_crash_loop(view, subject, finding_was_open, SCHEDULER_POD_NAME),
 };

@@ -32,5 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::EtcdLeaders],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assess: |view, _: &FindingSubject, was_open| assess_component_down(view, SCHEDULER_POD_NAME, was_open),
+    assess: |view, _: &FindingSubject, finding_was_open| {
+        assess_component_down(view, SCHEDULER_POD_NAME, finding_was_open)
+    },
 };

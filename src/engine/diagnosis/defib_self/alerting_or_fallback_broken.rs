@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_probe(&ProbeTarget::WholeCluster(view.cluster.clone()), PROBE_KIND);
     match lookup.probe_data() {
         Some(ProbeData::SafetyNets(health)) if health.problems.is_empty() => RuleVerdict::ConditionAbsent,

@@ -32,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let mut nodes_without_machine = Vec::new();
     for node in view.nodes() {
         let lookup = view.lookup_node_probe(node, PROBE_KIND);

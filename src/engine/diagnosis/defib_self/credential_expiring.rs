@@ -51,7 +51,7 @@ pub(crate) static WARN_BEFORE: Threshold = Threshold {
     default_value_source: "kubernetes-mixin, KubeClientCertificateExpiration: 7 days",
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let credentials = match view.credentials() {
         Ok(credentials) => credentials,
         Err(reason) => return RuleVerdict::Unknown(reason),

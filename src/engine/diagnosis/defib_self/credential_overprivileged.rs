@@ -38,7 +38,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// The administrator role or group of each system.
 const ADMIN_GROUPS: [(&str, &str); 2] = [("talos", "os:admin"), ("kubernetes", "system:masters")];
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let credentials = match view.credentials() {
         Ok(credentials) => credentials,
         Err(reason) => return RuleVerdict::Unknown(reason),

@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let refused: Vec<String> =
         tls_endpoints::ALL_TLS_ENDPOINTS.into_iter().filter_map(|server| describe_rejections(view, server)).collect();
     if !refused.is_empty() {

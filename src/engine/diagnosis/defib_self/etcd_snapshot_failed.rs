@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     match view.etcd_snapshot_status() {
         Err(reason) => RuleVerdict::Unknown(reason),
         Ok(snapshots) => match &snapshots.last_error {

@@ -44,7 +44,7 @@ pub(crate) static MAX_AGE_INTERVALS: Threshold = Threshold {
     default_value_source: "an outage may postpone one snapshot",
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let snapshots = match view.etcd_snapshot_status() {
         Ok(snapshots) => snapshots,
         Err(reason) => return RuleVerdict::Unknown(reason),

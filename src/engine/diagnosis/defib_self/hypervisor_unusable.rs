@@ -40,7 +40,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let nodes = || view.nodes().iter();
     if let Some(message) = nodes().find_map(|node| access_problem(view, node)) {
         return RuleVerdict::raised(message);

@@ -30,7 +30,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let problems = &view.settings.disallowed_playbook_reasons;
     if problems.is_empty() { RuleVerdict::ConditionAbsent } else { RuleVerdict::raised(problems.join(". ")) }
 }

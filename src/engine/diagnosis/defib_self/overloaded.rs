@@ -52,9 +52,9 @@ pub(crate) static CLEAR_BELOW_TIMER_LAG: Threshold = Threshold {
     default_value_source: "less than half the firing threshold",
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let lag = view.fleet.timer_lag;
-    if lag < view.threshold_duration(if was_open { &CLEAR_BELOW_TIMER_LAG } else { &RAISE_AT_TIMER_LAG }) {
+    if lag < view.threshold_duration(if finding_was_open { &CLEAR_BELOW_TIMER_LAG } else { &RAISE_AT_TIMER_LAG }) {
         return RuleVerdict::ConditionAbsent;
     }
     RuleVerdict::raised(format!(

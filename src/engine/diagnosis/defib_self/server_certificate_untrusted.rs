@@ -39,7 +39,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     if let Some(servers) = tls_endpoints::wrong_local_clock_evidence(view) {
         return RuleVerdict::raised(format!(
             "the certificates of {servers} are from unrelated CAs and all outside their validity period, so the \

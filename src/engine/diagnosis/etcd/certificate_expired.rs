@@ -38,7 +38,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     if let Some(when) = tls_endpoints::ETCD.describe_ca_expiry(view) {
         return RuleVerdict::raised(format!("the etcd CA expired {when}"));
     }

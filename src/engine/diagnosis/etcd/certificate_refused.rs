@@ -39,7 +39,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     if !view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check)
         || view.node_probe_data::<EtcdStatus>(node).is_ok()

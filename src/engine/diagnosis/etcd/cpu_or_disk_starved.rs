@@ -45,7 +45,7 @@ pub(crate) static LATE_HEARTBEATS: Threshold = Threshold {
     default_value_source: "based on incident A; counted over 1 minute with no peer send failures",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let window = match view.etcd_metrics_window(node) {
         Ok(window) => window,
@@ -58,7 +58,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         ));
     };
     let limit = view.threshold_value(&LATE_HEARTBEATS);
-    let current_limit = if was_open { 1.0 } else { limit };
+    let current_limit = if finding_was_open { 1.0 } else { limit };
     if late < current_limit || failed > 0.0 {
         return RuleVerdict::ConditionAbsent;
     }

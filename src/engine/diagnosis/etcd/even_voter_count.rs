@@ -38,7 +38,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let Some(members) = view.nodes().iter().find_map(|node| view.node_probe_data::<EtcdMembers>(node).ok()) else {
         let reason = view.nodes().first().map(|node| view.missing_data_reason(node, ProbeKind::EtcdMembers));
         return RuleVerdict::Unknown(reason.unwrap_or(UnknownVerdictReason::NotConfigured(ProbeKind::EtcdMembers)));

@@ -54,10 +54,10 @@ pub(crate) static CLEAR_BELOW: Threshold = Threshold {
     default_value_source: "half of the threshold that opens the finding",
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let elections = view.observations.sample_windows.election_count_since(view.now - ETCD_ELECTION_WINDOW);
     let limit = view.threshold_as_integer(&ELECTIONS);
-    let current_limit = if was_open { view.threshold_as_integer(&CLEAR_BELOW) } else { limit };
+    let current_limit = if finding_was_open { view.threshold_as_integer(&CLEAR_BELOW) } else { limit };
     if elections >= current_limit {
         let plural = if elections == 1 { "" } else { "s" };
         return RuleVerdict::raised(format!(

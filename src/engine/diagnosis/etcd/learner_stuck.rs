@@ -41,7 +41,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     match view.node_probe_data::<EtcdStatus>(node) {
         Err(_) if stale_learner_blocks_join(view, node) && !view.is_one_shot_check => RuleVerdict::raised(

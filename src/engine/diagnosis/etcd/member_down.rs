@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
     if lookup.probe_data().is_some() {
@@ -54,16 +54,16 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     }
     match lookup.failure() {
         // A restarting member replays its log before it listens.
-        Some(failure) if failure.proves_process_down() && was_open => {
+        Some(failure) if failure.proves_process_down() && finding_was_open => {
             RuleVerdict::raised("the etcd port is still closed".to_owned())
         }
         Some(failure) if failure.proves_process_down() => RuleVerdict::Unknown(port_refused_reason(view, node)),
         // A process that is just dying resets its connections. If the member was down before, it still is.
-        Some(ProbeFailure::ConnectionReset) if was_open => {
+        Some(ProbeFailure::ConnectionReset) if finding_was_open => {
             RuleVerdict::raised("etcd is resetting connections".to_owned())
         }
         // Without a credential, an open port is the only sign of recovery.
-        _ if was_open && lookup.is_port_open_without_credential() => RuleVerdict::ConditionAbsent,
+        _ if finding_was_open && lookup.is_port_open_without_credential() => RuleVerdict::ConditionAbsent,
         Some(failure) if failure.is_process_unresponsive() && lookup.is_via_talos() && service.is_none() => {
             RuleVerdict::Unknown(reason!("etcd is not responding to Talos and may be stopped or hung").into())
         }

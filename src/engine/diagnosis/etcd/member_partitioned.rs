@@ -50,7 +50,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 const OVERLOAD_HINT: &str = "If the etcd logs show \"apply request took too long\", the member is overloaded rather \
     than partitioned. The logs identify the slow requests.";
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     if view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner) {
         return RuleVerdict::ConditionAbsent;
@@ -68,7 +68,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let serving: Vec<&str> =
         view.nodes().iter().filter(|peer| view.etcd_serves_linearizable_reads(peer)).map(NodeName::as_str).collect();
     match serving.as_slice() {
-        [] if was_open => RuleVerdict::Unknown(reason!("no other etcd member is serving requests either").into()),
+        [] if finding_was_open => {
+            RuleVerdict::Unknown(reason!("no other etcd member is serving requests either").into())
+        }
         [] => RuleVerdict::ConditionAbsent,
         serving => RuleVerdict::raised(format!(
             "{symptom}, while etcd is healthy on {} ({} of {} voting members; quorum requires {})",

@@ -37,7 +37,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
     let etcd = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
@@ -51,7 +51,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     let first_list = serving_peers.find_map(|peer| Some((peer, view.node_probe_data::<EtcdMembers>(peer).ok()?)));
     let Some((peer, list)) = first_list else {
         let is_configured = view.settings.enabled_probes.contains(&ProbeKind::EtcdMembers);
-        return if is_configured && !was_open {
+        return if is_configured && !finding_was_open {
             RuleVerdict::ConditionAbsent
         } else {
             RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::EtcdMembers))

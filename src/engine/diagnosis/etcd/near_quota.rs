@@ -65,7 +65,7 @@ pub(crate) static QUOTA_USAGE_CLEAR_THRESHOLD: Threshold = Threshold {
 
 const MIB: f64 = 1024.0 * 1024.0;
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let metrics = match view.node_probe_data::<EtcdMetrics>(node) {
         Ok(metrics) => metrics,
@@ -82,7 +82,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
     };
     let percent = 100.0 * size / quota;
     let limit = view.threshold_value(&QUOTA_USAGE_OPEN_THRESHOLD);
-    let current_limit = if was_open { view.threshold_value(&QUOTA_USAGE_CLEAR_THRESHOLD) } else { limit };
+    let current_limit = if finding_was_open { view.threshold_value(&QUOTA_USAGE_CLEAR_THRESHOLD) } else { limit };
     if percent < current_limit {
         return RuleVerdict::ConditionAbsent;
     }

@@ -37,7 +37,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 const MIN_VOTERS: usize = 3;
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let voters = view.voter_count();
     let quorum = view.quorum_size();
     if voters < MIN_VOTERS {

@@ -42,7 +42,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     match view.describe_etcd_alarm("NOSPACE") {
         Some(members) => RuleVerdict::raised(format!("the etcd NOSPACE alarm is active for {members}")),
         None if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) => {

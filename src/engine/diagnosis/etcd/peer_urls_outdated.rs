@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     if view.nodes().iter().any(|node| view.observations.etcd_member_liveness.get(node).has_ever_served_read) {
         return RuleVerdict::ConditionAbsent;
     }

@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let Some(VoterTally { responding_voters: responding, unknown_reason, has_too_few_for_quorum: too_few, .. }) =
         tally_voters(view)
     else {
@@ -49,7 +49,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> 
         }
         _ if too_few => RuleVerdict::raised(describe_missing(view, responding)),
         // Without a credential, closed ports opened the finding, so only open ports can close it.
-        Some(_) if was_open && view.nodes().iter().filter(is_listening).count() >= view.quorum_size() => {
+        Some(_) if finding_was_open && view.nodes().iter().filter(is_listening).count() >= view.quorum_size() => {
             RuleVerdict::ConditionAbsent
         }
         Some(reason) => RuleVerdict::Unknown(reason),

@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let nodes = view.nodes();
     let kind = ProbeKind::EtcdMembers;
     // A removed member keeps its old list, and serves no reads.
@@ -45,7 +45,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> 
                 nodes.len()
             ))
         }
-        (None, [first, ..]) if was_open => RuleVerdict::Unknown(view.missing_data_reason(first, kind)),
+        (None, [first, ..]) if finding_was_open => RuleVerdict::Unknown(view.missing_data_reason(first, kind)),
         _ => RuleVerdict::ConditionAbsent,
     }
 }

@@ -64,7 +64,7 @@ const SEVERE_FACTOR: u32 = 5;
 /// In percent. Less is normal on a machine that writes.
 const MIN_IOWAIT_PERCENT: f64 = 20.0;
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let window = match view.etcd_metrics_window(node) {
         Ok(window) => window,
@@ -77,7 +77,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         [("WAL fsync", fsync, &FSYNC_LATENCY_THRESHOLD), ("backend commit", commit, &COMMIT_LATENCY_THRESHOLD)]
     {
         let limit = view.threshold_duration(threshold);
-        let current_limit = if was_open { limit / 2 } else { limit };
+        let current_limit = if finding_was_open { limit / 2 } else { limit };
         if let Some(p99) = p99
             && p99 >= current_limit
         {

@@ -42,7 +42,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let Some(list) = view.nodes().iter().find_map(|node| view.node_probe_data::<EtcdMembers>(node).ok()) else {
         return RuleVerdict::Unknown(reason!("no etcd member returned a member list").into());
     };

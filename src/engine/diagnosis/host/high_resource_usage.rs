@@ -86,10 +86,14 @@ pub(crate) static MEMORY_CLEAR_BELOW_PERCENT: Threshold = Threshold {
     default_value_source: "slightly below the firing threshold",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
         let exceeds = |percent: f64, raised: &Threshold, clear: &Threshold| {
-            if was_open { percent >= view.threshold_value(clear) } else { percent > view.threshold_value(raised) }
+            if finding_was_open {
+                percent >= view.threshold_value(clear)
+            } else {
+                percent > view.threshold_value(raised)
+            }
         };
         let name = &host.name;
         let mut high = Vec::new();

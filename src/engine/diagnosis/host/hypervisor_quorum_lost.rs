@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
         if host.host_cluster_lacks_quorum {
             RuleVerdict::raised(format!("{} has no Proxmox quorum, so it cannot start VMs", host.name))

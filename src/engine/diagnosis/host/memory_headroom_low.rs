@@ -57,14 +57,14 @@ pub(crate) static ALLOCATED_PERCENT_CLEAR_THRESHOLD: Threshold = Threshold {
     default_value_source: "20% headroom, the upper end of that proposal",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
         let Some(allocated) = host.memory_allocated_percent() else {
             return RuleVerdict::Unknown(incomplete_guest_list_reason(host));
         };
         let raised = view.threshold_value(&ALLOCATED_PERCENT_OPEN_THRESHOLD);
         let clear = view.threshold_value(&ALLOCATED_PERCENT_CLEAR_THRESHOLD);
-        let has_headroom = if was_open { allocated < clear } else { allocated <= raised };
+        let has_headroom = if finding_was_open { allocated < clear } else { allocated <= raised };
         if has_headroom {
             return RuleVerdict::ConditionAbsent;
         }

@@ -84,10 +84,10 @@ pub(crate) static CPU_OVERCOMMIT_CLEAR_THRESHOLD: Threshold = Threshold {
     default_value_source: "slightly below the firing threshold",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
         let exceeds = |value: f64, raised: &Threshold, clear: &Threshold| {
-            if was_open { value >= view.threshold_value(clear) } else { value > view.threshold_value(raised) }
+            if finding_was_open { value >= view.threshold_value(clear) } else { value > view.threshold_value(raised) }
         };
         let memory = host.memory_allocated_percent();
         let cpus = host.cpu_overcommit_ratio();

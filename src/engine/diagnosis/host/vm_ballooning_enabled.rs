@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match (vm.balloon_min_bytes, vm.memory_bytes) {
         (Some(least), Some(memory)) if least < memory => {
             let host = &vm.host;

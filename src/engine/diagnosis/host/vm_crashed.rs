@@ -32,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match &vm.state {
         VmState::Crashed(_) => RuleVerdict::raised(format!("VM {} on {} is {}", vm.id, vm.host, vm.state)),
         _ => clear_if_vm_state_known(vm),

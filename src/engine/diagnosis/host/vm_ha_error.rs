@@ -30,7 +30,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match vm.ha_state.as_deref() {
         Some(HA_STATE_ERROR) => {
             RuleVerdict::raised(format!("the HA state of VM {} on {} is {HA_STATE_ERROR}", vm.id, vm.host))

@@ -49,7 +49,7 @@ pub(crate) fn has_cpu_priority(vm: &VirtualMachine) -> bool {
     vm.cpu_limit.is_none() && units > competing
 }
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         let (Some(units), Some((competing, label))) = (vm.cpu_units, competing_share(vm)) else {
             let reason = reason!("{host} does not report the VM's CPU weight", host = &vm.host);

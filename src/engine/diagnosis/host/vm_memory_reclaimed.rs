@@ -58,7 +58,7 @@ pub(crate) static RECLAIMED_PERCENT_CLEAR_THRESHOLD: Threshold = Threshold {
 const GIB: f64 = (1_u64 << 30) as f64;
 
 #[expect(clippy::cast_precision_loss, reason = "sizes far below 2^53 bytes, shown rounded")]
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         // Without a balloon, the host reports nothing about one.
         let (Some(reclaimed), Some(total)) = (vm.balloon_reclaimed_bytes, vm.memory_bytes) else {
@@ -66,7 +66,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         };
         let reclaimed = reclaimed as f64 / GIB;
         let total = total as f64 / GIB;
-        let limit = view.threshold_value(if was_open {
+        let limit = view.threshold_value(if finding_was_open {
             &RECLAIMED_PERCENT_CLEAR_THRESHOLD
         } else {
             &RECLAIMED_PERCENT_OPEN_THRESHOLD

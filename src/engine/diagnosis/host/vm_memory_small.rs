@@ -47,7 +47,7 @@ pub(crate) static MIN_MEMORY_MIB: Threshold = Threshold {
     default_value_source: "the Talos recommendation for control plane nodes; 3 GiB was not enough in incident B",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         let Some(memory) = vm.memory_bytes.map(|bytes| bytes / MIB) else {
             let reason = reason!("{host} does not report the VM's memory size", host = &vm.host);

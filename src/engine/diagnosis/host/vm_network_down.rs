@@ -36,7 +36,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     // A machine that shuts down closes its ports before it leaves the network.
     let port_closed_after_last_ready = view
@@ -44,12 +44,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         .apiserver_failures
         .get(node)
         .is_some_and(|failure| failure.port_closed_at > failure.last_ready_at);
-    match (unreachable::RULE.assess)(view, subject, was_open) {
+    match (unreachable::RULE.assess)(view, subject, finding_was_open) {
         RuleVerdict::Raised(_)
             if view
                 .last_known_boot_stage(node)
                 .map_or(!port_closed_after_last_ready, |stage| *stage == BootStage::Running) => {}
-        RuleVerdict::Unknown(reason) if was_open => return RuleVerdict::Unknown(reason),
+        RuleVerdict::Unknown(reason) if finding_was_open => return RuleVerdict::Unknown(reason),
         _ => return RuleVerdict::ConditionAbsent,
     }
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {

@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         if vm.state.is_resumable() || vm.state == VmState::IoError {
             return RuleVerdict::raised(format!("VM {} on {} is {}", vm.id, vm.host, vm.state))

@@ -30,7 +30,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// The HA states of a VM that should run but is not running yet.
 const HA_STARTING_STATES: [&str; 4] = ["started", "request_start", "fence", "recovery"];
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         if !vm.state.is_off() {
             return clear_if_vm_state_known(vm);

@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// A task may have begun at any time since the last probe, and stalls the guest immediately.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         let Some(task) = vm.active_operations().next() else { return RuleVerdict::ConditionAbsent };
         let activity = match task {

@@ -39,7 +39,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// Opens after four Talos health checks, and closes after two.
 pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::from_millis(16_000, 6_000);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let services = match view.node_probe_data::<NodeServices>(node) {
         Ok(services) => services,

@@ -167,7 +167,7 @@ pub(crate) fn cpu_starvation(view: &ClusterView<'_>, node: &NodeName) -> Result<
     }
 }
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let starvation = match cpu_starvation(view, node) {
         Ok(starvation) => starvation,
@@ -179,7 +179,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         &CPU_PRESSURE_OPEN_THRESHOLD
     });
     let (percent, clear_limit) = starvation.percent_and_clear_threshold(view);
-    let active_limit = if was_open { clear_limit } else { limit };
+    let active_limit = if finding_was_open { clear_limit } else { limit };
     if percent < active_limit {
         return RuleVerdict::ConditionAbsent;
     }

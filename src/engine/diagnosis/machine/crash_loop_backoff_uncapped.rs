@@ -48,7 +48,7 @@ pub(crate) static MAX_BACK_OFF: Threshold = Threshold {
     default_value_source: "a restart backoff of up to a minute does not justify a kubelet restart",
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let limit = view.threshold_duration(&MAX_BACK_OFF);
     let mut unknown = None;
     for node in view.nodes() {

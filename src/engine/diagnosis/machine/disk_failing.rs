@@ -39,7 +39,7 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 /// A process may exit on a failed write before the kernel logs the error, and the clock may be slightly off.
 const LOG_DELAY: Duration = Duration::from_secs(2);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     match view.disk_error(node) {
         Some((error, age)) => RuleVerdict::raised(format!(

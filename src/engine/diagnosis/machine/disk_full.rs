@@ -56,14 +56,18 @@ pub(crate) static CLEAR_FROM_FREE_MB: Threshold = Threshold {
     default_value_source: "four times the firing threshold",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let filesystems = match view.filesystems(node) {
         Ok(filesystems) => filesystems,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let lacks_space = |fs: &&FilesystemUsage| {
-        if was_open { is_free_space_below(view, fs, &CLEAR_FROM_FREE_MB, true) } else { is_filesystem_full(view, fs) }
+        if finding_was_open {
+            is_free_space_below(view, fs, &CLEAR_FROM_FREE_MB, true)
+        } else {
+            is_filesystem_full(view, fs)
+        }
     };
     match filesystems.iter().filter(lacks_space).min_by_key(|fs| fs.available_bytes) {
         Some(full) => RuleVerdict::raised(format!(
@@ -82,7 +86,12 @@ pub(crate) fn is_filesystem_full(view: &ClusterView<'_>, fs: &FilesystemUsage) -
     is_free_space_below(view, fs, &RAISE_BELOW_FREE_MB, false)
 }
 
-fn is_free_space_below(view: &ClusterView<'_>, fs: &FilesystemUsage, limit: &Threshold, was_open: bool) -> bool {
-    disk_space_low::is_free_space_low(view, fs, was_open)
+fn is_free_space_below(
+    view: &ClusterView<'_>,
+    fs: &FilesystemUsage,
+    limit: &Threshold,
+    finding_was_open: bool,
+) -> bool {
+    disk_space_low::is_free_space_low(view, fs, finding_was_open)
         && fs.available_bytes < view.threshold_as_integer(limit).saturating_mul(1_000_000)
 }

@@ -54,14 +54,14 @@ pub(crate) static CLOSE_AT_FREE_PERCENT: Threshold = Threshold {
 
 const MIB: u64 = 1024 * 1024;
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let filesystems = match view.filesystems(node) {
         Ok(filesystems) => filesystems,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     match filesystems.iter().min_by_key(|fs| free_percent(fs)) {
-        Some(low) if is_free_space_low(view, low, was_open) => RuleVerdict::raised(format!(
+        Some(low) if is_free_space_low(view, low, finding_was_open) => RuleVerdict::raised(format!(
             "{} ({}%, threshold {}%)",
             describe_free_space(low),
             free_percent(low),
@@ -76,9 +76,9 @@ fn free_percent(fs: &FilesystemUsage) -> u64 {
 }
 
 /// Whether the filesystem's free percentage is below the threshold.
-pub(super) fn is_free_space_low(view: &ClusterView<'_>, fs: &FilesystemUsage, was_open: bool) -> bool {
+pub(super) fn is_free_space_low(view: &ClusterView<'_>, fs: &FilesystemUsage, finding_was_open: bool) -> bool {
     free_percent(fs)
-        < view.threshold_as_integer(if was_open { &CLOSE_AT_FREE_PERCENT } else { &OPEN_BELOW_FREE_PERCENT })
+        < view.threshold_as_integer(if finding_was_open { &CLOSE_AT_FREE_PERCENT } else { &OPEN_BELOW_FREE_PERCENT })
 }
 
 pub(crate) fn describe_free_space(fs: &FilesystemUsage) -> String {

@@ -54,7 +54,7 @@ fn process_name(kind: ProbeKind) -> &'static str {
     }
 }
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let mut unresponsive = Vec::new();
     let mut unknown = None;

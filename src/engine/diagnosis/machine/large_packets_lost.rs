@@ -36,7 +36,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// A machine that responds within this time is not short of resources.
 const FAST_RESPONSE: Duration = Duration::from_millis(100);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let is_fast = match view.node_probe_data::<EtcdStatus>(node).and(view.node_probe_data::<ApiserverStatus>(node)) {
         Ok(apiserver) => apiserver.readyz_latency < FAST_RESPONSE,

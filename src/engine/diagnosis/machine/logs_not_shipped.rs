@@ -46,7 +46,7 @@ pub(crate) static MAX_LOG_GAP: Threshold = Threshold {
     default_value_source: "two compaction intervals; even on an idle node, etcd logs a compaction every 5 minutes",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let (gap, ever_received) = match view.time_since_last_log(node) {
         Ok(known) => known,

@@ -61,7 +61,7 @@ pub(crate) static CLEAR_AT_AVAILABLE_PERCENT: Threshold = Threshold {
     default_value_source: "1.5 times the firing threshold",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let machine = match view.node_probe_data::<MachineMetrics>(node) {
         Ok(machine) => machine,
@@ -76,7 +76,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
         ));
     };
     let limit = view.threshold_as_integer(&RAISE_BELOW_AVAILABLE_PERCENT);
-    let active_limit = if was_open { view.threshold_as_integer(&CLEAR_AT_AVAILABLE_PERCENT) } else { limit };
+    let active_limit = if finding_was_open { view.threshold_as_integer(&CLEAR_AT_AVAILABLE_PERCENT) } else { limit };
     if percent >= active_limit {
         return RuleVerdict::ConditionAbsent;
     }

@@ -38,22 +38,22 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let kubelet = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::kubelet);
     let is_ready = match view.workers() {
         Ok(nodes) => nodes.control_plane_readiness.get(node).copied(),
         // With Talos, the kubelet and runtime findings cover this case.
-        Err(_) if kubelet.is_some() && !was_open => None,
+        Err(_) if kubelet.is_some() && !finding_was_open => None,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     match is_ready {
-        None if !view.settings.enabled_probes.contains(&ProbeKind::NodeServices) && !was_open => {
+        None if !view.settings.enabled_probes.contains(&ProbeKind::NodeServices) && !finding_was_open => {
             RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(ProbeKind::NodeServices))
         }
         // `kubelet-down` is more specific.
         Some(false) if kubelet.is_some_and(|kubelet| !kubelet.is_running()) => RuleVerdict::ConditionAbsent,
-        Some(false) if was_open || kubelet_had_time_to_report(view, node) => RuleVerdict::raised(
+        Some(false) if finding_was_open || kubelet_had_time_to_report(view, node) => RuleVerdict::raised(
             "the kubelet is not reporting the node as Ready, although the Kubernetes API is up".to_owned(),
         ),
         _ => RuleVerdict::ConditionAbsent,

@@ -53,7 +53,7 @@ pub(crate) static BOOT_WINDOW: Threshold = Threshold {
     default_value_source: "the watchdogs proposed after incident A trigger within minutes",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let window = view.threshold_duration(&BOOT_WINDOW);
     let boots = view.observations.sample_windows.boot_count_since(node, view.now - window);

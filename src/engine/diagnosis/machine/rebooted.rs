@@ -40,7 +40,7 @@ const PLANNED_SHUTDOWN_WINDOW: Duration = Duration::from_secs(24 * 3_600);
 /// A machine that defib has rebooted is back within this time.
 const MAX_REBOOT_TIME: Duration = Duration::from_secs(15 * 60);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let boot = match view.observations.sample_windows.last_boot_at(node) {
         Some(at) if view.now.duration_since(at) < SHOWN_FOR => at,

@@ -38,12 +38,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// Talos retries within minutes, so an older failure has been resolved.
 const LOG_WINDOW: Duration = Duration::from_secs(15 * 60);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
-    if view.kernel_log_faults(node).is_none() && (was_open || view.is_apiserver_running(node) == Some(false)) {
+    if view.kernel_log_faults(node).is_none() && (finding_was_open || view.is_apiserver_running(node) == Some(false)) {
         return RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog));
     }
-    match find_controller_failure(view, node, if was_open { Duration::MAX } else { LOG_WINDOW }) {
+    match find_controller_failure(view, node, if finding_was_open { Duration::MAX } else { LOG_WINDOW }) {
         Some((failure, age)) => {
             RuleVerdict::raised(format!("Talos logged \"{}\"", failure.log_line)).with_time_since_onset(age)
         }

@@ -33,7 +33,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     if tls_endpoints::TALOS.has_expired_certificate(view, node) {
         return RuleVerdict::raised("the certificate has expired".to_owned());
@@ -55,7 +55,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> R
                 RuleVerdict::raised(format!("the Talos API certificate {expiry}"))
             })
         }
-        None if was_open => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::NodeServices)),
+        None if finding_was_open => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::NodeServices)),
         _ => RuleVerdict::ConditionAbsent,
     }
 }

@@ -33,7 +33,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let failure = |kind| view.lookup_node_probe(node, kind).failure();
     // Without an etcd credential, defib probes etcd through this Talos.

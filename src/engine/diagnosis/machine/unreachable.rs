@@ -33,7 +33,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// The probes that dial the machine's own address.
 const DIRECT_PROBES: &[ProbeKind] = &[ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver];
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let mut failures = Vec::new();
     let mut unknown = None;

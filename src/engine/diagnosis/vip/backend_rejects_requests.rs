@@ -32,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
     assess_readyz(lookup, ProbeKind::Vip)
 }

@@ -68,13 +68,13 @@ pub(crate) fn recent_vip_move_times(view: &ClusterView<'_>) -> Vec<MonotonicTime
     view.observations.sample_windows.vip_moves_since(view.now - view.threshold_duration(&VIP_MOVE_WINDOW)).collect()
 }
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     if view.has_load_balancer() {
         return RuleVerdict::ConditionAbsent;
     }
     let moves = recent_vip_move_times(view).len();
     let limit = view.threshold_as_integer(&VIP_MOVE_LIMIT);
-    let active_limit = if was_open { view.threshold_as_integer(&VIP_MOVE_CLEAR_THRESHOLD) } else { limit };
+    let active_limit = if finding_was_open { view.threshold_as_integer(&VIP_MOVE_CLEAR_THRESHOLD) } else { limit };
     if moves as u64 >= active_limit {
         let plural = if moves == 1 { "" } else { "s" };
         let window = HumanDuration(view.threshold_duration(&VIP_MOVE_WINDOW));

@@ -37,7 +37,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// A slower read may have waited for the election of another leader.
 const MAX_READ_WITHOUT_ELECTION: Duration = Duration::from_millis(500);
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let Some((holder, peer)) = unreachable_holder_and_connected_peer(view) else { return RuleVerdict::ConditionAbsent };
     RuleVerdict::raised(format!("{holder} holds the VIP, and etcd on {peer} still receives traffic from {holder}"))
 }

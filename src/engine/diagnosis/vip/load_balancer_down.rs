@@ -37,13 +37,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// HAProxy checks every 2 s by default, and needs two or three equal results.
 const HEALTH_CHECK_DELAY: Duration = Duration::from_secs(10);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     if !view.has_load_balancer() {
         return RuleVerdict::ConditionAbsent;
     }
     let windows = &view.observations.sample_windows;
     let has_stable_readiness = |node: &NodeName| {
-        was_open
+        finding_was_open
             || windows
                 .apiserver_readiness_changed_at(node)
                 .is_none_or(|at| view.now.duration_since(at) >= HEALTH_CHECK_DELAY)

@@ -75,7 +75,7 @@ pub(crate) static HOLDER_CHANGE_WINDOW: Threshold = Threshold {
     default_value_source: "long enough to show a pattern at one probe per second",
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     if view.has_load_balancer() {
         return RuleVerdict::ConditionAbsent;
     }
@@ -83,8 +83,11 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, was_open: bool) -> 
     let holders: Vec<_> = view.observations.sample_windows.vip_holders_since(view.now - window).collect();
     let nodes: BTreeSet<_> = holders.iter().map(|node| node.as_str()).collect();
     let changes = holders.windows(2).filter(|pair| pair.first() != pair.last()).count();
-    let limit =
-        view.threshold_as_integer(if was_open { &CLEAR_BELOW_HOLDER_CHANGES } else { &RAISE_AT_HOLDER_CHANGES });
+    let limit = view.threshold_as_integer(if finding_was_open {
+        &CLEAR_BELOW_HOLDER_CHANGES
+    } else {
+        &RAISE_AT_HOLDER_CHANGES
+    });
     if changes as u64 >= limit && holders.len() > nodes.len() {
         let nodes = Vec::from_iter(nodes).join(" and ");
         let plural = if changes == 1 { "" } else { "es" };

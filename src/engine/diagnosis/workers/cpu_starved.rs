@@ -34,7 +34,7 @@ pub(super) fn cpu_pressure_percent(worker: &WorkerNode) -> Option<f64> {
     worker.vm.as_ref()?.pressure_cpu_percent
 }
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let limit = view.threshold_value(&CPU_PRESSURE_OPEN_THRESHOLD);
     assess_workers(view, |workers| {
         let is_starved = |worker: &&WorkerNode| cpu_pressure_percent(worker).is_some_and(|percent| percent >= limit);

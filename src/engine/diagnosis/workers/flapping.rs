@@ -46,7 +46,7 @@ pub(crate) static READINESS_CHANGE_THRESHOLD: Threshold = Threshold {
     default_value_source: "a single reboot causes two transitions, so four indicate flapping",
 };
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_workers(view, |workers| {
         let is_flapping = |worker: &&WorkerNode| {
             worker.readiness_change_count >= view.threshold_as_integer(&READINESS_CHANGE_THRESHOLD)

@@ -42,7 +42,7 @@ const MIN_LOST_WORKERS: u64 = 2;
 /// At least one in this many workers must be lost.
 const LOST_ONE_IN: u64 = 5;
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let api_ready = view.nodes().iter().any(|node| view.is_apiserver_ready(node));
     let most_stopped =
         matches!(report_with_most_lease_renewals(view), Ok(Some(leases)) if leases.have_most_leases_stopped());

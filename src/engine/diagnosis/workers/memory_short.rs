@@ -58,7 +58,7 @@ pub(super) fn is_low_on_memory(worker: &WorkerNode) -> bool {
     })
 }
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_workers(view, |workers| {
         let affected: Vec<&WorkerNode> =
             workers.lost_or_recently_changed_workers().filter(|worker| is_low_on_memory(worker)).collect();

@@ -37,7 +37,7 @@ pub(super) fn vm_has_exited(worker: &WorkerNode) -> bool {
     vm.stopped_by == Some(VmStopInitiator::Guest) || matches!(vm.state, VmState::Crashed(_))
 }
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_workers(view, |workers| {
         let affected: Vec<&WorkerNode> = workers.lost_workers().filter(|worker| vm_has_exited(worker)).collect();
         if affected.is_empty() {
