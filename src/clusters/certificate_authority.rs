@@ -342,11 +342,11 @@ mod tests {
         let later = SystemTime::now() + DAY * 10;
         let part = |name: &str| PemSource::File(dir.path().join(name));
         let error = CertificateAuthority::load(part("ca.crt"), part("ca.key"), later).unwrap_err().to_string();
-        assert!(error.contains("ended at"), "{error}");
+        assert!(error.contains("expired at"), "{error}");
         let error = CertificateAuthority::load(part("ca.crt"), part("ca.key"), SystemTime::now() - DAY)
             .unwrap_err()
             .to_string();
-        assert!(error.contains("is valid only from"), "{error}");
+        assert!(error.contains("is not valid until"), "{error}");
     }
 
     #[test]

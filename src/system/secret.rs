@@ -145,16 +145,16 @@ mod tests {
     #[test]
     fn error_names_the_extra_text_without_the_value() {
         for (text, cause) in [
-            ("\"s3cret\"", "in quotes"),
-            ("“s3cret”", "in quotes"),
-            ("bearer s3cret", "begins with `Bearer`"),
-            ("Authorization: Bearer s3cret", "begins with `Authorization:`"),
+            ("\"s3cret\"", "is quoted"),
+            ("“s3cret”", "is quoted"),
+            ("bearer s3cret", "starts with `Bearer`"),
+            ("Authorization: Bearer s3cret", "starts with `Authorization:`"),
             ("NAME=s3cret", "NAME=VALUE"),
             ("export ntfy_token=s3cret==", "NAME=VALUE"),
             ("# ours\ns3cret", "is a comment"),
             ("┌──────┐\n│ s3cret │", "a table"),
             ("+------+\n| s3cret |", "a table"),
-            ("s3cret\u{200b}", "character 7 of its first line is U+200B"),
+            ("s3cret\u{200b}", "U+200B in column 7 of the first line"),
             ("s3cret\u{a0}x", "U+00A0"),
             ("{\n\t\"data\": \"ENC[AES256_GCM,data:s3cret]\"", "SOPS"),
             ("\ns3cret", "is empty"),
@@ -166,6 +166,6 @@ mod tests {
             }
         }
         assert!(read_bytes("Grüße", SecretKind::HttpHeaderToken).unwrap_err().contains("U+00FC"));
-        assert!(read_bytes(b"s3\xffcret", SecretKind::UnicodeText).unwrap_err().contains("no text"));
+        assert!(read_bytes(b"s3\xffcret", SecretKind::UnicodeText).unwrap_err().contains("not a text file"));
     }
 }

@@ -129,7 +129,7 @@ mod tests {
         assert!(old.set_failure_reason(Some("old".to_owned())) && new.set_failure_reason(Some("new".to_owned())));
         assert!(!new.set_failure_reason(Some("new".to_owned())), "it is known");
         drop(old);
-        assert_eq!(test_failures("this-test"), ["`lifeline.listen` of this-test does not work: new"]);
+        assert_eq!(test_failures("this-test"), ["`lifeline.listen` (this-test) is not working: new"]);
         assert_eq!(test_failures("another"), [""; 0]);
         new.set_failure_reason(None);
         assert_eq!(test_failures("this-test"), [""; 0]);

@@ -353,11 +353,11 @@ mod tests {
             else {
                 unreachable!()
             };
-            assert!(reason.contains("does not answer"), "{reason}");
+            assert!(reason.contains("has not responded"), "{reason}");
             assert!(stall_free_time::StallExcludingInstant::now() >= deadline);
         }
         let status = cache.reload_and_get_status(short_deadline()).await;
-        assert!(status.load_error.unwrap().contains("does not answer"));
+        assert!(status.load_error.unwrap().contains("has not responded"));
         assert_eq!(status.metadata.not_after, None);
         sender.send(Ok(empty_tls_config())).unwrap();
         cache.client_config(stall_free_time::StallExcludingInstant::now() + Duration::from_secs(10)).await.unwrap();
@@ -365,7 +365,7 @@ mod tests {
         drop(sender);
         let status =
             cache.reload_and_get_status(stall_free_time::StallExcludingInstant::now() + Duration::from_secs(10)).await;
-        assert_eq!(status.load_error.as_deref(), Some("gone; the one that was read before still serves"));
+        assert_eq!(status.load_error.as_deref(), Some("gone; still using the previously loaded credential"));
     }
 
     #[tokio::test]
@@ -384,7 +384,7 @@ mod tests {
         }
         let status = cache.reload_and_get_status(short_deadline()).await;
         assert_eq!(status.metadata.not_after, Some(in_an_hour()));
-        assert!(status.load_error.unwrap().contains("does not answer"));
+        assert!(status.load_error.unwrap().contains("has not responded"));
     }
 
     /// Polls until the cache returns `expected`. On a busy machine a reload can take longer than the caller waits, and
@@ -411,7 +411,7 @@ mod tests {
         sender.send(Err(local_error("no pair"))).unwrap();
         let status = cache.reload_and_get_status(long_deadline()).await;
         assert_eq!(status.metadata.not_after, Some(in_an_hour()));
-        assert_eq!(status.load_error.as_deref(), Some("no pair; the one that was read before still serves"));
+        assert_eq!(status.load_error.as_deref(), Some("no pair; still using the previously loaded credential"));
         assert!(
             Arc::ptr_eq(&cache.client_config(long_deadline()).await.unwrap(), &fixed),
             "half a rotation takes no sight away"

@@ -81,8 +81,8 @@ mod tests {
     fn transfers_only_from_leader_to_following_voter() {
         let check = |leader, successor| check_preconditions("cp1", &leader, "cp2", &successor).err();
         assert_eq!(check(status(1, 1), status(2, 1)), None);
-        assert_eq!(check(status(1, 2), status(2, 2)).as_deref(), Some("cp1 no longer leads"));
-        let expected = "cp2 is no voter that follows cp1";
+        assert_eq!(check(status(1, 2), status(2, 2)).as_deref(), Some("cp1 is no longer the leader"));
+        let expected = "cp2 is not a voting member that follows cp1";
         for successor in [
             status(2, 3),
             EtcdStatus { is_learner: true, ..status(2, 1) },

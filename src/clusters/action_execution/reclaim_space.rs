@@ -163,9 +163,9 @@ mod tests {
     fn rejects_corrupt_learner_or_leaderless_member() {
         let corrupt = EtcdStatus { errors: vec!["memberID:1 alarm:CORRUPT ".to_owned()], ..status(1, 1) };
         let cases = [
-            (corrupt, "cp1 complains: memberID:1 alarm:CORRUPT "),
-            (EtcdStatus { is_learner: true, ..status(1, 1) }, "cp1 is a learner"),
-            (status(1, 0), "cp1 follows no leader"),
+            (corrupt, "etcd on cp1 reports an error (memberID:1 alarm:CORRUPT )"),
+            (EtcdStatus { is_learner: true, ..status(1, 1) }, "etcd on cp1 is a learner"),
+            (status(1, 0), "etcd on cp1 has no leader"),
         ];
         for (status, expected) in cases {
             assert_eq!(require_healthy("cp1", status).err().as_deref(), Some(expected));

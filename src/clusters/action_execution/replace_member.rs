@@ -331,18 +331,42 @@ mod tests {
             let error = identify(&first, &second, list, reported_id).unwrap_err();
             assert!(error.contains(expected), "{error}");
         };
-        assert_refused(healthy(1), healthy(2), &[1, 2, 3], Some(3), "does not name member 3 alone");
+        assert_refused(
+            healthy(1),
+            healthy(2),
+            &[1, 2, 3],
+            Some(3),
+            "member 3 must be the only member with a CORRUPT alarm",
+        );
         let both = status(1, &[CORRUPT, "memberID:2 alarm:CORRUPT "]);
         let named = status(2, &["memberID:2 alarm:CORRUPT "]);
-        assert_refused(both, named, &[1, 2, 3], Some(3), "does not name member 3 alone");
-        assert_refused(status(1, &["memberID:33 alarm:CORRUPT "]), healthy(2), &[1, 2, 3], Some(3), "member 3 alone");
-        assert_refused(status(1, &[CORRUPT]), healthy(2), &[1, 2, 3], Some(4), "does not answer as that");
-        assert_refused(status(1, &[CORRUPT]), healthy(2), &[1, 2, 3], None, "does not answer as that");
-        assert_refused(healthy(1), healthy(2), &[1, 2], Some(3), "its peers do not list");
-        assert_refused(healthy(1), healthy(2), &[1, 2, 3, 4], None, "1 members that are not configured");
-        assert_refused(healthy(1), healthy(9), &[1, 2], None, "cp2 is not among");
-        assert_refused(EtcdStatus { leader_id: 0, ..healthy(1) }, healthy(2), &[1, 2], None, "cp1 follows no leader");
-        assert_refused(healthy(1), EtcdStatus { cluster_id: 7, ..healthy(2) }, &[1, 2], None, "another cluster");
+        assert_refused(both, named, &[1, 2, 3], Some(3), "member 3 must be the only member with a CORRUPT alarm");
+        assert_refused(
+            status(1, &["memberID:33 alarm:CORRUPT "]),
+            healthy(2),
+            &[1, 2, 3],
+            Some(3),
+            "member 3 must be the only member",
+        );
+        assert_refused(status(1, &[CORRUPT]), healthy(2), &[1, 2, 3], Some(4), "the target does not report that ID");
+        assert_refused(status(1, &[CORRUPT]), healthy(2), &[1, 2, 3], None, "the target does not report that ID");
+        assert_refused(healthy(1), healthy(2), &[1, 2], Some(3), "not in its peers' member list");
+        assert_refused(
+            healthy(1),
+            healthy(2),
+            &[1, 2, 3, 4],
+            None,
+            "members that are not in defib's configuration (1 unknown)",
+        );
+        assert_refused(healthy(1), healthy(9), &[1, 2], None, "cp2 is missing from its own member list");
+        assert_refused(
+            EtcdStatus { leader_id: 0, ..healthy(1) },
+            healthy(2),
+            &[1, 2],
+            None,
+            "etcd on cp1 has no leader",
+        );
+        assert_refused(healthy(1), EtcdStatus { cluster_id: 7, ..healthy(2) }, &[1, 2], None, "a different cluster ID");
         let learner = vec![(1, false), (2, true)];
         let result = identify_target_member(&[("cp1", &healthy(1), &learner), ("cp2", &healthy(2), &learner)], None);
         assert_eq!(result.unwrap_err(), "member 2 is a learner");
@@ -358,7 +382,7 @@ mod tests {
         assert_eq!(store_differs(&[hashed(1), hashed(1)], hashed(2)), Ok(true));
         assert_eq!(store_differs(&[hashed(1), hashed(1)], hashed(1)), Ok(false));
         assert!(store_differs(&[hashed(1), hashed(2)], hashed(2)).unwrap_err().contains("differ from each other"));
-        assert!(store_differs(&[hashed(1)], hashed(2)).unwrap_err().contains("two others"));
+        assert!(store_differs(&[hashed(1)], hashed(2)).unwrap_err().contains("at least two peers"));
         assert!(store_differs(&[], hashed(2)).is_err());
         let later = EtcdStoreHash { hash: 2, compact_revision: 9 };
         assert!(store_differs(&[hashed(1), hashed(1)], later).unwrap_err().contains("compacted"));

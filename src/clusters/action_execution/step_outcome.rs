@@ -104,16 +104,16 @@ mod tests {
         };
         assert_eq!(
             run_multi_part_step(timeout, fails).await,
-            StepOutcome::Failed("two failed; so far: one".to_owned())
+            StepOutcome::Failed("two failed. Completed so far: one".to_owned())
         );
         let no_response = async |_: &mut Vec<String>| Err(StepError::OutcomeUnknown("silence".to_owned()));
-        let expected = StepOutcome::Unknown("silence; so far: nothing was changed".to_owned());
+        let expected = StepOutcome::Unknown("silence. Completed so far: no changes".to_owned());
         assert_eq!(run_multi_part_step(timeout, no_response).await, expected);
         let hangs = async |completed: &mut Vec<String>| {
             completed.push("one".to_owned());
             std::future::pending().await
         };
-        let expected = StepOutcome::Unknown("not done within 10ms; so far: one".to_owned());
+        let expected = StepOutcome::Unknown("timed out after 10ms. Completed so far: one".to_owned());
         assert_eq!(run_multi_part_step(Duration::from_millis(10), hangs).await, expected);
     }
 }

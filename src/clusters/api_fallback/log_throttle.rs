@@ -88,7 +88,7 @@ mod tests {
         })
         .await
         .unwrap();
-        assert!(lines.to_vec()[1].contains("a client is reset: 999 more"), "{:?}", lines.to_vec());
+        assert!(lines.to_vec()[1].contains("a client is reset (999 more"), "{:?}", lines.to_vec());
         throttle.warn_throttled("a client is reset");
         assert_eq!(lines.to_vec().len(), 3, "what comes again later is said again");
     }

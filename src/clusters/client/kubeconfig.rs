@@ -233,16 +233,16 @@ mod tests {
     fn rejects_other_auth_methods_and_reports_all_errors() {
         let directory = tempfile::tempdir().unwrap();
         for (user, expected) in [
-            ("token: s3cret", "logs in by token"),
-            ("tokenFile: /var/run/s3cret", "logs in by tokenFile"),
-            ("exec: { apiVersion: client.authentication.k8s.io/v1, command: aws }", "logs in by exec"),
-            ("auth-provider: { name: oidc }", "logs in by auth-provider"),
-            ("client-certificate: own.crt", "lacks client-certificate or client-key"),
+            ("token: s3cret", "authenticates with `token`"),
+            ("tokenFile: /var/run/s3cret", "authenticates with `tokenFile`"),
+            ("exec: { apiVersion: client.authentication.k8s.io/v1, command: aws }", "authenticates with `exec`"),
+            ("auth-provider: { name: oidc }", "authenticates with `auth-provider`"),
+            ("client-certificate: own.crt", "is missing `client-certificate` or `client-key`"),
         ] {
             let errors = load_errors(directory.path(), &kubeconfig_yaml("insecure-skip-tls-verify: True", user));
             assert_eq!(errors.len(), 1, "{errors:?}");
             assert!(errors[0].contains(expected) && errors[0].contains("defib credentials issue"), "{errors:?}");
-            assert!(errors[0].contains("trusts whoever answers") && !errors[0].contains("s3cret"), "{errors:?}");
+            assert!(errors[0].contains("skips TLS verification") && !errors[0].contains("s3cret"), "{errors:?}");
         }
     }
 }

@@ -56,29 +56,29 @@ fn lists_all_configured_probes() {
     let mut cluster = cluster_config(&fixture, 1);
     let observer = ClusterObserver::new(std::slice::from_ref(&cluster), &[network_check_address], Clock::start());
     let all_probes = [
-        "cp1 Talos talos.services",
-        "cp1 Talos talos.containers",
-        "cp1 Talos talos.kubelet-log",
-        "cp1 Talos talos.machine",
-        "cp1 Talos talos.dmesg",
-        "cp1 Direct etcd.status",
-        "cp1 Direct etcd.read-serializable",
-        "cp1 Direct etcd.read-linearizable",
-        "cp1 Direct etcd.members",
-        "cp1 Direct etcd.metrics",
-        "cp1 Direct apiserver",
-        "cp1 Talos talos.stage",
-        "cp1 Talos talos.identity",
-        "cp1 Direct apiserver.version",
-        "cp1 Direct etcd.node-leases",
-        "cp1 Direct certificates",
-        "cp1 Direct etcd.leaders",
+        "cp1 TalosApi talos.services",
+        "cp1 TalosApi talos.containers",
+        "cp1 TalosApi talos.kubelet-log",
+        "cp1 TalosApi talos.machine",
+        "cp1 TalosApi talos.dmesg",
+        "cp1 NodeAddress etcd.status",
+        "cp1 NodeAddress etcd.read-serializable",
+        "cp1 NodeAddress etcd.read-linearizable",
+        "cp1 NodeAddress etcd.members",
+        "cp1 NodeAddress etcd.metrics",
+        "cp1 NodeAddress apiserver",
+        "cp1 TalosApi talos.stage",
+        "cp1 TalosApi talos.identity",
+        "cp1 NodeAddress apiserver.version",
+        "cp1 NodeAddress etcd.node-leases",
+        "cp1 NodeAddress certificates",
+        "cp1 NodeAddress etcd.leaders",
         "vip Vip vip",
-        "own Local credentials",
-        "own Local safety-nets",
-        "own Direct workers",
-        "own Direct etcd.workloads",
-        "canary 127.0.0.1:9 External canary",
+        "own LocalDisk credentials",
+        "own LocalDisk safety-nets",
+        "own NodeAddress workers",
+        "own NodeAddress etcd.workloads",
+        "canary 127.0.0.1:9 ExternalAddress canary",
     ];
     assert_eq!(probe_names(&observer), all_probes);
     let clients = &observer.clients;
@@ -89,32 +89,32 @@ fn lists_all_configured_probes() {
     cluster.kubernetes_credential = None;
     let observer = ClusterObserver::new(std::slice::from_ref(&cluster), &[], Clock::start());
     let through_talos = [
-        "cp1 Talos talos.services",
-        "cp1 Talos talos.containers",
-        "cp1 Talos talos.kubelet-log",
-        "cp1 Talos talos.machine",
-        "cp1 Talos talos.dmesg",
-        "cp1 Talos etcd.status",
-        "cp1 Talos etcd.read-linearizable",
-        "cp1 Talos etcd.members",
-        "cp1 Direct apiserver",
-        "cp1 Talos talos.stage",
-        "cp1 Talos talos.identity",
-        "cp1 Direct certificates",
+        "cp1 TalosApi talos.services",
+        "cp1 TalosApi talos.containers",
+        "cp1 TalosApi talos.kubelet-log",
+        "cp1 TalosApi talos.machine",
+        "cp1 TalosApi talos.dmesg",
+        "cp1 TalosApi etcd.status",
+        "cp1 TalosApi etcd.read-linearizable",
+        "cp1 TalosApi etcd.members",
+        "cp1 NodeAddress apiserver",
+        "cp1 TalosApi talos.stage",
+        "cp1 TalosApi talos.identity",
+        "cp1 NodeAddress certificates",
         "vip Vip vip",
-        "own Local credentials",
-        "own Local safety-nets",
+        "own LocalDisk credentials",
+        "own LocalDisk safety-nets",
     ];
     assert_eq!(probe_names(&observer), through_talos);
 
     cluster.talos_credential = None;
     let observer = ClusterObserver::new(&[cluster], &[], Clock::start());
     let without_credentials = [
-        "cp1 Direct etcd.status",
-        "cp1 Direct apiserver",
-        "cp1 Direct certificates",
+        "cp1 NodeAddress etcd.status",
+        "cp1 NodeAddress apiserver",
+        "cp1 NodeAddress certificates",
         "vip Vip vip",
-        "own Local safety-nets",
+        "own LocalDisk safety-nets",
     ];
     assert_eq!(probe_names(&observer), without_credentials);
     assert!(observer.clients.talos_client("home", "cp1").is_none());

@@ -225,10 +225,10 @@ mod tests {
     fn fixable_errors_have_specific_messages() {
         let cases: [(Error, &str); 5] = [
             (CertificateError::UnknownIssuer.into(), "unknown CA"),
-            (CertificateError::NotValidForName.into(), "for another address"),
-            (CertificateError::InvalidPurpose.into(), "not a server's"),
-            (PeerIncompatible::ServerDoesNotSupportTls12Or13.into(), "neither TLS 1.2 nor TLS 1.3"),
-            (Error::General("SomeThing { x: 1 }".to_owned()), "rules of TLS"),
+            (CertificateError::NotValidForName.into(), "not valid for this address"),
+            (CertificateError::InvalidPurpose.into(), "not valid for server authentication"),
+            (PeerIncompatible::ServerDoesNotSupportTls12Or13.into(), "does not support TLS 1.2 or TLS 1.3"),
+            (Error::General("SomeThing { x: 1 }".to_owned()), "violated the TLS protocol"),
         ];
         for (error, expected) in cases {
             assert!(message(&error).contains(expected) && is_plain_prose(&message(&error)), "{}", message(&error));

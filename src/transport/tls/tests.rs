@@ -26,25 +26,28 @@ fn every_error_names_its_file() {
 
     let noise = write_file(directory.path(), "noise.pem", "not at all");
     let message = load_error_message(&PemFilePaths { ca_file: noise, ..good.clone() });
-    assert!(message.contains("noise.pem is not PEM"), "{message}");
+    assert!(message.contains("noise.pem is not a PEM file"), "{message}");
 
     let message = load_error_message(&PemFilePaths { ca_file: good.key_file.clone(), ..good.clone() });
-    assert!(message.contains("client.key holds no certificate, only PRIVATE KEY"), "{message}");
+    assert!(message.contains("client.key contains no certificate (found only PRIVATE KEY)"), "{message}");
 
     let message = load_error_message(&PemFilePaths { key_file: good.certificate_file.clone(), ..good.clone() });
-    assert!(message.contains("client.crt holds no private key, only CERTIFICATE"), "{message}");
+    assert!(message.contains("client.crt contains no private key (found only CERTIFICATE)"), "{message}");
 
     let truncated: String = ca.certificate_pem.chars().take(ca.certificate_pem.len() / 2).collect();
     let message = load_error_message(&PemFilePaths {
         ca_file: write_file(directory.path(), "cut.pem", &truncated),
         ..good.clone()
     });
-    assert!(message.contains("cut.pem holds broken PEM"), "{message}");
+    assert!(message.contains("cut.pem contains invalid PEM data"), "{message}");
 
     let empty = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     let message =
         load_error_message(&PemFilePaths { ca_file: write_file(directory.path(), "empty.pem", empty), ..good.clone() });
-    assert!(message.contains("empty.pem holds a certificate that cannot be understood"), "{message}");
+    assert!(
+        message.contains(&format!("cannot parse the certificate in {}", directory.path().join("empty.pem").display())),
+        "{message}"
+    );
 
     let (_, other_key) = ca.issue_for_address(LOOPBACK, 2100);
     let message = load_error_message(&PemFilePaths {
@@ -138,13 +141,31 @@ fn openssl_keys_are_accepted_or_rejected_by_type() {
         assert!(errors.is_empty(), "{line}: {errors:?}");
     }
     for (line, expected) in [
-        ("ecparam -name secp521r1 -genkey -out KEY", "holds a P-521 key; defib uses"),
-        ("genpkey -algorithm EC -pkeyopt ec_paramgen_curve:secp521r1 -out KEY", "holds a P-521 key; defib uses"),
-        ("genpkey -algorithm ed448 -out KEY", "holds an Ed448 key; defib uses"),
-        ("genrsa -traditional -out KEY 1024", "holds an RSA key of 1024 bits; defib uses"),
-        ("genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:1024 -out KEY", "holds an RSA key of 1024 bits; defib uses"),
-        ("genrsa -traditional -aes128 -passout pass:x -out KEY 2048", "is encrypted, and nobody is there to type"),
-        ("genpkey -algorithm ed25519 -aes128 -pass pass:x -out KEY", "is encrypted, and nobody is there to type"),
+        (
+            "ecparam -name secp521r1 -genkey -out KEY",
+            "contains a P-521 key, which is not supported; issue a certificate",
+        ),
+        (
+            "genpkey -algorithm EC -pkeyopt ec_paramgen_curve:secp521r1 -out KEY",
+            "contains a P-521 key, which is not supported; issue a certificate",
+        ),
+        ("genpkey -algorithm ed448 -out KEY", "contains an Ed448 key, which is not supported; issue a certificate"),
+        (
+            "genrsa -traditional -out KEY 1024",
+            "contains a 1024-bit RSA key, which is not supported; issue a certificate",
+        ),
+        (
+            "genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:1024 -out KEY",
+            "contains a 1024-bit RSA key, which is not supported; issue a certificate",
+        ),
+        (
+            "genrsa -traditional -aes128 -passout pass:x -out KEY 2048",
+            "is protected by a passphrase, which is not supported",
+        ),
+        (
+            "genpkey -algorithm ed25519 -aes128 -pass pass:x -out KEY",
+            "is protected by a passphrase, which is not supported",
+        ),
     ] {
         openssl_dir.openssl(&line.replace("KEY", "bad.key"));
         let errors = PemCredentialLoader::new(&openssl_dir.credential("bad.key")).validation_errors();

@@ -113,7 +113,8 @@ fn direct_route_replaces_only_the_server() {
     let fixture = KubeconfigFixture::new();
     let text = fixture.write(&route(true, &["cp2", "cp1"])).unwrap();
     let expected = format!(
-        "# Written by defib for the cluster prod: leads straight to cp2, since the VIP is dead. Changes are written over.
+        "# Written by defib for cluster prod. Connects directly to cp2 because the VIP is down. \
+         Manual changes will be overwritten.
 apiVersion: v1
 kind: Config
 current-context: \"admin@prod\"
@@ -233,9 +234,9 @@ fn rejects_server_with_path_or_without_tls() {
         fixture.write(&route(true, &["cp1"])).map(drop).unwrap_err()
     };
     let rancher = error_for("https://rancher.example.org/k8s/clusters/c-m-abcd1234");
-    assert!(rancher.contains("a way through another program (Rancher, for one): take a kubeconfig that"), "{rancher}");
+    assert!(rancher.contains("a proxy (such as Rancher), not to an API server; use a kubeconfig that"), "{rancher}");
     for server in ["http://192.0.2.100:8080", "192.0.2.100:6443"] {
-        assert!(error_for(server).contains("is asked without TLS: an API server's address begins with https://"));
+        assert!(error_for(server).contains("does not use TLS; expected an https:// URL"));
     }
     assert!(!fixture.path("out").exists(), "nobody's login is sent there");
     std::fs::write(fixture.path("admin.conf"), ADMIN_KUBECONFIG.replace(":6443", ":6443/")).unwrap();
@@ -260,7 +261,10 @@ fn never_overwrites_foreign_file() {
     let fixture = KubeconfigFixture::new();
     std::fs::write(fixture.path("out"), ADMIN_KUBECONFIG).unwrap();
     let error = fixture.write(&route(true, &["cp1"])).unwrap_err();
-    assert!(error.contains("out was not written by defib; move it away, or name another file"), "{error}");
+    assert!(
+        error.contains("out because defib did not create it; move the file or change `lifeline.kubeconfig.file`"),
+        "{error}"
+    );
     assert_eq!(std::fs::read_to_string(fixture.path("out")).unwrap(), ADMIN_KUBECONFIG);
 }
 
@@ -273,22 +277,22 @@ fn errors_give_position_and_omit_keys() {
     };
     assert!(
         error_for(&ADMIN_KUBECONFIG.replace("current-context: admin@prod", "current-context: prod"))
-            .contains("no context \"prod\" in it; it has other, admin@prod")
+            .contains("context \"prod\" not found; expected one of other, admin@prod")
     );
     assert!(
         error_for(&ADMIN_KUBECONFIG.replace("user: admin,", "user: root,"))
-            .contains("no user \"root\" in it; it has admin")
+            .contains("user \"root\" not found; expected one of admin")
     );
     let secret =
         error_for(&ADMIN_KUBECONFIG.replace("- name: admin\n  user:", "- name: admin\n  user: [s3cret]\n  old:"));
-    assert!(secret.contains("admin.conf:20:9: user is a map") && !secret.contains("s3cret"), "{secret}");
-    assert!(error_for("{}").contains("it holds no context"));
+    assert!(secret.contains("admin.conf:20:9: expected a map for `user`") && !secret.contains("s3cret"), "{secret}");
+    assert!(error_for("{}").contains("no contexts found"));
     assert!(error_for("").contains("is empty"));
     std::fs::remove_file(fixture.path("pki/ca.crt")).unwrap();
     std::fs::write(fixture.path("admin.conf"), ADMIN_KUBECONFIG).unwrap();
-    assert!(fixture.write(&route(true, &[])).unwrap_err().contains("ca.crt: cannot be read"));
+    assert!(fixture.write(&route(true, &[])).unwrap_err().contains("ca.crt: cannot read the file"));
     fixture.kubeconfig().source_file = Some("absent".into());
-    assert!(fixture.write(&route(true, &[])).unwrap_err().contains("absent: cannot be read"));
+    assert!(fixture.write(&route(true, &[])).unwrap_err().contains("absent: cannot read the file"));
     let mut fixture = KubeconfigFixture::new();
     fixture.kubeconfig().output_file = Path::new("/proc/none/out").into();
     let writer = KubeconfigWriter::new(&fixture.cluster).unwrap();
@@ -314,9 +318,12 @@ fn does_not_copy_user_of_another_cluster() {
     };
     let (problem, written) = check("192.0.2.77", "other.crt");
     assert!(
-        problem.unwrap().contains("admin.conf is for another cluster") && !written && !fixture.path("out").exists()
+        problem.unwrap().contains("admin.conf is for a different cluster") && !written && !fixture.path("out").exists()
     );
     let (problem, written) = check("api.example", "other.crt");
-    assert!(problem.unwrap().contains("may be for another cluster") && written, "a name may have its own certificate");
+    assert!(
+        problem.unwrap().contains("may be for a different cluster") && written,
+        "a name may have its own certificate"
+    );
     assert_eq!(check("192.0.2.77", "ca.crt"), (None, true), "a load balancer");
 }

@@ -93,7 +93,10 @@ async fn garbage_is_classified_by_layer() {
         hang(stream).await;
     })
     .await;
-    assert_eq!(fixture.status_error(&server).await, ProbeFailure::MalformedResponse("not TLS".to_owned()).into());
+    assert_eq!(
+        fixture.status_error(&server).await,
+        ProbeFailure::MalformedResponse("the server did not respond with TLS".to_owned()).into()
+    );
     let server = LoopbackServer::start_tls(fixture.acceptor(), async |mut stream| {
         let _ = stream.write_all(&[b'x'; 4096]).await;
         hang(stream).await;
@@ -143,16 +146,19 @@ async fn distinguishes_invalid_server_certificates() {
     let fixture = ChannelFixture::new();
     let server = LoopbackServer::start_tls(fixture.ca.mtls_acceptor(LOOPBACK, 2021), hang).await;
     let message = tls_error_detail(fixture.status_error(&server).await);
-    assert_eq!(message, "its certificate expired at 2021-12-31T00:00:00Z");
+    assert_eq!(message, "the server certificate expired at 2021-12-31T00:00:00Z");
 
     let other_ip = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
     let server = LoopbackServer::start_tls(fixture.ca.mtls_acceptor(other_ip, 2100), hang).await;
-    assert_eq!(tls_error_detail(fixture.status_error(&server).await), "its certificate is for another address");
+    assert_eq!(
+        tls_error_detail(fixture.status_error(&server).await),
+        "the server certificate is not valid for this address"
+    );
 
     let server = LoopbackServer::start_tls(TestCa::new().mtls_acceptor(LOOPBACK, 2100), hang).await;
     assert_eq!(
         tls_error_detail(fixture.status_error(&server).await),
-        "its certificate comes from an unknown CA: rcgen self signed cert"
+        "the server certificate is signed by unknown CA rcgen self signed cert"
     );
 }
 

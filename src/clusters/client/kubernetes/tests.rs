@@ -71,7 +71,8 @@ impl TlsFixture {
     /// Returns a control plane endpoint with `address` as a floating VIP.
     fn endpoint(&self, address: SocketAddr) -> ControlPlaneEndpoint {
         let text = format!(
-            "clusters: [{{ name: a, vip: \"{address}\", vip-provider: talos, nodes: [{{ name: n, address: 127.0.0.2 }}] }}]"
+            "clusters: [{{ name: a, vip: \"{address}\", vip-provider: talos, nodes: [{{ name: n, address: 127.0.0.2 \
+             }}] }}]"
         );
         let config =
             defib_config::UnvalidatedConfig::new(std::path::Path::new("defib.yaml"), &text).into_validated().unwrap();
@@ -312,9 +313,9 @@ async fn distinguishes_certificate_errors() {
     expired.not_after = rcgen::date_time_ymd(2020, 2, 29);
     let wrong_address = CertificateParams::new(vec!["127.0.0.9".to_owned()]).unwrap();
     let cases = [
-        (fixture.acceptor(expired, None), "its certificate expired"),
-        (fixture.acceptor(wrong_address, None), "its certificate is for another address"),
-        (TlsFixture::new().acceptor(loopback_params(), None), "its certificate comes from an unknown CA"),
+        (fixture.acceptor(expired, None), "the server certificate expired"),
+        (fixture.acceptor(wrong_address, None), "the server certificate is not valid for this address"),
+        (TlsFixture::new().acceptor(loopback_params(), None), "the server certificate is signed by unknown CA"),
     ];
     for (acceptor, expected) in cases {
         let (address, _) = serve_tls(acceptor, async |stream| respond_to_all(stream, OK_RESPONSE).await).await;

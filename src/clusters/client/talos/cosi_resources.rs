@@ -235,7 +235,7 @@ mod tests {
         let names: Vec<String> = (0..=9).map(|number| to_boot_stage(number).to_string()).collect();
         let known = ["unknown", "booting", "installing", "maintenance", "running", "rebooting", "shutting down"];
         assert_eq!(names[..7], known);
-        assert_eq!(names[7..], ["resetting", "upgrading", "number 9"]);
+        assert_eq!(names[7..], ["resetting", "upgrading", "unknown (9)"]);
     }
 
     #[test]

@@ -183,7 +183,7 @@ mod tests {
         let (talos, _directory) = talos_client(&ca, &server);
         let talos = talos.with_expected_hostname("cp2");
         let error = talos.restart_service("kubelet", tokio::time::Instant::now() + TIMEOUT, TIMEOUT).await.unwrap_err();
-        assert_eq!(error.to_string(), "nothing was sent: cp1 answers at the address of cp2");
+        assert_eq!(error.to_string(), "request not sent because the address of cp2 belongs to cp1");
         assert!(calls.lock().unwrap().is_empty());
         let talos = talos.with_expected_hostname("cp1.example.com");
         let error = talos.restart_service("kubelet", tokio::time::Instant::now() + TIMEOUT, TIMEOUT).await.unwrap_err();

@@ -234,7 +234,7 @@ mod tests {
         assert_eq!(try_load(&text, None), Ok(()));
         assert_eq!(try_load(&text, Some("lab")), Ok(()));
         let error = try_load(&text, Some("lap")).unwrap_err();
-        assert!(error.contains("there is no context \"lap\" in it; it has lab: name one of them"), "{error}");
+        assert!(error.contains("context \"lap\" not found; set `context` to one of lab, or omit it"), "{error}");
     }
 
     /// Talos's own tools write Ed25519 keys like this: PKCS#8 under a label of their own.
@@ -264,9 +264,9 @@ mod tests {
         let error = try_load(&text.replace("    key: ", "    key: \u{1}!"), None).unwrap_err();
         assert!(error.contains("talosconfig"), "{error}");
         let error = try_load(&text.replace("    key: ", "    key: '!!'\n    old: "), None).unwrap_err();
-        assert!(error.contains("talosconfig:8:10: key is not base64") && !error.contains("LS0t"), "{error}");
+        assert!(error.contains("talosconfig:8:10: `key` is not valid base64") && !error.contains("LS0t"), "{error}");
         let error = try_load(&text.replace("    crt: ", "    certificate: "), None).unwrap_err();
-        assert!(error.contains("needs a \"crt\"") && !error.contains("LS0t"), "{error}");
+        assert!(error.contains("is missing required key `crt`") && !error.contains("LS0t"), "{error}");
         assert!(
             try_load("", None).is_err()
                 && try_load("context: [", None).is_err()
@@ -286,16 +286,16 @@ mod tests {
     fn empty_or_omni_config_gives_one_error_with_fix() {
         let pem_fields = "ca: eA==\n    crt: eA==\n    key: eA==\n";
         let cases: [(&str, &str); 6] = [
-            ("", "it holds no context yet: name the talosconfig"),
-            ("context: \"\"\ncontexts: {}\n", "it holds no context yet: name the talosconfig"),
-            ("context: \ncontexts:\n", "it holds no context yet: name the talosconfig"),
+            ("", "no contexts found; use your cluster's talosconfig"),
+            ("context: \"\"\ncontexts: {}\n", "no contexts found; use your cluster's talosconfig"),
+            ("context: \ncontexts:\n", "no contexts found; use your cluster's talosconfig"),
             (
                 &format!("context: old\ncontexts:\n  new:\n    {pem_fields}"),
-                "there is no context \"old\" in it; it has new",
+                "context \"old\" not found; set `context` to one of new",
             ),
             (
                 &format!("context: \"\"\ncontexts:\n  new:\n    {pem_fields}"),
-                "no context is the current one; it has new",
+                "no current context is set; set `context` to one of new",
             ),
             (
                 "context: a\ncontexts:\n  \
@@ -305,7 +305,8 @@ mod tests {
                  siderov1:\n        \
                  identity: kim@example.org\n    \
                  cluster: prod\n",
-                "logs in through Omni, as a person; `omnictl talosconfig --break-glass",
+                "uses an interactive Omni login. Generate a talosconfig that works without Omni: `omnictl \
+                 talosconfig --break-glass",
             ),
         ];
         let directory = tempfile::tempdir().unwrap();

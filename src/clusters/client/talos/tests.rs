@@ -282,7 +282,7 @@ fn a_failure_inside_an_ok_reply_is_a_failure() {
     let empty = single_reply_message(Vec::<wire::Version>::new(), |version| version.metadata.as_ref()).map(drop);
     assert_eq!(
         empty,
-        Err(ProbeError::ServerFailed(ProbeFailure::ProtocolViolation("a reply without a message".to_owned())))
+        Err(ProbeError::ServerFailed(ProbeFailure::ProtocolViolation("the reply contains no message".to_owned())))
     );
 }
 

@@ -163,10 +163,14 @@ async fn stale_guest_list_does_not_hide_paused_vm() {
 async fn ambiguous_vm_identity_is_unknown() {
     let pve = start_stub(json!({"status": "running"})).await;
     let cases = [
-        (None, None, "defib cannot tell which VM cp1 is"),
+        (None, None, "cannot identify cp1's VM because neither Talos nor etcd"),
         (None, Some("00000000-0000-4000-8000-000000000999"), "have the same UUID. Set `vm` for cp1"),
-        (None, Some("00000000-0000-4000-8000-000000000001"), "defib cannot tell yet which VM cp1 is"),
-        (Some(101), Some("00000000-0000-4000-8000-000000000001"), "VM 101 is another machine than cp1"),
+        (
+            None,
+            Some("00000000-0000-4000-8000-000000000001"),
+            "cannot identify cp1's VM until all VM configurations are read",
+        ),
+        (Some(101), Some("00000000-0000-4000-8000-000000000001"), "VM 101 is not node cp1"),
         (Some(999), NODE_UUID, "rack1 has no VM 999"),
     ];
     for (vm_id, uuid, expected) in cases {
@@ -240,7 +244,7 @@ async fn allocated_memory_counts_running_guests_and_needs_full_visibility() {
         (
             json!({"/": {"Sys.Audit": 1}, "/vms/101": {"VM.Audit": 1}}),
             None,
-            VmPermissions::TokenRejected("it lacks VM.PowerMgmt on /vms/101".to_owned()),
+            VmPermissions::TokenRejected("missing privilege VM.PowerMgmt on /vms/101".to_owned()),
         ),
     ] {
         let pve = stub_with_permissions(resources.clone(), json!([]), "running", permissions).await;
@@ -302,7 +306,7 @@ async fn dials_offline_host_at_its_own_address() {
         run_hypervisor_probe(&vm_handle(&without_address, Some(101), None), ProbeKind::HypervisorHost, true, TIMEOUT)
             .await;
     assert!(
-        matches!(&outcome, ProbeOutcome::Unknown(reason) if reason.to_string().contains("nobody reaches pve1")),
+        matches!(&outcome, ProbeOutcome::Unknown(reason) if reason.to_string().contains("host pve1 is unreachable")),
         "{outcome:?}"
     );
     // No Proxmox runs on this machine, and its kernel refuses the connection. So the host is up.

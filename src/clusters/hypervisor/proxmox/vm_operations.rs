@@ -120,8 +120,8 @@ impl VmCommandTarget<'_> {
             None => ("unset".to_owned(), format!("qm set {id} --delete cpuunits")),
         };
         Ok(format!(
-            "cpuunits {before} → {CONTROL_PLANE_CPU_WEIGHT}; undo with `{undo}`. If Terraform or Pulumi manages the VM, \
-             also set `cpu {{ units = {CONTROL_PLANE_CPU_WEIGHT} }}` there"
+            "cpuunits {before} → {CONTROL_PLANE_CPU_WEIGHT}; undo with `{undo}`. If Terraform or Pulumi manages the \
+             VM, also set `cpu {{ units = {CONTROL_PLANE_CPU_WEIGHT} }}` there"
         ))
     }
 }
@@ -161,7 +161,7 @@ mod tests {
         let outcome =
             perform_vm_operation(&pve.client(), (VmOperation::Reset, &location), Instant::now() + TIMEOUT, TIMEOUT)
                 .await;
-        let expected = "reset; it stands still (prelaunch) until somebody resumes it: `qm resume 101`";
+        let expected = "reset, but the VM is not running (prelaunch); resume it with `qm resume 101`";
         assert_eq!(outcome, StepOutcome::Done(expected.to_owned()));
     }
 

@@ -116,7 +116,7 @@ mod tests {
             [format!("defib@pve!watch={VALUE}"), format!("┌───────┐\n│ value │ {VALUE} │"), VALUE[1..].to_owned()]
         {
             let error = header_for(&text).unwrap_err();
-            assert!(error.contains("write only") && !error.contains("2222"), "{error}");
+            assert!(error.contains("expected only the secret's value") && !error.contains("2222"), "{error}");
         }
     }
 }

@@ -244,15 +244,15 @@ const ERROR_SAMPLES: [(&str, &str); 11] = [
     ("9/error_403.json", "status 403: Permission check failed (/vms/102, VM.PowerMgmt)"),
     (
         "9/error_400_parameter.json",
-        "status 400: Parameter verification failed. cpuunits: value must have a minimum value of 1",
+        "status 400 \"Parameter verification failed. cpuunits: value must have a minimum value of 1",
     ),
-    ("9/error_500_locked.json", "status 500: VM is locked (backup)"),
-    ("8/error_500_locked_before_8_4.json", "status 500: VM is locked (backup)"),
-    ("9/error_500_digest.json", "status 500: checksum mismatch (file change by other user?)"),
+    ("9/error_500_locked.json", "status 500 \"VM is locked (backup)\""),
+    ("8/error_500_locked_before_8_4.json", "status 500 \"VM is locked (backup)\""),
+    ("9/error_500_digest.json", "status 500 \"checksum mismatch (file change by other user?)\""),
     ("9/error_500_gone_from_host.json", "Configuration file 'nodes/pve1/qemu-server/105.conf' does not exist"),
-    ("9/error_500_not_running.json", "status 500: VM 101 not running"),
-    ("9/error_501_unknown_call.json", "status 501: Method 'GET /nope' not implemented"),
-    ("9/error_595_host_down.json", "status 595: No route to host"),
+    ("9/error_500_not_running.json", "status 500 \"VM 101 not running\""),
+    ("9/error_501_unknown_call.json", "status 501 \"Method 'GET /nope' not implemented\""),
+    ("9/error_595_host_down.json", "status 595 \"No route to host\""),
 ];
 
 /// Builds an error response as Proxmox sends it: the connection closes afterwards, and an empty body has no length.
@@ -535,7 +535,7 @@ async fn fails_over_and_then_prefers_working_endpoint() {
     assert_eq!((cut_off.received_requests().len(), good.received_requests().len()), (1, 2));
     config.endpoints.pop();
     let error = ProxmoxClient::new(&config).host_status("pve2", deadline()).await.unwrap_err();
-    assert!(error.to_string().contains("595: No route to host"), "a peer's word counts: {error}");
+    assert!(error.to_string().contains("595 \"No route to host\""), "a peer's word counts: {error}");
 }
 
 #[tokio::test]
@@ -591,7 +591,7 @@ async fn unresolved_name_is_a_local_error() {
         .await
         .unwrap_err();
     let ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(reason)) = error else { panic!("{error:?}") };
-    assert!(reason.contains("no-such-host.invalid is not found"), "{reason}");
+    assert!(reason.contains("cannot resolve no-such-host.invalid"), "{reason}");
 }
 
 #[tokio::test]
@@ -653,8 +653,8 @@ async fn command_result_follows_task_exit_status() {
         ("WARNINGS: 1", "Ok(Done)"),
         (refused, "Err(Refused("),
         (hung, "Err(Refused("),
-        ("VM 101 qmp command 'system_reset' failed - got timeout", "Err(Unanswered("),
-        ("interrupted by signal", "Err(Unanswered("),
+        ("VM 101 qmp command 'system_reset' failed - got timeout", "Err(OutcomeUnknown("),
+        ("interrupted by signal", "Err(OutcomeUnknown("),
     ] {
         let pve = scripted_stub(script(vec![
             ("GET nodes/pve1/tasks?source=all&vmid=101", ok_response("[]")),
@@ -678,7 +678,7 @@ async fn command_result_follows_task_exit_status() {
         ("POST", error_response("9/error_500_not_running.json")),
     ]));
     let refused = send_command(&pve.await, VmCommand::Resume, LONG_TIMEOUT).await.unwrap_err().to_string();
-    assert!(refused.starts_with("refused: ") && refused.ends_with("VM 101 not running"), "{refused}");
+    assert!(refused.starts_with("request rejected: ") && refused.ends_with("\"VM 101 not running\""), "{refused}");
 }
 
 #[tokio::test]
@@ -686,7 +686,7 @@ async fn lost_response_looks_up_task_and_never_resends() {
     // The earlier task does not count, nor does the task of another user.
     let other_tasks =
         format!(r#"{{"upid":"{OLD_UPID}","status":"OK","endtime":1}},{{"upid":"{}"}}"#, UPID.replace("!act", "!all"));
-    for (new, expected) in [(format!(r#",{{"upid":"{UPID}"}}"#), "Ok(Done)"), (String::new(), "Err(Unanswered(")] {
+    for (new, expected) in [(format!(r#",{{"upid":"{UPID}"}}"#), "Ok(Done)"), (String::new(), "Err(OutcomeUnknown(")] {
         let before = ok_response(&format!("[{other_tasks}]"));
         let after = ok_response(&format!("[{other_tasks}{new}]"));
         let posted = std::sync::atomic::AtomicBool::new(false);
@@ -715,7 +715,7 @@ async fn sets_cpu_units_with_config_digest() {
     let pve = scripted_stub(script(vec![("PUT", error_response("9/error_500_digest.json"))])).await;
     assert!(matches!(send_command(&pve, command, LONG_TIMEOUT).await, Err(VmCommandError::Refused(_))));
     // The response is lost: the configuration shows the result.
-    for (units, expected) in [(1_024, "Ok(Done)"), (100, "Err(Unanswered(")] {
+    for (units, expected) in [(1_024, "Ok(Done)"), (100, "Err(OutcomeUnknown(")] {
         let config = ok_response(&format!(r#"{{"cpuunits":"{units}"}}"#));
         let pve = scripted_stub(script(vec![("PUT", String::new()), ("GET nodes/pve1/qemu/101/config", config)])).await;
         let result = format!("{:?}", send_command(&pve, command, SHORT_TIMEOUT * 4).await);
@@ -734,6 +734,6 @@ async fn sends_nothing_after_send_before_or_without_act_token() {
         .execute_vm_command(TEST_VM, command, tokio::time::Instant::now() + LONG_TIMEOUT, LONG_TIMEOUT)
         .await
         .unwrap_err();
-    assert!(no_token.to_string().contains("no token that may act"), "{no_token}");
+    assert!(no_token.to_string().contains("no Proxmox token for actions"), "{no_token}");
     assert_eq!(pve.received_requests(), [""; 0]);
 }

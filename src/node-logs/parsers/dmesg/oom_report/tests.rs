@@ -64,8 +64,11 @@ fn real_apiserver_kill_produces_memory_advice() {
         &parse_kills(&[LAB_APISERVER_OOM_REPORT])[0],
         768 * MIB,
     );
-    let users = "API server 487, etcd 72, kubelet 31, controller manager 20, others 24";
-    assert_eq!(advice, format!("Give cp1 more memory, 768 MiB → 1280 MiB: {users}"));
+    let users = "API server 487 MiB, etcd 72 MiB, kubelet 31 MiB, controller manager 20 MiB, other processes 24 MiB";
+    assert_eq!(
+        advice,
+        format!("Give cp1 more memory (768 MiB → 1280 MiB). Memory usage at the last OOM kill: {users}")
+    );
 }
 
 #[test]
