@@ -30,7 +30,7 @@ pub(crate) fn serves_health_and_metrics(e2e: &E2eContext) {
     assert_eq!(daemon.journaled_action_count(), 0);
 
     let status = e2e.run_defib(&config, &["status"]);
-    assert!(String::from_utf8_lossy(&status.stdout).contains("does not run"));
+    assert!(String::from_utf8_lossy(&status.stdout).contains("defib is not running"));
 }
 
 /// Sends a GET request without using any of defib's own client code.

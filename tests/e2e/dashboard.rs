@@ -48,7 +48,8 @@ pub(crate) fn works_in_browser(context: &E2eContext) {
         &format!("{vip_on_one_node_js} && {}", page_contains("ok on cp")),
     );
     assert_eq!(browser.evaluate_js("document.querySelectorAll('meter').length"), json!(0), "no limit is in use");
-    browser.wait_until("the next certificate is named", TIMEOUT, &page_contains("Next API server certificate"));
+    let card = format!("{} && {}", page_contains("API server certificate"), page_contains("earliest expiry date"));
+    browser.wait_until("the next certificate is named", TIMEOUT, &card);
     let days = "[...document.querySelectorAll('#days .days i')].slice(0, -2).map((day) => day.className)";
     assert_eq!(browser.evaluate_js(days), json!(vec!["gap"; 28]), "days that defib did not watch");
     browser.assert_accessible("healthy");
@@ -65,7 +66,8 @@ pub(crate) fn works_in_browser(context: &E2eContext) {
     );
     browser.screenshot("outage");
     // What matters most is seen without scrolling.
-    let bottom = "Math.max(...['headline', 'grid', 'strips'].map((id) => document.getElementById(id).getBoundingClientRect().bottom))";
+    let bottom = "Math.max(...['headline', 'grid', 'strips'].map((id) => \
+                  document.getElementById(id).getBoundingClientRect().bottom))";
     let bottom = browser.evaluate_js(bottom);
     assert!(bottom.as_f64().unwrap() <= f64::from(DESKTOP_VIEWPORT.1), "{bottom}");
     browser.assert_accessible("outage");
@@ -95,11 +97,15 @@ fn check_vip_loss(context: &E2eContext, browser: &mut HeadlessBrowser) {
     browser.wait_until(
         "the page says where to go",
         TIMEOUT,
-        &format!("{} && {}", page_contains("Route directly to cp"), page_contains(", since ")),
+        &format!(
+            "{} && {}",
+            page_contains("Connect directly to cp"),
+            page_contains("defib is bypassing the VIP (since ")
+        ),
     );
     browser.screenshot("vip-lost");
     context.lab.clear_faults_and_recover().unwrap();
-    let vip_route_restored_js = format!("{} && !{}", page_is_healthy(), page_contains("Route directly to"));
+    let vip_route_restored_js = format!("{} && !{}", page_is_healthy(), page_contains("Connect directly to"));
     browser.wait_until("the page goes back to the address", 2 * TIMEOUT, &vip_route_restored_js);
 }
 
@@ -120,7 +126,7 @@ fn check_next_steps_on_phone(browser: &mut HeadlessBrowser) {
 /// The report of an incident is still at its address after the cluster is healthy again.
 fn check_report_and_recovery_pages(browser: &mut HeadlessBrowser, report: &str) {
     let recovery = format!("{CLUSTER_PAGE_URL}/recover");
-    for (address, needle) in [(report, "Timeline (UTC)"), (recovery.as_str(), "defib recommends no action")] {
+    for (address, needle) in [(report, "Timeline (UTC)"), (recovery.as_str(), "No recommended action")] {
         // These pages do not update themselves, and defib may see late that healing has restarted the kubelets.
         wait_until(needle, TIMEOUT, || {
             browser.navigate(address);
@@ -148,7 +154,7 @@ fn check_stale_page(
         let icon = "document.querySelector('link[rel=icon]').href.includes('/stale.')";
         format!("document.title.startsWith('stale: ') === {stale} && {icon} === {stale}")
     };
-    let stale = format!("{} && {}", page_contains("Stale since"), tab(true));
+    let stale = format!("{} && {}", page_contains("Stale data. The daemon has not responded since"), tab(true));
     browser.wait_until("the page and its tab say that it is stale", Duration::from_secs(20), &stale);
     browser.screenshot("stale");
     let forbidden: Vec<_> = browser
@@ -158,7 +164,12 @@ fn check_stale_page(
         .collect();
     assert!(forbidden.is_empty(), "{forbidden:?}");
     let daemon = context.spawn_daemon(config);
-    let live = format!("{} && !{} && {}", page_contains("● live"), page_contains("Stale since"), tab(false));
+    let live = format!(
+        "{} && !{} && {}",
+        page_contains("● live"),
+        page_contains("Stale data. The daemon has not responded since"),
+        tab(false)
+    );
     browser.wait_until("the page and its tab are live again", TIMEOUT, &live);
     drop(daemon);
 }
@@ -169,8 +180,7 @@ fn check_phone_and_no_script(browser: &mut HeadlessBrowser) {
     browser.screenshot("phone");
     browser.call_devtools("Emulation.setScriptExecutionDisabled", json!({"value": true}));
     browser.navigate(CLUSTER_PAGE_URL);
-    for shown in [page_is_healthy(), page_contains("as of"), page_contains("What happened"), page_contains("Over time")]
-    {
+    for shown in [page_is_healthy(), page_contains("as of"), page_contains("Events"), page_contains("Health history")] {
         browser.wait_until("the page is whole without a script", TIMEOUT, &shown.replace("innerText", "textContent"));
     }
     let has_visible_script_button_js =

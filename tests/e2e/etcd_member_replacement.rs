@@ -113,7 +113,10 @@ pub(crate) fn replaces_corrupt_member(e2e: &E2eContext) {
     assert_eq!((code, result.as_str()), (Some(2), "declined"), "nobody typed the node's name: {details}");
     let (code, result, details) = recover(&first, " --yes --confirm cp3");
     assert_eq!((code, result.as_str()), (Some(1), "not-recovered"), "{details}");
-    assert!(details.contains("is like those of its peers") && details.contains("nothing was changed"), "{details}");
+    assert!(
+        details.contains("matches its peers, so it is not corrupt") && details.contains("Completed so far: no changes"),
+        "{details}"
+    );
     assert_eq!(
         (members(e2e), reset_calls().len()),
         (before.clone(), earlier),

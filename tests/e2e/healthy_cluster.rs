@@ -38,8 +38,10 @@ pub(crate) fn assert_stays_healthy(
     config: &TestConfig,
     layers: [(&str, &str); 3],
 ) -> DaemonProcess {
-    let (code, report) =
-        await_warm(|| e2e_context.run_check_json(config), |(_, report)| report.to_string().contains("/readyz takes"));
+    let (code, report) = await_warm(
+        || e2e_context.run_check_json(config),
+        |(_, report)| report.to_string().contains("/readyz latency is"),
+    );
     assert_eq!((code, &report["state"]), (0, &"well".into()), "{report:#}");
     let text = || String::from_utf8(e2e_context.run_defib(config, &["check"]).stdout).unwrap();
     let text = await_warm(text, |text| text.starts_with("! AT RISK") && text.contains("slow"));
@@ -71,6 +73,6 @@ pub(crate) fn stays_healthy_without_talos(e2e_context: &E2eContext) {
         .for_each(|node| e2e_context.lab.inject_fault(LabFault::CloseTalosPort(node)).unwrap());
     let config =
         e2e_context.write_config("no-talos", &[("    talos: { talosconfig: talosconfig, context: lab }\n", "")]);
-    let layers = [("machine", "- not watched"), ("etcd", "✓ ok"), ("apiserver", "✓ ok")];
+    let layers = [("machine", "- not monitored"), ("etcd", "✓ ok"), ("apiserver", "✓ ok")];
     assert!(assert_stays_healthy(e2e_context, &config, layers).terminate().success());
 }

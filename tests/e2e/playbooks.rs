@@ -102,9 +102,11 @@ pub(crate) fn start_kubelet_with_talosconfig_only(e2e: &E2eContext) {
         .map(|node| format!("      - {{ name: {node}, address: {} }}\n", node.address()))
         .collect();
     let text = format!(
-        "mode: act\njournal: e2e-talos-alone\nlisten: 127.0.0.1:9870\nplaybooks: e2e-talos-alone-playbooks\nclusters:\n  \
-         - name: lab\n    arm-unproven: [start-kubelet]\n    nodes:\n{nodes}    \
-         talos: {{ talosconfig: talosconfig, context: lab }}\n"
+        "mode: act\njournal: e2e-talos-alone\nlisten: 127.0.0.1:9870\nplaybooks: \
+         e2e-talos-alone-playbooks\nclusters:\n  \
+         - name: lab\n    \
+         arm-unproven: [start-kubelet]\n    \
+         nodes:\n{nodes}    talos: {{ talosconfig: talosconfig, context: lab }}\n"
     );
     std::fs::write(&file, text).unwrap();
     let mut daemon = e2e.spawn_daemon(&TestConfig { config_file: file, journal_dir: journal });
@@ -115,6 +117,6 @@ pub(crate) fn start_kubelet_with_talosconfig_only(e2e: &E2eContext) {
     let decision = daemon.journal_records("decision");
     let quorum =
         decision[0].raw_body["passed"].as_array().unwrap().iter().find(|check| check["check"] == "quorum").unwrap();
-    assert!(quorum["text"].as_str().unwrap().contains("3 of 3 voters answer reads"), "{quorum}");
+    assert!(quorum["text"].as_str().unwrap().contains("3 of 3 voting members are serving reads"), "{quorum}");
     assert!(daemon.terminate().success());
 }

@@ -144,10 +144,11 @@ fn check_vip_leaves_dead_apiserver(e2e: &E2eContext) {
     assert_eq!(daemon.journaled_action_count(), 1);
     assert!(daemon.terminate().success());
     let report = stdout_of(e2e, &config, &["report"]);
-    let logged = report.split_once("## What the machines logged").map_or("", |(_, rest)| rest);
-    assert!(logged.contains(&format!("- {}: defib kept", first.name())) && logged.contains(" `["), "{report}");
+    let logged = report.split_once("## Node logs").map_or("", |(_, rest)| rest);
+    let is_summary = |line: &str| line.starts_with(&format!("- {}: ", first.name())) && line.contains(" saved, ");
+    assert!(logged.lines().any(is_summary) && logged.contains(" `["), "{report}");
     let evidence = stdout_of(e2e, &config, &["evidence", "--full"]);
-    let sent = evidence.split_once(&format!("== lines that {} sent", first.name())).map_or("", |(_, rest)| rest);
+    let sent = evidence.split_once(&format!("== logs received from {}", first.name())).map_or("", |(_, rest)| rest);
     assert!(sent.contains("restarting failed container=kube-apiserver"), "{evidence}");
     await_all_ready(e2e);
 }
@@ -197,7 +198,7 @@ fn drill_all_in_back_off(e2e: &E2eContext, config: &TestConfig, daemon: &DaemonP
     assert!(e2e.run_defib(config, &["resume"]).status.success());
     wait_until("people reach the API", TIMEOUT, || {
         let status = e2e.run_status_json(config).to_string();
-        assert!(!status.contains("credential was refused"), "{status}");
+        assert!(!status.contains("credential was rejected"), "{status}");
         daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
     });
     assert_eq!(status::collect_lab_status(&e2e.lab).unwrap().vip_readyz_result, "200");

@@ -94,7 +94,13 @@ pub(crate) fn detects_half_of_workers_lost(stage: &E2eContext) {
     let lost = || evidence(stage, &config, "nodes-lost");
     workers.renew_until("registered=first", "half are lost", || lost().starts_with("100 of 200"));
     let names = "many-101, many-102, many-103, many-104, many-105 and 95 more";
-    assert_eq!(lost(), format!("100 of 200 workers: {names}. At least 32 of them stopped in the same minute"));
+    assert_eq!(
+        lost(),
+        format!(
+            "100 of 200 workers are NotReady or not reporting ({names}). At least 32 of these workers stopped \
+             reporting within the same minute"
+        )
+    );
     workers.renew_until("registered", "all are back", || reporting(WORKER_COUNT) && lost().is_empty());
     assert_eq!(daemon.journaled_action_count(), 0);
     assert!(daemon.terminate().success());
@@ -123,16 +129,20 @@ pub(crate) fn reports_starved_and_killed_workers(stage: &E2eContext) {
     proxmox::raise_control_plane_cpu_weight(stage);
     stage.lab.inject_fault(noisy).unwrap();
     stage.lab.inject_fault(LabFault::Hang(LabNode::Worker1, Some(LabComponent::Kubelet))).unwrap();
-    wait_until("its wait is named", TIMEOUT, || evidence_of("workers-starved").contains("worker1 on pve1 waits"));
+    wait_until("its CPU pressure is reported", TIMEOUT, || {
+        let text = evidence_of("workers-starved");
+        text.contains("worker1 on pve1 has ") && text.contains("% CPU pressure")
+    });
     stage.lab.remove_fault(noisy).unwrap();
     stage.lab.remove_fault(LabFault::Hang(LabNode::Worker1, Some(LabComponent::Kubelet))).unwrap();
 
     LabNode::WORKERS
         .into_iter()
         .for_each(|node| stage.lab.inject_fault(LabFault::Hypervisor(HypervisorFault::KillQemu, Some(node))).unwrap());
-    let expected = "worker1 (VM 201 on pve1) is stopped, worker2 (VM 202 on pve1) is stopped, and nobody stopped it";
+    let expected =
+        "worker1 (VM 201 on pve1) is stopped, worker2 (VM 202 on pve1) is stopped; no stop was requested in Proxmox";
     wait_until("both VMs have ended", TIMEOUT, || evidence_of("workers-vm-ended") == expected);
-    wait_until("what they share is named", TIMEOUT, || evidence_of("nodes-lost").contains("They run on pve1"));
+    wait_until("what they share is named", TIMEOUT, || evidence_of("nodes-lost").contains("These workers run on pve1"));
     let screen = String::from_utf8(stage.run_defib(&config, &["status"]).stdout).unwrap();
     assert!(screen.contains("qm start 201"), "{screen}");
     assert_eq!(daemon.journaled_action_count(), 0);

@@ -69,10 +69,10 @@ fn daemon_event(line: &str) -> Option<BriefEvent> {
     let words: Vec<&str> = subject.split(' ').collect();
     Some(match (label, words.as_slice()) {
         ("incident", _) => {
-            let root = detail.split_once("root cause is ")?.1.split([';', ',']).next()?;
-            let (finding, node) = root.split_once(' ').unwrap_or((root, "cluster"));
-            let location = if node == "cluster" { String::new() } else { format!(" on {node}") };
-            BriefEvent::context("defib", finding, format!("identified the root cause: {finding}{location}"))
+            let changed = || detail.split_once("root cause changed from ")?.1.split_once(" to ");
+            let root = detail.split_once("root cause is ").or_else(changed)?.1.split([';', ',']).next()?;
+            let finding = root.split(' ').next()?;
+            BriefEvent::context("defib", finding, format!("identified the root cause: {root}"))
         }
         ("blocked", ["restart-kubelet", "on", node, "[quorum]"]) => {
             let reason = detail.split("; ").next()?;
@@ -82,8 +82,8 @@ fn daemon_event(line: &str) -> Option<BriefEvent> {
             let checks = detail.split([';', ',']).next()?;
             BriefEvent::main("defib", format!("started playbook {playbook} on {node} ({checks})"))
         }
-        ("run", [_, "recovered"]) => BriefEvent::main("defib", format!("verified: {detail}")),
-        ("run", [_, state]) => BriefEvent::main("defib", format!("playbook ended ({state}): {detail}")),
+        ("run", [_, "succeeded"]) => BriefEvent::main("defib", format!("verified: {detail}")),
+        ("run", [_, outcome @ ..]) => BriefEvent::main("defib", format!("playbook {}: {detail}", outcome.join(" "))),
         _ => return None,
     })
 }
@@ -130,9 +130,18 @@ mod tests {
     }
 
     #[test]
+    fn changed_root_cause_and_run_outcomes_are_shown() {
+        let shown = |line| daemon_event(line).unwrap().text;
+        let changed = "17:03:38Z incident  I-1 open: root cause changed from vip-lost to apiserver-hung on cp2";
+        assert_eq!(shown(changed), "identified the root cause: apiserver-hung on cp2");
+        assert_eq!(shown("17:04:30Z run       R-1 succeeded: x"), "verified: x");
+        assert_eq!(shown("17:04:30Z run       R-1 had no lasting effect: x"), "playbook had no lasting effect: x");
+    }
+
+    #[test]
     fn a_root_cause_is_shown_once() {
         let mut brief = BriefTimeline::default();
-        let line = "17:03:37Z incident  I-1 open: root cause is apiserver-hung cp2";
+        let line = "17:03:37Z incident  I-1 open: root cause is apiserver-hung on cp2";
         assert!(
             brief
                 .format_line_if_shown("5.0 s", TimelineSource::Defib, line)
@@ -147,7 +156,7 @@ mod tests {
         let mut brief = BriefTimeline::default();
         let mut shown = Vec::new();
         for number in 0..500 {
-            let line = format!("17:03:37Z incident  I-1 open: root cause is finding-{number} cp2");
+            let line = format!("17:03:37Z incident  I-1 open: root cause is finding-{number} on cp2");
             shown.extend(brief.format_line_if_shown("5.0 s", TimelineSource::Defib, &line));
         }
         shown.push(brief.format_line_if_shown("9.0 s", TimelineSource::Defib, DECISION).unwrap());
