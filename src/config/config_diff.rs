@@ -196,9 +196,9 @@ mod tests {
         let old = parse_config(OLD);
         let new = parse_config(&format!("{OLD}listen: 127.0.0.1:9999\n"));
         let error = check_reloadable(&old, &new).unwrap_err().to_string();
-        assert!(error.starts_with("defib.yaml:5:9: `listen` cannot change while defib runs; restart"), "{error}");
+        assert!(error.starts_with("defib.yaml:5:9: `listen` cannot be reloaded; restart"), "{error}");
         let error = check_reloadable(&new, &old).unwrap_err().to_string();
-        assert_eq!(error, "defib.yaml: `listen` cannot change while defib runs; restart defib to change it");
+        assert_eq!(error, "defib.yaml: `listen` cannot be reloaded; restart defib to change it");
         assert!(check_reloadable(&old, &parse_config(&OLD.replace("observe", "act"))).is_ok());
     }
 

@@ -113,9 +113,9 @@ fn kubeconfig_and_pem_files_are_mutually_exclusive() {
     let errors_for = |value: &str| error_lines(config_with(&format!("    kubernetes: {value}")));
     assert_eq!(
         errors_for("{ kubeconfig: admin.conf, ca: a.crt }"),
-        ["4:47: ca does not stand beside a kubeconfig: kubernetes has that, or ca, certificate and key"]
+        ["4:47: `ca` cannot be used with `kubeconfig`; set either `kubeconfig`, or `ca`, `certificate` and `key`"]
     );
-    assert!(errors_for("{ context: a }")[0].contains("lacks the key \"kubeconfig\""));
+    assert!(errors_for("{ context: a }")[0].contains("missing required key `kubeconfig`"));
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn parses_etcd_metrics_endpoint() {
     }
     assert_eq!(
         error_lines(config_with("    etcd-metrics: https://:2379")),
-        ["4:19: etcd-metrics https://:2379 needs the key etcd: a certificate that etcd takes"]
+        ["4:19: `etcd-metrics` https://:2379 uses TLS, so it requires an etcd client certificate (`etcd`)"]
     );
 }
 
@@ -154,12 +154,17 @@ fn omitted_keys_get_defaults() {
 
 #[test]
 fn error_shows_source_position() {
-    let text = "clusters:\n  - name: lab\n    vip: 192.0.2.100:6443\n    nodes:\n      - { name: cp1, address: 192.0.2.100 }\n";
+    let text = "clusters:\n  \
+                - name: lab\n    \
+                vip: 192.0.2.100:6443\n    \
+                nodes:\n      \
+                - { name: cp1, address: 192.0.2.100 }\n";
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("defib.yaml");
     std::fs::write(&file, text).unwrap();
     let rendered = load_config(&file).unwrap_err().to_string();
-    let expected = "defib.yaml:5:31: node address 192.0.2.100 is the vip's own, on line 3; a node needs its own address
+    let expected =
+        "defib.yaml:5:31: node address 192.0.2.100 is the same as `vip` on line 3; use the node's own address
   5 |       - { name: cp1, address: 192.0.2.100 }
     |                               ^";
     assert_eq!(rendered.strip_prefix(&format!("{}/", dir.path().display())), Some(expected));
@@ -192,27 +197,31 @@ clusters:
     assert_eq!(
         errors,
         [
-            "1:7: mode \"acting\" is not one of observe, ask, act",
-            "2:9: listen 0.0.0.0:9870 is reachable from outside; only a loopback address is served",
-            "3:1: the file has no key \"jurnal\"; did you mean \"journal\"",
-            "4:12: canary 192.0.2.1:9 is part of a cluster; it must lie outside to tell whether we are connected",
-            "4:25: canary \"nonsense\" is not an address with a port such as 192.0.2.1:9",
-            "6:11: cluster name \"Lab\" is not 1 to 63 of a-z, 0-9, '.' and '-'",
-            "7:10: vip 192.0.2.100:0 has port 0",
-            "9:22: a node has no key \"adress\"; did you mean \"address\"",
-            "10:17: node name cp1 stands on line 9 already",
-            "11:31: node address 192.0.2.1 stands on line 10 already",
-            "12:17: node name cp2 stands on line 11 already",
-            "12:31: node address 224.0.0.1 is not the address of one machine",
-            "12:42: key \"name\" stands on line 12 already",
-            "13:20: etcd \"70000\" is not a port from 1 to 65535",
-            "13:34: talos \"0\" is not a port from 1 to 65535",
-            "14:17: a credential lacks the key \"certificate\"",
-            "14:23: ca is text",
-            "15:11: a credential is a map of ca, certificate, key",
-            "16:12: talos lacks the key \"talosconfig\"",
-            "17:5: a cluster lacks the key \"nodes\"",
-            "18:5: a cluster is a map of name, owner, runbook, vip, vip-provider, arm, arm-unproven, maintenance, ports, nodes, kubernetes, etcd, etcd-metrics, talos, hypervisor, cluster-api, snapshots, lifeline, thresholds",
+            "1:7: unknown `mode` value \"acting\"; expected one of observe, ask, act",
+            "2:9: `listen` must be a loopback address; 0.0.0.0:9870 is reachable from other hosts",
+            "3:1: unknown key `jurnal`; did you mean `journal`?",
+            "4:12: network check address 192.0.2.1:9 belongs to a cluster; `canaries` must be outside all clusters \
+             to test defib's own connectivity",
+            "4:25: invalid value \"nonsense\" for network check address; expected an address with a port, such as \
+             192.0.2.1:9",
+            "6:11: invalid value \"Lab\" for cluster name; expected 1 to 63 characters from a-z, 0-9, '.' and '-'",
+            "7:10: invalid port in vip 192.0.2.100:0; expected a port from 1 to 65535",
+            "9:22: unknown key `adress`; did you mean `address`?",
+            "10:17: duplicate node name cp1 (first used on line 9)",
+            "11:31: duplicate node address 192.0.2.1 (first used on line 10)",
+            "12:17: duplicate node name cp2 (first used on line 11)",
+            "12:31: node address 224.0.0.1 is not a unicast address",
+            "12:42: duplicate key `name` (first used on line 12)",
+            "13:20: invalid value \"70000\" for `etcd`; expected a port from 1 to 65535",
+            "13:34: invalid value \"0\" for `talos`; expected a port from 1 to 65535",
+            "14:17: missing required key `certificate`",
+            "14:23: expected a non-empty string for `ca`",
+            "15:11: expected a map for a credential; valid keys are ca, certificate, key",
+            "16:12: missing required key `talosconfig`",
+            "17:5: missing required key `nodes`",
+            "18:5: expected a map for a cluster; valid keys are name, owner, runbook, vip, vip-provider, arm, \
+             arm-unproven, maintenance, ports, nodes, kubernetes, etcd, etcd-metrics, talos, hypervisor, \
+             cluster-api, snapshots, lifeline, thresholds",
         ]
     );
 }
@@ -227,37 +236,40 @@ fn reports_individual_errors() {
         format!("clusters:\n{}", (0..count).map(cluster).collect::<String>())
     };
     for (text, expected) in [
-        (String::new(), "0:0: is empty"),
-        ("# nothing\n".to_owned(), "0:0: is empty"),
-        ("---\n".to_owned(), "is a map of mode"),
-        ("mode: observe".to_owned(), "1:1: the file lacks the key \"clusters\""),
-        ("clusters:".to_owned(), "1:1: the file lacks the key \"clusters\""),
-        ("clusters: []".to_owned(), "1:11: clusters is empty; at least one is watched"),
-        ("clusters: {}".to_owned(), "1:11: clusters is a list"),
-        ("clusters: [a, b".to_owned(), "this is no YAML"),
+        (String::new(), "0:0: the YAML document is empty"),
+        ("# nothing\n".to_owned(), "0:0: the YAML document is empty"),
+        ("---\n".to_owned(), "expected a map for the configuration; valid keys are mode"),
+        ("mode: observe".to_owned(), "1:1: missing required key `clusters`"),
+        ("clusters:".to_owned(), "1:1: missing required key `clusters`"),
+        ("clusters: []".to_owned(), "1:11: `clusters` is empty; expected at least one cluster"),
+        ("clusters: {}".to_owned(), "1:11: expected a list for `clusters`"),
+        ("clusters: [a, b".to_owned(), "invalid YAML"),
         ("clusters: &a []".to_owned(), "tags and anchors"),
         ("clusters: !x []".to_owned(), "tags and anchors"),
-        ("mode: &m act\nlisten: *m".to_owned(), "aliases are not read here"),
-        ("? [a]\n: b".to_owned(), "1:3: a key is text"),
-        ("a: b\n---\nc: d".to_owned(), "2:1: a second document begins here"),
-        ("x: ".to_owned() + &"[".repeat(100), "this is no YAML"),
-        (many_clusters(501), "clusters has 501 entries, and 500 are the most"),
-        (format!("clusters: [{{ name: a, nodes: [{many_nodes}] }}]"), "10 nodes are more than 9"),
-        ("clusters: [{ name: a, nodes: [] }]".to_owned(), "nodes is empty"),
+        ("mode: &m act\nlisten: *m".to_owned(), "aliases are not supported"),
+        ("? [a]\n: b".to_owned(), "1:3: keys must be strings"),
+        ("a: b\n---\nc: d".to_owned(), "2:1: multiple YAML documents in one file are not supported"),
+        ("x: ".to_owned() + &"[".repeat(100), "invalid YAML"),
+        (many_clusters(501), "too many entries in `clusters` (501, maximum 500)"),
+        (format!("clusters: [{{ name: a, nodes: [{many_nodes}] }}]"), "too many nodes (10, maximum 9)"),
+        ("clusters: [{ name: a, nodes: [] }]".to_owned(), "`nodes` is empty"),
         (
             config_with("  - { name: lab, nodes: [{ name: a, address: 192.0.2.9 }] }"),
-            "4:13: cluster lab stands on line 2 already",
+            "4:13: duplicate cluster lab (first used on line 2)",
         ),
         (
             config_with("  - { name: b, nodes: [{ name: a, address: 192.0.2.1 }] }"),
-            "192.0.2.1 belongs to another cluster, on line 3",
+            "192.0.2.1 is already used by cluster lab (node cp1, line 3)",
         ),
-        (config_with("    arm: [a, a]"), "4:14: playbook a stands on line 4 already"),
-        (config_with("    arm: a"), "4:10: arm is a list"),
-        (config_with("    vip: 192.0.2.300"), "4:10: vip \"192.0.2.300\" is not an address such as"),
-        (config_with("    vip: 0.0.0.0"), "vip 0.0.0.0 is not the address"),
-        (config_with("listen: 9870"), "4:9: listen \"9870\" is not an address with a port"),
-        (config_with("listen: []"), "4:9: listen is text"),
+        (config_with("    arm: [a, a]"), "4:14: duplicate playbook a (first used on line 4)"),
+        (config_with("    arm: a"), "4:10: expected a list for `arm`"),
+        (
+            config_with("    vip: 192.0.2.300"),
+            "4:10: invalid value \"192.0.2.300\" for `vip`; expected an address such as",
+        ),
+        (config_with("    vip: 0.0.0.0"), "vip 0.0.0.0 is not a unicast address"),
+        (config_with("listen: 9870"), "4:9: invalid value \"9870\" for `listen`; expected an address with a port"),
+        (config_with("listen: []"), "4:9: expected a non-empty string for `listen`"),
     ] {
         let errors = error_lines(&text).join("\n");
         assert!(errors.contains(expected), "{text:.80}\n{errors}");
@@ -277,13 +289,17 @@ fn rejects_duplicate_machine_in_any_address_notation() {
         (
             &first_node,
             node("::ffff:192.0.2.1"),
-            "5:33: node address 192.0.2.1 belongs to another cluster, on line 3, already: it is a's node n",
+            "5:33: node address 192.0.2.1 is already used by cluster a (node n, line 3)",
         ),
-        (&first_node, node("192.0.2.1") + "\n    ports: { apiserver: 7443 }", "belongs to another cluster, on line 3"),
+        (
+            &first_node,
+            node("192.0.2.1") + "\n    ports: { apiserver: 7443 }",
+            "is already used by cluster a (node n, line 3)",
+        ),
         (
             &(node("192.0.2.3") + "\n    vip: 192.0.2.1"),
             node("192.0.2.2") + "\n    vip: \"[::ffff:c000:201]:6443\"",
-            "7:10: vip 192.0.2.1 belongs to another cluster, on line 4, already: it is a's vip",
+            "7:10: VIP 192.0.2.1 is already used by cluster a (VIP, line 4)",
         ),
     ] {
         let errors = two_cluster_errors(a, &b);
@@ -295,16 +311,16 @@ fn rejects_duplicate_machine_in_any_address_notation() {
     };
     assert_eq!(
         one_cluster_errors(&nodes("192.0.2.1", "::ffff:192.0.2.1")),
-        ["5:29: node address 192.0.2.1 stands on line 4 already"]
+        ["5:29: duplicate node address 192.0.2.1 (first used on line 4)"]
     );
     assert_eq!(
         one_cluster_errors(&nodes("192.0.2.1", "::192.0.2.2")),
-        ["5:29: node address ::c000:202 is not the address of one machine"]
+        ["5:29: node address ::c000:202 is not a unicast address"]
     );
     let vip = "    vip: 192.0.2.1\n".to_owned() + &nodes("::ffff:192.0.2.1", "192.0.2.2");
-    assert!(one_cluster_errors(&vip)[0].contains("192.0.2.1 is the vip's own"));
+    assert!(one_cluster_errors(&vip)[0].contains("192.0.2.1 is the same as `vip`"));
     let network_check = config_with("canaries: [\"[::ffff:192.0.2.1]:53\"]");
-    assert!(error_lines(network_check)[0].contains("canary 192.0.2.1:53 is part of a cluster"));
+    assert!(error_lines(network_check)[0].contains("network check address 192.0.2.1:53 belongs to a cluster"));
 }
 
 #[test]
@@ -315,17 +331,25 @@ fn api_fallback_cannot_forward_to_itself() {
     let node = "    ports: { apiserver: 16443 }\n";
     for listen in ["192.0.2.1:16443", "[::ffff:192.0.2.1]:16443"] {
         let errors = error_lines(config_with(&(fallback_yaml(listen) + node)));
-        let expected =
-            "5:25: lifeline 192.0.2.1:16443 would lead to itself: lab's node cp1, on line 3, has this address and port";
+        let expected = "5:25: `lifeline` address 192.0.2.1:16443 is also used by cluster lab (node cp1, line 3), \
+            which would cause a forwarding loop";
         assert!(errors.len() == 1 && errors[0].starts_with(expected), "{errors:?}");
     }
     let errors = error_lines(config_with(&(fallback_yaml("127.0.0.1:6443") + "    vip: \"::ffff:127.0.0.1\"")));
-    assert!(errors.len() == 1 && errors[0].contains("would lead to itself: lab's vip"), "{errors:?}");
+    assert!(
+        errors.len() == 1
+            && errors[0].contains("is also used by cluster lab (VIP, line 6), which would cause a forwarding loop"),
+        "{errors:?}"
+    );
     let second_cluster = "  - { name: b, nodes: [{ name: n, address: 127.0.0.2 }], ports: { apiserver: 16443 } }\n";
     let errors = error_lines(config_with(&(fallback_yaml("127.0.0.2:16443") + second_cluster)));
-    assert!(errors.len() == 1 && errors[0].contains("would lead to itself: b's node n"), "{errors:?}");
+    assert!(
+        errors.len() == 1
+            && errors[0].contains("is also used by cluster b (node n, line 6), which would cause a forwarding loop"),
+        "{errors:?}"
+    );
     let errors = error_lines(config_with(&(fallback_yaml("[::ffff:127.0.0.1]:9870"))));
-    assert!(errors.len() == 1 && errors[0].contains("is where defib itself listens"), "{errors:?}");
+    assert!(errors.len() == 1 && errors[0].contains("conflicts with another defib listener"), "{errors:?}");
     assert!(
         load_text(config_with(&(fallback_yaml("192.0.2.1:16444") + node))).is_ok(),
         "another port is another program"
@@ -334,10 +358,10 @@ fn api_fallback_cannot_forward_to_itself() {
 
 #[test]
 fn reports_binary_oversized_or_missing_file() {
-    assert_eq!(error_lines(b"mode: act\nlisten: \xff"), ["2:9: this is not UTF-8 text"]);
-    assert_eq!(error_lines(vec![b' '; 1024 * 1024 + 1]), ["0:0: is larger than 1024 KiB"]);
+    assert_eq!(error_lines(b"mode: act\nlisten: \xff"), ["2:9: invalid UTF-8"]);
+    assert_eq!(error_lines(vec![b' '; 1024 * 1024 + 1]), ["0:0: the file is larger than 1024 KiB"]);
     let rendered = load_config(Path::new("/nowhere/defib.yaml")).unwrap_err().to_string();
-    assert!(rendered.starts_with("/nowhere/defib.yaml: cannot be read: "), "{rendered}");
+    assert!(rendered.starts_with("/nowhere/defib.yaml: cannot read the file: "), "{rendered}");
 }
 
 #[test]
@@ -345,7 +369,7 @@ fn excess_errors_are_only_counted() {
     let text: String = (0..20_000).map(|number| format!("key{number}: 1\n")).collect();
     let errors = error_lines(text);
     assert_eq!(errors.len(), 51);
-    assert_eq!(errors[50], "0:0: 19951 further problems are not shown");
+    assert_eq!(errors[50], "0:0: too many errors; 19951 more not shown");
 }
 
 #[test]
@@ -357,15 +381,24 @@ fn parses_and_validates_snapshot_schedule() {
     assert_eq!((schedule.interval.as_secs(), schedule.retention_count), (21_600, 14));
     assert!(schedule.dir.is_absolute() && schedule.dir.ends_with("kept"));
     for (lines, expected) in [
-        ("    snapshots: { every: 6h, folder: kept }", "snapshots need the key \"etcd\" beside them"),
-        ("    snapshots: { every: often, folder: kept }", "every \"often\" is not a duration"),
-        ("    snapshots: { every: 59s, folder: kept }", "every \"59s\" is not between 1m and 30 days"),
-        ("    snapshots: { every: 31days, folder: kept }", "is not between 1m"),
-        ("    snapshots: { every: 6h, keep: 0, folder: kept }", "keep 0 is not a number from 1 to 1000"),
-        ("    snapshots: { every: 6h, keep: 1001, folder: kept }", "keep 1001 is not"),
-        ("    snapshots: { keep: 1 }", "lacks the key \"every\""),
-        ("    snapshots: { keep: 1 }", "lacks the key \"folder\""),
-        ("    snapshots: { evry: 1h }", "did you mean \"every\""),
+        ("    snapshots: { every: 6h, folder: kept }", "`snapshots` requires an etcd client certificate (`etcd`)"),
+        (
+            "    snapshots: { every: often, folder: kept }",
+            "invalid value \"often\" for `every`; expected a duration such as",
+        ),
+        (
+            "    snapshots: { every: 59s, folder: kept }",
+            "invalid value \"59s\" for `every`; expected a duration from 1m to 30 days",
+        ),
+        ("    snapshots: { every: 31days, folder: kept }", "expected a duration from 1m"),
+        (
+            "    snapshots: { every: 6h, keep: 0, folder: kept }",
+            "invalid value \"0\" for `keep`; expected a number from 1 to 1000",
+        ),
+        ("    snapshots: { every: 6h, keep: 1001, folder: kept }", "invalid value \"1001\" for `keep`"),
+        ("    snapshots: { keep: 1 }", "missing required key `every`"),
+        ("    snapshots: { keep: 1 }", "missing required key `folder`"),
+        ("    snapshots: { evry: 1h }", "did you mean `every`?"),
     ] {
         let errors = error_lines(config_with(lines)).join("\n");
         assert!(errors.contains(expected), "{expected}\n{errors}");
@@ -374,8 +407,11 @@ fn parses_and_validates_snapshot_schedule() {
 
 #[test]
 fn thresholds_of_the_file_and_of_a_cluster_are_read() {
-    let lines = "    thresholds:\n      etcd-slow-disk: { fsync-from: 50ms }\n      host-busy: { opens-after: 2m }\nthresholds:\n  \
-                 host-busy: { raised-above-percent: 90.5, clear-below-percent: 85 }\n  etcd-slow-disk: { fsync-from: 1s }";
+    let lines = "    thresholds:\n      \
+                 etcd-slow-disk: { fsync-from: 50ms }\n      \
+                 host-busy: { opens-after: 2m }\nthresholds:\n  \
+                 host-busy: { raised-above-percent: 90.5, clear-below-percent: 85 }\n  \
+                 etcd-slow-disk: { fsync-from: 1s }";
     let config = load_text(config_with(lines)).unwrap();
     let overrides: Vec<_> = config.clusters[0].threshold_overrides.iter().collect();
     let busy = defib_engine::diagnosis::find_rule("host-busy").unwrap();
@@ -403,28 +439,37 @@ fn parses_disruptive_limits() {
     );
     let errors =
         error_lines(config_with("disruptive: { per-node: 0 per 1h, per-fleet: many, per-host: 1 per 1h }")).join("\n");
-    for expected in ["per-node 0 is not from 1", "per-fleet \"many\" is not a count per time", "no key \"per-host\""] {
+    for expected in [
+        "invalid count 0 for `per-node`; expected 1",
+        "invalid value \"many\" for `per-fleet`; expected a rate limit",
+        "unknown key `per-host`",
+    ] {
         assert!(errors.contains(expected), "{expected}\n{errors}");
     }
 }
 
 #[test]
 fn reports_all_threshold_errors() {
-    let lines = "thresholds:\n  host-bussy: { opens-after: 1s }\n  host-busy: { raised-above-percent: 70, opens-after: 2h, limit: 3 }\n  \
-                 etcd-starved: { heartbeats-late: 2.5 }\n  etcd-slow-disk: { fsync-from: 100, commit-from: 2h }\n  \
-                 machine-flapping: { boots: 0 }\n  apiserver-slow: fast\n  host-starved: { raised-from-percent: NaN }";
+    let lines = "thresholds:\n  \
+                 host-bussy: { opens-after: 1s }\n  \
+                 host-busy: { raised-above-percent: 70, opens-after: 2h, limit: 3 }\n  \
+                 etcd-starved: { heartbeats-late: 2.5 }\n  \
+                 etcd-slow-disk: { fsync-from: 100, commit-from: 2h }\n  \
+                 machine-flapping: { boots: 0 }\n  \
+                 apiserver-slow: fast\n  \
+                 host-starved: { raised-from-percent: NaN }";
     let errors = error_lines(config_with(lines)).join("\n");
     for expected in [
-        "thresholds has no key \"host-bussy\"; did you mean \"host-busy\"",
-        "host-busy: clear-below-percent must be at most as high as raised-above-percent",
-        "host-busy: opens-after \"2h\" is not a duration from 0s to 1h",
-        "a finding has no key \"limit\"",
-        "etcd-starved: heartbeats-late \"2.5\" is not a whole number",
-        "etcd-slow-disk: fsync-from \"100\" is not a duration such as 500ms",
-        "etcd-slow-disk: commit-from \"2h\" is not between 1ms and 1m",
-        "machine-flapping: boots \"0\" is not between 1 and 64",
-        "a finding is a map of",
-        "host-starved: raised-from-percent \"NaN\" is not a number",
+        "unknown key `host-bussy`; did you mean `host-busy`?",
+        "host-busy: clear-below-percent must be at most raised-above-percent",
+        "invalid value \"2h\" for `host-busy.opens-after`; expected a duration from 0s to 1h",
+        "unknown key `limit` in a finding",
+        "invalid value \"2.5\" for `etcd-starved.heartbeats-late`; expected a non-negative integer",
+        "invalid value \"100\" for `etcd-slow-disk.fsync-from`; expected a duration such as 500ms",
+        "invalid value \"2h\" for `etcd-slow-disk.commit-from`; expected a value from 1ms to 1m",
+        "invalid value \"0\" for `machine-flapping.boots`; expected a value from 1 to 64",
+        "expected a map for a finding; valid keys are",
+        "invalid value \"NaN\" for `host-starved.raised-from-percent`; expected a number",
     ] {
         assert!(errors.contains(expected), "{expected}\n{errors}");
     }
@@ -432,8 +477,10 @@ fn reports_all_threshold_errors() {
 
 #[test]
 fn maintenance_windows_are_read() {
-    let lines = "    maintenance:\n      - { days: [sat, sun], from: 02:00, to: 04:30, offset: '+01:00', hold: everything }\n      \
-                 - { days: [mon], from: 22:00, to: 01:00, hold: disruptive }\n      - { days: [tue], from: 00:00, to: 24:00, hold: disruptive }";
+    let lines = "    maintenance:\n      \
+                 - { days: [sat, sun], from: 02:00, to: 04:30, offset: '+01:00', hold: everything }\n      \
+                 - { days: [mon], from: 22:00, to: 01:00, hold: disruptive }\n      \
+                 - { days: [tue], from: 00:00, to: 24:00, hold: disruptive }";
     let config = load_text(config_with(lines)).unwrap();
     let windows = &config.clusters[0].maintenance_windows;
     let descriptions: Vec<_> = windows.iter().map(|window| window.description.as_str()).collect();
@@ -446,22 +493,24 @@ fn maintenance_windows_are_read() {
 
 #[test]
 fn reports_all_maintenance_window_errors() {
-    let lines = "    maintenance:\n      - { days: [sat, sat, someday], from: 24:00, to: 2:00, offset: +15:00, hold: nothing }\n      \
-                 - { days: [], from: 01:00, to: 01:00, hold: disruptive }\n      - { days: mon, from: 01:60, till: 1 }";
+    let lines = "    maintenance:\n      \
+                 - { days: [sat, sat, someday], from: 24:00, to: 2:00, offset: +15:00, hold: nothing }\n      \
+                 - { days: [], from: 01:00, to: 01:00, hold: disruptive }\n      \
+                 - { days: mon, from: 01:60, till: 1 }";
     let errors = error_lines(config_with(lines)).join("\n");
     for expected in [
-        "day sat stands on line",
-        "day \"someday\" is not one of mon",
-        "from \"24:00\" is not a time of the day",
-        "to \"2:00\" is not a time",
-        "offset \"+15:00\" is not one from UTC",
-        "hold \"nothing\" is not one of everything, disruptive",
-        "days is empty",
-        "from and to are the same",
-        "days is a list",
-        "from \"01:60\"",
-        "a maintenance window has no key \"till\"",
-        "lacks the key \"hold\"",
+        "duplicate day sat (first used on line",
+        "unknown day \"someday\"; expected one of mon",
+        "invalid value \"24:00\" for `from`; expected a time of day",
+        "invalid value \"2:00\" for `to`; expected a time",
+        "invalid value \"+15:00\" for `offset`; expected a UTC offset",
+        "unknown `hold` value \"nothing\"; expected one of everything, disruptive",
+        "`days` is empty",
+        "`from` and `to` must differ",
+        "expected a list for `days`",
+        "invalid value \"01:60\" for `from`",
+        "unknown key `till` in a maintenance window",
+        "missing required key `hold`",
     ] {
         assert!(errors.contains(expected), "{expected}\n{errors}");
     }
@@ -514,28 +563,33 @@ fn rejects_invalid_api_fallback() {
         let text = format!("    kubernetes: {{ ca: a, certificate: b, key: c }}\n    lifeline: {lines}");
         error_lines(config_with(&text)).join("; ")
     };
-    assert!(errors_for("{}").contains("has the key \"listen\", \"kubeconfig\", or both"));
-    assert!(errors_for("{ listen: 0.0.0.0:1 }").contains("not one address of this machine; write out the one"));
-    assert!(errors_for("{ listen: \"127.0.0.1:0\" }").contains("has port 0"));
-    assert!(errors_for("{ listen: 16443 }").contains("is not an address with a port, such as 127.0.0.1:16443"));
-    assert!(errors_for("{ listen: \"127.0.0.1:9870\" }").contains("is where defib itself listens"));
-    assert!(errors_for("{ listen: \"127.0.0.1:1\", connections: 0 }").contains("is not a number from 1 to 8192"));
+    assert!(errors_for("{}").contains("requires `listen`, `kubeconfig` or both"));
     assert!(
-        errors_for("{ kubeconfig: { file: a, from: a } }").contains("not written over the one that it is made from")
+        errors_for("{ listen: 0.0.0.0:1 }").contains("is a wildcard or multicast address; expected a specific address")
     );
-    assert!(errors_for("{ kubeconfig: { file: a, context: b } }").contains("that the key \"from\" names"));
+    assert!(errors_for("{ listen: \"127.0.0.1:0\" }").contains("invalid port in `listen` address 127.0.0.1:0"));
+    assert!(errors_for("{ listen: 16443 }").contains("expected an address with a port, such as 127.0.0.1:16443"));
+    assert!(errors_for("{ listen: \"127.0.0.1:9870\" }").contains("conflicts with another defib listener"));
+    assert!(errors_for("{ listen: \"127.0.0.1:1\", connections: 0 }").contains("expected a number from 1 to 8192"));
+    assert!(errors_for("{ kubeconfig: { file: a, from: a } }").contains("`file` and `from` must be different files"));
+    assert!(errors_for("{ kubeconfig: { file: a, context: b } }").contains("`context` requires `from`"));
     assert!(
         error_lines(config_with("    lifeline: { listen: \"127.0.0.1:1\" }"))
             .join(";")
-            .contains("needs the key \"kubernetes\"")
+            .contains("requires `kubernetes`")
     );
-    let fallback_yaml = "lifeline: { listen: \"127.0.0.1:1\", kubeconfig: { file: a } }\n    kubernetes: { ca: a, certificate: b, key: c }";
+    let fallback_yaml = "lifeline: { listen: \"127.0.0.1:1\", kubeconfig: { file: a } }\n    \
+        kubernetes: { ca: a, certificate: b, key: c }";
     let two_clusters = format!(
         "{}  - name: two\n    nodes: [{{ name: n, address: 192.0.2.9 }}]\n    {fallback_yaml}\n",
         config_with(&format!("    {fallback_yaml}"))
     );
     let both = error_lines(two_clusters).join("; ");
-    assert!(both.contains("lifeline 127.0.0.1:1 stands on line") && both.contains("kubeconfig /"), "{both}");
+    assert!(
+        both.contains("duplicate `lifeline` address 127.0.0.1:1 (first used on line")
+            && both.contains("duplicate kubeconfig file /"),
+        "{both}"
+    );
 }
 
 #[test]
@@ -557,18 +611,20 @@ fn parses_notification_receivers() {
 
 #[test]
 fn reports_all_receiver_errors_without_printing_urls() {
-    let receivers = "notify:\n  - { name: phone, to: ntfi }\n  - { name: bot, to: heartbeat, url-file: a, quiet: { from: 1 } }\n  \
-                     - { name: bot, to: ntfy, url-file: a, secret-file: b }\n  \
-                     - { name: team, to: webhook, url-file: \"https://hooks.example/T0/secret\" }\n";
+    let receivers = "notify:\n  \
+        - { name: phone, to: ntfi }\n  \
+        - { name: bot, to: heartbeat, url-file: a, quiet: { from: 1 } }\n  \
+        - { name: bot, to: ntfy, url-file: a, secret-file: b }\n  \
+        - { name: team, to: webhook, url-file: \"https://hooks.example/T0/secret\" }\n";
     let YamlErrors(problems) = load_text(config_with("") + receivers).unwrap_err();
     let messages: Vec<&str> = problems.iter().map(|problem| problem.message.as_str()).collect();
     for part in [
-        "to \"ntfi\"",
-        "lacks the key \"url-file\"",
-        "quiet is only for webhook, ntfy, discord, telegram and command",
-        "secret-file is only for webhook",
-        "receiver bot stands on line",
-        "url-file is the path of a file that holds the address",
+        "unknown `to` value \"ntfi\"",
+        "missing required key `url-file`",
+        "`quiet` is only supported for webhook, ntfy, discord, telegram and command receivers",
+        "`secret-file` is only supported for webhook receivers",
+        "duplicate receiver bot (first used on line",
+        "`url-file` must be the path of a file that contains the URL",
     ] {
         assert!(messages.iter().any(|text| text.contains(part)), "{part}: {messages:#?}");
     }
@@ -589,17 +645,17 @@ fn each_kind_of_receiver_takes_its_own_keys() {
         (CommandInputFormat::Mail, Some("ops.example"))
     );
     for (keys, part) in [
-        ("to: command", "lacks the key \"command\""),
-        ("to: command, command: []", "command is a program and its arguments"),
-        ("to: command, command: mail -s a", "command is a list"),
-        ("to: command, command: [a], url-file: b", "a command takes no url-file"),
-        ("to: command, command: [a], input: xml", "input \"xml\""),
-        ("to: telegram, url-file: a", "lacks the key \"chat\""),
-        ("to: telegram, url-file: a, chat: ops", "chat is a chat's id"),
-        ("to: pagerduty, url-file: a", "lacks the key \"token-file\""),
-        ("to: slack, url-file: a, seen-url-file: b", "seen-url-file is only for ntfy"),
-        ("to: ntfy, url-file: a, seen-url-file: a", "a second topic"),
-        ("to: ntfy, url-file: a, people: [Kim]", "people needs seen-url-file"),
+        ("to: command", "missing required key `command`"),
+        ("to: command, command: []", "`command` is empty; expected an executable and its arguments"),
+        ("to: command, command: mail -s a", "expected a list for `command`"),
+        ("to: command, command: [a], url-file: b", "`url-file` is not supported for command receivers"),
+        ("to: command, command: [a], input: xml", "unknown `input` value \"xml\""),
+        ("to: telegram, url-file: a", "missing required key `chat`"),
+        ("to: telegram, url-file: a, chat: ops", "invalid value for `chat`; expected a chat ID"),
+        ("to: pagerduty, url-file: a", "missing required key `token-file`"),
+        ("to: slack, url-file: a, seen-url-file: b", "`seen-url-file` is only supported for ntfy receivers"),
+        ("to: ntfy, url-file: a, seen-url-file: a", "a different topic"),
+        ("to: ntfy, url-file: a, people: [Kim]", "`people` requires `seen-url-file`"),
     ] {
         let message = load_receiver(keys).unwrap_err().to_string();
         assert!(message.contains(part), "{keys}: {message}");
@@ -617,22 +673,29 @@ fn parses_and_validates_metrics_listener() {
     assert_eq!(full.token_file.as_deref(), Some(Path::new("/run/token")));
     assert!(load_text(config_with("")).unwrap().metrics_listener.is_none());
     for (value, message) in [
-        ("9871", "metrics-listen \"9871\" is not an address with a port, such as 192.0.2.10:9871"),
-        ("192.0.2.10:0", "metrics-listen 192.0.2.10:0 has port 0: write a port from 1 to 65535"),
-        ("224.0.0.1:9871", "metrics-listen 224.0.0.1:9871 is the address of a group: write one of this host"),
-        ("0.0.0.0:9870", "metrics-listen 0.0.0.0:9870 is where the dashboard is served (`listen`): write another port"),
-        ("[]", "metrics-listen is a map of address, certificate, key, token-file"),
-        ("{ token-file: a }", "metrics-listen lacks the key \"address\""),
-        ("{ address: 192.0.2.10:1, key: a }", "metrics-listen lacks the key \"certificate\""),
         (
-            "{ address: 192.0.2.10:1, token_file: a }",
-            "metrics-listen has no key \"token_file\"; did you mean \"token-file\"",
+            "9871",
+            "invalid value \"9871\" for `metrics-listen`; expected an address with a port, such as 192.0.2.10:9871",
         ),
+        ("192.0.2.10:0", "`metrics-listen` address 192.0.2.10:0 has an invalid port; expected a port from 1 to 65535"),
+        (
+            "224.0.0.1:9871",
+            "`metrics-listen` address 224.0.0.1:9871 is a multicast address; expected an address of this host",
+        ),
+        (
+            "0.0.0.0:9870",
+            "`metrics-listen` address 0.0.0.0:9870 conflicts with the dashboard listener (`listen`); use a different \
+             port",
+        ),
+        ("[]", "expected a map for `metrics-listen`; valid keys are address, certificate, key, token-file"),
+        ("{ token-file: a }", "5:17: missing required key `address`"),
+        ("{ address: 192.0.2.10:1, key: a }", "5:17: missing required key `certificate`"),
+        ("{ address: 192.0.2.10:1, token_file: a }", "unknown key `token_file`; did you mean `token-file`?"),
     ] {
         let errors = error_lines(text(value));
         assert!(errors.len() == 1 && errors[0].ends_with(message), "{value}: {errors:?}");
     }
     let fallback = "    kubernetes: { ca: a, certificate: b, key: c }\n    lifeline: { listen: \"127.0.0.1:9871\" }";
     let errors = error_lines(config_with(fallback) + "metrics-listen: 0.0.0.0:9871\n");
-    assert!(errors.len() == 1 && errors[0].contains("is where defib itself listens"), "{errors:?}");
+    assert!(errors.len() == 1 && errors[0].contains("conflicts with another defib listener"), "{errors:?}");
 }

@@ -156,6 +156,6 @@ mod tests {
         let provider = parse_keys("vip: 192.0.2.100, vip-provider: load-balancer").unwrap().provider;
         assert_eq!(provider, Some(VipProvider::LoadBalancer));
         assert!(parse_keys("vip: 192.0.2.100, vip-provider: kubevip").unwrap_err().contains("kube-vip"));
-        assert!(parse_keys("vip-provider: talos").unwrap_err().contains("needs the key \"vip\""));
+        assert!(parse_keys("vip-provider: talos").unwrap_err().contains("requires `vip`"));
     }
 }

@@ -83,7 +83,7 @@ mod tests {
         ] {
             let messages = warnings(node, lines);
             assert!(
-                messages.len() == 1 && messages[0].starts_with(&format!("a and b both ask {server}")),
+                messages.len() == 1 && messages[0].starts_with(&format!("clusters a and b both use {server}")),
                 "{messages:?}"
             );
         }

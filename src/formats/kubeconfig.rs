@@ -188,22 +188,22 @@ users: [{ name: a, user: { token: x } }]
     #[test]
     fn missing_entry_error_lists_available_names() {
         let cases: [(&str, &str); 7] = [
-            ("{}", "it holds no context: name"),
-            ("current-context: \"\"\ncontexts: []\n", "it holds no context: name"),
+            ("{}", "no contexts found; use"),
+            ("current-context: \"\"\ncontexts: []\n", "no contexts found; use"),
             (
                 &ADMIN.replace("current-context: a@prod", ""),
-                "no context is the current one; it has a@prod, b: name one",
+                "no current context is set; set `context` to one of a@prod, b",
             ),
             (
                 &ADMIN.replace("current-context: a@prod", "current-context: c"),
-                "there is no context \"c\" in it; it has a@prod, b",
+                "context \"c\" not found; expected one of a@prod, b",
             ),
             (
                 &ADMIN.replace("cluster: prod, user: a", "cluster: dev, user: a"),
-                "there is no cluster \"dev\" in it; it has prod",
+                "cluster \"dev\" not found; expected one of prod",
             ),
-            (&ADMIN.replace("name: a, user", "name: z, user"), "there is no user \"a\" in it; it has z"),
-            ("[]", "a kubeconfig is a map"),
+            (&ADMIN.replace("name: a, user", "name: z, user"), "user \"a\" not found; expected one of z"),
+            ("[]", "expected a map for the kubeconfig"),
         ];
         for (text, expected) in cases {
             let error = resolve(text, None).unwrap_err();
@@ -230,10 +230,10 @@ users: [{ name: a, user: { token: x } }]
             (
                 "{ server:",
                 "{ certificate-authority-data: DATA+OMITTED, server:",
-                "certificate-authority-data is left out",
+                "`certificate-authority-data` is redacted",
             ),
-            ("token: x", "client-key-data: REDACTED", "add --raw"),
-            ("token: x", "token: REDACTED", "token is left out"),
+            ("token: x", "client-key-data: REDACTED", "`kubectl config view --raw`"),
+            ("token: x", "token: REDACTED", "`token` is redacted"),
             ("current-context: a@prod", "current-context: ENC[AES256_GCM,data:AAAA,type:str]", "encrypted with SOPS"),
         ] {
             let error = resolve(&ADMIN.replace(from, to), None).unwrap_err();

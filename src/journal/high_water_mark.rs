@@ -193,7 +193,7 @@ mod tests {
             fs::create_dir(dir).unwrap();
             fs::write(dir.join(JOURNAL_FILE), "").unwrap();
         }
-        assert!(duplicate_warning(&old).unwrap().contains(&format!("in {} do not bind", old.display())));
+        assert!(duplicate_warning(&old).unwrap().contains(&format!("in {} do not apply", old.display())));
         std::os::unix::fs::symlink(&new, &link).unwrap();
         assert_eq!(duplicate_warning(&link), None);
     }

@@ -53,7 +53,7 @@ fn parses_hypervisor_and_assigns_it_to_clusters() {
     assert_eq!(
         parse_config(&config_yaml(VALID_KEYS, "")).unwrap().clusters[0].hypervisor,
         None,
-        "who does not name it has none"
+        "a cluster without `hypervisor` has no hypervisor"
     );
 }
 
@@ -83,22 +83,22 @@ clusters:
     assert_eq!(
         errors,
         [
-            "4:7: proxmox has neither ca-file nor fingerprints: defib must know which certificates to accept",
-            "4:19: endpoint \"http://pve1.example:8006\" is without TLS, which Proxmox does not serve: write https://",
-            "4:45: endpoint \"pve2\" is not an address such as https://pve1.example:8006",
-            "4:51: endpoint \"https://pve3:0\" is not an address such as https://pve1.example:8006",
-            "4:81: endpoint pve4:8006 stands on line 4 already",
-            "5:17: token-id \"defib!watch\" has no realm: write USER@REALM!NAME, such as defib@pve!watch",
-            "7:24: token-id \"defib@pve\" has no name of a token: write USER@REALM!NAME, such as defib@pve!watch",
-            "8:3: hypervisor name \"Rack2\" is not 1 to 63 of a-z, 0-9, '.' and '-'",
-            "9:14: proxmox lacks the key \"endpoints\"",
-            "9:91: fingerprints does not stand beside ca-file: leave one of them out",
-            "10:10: a hypervisor lacks the key \"proxmox\"",
-            "10:12: a hypervisor has no key \"vsphere\"",
-            "12:28: hypervisor \"rack11\" does not exist; did you mean \"rack1\"",
-            "15:92: vm 99 is not a VM's id, such as 101: Proxmox begins with 100",
-            "16:79: vm 101 of rack1 stands on line 15 already",
-            "17:60: vm needs the key \"hypervisor\" in its cluster",
+            "4:7: `proxmox` requires `ca-file` or `fingerprints` to verify the hosts' certificates",
+            "4:19: invalid endpoint \"http://pve1.example:8006\"; Proxmox requires TLS, so use https://",
+            "4:45: invalid endpoint \"pve2\"; expected a URL such as https://pve1.example:8006",
+            "4:51: invalid endpoint \"https://pve3:0\"; expected a URL such as https://pve1.example:8006",
+            "4:81: duplicate endpoint pve4:8006 (first used on line 4)",
+            "5:17: `token-id` \"defib!watch\" has no realm; expected USER@REALM!NAME, such as defib@pve!watch",
+            "7:24: `token-id` \"defib@pve\" has no token name; expected USER@REALM!NAME, such as defib@pve!watch",
+            "8:3: invalid value \"Rack2\" for hypervisor name; expected 1 to 63 characters from a-z, 0-9, '.' and '-'",
+            "9:14: missing required key `endpoints`",
+            "9:91: `fingerprints` cannot be used with `ca-file`; remove one of them",
+            "10:10: missing required key `proxmox`",
+            "10:12: unknown key `vsphere` in a hypervisor",
+            "12:28: unknown hypervisor \"rack11\"; did you mean `rack1`?",
+            "15:92: invalid value 99 for `vm`; expected a VM ID such as 101 (Proxmox IDs start at 100)",
+            "16:79: duplicate VM 101 on rack1 (first used on line 15)",
+            "17:60: `vm` requires `hypervisor` in the same cluster",
         ]
     );
 }
@@ -108,9 +108,11 @@ fn requires_sha256_fingerprint_and_shows_how_to_get_it() {
     let with_fingerprint =
         |fingerprint: &str| VALID_KEYS.replace("ca-file: ca.pem", &format!("fingerprints: [\"{fingerprint}\"]"));
     let sha1 = FINGERPRINT.get(..59).unwrap();
-    for (fingerprint, reason) in
-        [(sha1, "is a SHA-1; defib needs the SHA-256"), ("AABB", "is not a SHA-256"), ("+A:BB", "is not")]
-    {
+    for (fingerprint, reason) in [
+        (sha1, "expected SHA-256, found SHA-1"),
+        ("AABB", "expected a SHA-256 fingerprint"),
+        ("+A:BB", "expected a SHA-256 fingerprint"),
+    ] {
         let errors = error_lines(&config_yaml(&with_fingerprint(fingerprint), ""));
         assert!(errors.len() == 1 && errors[0].contains(reason) && errors[0].contains("openssl x509"), "{errors:?}");
     }
@@ -127,15 +129,15 @@ fn reports_inline_secret_without_printing_it() {
     ];
     for keys in keys {
         let rendered = parse_config(&config_yaml(&keys, "    hypervisor: rack1")).unwrap_err().to_string();
-        assert!(rendered.contains("line 3: a token's secret stands in this file"), "{rendered}");
+        assert!(rendered.contains("line 3: token secrets are not allowed in this file"), "{rendered}");
         assert!(!rendered.contains("11111111"), "{rendered}");
     }
     let file = VALID_KEYS.replace("token-secret-file: secret", &format!("token-secret-file: /run/{SECRET}"));
-    assert!(parse_config(&config_yaml(&file, "")).is_ok(), "a file may be called so");
+    assert!(parse_config(&config_yaml(&file, "")).is_ok(), "a file name may be a UUID");
 }
 
 #[test]
 fn rejects_unknown_hypervisor() {
     let errors = error_lines("clusters: [{ name: a, hypervisor: rack1, nodes: [{ name: n, address: 192.0.2.1 }] }]");
-    assert_eq!(errors, ["1:35: hypervisor \"rack1\" does not exist; write it under \"hypervisors\""]);
+    assert_eq!(errors, ["1:35: unknown hypervisor \"rack1\"; define it under `hypervisors`"]);
 }

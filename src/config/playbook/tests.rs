@@ -94,26 +94,26 @@ extra: 1
 ",
     );
     let prefixes = [
-        "1:7: name \"Restart Kubelet\" is not 1 to 63",
-        "2:18: finding \"apiserver-dwon\" does not exist; did you mean \"apiserver-down\"",
-        "2:39: for \"0s\" is not between 1ms and 30 days",
-        "3:29: check talos-reachable takes no duration",
-        "3:33: check pod-settled needs a duration, such as pod-settled: 5m",
-        "3:46: check \"nonsense\" is not one of talos-reachable",
-        "3:76: back-off-remaining \"soon\" is not a duration such as",
-        "3:102: requirement no-ready-apiserver stands on line 3 already",
-        "4:21: per-node 0 is not from 1 to 1000",
-        "4:44: per-cluster \"often\" is not a count per time, such as 2 per 1h",
-        "4:61: cooldown \"31days\" is not between 1ms and 30 days",
-        "6:23: action collect-evidence takes no details",
-        "7:33: service \"etcd\" is not one of kubelet",
-        "7:39: restart-service has no key \"dedline\"; did you mean \"deadline\"",
-        "8:5: action restart-service needs {",
-        "9:5: action \"reboot\" is not one of collect-evidence, restart-service",
-        "10:44: within 20s is shorter than 30s",
-        "10:61: steady-for \"1ns\" is not between",
-        "11:13: on-failure \"Pray\" is not 1 to 63",
-        "12:1: a playbook has no key \"extra\"",
+        "1:7: invalid value \"Restart Kubelet\" for `name`; expected 1 to 63",
+        "2:18: unknown finding \"apiserver-dwon\"; did you mean `apiserver-down`?",
+        "2:39: invalid value \"0s\" for `for`; expected a duration from 1ms to 30 days",
+        "3:29: check `talos-reachable` does not take a duration",
+        "3:33: check `pod-settled` requires a duration, such as `pod-settled: 5m`",
+        "3:46: unknown check \"nonsense\"; expected one of talos-reachable",
+        "3:76: invalid value \"soon\" for `back-off-remaining`; expected a duration such as",
+        "3:102: duplicate requirement no-ready-apiserver (first used on line 3)",
+        "4:21: invalid count 0 for `per-node`; expected 1 to 1000",
+        "4:44: invalid value \"often\" for `per-cluster`; expected a rate limit such as 2 per 1h",
+        "4:61: invalid value \"31days\" for `cooldown`; expected a duration from 1ms to 30 days",
+        "6:23: action `collect-evidence` does not take arguments",
+        "7:33: unknown `service` value \"etcd\"; expected one of kubelet",
+        "7:39: unknown key `dedline`; did you mean `deadline`?",
+        "8:5: action `restart-service` requires `{",
+        "9:5: unknown action \"reboot\"; expected one of collect-evidence, restart-service",
+        "10:44: `within` (20s) must be at least 30s",
+        "10:61: invalid value \"1ns\" for `steady-for`; expected a duration from",
+        "11:13: invalid value \"Pray\" for `on-failure`; expected 1 to 63",
+        "12:1: unknown key `extra` in a playbook",
     ];
     assert_eq!(errors.len(), prefixes.len(), "{errors:#?}");
     for (error, prefix) in errors.iter().zip(prefixes) {
@@ -126,28 +126,29 @@ fn reports_individual_errors() {
     for (text, expected) in [
         (
             with_replaced("cooldown: 5m", "cooldown: 3m"),
-            "cooldown 3m is shorter than 3m20s, verify's within and steady-for: a run could follow one still judged",
+            "`cooldown` (3m) must be at least 3m20s (`verify.within` plus `verify.steady-for`), or a run could start \
+             while the previous run is still being verified",
         ),
         (
             with_replaced("within: 180s", "within: 36s"),
-            "within 36s is shorter than 43s: restart-service kubelet takes 35s to work, and apiserver-down 8s to be \
-             seen gone",
+            "`within` (36s) must be at least 43s because restart-service kubelet needs 35s to take effect and \
+             apiserver-down needs 8s to resolve",
         ),
-        (with_replaced("2 per 1h", "5 per 1h"), "per-node allows 5 runs, per-cluster only 4"),
-        (with_replaced("2 per 1h", "-1 per 1h"), "per-node \"-1 per 1h\" is not a count per time"),
-        (with_replaced("2 per 1h", "2 per 99y"), "is not between 1ms and 30 days"),
-        (with_replaced("pod-settled: 5m", "{ pod-settled: 5m, nonsense: 1 }"), "each stands alone in the list"),
-        (with_replaced("pod-settled: 5m", "[pod-settled]"), "a requirement is name or name: duration"),
-        (with_replaced("pod-settled: 5m", "pod-settled:"), "check pod-settled needs a duration"),
-        (with_replaced("for: 20s", "for: 20"), "for \"20\" is not a duration"),
-        (with_replaced("for: 20s", "for: 99999999999999999999s"), "is not a duration"),
-        (with_replaced("name: restart-kubelet\n", ""), "a playbook lacks the key \"name\""),
+        (with_replaced("2 per 1h", "5 per 1h"), "`per-node` (5) must not exceed `per-cluster` (4)"),
+        (with_replaced("2 per 1h", "-1 per 1h"), "invalid value \"-1 per 1h\" for `per-node`; expected a rate limit"),
+        (with_replaced("2 per 1h", "2 per 99y"), "expected a duration from 1ms to 30 days"),
+        (with_replaced("pod-settled: 5m", "{ pod-settled: 5m, nonsense: 1 }"), "use a separate list item for each"),
+        (with_replaced("pod-settled: 5m", "[pod-settled]"), "expected a requirement (`NAME` or `NAME: DURATION`)"),
+        (with_replaced("pod-settled: 5m", "pod-settled:"), "check `pod-settled` requires a duration"),
+        (with_replaced("for: 20s", "for: 20"), "invalid value \"20\" for `for`; expected a duration such as"),
+        (with_replaced("for: 20s", "for: 99999999999999999999s"), "expected a duration such as"),
+        (with_replaced("name: restart-kubelet\n", ""), "missing required key `name`"),
         (
             with_replaced("  - restart-service: { service: kubelet, deadline: 60s }\n", ""),
-            "limits is of no use: no step changes anything, so it runs once while its finding is open",
+            "`limits` has no effect in a read-only playbook, which runs once while its finding is open",
         ),
-        ("name: a\nsteps: []".to_owned(), "2:8: steps is empty"),
-        ("[]".to_owned(), "1:1: a playbook is a map of name"),
+        ("name: a\nsteps: []".to_owned(), "2:8: `steps` is empty"),
+        ("[]".to_owned(), "1:1: expected a map for a playbook; valid keys are name"),
     ] {
         let errors = error_lines(&text).join("\n");
         assert!(errors.contains(expected), "{expected}\n{errors}");
@@ -180,11 +181,11 @@ fn reports_errors_in_every_file_of_directory() {
     let YamlErrors(errors) = load_playbooks(&[("restart-kubelet", &VALID_PLAYBOOK)], Some(dir.path())).unwrap_err();
     let texts: Vec<_> = errors.iter().map(|problem| problem.message.as_str()).collect();
     assert_eq!(texts.len(), 3, "{texts:?}");
-    assert!(texts[0].starts_with("playbook restart-kubelet is in ") && texts[0].ends_with("a.yaml already"));
-    assert!(texts[1].starts_with("service \"etcd\" is not one of kubelet"));
-    assert_eq!(texts[2], "is larger than 256 KiB");
+    assert!(texts[0].starts_with("playbook restart-kubelet is already defined in ") && texts[0].ends_with("a.yaml"));
+    assert!(texts[1].starts_with("unknown `service` value \"etcd\"; expected one of kubelet"));
+    assert_eq!(texts[2], "the file is larger than 256 KiB");
     let absent = load_playbooks(&[], Some(&dir.path().join("absent"))).unwrap_err();
-    assert!(absent.to_string().contains("absent: cannot be read: "));
+    assert!(absent.to_string().contains("absent: cannot read the directory: "));
 }
 
 /// Returns the errors between two playbooks, each derived from the valid one by text replacements.
@@ -214,7 +215,7 @@ fn erasing_playbooks_neither_escalate_nor_conflict() {
     assert_eq!(try_load(&[("replace-removed-member", replace), ("mine", &renamed)]), Ok(()));
     let escalating = reboot.replace("on-failure: notify", "on-failure: replace-removed-member");
     let errors = try_load(&[("replace-removed-member", replace), ("mine", &escalating)]).unwrap_err();
-    assert!(errors.contains("an impossible escalation: replace-removed-member erases"), "{errors}");
+    assert!(errors.contains("cannot escalate to replace-removed-member because it erases"), "{errors}");
 }
 
 #[test]
@@ -224,29 +225,35 @@ fn validates_escalations_and_conflicts() {
     assert_eq!(errors_between(&[escalate], &[custom]), "nothing");
     let errors = errors_between(&[], &[custom]);
     assert!(errors.starts_with("b.yaml:"), "{errors}");
-    assert!(errors.contains("mine and restart-kubelet both answer apiserver-down, and nothing says which"), "{errors}");
-    let errors =
-        errors_between(&[("on-failure: notify", "on-failure: mien")], &[custom, ("apiserver-down", "apiserver-hung")]);
-    assert!(errors.contains("on-failure \"mien\" does not exist; did you mean \"mine\""), "{errors}");
-    let errors = errors_between(&[escalate], &[custom, ("on-failure: notify", "on-failure: restart-kubelet")]);
-    assert!(errors.contains("an escalation in a circle: restart-kubelet → mine → restart-kubelet"), "{errors}");
-    assert!(errors.contains("an escalation in a circle: mine → restart-kubelet → mine"), "{errors}");
-    let errors = errors_between(&[escalate], &[custom, ("finding: apiserver-down", "finding: apiserver-hung")]);
     assert!(
-        errors.contains("an impossible escalation: where restart-kubelet fails, apiserver-down is still open"),
+        errors.contains("mine and restart-kubelet both trigger on apiserver-down with no defined order"),
         "{errors}"
     );
+    let errors =
+        errors_between(&[("on-failure: notify", "on-failure: mien")], &[custom, ("apiserver-down", "apiserver-hung")]);
+    assert!(errors.contains("unknown playbook \"mien\" in `on-failure`; did you mean `mine`?"), "{errors}");
+    let errors = errors_between(&[escalate], &[custom, ("on-failure: notify", "on-failure: restart-kubelet")]);
+    assert!(errors.contains("`on-failure` forms a cycle (restart-kubelet → mine → restart-kubelet)"), "{errors}");
+    assert!(errors.contains("`on-failure` forms a cycle (mine → restart-kubelet → mine)"), "{errors}");
+    let errors = errors_between(&[escalate], &[custom, ("finding: apiserver-down", "finding: apiserver-hung")]);
+    assert!(errors.contains("invalid escalation; if restart-kubelet fails, apiserver-down is still open"), "{errors}");
     let reboot = "reboot-node: { mode: default";
     let slow = ("within: 180s", "within: 10m");
     let long_cooldown = ("cooldown: 5m", "cooldown: 11m");
     let errors =
         errors_between(&[escalate, ("restart-service: { service: kubelet", reboot), slow, long_cooldown], &[custom]);
-    assert!(errors.contains("restart-kubelet is disruptive, mine only service; the gentler comes first"), "{errors}");
+    assert!(
+        errors.contains(
+            "from restart-kubelet (class disruptive) to mine (class service); the less disruptive \
+        playbook must run first"
+        ),
+        "{errors}"
+    );
     let errors = errors_between(
         &[("on-failure: notify", "on-failure: restart-kubelet")],
         &[custom, ("apiserver-down", "apiserver-hung")],
     );
-    assert!(errors.contains("an escalation in a circle: restart-kubelet → restart-kubelet"), "{errors}");
+    assert!(errors.contains("`on-failure` forms a cycle (restart-kubelet → restart-kubelet)"), "{errors}");
 }
 
 #[test]
@@ -263,13 +270,15 @@ fn accepts_deprecated_key_with_warning() {
     let warning = deprecation_warning(&old).unwrap();
     let line = text.lines().position(|line| line.starts_with("on-failure: ")).unwrap() + 1;
     assert!(
-        warning.starts_with(&format!("playbook restart-kubelet, line {line}: `otherwise` is now called")),
+        warning.starts_with(&format!(
+            "playbook restart-kubelet, line {line}: `otherwise` is deprecated but still works; rename it"
+        )),
         "{warning}"
     );
     assert_eq!(deprecation_warning(&new), None);
 
     let both = error_lines(&with_replaced("on-failure: notify", "on-failure: notify\notherwise: notify"));
-    assert!(both.len() == 1 && both[0].contains("a playbook has no key \"otherwise\""), "{both:?}");
+    assert!(both.len() == 1 && both[0].contains("unknown key `otherwise` in a playbook"), "{both:?}");
 }
 
 #[test]
@@ -294,7 +303,9 @@ fn rejects_directory_with_too_many_files() {
         let text = text.replace("on-failure: notify", &format!("on-failure: {next}"));
         fs::write(dir.path().join(format!("{number}.yaml")), text).unwrap();
     }
-    assert!(load_playbooks(&[], Some(dir.path())).unwrap_err().to_string().ends_with("holds more than 64 playbooks"));
+    assert!(
+        load_playbooks(&[], Some(dir.path())).unwrap_err().to_string().ends_with("too many playbooks (maximum 64)")
+    );
     fs::remove_file(dir.path().join("0.yaml")).unwrap();
     assert_eq!(load_playbooks(&[], Some(dir.path())).unwrap().len(), 64);
 }

@@ -58,15 +58,15 @@ mod tests {
     fn suggests_closest_word() {
         let candidates = ["name", "address", "listen", "playbooks"];
         for (input, word) in [("adress", "address"), ("nmae", "name"), ("playbook", "playbooks")] {
-            assert_eq!(did_you_mean(input, candidates), Some(format!("did you mean {word:?}")));
+            assert_eq!(did_you_mean(input, candidates), Some(format!("did you mean `{word}`?")));
         }
         assert_eq!((did_you_mean("", candidates), did_you_mean("zebra", candidates)), (None, None));
-        assert_eq!(suggest_or_list_candidates("nmae", &candidates, "there is"), "did you mean \"name\"");
+        assert_eq!(suggest_or_list_candidates("nmae", &candidates, "there is"), "did you mean `name`?");
         assert_eq!(
             suggest_or_list_candidates("zebra", &candidates, "there is"),
             "there is name, address, listen, playbooks"
         );
-        assert_eq!(unknown_value_message("nmae", &candidates), "does not exist; did you mean \"name\"");
-        assert_eq!(unknown_value_message("zebra", &["name"]), "is not one of name");
+        assert_eq!(unknown_value_message("nmae", &candidates), "did you mean `name`?");
+        assert_eq!(unknown_value_message("zebra", &["name"]), "expected one of name");
     }
 }

@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn reports_tab_at_its_position() {
-        let message = "indented with a tab; YAML wants spaces";
+        let message = "YAML does not allow tabs for indentation; use spaces";
         let head = "mode: act\n\t# a comment may\nclusters:\n  - name: a\n    nodes: []\n";
         assert_eq!(first_error(&format!("{head}\tvip: x\n    arm: []\n")), format!("tab.yaml:6:1: {message}"));
         assert_eq!(first_error(&format!("{head}  \tvip: x\n    arm: []\n")), format!("tab.yaml:6:3: {message}"));
@@ -250,21 +250,21 @@ mod tests {
         for space in ['\u{2028}', '\u{a0}', '\u{3000}'] {
             let source = format!("contexts:\n{}\t\t[192.0.2.1]\n    ca: x\n", space.to_string().repeat(40));
             let message = first_error(&source);
-            assert!(message.starts_with("tab.yaml:2:1: this is no YAML; column 1 has "), "{message}");
+            assert!(message.starts_with("tab.yaml:2:1: invalid YAML (column 1 contains "), "{message}");
         }
     }
 
     #[test]
     fn a_tab_further_down_is_not_blamed() {
         let message = first_error("mode: [act\nclusters: ]]\nvip: x\n\tname: y\n");
-        assert!(message.contains("this is no YAML"), "{message}");
+        assert!(message.contains("invalid YAML"), "{message}");
     }
 
     #[test]
     fn reports_no_break_space_at_its_position() {
         let message = first_error("# a\u{a0}comment\nmode:\u{a0}act\nnames: []\n");
-        assert!(message.starts_with("tab.yaml:2:6: this is no YAML; column 6 has a no-break space"), "{message}");
+        assert!(message.starts_with("tab.yaml:2:6: invalid YAML (column 6 contains a non-breaking space"), "{message}");
         let message = first_error("a: 'x\u{a0}y' # z\u{a0}\nb: ]\n");
-        assert!(message.starts_with("tab.yaml:2:") && !message.contains("no-break"), "{message}");
+        assert!(message.starts_with("tab.yaml:2:") && !message.contains("non-breaking"), "{message}");
     }
 }

@@ -54,6 +54,6 @@ mod tests {
                       e: #x\n  - \"f\":\t#x\n    g: null #x\n  - { é: 1, h: #x\n    }\n";
         let warnings = value_parsed_as_comment_warnings(Path::new("defib.yaml"), source);
         let keys: Vec<_> = warnings.iter().map(|warning| warning.split(" has no").next().unwrap()).collect();
-        assert_eq!(keys, [r#"the key "a" on line 1"#, r#"the key "f" on line 6"#, r#"the key "h" on line 8"#]);
+        assert_eq!(keys, ["key `a` on line 1", "key `f` on line 6", "key `h` on line 8"]);
     }
 }

@@ -263,21 +263,25 @@ fn header_simulated_defaults_to_false() {
 #[test]
 fn errors_name_their_line() {
     let error_text = |bytes: &[u8]| parse(bytes).unwrap_err().to_string();
-    assert_eq!(error_text(b""), "prod.recording is no recording of defib: it is empty");
+    assert_eq!(error_text(b""), "prod.recording is not a defib recording (the file is empty)");
     assert_eq!(
         error_text(b"SQLite format 3\n"),
-        "prod.recording is no recording of defib: line 1: its checksum does not fit: the line is damaged"
+        "prod.recording is not a defib recording (line 1: checksum mismatch; the line is corrupt)"
     );
     let newer = checksummed_line(&serde_json::json!({"format": 2}));
-    assert_eq!(error_text(&newer), "prod.recording has format 2; this defib reads 1: take the one that wrote it");
+    assert_eq!(
+        error_text(&newer),
+        "prod.recording has format version 2, but this binary supports up to version 1; use the defib version that \
+         wrote it"
+    );
     let malformed = checksummed_line(&serde_json::json!({"format": 1, "program": 7}));
-    assert_eq!(error_text(&malformed), "prod.recording:1: program: not a text");
+    assert_eq!(error_text(&malformed), "prod.recording:1: program: expected a string");
     let mut bytes = sample_recording();
     let end = bytes.len() - RecordingLine::End("it is quiet".to_owned()).to_bytes().len();
     bytes.truncate(end);
     let odd = serde_json::json!({"turn": {"now": {"mono": 1, "wall": 1}, "events": [{"Observer": {"health": {"late": -1}}}]}});
     bytes.extend(checksummed_line(&odd));
-    assert_eq!(error_text(&bytes), "prod.recording:4: events.[0].health.late: not a whole number from 0");
+    assert_eq!(error_text(&bytes), "prod.recording:4: events.[0].health.late: expected a non-negative integer");
     let deep = format!("{}{}", "[".repeat(100_000), "]".repeat(100_000));
     let deep = format!("{} {deep}\n", checksum(deep.as_bytes()));
     assert!(error_text(deep.as_bytes()).contains("recursion limit"), "{}", error_text(deep.as_bytes()));
@@ -385,7 +389,7 @@ fn records_minutes_before_incident_with_earlier_state() {
         [("R-4", Some(age))]
     );
     assert_eq!((pauses[SIMULATED_CLUSTER_NAME].age, last_run[SIMULATED_CLUSTER_NAME]), (Some(age), 4));
-    assert_eq!(recording.end_reason.as_deref(), Some("the cluster has been quiet for a minute"));
+    assert_eq!(recording.end_reason.as_deref(), Some("the cluster had no incident for one minute"));
     let Some(RecordingLine::EngineInput(last)) = recording.lines.last() else { panic!("{:?}", recording.lines.last()) };
     assert_eq!(last.now, now(2_161), "a minute after the first turn without it");
 }

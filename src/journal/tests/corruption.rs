@@ -74,7 +74,7 @@ fn corrupt_rows_are_counted_and_intent_still_counts_toward_limits() {
         (&page.unreadable_rows, page.rows.len()),
         (&UnreadableRows { count: 4, newest_row_ids: vec![4, 3, 2, 1] }, 1)
     );
-    assert_eq!(page.unreadable_rows.describe("record", "seq").unwrap(), "4 of `record` (seq 4, 3, 2, 1)");
+    assert_eq!(page.unreadable_rows.describe("record", "seq").unwrap(), "4 in table `record` (seq 4, 3, 2, 1)");
     let page = reader.recent_step_intents(10).unwrap();
     assert_eq!(
         (&page.unreadable_rows, page.rows[0].outcome),
@@ -82,7 +82,7 @@ fn corrupt_rows_are_counted_and_intent_still_counts_toward_limits() {
     );
     assert_eq!(UnreadableRows::default().describe("record", "seq"), None);
     let many = UnreadableRows { count: 9, newest_row_ids: vec![9, 8, 7, 6, 5] };
-    assert_eq!(many.describe("record", "seq").unwrap(), "9 of `record` (seq 9, 8, 7, 6, 5, …)");
+    assert_eq!(many.describe("record", "seq").unwrap(), "9 in table `record` (seq 9, 8, 7, 6, 5, …)");
 }
 
 #[test]

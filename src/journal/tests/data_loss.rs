@@ -127,19 +127,19 @@ fn lost_journal_requires_operator_acknowledgement() {
         assert!(text.ends_with("defib ack --journal"), "{text}");
     };
     fs::copy(&old, &file).unwrap();
-    assert_lost("is an old copy: it has 2 of 3 entries that bind");
+    assert_lost("is an outdated copy (only 2 of 3 safety records)");
     fs::remove_file(&file).unwrap();
-    assert_lost("is gone, with 3 entries that bind");
+    assert_lost("is missing along with 3 safety records");
     assert!(matches!(JournalReader::open(dir.path()), Err(JournalError::Lost { .. })));
     let moved = dir.path().with_extension("moved");
     fs::rename(dir.path(), &moved).unwrap();
-    assert_lost("is gone");
+    assert_lost("is missing");
     assert!(!dir.path().exists(), "there is room to move it back");
     fs::rename(&moved, dir.path()).unwrap();
     let other_dir = self::temp_journal_dir();
     drop(open_journal(other_dir.path()));
     fs::copy(other_dir.path().join(JOURNAL_FILE), &file).unwrap();
-    assert_lost("is another one than was kept here");
+    assert_lost("was replaced by a different journal");
 
     // The current journal is accepted without an acknowledgement.
     fs::write(&file, &current).unwrap();
@@ -157,7 +157,7 @@ fn lost_journal_requires_operator_acknowledgement() {
     let page = JournalReader::open(dir.path()).unwrap().recent_records(1, None, &["journal"]).unwrap();
     assert_eq!(page.rows[0].raw_body["by"], "kim@ops1");
     fs::write(&file, &current).unwrap();
-    assert_lost("is another one");
+    assert_lost("was replaced by a different journal");
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn fails_if_marker_is_unreadable_or_unwritable() {
     let text = fs::read_to_string(&marker).unwrap();
     fs::write(&marker, "x").unwrap();
     let error = Journal::open(dir.path(), NOW).unwrap_err();
-    assert!(error.to_string().contains("has a mark that is damaged"), "{error}");
+    assert!(error.to_string().contains("has a corrupt marker file"), "{error}");
     fs::write(&marker, text).unwrap();
     let opened = open_journal(dir.path());
     fs::remove_file(&marker).unwrap();
