@@ -117,7 +117,7 @@ async fn fetch_statuses(members: &[NodeMember]) -> Result<Vec<EtcdStatus>, Strin
 
 fn require_healthy(name: &str, status: EtcdStatus) -> Result<EtcdStatus, String> {
     if let Some(error) = etcd_snapshot::corruption_error(&status) {
-        return Err(format!("etcd on {name} reports an error ({error})"));
+        return Err(format!("etcd on {name} reports an error ({})", error.trim_end()));
     }
     if status.is_learner {
         return Err(format!("etcd on {name} is a learner"));
@@ -163,7 +163,7 @@ mod tests {
     fn rejects_corrupt_learner_or_leaderless_member() {
         let corrupt = EtcdStatus { errors: vec!["memberID:1 alarm:CORRUPT ".to_owned()], ..status(1, 1) };
         let cases = [
-            (corrupt, "etcd on cp1 reports an error (memberID:1 alarm:CORRUPT )"),
+            (corrupt, "etcd on cp1 reports an error (memberID:1 alarm:CORRUPT)"),
             (EtcdStatus { is_learner: true, ..status(1, 1) }, "etcd on cp1 is a learner"),
             (status(1, 0), "etcd on cp1 has no leader"),
         ];

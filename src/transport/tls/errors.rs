@@ -162,10 +162,10 @@ fn describe_alert(alert: AlertDescription) -> String {
         }
         AlertDescription::ProtocolVersion => "the server does not support TLS 1.2 or TLS 1.3".to_owned(),
         AlertDescription::UnrecognisedName => {
-            "the server does not recognize the requested server name (SNI)".to_owned()
+            "the server does not recognize the requested SNI server name".to_owned()
         }
         AlertDescription::NoApplicationProtocol => {
-            "the server does not support the requested application protocol (ALPN)".to_owned()
+            "the server does not support the requested ALPN protocol".to_owned()
         }
         AlertDescription::InternalError => "the server reported an internal error during the TLS handshake".to_owned(),
         alert => format!("the server closed the connection with TLS alert {}", u8::from(alert)),
