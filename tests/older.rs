@@ -191,7 +191,12 @@ fn old_config_loads_and_warns_about_disallowed_playbooks() {
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings.iter().all(|text| text.contains("move it from `arm` to `arm-unproven`")), "{warnings:?}");
     assert_eq!(renamed.len(), 2, "{renamed:?}");
-    assert!(renamed.iter().all(|text| text.contains("`otherwise` is now called `on-failure`")), "{renamed:?}");
+    assert!(
+        renamed
+            .iter()
+            .all(|text| text.contains("`otherwise` is deprecated but still works; rename it to `on-failure`")),
+        "{renamed:?}"
+    );
 
     let (allowed, warnings, renamed) = load_release_config("bdcaaef6");
     assert_eq!(allowed, ["start-kubelet", "restart-kubelet", "restart-apiserver"]);
@@ -233,9 +238,9 @@ fn a_replay_says_when_a_corrected_rule_decides_differently() {
         (output.status.code().unwrap(), text)
     };
     let (code, text) = replay(&[]);
-    assert!(code == 1 && text.contains("this version of defib decides differently from the one"), "{text}");
+    assert!(code == 1 && text.contains("this version of defib decides differently than the version"), "{text}");
     let (code, text) = replay(&["--set", "host-starved.pressure-from-percent=100"]);
-    assert!(code == 0 && text.contains("all 2 actions are the same"), "{text}");
+    assert!(code == 0 && text.contains("all 2 actions match the recording"), "{text}");
 }
 
 #[test]

@@ -193,10 +193,12 @@ fn assert_error_line(error: &RecordingError, bytes: &[u8]) {
             assert!(error.to_string().starts_with(&format!("r.recording:{line}: ")), "{error}");
         }
         RecordingError::NotARecording { reason: message, .. } => {
-            let whole_file_errors = ["it is empty", "its first line has no end"];
+            let whole_file_errors = ["the file is empty", "the first line is too long"];
             let first = message.starts_with("line 1: ");
             assert!(
-                first || whole_file_errors.contains(&message.as_str()) || message.ends_with(" bytes and no line"),
+                first
+                    || whole_file_errors.contains(&message.as_str())
+                    || message.starts_with("the first line is truncated at byte "),
                 "{error}"
             );
         }

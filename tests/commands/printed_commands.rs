@@ -35,9 +35,10 @@ pub(crate) const RECOGNIZED_PROGRAMS: [&str; 25] = [
 ];
 
 /// Texts that only name a command, are the beginning of one, or are a message.
-const IGNORED_NON_COMMANDS: [&str; 6] = [
-    "defib cannot tell which VM cp1 is",
-    "talosctl gen",
+const IGNORED_NON_COMMANDS: [&str; 7] = [
+    "defib is only observing ({reason})",
+    "kubectl fails and no pods are scheduled or replaced",
+    "kubectl cannot make changes and no pods are scheduled or replaced",
     "talosctl config new",
     "pveum acl",
     "kubectl --kubeconfig prod.kubeconfig",
@@ -137,6 +138,9 @@ fn fill_placeholders(text: &str, address: &str) -> String {
     // A user knows that a URL needs brackets. One command creates a file that others need, and the sandbox already has
     // it.
     let text = text.replace("//ADDRESS", "//127.0.0.1").replace("new defib-talosconfig", "new another");
+    // The file to merge and the context to select must exist in the sandbox.
+    let text = text.replace("config merge FILE", "config merge talosconfig");
+    let text = text.replace("config context {}", "config context room");
     let placeholders = PLACEHOLDER_SAMPLE_VALUES
         .iter()
         .flat_map(|(value, placeholders)| placeholders.split(' ').map(move |placeholder| (placeholder, value)));

@@ -48,6 +48,8 @@ impl CommandSandbox {
     pub(crate) fn run(&self, args: &[String]) -> (i32, String) {
         let mut args: Vec<&str> = args.iter().map(String::as_str).collect();
         match args[0] {
+            // `defib help` only prints, and does not accept `--help`.
+            "defib" if args.get(1) == Some(&"help") => {}
             // defib parses every argument before this one. `tests/cli` runs its commands.
             "defib" => args.push("--help"),
             // It would try to connect for minutes.

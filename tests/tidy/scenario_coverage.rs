@@ -18,16 +18,16 @@ pub(crate) struct RequiredOutput {
 /// The line endings with which the engine describes each unblock condition.
 const UNBLOCK_PHRASES: [(&str, &str); 11] = [
     ("at a time", "; for another "),
-    ("when a finding clears", " ends"),
-    ("when a probe answers", "; until a new look clears it"),
-    ("when a run ends", "; until that run ends"),
-    ("when the journal answers", "; until the journal can be written"),
-    ("only by a person", "; until an operator changes this"),
-    ("by an approval", "; until an operator approves it"),
-    ("by an acknowledgement", "; until an operator acknowledges it"),
-    ("with the node", "; until that changes"),
-    ("on another node", "; nothing to do on this node"),
-    ("when it is armed", "; until it is allowed"),
+    ("when a finding clears", " is resolved"),
+    ("when a probe answers", "; until a new probe result is available"),
+    ("when a run ends", "; until that run finishes"),
+    ("when the journal answers", "; until the journal is writable"),
+    ("only by a person", "; until an operator intervenes"),
+    ("by an approval", "; until an operator runs `defib approve`"),
+    ("by an acknowledgement", "; until an operator runs `defib ack`"),
+    ("with the node", "; until this condition changes"),
+    ("on another node", "; not applicable to this node"),
+    ("when it is armed", "; until the playbook is allowed"),
 ];
 
 /// Blockers of manual-only playbooks appear only in a command's reply. These are the indents of its playbook lines and
@@ -77,7 +77,7 @@ pub(crate) fn required_outputs() -> Result<Vec<RequiredOutput>, String> {
             require(
                 format!("the escalation from {name} to {next}"),
                 " run      R-",
-                vec![format!("; next level: {next}")],
+                vec![format!("; the next playbook is {next}")],
             );
         }
     }

@@ -107,7 +107,7 @@ impl SimHypervisors {
             ["takes", "orders"] => host.vm_permissions = VmPermissions::Full,
             ["no", "acting", "token"] => host.vm_permissions = VmPermissions::NoWriteToken,
             ["acting", "token", "lacks", right, "on", path] => {
-                host.vm_permissions = VmPermissions::TokenRejected(format!("it lacks {right} on {path}"));
+                host.vm_permissions = VmPermissions::TokenRejected(format!("missing privilege {right} on {path}"));
             }
             ["task", kind] => host.running_tasks.push(HostTask { kind: (*kind).to_owned(), guest_id: None }),
             ["task", kind, "of", guest] => {

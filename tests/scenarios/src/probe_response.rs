@@ -40,7 +40,7 @@ pub(crate) fn parse_response(text: &str) -> Result<SimResponse, String> {
         "connect-timeout" => fails(ProbeFailure::Timeout(TimeoutStage::Connect)),
         "handshake-timeout" => fails(ProbeFailure::Timeout(TimeoutStage::Handshake)),
         "silent" => fails(ProbeFailure::Timeout(TimeoutStage::Response)),
-        "garbage" => fails(ProbeFailure::MalformedResponse("not the protocol".to_owned())),
+        "garbage" => fails(ProbeFailure::MalformedResponse("unexpected protocol".to_owned())),
         _ => {
             if let Some(inner) = text.strip_prefix("by turns ") {
                 return Ok(SimResponse::AlternatesWithHealthy(Box::new(parse_response(inner)?)));
@@ -59,15 +59,19 @@ pub(crate) fn parse_response(text: &str) -> Result<SimResponse, String> {
 fn parse_tls_failure(text: &str) -> Result<Option<ProbeFailure>, String> {
     let expired = text.strip_prefix("tls ended ").and_then(|text| text.strip_suffix(" before"));
     let (fault, detail) = match (text, expired, text.strip_prefix("tls of ")) {
-        ("tls", ..) => (TlsFault::Expired(None), "the certificate has expired".to_owned()),
-        ("tls not yet valid", ..) => (TlsFault::NotYetValid(None), "its certificate is not valid yet".to_owned()),
-        ("tls wrong name", ..) => (TlsFault::NameMismatch, "its certificate is for another address".to_owned()),
+        ("tls", ..) => (TlsFault::Expired(None), "the server certificate has expired".to_owned()),
+        ("tls not yet valid", ..) => {
+            (TlsFault::NotYetValid(None), "the server certificate is not yet valid".to_owned())
+        }
+        ("tls wrong name", ..) => {
+            (TlsFault::NameMismatch, "the server certificate is not valid for this address".to_owned())
+        }
         (_, Some(ago), _) => {
             let at = UnixMs(START_UNIX_MS).earlier_by(parse_duration(ago)?);
-            (TlsFault::Expired(Some(at)), "the certificate has expired".to_owned())
+            (TlsFault::Expired(Some(at)), "the server certificate has expired".to_owned())
         }
         (_, _, Some(name)) => {
-            let detail = format!("its certificate comes from an unknown CA: {name}");
+            let detail = format!("the server certificate is signed by unknown CA {name}");
             (TlsFault::UnknownAuthority(name.to_owned()), detail)
         }
         _ => return Ok(None),

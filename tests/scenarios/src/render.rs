@@ -220,22 +220,22 @@ fn restore_plan_lines(status: &ClusterStatus, at: MonotonicTime) -> Vec<String> 
     let mut lines = Vec::new();
     let from = match &plan.source_node {
         Ok(node) => format!("from {node}"),
-        Err(reason) => format!("from nobody: {reason}"),
+        Err(reason) => format!("no source ({reason})"),
     };
     let needed = if plan.voters_short_of_quorum == 1 {
-        "1 voter more is".to_owned()
+        "1 more voting member is".to_owned()
     } else {
-        format!("{} voters more are", plan.voters_short_of_quorum)
+        format!("{} more voting members are", plan.voters_short_of_quorum)
     };
     lines.push(format_line(
         at,
         "restore",
-        &format!("{from}; {needed} needed for quorum; mute: {}", plan.unresponsive_nodes.join(", ")),
+        &format!("{from}; {needed} needed for quorum; not responding: {}", plan.unresponsive_nodes.join(", ")),
     ));
     for copy in &plan.data_copies {
         let position = match copy.last_raft_index {
             Some((index, _)) => format!("index {index}"),
-            None => "never heard".to_owned(),
+            None => "index unknown".to_owned(),
         };
         lines.push(format_line(at, "copy", &format!("{} {position}, source {}", copy.node, copy.readable_from.name())));
     }
@@ -303,11 +303,11 @@ pub(crate) fn status_lines(
         lines.push(format_line(at, "route", &status.api_route.describe()));
     }
     if !status.is_journal_available {
-        lines.push(format_line(at, "journal", "does not answer"));
+        lines.push(format_line(at, "journal", "is not responding"));
     }
     lines.extend(restore_plan_lines(status, at));
     if lines.is_empty() {
-        lines.push(format_line(at, "all", "is well"));
+        lines.push(format_line(at, "all", "healthy"));
     }
     lines
 }

@@ -398,12 +398,12 @@ impl ScenarioRunner {
         let harmless = step.action().risk_level() == ActionRiskLevel::ReadOnly;
         let script = if harmless { None } else { self.next_step_script.take() };
         let (after, outcome) = match script {
-            None => (STEP_DURATION, StepOutcome::Done("as asked".to_owned())),
-            Some(StepScript::Takes(time)) => (time, StepOutcome::Done("as asked".to_owned())),
+            None => (STEP_DURATION, StepOutcome::Done("succeeded".to_owned())),
+            Some(StepScript::Takes(time)) => (time, StepOutcome::Done("succeeded".to_owned())),
             Some(StepScript::Fails(reason)) => (STEP_DURATION, StepOutcome::Failed(reason)),
             Some(StepScript::Refused(reason)) => (STEP_DURATION, StepOutcome::Refused(reason)),
             Some(StepScript::ConnectionLost) => {
-                (STEP_DURATION, StepOutcome::Unknown("no clear answer: reset".to_owned()))
+                (STEP_DURATION, StepOutcome::Unknown("no definite response: connection reset".to_owned()))
             }
             Some(StepScript::NeverReports) => return,
         };
@@ -472,7 +472,7 @@ impl ScenarioRunner {
         self.reported_would_run_playbooks.clear();
         self.lines.push(render::format_line(self.now, "restart", "defib is another process, on the same journal"));
         for intent in std::mem::take(&mut self.intents).into_values() {
-            let text = format!("{}: no outcome, so unknown, and spent", render::intent_text(&intent));
+            let text = format!("{}: outcome unknown; counts against the rate limit", render::intent_text(&intent));
             self.lines.push(render::format_line(self.now, "journal", &text));
         }
         self.fleet_engine = FleetEngine::restore(&self.settings, &self.saved_state, self.clock_reading());

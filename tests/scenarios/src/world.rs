@@ -186,7 +186,7 @@ impl ScenarioWorld {
             ["authority", "ends", "in", time] => {
                 credential.ca_not_after = Some(wall_clock_at(now).later_by(parse_duration(time)?));
             }
-            ["unreadable"] => credential.unusable_reason = Some("cannot be read".to_owned()),
+            ["unreadable"] => credential.unusable_reason = Some("cannot read the file".to_owned()),
             ["readable"] => credential.unusable_reason = None,
             ["names", "the", "vip"] => credential.has_vip_as_server_address = true,
             ["has", roles @ ..] => {

@@ -4,8 +4,8 @@
 
 use std::process::Command;
 
-const HUNG_API_SERVER_SCENARIO: &str = "# An API server hangs.\n\n> cluster prod: cp1 cp2 cp3; vip; canaries 1\n> run 6m\n\
-    > screen\n> cp2 apiserver: silent\n> run 45s\n\n= {\"state\": \"degraded\"}\n";
+const HUNG_API_SERVER_SCENARIO: &str = "# An API server hangs.\n\n> cluster prod: cp1 cp2 cp3; vip; canaries 1\n> \
+    run 6m\n> screen\n> cp2 apiserver: silent\n> run 45s\n\n= {\"state\": \"degraded\"}\n";
 
 /// Returns the exit code, stdout and stderr.
 fn run_scenario_file(text: &str) -> (i32, String, String) {
@@ -23,14 +23,14 @@ fn prints_full_sentences_screens_and_actions() {
     assert_eq!((code, errors.as_str()), (0, ""));
     assert!(output.contains("> screen\n| ✓ HEALTHY prod"), "{output}");
     assert!(output.contains(" finding  apiserver-hung cp2: "), "{output}");
-    assert_eq!(output.matches("\n| defib runs in mode act").count(), 2, "{output}");
+    assert_eq!(output.matches("\n| defib is in act mode").count(), 2, "{output}");
     assert!(output.ends_with("\n| MORE  defib explain\nACTS [\"restart-apiserver cp2\"]\n"), "{output}");
 }
 
 #[test]
 fn a_file_that_names_a_mode_keeps_it() {
     let (_, output, _) = run_scenario_file(&HUNG_API_SERVER_SCENARIO.replace("canaries 1", "canaries 1; observe"));
-    assert!(output.contains("| defib runs in mode observe") && output.ends_with("\nACTS []\n"), "{output}");
+    assert!(output.contains("| defib is in observe mode") && output.ends_with("\nACTS []\n"), "{output}");
 }
 
 #[test]

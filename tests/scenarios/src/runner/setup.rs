@@ -47,7 +47,7 @@ impl ClusterSetup {
             ["snapshots"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Snapshots)),
             ["safety", "nets"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::SafetyNets)),
             ["in", "vain", name] => {
-                cluster_settings.disallowed_playbook_reasons.push(format!("defib will not run {name} by itself"))
+                cluster_settings.disallowed_playbook_reasons.push(format!("defib will not run {name} automatically"))
             }
             ["hypervisor"] => {
                 cluster_settings.enabled_probes.extend(ProbeKind::with_requirement(ProbeConfigPrerequisite::Hypervisor))
