@@ -32,14 +32,14 @@ fn broken_subsystems_reported_until_fixed() {
          notify: [{{ name: alive, to: heartbeat, url-file: url }}]\n"
     ));
     let (_, _, stderr) = env.run_defib(&["check"]);
-    for part in ["lifeline of prod: defib could not listen on", "lifeline of prod: cannot write", "old expired at 2024"]
-    {
+    let cannot_listen = format!("cannot listen on {busy_address} for the API fallback of prod");
+    for part in [cannot_listen.as_str(), "lifeline for cluster prod: cannot write", "old expired at 2024"] {
         assert!(stderr.contains(part), "{part}: {stderr}");
     }
 
     let _daemon = env.start_daemon();
     let subsystems =
-        ["`lifeline.listen` of prod", "`lifeline.kubeconfig` of prod", "`metrics-listen` of", "`notify` of alive"];
+        ["`lifeline.listen` (prod)", "`lifeline.kubeconfig` (prod)", "`metrics-listen` (", "`notify` (alive)"];
     let evidence = || finding_text(&env, "safety-net-broken").unwrap_or_default();
     wait_until("the finding names all four", || subsystems.iter().all(|subsystem| evidence().contains(subsystem)));
     assert!(evidence().contains("old expired at 2024"), "{}", evidence());
@@ -55,7 +55,7 @@ fn broken_subsystems_reported_until_fixed() {
     wait_until("the API fallback listens", || {
         !evidence().contains(subsystems[0]) && evidence().contains(subsystems[1])
     });
-    assert!(!env.run_defib(&["check"]).2.contains("not listen"), "the daemon has the address itself");
+    assert!(!env.run_defib(&["check"]).2.contains("cannot listen"), "the daemon has the address itself");
 }
 
 #[test]

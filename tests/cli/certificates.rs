@@ -31,8 +31,10 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
     let kubernetes = create_ca(&env, "kubernetes");
     let etcd = create_ca(&env, "etcd");
     let text = format!(
-        "version: v1alpha1\nmachine:\n    type: controlplane\ncluster:\n        {kubernetes}        etcd:\n          {}---\n\
-         apiVersion: v1alpha1\nkind: HostnameConfig\nauto: stable\n",
+        "version: v1alpha1\nmachine:\n    \
+         type: controlplane\ncluster:\n        \
+         {kubernetes}        etcd:\n          \
+         {}---\napiVersion: v1alpha1\nkind: HostnameConfig\nauto: stable\n",
         etcd.replace("\n            ", "\n              ")
     );
     std::fs::write(env.path_in_temp_dir("controlplane.yaml"), &text).unwrap();
@@ -46,7 +48,8 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
     let (code, stdout, stderr) = issue(&[]);
     assert_eq!(code, 0, "{stderr}");
     assert!(
-        stdout.contains("may read health and metrics") && stdout.contains("may read and change ALL of etcd"),
+        stdout.contains("can only read API server health and metrics")
+            && stdout.contains("has FULL read and write access to etcd"),
         "{stdout}"
     );
     assert!(stdout.contains("\nkubectl create clusterrole defib --verb=list --resource=nodes\n"), "{stdout}");
@@ -78,16 +81,17 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
     let (code, stdout, stderr) = env.run_defib(&["check"]);
     // Every port closes its connections immediately, which is inconclusive and not a credential's fault.
     assert_eq!((code, stderr.as_str()), (4, ""), "{stdout}");
+    let screen = stdout.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(
-        stdout.contains("Whether people can use the cluster is not known") && stdout.contains("- none is configured"),
+        screen.contains("defib cannot tell whether the cluster is available") && screen.contains("- not configured"),
         "{stdout}"
     );
 
     std::fs::write(&from, text.replace("key: ", "was: ")).unwrap();
     let (code, _, stderr) = issue(&["--force"]);
-    assert!(code == 2 && stderr.contains("only a control plane's configuration has both"), "{stderr}");
+    assert!(code == 2 && stderr.contains("only a control plane machine configuration has both"), "{stderr}");
     std::fs::write(&from, "kind: HostnameConfig\n").unwrap();
-    assert!(issue(&["--force"]).2.contains("holds no authority"));
+    assert!(issue(&["--force"]).2.contains(" CA; specify a control plane machine configuration"));
 }
 
 #[test]
@@ -103,7 +107,7 @@ fn etcd_ca_given_for_kubernetes_gets_a_warning() {
         let mut issue = env.defib_command(&["credentials", "issue", &format!("--{component}"), "ca.crt", "ca.key"]);
         issue.args(["--out", component]).current_dir(env.temp_dir.path());
         let (code, _, stderr) = super::exit_code_stdout_stderr(issue.output().unwrap());
-        assert_eq!((code, stderr.contains("has the name \"etcd-ca\"")), (0, warns), "{stderr}");
+        assert_eq!((code, stderr.contains("is named \"etcd-ca\"")), (0, warns), "{stderr}");
     }
 }
 
@@ -121,8 +125,14 @@ fn all_credential_errors_are_reported_together_with_locations() {
     let key = rcgen::KeyPair::generate().unwrap();
     std::fs::write(env.path_in_temp_dir("our.crt"), key.serialize_pem()).unwrap();
     std::fs::write(env.path_in_temp_dir("our.key"), "-----BEGIN PRIVATE KEY-----\nAA\n").unwrap();
-    let faults =
-        ["9:23: kubernetes", "ca.crt is not PEM", "our.crt holds no certificate", "our.key", "absent.crt", "gone"];
+    let faults = [
+        "9:23: kubernetes",
+        "ca.crt is not a PEM file",
+        "our.crt contains no certificate",
+        "our.key",
+        "absent.crt",
+        "gone",
+    ];
     let (code, _, stderr) = env.run_defib(&["check"]);
     assert_eq!(code, 4, "{stderr}");
     for fault in faults {
@@ -132,13 +142,13 @@ fn all_credential_errors_are_reported_together_with_locations() {
     // The daemon reports the same and observes with what it has. It starts nothing until the credentials are readable.
     let mut daemon = env.start_daemon();
     wait_until("the cluster is only observed", || {
-        env.run_defib(&["status"]).1.contains("observing only: defib's own credential for")
+        env.run_defib(&["status"]).1.contains("observing only: cannot read defib's ")
     });
     let (_, explained, _) = env.run_defib(&["explain"]);
-    assert!(explained.contains("nothing, until that is mended: defib's own credential"), "{explained}");
+    assert!(explained.contains("Repairs are disabled until this is fixed (cannot read defib's"), "{explained}");
     daemon.signal(nix::sys::signal::Signal::SIGTERM);
     let stderr = daemon.read_stderr();
-    for expected in faults.iter().copied().chain(["prod: only observed until that is mended"]) {
+    for expected in faults.iter().copied().chain(["only observing prod until the credentials are fixed"]) {
         assert!(stderr.contains(expected), "{expected}: {stderr}");
     }
 }

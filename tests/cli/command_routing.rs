@@ -23,7 +23,7 @@ fn unresponsive_journal_holder_is_named() {
         let (code, stdout, stderr) = exit_code_stdout_stderr(child.wait_with_output().unwrap());
         assert_eq!(code, expected, "{args:?}: {stdout}{stderr}");
         let text = stdout + &stderr;
-        assert!(text.contains(&pid) && text.contains("does not answer"), "{args:?}: {text}");
+        assert!(text.contains(&pid) && text.contains("is not responding"), "{args:?}: {text}");
     }
     drop(journal);
 }
@@ -39,11 +39,14 @@ fn unwatched_cluster_is_not_reported_healthy() {
         let (code, stdout, stderr) = env.run_defib(args);
         let text = (stdout + &stderr).split_whitespace().collect::<Vec<_>>().join(" ");
         assert_eq!(code, 4, "{args:?}: {text}");
-        assert!(text.contains("staging") && text.contains("runs with another configuration"), "{args:?}: {text}");
+        assert!(
+            text.contains("staging") && text.contains("run `defib reload` to load the current configuration"),
+            "{args:?}: {text}"
+        );
     }
     let (code, _, stderr) = env.run_defib(&["recover", "--dry-run", "--cluster", "staging"]);
     assert_eq!(code, 4, "{stderr}");
-    assert!(stderr.contains("it does not watch staging"), "{stderr}");
+    assert!(stderr.contains("the daemon does not monitor staging"), "{stderr}");
 }
 
 #[test]
@@ -56,7 +59,7 @@ fn a_socket_that_could_not_be_made_is_made_later() {
     let daemon = ChildGuard(child);
     wait_until("the daemon holds the journal", || defib_journal::writer_pid(&env.journal_dir()).is_some());
     std::fs::remove_dir(&socket).unwrap();
-    wait_until("commands reach it", || env.run_defib(&["status"]).1.contains("defib runs"));
+    wait_until("commands reach it", || env.run_defib(&["status"]).1.contains("defib is in "));
     assert_eq!(daemon.terminate().1, 0);
 }
 
@@ -68,5 +71,5 @@ fn recover_fails_with_a_reason_if_the_socket_cannot_be_created() {
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("journal: journal\n", &long)).unwrap();
     let (code, _, stderr) = env.run_defib(&["recover", "--dry-run"]);
     assert_eq!(code, 3, "{stderr}");
-    assert!(stderr.contains("cannot make the socket"), "{stderr}");
+    assert!(stderr.contains("cannot create socket"), "{stderr}");
 }

@@ -10,13 +10,16 @@ fn config_check_reports_every_error_or_a_summary() {
     let env = CliTestEnv::new();
     let (code, stdout, stderr) = env.run_defib(&["config", "check"]);
     assert_eq!((code, stderr.as_str()), (0, ""));
-    assert!(stdout.ends_with("defib.yaml is right: mode act; prod (1 nodes, allowed: restart-kubelet)\n"), "{stdout}");
+    assert!(
+        stdout.ends_with("defib.yaml is valid (act mode); prod (1 node, allowed playbooks: restart-kubelet)\n"),
+        "{stdout}"
+    );
 
     let other_file = env.path_in_temp_dir("other.yaml");
     let text = read_file(&env.path_in_temp_dir("defib.yaml")) + "    talos: { talosconfig: gone }\n";
     std::fs::write(&other_file, &text).unwrap();
     let (code, stdout, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
-    assert!(code == 2 && stdout.is_empty() && stderr.contains("other.yaml:9:27: talos of prod: "), "{stderr}");
+    assert!(code == 2 && stdout.is_empty() && stderr.contains("other.yaml:9:27: talos for cluster prod: "), "{stderr}");
     let (code, _, stderr) = env.run_defib(&["config", "check", "--without-credentials", other_file.to_str().unwrap()]);
     assert_eq!((code, stderr.as_str()), (0, ""), "as in CI");
     std::fs::write(&other_file, text.replace("mode: act", "mode: atc") + "jurnal: x\n").unwrap();
@@ -25,7 +28,7 @@ fn config_check_reports_every_error_or_a_summary() {
     let receivers = "notify:\n  - { name: phone, to: ntfy, url-file: topic }\n";
     std::fs::write(&other_file, read_file(&env.path_in_temp_dir("defib.yaml")) + receivers).unwrap();
     let (code, _, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
-    assert!(code == 2 && stderr.contains("other.yaml:10:40: notify phone: the file cannot be used"), "{stderr}");
+    assert!(code == 2 && stderr.contains("other.yaml:10:40: receiver phone: cannot use the file"), "{stderr}");
     assert!(!env.journal_dir().exists(), "nothing was begun");
 }
 
@@ -40,17 +43,21 @@ fn config_path_precedence_is_flag_then_env_then_current_dir() {
     };
     std::fs::copy(env.path_in_temp_dir("defib.yaml"), env.path_in_temp_dir("a.yaml")).unwrap();
     std::fs::copy(env.path_in_temp_dir("defib.yaml"), env.path_in_temp_dir("b.yaml")).unwrap();
-    assert!(check(&[], "").1.starts_with("defib.yaml is right"));
-    assert!(check(&[], "a.yaml").1.starts_with("a.yaml is right"));
-    assert!(check(&["--config", "b.yaml"], "a.yaml").1.starts_with("b.yaml is right"));
+    assert!(check(&[], "").1.starts_with("defib.yaml is valid"));
+    assert!(check(&[], "a.yaml").1.starts_with("a.yaml is valid"));
+    assert!(check(&["--config", "b.yaml"], "a.yaml").1.starts_with("b.yaml is valid"));
     let (code, _, stderr) = check(&[], "gone.yaml");
-    assert!(code == 2 && stderr.starts_with("gone.yaml: cannot be read: "), "{stderr}");
+    assert!(code == 2 && stderr.starts_with("gone.yaml: cannot read the file: "), "{stderr}");
     std::fs::remove_file(env.path_in_temp_dir("defib.yaml")).unwrap();
     if !Path::new("/etc/defib/defib.yaml").exists() {
         let (code, _, stderr) = check(&[], "");
-        for part in
-            ["defib.yaml: cannot be read", "/etc/defib/defib.yaml", "--config FILE", "DEFIB_CONFIG", "defib init"]
-        {
+        for part in [
+            "no configuration found (tried ./defib.yaml",
+            "/etc/defib/defib.yaml",
+            "--config FILE",
+            "DEFIB_CONFIG",
+            "defib init",
+        ] {
             assert!(code == 2 && stderr.contains(part), "{part}: {stderr}");
         }
     }
@@ -125,12 +132,12 @@ fn windows_files_are_read_and_stray_characters_are_reported() {
     write("url", "http://127.0.0.1:180800/topic");
     write("token", "Bearer tk_abc123");
     let (code, _, stderr) = env.run_defib(&["config", "check"]);
-    for part in ["10:40: notify phone: the port of the address", "10:57: notify phone: ", "begins with `Bearer`"] {
+    for part in ["10:40: receiver phone: the port in the URL", "10:57: receiver phone: ", "starts with `Bearer`"] {
         assert!(code == 2 && stderr.contains(part) && !stderr.contains("abc123"), "{part}: {stderr}");
     }
     write("defib.yaml", &text.replace("name: cp1", "name:\u{a0}cp1"));
     let (_, _, stderr) = env.run_defib(&["config", "check"]);
-    assert!(stderr.contains("column 20 has a no-break space"), "{stderr}");
+    assert!(stderr.contains("column 20 contains a non-breaking space"), "{stderr}");
 }
 
 #[test]
@@ -145,7 +152,10 @@ fn every_file_in_the_playbook_dir_is_loaded_or_reported() {
     assert!(env.run_defib(&["playbook", "show", "start-kubelet"]).1.contains("# Ours."));
     for command in [["config", "check"], ["playbook", "lint"], ["playbook", "list"]] {
         let (code, _, stderr) = env.run_defib(&command);
-        assert!(code == 0 && stderr.contains("mine: old, start-kubelet.yaml.txt. The name"), "{stderr}");
+        assert!(
+            code == 0 && stderr.contains("mine: old, start-kubelet.yaml.txt. Playbook files must end in"),
+            "{stderr}"
+        );
     }
 }
 
@@ -153,11 +163,11 @@ fn every_file_in_the_playbook_dir_is_loaded_or_reported() {
 fn a_name_that_a_browser_or_a_command_cannot_use_is_warned_of() {
     let env = CliTestEnv::new();
     let text = read_file(&env.path_in_temp_dir("defib.yaml"));
-    for (name, cause) in [("..", "a browser takes it for a folder"), ("-prod", "begins with a dash")] {
+    for (name, cause) in [("..", "browsers treat the name as a relative path"), ("-prod", "starts with a dash")] {
         std::fs::write(env.path_in_temp_dir("defib.yaml"), text.replace("name: prod", &format!("name: '{name}'")))
             .unwrap();
         let (code, _, stderr) = env.run_defib(&["config", "check"]);
-        assert!(code == 0 && stderr.contains("needs another name") && stderr.contains(cause), "{stderr}");
+        assert!(code == 0 && stderr.contains("rename cluster ") && stderr.contains(cause), "{stderr}");
     }
 }
 
@@ -178,15 +188,15 @@ fn init_writes_or_names_every_machine_of_a_talosconfig() {
         (nodes.collect::<Vec<_>>().join(" "), stderr)
     };
     for (keys, nodes, complaint) in [
-        ("endpoints: [cp1.example, 127.0.1.2, 127.0.1.3]", "2 3", "left out: cp1.example."),
-        ("endpoints: [127.0.1.100], nodes: [127.0.1.1, 127.0.1.2, 127.0.1.3]", "1 2 3", "remove the workers"),
-        ("endpoints: [127.0.1.1, 127.0.1.2], nodes: [127.0.1.2, 127.0.1.7]", "1 2", "left out: 127.0.1.7."),
+        ("endpoints: [cp1.example, 127.0.1.2, 127.0.1.3]", "2 3", "skipped cp1.example."),
+        ("endpoints: [127.0.1.100], nodes: [127.0.1.1, 127.0.1.2, 127.0.1.3]", "1 2 3", "remove any workers"),
+        ("endpoints: [127.0.1.1, 127.0.1.2], nodes: [127.0.1.2, 127.0.1.7]", "1 2", "skipped 127.0.1.7."),
     ] {
         let (written, stderr) = init(keys);
         assert!(written == nodes && stderr.contains(complaint), "{keys}: {written}: {stderr}");
     }
     let ten: Vec<String> = (1..=10).map(|number| format!("127.0.1.{number}")).collect();
-    assert!(init(&format!("endpoints: [{}]", ten.join(", "))).1.contains("left out: 127.0.1.10."));
+    assert!(init(&format!("endpoints: [{}]", ten.join(", "))).1.contains("skipped 127.0.1.10."));
 }
 
 #[test]
@@ -198,10 +208,10 @@ fn ineffective_playbook_allowlist_suggests_fix() {
         env.run_defib(&["config", "check", "--without-credentials"])
     };
     let (code, stdout, stderr) = check("arm: [start-kubelet, restart-kubelet]");
-    assert!(code == 2 && stdout.is_empty() && stderr.contains("What to do: "), "{stderr}");
-    let lines = stderr.split_once("in the cluster prod, write `").unwrap().1;
+    assert!(code == 2 && stdout.is_empty() && stderr.contains("to fix this, "), "{stderr}");
+    let lines = stderr.split_once("in cluster prod, set `").unwrap().1;
     let (code, stdout, stderr) = check(lines.replace("` and `", "\n    ").trim_end_matches(['`', '\n']));
-    assert!(code == 0 && stdout.contains("allowed: start-kubelet, restart-kubelet"), "{stdout}{stderr}");
+    assert!(code == 0 && stdout.contains("allowed playbooks: start-kubelet, restart-kubelet"), "{stdout}{stderr}");
 }
 
 #[test]
@@ -225,6 +235,6 @@ fn a_value_that_yaml_reads_as_a_comment_gets_a_warning() {
         stderr
     };
     let stderr = check("#platform-oncall");
-    assert!(stderr.contains("the key \"owner\" on line 9 has no value"), "{stderr}");
+    assert!(stderr.contains("key `owner` on line 9 has no value"), "{stderr}");
     assert_eq!(check("\"#platform-oncall\""), "");
 }

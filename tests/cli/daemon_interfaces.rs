@@ -70,7 +70,7 @@ fn fatal_signals_shut_down_cleanly() {
         daemon.signal(signal);
         assert_eq!(daemon.0.wait().unwrap().code(), Some(0), "{signal}");
         let (_, history, _) = env.run_defib(&["history"]);
-        assert!(history.contains(&format!("ended by {signal}")), "{history}");
+        assert!(history.contains(&format!("shut down ({signal})")), "{history}");
     }
     // `nohup` is respected.
     let env = CliTestEnv::new();
@@ -78,7 +78,7 @@ fn fatal_signals_shut_down_cleanly() {
     command.arg(DEFIB_BIN).arg("--config").arg(env.path_in_temp_dir("defib.yaml")).arg("run");
     let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let daemon = ChildGuard(child);
-    wait_until("it runs", || env.run_defib(&["status"]).1.contains("defib runs"));
+    wait_until("it runs", || env.run_defib(&["status"]).1.contains("defib is in "));
     daemon.signal(Signal::SIGHUP);
     assert_eq!(env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]).0, 0, "it still runs");
     assert_eq!(daemon.terminate().1, 0);
@@ -115,7 +115,7 @@ fn socket_of_another_user_is_rejected_and_the_user_is_named() {
     command.arg("--config").arg(other_env.path_in_temp_dir("defib.yaml")).arg("run").uid(nobody).gid(nobody);
     let _daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
     wait_until("root believes the owner of the journal's folder", || {
-        other_env.run_defib(&["status"]).1.contains("defib runs")
+        other_env.run_defib(&["status"]).1.contains("defib is in ")
     });
 
     std::fs::create_dir(env.journal_dir()).unwrap();
@@ -123,9 +123,12 @@ fn socket_of_another_user_is_rejected_and_the_user_is_named() {
         .unwrap();
     for args in [&["pause", "--reason", "secret", "--for", "1h"][..], &["status"], &["explain"]] {
         let (code, stdout, stderr) = env.run_defib(args);
-        assert_eq!((code, stdout.contains("defib runs")), (4, false), "{args:?}: {stdout}{stderr}");
+        assert_eq!((code, stdout.contains("defib is in ")), (4, false), "{args:?}: {stdout}{stderr}");
         let named = stderr.contains("nobody@") || stderr.contains("uid 65534@");
-        assert!(named && stderr.contains("neither root, nor you"), "{args:?}: {stderr}");
+        assert!(
+            named && stderr.contains("who is not root, the current user or the verified owner"),
+            "{args:?}: {stderr}"
+        );
     }
     assert!(other_env.pauses_from_status().is_empty());
 }
@@ -148,7 +151,7 @@ fn write_error_fails_but_a_closed_pipe_does_not() {
         let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
         let (code, _, stderr) = exit_code_stdout_stderr(env.defib_command(args).stdout(full).output().unwrap());
         assert_eq!(code, 4, "{args:?}: {stderr}");
-        assert_eq!(stderr.matches("cannot be written").count(), 1, "{args:?}: {stderr}");
+        assert_eq!(stderr.matches("cannot write output").count(), 1, "{args:?}: {stderr}");
 
         let mut child = env.defib_command(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         drop(child.stdout.take());
@@ -193,14 +196,14 @@ fn closed_incident_has_a_url_with_the_cli_report() {
     let command = command.arg("--journal").arg(&journal_dir).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut daemon = ChildGuard(command.spawn().unwrap());
     let mut lines = BufReader::new(daemon.0.stdout.take().unwrap()).lines();
-    assert!(lines.any(|line| line.unwrap().contains("it goes on")));
+    assert!(lines.any(|line| line.unwrap().contains("The simulation continues")));
     let defib = |args: &[&str]| {
         exit_code_stdout_stderr(Command::new(DEFIB_BIN).args(args).current_dir(&journal_dir).output().unwrap())
     };
     let get = |path: &str| send_raw_http_to_port(port, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"));
     let address = "/clusters/model/incidents/I-1";
     wait_until("the healthy page links to the last outage", || get("/clusters/model").contains(address));
-    wait_until("the uptime is counted", || get("/clusters/model").contains(" of outage in the "));
+    wait_until("the uptime is counted", || get("/clusters/model").contains(" of downtime in "));
 
     let report: serde_json::Value = serde_json::from_str(&defib(&["report", "I-1", "-o", "json"]).1).unwrap();
     let outage = report["summary"][0]["text"].as_str().unwrap().split(": ").next().unwrap();
@@ -208,7 +211,10 @@ fn closed_incident_has_a_url_with_the_cli_report() {
     let page = get(address);
     let text = get(&format!("{address}?as=markdown"));
     assert!(page.contains(" 200 ") && page.contains(outage) && page.contains("Timeline (UTC)"), "{page}");
-    assert!(text.contains("text/plain") && text.contains("# I-1 of model") && text.contains(outage), "{text}");
+    assert!(
+        text.contains("text/plain") && text.contains("# Incident I-1 in cluster model") && text.contains(outage),
+        "{text}"
+    );
     for missing in ["/clusters/model/incidents/I-99", "/clusters/other/incidents/I-1"] {
         assert!(get(missing).starts_with("HTTP/1.0 404"), "{missing}");
     }
@@ -248,6 +254,6 @@ fn other_hosts_read_the_metrics_with_the_token_and_see_nothing_else() {
     std::fs::remove_file(env.path_in_temp_dir("token")).unwrap();
     assert_eq!(status_of("GET /metrics", "two"), "", "without its token nobody is served");
     let (_, _, stderr) = env.run_defib(&["check"]);
-    let expected = "metrics-listen serves nobody: the file that `token-file` names cannot be read: No such file";
+    let expected = "metrics-listen cannot serve any client: cannot read `token-file`: No such file";
     assert!(stderr.contains("defib.yaml:9:") && stderr.contains(expected), "{stderr}");
 }

@@ -8,7 +8,7 @@ use super::{CliTestEnv, DEFIB_BIN, exit_code_stdout_stderr, read_file};
 fn no_arguments_prints_the_next_step_for_this_host() {
     let env = CliTestEnv::new();
     let (code, text, _) = env.run_defib(&[]);
-    assert!(code == 2 && text.contains("does not run") && text.contains("defib.yaml check "), "{text}");
+    assert!(code == 2 && text.contains("the daemon is not running") && text.contains("defib.yaml check "), "{text}");
     let daemon = env.start_daemon();
     assert!(env.run_defib(&[]).1.contains("defib.yaml top "));
     drop(daemon);
@@ -23,8 +23,17 @@ fn help_is_a_command_and_lists_every_command_in_a_group() {
     assert_eq!(env.run_defib(&["help", "check"]), env.run_defib(&["check", "--help"]));
     let (code, text, _) = env.run_defib(&["help"]);
     assert_eq!((code, &text), (0, &env.run_defib(&["--help"]).1));
-    let order =
-        [" LOOK", "  top ", "  audit ", " ACT", "  recover ", " SET UP", "  init ", "  completions ", "Options:"];
+    let order = [
+        " DIAGNOSE",
+        "  top ",
+        "  audit ",
+        " REPAIR",
+        "  recover ",
+        " SET UP AND TEST",
+        "  init ",
+        "  completions ",
+        "Options:",
+    ];
     let positions = order.map(|begin| text.find(&format!("\n{begin}")));
     assert!(positions[0].is_some() && positions.is_sorted(), "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
@@ -104,7 +113,12 @@ fn init_finds_the_talosconfig_and_takes_only_the_vip_from_the_clusters_kubeconfi
 fn init_writes_a_config_and_overwrites_only_with_force() {
     let env = CliTestEnv::new();
     let talosconfig = env.path_in_temp_dir("talosconfig");
-    let text = "context: lab\ncontexts:\n  lab:\n    endpoints: [192.0.2.1, 192.0.2.2]\n    ca: \"\"\n    crt: \"\"\n    key: \"\"\n";
+    let text = "context: lab\ncontexts:\n  \
+                lab:\n    \
+                endpoints: [192.0.2.1, 192.0.2.2]\n    \
+                ca: \"\"\n    \
+                crt: \"\"\n    \
+                key: \"\"\n";
     std::fs::write(&talosconfig, text).unwrap();
     let output = env.path_in_temp_dir("new.yaml");
     let init = |extra_args: &[&str]| {
@@ -164,13 +178,13 @@ fn init_takes_no_proxy_and_no_tunnel_for_the_vip() {
         assert_eq!(init("192.0.2.100:6443/", ca, explicit).0.as_deref(), Some("192.0.2.100:6443"));
         assert_eq!(init("127.0.0.1:16443", ca, explicit).0, None);
         for (server, keys, cause) in [
-            ("192.0.2.100/k8s/clusters/c-m-1", ca, "its server has a path"),
-            ("192.0.2.100", &format!("{ca}, tls-server-name: prod.example"), "it has tls-server-name"),
-            ("192.0.2.100", &format!("{ca}, proxy-url: \"socks5://192.0.2.9\""), "it has proxy-url"),
-            ("192.0.2.100", "", "it has neither the cluster's CA"),
+            ("192.0.2.100/k8s/clusters/c-m-1", ca, "its server URL has a path"),
+            ("192.0.2.100", &format!("{ca}, tls-server-name: prod.example"), "it sets tls-server-name"),
+            ("192.0.2.100", &format!("{ca}, proxy-url: \"socks5://192.0.2.9\""), "it sets proxy-url"),
+            ("192.0.2.100", "", "it has neither a cluster CA"),
         ] {
             let (vip, stderr) = init(server, keys, explicit);
-            assert!(vip.is_none() && stderr.contains(&format!("is not the VIP: {cause}")), "{vip:?} {stderr}");
+            assert!(vip.is_none() && stderr.contains(&format!("rather than the VIP ({cause}")), "{vip:?} {stderr}");
         }
     }
 }
@@ -195,5 +209,5 @@ clusters:
     let unrelated = kubeconfig.replace("prod", "lab");
     assert_eq!(init_vip(&unrelated, false).0, None);
     let (vip, stderr) = init_vip(&unrelated, true);
-    assert!(vip.is_some() && stderr.contains("the current context default is taken"), "{stderr}");
+    assert!(vip.is_some() && stderr.contains("using the current context default"), "{stderr}");
 }

@@ -14,7 +14,7 @@ use crate::{ChildGuard, CliTestEnv, DEFIB_BIN, has_root_or_skip, read_file, wait
 fn wait_for_observe_only(env: &CliTestEnv, reason: &str) {
     wait_until(reason, || {
         let listens = std::net::TcpStream::connect(("127.0.0.1", env.daemon_port)).is_ok();
-        listens && env.fetch_readyz().contains("observing only") && env.fetch_readyz().contains(reason)
+        listens && env.fetch_readyz().contains("defib is only observing") && env.fetch_readyz().contains(reason)
     });
 }
 
@@ -28,7 +28,7 @@ fn daemon_stops_acting_after_its_journal_is_moved_until_acknowledged() {
     wait_until("a pause is durable", || pause("racks") == 0);
 
     std::fs::rename(env.journal_dir(), env.path_in_temp_dir("moved")).unwrap();
-    wait_for_observe_only(&env, "is gone, with 1 entries that bind");
+    wait_for_observe_only(&env, "is missing along with 1 safety record,");
     assert_ne!(pause("nothing durable can be promised"), 0);
     let stderr = env.run_defib(&["resume"]).2;
     assert!(stderr.contains("only observes") && !stderr.contains("start it"), "{stderr}");
@@ -38,8 +38,13 @@ fn daemon_stops_acting_after_its_journal_is_moved_until_acknowledged() {
     assert!(code != 0 && stderr.contains("defib ack --journal"), "{code}: {stderr}");
 
     let (code, stdout, stderr) = env.run_defib(&["ack", "--journal"]);
-    assert!(code == 0 && stdout.contains("is gone, with 1 entries"), "{stdout}{stderr}");
-    assert!(env.run_defib(&["ack", "--journal"]).1.contains("nothing"), "once is enough");
+    assert!(code == 0 && stdout.contains("is missing along with 1 safety record;"), "{stdout}{stderr}");
+    // The answer depends on whether the daemon has already locked the new journal.
+    let again = env.run_defib(&["ack", "--journal"]).1;
+    assert!(
+        again.contains("has not lost any data") || again.contains("nothing to acknowledge"),
+        "once is enough: {again}"
+    );
     wait_until("the daemon keeps a journal again", || pause("racks again") == 0);
     assert!(env.run_defib(&["history"]).1.contains("acknowledged by"));
     assert!(
@@ -190,7 +195,7 @@ fn a_volume_of_root_that_only_its_group_may_write_holds_a_journal() {
     }
     std::fs::remove_file(env.journal_dir().join("journal.sqlite")).unwrap();
     let _daemon = ChildGuard(as_nobody(&["run"]).spawn().unwrap());
-    wait_for_observe_only(&env, "is gone, with 2 entries that bind");
+    wait_for_observe_only(&env, "is missing along with 2 safety records");
 }
 
 #[test]
@@ -217,8 +222,9 @@ fn commands_report_an_older_daemon() {
     });
     for command in [&["status"][..], &["explain"], &["recover", "--dry-run"]] {
         let (code, stdout, stderr) = env.run_defib(command);
-        let reports_version = stderr.contains("of another version") && stderr.contains("systemctl restart defib");
-        assert!(code == 4 && reports_version && !stdout.contains("does not"), "{command:?} {code}: {stdout}{stderr}");
+        let reports_version = stderr.contains("is a different version") && stderr.contains("systemctl restart defib");
+        let reports_no_daemon = stdout.contains("defib is not running") || stdout.contains(") is not responding");
+        assert!(code == 4 && reports_version && !reports_no_daemon, "{command:?} {code}: {stdout}{stderr}");
     }
 }
 

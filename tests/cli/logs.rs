@@ -20,7 +20,7 @@ fn enable_log_receiver(env: &CliTestEnv) -> String {
 
 fn start_receiving_daemon(env: &CliTestEnv) -> ChildGuard {
     let daemon = env.start_daemon();
-    wait_until("it listens", || !env.run_defib(&["logs"]).2.contains("no daemon receives"));
+    wait_until("it listens", || !env.run_defib(&["logs"]).2.contains("no daemon is receiving logs"));
     daemon
 }
 
@@ -38,7 +38,7 @@ fn lines_are_found_with_and_without_a_daemon() {
     let listen = enable_log_receiver(&env);
     let daemon = start_receiving_daemon(&env);
     let (code, _, stderr) = env.run_defib(&["logs", "cp1"]);
-    assert!(code == 4 && stderr.contains("no line of cp1"), "{stderr}");
+    assert!(code == 4 && stderr.contains("no logs have been received from cp1"), "{stderr}");
     let patch = format!("tcp://{listen}/");
     let audit = env.run_defib(&["audit"]).1;
     let command = audit.lines().find(|line| line.contains("patch mc")).unwrap_or_else(|| panic!("{audit}"));
@@ -67,7 +67,7 @@ fn lines_are_found_with_and_without_a_daemon() {
     let page =
         |path: &str| send_raw_http_to_port(env.daemon_port, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"));
     let found = page("/clusters/prod/logs/cp1?grep=oom");
-    assert!(found.contains("OOM &lt;b&gt;score") && found.contains("Its last line came"), "{found}");
+    assert!(found.contains("OOM &lt;b&gt;score") && found.contains("The last line was received at"), "{found}");
     assert!(!found.contains("another") && !found.contains("stranger"), "{found}");
     for path in ["/clusters/prod/logs/cp9", "/clusters/prod/logs/..%2F..%2Funknown", "/clusters/other/logs/cp1"] {
         assert!(page(path).starts_with("HTTP/1.0 404"), "{path}");
@@ -76,9 +76,12 @@ fn lines_are_found_with_and_without_a_daemon() {
     assert_eq!(daemon.terminate().1, 0);
     let (code, stdout, stderr) = env.run_defib(&["logs", "cp1", "--since", "10m", "--grep", "oom"]);
     assert!(code == 0 && stdout.lines().count() == 1 && stdout.contains("OOM <b>"), "{stdout}");
-    assert!(stderr.contains("no daemon receives") && stderr.contains("last line of cp1 came at"), "{stderr}");
+    assert!(
+        stderr.contains("no daemon is receiving logs") && stderr.contains("last line from cp1 was received at"),
+        "{stderr}"
+    );
     let (code, stdout, stderr) = env.run_defib(&["logs", "127.0.0.1", "--since", "0s"]);
-    assert!(code == 0 && stdout.is_empty() && stderr.contains("no line fits"), "{stdout}{stderr}");
+    assert!(code == 0 && stdout.is_empty() && stderr.contains("no matching lines"), "{stdout}{stderr}");
     assert_eq!(env.run_defib_json(&["logs", "127.0.0.9", "-o", "json"]).1["text"], "oom of a stranger");
     assert_eq!(env.run_defib(&["logs", "cp9"]).0, 2);
 }
@@ -103,7 +106,7 @@ fn received_oom_kill_raises_a_finding_and_is_stored_with_the_incident() {
     };
     wait_until("the kill is named", || finding().is_some());
     let text = finding().unwrap();
-    assert!(text.contains("once") && text.contains("1470 MiB") && text.contains("not verified"), "{text}");
+    assert!(text.contains("once") && text.contains("1470 MiB") && text.contains("unverified"), "{text}");
     wait_until("the lines are kept", || {
         let stdout = env.run_defib(&["evidence", "--full"]).1;
         stdout.contains("kernel error: Out of memory") && stdout.contains("kubelet warn: run")
@@ -112,9 +115,9 @@ fn received_oom_kill_raises_a_finding_and_is_stored_with_the_incident() {
 
     std::fs::remove_dir_all(env.journal_dir().join("logs/nodes")).unwrap();
     let report = env.run_defib(&["report"]).1;
-    let section = report.split_once("## What the machines logged").unwrap_or_else(|| panic!("{report}")).1;
+    let section = report.split_once("## Node logs").unwrap_or_else(|| panic!("{report}")).1;
     let section = section.split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(section.contains("cp1: defib kept 3 lines"), "{report}");
+    assert!(section.contains("cp1: 3 lines saved"), "{report}");
     assert_eq!(section.matches("`[kernel error] Out of memory: Killed process 2735").count(), 1, "{report}");
     assert!(section.contains("`[kubelet warn] run 'defib ack' [now](http://example.com)`"), "{report}");
     let stored = env.run_defib_json(&["evidence", "-o", "json"]).1["kept"].to_string();

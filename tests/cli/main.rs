@@ -49,8 +49,11 @@ impl CliTestEnv {
         let port = reserve_port();
         let [apiserver, etcd, talos] = [(); 3].map(|()| spawn_accept_only_server());
         let text = format!(
-            "mode: act\njournal: journal\nlisten: 127.0.0.1:{port}\nclusters:\n  - name: prod\n    arm: [restart-kubelet]\n    \
-             nodes: [{{ name: cp1, address: 127.0.0.1 }}]\n    ports: {{ apiserver: {apiserver}, etcd: {etcd}, talos: {talos} }}\n"
+            "mode: act\njournal: journal\nlisten: 127.0.0.1:{port}\nclusters:\n  \
+             - name: prod\n    \
+             arm: [restart-kubelet]\n    \
+             nodes: [{{ name: cp1, address: 127.0.0.1 }}]\n    \
+             ports: {{ apiserver: {apiserver}, etcd: {etcd}, talos: {talos} }}\n"
         );
         std::fs::write(dir.path().join("defib.yaml"), text).unwrap();
         CliTestEnv { temp_dir: dir, daemon_port: port }
@@ -109,7 +112,7 @@ impl CliTestEnv {
         let mut daemon = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
         wait_until("the socket is there", || {
             assert!(daemon.0.try_wait().unwrap().is_none(), "{}", daemon.read_stderr());
-            self.journal_dir().join("defib.sock").exists() && self.run_defib(&["status"]).1.contains("defib runs")
+            self.journal_dir().join("defib.sock").exists() && self.run_defib(&["status"]).1.contains("defib is in ")
         });
         daemon
     }
@@ -191,13 +194,13 @@ fn usage_errors_exit_with_2_and_give_a_hint() {
         (&["recover"], "--yes"),
         (&["recover", "--output", "json"], "--yes"),
         (&["recover", "--yes", "--pass-limits"], "--confirm"),
-        (&["recover", "--dry-run", "--node", "cp9"], "did you mean \"cp1\""),
+        (&["recover", "--dry-run", "--node", "cp9"], "did you mean `cp1`?"),
         (&["recover", "--dry-run", "--playbook", "pray"], "restart-kubelet"),
         (&["pause", "--for", "1h"], "--reason"),
         (&["pause"], "--reason"),
         (&["pause", "--reason", "racks", "--for", "soon"], "such as 30s, 30m or 2h"),
-        (&["pause", "--reason", " ", "--for", "1h"], "write a reason"),
-        (&["explain", "staging"], "it has prod"),
+        (&["pause", "--reason", " ", "--for", "1h"], "the reason must not be empty"),
+        (&["explain", "staging"], "the configured clusters are prod"),
     ];
     for (args, hint) in cases {
         let (code, stdout, stderr) = env.run_defib(args);
@@ -244,7 +247,7 @@ fn commands_exit_with_4_without_a_daemon() {
     }
     let (code, _, stderr) = env.run_defib(&["explain"]);
     assert_eq!(code, 4);
-    assert!(stderr.contains("seen once") && !stderr.contains("ignores"), "{stderr}");
+    assert!(stderr.contains("running a one-time check instead") && !stderr.contains("ignores"), "{stderr}");
     let (_, _, stderr) = env.run_defib(&["explain", "--playbook", "restart-kubelet", "--node", "cp1"]);
     assert!(stderr.contains("recover --dry-run --playbook restart-kubelet --node cp1\n"), "{stderr}");
 }
@@ -334,7 +337,7 @@ fn dashboard_is_public_but_commands_need_a_login_link() {
         )
     };
     let page = get("/clusters/prod", "");
-    assert!(page.contains("What happened") && !page.contains("<form") && !page.contains("name=\"token\""), "{page}");
+    assert!(page.contains("Events") && !page.contains("<form") && !page.contains("name=\"token\""), "{page}");
     assert!(post("reason=x&for=1h&number=1&token=", "").starts_with("HTTP/1.1 403"));
     let style = page.split("href=\"/assets/page.").nth(1).unwrap().split('"').next().unwrap();
     assert!(
@@ -403,9 +406,11 @@ fn unparsable_rows_are_reported_by_sequence_number() {
     drop(journal);
     for output in ["text", "json"] {
         let (code, _, stderr) = env.run_defib(&["history", "--output", output]);
-        let expected = format!("were not understood: 1 of `record` (seq {newest})");
+        let expected = format!(
+            "skipped unreadable rows in the journal in {} (1 in table `record` (seq {newest}))",
+            env.journal_dir().display()
+        );
         assert!(code == 0 && stderr.contains(&expected), "{output}: {stderr}");
-        assert!(stderr.contains(env.journal_dir().to_str().unwrap()), "{output}: {stderr}");
     }
 }
 
@@ -430,14 +435,17 @@ fn all_flag_lists_every_playbook() {
         let plans = document.get("plans").unwrap_or(&document[0]["plans"]).as_array().unwrap();
         for name in &builtin_playbooks {
             let stdout = stdout.split_whitespace().collect::<Vec<_>>().join(" ");
-            let line = stdout.split_once(&format!("{name} on cp1: "));
-            let line = line.map(|(_, line)| line.chars().take(70).collect::<String>());
-            assert!(line.is_some_and(|line| line.contains(" is not open")), "{command:?} {name}: {stdout}");
+            let line = stdout.split_once(&format!("{name} on cp1 (blocked by when): this playbook's trigger ("));
+            let rest = line.and_then(|(_, line)| line.split_once(')')).map(|(_, rest)| rest);
+            assert!(
+                rest.is_some_and(|rest| rest.starts_with(" has not been detected")),
+                "{command:?} {name}: {stdout}"
+            );
             let plan = plans.iter().find(|plan| plan["playbook"] == name.as_str() && plan["node"] == "cp1");
             assert!(plan.is_some_and(|plan| plan["holds"][0]["check"] == "when"), "{command:?} {name}: {document:#}");
         }
         let (_, stdout, _) = env.run_defib(&with_args(&[]));
-        let hidden_note = format!("{} other playbooks and nodes are hidden: --all", builtin_playbooks.len());
+        let hidden_note = format!("{} more playbook/node pairs are hidden; use --all", builtin_playbooks.len());
         assert!(stdout.contains(&hidden_note) && !stdout.contains("restart-kubelet on cp1"), "{command:?}: {stdout}");
         let (_, stdout, _) = env.run_defib(&with_args(&["--playbook", "restart-kubelet"]));
         assert!(
@@ -453,7 +461,7 @@ fn assert_observe_only(env: &CliTestEnv, mut command: Command, reason: &str) {
     let mut daemon = ChildGuard(child);
     wait_until("readyz tells", || {
         assert!(daemon.0.try_wait().unwrap().is_none(), "it ended: {}", daemon.read_stderr());
-        env.fetch_readyz().contains("observing only")
+        env.fetch_readyz().contains("defib is only observing")
     });
     assert!(env.fetch_readyz().contains(reason), "{}", env.fetch_readyz());
     daemon.signal(nix::sys::signal::Signal::SIGTERM);
@@ -466,7 +474,7 @@ fn assert_observe_only(env: &CliTestEnv, mut command: Command, reason: &str) {
 fn uncreatable_or_corrupt_journal_only_disables_actions() {
     let env = CliTestEnv::new();
     std::fs::write(env.journal_dir(), "a file where a folder should be").unwrap();
-    assert_observe_only(&env, env.defib_command(&["run"]), "cannot create folder");
+    assert_observe_only(&env, env.defib_command(&["run"]), "cannot create directory");
     std::fs::remove_file(env.journal_dir()).unwrap();
     std::fs::create_dir(env.journal_dir()).unwrap();
     let damaged = vec![0x5a; 20_000];
@@ -481,7 +489,7 @@ fn repaired_journal_is_reopened() {
     std::fs::write(env.journal_dir(), "a file where a folder should be").unwrap();
     let child = env.defib_command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let mut daemon = ChildGuard(child);
-    wait_until("it observes only", || env.fetch_readyz().contains("observing only"));
+    wait_until("it observes only", || env.fetch_readyz().contains("defib is only observing"));
     let (code, _, stderr) = env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]);
     assert_eq!(code, 4, "nothing durable can be promised: {stderr}");
     std::fs::remove_file(env.journal_dir()).unwrap();
@@ -489,7 +497,7 @@ fn repaired_journal_is_reopened() {
         assert!(daemon.0.try_wait().unwrap().is_none(), "it starts itself anew, as the same process");
         env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]).0 == 0
     });
-    assert!(!env.fetch_readyz().contains("observing only"), "{}", env.fetch_readyz());
+    assert!(!env.fetch_readyz().contains("defib is only observing"), "{}", env.fetch_readyz());
     assert_eq!(daemon.terminate().1, 0);
 }
 
@@ -522,12 +530,12 @@ fn playbooks_are_listed_shown_and_linted() {
     assert_eq!(listed["armed"], serde_json::json!(["prod"]));
     let (code, text, _) = env.run_defib(&["playbook", "show", "restart-kubelet"]);
     assert!(
-        code == 0 && text.starts_with("# Proof: it ended its outage on a real etcd, kubelet or API server: "),
+        code == 0 && text.starts_with("# Testing: fixed the outage on a real etcd, kubelet or API server; tested "),
         "{text}"
     );
-    assert!(text.contains("\n# Restart a kubelet") && text.contains("\nname: restart-kubelet\n"), "{text}");
+    assert!(text.contains("\n# Restart the kubelet") && text.contains("\nname: restart-kubelet\n"), "{text}");
     let (code, _, stderr) = env.run_defib(&["playbook", "show", "restart-kubelt"]);
-    assert!(code == 2 && stderr.contains("did you mean \"restart-kubelet\""), "{stderr}");
+    assert!(code == 2 && stderr.contains("did you mean `restart-kubelet`?"), "{stderr}");
     let (code, schema) = env.run_defib_json(&["playbook", "schema"]);
     assert!(code == 0 && schema["properties"]["when"].is_object(), "{schema}");
 
@@ -538,12 +546,12 @@ fn playbooks_are_listed_shown_and_linted() {
     let (code, stdout, stderr) =
         exit_code_stdout_stderr(env.defib_command(&["playbook", "lint"]).args(&files).output().unwrap());
     assert!(code == 2 && stdout.is_empty(), "{stdout}");
-    assert!(stderr.contains(":33: service \"etcd\" is not one of kubelet"), "{stderr}");
-    assert!(stderr.contains("three and two both answer apiserver-down, and nothing says"), "{stderr}");
+    assert!(stderr.contains(":33: unknown service \"etcd\"; expected one of kubelet"), "{stderr}");
+    assert!(stderr.contains("three and two both trigger on apiserver-down with no defined order"), "{stderr}");
     let (code, _, stderr) = env.run_defib(&["playbook", "lint", files[1].to_str().unwrap()]);
-    assert!(code == 0 && stderr.contains("two and restart-kubelet both answer apiserver-down"), "{stderr}");
+    assert!(code == 0 && stderr.contains("two and restart-kubelet are both triggered by apiserver-down"), "{stderr}");
     let (code, stdout, _) = env.run_defib(&["playbook", "lint"]);
-    assert!(code == 0 && stdout.starts_with("nothing is wrong: 0 own playbooks"), "{stdout}");
+    assert!(code == 0 && stdout.starts_with("all playbooks are valid (0 custom, "), "{stdout}");
 }
 
 fn read_file(file: &Path) -> String {
