@@ -546,7 +546,7 @@ fn playbooks_are_listed_shown_and_linted() {
     let (code, stdout, stderr) =
         exit_code_stdout_stderr(env.defib_command(&["playbook", "lint"]).args(&files).output().unwrap());
     assert!(code == 2 && stdout.is_empty(), "{stdout}");
-    assert!(stderr.contains(":33: unknown service \"etcd\"; expected one of kubelet"), "{stderr}");
+    assert!(stderr.contains(":33: unknown `service` value \"etcd\"; expected one of kubelet"), "{stderr}");
     assert!(stderr.contains("three and two both trigger on apiserver-down with no defined order"), "{stderr}");
     let (code, _, stderr) = env.run_defib(&["playbook", "lint", files[1].to_str().unwrap()]);
     assert!(code == 0 && stderr.contains("two and restart-kubelet are both triggered by apiserver-down"), "{stderr}");
