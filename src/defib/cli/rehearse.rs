@@ -72,7 +72,7 @@ const TEXT_INDENT: usize = 20;
                   4  the rehearsal was interrupted")]
 pub(super) struct RehearseArgs {
     /// Scenario to run, such as incident-a, incident-b, back-off or vip-lost (see --list)
-    #[arg(value_name = "SCENARIO", default_value = "incident-a")]
+    #[arg(value_name = "STORY", default_value = "incident-a")]
     story: String,
     /// List all scenarios
     #[arg(long)]
