@@ -50,8 +50,15 @@ impl<'a> MemoryAdvice<'a> {
         MemoryAdvice { current_bytes, recommended_bytes: round_up(minimum, step), last_oom_kill: kill }
     }
 
+    /// The text that follows `Give cp1 more memory` in a next step, for control plane nodes and workers alike.
+    pub(crate) fn step_details(&self) -> String {
+        let kill_note =
+            if self.last_oom_kill.is_some() { ". Without more memory, the OOM kills will continue" } else { "" };
+        format!(" {}{kill_note}", self.summary())
+    }
+
     /// `(3 GiB → 5 GiB). Memory usage at the last OOM kill: API server 1.5 GiB, other processes 0.9 GiB`.
-    pub(crate) fn summary(&self) -> String {
+    fn summary(&self) -> String {
         let in_gib = self.current_bytes >= GIB_DISPLAY_MIN;
         let change =
             format!("({} → {})", format_size(self.current_bytes, in_gib), format_size(self.recommended_bytes, in_gib));
@@ -187,10 +194,8 @@ pub(crate) fn memory_placeholder_values(
         critical_kill.is_none() && history.is_some_and(|history| history.was_recently_enlarged(view.now));
     let suffices = !is_short && (was_enlarged || limit.is_some());
     let empty_if = |needless: bool, value: String| if needless { String::new() } else { value };
-    let kill_note =
-        if advice.last_oom_kill.is_some() { ". Without more memory, the OOM kills will continue" } else { "" };
     let mut entries = vec![
-        (placeholders::MEMORY_SUMMARY, format!(" {}{kill_note}", advice.summary())),
+        (placeholders::MEMORY_SUMMARY, advice.step_details()),
         (placeholders::NEEDED_MEMORY_MIB, empty_if(suffices, (advice.recommended_bytes / MIB).to_string())),
         (
             placeholders::APISERVER_MEMORY_REQUEST,
@@ -317,15 +322,20 @@ mod tests {
         );
         // The total of a kernel on a machine of 3 GiB.
         let total = 2_988_404 * 1_024;
-        let expected = "Give cp1 more memory, 3 GiB → 5 GiB: API server 1.5, etcd 0.4, prometheus 0.3, others 0.5";
+        let expected = "Give cp1 more memory (3 GiB → 5 GiB). Memory usage at the last OOM kill: API server 1.5 GiB, \
+            etcd 0.4 GiB, prometheus 0.3 GiB, other processes 0.5 GiB";
         assert_eq!(format_memory_advice("cp1", &incident, total), expected);
         assert_eq!(format_quantity(MemoryAdvice::new(Some(&incident), total).apiserver_memory_request_bytes()), "2Gi");
         let small = oom_kill(&[(APISERVER_POD_NAME, 280), (ETCD_PROCESS_NAME, 90)], 580);
-        let expected = "Give cp1 more memory, 600 MiB → 1024 MiB: API server 280, etcd 90, others 210";
+        let expected = "Give cp1 more memory (600 MiB → 1024 MiB). Memory usage at the last OOM kill: API server 280 \
+            MiB, etcd 90 MiB, other processes 210 MiB";
         assert_eq!(format_memory_advice("cp1", &small, 600 * MIB), expected);
         let large = OomKill { kernel_report: None, ..oom_kill(&[(ETCD_PROCESS_NAME, 2_600)], 0) };
-        assert_eq!(format_memory_advice("cp1", &large, total), "Give cp1 more memory, 3 GiB → 6 GiB: etcd 2.5");
-        assert_eq!(format_memory_advice("w1", &OomKill::default(), total), "Give w1 more memory, 3 GiB → 5 GiB");
+        assert_eq!(
+            format_memory_advice("cp1", &large, total),
+            "Give cp1 more memory (3 GiB → 6 GiB). Memory usage at the last OOM kill: etcd 2.5 GiB"
+        );
+        assert_eq!(format_memory_advice("w1", &OomKill::default(), total), "Give w1 more memory (3 GiB → 5 GiB)");
     }
 
     #[test]
@@ -338,7 +348,7 @@ mod tests {
         assert_eq!((sizes[0], &sizes[1..]), ((1_024, 1_792), &gib[..]));
         for total in [0, 1, u64::MAX] {
             let absurd = OomKill { rss_bytes: u64::MAX, ..OomKill::default() };
-            assert!(format_memory_advice("cp1", &absurd, total).starts_with("Give cp1 more memory, "));
+            assert!(format_memory_advice("cp1", &absurd, total).starts_with("Give cp1 more memory ("));
         }
     }
 
@@ -349,8 +359,8 @@ mod tests {
         let kill = OomKill { process_name: "`rm {vm}`".to_owned(), kernel_report: Some(report), ..OomKill::default() };
         assert_eq!(
             format_memory_advice("w1", &kill, 8 * GIB),
-            "Raise the memory limit of ?rm ?vm?? on w1, 512 MiB → 1024 MiB"
+            "Raise the memory limit of ?rm ?vm?? on w1 from 512 MiB to 1024 MiB"
         );
-        assert_eq!(describe_oom_victim_choice(&kill), "; it reached its own limit of 512 MiB");
+        assert_eq!(describe_oom_victim_choice(&kill), ". The process hit its memory limit of 512 MiB");
     }
 }

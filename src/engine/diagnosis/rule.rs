@@ -3,7 +3,7 @@
 
 use super::causal_map::{Component, FailureMode};
 use super::placeholders::{CPU_PRIORITY_COMMAND_PLACEHOLDER, TemplateVars};
-use crate::diagnosis::wording::{and_list, title_for_several_nodes};
+use crate::diagnosis::wording::and_list;
 use crate::finding::threshold::Threshold;
 use crate::finding::{FindingKey, FindingSubject, RuleScope, RuleVerdict, Severity, StackLayer};
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
@@ -57,6 +57,10 @@ pub enum RuleTag {
     NotEtcdMember,
     /// The rule reads more than Talos, but cannot open without it, so it needs no steps for other machines.
     RequiresTalos,
+    /// The title for several nodes. Every rule whose title starts with the node or its VM has this tag.
+    PluralTitle(&'static str),
+    /// The title is about the node's host. Several nodes may or may not share it, so the others follow in parentheses.
+    TitleNamesHost,
 }
 
 /// What users cannot do during an outage, with the most noticeable first.
@@ -120,10 +124,15 @@ impl DiagnosisRule {
         if others.is_empty() {
             return render(first, self.title);
         }
-        match title_for_several_nodes(self.title) {
-            Some(title) => render(Some(&and_list(nodes)), &title),
-            None => format!("{} (also {})", render(first, self.title), and_list(others)),
+        if self.has_tag(RuleTag::TitleNamesHost) {
+            return format!("{} (also {})", render(first, self.title), and_list(others));
         }
+        render(Some(&and_list(nodes)), self.plural_title().unwrap_or(self.title))
+    }
+
+    /// Returns the title for several nodes, if the rule has a separate one.
+    pub(super) fn plural_title(&self) -> Option<&'static str> {
+        self.tags.iter().find_map(|tag| if let RuleTag::PluralTitle(title) = tag { Some(*title) } else { None })
     }
 
     /// Returns the key of this rule's finding for the node, or for the cluster if the rule is cluster-scoped.

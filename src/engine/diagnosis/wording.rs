@@ -9,30 +9,9 @@ pub(super) fn and_list<T: Display>(items: &[T]) -> String {
     if items.is_empty() { last } else { format!("{} and {last}", items.join(", ")) }
 }
 
-/// Adapts a title template to a list of nodes. `None` if the title is about their hosts, which may be one or several.
-pub(super) fn title_for_several_nodes(title: &str) -> Option<String> {
-    if title.contains("host of {node}") || title.contains("hosts {node}") {
-        return None;
-    }
-    let is_node_the_subject = title.starts_with("{node} ") || title.starts_with("the {node} VM ");
-    if !is_node_the_subject {
-        return Some(title.to_owned());
-    }
-    let title = title.replace("an etcd member", "etcd members");
-    let words = title.split(' ').map(|word| match word {
-        "VM" => "VMs",
-        "is" => "are",
-        "was" => "were",
-        "has" => "have",
-        "accepts" => "accept",
-        other => other,
-    });
-    Some(words.collect::<Vec<_>>().join(" "))
-}
-
 #[cfg(test)]
 mod tests {
-    use crate::diagnosis::{etcd, host, machine};
+    use crate::diagnosis::{ALL_RULES, RuleTag, etcd, host, machine};
 
     #[test]
     fn titles_name_all_nodes_with_the_matching_verb() {
@@ -45,5 +24,23 @@ mod tests {
             host::unreachable::RULE.render_title(&nodes[..2]),
             "the Proxmox host of cp1 is unreachable (also cp2)"
         );
+    }
+
+    #[test]
+    fn titles_that_start_with_the_node_have_a_plural() {
+        for rule in ALL_RULES {
+            let starts_with_node = |title: &str| title.trim_start_matches("the ").starts_with("{node} ");
+            if starts_with_node(rule.title) {
+                assert!(rule.plural_title().is_some_and(starts_with_node), "{} needs a `PluralTitle`", rule.name);
+            }
+        }
+    }
+
+    #[test]
+    fn titles_about_hosts_are_tagged() {
+        for rule in ALL_RULES {
+            let names_host = ["host of {node}", "hosts {node}"].iter().any(|words| rule.title.contains(words));
+            assert_eq!(rule.has_tag(RuleTag::TitleNamesHost), names_host, "{}", rule.name);
+        }
     }
 }

@@ -110,7 +110,7 @@ pub fn worker_placeholder_values(workers: &WorkerPool, finding: &str) -> Option<
         (placeholders::WORKER_ADDRESS, worker.address.clone()),
         (placeholders::WORKER_VM_ID, worker.vm.as_ref().map(|vm| vm.id.to_string())),
         (placeholders::NODE_HYPERVISOR_HOST, worker.vm.as_ref().map(|vm| vm.host.clone())),
-        (placeholders::MEMORY_SUMMARY, advice.map(|advice| format!(" {}", advice.summary()))),
+        (placeholders::MEMORY_SUMMARY, advice.map(|advice| advice.step_details())),
         (placeholders::NEEDED_MEMORY_MIB, advice.map(|advice| (advice.recommended_bytes / memory::MIB).to_string())),
     ];
     Some(placeholders::collect_placeholder_values(

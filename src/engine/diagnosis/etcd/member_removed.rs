@@ -28,7 +28,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::EtcdMember,
     failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::NotEtcdMember],
+    tags: &[RuleTag::NotEtcdMember, RuleTag::PluralTitle("{node} are no longer etcd members")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMembers, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
     // The lists are read every ten seconds.

@@ -7,7 +7,7 @@
 
 use super::assess_hypervisor_report;
 use super::resource_consumers::{describe_cpu_consumers, describe_swap_and_ksm};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, ProbeKind};
@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::HostLoad,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::TitleNamesHost],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::from_millis(30_000, 30_000),

@@ -2,7 +2,7 @@
 //! (corosync/corosync 705).
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, ProbeKind};
 use crate::state::view::ClusterView;
@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ProxmoxCluster,
     failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::TitleNamesHost],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::from_millis(0, 0),

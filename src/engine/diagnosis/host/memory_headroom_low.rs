@@ -6,7 +6,7 @@
 
 use super::assess_hypervisor_report;
 use super::resource_consumers::describe_swap_and_ksm;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, ProbeKind};
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::HostLoad,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[],
+    tags: &[RuleTag::TitleNamesHost],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::from_millis(30_000, 30_000),

@@ -3,7 +3,7 @@
 //! If only the hypervisor API fails or rejects defib, the host's kernel still responds. The host is then not
 //! unreachable, but what the hypervisor would report is unknown.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Host,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::TitleNamesHost],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::from_millis(1_000, 5_000),

@@ -5,7 +5,7 @@
 //! the console first.
 
 use super::{assess_hypervisor_report, clear_if_vm_state_known};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
 use crate::state::view::ClusterView;
@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the {node} VMs crashed")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::from_millis(0, 5_000),

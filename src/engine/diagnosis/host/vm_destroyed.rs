@@ -4,7 +4,7 @@
 //! (ionos-cloud/cluster-api-provider-proxmox 856).
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmState, VmStopInitiator};
 use crate::state::view::ClusterView;
@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the {node} VMs were destroyed")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     // A VM that migrates is on no host for a moment.

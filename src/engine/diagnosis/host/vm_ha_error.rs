@@ -2,7 +2,7 @@
 //! disables the resource and enables it again.
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HA_STATE_ERROR, ProbeKind, VirtualMachine};
 use crate::state::view::ClusterView;
@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ProxmoxCluster,
     failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the {node} VMs are in the Proxmox HA error state")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::from_millis(0, 0),

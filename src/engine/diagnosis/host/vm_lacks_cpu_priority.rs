@@ -6,7 +6,7 @@
 //! were given 1024, and the workers kept 100.
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the {node} VMs have no CPU priority over other VMs")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::from_millis(30_000, 0),

@@ -4,7 +4,7 @@
 //! This rule evaluates how much memory the VM was given. `machine-memory-short` evaluates how much of it is left.
 
 use super::{MIB, assess_hypervisor_report};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine};
@@ -28,7 +28,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the {node} VMs have too little memory for a control plane node")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::from_millis(30_000, 0),

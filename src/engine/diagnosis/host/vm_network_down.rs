@@ -6,7 +6,7 @@
 use super::assess_hypervisor_report;
 use crate::diagnosis::machine::cpu_starved_by_host::cpu_starvation;
 use crate::diagnosis::machine::unreachable;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{BootStage, NodeName, ProbeKind, VirtualMachine, VmState};
 use crate::reason::reason;
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::VmNetwork,
     failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the {node} VMs are running but have no network connectivity")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm, ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     // A VM that reboots looks the same for up to a minute.

@@ -4,7 +4,7 @@
 //! no storage) has its own state, because a resume fixes nothing then.
 
 use super::{assess_hypervisor_report, clear_if_vm_state_known};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
 use crate::state::view::ClusterView;
@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the {node} VMs are paused")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::from_millis(1_000, 5_000),

@@ -4,7 +4,7 @@
 //! operator. A VM that was shut down during a backup keeps its process but counts as off.
 
 use super::{assess_hypervisor_report, clear_if_vm_state_known};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmStopInitiator};
 use crate::state::view::ClusterView;
@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vm,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the {node} VMs are stopped")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::from_millis(0, 5_000),

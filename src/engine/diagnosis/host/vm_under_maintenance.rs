@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::assess_hypervisor_report;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmActivity};
 use crate::state::view::ClusterView;
@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::HostTask,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the {node} VMs are locked by a backup, migration or other task")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     debounce_timing: DebounceTiming::from_millis(0, 0),

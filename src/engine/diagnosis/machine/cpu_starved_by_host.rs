@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::host::resource_consumers::describe_cpu_consumers;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, NodeName, ProbeKind, VirtualMachine};
@@ -36,7 +36,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Cpu,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("{node} are starved of CPU by the hypervisor")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::HypervisorVm, ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::from_millis(5_000, 15_000),

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Disk,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("{node} have disk errors")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::from_millis(0, 0),

@@ -6,7 +6,7 @@
 //! which one node froze completely while its address still responded.
 
 use crate::diagnosis::wording::and_list;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::reason::reason;
@@ -32,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("{node} accept TCP connections but are unresponsive")],
     scope: RuleScope::Node,
     probe_kinds: PROCESS_PROBES,
     debounce_timing: DebounceTiming::from_millis(1_000, 2_000),

@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::TalosApi,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::RequiresTalos],
+    tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("{node} are not sending logs")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Logs],
     debounce_timing: DebounceTiming::from_millis(0, 0),

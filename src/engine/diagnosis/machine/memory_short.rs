@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::diagnosis::apiserver::oom_killed::{ADD_MEMORY_ADVICE, RAISE_MEMORY_REQUEST_ADVICE};
 use crate::diagnosis::memory::{self, MIB};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{MachineMetrics, ProbeKind};
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Memory,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("{node} are low on memory")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::from_millis(15_000, 30_000),

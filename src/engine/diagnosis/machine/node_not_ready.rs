@@ -4,7 +4,7 @@
 //! only after the node's API server and the VIP have worked for long enough for the kubelet to report.
 
 use crate::diagnosis::apiserver::node_leases_stopped::report_with_most_lease_renewals;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeLeases, NodeName, NodeServices, ProbeKind};
 use crate::reason::UnknownVerdictReason;
@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("{node} are NotReady")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Workers, ProbeKind::Apiserver],
     // defib lists the nodes every 10 s while one is NotReady, so a kubelet's restart is over before this opens.

@@ -4,7 +4,7 @@
 //! zero, because the reported boot time moves with the machine's clock. Source: incident A, whose operators asked for
 //! watchdogs; a watchdog reset should be visible.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{MachineMetrics, ProbeKind};
@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("{node} rebooted repeatedly in the last hour")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::from_millis(0, 0),

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{MachineMetrics, ProbeKind};
 use crate::state::view::ClusterView;
@@ -25,7 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("{node} rebooted unexpectedly")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::BootStage],
     debounce_timing: DebounceTiming::from_millis(0, 0),

@@ -3,7 +3,7 @@
 //!
 //! Does not cover a stopped etcd or kubelet: see `machine-starting` and their own findings.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{BootStage, NodeService, NodeServices, ProbeKind};
 use crate::state::view::ClusterView;
@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("{node} have not finished booting and will reboot automatically")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::BootStage],
     // Other services may still pull their images.

@@ -4,7 +4,7 @@
 //! as the right time. A service that has failed during the boot has a finding of its own.
 
 use crate::diagnosis::etcd::voter_state::refuses_all_ports;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{BootStage, NodeName, NodeServices, ProbeKind, ServiceState};
 use crate::reason::reason;
@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("{node} are taking too long to boot or reboot")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::BootStage],
     // A boot takes a minute or two, and an upgrade first drains the node.

@@ -25,7 +25,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::ExpiredCorruptOrRemoved,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::RequiresTalos],
+    tags: &[
+        RuleTag::RequiresTalos,
+        RuleTag::PluralTitle("{node} are in Talos maintenance mode without a machine configuration"),
+    ],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::from_millis(5_000, 2_000),

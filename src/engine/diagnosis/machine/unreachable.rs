@@ -1,6 +1,6 @@
 //! A machine that does not respond on any port, not even at the kernel level.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{BootStage, ProbeKind, ProbeOutcome};
 use crate::reason::reason;
@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("{node} are unreachable")],
     scope: RuleScope::Node,
     probe_kinds: DIRECT_PROBES,
     // Three protocols have failed by then: all are probed as soon as the first one fails.

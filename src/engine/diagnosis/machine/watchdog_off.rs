@@ -4,7 +4,7 @@
 //! machine whose Talos has stopped. In incident A of 2026-02 a node was frozen for hours, and nobody could reach it.
 //! defib reads the resource `WatchdogTimerStatuses.runtime.talos.dev`, which exists only while Talos feeds a watchdog.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{MachineMetrics, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("{node} have no watchdog to recover from a freeze")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::from_millis(60_000, 0),

@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   time or has less than 10% of its memory available",
     title: "workers are low on memory",
     troubleshooting_steps: &[
-        "Give {worker} more memory{memory-figures}. On {own-host}, resize and reboot the VM: `qm set {worker-vm} \
+        "Give {worker} more memory{memory-figures}. On {own-host}, run `qm set {worker-vm} \
          --memory {mib}`, then `qm reboot {worker-vm}`.",
         "Check which processes use the most memory: `talosctl -n {worker-address} processes --sort rss`.",
     ],
