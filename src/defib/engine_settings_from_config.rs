@@ -291,10 +291,10 @@ mod tests {
     fn allowlist_accepts_only_proven_playbooks() {
         let (allowed, messages) = allowed_and_warnings("    arm: [restart-kubelet, start-kubelet, revive-vip]", &[]);
         assert_eq!(allowed, ["restart-kubelet"]);
-        let unproven = "lab: defib will not run start-kubelet by itself: tested only in simulation, never on a real \
-            etcd, kubelet and API server; to allow it, move it from `arm` to `arm-unproven`";
+        let unproven = "lab: defib will not run start-kubelet automatically: tested only in simulation, never on a \
+            real etcd, kubelet and API server; to allow it, move it from `arm` to `arm-unproven`";
         assert_eq!(messages[0], unproven);
-        assert!(messages[1].starts_with("lab: defib will not run revive-vip by itself: "), "{messages:?}");
+        assert!(messages[1].starts_with("lab: defib will not run revive-vip automatically: "), "{messages:?}");
         assert_eq!(messages.len(), 2);
     }
 
@@ -309,7 +309,7 @@ mod tests {
     fn vm_playbooks_need_write_token() {
         let (allowed, messages) = allowed_and_warnings("    arm: [restart-kubelet, resume-vm]", &[]);
         assert_eq!(allowed, ["restart-kubelet"]);
-        assert!(messages[0].contains("resume-vm by itself: it has no token that may act on VMs"), "{messages:?}");
+        assert!(messages[0].contains("resume-vm automatically: no API token with write access to VMs"), "{messages:?}");
     }
 
     #[test]
@@ -330,7 +330,7 @@ mod tests {
         assert_eq!(allowed, ["restart-kubelet", "keep"]);
         assert_eq!(
             messages,
-            ["lab: defib will not run restart-apiserver by itself: it steps back for your playbook keep"]
+            ["lab: defib will not run restart-apiserver automatically: it is superseded by your playbook keep"]
         );
         // An escalation step whose predecessor no longer refers to it must not become a first step.
         let no_escalation =
@@ -352,7 +352,11 @@ mod tests {
                 .unwrap_err();
         assert_eq!(problems.0.len(), 1);
         let text = &problems.0[0].message;
-        assert!(text.starts_with("replace-removed-member erases") && text.contains("cannot be armed"), "{problems}");
+        assert!(
+            text.starts_with("replace-removed-member erases")
+                && text.contains("cannot be allowed to run automatically"),
+            "{problems}"
+        );
     }
 
     #[test]
@@ -367,7 +371,7 @@ mod tests {
         };
         let problems = load_config_and_playbooks(&file, load).unwrap_err();
         assert_eq!(problems.0.len(), 1);
-        assert!(problems.0[0].message.ends_with("; did you mean \"restart-kubelet\""), "{problems}");
+        assert!(problems.0[0].message.ends_with("; did you mean `restart-kubelet`?"), "{problems}");
         // All mistakes are reported at once, each with its line: the folder, the mode, and the unknown playbook.
         std::fs::write(&file, config_with("    arm: [restart-kubelett]\nplaybooks: gone\nmode: atc")).unwrap();
         let problems =
@@ -375,7 +379,8 @@ mod tests {
                 .unwrap_err();
         let lines: Vec<usize> = problems.0.iter().map(|problem| problem.line).collect();
         assert_eq!(lines, [4, 5, 6], "{problems}");
-        assert!(problems.0[1].message.contains("gone cannot be read"), "{problems}");
+        let unreadable = format!("cannot read directory {}", dir.path().join("gone").display());
+        assert!(problems.0[1].message.contains(&unreadable), "{problems}");
         std::fs::write(&file, config_with("    arm: [restart-kubelet]")).unwrap();
         let (config, playbooks) =
             load_config_and_playbooks(&file, |path| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, path))
@@ -399,7 +404,9 @@ mod tests {
         let problems = load_config_and_playbooks(&file, load).unwrap_err();
         assert_eq!(problems.0.len(), 1, "{problems}");
         assert!(
-            problems.0[0].message.starts_with("restart-kubelet could never be verified: within 3m is shorter"),
+            problems.0[0]
+                .message
+                .starts_with("restart-kubelet can never pass verification: `within` (3m) must be at least"),
             "{problems}"
         );
         std::fs::write(

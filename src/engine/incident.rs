@@ -658,33 +658,45 @@ mod tests {
         assert_eq!(harness.advance(3, &["apiserver-down cp1"]), [""; 0]);
         assert_eq!(harness.roots(), ["apiserver-down cp1"], "who looks sees it at once");
         let both = ["apiserver-down cp1", "kubelet-down cp1"];
-        assert_eq!(harness.advance(10, &both), ["I-1 open: root kubelet-down cp1; also apiserver-down cp1"]);
+        assert_eq!(
+            harness.advance(10, &both),
+            ["I-1 open: root cause is kubelet-down on cp1; also detected apiserver-down on cp1"]
+        );
         let three = [both[0], both[1], "etcd-member-down cp3"];
         assert_eq!(harness.advance(1, &three), [""; 0]);
         assert_eq!(harness.incidents.mark_for_immediate_write(&key("etcd-member-down cp3")), Some("I-2".to_owned()));
-        assert_eq!(harness.advance(1, &three), ["I-2 open: root etcd-member-down cp3"]);
-        assert_eq!(harness.advance(1, &both), ["I-2 closed: over after 2s"]);
+        assert_eq!(harness.advance(1, &three), ["I-2 open: root cause is etcd-member-down on cp3"]);
+        assert_eq!(harness.advance(1, &both), ["I-2 closed: resolved after 2s"]);
         assert_eq!(harness.advance(1, &[both[0], both[1], "etcd-member-hung cp2"]), [""; 0]);
-        assert_eq!(harness.advance(1, &both), ["I-3 open: root etcd-member-hung cp2", "I-3 closed: over after 1s"]);
+        assert_eq!(
+            harness.advance(1, &both),
+            ["I-3 open: root cause is etcd-member-hung on cp2", "I-3 closed: resolved after 1s"]
+        );
     }
 
     #[test]
     fn recurring_cause_reopens_its_incident_and_stays_root() {
         let mut harness = IncidentHarness::default();
         let both = ["apiserver-down cp1", "machine-memory-short cp1"];
-        for again in ["", "again, the 2nd time in 1m40s: ", "again, the 3rd time in 3m20s: "] {
-            let opened = format!("I-1 open: {again}root machine-memory-short cp1; also apiserver-down cp1");
+        for again in ["", "2nd occurrence in 1m40s; ", "3rd occurrence in 3m20s; "] {
+            let opened = format!(
+                "I-1 open: {again}root cause is machine-memory-short on cp1; also detected apiserver-down on cp1"
+            );
             assert_eq!(harness.advance(20, &both), [opened]);
-            assert_eq!(harness.advance(80, &[]), ["I-1 closed: over after 20s"]);
+            assert_eq!(harness.advance(80, &[]), ["I-1 closed: resolved after 20s"]);
         }
         harness.advance(20, &both);
-        assert_eq!(harness.advance(500, &both[..1]), ["I-1 open: gone: machine-memory-short cp1"]);
+        assert_eq!(harness.advance(500, &both[..1]), ["I-1 open: resolved machine-memory-short on cp1"]);
         assert_eq!(harness.roots(), ["machine-memory-short cp1"]);
         // It has not returned for long, so the finding that is still open is the root.
-        let revised = "I-1 open: root is apiserver-down cp1, was machine-memory-short cp1";
+        let revised = "I-1 open: root cause changed from machine-memory-short on cp1 to apiserver-down on cp1";
         assert_eq!(harness.advance(200, &both[..1]), [revised]);
         harness.advance(700, &[]);
-        assert_eq!(harness.advance(5 + 1, &both[..1]), ["I-2 open: root apiserver-down cp1"], "it is forgotten");
+        assert_eq!(
+            harness.advance(5 + 1, &both[..1]),
+            ["I-2 open: root cause is apiserver-down on cp1"],
+            "it is forgotten"
+        );
     }
 
     #[test]
@@ -692,8 +704,11 @@ mod tests {
         let mut harness = IncidentHarness::default();
         let findings = ["kubelet-down cp1", "kubelet-down cp2", "kubelet-down cp3"];
         harness.advance(1, &findings[..1]);
-        assert_eq!(harness.advance(700, &findings[..2]), ["I-1 open: root kubelet-down cp1; also kubelet-down cp2"]);
-        assert_eq!(harness.advance(10, &findings), ["I-2 open: root kubelet-down cp3"]);
+        assert_eq!(
+            harness.advance(700, &findings[..2]),
+            ["I-1 open: root cause is kubelet-down on cp1; also detected kubelet-down on cp2"]
+        );
+        assert_eq!(harness.advance(10, &findings), ["I-2 open: root cause is kubelet-down on cp3"]);
     }
 
     #[test]
@@ -704,10 +719,13 @@ mod tests {
         harness.advance(10, &[before, down]);
         harness.step_since_s = Some(harness.now_s);
         let new = [before, down, "apiserver-down cp2"];
-        assert_eq!(harness.advance(9, &new), ["I-2 open: new after a step of R-1: root apiserver-down cp2"]);
+        assert_eq!(
+            harness.advance(9, &new),
+            ["I-2 open: started after repair R-1; root cause is apiserver-down on cp2"]
+        );
         harness.step_since_s = None;
         assert_eq!(harness.advance(20, &new), [""; 0]);
         assert_eq!(harness.roots(), [before, "apiserver-down cp2"], "and it stays so when the run is over");
-        assert_eq!(harness.advance(1, &[before, down]), ["I-2 closed: over after 29s"]);
+        assert_eq!(harness.advance(1, &[before, down]), ["I-2 closed: resolved after 29s"]);
     }
 }

@@ -433,18 +433,18 @@ mod tests {
         assert_eq!(
             render_stacked(&sides),
             [
-                "    then  held",
-                "            when: apiserver-down has been open for 1s, 20s are asked; in 19s",
-                "    now   restart-kubelet cp1: restart-service kubelet",
-                "            authority: mode act, armed",
+                "    then      blocked",
+                "                when: apiserver-down has been open for 1s, 20s are asked; in 19s",
+                "    now       restart-kubelet cp1: restart-service kubelet",
+                "                authority: mode act, armed",
             ]
         );
         let columns = render_side_by_side(&sides);
         assert_eq!(
             columns,
             [
-                "  then  held                                        now   restart-kubelet cp1: restart-service",
-                "    when: apiserver-down has been open for 1s, 20s        kubelet",
+                "  then      blocked                                 now       restart-kubelet cp1: restart-service",
+                "    when: apiserver-down has been open for 1s, 20s            kubelet",
                 "      are asked; in 19s                               authority: mode act, armed",
             ]
         );

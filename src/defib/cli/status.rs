@@ -334,7 +334,7 @@ mod tests {
         RecordRow::from_columns(at_ms, at_ms, "prod", kind, body)
     }
 
-    const NOTHING_OPEN: &str = "? UNKNOWN prod at 00:00:00Z: No finding is open.";
+    const NOTHING_OPEN: &str = "? UNKNOWN prod at 00:00:00Z: the journal has no open findings";
 
     /// Renders these rows (newest first) and collapses the output into one line.
     fn rendered(rows: &[RecordRow], platform: Platform) -> String {
@@ -389,14 +389,14 @@ mod tests {
         );
         rows.remove(0);
         let text = rendered(&rows, Platform::Talos);
-        assert!(text.starts_with("✗ OUTAGE prod") && text.contains("cannot be reached at the VIP"), "{text}");
+        assert!(text.starts_with("✗ OUTAGE prod") && text.contains("is unreachable at the VIP"), "{text}");
     }
 
     #[test]
     fn vip_bypass_persists_until_reverted() {
         let route = |direct| json!({"direct": direct, "ready": ["cp2"], "text": "direct to cp2: lost"});
         let mut rows = vec![row(3, "start", json!({"mode": "observe"})), row(2, "route", route(true))];
-        assert!(rendered(&rows, Platform::Talos).contains("route the API works at cp2"));
+        assert!(rendered(&rows, Platform::Talos).contains("route the API is reachable at cp2"));
         rows.insert(0, row(4, "route", route(false)));
         assert!(
             rendered(&rows, Platform::Talos).starts_with(NOTHING_OPEN)
@@ -438,7 +438,7 @@ mod tests {
 
     #[test]
     fn shows_data_age_when_daemon_is_not_running() {
-        let expected = "? defib does not run since 1970-01-01T00:00:01Z (2m 5s ago); what follows is that old";
+        let expected = "? defib is not running. Showing data from 1970-01-01T00:00:01Z (2m 5s ago).";
         assert_eq!(not_running_line(Some(1_000), 126_900), expected);
         assert!(not_running_line(Some(5_000), 1_000).contains("(0s ago)"), "a clock that went back");
     }

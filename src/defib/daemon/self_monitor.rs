@@ -124,7 +124,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let pipe = dir.path().join(PAUSE_FILE);
         assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
-        assert!(read_pause_file(dir.path()).unwrap().contains("no regular file"));
+        assert!(read_pause_file(dir.path()).unwrap().contains("not a regular file"));
         std::fs::remove_file(&pipe).unwrap();
         std::fs::write(&pipe, "racks").unwrap();
         assert_eq!(read_pause_file(dir.path()).unwrap(), "racks");
@@ -143,7 +143,7 @@ mod tests {
         std::fs::remove_file(dir.path().join(PAUSE_FILE)).unwrap();
         std::os::unix::fs::symlink("nowhere", dir.path().join(PAUSE_FILE)).unwrap();
         assert!(
-            read_pause_file(dir.path()).unwrap().contains("cannot be read"),
+            read_pause_file(dir.path()).unwrap().contains("cannot read the pause file"),
             "a link to nowhere pauses all the same"
         );
     }

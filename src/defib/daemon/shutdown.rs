@@ -216,16 +216,20 @@ mod tests {
         let service = RestartableService::Kubelet;
         let restart = unanswered(Action::RestartService { service, timeout: deadline });
         let message = waiting_message(&restart);
-        assert!(message.starts_with("waiting for Talos's answer to restart kubelet on cp1, "), "{message}");
-        assert!(message.contains("ending now would leave it stopped"), "{message}");
+        assert!(
+            message.starts_with("waiting up to two minutes for Talos to complete \"restart kubelet\" on cp1; "),
+            "{message}"
+        );
+        assert!(message.contains("exiting now would leave the service stopped"), "{message}");
         let message = forced_exit_message(&restart, "SIGINT");
         assert!(
-            message.starts_with("SIGINT again: ") && message.ends_with("`talosctl -n 192.0.2.1 service kubelet start`"),
+            message.starts_with("received SIGINT again. ")
+                && message.ends_with("`talosctl -n 192.0.2.1 service kubelet start`"),
             "{message}"
         );
         let container = RestartableContainer::KubeApiserver;
         let message = waiting_message(&unanswered(Action::RestartContainer { container, timeout: deadline }));
-        assert!(message.contains("restart the container kube-apiserver on cp1"), "{message}");
+        assert!(message.contains("\"restart container kube-apiserver\" on cp1"), "{message}");
     }
 
     #[tokio::test]
@@ -246,7 +250,7 @@ mod tests {
         assert_eq!((outcomes.aborted_by, outcomes.take_outcome(&step("a"), "SIGINT")), (None, outcome));
         let unknown = outcomes.take_outcome(&step("b"), "SIGINT");
         assert!(
-            matches!(&unknown, StepOutcome::Unknown(reason) if reason.contains("ended by SIGINT, before")),
+            matches!(&unknown, StepOutcome::Unknown(reason) if reason.contains("shut down (SIGINT) before")),
             "{unknown:?}"
         );
     }

@@ -212,7 +212,7 @@ mod tests {
         assert_eq!((thresholds.value(above), thresholds.value(below)), (60.0, 75.0));
         let violations: Vec<String> =
             thresholds.threshold_order_violations(rule.thresholds).iter().map(ToString::to_string).collect();
-        assert_eq!(violations, ["clear-below-percent must be at most as high as raised-above-percent"]);
+        assert_eq!(violations, ["clear-below-percent must be at most raised-above-percent"]);
         thresholds.set(below, 55.0);
         assert!(thresholds.threshold_order_violations(rule.thresholds).is_empty());
     }

@@ -178,11 +178,11 @@ fn no_machine_is_taken_down_within_five_minutes_of_any_boot() {
     let blocker = evaluate(100).unwrap_err();
     assert_eq!(
         (blocker.text.as_str(), blocker.unblock_condition),
-        ("cp3 booted 1m40s ago; defib waits 5m", UnblockCondition::AtTime(MonotonicTime(800_000)))
+        ("cp3 booted 1m40s ago, and defib waits 5m after a boot", UnblockCondition::AtTime(MonotonicTime(800_000)))
     );
     let last = evaluate(299).unwrap_err();
     assert_eq!(last.unblock_condition, UnblockCondition::AtTime(MonotonicTime(601_000)));
-    assert_eq!(evaluate(300), Ok("no maintenance is under way anywhere".to_owned()));
+    assert_eq!(evaluate(300), Ok("no maintenance is in progress in the cluster".to_owned()));
 }
 
 #[test]
@@ -338,10 +338,16 @@ fn only_a_fresh_response_proves_connectivity() {
     let healthy = || ProbeOutcome::Healthy(containers.empty_probe_data());
     let timeout = || ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect));
     let age_s = containers.max_age().as_secs();
-    assert_eq!(evaluate(&[]).unwrap_err().text, "nothing answers defib. Its own network is probably down");
-    assert_eq!(evaluate(&[observed(containers, 0, healthy())]), Ok("1 probes are answered".to_owned()));
+    assert_eq!(
+        evaluate(&[]).unwrap_err().text,
+        "no probe gets a response, so defib has probably lost network connectivity"
+    );
+    assert_eq!(evaluate(&[observed(containers, 0, healthy())]), Ok("1 of defib's probes got a response".to_owned()));
     let refused = observed(services, 0, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
-    assert_eq!(evaluate(&[observed(containers, age_s, healthy()), refused]), Ok("2 probes are answered".to_owned()));
+    assert_eq!(
+        evaluate(&[observed(containers, age_s, healthy()), refused]),
+        Ok("2 of defib's probes got a response".to_owned())
+    );
     assert!(evaluate(&[observed(containers, age_s + 1, healthy()), observed(services, 0, timeout())]).is_err());
     // Neither shows that the network works now: defib reads its own files locally, and the kernel log is 30 s old.
     let credentials = Observation {
@@ -363,11 +369,11 @@ fn isolated_if_more_nodes_are_unreachable_than_a_serving_quorum_can_spare() {
         let fleet = CrossClusterContext { has_response_outside_cluster: true, ..CrossClusterContext::default() };
         with_context(&store, fleet, &ProbeKind::ALL, |ctx| run_check(&defib_not_isolated::CHECK, ctx))
     };
-    let connected = Ok("a network check address or another cluster answers".to_owned());
+    let connected = Ok("a network check address or another cluster is reachable".to_owned());
     assert_eq!(evaluate(&[], true), connected);
     assert_eq!(evaluate(&["cp1"], true), connected, "three voters spare one");
     let blocker = evaluate(&["cp1", "cp2"], true).unwrap_err();
-    assert!(blocker.text.starts_with("2 nodes do not answer defib"), "{}", blocker.text);
+    assert!(blocker.text.starts_with("etcd has quorum although 2 of the nodes cannot be reached"), "{}", blocker.text);
     assert_eq!(blocker.unblock_condition, UnblockCondition::WhenFindingResolves("machine-unreachable"));
     assert_eq!(evaluate(&["cp1", "cp2"], false), connected, "nobody serves: they may well be dead");
 }
@@ -384,11 +390,11 @@ fn a_machine_waits_for_a_disruptive_run_in_another_cluster_and_a_service_does_no
     let blocker = evaluate(None).unwrap_err();
     assert_eq!(
         (blocker.text.as_str(), blocker.unblock_condition),
-        ("a repair takes a node of another cluster down", UnblockCondition::RunEnds)
+        ("a disruptive repair is in progress in another cluster", UnblockCondition::RunEnds)
     );
     let deadline = Duration::from_secs(60);
     let restart = Action::RestartService { service: RestartableService::Kubelet, timeout: deadline };
-    assert_eq!(evaluate(Some(vec![restart])), Ok("no other repair is running".to_owned()));
+    assert_eq!(evaluate(Some(vec![restart])), Ok("no other repair is in progress".to_owned()));
 }
 
 #[test]
@@ -405,11 +411,13 @@ fn unhealthy_talos_service_counts_as_an_independent_view() {
         ));
         with_cp2_context(&store, |ctx| run_check(&two_sources_confirm_fault::CHECK, ctx))
     };
-    let both = "defib's probe etcd.status fails (response timed out); Talos reports etcd as unhealthy (defib does not check the hypervisor)";
+    let both = "the etcd.status probe fails with response timed out; Talos reports etcd as unhealthy (the hypervisor \
+                is not monitored)";
     assert_eq!(evaluate(Some(false)), Ok(both.to_owned()));
     for healthy in [Some(true), None] {
         let text = evaluate(healthy).unwrap_err().text;
-        let single_view = "there is one: defib's probe etcd.status fails (response timed out). Other sources: Talos reports no fault;";
+        let single_view = "only one does (the etcd.status probe fails with response timed out). Other results: Talos \
+            reports no fault;";
         assert!(text.contains(single_view), "{text}");
     }
 }
@@ -449,7 +457,7 @@ fn not_starved_passes_with_a_note_if_no_source_is_configured() {
             run_check(&not_cpu_starved::CHECK, ctx)
         })
     };
-    assert_eq!(evaluate(&[ProbeKind::NodeServices]), Ok("defib.yaml has no `talos`".to_owned()));
+    assert_eq!(evaluate(&[ProbeKind::NodeServices]), Ok("defib.yaml is missing `talos`".to_owned()));
     assert!(evaluate(&[ProbeKind::MachineMetrics]).is_err(), "a source that has not answered yet is no clearance");
 }
 
@@ -510,8 +518,9 @@ fn next_leader_is_first_voter_with_highest_applied_index() {
         .map_err(|reason| reason.to_string())
         .cloned()
     });
-    assert_eq!(alone, Err("cp2 is the only voter of etcd".to_owned()));
-    let no_candidate = "no other member of etcd can take over: cp1: 1001 entries behind; cp3: 1001 entries behind";
+    assert_eq!(alone, Err("cp2 is the only voting etcd member".to_owned()));
+    let no_candidate = "no other etcd member can take over; cp1 is not eligible (the member is 1001 entries behind); \
+        cp3 is not eligible (the member is 1001 entries behind)";
     assert_eq!(chosen(3_999, 3_999), Err(no_candidate.to_owned()));
 }
 
@@ -540,10 +549,10 @@ fn member_with_an_id_its_peers_do_not_list_is_not_lost() {
                 .map_err(|reason| reason.to_string())
         })
     };
-    let alarmed = Ok("the CORRUPT alarm names this node's member 2 alone".to_owned());
+    let alarmed = Ok("only this node's member 2 has a CORRUPT alarm".to_owned());
     assert_eq!(lost(None), alarmed);
     assert_eq!(lost(Some(2)), alarmed);
-    assert_eq!(lost(Some(9)), Err("it answers as member 9, but the other members list 2".to_owned()));
+    assert_eq!(lost(Some(9)), Err("this node reports member ID 9, but the other members list 2".to_owned()));
 }
 
 #[test]
@@ -569,10 +578,11 @@ fn without_quorum_only_stopped_vms_are_started_and_paused_vms_resumed() {
         })
     };
     let vm = |operation| Action::OperateVm { operation, location: None, timeout: deadline };
-    let unknown_quorum = "defib cannot tell whether etcd has quorum: cp1: defib has not checked etcd's status yet";
+    let unknown_quorum =
+        "defib cannot tell whether etcd has quorum (on cp1, defib has not checked the etcd status yet)";
     assert_eq!(evaluate(VmState::Running, restart()).unwrap_err().text, unknown_quorum);
     assert_eq!(evaluate(VmState::Paused, vm(VmOperation::Reset)).unwrap_err().text, unknown_quorum);
-    let message = |state: &str| format!("etcd on cp2 does not run anyway: pve1 reports the VM as {state}");
+    let message = |state: &str| format!("etcd on cp2 is already down (pve1 reports the VM as {state})");
     assert_eq!(evaluate(VmState::Paused, vm(VmOperation::Resume)), Ok(message("paused")));
     assert_eq!(evaluate(VmState::Stopped, vm(VmOperation::Start)), Ok(message("stopped")));
 }
@@ -586,12 +596,12 @@ fn requires_running_stage_and_a_known_stage_on_the_target_node() {
         store.observe(observation(node, ProbeKind::BootStage, reported));
         with_cp2_context(&store, |ctx| run_check(&no_maintenance_in_progress::CHECK, ctx))
     };
-    let undisturbed_message = Ok("no maintenance is under way anywhere".to_owned());
+    let undisturbed_message = Ok("no maintenance is in progress in the cluster".to_owned());
     assert_eq!(evaluate("cp2", stage("running")), undisturbed_message);
     let other_stages =
         ["unknown", "booting", "installing", "maintenance", "rebooting", "shutting down", "resetting", "upgrading"];
     for name in other_stages.into_iter().chain(["number 9"]) {
-        let text = format!("Talos reports the stage of cp2 as {name}; defib waits until it is running");
+        let text = format!("Talos on cp2 is in the \"{name}\" stage, not \"running\"");
         assert_eq!(evaluate("cp2", stage(name)).unwrap_err().text, text);
         assert!(evaluate("cp1", stage(name)).is_err(), "before a machine is taken down every stage counts");
     }
@@ -627,13 +637,13 @@ fn swapped_addresses_block_both_nodes_but_not_the_third() {
     };
     let deadline = Duration::from_secs(60);
     let restart = || vec![Action::RestartService { service: RestartableService::Kubelet, timeout: deadline }];
-    let matches = Ok("cp2.example.com answers at the address of cp2".to_owned());
+    let matches = Ok("the host at cp2's address reports the hostname cp2.example.com".to_owned());
     assert_eq!(evaluate(&[("cp1", "cp1"), ("cp2", "cp2.example.com")], restart()), matches);
-    let hint = "correct the nodes' addresses in defib.yaml. Two may be swapped";
+    let hint = "correct the node addresses in defib.yaml (two may be swapped)";
     let swapped = evaluate(&[("cp1", "cp1"), ("cp2", "cp3"), ("cp3", "cp2")], restart());
-    assert_eq!(swapped, Err(format!("cp3 answers at the address of cp2; {hint}")));
+    assert_eq!(swapped, Err(format!("the host at cp2's address reports the hostname cp3; {hint}")));
     let twice = evaluate(&[("cp2", "cp2"), ("cp3", "cp2")], restart());
-    assert_eq!(twice, Err(format!("cp2 answers at the address of cp3; {hint}")));
+    assert_eq!(twice, Err(format!("the host at cp3's address reports the hostname cp2; {hint}")));
     let peers_swapped = [("cp1", "cp3"), ("cp2", "cp2"), ("cp3", "cp1")];
     assert!(evaluate(&peers_swapped, restart()).is_ok());
     assert!(
@@ -641,9 +651,9 @@ fn swapped_addresses_block_both_nodes_but_not_the_third() {
         "it goes through every member"
     );
     let unknown = evaluate(&[("cp2", "talos-7f3")], restart()).unwrap_err();
-    assert!(unknown.ends_with("give the node the host name and the address of its machine in defib.yaml"), "{unknown}");
+    assert!(unknown.ends_with("correct the node's name or address in defib.yaml"), "{unknown}");
     assert!(evaluate(&[("cp1", "cp1")], restart()).is_err(), "who answers must be known");
-    assert_eq!(evaluate(&[], vec![Action::CollectDiagnostics]), Ok("it changes nothing".to_owned()));
+    assert_eq!(evaluate(&[], vec![Action::CollectDiagnostics]), Ok("the playbook is read-only".to_owned()));
 }
 
 #[test]
@@ -662,7 +672,7 @@ fn recent_identity_mismatch_blocks_for_five_minutes() {
         with_cp2_context(&store, |ctx| run_check(&machine_identity_matches::CHECK, ctx))
     };
     let blocker = evaluate(299).unwrap_err();
-    assert!(blocker.text.starts_with("cp3 answered at the address of cp2 4m59s ago"), "{}", blocker.text);
+    assert!(blocker.text.starts_with("cp3 responded at cp2's address 4m59s ago"), "{}", blocker.text);
     assert_eq!(blocker.unblock_condition, UnblockCondition::AtTime(MonotonicTime(601_000)));
     assert!(evaluate(300).is_ok());
 }
@@ -744,8 +754,11 @@ fn two_oom_kills_strictly_after_a_run_block_for_an_hour() {
     };
     let blocker = evaluate(3_599, &[600, 100]).unwrap_err();
     assert_eq!(blocker.unblock_condition, UnblockCondition::AtTime(MonotonicTime(601_000)));
-    assert_eq!(evaluate(3_600, &[600, 100]), Ok("p did not run on cp2 within 1h".to_owned()));
-    assert_eq!(evaluate(600, &[600, 100]), Ok("kube-apiserver was OOM-killed 1 times since the last run".to_owned()));
+    assert_eq!(evaluate(3_600, &[600, 100]), Ok("p has not run on cp2 in the last 1h".to_owned()));
+    assert_eq!(
+        evaluate(600, &[600, 100]),
+        Ok("kube-apiserver has not been OOM-killed repeatedly since the last run (kill count 1)".to_owned())
+    );
 }
 
 #[test]
@@ -786,14 +799,14 @@ fn vm_counts_as_frozen_only_if_serving_peers_cannot_reach_it() {
         with_context(&store, CrossClusterContext::default(), sources, |ctx| run_check(&vm_hangs::CHECK, ctx))
     };
     let all_kinds = &ProbeKind::ALL;
-    let hangs = || Ok("cp2 runs and uses 0.4 % of its processors, and its etcd does not answer".to_owned());
+    let hangs = || Ok("cp2 is running at 0.4% CPU, and its etcd member is not responding".to_owned());
     assert_eq!(evaluate(Some([Some(3.0), Some(4.0)]), all_kinds), hangs());
     let blocker = evaluate(Some([Some(3.0), Some(3.0)]), all_kinds).unwrap_err();
-    assert_eq!(blocker.text, "etcd on cp1 reaches all other members");
+    assert_eq!(blocker.text, "etcd on cp1 can reach all other members");
     let blocker = evaluate(None, all_kinds).unwrap_err();
     assert_eq!(
         (blocker.text.as_str(), blocker.unblock_condition),
-        ("defib has not checked etcd's metrics yet", UnblockCondition::ProbeReturnsResult(ProbeKind::EtcdMetrics))
+        ("defib has not checked the etcd metrics yet", UnblockCondition::ProbeReturnsResult(ProbeKind::EtcdMetrics))
     );
     // Metrics that have no source, or that a member does not report, do not block.
     let without_metrics: Vec<_> = all_kinds.iter().copied().filter(|kind| *kind != ProbeKind::EtcdMetrics).collect();
@@ -858,14 +871,20 @@ fn cpu_share_is_raised_only_if_that_helps_and_up_to_1024() {
             run_check(&vm_cpu_starved::CHECK, ctx)
         })
     };
-    let passes = "the VM of cp2 waits for a CPU 80 % of the time, with a share of 100";
+    let passes = "cp2's VM waits for CPU 80% of the time (cpuunits 100)";
     assert_eq!(evaluate(starved.clone()), Ok(passes.to_owned()));
     let blocked_cases = [
-        (VirtualMachine { pressure_cpu_percent: Some(0.0), ..starved.clone() }, "pve1 does not report whether"),
-        (VirtualMachine { pressure_cpu_percent: Some(20.0), ..starved.clone() }, "the VM of cp2 waits for a CPU 20 %"),
+        (VirtualMachine { pressure_cpu_percent: Some(0.0), ..starved.clone() }, "pve1 does not report CPU pressure"),
+        (
+            VirtualMachine { pressure_cpu_percent: Some(20.0), ..starved.clone() },
+            "cp2's VM is waiting for CPU only 20%",
+        ),
         (VirtualMachine { cpu_limit: Some(1.5), ..starved.clone() }, "VM 102 (cp2) has a cpulimit of 1.5"),
-        (VirtualMachine { cpu_units: None, ..starved.clone() }, "pve1 does not report the CPU share of cp2"),
-        (VirtualMachine { cpu_units: Some(1_024), ..starved }, "the VM of cp2 has cpuunits 1024 already"),
+        (
+            VirtualMachine { cpu_units: None, ..starved.clone() },
+            "pve1 does not report the CPU weight (cpuunits) of cp2's VM",
+        ),
+        (VirtualMachine { cpu_units: Some(1_024), ..starved }, "cp2's VM already has cpuunits 1024"),
     ];
     for (vm, expected) in blocked_cases {
         let text = evaluate(vm).unwrap_err().text;

@@ -226,7 +226,11 @@ mod tests {
         let cluster = parse_draft(&sample_draft(50_000, reported_by, Some("https://192.0.2.2:443")));
         assert_eq!((cluster.vip, cluster.ports.apiserver), (None, 443));
         let by_host_name = sample_draft(50_000, reported_by, Some("https://prod.example.org:6443"));
-        assert!(by_host_name.render_yaml().contains("# vip: 192.0.2.100:6443   # the address behind prod.example.org"));
+        assert!(
+            by_host_name.render_yaml().contains(
+                "# vip: 192.0.2.100:6443   # the IP address of prod.example.org, the server in the kubeconfig"
+            )
+        );
         assert_eq!(parse_draft(&by_host_name).vip, None);
     }
 }

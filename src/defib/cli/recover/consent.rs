@@ -278,7 +278,10 @@ mod tests {
             blocked_plan("cp1", api::UnblockCategory::OperatorActs),
             blocked_plan("cp2", api::UnblockCategory::TimePasses),
         ];
-        assert_eq!(plan_display::progress_message(&plans, true), "waiting until a may run on cp2; Ctrl-C ends this");
+        assert_eq!(
+            plan_display::progress_message(&plans, true),
+            "waiting until a can run on cp2 (press Ctrl-C to cancel)"
+        );
     }
 
     #[test]

@@ -303,7 +303,7 @@ mod tests {
             };
             inaction_and_proposal_notices(&build_cluster_state(state_context, status))
                 .iter()
-                .any(|line| line.contains("the journal does not answer"))
+                .any(|line| line.contains("the journal is not responding"))
         };
         assert!(has_notice(Some(&ClusterStatus::default())));
         assert!(!has_notice(Some(&ClusterStatus { is_journal_available: true, ..ClusterStatus::default() })));

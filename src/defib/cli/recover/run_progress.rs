@@ -200,7 +200,7 @@ mod tests {
         };
         let (exit, result, text) = outcome_of("R-7");
         assert_eq!((exit, result), (CliExit::StateUnknown, "cannot-tell"));
-        assert!(text.contains("whether restart-service kubelet on cp1 was done is unknown"), "{text}");
+        assert!(text.contains("The result of restart-service kubelet on cp1 is unknown"), "{text}");
         let (exit, result, text) = outcome_of("R-8");
         assert_eq!((exit, result), (CliExit::Blocked, "held"), "{text}");
         let outcome = StepIntentOutcome::Done;
@@ -209,6 +209,6 @@ mod tests {
         append_and_wait(&journal, WriteBatch { outcomes: vec![ended], ..WriteBatch::default() });
         let (exit, _, text) = outcome_of("R-7");
         assert_eq!(exit, CliExit::StateUnknown);
-        assert!(text.contains("did restart-service kubelet on cp1"), "{text}");
+        assert!(text.contains("R-7 completed restart-service kubelet on cp1"), "{text}");
     }
 }

@@ -584,7 +584,7 @@ mod tests {
         assert!(
             unrecovered.exit_code() == CliExit::Unhealthy
                 && unrecovered.api_recovery_ms.is_none()
-                && unrecovered.summary().contains("NOT back")
+                && unrecovered.summary().contains("did NOT recover")
         );
         let interrupted = RehearsalVerdict::new(
             &scenario,

@@ -137,7 +137,7 @@ fn assert_in_order(screen: &str, texts: &[&str]) {
 #[test]
 fn outage_fits_80_by_24_with_steps_below_the_cause() {
     let screen = TopHarness::new(vec![outage("prod")]).render_text(80, 24);
-    let steps = " why     (likely) the disk is slow\n \
+    let steps = " why     likely cause: the disk is slow\n \
                  you  1. Stop the scrub: zpool scrub -p tank.\n      \
                  2. Then defib -c x recover.\n";
     let top =
@@ -158,7 +158,7 @@ fn stale_data_freezes_duration_and_removes_color() {
     assert!(harness.render_text(80, 24).contains("for 1m06s") && has_color(&mut harness));
     harness.now += SECOND * 10;
     let screen = harness.render_text(80, 24);
-    assert_in_order(&screen, &["STALE: what follows is 12s old", "does not answer", "defib -c x check", "for 1m04s"]);
+    assert_in_order(&screen, &["STALE: last updated 12s ago", "is not responding", "defib -c x check", "for 1m04s"]);
     assert!(!screen.contains("live") && !has_color(&mut harness), "{screen}");
     harness.daemon_data.apply_response(vec![healthy("prod")], &[], harness.now);
     assert_in_order(&harness.render_text(80, 24), &["live", "✓ HEALTHY", "█············▂ 2.0ms"]);
@@ -169,7 +169,7 @@ fn stale_data_freezes_duration_and_removes_color() {
         &[],
         harness.now,
     );
-    assert_in_order(&harness.render_text(80, 24), &["STALE: what follows is 1m old", "loop stands still"]);
+    assert_in_order(&harness.render_text(80, 24), &["STALE: last updated 1m ago", "main loop is stalled"]);
 }
 
 #[test]

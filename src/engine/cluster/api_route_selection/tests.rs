@@ -159,7 +159,7 @@ fn only_ready_server_rejoins_immediately() {
     fixture.observe_apiserver(CP1, true, 3);
     let (direct, ready, message) = fixture.update(true);
     assert_eq!((direct, ready.as_str()), (true, "cp1"));
-    assert_eq!(message.as_deref(), Some("direct to cp1: the VIP is lost"));
+    assert_eq!(message.as_deref(), Some("switched to cp1 because the VIP is unavailable"));
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn direct_route_fails_over_and_ends_once_the_vip_is_healthy() {
     fixture.make_healthy();
     fixture.observe_vip(false);
     assert!(!fixture.update(false).0, "one look is no finding");
-    assert_eq!(fixture.update(true).2.as_deref(), Some("direct to cp2: the VIP is lost"));
+    assert_eq!(fixture.update(true).2.as_deref(), Some("switched to cp2 because the VIP is unavailable"));
     assert_eq!(fixture.update(true).2, None, "said once");
     fixture.observe_apiserver(CP2, false, 3);
     assert_eq!(fixture.update(true).2.as_deref(), Some("direct to cp3"));
@@ -204,7 +204,10 @@ fn direct_route_fails_over_and_ends_once_the_vip_is_healthy() {
     fixture.advance(2);
     fixture.observe_vip(true);
     let (direct, _, message) = fixture.update(false);
-    assert_eq!((direct, message.as_deref()), (false, Some("as configured again: the VIP is well")));
+    assert_eq!(
+        (direct, message.as_deref()),
+        (false, Some("switched back to the configured endpoint because the VIP is healthy"))
+    );
 }
 
 #[test]

@@ -66,7 +66,7 @@ fn busy_host_is_reported_only_in_clusters_that_run_on_it() {
         let status = fleet.cluster_status(&cluster.to_owned()).unwrap();
         status.findings.iter().map(|finding| format!("{}: {}", finding.key, finding.evidence_text)).collect()
     };
-    let busy = |node: &str| vec![format!("host-busy {node}: pve1 uses 95 % of its CPU (limit 80 %)")];
+    let busy = |node: &str| vec![format!("host-busy {node}: pve1 is at 95% CPU (threshold 80%)")];
     assert_eq!(findings("blue"), busy("blue-cp1"));
     assert_eq!(findings("green"), busy("green-cp1"));
     assert_eq!(findings("red"), Vec::<String>::new());
@@ -129,11 +129,12 @@ fn steps_name_vm_ids_and_host_even_after_the_load_ends() {
     let busy = HypervisorHost { scrubbing_pool: Some("tank".to_owned()), ..host(99.0, 201, 9.5) };
     let rules = ["host-starved", "host-busy", "voters-share-host"];
     let while_busy = render_steps(std::slice::from_ref(&busy), &rules);
-    assert!(while_busy.contains("Pause the scrub on pve1: `zpool scrub -p tank`."), "{while_busy}");
+    assert!(while_busy.contains("Pause the ZFS scrub on pve1: `zpool scrub -p tank`."), "{while_busy}");
     let after_busy = render_steps(&[busy, host(20.0, 202, 0.8)], &rules);
-    assert!(after_busy.contains("at another hour.\n"), "{after_busy}");
+    assert!(after_busy.contains("or reschedule it.\n"), "{after_busy}");
     for text in [while_busy, after_busy] {
-        for command in ["on pve1: `qm set 201 --cpulimit 4`", "`qm migrate 201 pve3 ", "On pve1: `qm migrate 102 pve3 "]
+        for command in
+            ["on pve1: `qm set 201 --cpulimit 4`", "`qm migrate 201 pve3 ", "off pve1: `qm migrate 102 pve3 "]
         {
             assert!(text.contains(command), "{text}");
         }

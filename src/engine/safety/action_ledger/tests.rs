@@ -345,7 +345,10 @@ fn disruption_limits_apply_across_playbooks_per_node_and_fleet() {
     let status = budget_in_fleet(&empty, "n", &reboot, full, at);
     assert_eq!(status.retry_after, Some(Duration::from_secs(3_000)));
     let message = status.reason.to_string();
-    assert!(message == "limit reached for taking nodes down: all clusters: 2 of 6 runs in 1h", "{message}");
+    assert!(
+        message == "rate limit for disruptive repairs reached (2 of 6 runs used on all clusters in the last 1h)",
+        "{message}"
+    );
     assert_eq!(budget_in_fleet(&empty, "n", &restart_playbook(), full, at).retry_after, None);
 }
 

@@ -53,9 +53,9 @@ fn dates_version_change_between_two_probes() {
         assert_eq!(feed(changes, at_s, "cp1", facts), NONE);
     }
     assert_eq!(feed(changes, 10, "cp2", talos("v2")), NONE, "another node");
-    assert_eq!(feed(changes, 200, "cp1", talos("v2")), ["5..200 Talos on cp1 went from v1 to v2"]);
-    assert_eq!(feed(changes, 201, "cp1", etcd("3.6")), ["6..201 etcd on cp1 went from 3.5 to 3.6"]);
-    assert_eq!(feed(changes, 202, "cp1", kubernetes("v9")), ["7..202 Kubernetes on cp1 went from v8 to v9"]);
+    assert_eq!(feed(changes, 200, "cp1", talos("v2")), ["5..200 Talos on cp1 changed from v1 to v2"]);
+    assert_eq!(feed(changes, 201, "cp1", etcd("3.6")), ["6..201 etcd on cp1 changed from 3.5 to 3.6"]);
+    assert_eq!(feed(changes, 202, "cp1", kubernetes("v9")), ["7..202 Kubernetes on cp1 changed from v8 to v9"]);
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn records_membership_change_once_despite_late_reports() {
     for node in ["cp1", "cp2"] {
         assert_eq!(feed(changes, 0, node, list(7, &[1, 2, 3])), NONE);
     }
-    let both = ["0..10 the member cp3 left etcd", "0..10 the member cp4 joined etcd"];
+    let both = ["0..10 member cp3 left etcd", "0..10 member cp4 joined etcd"];
     assert_eq!(feed(changes, 10, "cp1", list(7, &[1, 2, 4])), both);
     assert_eq!(feed(changes, 11, "cp2", list(7, &[1, 2, 3])), NONE, "it is cut off");
     assert_eq!(feed(changes, 9_000, "cp2", list(7, &[1, 2, 4])), NONE, "it has caught up");
@@ -106,7 +106,7 @@ fn records_log_line_or_task_once_within_an_hour() {
             ..HypervisorHost::default()
         }))
     };
-    let expected = "3900..3900 ann@pve began the task qmigrate for guest 101 on pve1";
+    let expected = "3900..3900 ann@pve started a qmigrate task for VM 101 on pve1";
     assert_eq!(feed(changes, 4_100, "cp1", host(&[3_900, 10])), [expected]);
     assert_eq!(changes.history().last().unwrap().node.as_deref(), Some("cp1"));
     for list in [&[3_900, 10][..], &[], &[10], &[3_900, 10]] {
