@@ -38,6 +38,13 @@ struct ReceivedRequest {
     body: String,
 }
 
+/// The root cause in the title of a notification about [`CliTestEnv::with_outage`].
+const OUTAGE_CAUSE: &str = "the API server on cp1 is not running (possible cause)";
+
+fn collapse_whitespace(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
 fn wall_clock_now() -> UnixMs {
     defib_system::clock::Clock::start().now().wall
 }
@@ -150,7 +157,7 @@ fn outage_notice_matches_status_and_notify_test_reports_each_response() {
     assert_eq!((&notice["event"], &notice["state"]), (&"outage".into(), &"outage".into()), "{notice:#}");
     assert_eq!(
         (ntfy_request.headers["title"].as_str(), ntfy_request.headers["priority"].as_str()),
-        ("prod: Outage", "5")
+        (format!("prod: Outage - {OUTAGE_CAUSE}").as_str(), "5")
     );
     assert_eq!(ntfy_request.body, notice["text"]);
     let (_, status) = env.run_defib_json(&["status", "--output", "json"]);
@@ -163,11 +170,15 @@ fn outage_notice_matches_status_and_notify_test_reports_each_response() {
     assert!(env.run_defib(&["history"]).1.contains("notice    prod: Outage"));
 
     let (code, stdout, _) = env.run_defib(&["notify", "test"]);
-    assert_eq!((code, stdout.matches(" took it").count()), (0, 3), "{stdout}");
+    assert_eq!((code, stdout.matches(" accepted the notification").count()), (0, 3), "{stdout}");
     assert_eq!(inbox.requests_to("/uuid/log").len(), 1);
     inbox.status.store(403, Ordering::Relaxed);
     let (code, stdout, _) = env.run_defib(&["notify", "test"]);
-    assert_eq!((code, stdout.matches("did not take it: it answers with status 403").count()), (4, 3), "{stdout}");
+    assert_eq!(
+        (code, collapse_whitespace(&stdout).matches("failed: the receiver returned HTTP status 403").count()),
+        (4, 3),
+        "{stdout}"
+    );
     assert_eq!(daemon.terminate().1, 0);
 }
 
@@ -181,7 +192,7 @@ fn delivery_counts_only_if_the_response_body_confirms_it() {
     for body in ["<html>Sign in</html>", "{\"error\":\"forbidden\"}", "OK (not found)"] {
         *inbox.response_body_override.lock().unwrap() = Some(body);
         let (code, stdout, _) = env.run_defib(&["notify", "test"]);
-        assert_eq!((code, stdout.matches("did not take it").count()), (4, 3), "{stdout}");
+        assert_eq!((code, stdout.matches("✗ delivery to ").count()), (4, 3), "{stdout}");
     }
 }
 
@@ -199,12 +210,23 @@ fn rehearsal_is_notified_to_its_end_and_labelled() {
         requests.len() > 1 && requests.iter().all(|request| request.headers["title"].starts_with("REHEARSAL ")),
         "{requests:#?}"
     );
-    let last = requests.last().unwrap();
-    assert!(format!("{} {}", last.headers["title"], last.body).contains("recovered after"), "{last:#?}");
+    for request in &requests {
+        assert!(request.headers["title"].chars().count() + request.body.chars().count() <= 500, "{request:#?}");
+    }
+    let symptom = "the Kubernetes API is unreachable at the VIP";
+    let outage = &requests[0];
+    assert_eq!(outage.headers["title"], format!("REHEARSAL model: Outage - {symptom} (cause unknown)"));
+    assert_eq!(outage.body.matches("Next step → ").count(), 1, "{outage:#?}");
+    let recovery = requests.last().unwrap();
+    let duration = recovery.headers["title"].strip_prefix("REHEARSAL model: Healthy, recovered after an outage of ");
+    assert!(duration.is_some_and(|duration| duration.starts_with("1m")), "{recovery:#?}");
+    let cause = format!("\nRoot cause: unknown. Symptom: {symptom}.\n");
+    let fix = "\nResolution: defib fixed the problem by running revive-vip on cp";
+    assert!(recovery.body.contains(&cause) && recovery.body.contains(fix), "{recovery:#?}");
 
     std::fs::remove_file(env.path_in_temp_dir("ntfy")).unwrap();
     let (code, stdout, stderr) = rehearse();
-    assert!(code == 2 && stdout.is_empty() && stderr.contains("notify ntfy: the file cannot be used"), "{stderr}");
+    assert!(code == 2 && stdout.is_empty() && stderr.contains("receiver ntfy: cannot use the file"), "{stderr}");
 }
 
 #[test]
@@ -221,12 +243,13 @@ fn simultaneous_outages_are_one_message_except_for_alertmanager() {
     let ntfy_request = &inbox.requests_to("/topic")[0];
     // In the order in which they failed.
     assert!(
-        ["prod, edge: Outage", "edge, prod: Outage"].contains(&ntfy_request.headers["title"].as_str()),
+        ["prod, edge: Outage", "edge, prod: Outage"]
+            .contains(&ntfy_request.headers["title"].split(" - ").next().unwrap()),
         "{ntfy_request:?}"
     );
     let alerts = || inbox.requests_to("/team/api/v2/alerts").into_iter().map(|sent| sent.body).collect::<String>();
     wait_until("there is an alert for each", || {
-        ["prod", "edge"].iter().all(|name| alerts().contains(&format!("\"summary\":\"{name}: Outage\"")))
+        ["prod", "edge"].iter().all(|name| alerts().contains(&format!("\"summary\":\"{name}: Outage - ")))
     });
     assert_eq!(inbox.requests_to("/topic").len(), 1);
 }
@@ -245,7 +268,10 @@ fn a_receiver_that_hangs_delays_nobody_and_its_address_is_in_no_log() {
     assert!(status["clusters"][0]["age_ms"].as_u64().unwrap() < 5_000, "the loop goes round: {status:#}");
     daemon.signal(Signal::SIGTERM);
     let log = daemon.read_stderr();
-    assert!(log.contains("a message was not taken") && !log.contains(HANGING_PATH) && !log.contains("/topic"), "{log}");
+    assert!(
+        log.contains("failed to deliver a notification") && !log.contains(HANGING_PATH) && !log.contains("/topic"),
+        "{log}"
+    );
 }
 
 #[test]
@@ -259,7 +285,7 @@ fn an_address_can_be_a_credential_that_systemd_hands_over() {
     assert!(test.env("CREDENTIALS_DIRECTORY", env.temp_dir.path()).output().unwrap().status.success());
     assert_eq!(inbox.requests_to("/topic").len(), 1);
     let stdout = String::from_utf8(test.env_remove("CREDENTIALS_DIRECTORY").output().unwrap().stdout).unwrap();
-    assert!(stdout.contains("systemd hands it to the service alone"), "{stdout}");
+    assert!(collapse_whitespace(&stdout).contains("systemd provides this credential only to the service"), "{stdout}");
 }
 
 /// The number of kills in a normal test run. `make kills` uses more.
@@ -353,13 +379,13 @@ fn a_message_arrives_through_every_kill_and_always_with_the_same_key() {
             let written = || JournalReader::open(&env.journal_dir())?.recent_records(1, None, &["notice"]);
             let began = Instant::now();
             while !written().is_ok_and(|page| !page.rows.is_empty()) {
-                assert!(began.elapsed() < Duration::from_secs(60), "no outage is told");
+                assert!(began.elapsed() < Duration::from_secs(60), "no notification was recorded");
                 std::thread::sleep(Duration::from_millis(1));
             }
         } else if number <= kills / 2 {
             wait_until("it is sent", || inbox.requests().len() > before);
         } else {
-            wait_until("it runs", || env.run_defib(&["status"]).1.contains("defib runs"));
+            wait_until("it runs", || env.run_defib(&["status"]).1.contains("defib is in "));
         }
         std::thread::sleep(Duration::from_micros(number * 7_919 % 20_000));
         daemon.signal(Signal::SIGKILL);

@@ -58,7 +58,7 @@ impl ScrapedOutageSimulation {
 
     /// Waits until the story ends.
     fn await_scenario_end(&mut self) {
-        assert!(self.lines.any(|line| line.unwrap().contains("it goes on")));
+        assert!(self.lines.any(|line| line.unwrap().contains("The simulation continues")));
     }
 }
 
@@ -153,8 +153,8 @@ fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
         return;
     }
     let env = CliTestEnv::with_outage();
-    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -keyout metrics.key -out metrics.crt \
-                   -subj /CN=defib -addext subjectAltName=IP:127.0.0.1";
+    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -keyout metrics.key -out \
+        metrics.crt -subj /CN=defib -addext subjectAltName=IP:127.0.0.1";
     let generated = Command::new("openssl").args(request.split_whitespace()).current_dir(env.temp_dir.path()).output();
     assert!(generated.unwrap().status.success());
     std::fs::write(env.path_in_temp_dir("token"), "a-token\n").unwrap();

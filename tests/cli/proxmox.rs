@@ -38,9 +38,9 @@ fn each_unusable_file_is_reported_with_its_location() {
     assert_eq!((code, stdout.as_str()), (2, ""), "{stderr}");
     for part in [
         "defib.yaml:16:16: hypervisor rack1: ",
-        "ca.pem is not PEM",
-        "defib.yaml:15:26: hypervisor rack1: the file that `token-secret-file` names cannot be read: its first line is empty",
-        "hypervisor rack1: every user of this host can read the secret of defib@pve!act: run chmod 600 ",
+        "ca.pem is not a PEM file",
+        "defib.yaml:15:26: hypervisor rack1: cannot read `token-secret-file`: the first line is empty",
+        "hypervisor rack1: the secret for defib@pve!act is world-readable; run chmod 600 ",
     ] {
         assert!(stderr.contains(part), "{part}: {stderr}");
     }
@@ -79,10 +79,10 @@ fn token_commands_grant_only_the_required_privileges() {
             "pveum acl modify /vms/ID_OF_cp2 --roles DefibAct --tokens 'defib@pve!act'",
         ]
     );
-    for part in ["ID_OF_", "pve-root-ca.pem", "Write it into "] {
+    for part in ["ID_OF_", "pve-root-ca.pem", "Save it to "] {
         assert!(stdout.lines().any(|line| line.starts_with('#') && line.contains(part)), "{part}: {stdout}");
     }
 
     let (code, stdout, stderr) = CliTestEnv::new().run_defib(&["credentials", "proxmox"]);
-    assert!(code == 2 && stdout.is_empty() && stderr.contains("names no hypervisor"), "{stderr}");
+    assert!(code == 2 && stdout.is_empty() && stderr.contains("no hypervisor is configured"), "{stderr}");
 }

@@ -91,7 +91,7 @@ impl SimulatedOutageDaemon {
             &exit_code_stdout_stderr(self.spawn("history --limit 1000").wait_with_output().unwrap()).1,
         );
         let run = |after: &str| after.split([' ', ',']).skip(1).take(3).collect::<Vec<_>>().join(" ");
-        let mut runs = Vec::from_iter(history.split("asked for R-").skip(1).map(run));
+        let mut runs = Vec::from_iter(history.split("requested R-").skip(1).map(run));
         runs.sort();
         runs
     }
@@ -139,9 +139,12 @@ fn one_confirmation_covers_three_nodes_and_exit_code_reflects_the_cluster() {
         rehearsal.requested_runs(),
         ["cp1", "cp2", "cp3"].map(|node| format!("prioritise-control-plane on {node}"))
     );
-    assert!(output.contains("and then 2 more as listed? [y/N]") && output.matches("[y/N]").count() == 1, "{output}");
+    assert!(
+        output.contains("followed by 2 more as listed above? [y/N]") && output.matches("[y/N]").count() == 1,
+        "{output}"
+    );
     // cp3 stays frozen, and the API servers may still be in back-off.
-    let last = output.rsplit_once("MODEL").unwrap().1;
+    let last = output.rsplit_once("SIMULATION").unwrap().1;
     assert!(code == 5 && last.contains("▼ DEGRADED") || code == 1 && last.contains("✗ OUTAGE"), "{code}: {output}");
 }
 
@@ -160,7 +163,10 @@ fn yes_flag_runs_one_action_and_skips_nodes_not_in_the_plan() {
     let finished = rehearsal.spawn(&format!("{RECOVER_PLACEBO} --yes --until-well")).wait_with_output().unwrap();
     let code = finished.status.code();
     let output = collapse_whitespace(&exit_code_stdout_stderr(finished).1);
-    assert!(code == Some(1) && output.contains("placebo on cp1 was not in the plan, and needs a new yes"), "{output}");
+    assert!(
+        code == Some(1) && output.contains("placebo on cp1 was not part of the plan and needs a new confirmation"),
+        "{output}"
+    );
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1", "placebo on cp2", "placebo on cp3"]);
 }
 
@@ -172,12 +178,12 @@ fn pause_revokes_the_confirmation() {
     wait_until("the first action is done", || {
         exit_code_stdout_stderr(rehearsal.spawn("history --limit 1000").wait_with_output().unwrap())
             .1
-            .contains("acted ")
+            .contains(" action    R-")
     });
     assert_eq!(rehearsal.json("pause --reason racks").0, 0);
     let (code, output, _) = exit_code_stdout_stderr(recovering.wait_with_output().unwrap());
     assert!(
-        code == 1 && collapse_whitespace(&output).contains("paused defib: racks; nothing more was done"),
+        code == 1 && collapse_whitespace(&output).contains("paused defib (racks); nothing more was done"),
         "{code}: {output}"
     );
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1"]);
@@ -193,7 +199,7 @@ fn new_root_cause_revokes_the_confirmation() {
         wait_until("etcd hangs", || rehearsal.cluster_status()["incidents"].to_string().contains("etcd-member-hung"))
     };
     let (code, output) = rehearsal.confirm(RECOVER_PLACEBO, await_hang);
-    assert!(code == 3 && output.contains("there is a new cause: etcd on cp2 runs, but does not answer"), "{output}");
+    assert!(code == 3 && output.contains("a new root cause was detected (etcd on cp2 is unresponsive)"), "{output}");
     assert_eq!(rehearsal.requested_runs(), [""; 0]);
 }
 
@@ -233,7 +239,7 @@ fn regression_revokes_the_confirmation() {
     let recovering = rehearsal.spawn(&format!("--config relayed/defib.yaml {RECOVER_PLACEBO} --yes --until-well"));
     let (code, output, stderr) = exit_code_stdout_stderr(recovering.wait_with_output().unwrap());
     let output = collapse_whitespace(&output);
-    assert!(code == 1 && output.contains("got worse after an action: 2 of 3 voters serve"), "{output}{stderr}");
+    assert!(code == 1 && output.contains("got worse after an action (2 of 3 voters serve)"), "{output}{stderr}");
     assert!(output.contains("THEN placebo on cp2") && output.contains("DEFIB HAS STOPPED ACTING"), "{output}");
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1"]);
 }

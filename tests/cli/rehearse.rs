@@ -49,12 +49,14 @@ fn back_off_scenario_restarts_kubelet() {
     let count = |source: &str, text: &str| {
         lines.iter().filter(|line| line["who"] == source && line["text"].as_str().unwrap().contains(text)).count()
     };
-    assert_eq!((count("model", "BREAK"), count("model", "MEND"), count("model", "DO ")), (2, 1, 1));
-    assert!(count("defib", "a MODEL") == 1 && count("defib", " recovered") == 1);
+    assert_eq!((count("model", "BREAK"), count("model", "FIX "), count("model", "DO ")), (2, 1, 1));
+    assert!(count("defib", "(SIMULATION)") == 1 && count("defib", " succeeded: ") == 1);
     // Evidence is collected from the two nodes that respond while quorum is lost, which changes nothing.
-    assert!(
-        count("defib", " quorum-lost on ") == 2 && count("defib", " told: ") == 2 && count("defib", "decision") == 3
-    );
+    for run in ["R-1", "R-2"] {
+        assert_eq!(count("defib", &format!("decision  {run} quorum-lost on ")), 1, "{run}");
+        assert_eq!(count("defib", &format!("run       {run} completed: ")), 1, "{run}");
+    }
+    assert_eq!(count("defib", "decision"), 3);
     // The first line names the directory.
     let again = rehearse(&["back-off"]).1;
     assert!(again["lines"].as_array().unwrap()[1..] == lines[1..], "the same seed tells the same");
@@ -79,11 +81,15 @@ fn incident_b_is_diagnosed_and_left_to_the_operator() {
     assert_eq!(code, 0, "{verdict:#}");
     assert_eq!(verdict["roots"][0]["finding"], "machine-memory-short", "{verdict:#}");
     let now = verdict["now"]["sentence"].as_str().unwrap();
-    assert!(now.starts_with("People can use the cluster. There were ") && now.contains(" outages "), "{verdict:#}");
+    assert!(
+        now.starts_with("The API is up") && now.contains(". There were ") && now.ends_with(" recent outages."),
+        "{verdict:#}"
+    );
     assert_eq!(verdict["actions"], serde_json::json!([]), "no restart helps a machine that is too small");
     let advice = verdict["prevention"].as_str().unwrap();
-    assert!(advice.starts_with("Give cp1 more memory, 3 GiB → 5 GiB: API server 1.5, etcd 0.4, "), "{advice}");
-    assert!(advice.contains("On pve1: `qm set 101 --memory 5120`"), "{advice}");
+    let usage = "Memory usage at the last OOM kill: API server 1.5 GiB, etcd 0.4 GiB, ";
+    assert!(advice.starts_with(&format!("Give cp1 more memory (3 GiB → 5 GiB). {usage}")), "{advice}");
+    assert!(advice.contains("On pve1, run `qm set 101 --memory 5120`"), "{advice}");
     assert!(!verdict["open"].to_string().contains("oom-killed"), "more memory ends the kills: {verdict:#}");
     let blockers: u64 = verdict["holds"].as_object().unwrap().values().filter_map(Value::as_u64).sum();
     assert!(blockers > 5, "{verdict:#}");
@@ -120,7 +126,7 @@ fn rehearsal_journal_is_marked_as_a_model_and_refuses_probes_and_actions() {
     };
     for (arguments, expected) in [(["history"], 0), (["status"], 4)] {
         let (code, stdout, stderr) = defib(&arguments);
-        assert!(stdout.contains("MODEL") && code == expected, "{arguments:?} {code}: {stdout}{stderr}");
+        assert!(stdout.contains("SIMULATION") && code == expected, "{arguments:?} {code}: {stdout}{stderr}");
     }
     for arguments in [["history", "--output", "json"], ["status", "--output", "json"]] {
         let value: Value = serde_json::from_str(&defib(&arguments).1).unwrap();
@@ -140,14 +146,14 @@ fn rehearsal_journal_is_marked_as_a_model_and_refuses_probes_and_actions() {
     for arguments in refused {
         let (code, stdout, stderr) = defib(arguments);
         assert_eq!((code, stdout.as_str()), (2, ""), "{arguments:?}: {stderr}");
-        for expected in ["MODEL", name, "nothing is done", "history", "defib rehearse"] {
+        for expected in ["SIMULATION", name, "nothing was done", "history", "defib rehearse"] {
             assert!(stderr.contains(expected), "{arguments:?} {expected}: {stderr}");
         }
-        assert!(!stderr.contains("one look"), "{arguments:?}: {stderr}");
+        assert!(!stderr.contains("one-time check"), "{arguments:?}: {stderr}");
     }
     assert_eq!(rows(), before, "nothing was written");
     let (code, _, stderr) = defib(&["run"]);
-    assert!(code == 2 && stderr.contains("a rehearsal's"), "{code}: {stderr}");
+    assert!(code == 2 && stderr.contains("belongs to a rehearsal"), "{code}: {stderr}");
     let (code, _, stderr) = exit_code_stdout_stderr(
         Command::new(DEFIB_BIN)
             .args(["rehearse", "kill-kubelet", "--journal", name])
@@ -162,7 +168,7 @@ fn rehearsal_journal_is_marked_as_a_model_and_refuses_probes_and_actions() {
 fn scenario_list_is_marked_simulated() {
     let (code, text, _) =
         exit_code_stdout_stderr(Command::new(DEFIB_BIN).args(["rehearse", "--list"]).output().unwrap());
-    assert!(code == 0 && text.starts_with("MODEL: ") && text.contains("\nincident-a "), "{text}");
+    assert!(code == 0 && text.starts_with("SIMULATION: ") && text.contains("\nincident-a "), "{text}");
     let (code, listed) = rehearse(&["--list"]);
     assert_eq!((code, &listed["model"]), (0, &Value::Bool(true)));
 }
@@ -184,13 +190,13 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_a_model() {
     while let Some(Ok(line)) = lines.next() {
         output.push_str(&line);
         output.push('\n');
-        if line.contains("it goes on") {
+        if line.contains("The simulation continues") {
             break;
         }
     }
     let _daemon = ChildGuard(child);
     assert!(
-        output.split_whitespace().collect::<Vec<_>>().join(" ").contains("named a node whose API worked")
+        output.split_whitespace().collect::<Vec<_>>().join(" ").contains("showed which API server still worked")
             && output.contains(&listen),
         "{output}"
     );
@@ -199,7 +205,7 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_a_model() {
         let mut client = Command::new(DEFIB_BIN);
         let (code, stdout, stderr) =
             exit_code_stdout_stderr(client.arg("--config").arg(&config).arg(command).output().unwrap());
-        assert!(code == 0 && stdout.contains("MODEL"), "{command} {code}: {stdout}{stderr}");
+        assert!(code == 0 && stdout.contains("SIMULATION"), "{command} {code}: {stdout}{stderr}");
     }
     let mut pause = Command::new(DEFIB_BIN);
     pause.arg("--config").arg(&config).args(["pause", "--reason", "a word", "--for", "1h", "--output", "json"]);
@@ -214,7 +220,7 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_a_model() {
     };
     let page = get("/clusters/model");
     let metrics = get("/metrics");
-    assert!(page.contains("id=\"model\"") && page.contains("MODEL model"), "{page}");
+    assert!(page.contains("id=\"model\"") && page.contains("SIMULATION model"), "{page}");
     assert!(metrics.contains("\ndefib_model 1\n"), "{metrics}");
 }
 
@@ -227,7 +233,7 @@ fn status_looks_the_same_with_and_without_a_daemon() {
         command.args(["rehearse", story, "--speed", "max", "--keep", "--journal"]).arg(dir.path().join("kept"));
         let mut daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
         let mut lines = std::io::BufRead::lines(std::io::BufReader::new(daemon.0.stdout.take().unwrap()));
-        assert!(lines.any(|line| line.unwrap().contains("it goes on")));
+        assert!(lines.any(|line| line.unwrap().contains("The simulation continues")));
         let defib = |arguments: &[&str]| {
             exit_code_stdout_stderr(
                 Command::new(DEFIB_BIN).args(arguments).current_dir(dir.path().join("kept")).output().unwrap(),
@@ -239,7 +245,7 @@ fn status_looks_the_same_with_and_without_a_daemon() {
         daemon.0.kill().unwrap();
         daemon.0.wait().unwrap();
         let (code, without, _) = defib(&["status"]);
-        assert!(code == 4 && without.starts_with("? the rehearsal is over"), "{without}");
+        assert!(code == 4 && without.starts_with("? The rehearsal has ended"), "{without}");
         assert!(with.contains(first) && with.contains("PAUSED"), "{with}");
         assert_eq!(cluster_lines(&with), cluster_lines(&without), "\n{with}\n{without}");
     }
@@ -249,7 +255,7 @@ fn status_looks_the_same_with_and_without_a_daemon() {
 fn cluster_lines(screen: &str) -> Vec<String> {
     // A wrapped line continues after at least four spaces, as further steps do.
     let screen = screen.replace("\n    ", " ");
-    let daemon_prefixes = ["? the rehearsal", "  defib ", "defib runs", "MORE", "last: ", "  … not shown"];
+    let daemon_prefixes = ["? The rehearsal", "  defib ", "defib is in ", "MORE", "LAST  ", "  … not shown"];
     let lines = screen
         .lines()
         .filter(|line| !line.is_empty() && !daemon_prefixes.iter().any(|prefix| line.starts_with(prefix)));
@@ -285,7 +291,7 @@ fn assert_fits_on_terminal(arguments: &[&str], commands: &[&str]) {
     let mut story = String::new();
     for line in lines.map_while(Result::ok) {
         story.push_str(&format!("{line}\n"));
-        if line.contains("sees that the API cannot be reached") {
+        if line.contains("detected that the Kubernetes API is unreachable") {
             break;
         }
     }
@@ -371,7 +377,7 @@ fn dashboard_streams_updates_during_outage() {
     command.args(["rehearse", "incident-b", "--speed", "40", "--listen", &listen]);
     let mut child = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
     let mut lines = std::io::BufRead::lines(std::io::BufReader::new(child.0.stdout.take().unwrap()));
-    assert!(lines.any(|line| line.unwrap().contains("the dashboard: ")));
+    assert!(lines.any(|line| line.unwrap().contains("Simulation dashboard: ")));
     let drain = std::thread::spawn(move || lines.count());
     let mut stream = std::net::TcpStream::connect(&listen).unwrap();
     // HTTP/1.0 avoids chunked encoding.
@@ -399,7 +405,7 @@ fn without_a_story_it_is_incident_a_and_in_mode_ask_nothing_runs_unless_it_is_ap
     let (code, report) = rehearse(&["--mode", "ask"]);
     assert_eq!((code, report["story"].as_str(), report["mode"].as_str()), (0, Some("incident-a"), Some("ask")));
     assert!(
-        report["verdict"]["actions"] == serde_json::json!([]) && report["lines"].to_string().contains("proposed for")
+        report["verdict"]["actions"] == serde_json::json!([]) && report["lines"].to_string().contains(" for approval")
     );
 }
 
@@ -422,11 +428,14 @@ fn printed_approve_command_works_verbatim() {
     };
     // Suggested steps name `check`, which cannot probe a model.
     let (code, text, _) = run_in_shell(&format!("{} check", printed.split(" approve ").next().unwrap()));
-    assert!(code == 1 && text.contains("MODEL") && text.contains("OUTAGE"), "{text}");
+    assert!(code == 1 && text.contains("SIMULATION") && text.contains("OUTAGE"), "{text}");
     let (code, text, stderr) = run_in_shell(&printed);
     assert_eq!(code, 0, "{text}{stderr}");
     let rest = lines.collect::<Vec<_>>().join(" ").split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(rest.contains("ran revive-vip on cp") && rest.contains("(an unproven playbook)"), "{rest}");
+    assert!(
+        rest.contains("ran revive-vip on cp") && rest.contains("this playbook is tested only in simulation"),
+        "{rest}"
+    );
     assert!(child.0.wait().unwrap().success());
 }
 
@@ -444,7 +453,9 @@ fn scenarios_are_grouped_by_symptom() {
 
 #[test]
 fn a_summary_names_what_defib_saw_or_could_not_check_even_without_an_incident() {
-    for (story, cause) in [("wrong-clock", "cause the clock of cp1"), ("hypervisor-hung", "defib could not check")] {
+    for (story, cause) in
+        [("wrong-clock", "root cause the clock on cp1"), ("hypervisor-hung", "defib could not run the host-busy check")]
+    {
         let (_, text, _) = exit_code_stdout_stderr(
             Command::new(DEFIB_BIN).args(["rehearse", story, "--speed", "max"]).output().unwrap(),
         );

@@ -88,7 +88,7 @@ fn reload_applies_all_changes_and_preserves_ages_limits_and_pauses() {
     assert_eq!((status["clusters"].as_array().unwrap().len(), &status["clusters"][0]["mode"]), (2, &"observe".into()));
     assert_eq!(preserved_state(&env), before);
     assert_eq!(count_in_history(&env, "reload    "), 1);
-    assert!(env.run_defib(&["reload"]).1.contains("nothing has changed"));
+    assert!(env.run_defib(&["reload"]).1.contains("has not changed since it was loaded"));
 
     // Removes the cluster with SIGHUP, then adds it again.
     let original = read_file(&env.path_in_temp_dir("defib.yaml"));
@@ -117,17 +117,21 @@ fn invalid_file_changes_nothing_and_every_error_has_its_line() {
     edit_config(&env, "mode: act", "mode: observ\ncanaries: [nonsense]");
     let (code, stdout, stderr) = env.run_defib(&["reload"]);
     assert_eq!((code, stdout.as_str()), (2, ""), "{stderr}");
-    for part in ["defib.yaml:1:7: mode \"observ\"", "defib.yaml:2:12: canary \"nonsense\"", "goes on as it was"] {
+    for part in [
+        "defib.yaml:1:7: unknown `mode` value \"observ\"",
+        "defib.yaml:2:12: invalid value \"nonsense\" for network check address",
+        "keeps its current configuration",
+    ] {
         assert!(stderr.contains(part), "{part}: {stderr}");
     }
     daemon.signal(Signal::SIGHUP);
-    wait_until("the signal is answered in the story", || count_in_history(&env, "SIGHUP could not load") == 1);
-    assert_eq!(count_in_history(&env, "defib.yaml:2:12: canary"), 1);
+    wait_until("the history shows the failed reload", || count_in_history(&env, "SIGHUP failed to load") == 1);
+    assert_eq!(count_in_history(&env, "defib.yaml:2:12: invalid value \"nonsense\""), 1);
     // The daemon can still be paused while the file is being edited, even if it is not valid YAML.
     for broken in [read_file(&env.path_in_temp_dir("defib.yaml")), valid.replace("nodes:", "nodes: [")] {
         std::fs::write(env.path_in_temp_dir("defib.yaml"), broken).unwrap();
         let (code, stdout, stderr) = env.run_defib(&["pause", "--reason", "editing", "--for", "1m"]);
-        assert!(code == 0 && stderr.contains("defib.yaml has mistakes. A daemon"), "{stdout}{stderr}");
+        assert!(code == 0 && stderr.contains("defib.yaml is invalid. A running daemon"), "{stdout}{stderr}");
         assert!(env.run_defib(&["status"]).1.contains("PAUSED") && env.run_defib(&["resume"]).0 == 0);
     }
     std::fs::write(env.path_in_temp_dir("defib.yaml"), &valid).unwrap();
@@ -138,15 +142,19 @@ fn invalid_file_changes_nothing_and_every_error_has_its_line() {
         (
             "journal: journal\n",
             "journal: journal\nnames: [ops.example]\n",
-            "defib.yaml:3:8: `names` cannot change while defib",
+            "defib.yaml:3:8: `names` cannot be reloaded; restart defib",
         ),
-        ("    arm:", "    talos: { talosconfig: gone }\n    arm:", "defib.yaml:6:27: talos of prod: cannot read"),
+        (
+            "    arm:",
+            "    talos: { talosconfig: gone }\n    arm:",
+            "defib.yaml:6:27: talos for cluster prod: cannot read",
+        ),
     ] {
         std::fs::write(env.path_in_temp_dir("defib.yaml"), &valid).unwrap();
         edit_config(&env, from, to);
         let (code, _, stderr) = env.run_defib(&["reload"]);
         assert!(code == 3 && stderr.contains(part), "{code}: {stderr}");
-        assert!(stderr.contains("nothing has changed") && is_unchanged(), "{stderr}");
+        assert!(stderr.contains("the configuration was not reloaded") && is_unchanged(), "{stderr}");
     }
     assert_eq!(daemon.terminate().1, 0);
 }
@@ -172,8 +180,8 @@ fn daemon_exits_with_its_terminal() {
         .stdin(Stdio::piped())
         .stdout(Stdio::null());
     let terminal = ChildGuard(terminal.spawn().unwrap());
-    wait_until("it runs", || env.run_defib(&["status"]).1.contains("defib runs"));
+    wait_until("it runs", || env.run_defib(&["status"]).1.contains("defib is in "));
     terminal.signal(Signal::SIGKILL);
     wait_until("it has ended", || defib_journal::writer_pid(&env.journal_dir()).is_none());
-    assert_eq!(count_in_history(&env, "ended by SIGHUP"), 1);
+    assert_eq!(count_in_history(&env, "shut down (SIGHUP)"), 1);
 }

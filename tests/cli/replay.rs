@@ -43,7 +43,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
     assert!(report["rows_same"].as_u64().unwrap() > 50, "{report:#}");
     assert_eq!(report["model"], true);
     let (_, text, _) = run(&["replay", &file.display().to_string()]);
-    assert!(text.starts_with("MODEL: "), "{text}");
+    assert!(text.starts_with("SIMULATION: "), "{text}");
 
     let (code, report) = replay(file, &["--set", "restart-kubelet.for=10m"]);
     assert_eq!(
@@ -53,7 +53,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
     );
     let blocker = &report["differs"]["now"]["held"][0];
     assert_eq!(blocker["check"], "when", "{report:#}");
-    assert!(blocker["text"].as_str().unwrap().ends_with("waits for 10m"), "{blocker}");
+    assert!(blocker["text"].as_str().unwrap().contains("must last 10m before this playbook runs"), "{blocker}");
 
     let (code, report) = replay(file, &["--mode", "observe"]);
     assert_eq!((code, &report["differs"]["now"]["held"][0]["check"]), (1, &Value::from("authority")), "{report:#}");
@@ -66,7 +66,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
         let file = dir.path().join("changed.recording");
         std::fs::write(&file, changed).unwrap();
         let (code, _, stderr) = run(&["replay", &file.display().to_string()]);
-        assert!(code == 2 && stderr.contains("missing here, doubled or moved"), "{order:?}: {stderr}");
+        assert!(code == 2 && stderr.contains("missing, duplicated or out of order"), "{order:?}: {stderr}");
     }
 
     // Another playbook of the same name, from a directory.
@@ -75,7 +75,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
     let (_, text, _) = run(&["playbook", "show", "restart-kubelet"]);
     std::fs::write(custom_dir.join("mine.yaml"), text.replace("for: 20s", "for: 1s")).unwrap();
     let (_, report) = replay(file, &["--playbooks", &custom_dir.display().to_string()]);
-    assert_eq!(report["changes"][0], "playbook restart-kubelet is another");
+    assert_eq!(report["changes"][0], "playbook restart-kubelet was modified");
 }
 
 #[test]
@@ -97,11 +97,11 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
         .and_then(|blocker| blocker[0].as_object());
     let [text, unblock] = ["text", "lifts"].map(|key| blocker.unwrap()[key].as_str().unwrap());
     assert!(
-        text.starts_with("apiserver-hung has been open for ") && text.ends_with("s; the playbook waits for 30s"),
+        text.starts_with("apiserver-hung must last 30s before this playbook runs (") && text.ends_with("s so far)"),
         "{text}"
     );
     assert_eq!(blocker.unwrap()["check"], "when");
-    let blocker = format!("then held when: {text}; {unblock} now ");
+    let blocker = format!("recorded blocked when: {text}; {unblock} replayed ");
     let (_, text, _) = run(&[&["replay", &file.display().to_string()], &short_wait_args[..]].concat());
     assert!(text.split_whitespace().collect::<Vec<_>>().join(" ").contains(&blocker), "{text}");
 
@@ -110,7 +110,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
     let blocker = &report["differs"]["now"]["held"][0];
     assert_eq!(
         (code, &blocker["text"]),
-        (1, &Value::from("R-1 is under way, and starts soon unless somebody pauses it")),
+        (1, &Value::from("R-1 is in progress and starts soon unless repairs are paused")),
         "{report:#}"
     );
 
@@ -132,12 +132,15 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
 fn disruption_limits_can_be_overridden() {
     let dir = tempfile::tempdir().unwrap();
     let file = recordings(dir.path(), "vm-frozen").remove(0);
-    let cases = [("per-node", "cp1: 0 of 1 runs in 12h, all"), ("per-fleet", "all clusters: 0 of 1 runs in 12h")];
+    let cases = [
+        ("per-node", "disruptive repairs, 0 of 1 runs used on cp1 in the last 12h"),
+        ("per-fleet", "0 of 1 runs used on all clusters in the last 12h"),
+    ];
     for (key, expected) in cases {
         let (code, report) = replay(&file, &["--set", &format!("disruptive.{key}=1 per 12h")]);
         assert_eq!(
             (code, &report["changes"][0]),
-            (0, &Value::from(format!("disruptive: {key} is 1 per 12h"))),
+            (0, &Value::from(format!("disruptive.{key} is 1 per 12h"))),
             "{report:#}"
         );
         let budget = |side: &str| {
@@ -151,8 +154,8 @@ fn disruption_limits_can_be_overridden() {
     let (code, stdout, stderr) =
         run(&["replay", &file, "--set", "disruptive.per-host=1 per 1h", "--set", "disruptive.per-node=1"]);
     assert_eq!((code, stdout.as_str()), (2, ""), "{stderr}");
-    assert!(stderr.contains("no figure per-host; there are per-node, per-fleet"), "{stderr}");
-    assert!(stderr.contains("per-node \"1\" is not a count per time"), "{stderr}");
+    assert!(stderr.contains("unknown setting `per-host`; expected one of per-node, per-fleet"), "{stderr}");
+    assert!(stderr.contains("invalid value \"1\" for `per-node`; expected a rate limit"), "{stderr}");
 }
 
 #[test]
@@ -160,9 +163,9 @@ fn overrides_that_fail_the_lint_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let file = recordings(dir.path(), "back-off").remove(0).display().to_string();
     let refused = [
-        ("restart-kubelet.per-cluster=1 per 6h", "per-node allows 2 runs, per-cluster only 1"),
-        ("restart-kubelet.cooldown=1m", "cooldown 1m is shorter than 3m20s"),
-        ("apiserver-down.closes-after=10m", "restart-kubelet: within 3m is shorter than 10m40s"),
+        ("restart-kubelet.per-cluster=1 per 6h", "`per-node` (2) must not exceed `per-cluster` (1)"),
+        ("restart-kubelet.cooldown=1m", "`cooldown` (1m) must be at least 3m20s"),
+        ("apiserver-down.closes-after=10m", "restart-kubelet: `within` (3m) must be at least 10m40s"),
     ];
     for (setting, expected) in refused {
         let (code, stdout, stderr) = run(&["replay", &file, "--set", setting]);
@@ -182,8 +185,11 @@ fn invalid_recordings_and_overrides_are_reported() {
     let (code, _, stderr) =
         run(&["replay", &name, "--set", "restart-kubelet.far=1m", "--set", "nobody.for=1m", "--arm", "reboot-runtim"]);
     assert_eq!(code, 2);
-    for expected in ["no figure far; there are for, per-node", "no playbook nobody", "did you mean \"reboot-runtime\""]
-    {
+    for expected in [
+        "unknown setting `far`; expected one of for, per-node",
+        "nobody is neither a playbook",
+        "did you mean `reboot-runtime`?",
+    ] {
         assert!(stderr.contains(expected), "{expected}: {stderr}");
     }
     let mut bytes = std::fs::read(&file).unwrap();
@@ -192,7 +198,7 @@ fn invalid_recordings_and_overrides_are_reported() {
     std::fs::write(&file, &bytes).unwrap();
     let (code, stdout, stderr) = run(&["replay", &name]);
     assert_eq!((code, stdout.as_str()), (2, ""));
-    assert!(stderr.contains(".recording:") && stderr.contains("checksum does not fit"), "{stderr}");
+    assert!(stderr.contains(".recording:") && stderr.contains("checksum mismatch"), "{stderr}");
     let (code, _, stderr) = run(&["replay", "Cargo.toml"]);
-    assert!(code == 2 && stderr.contains("is no recording of defib"), "{stderr}");
+    assert!(code == 2 && stderr.contains("is not a defib recording"), "{stderr}");
 }

@@ -38,20 +38,20 @@ fn run_json(journal: &Path, arguments: &[&str]) -> Value {
 fn report_summarizes_the_outage() {
     let dir = tempfile::tempdir().unwrap();
     let starved = [
-        "# I-1 of model on 2026-02-17: outage",
+        "# Incident I-1 in cluster model on 2026-02-17: outage",
         "- Outage of 11 seconds",
-        "\"No API server serves: etcd has no quorum\"",
-        "- Cause: the hypervisor gives cp1 too little CPU time (also cp2, cp3).",
-        "- defib ran prioritise-control-plane on cp1, cp2, cp3; reset-frozen-vm on cp3, and each worked.",
-        "- All of it was over by 00:14:",
+        "\"The Kubernetes API is down because etcd has lost quorum\"",
+        "- Root cause: cp1, cp2 and cp3 are starved of CPU by the hypervisor.",
+        "- defib ran prioritise-control-plane on cp1, cp2 and cp3; reset-frozen-vm on cp3 (all runs succeeded).",
+        "- The incident was resolved by 00:14:",
     ];
     let waiting = [
-        "# I-1 of model on 2026-02-17: outage",
+        "# Incident I-1 in cluster model on 2026-02-17: outage",
         "- Outage of 5 minutes 57 seconds",
-        "\"The API cannot be reached at 192.0.2.100:6443: etcd has no quorum\"",
-        "- Cause: cp3 does not answer on any port.",
-        "- defib ran restart-kubelet on cp2, and it worked.",
-        "- Not well yet when the journal ends, at 00:17:15 UTC. People can use the cluster.",
+        "\"The Kubernetes API is unreachable at 192.0.2.100:6443 because etcd has lost quorum\"",
+        "- Root cause: cp3 is unreachable.",
+        "- defib ran restart-kubelet on cp2 (the run succeeded).",
+        "- The cluster had not fully recovered when the journal ended at 00:17:15 UTC. The API is up, but",
     ];
     for (scenario, summary) in [("incident-a", starved), ("back-off", waiting)] {
         let journal = journal_of_simulated_outage(dir.path(), &[scenario]);
@@ -62,7 +62,7 @@ fn report_summarizes_the_outage() {
             assert!(first.contains(expected), "{expected}: {stdout}");
         }
         let (code, stdout, _) = defib(&journal, &["evidence", "I-1"]);
-        assert!(code == 0 && stdout.starts_with("MODEL: ") && stdout.contains("NEXT  defib replay "), "{stdout}");
+        assert!(code == 0 && stdout.starts_with("SIMULATION: ") && stdout.contains("NEXT  defib replay "), "{stdout}");
     }
 }
 
@@ -71,8 +71,8 @@ fn a_slow_disk_is_the_cause_and_its_failed_requests_are_not_denied() {
     let dir = tempfile::tempdir().unwrap();
     let journal = journal_of_simulated_outage(dir.path(), &["slow-disk"]);
     let stdout = defib(&journal, &["report"]).1.split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(stdout.contains("- Cause: the disk of etcd on cp1 is slow."), "{stdout}");
-    assert!(stdout.contains("requests failed again and again") && !stdout.contains("all the time"), "{stdout}");
+    assert!(stdout.contains("- Root cause: etcd on cp1 has high disk latency."), "{stdout}");
+    assert!(stdout.contains("requests repeatedly failed") && !stdout.contains("remained available"), "{stdout}");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn every_statement_cites_existing_rows() {
         history["records"].as_array().unwrap().iter().find(|row| row["kind"] == "finding").unwrap()["seq"].to_string();
     let (code, stdout, _) = defib(&journal, &["history", "--row", &row]);
     assert!(
-        code == 0 && stdout.contains(&format!("#{row}  2026-02-17T")) && stdout.contains("vip-lost raised"),
+        code == 0 && stdout.contains(&format!("#{row}  2026-02-17T")) && stdout.contains("vip-lost detected"),
         "{stdout}"
     );
     let stdout = defib(&journal, &["history", "--limit", "5"]).1;
@@ -117,7 +117,7 @@ fn every_statement_cites_existing_rows() {
         "rows without a line do not count: {stdout}"
     );
     let (code, _, stderr) = defib(&journal, &["history", "--row", "4000"]);
-    assert!(code == 2 && stderr.contains("has no row 4000"), "{stderr}");
+    assert!(code == 2 && stderr.contains("row 4000 not found"), "{stderr}");
 }
 
 /// Writes a journal with an incident `I-1` in each of these clusters.
@@ -152,27 +152,38 @@ fn missing_incident_error_lists_the_available_ones() {
     for command in ["report", "evidence"] {
         let (code, stdout, stderr) = defib(dir.path(), &[command]);
         assert_eq!((code, stdout.as_str()), (4, ""), "{stderr}");
-        assert!(stderr.contains("has no incident; `defib history`"), "{stderr}");
+        assert!(stderr.contains("no incidents found") && stderr.contains("; run `defib history`"), "{stderr}");
     }
 
     let dir = tempfile::tempdir().unwrap();
     write_journal(dir.path(), &["prod", "lab"]);
     let (code, _, stderr) = defib(dir.path(), &["report", "I-7"]);
-    assert!(code == 2 && stderr.contains("has no incident I-7; the newest are I-1"), "{stderr}");
+    assert!(
+        code == 2 && stderr.contains("incident I-7 not found") && stderr.contains("; the most recent are I-1"),
+        "{stderr}"
+    );
     let (code, _, stderr) = defib(dir.path(), &["report", "I-1"]);
-    assert!(code == 2 && stderr.contains("name one with --cluster: lab, prod"), "{stderr}");
+    assert!(code == 2 && stderr.contains("(lab, prod); select a cluster with --cluster"), "{stderr}");
     let (code, stdout, _) = defib(dir.path(), &["report", "i-1", "--cluster", "prod"]);
-    assert!(code == 0 && stdout.starts_with("# I-1 of prod on 1970-01-01"), "{stdout}");
+    assert!(code == 0 && stdout.starts_with("# Incident I-1 in cluster prod on 1970-01-01"), "{stdout}");
     let (code, stdout, stderr) = defib(dir.path(), &["report"]);
-    assert!(code == 0 && stdout.starts_with("# I-1 of lab") && stderr.contains("I-1 of lab is the newest"), "{stderr}");
+    assert!(
+        code == 0
+            && stdout.starts_with("# Incident I-1 in cluster lab")
+            && stderr.contains("showing I-1, the latest incident (cluster lab)"),
+        "{stderr}"
+    );
 
     let journal = rusqlite::Connection::open(dir.path().join("journal/journal.sqlite")).unwrap();
     journal.execute("UPDATE record SET body = '{' WHERE cluster = 'lab'", []).unwrap();
     drop(journal);
     let (code, _, stderr) = defib(dir.path(), &["report", "--cluster", "lab"]);
-    assert!(code == 4 && stderr.contains("damaged rows may have told of one: 1 of `record` (seq 3)"), "{stderr}");
+    assert!(
+        code == 4 && stderr.contains("corrupt rows may hide an incident (1 in table `record` (seq 3))"),
+        "{stderr}"
+    );
     let (code, _, stderr) = defib(dir.path(), &["history", "--row", "3"]);
-    assert!(code == 2 && stderr.contains("row 3 of the journal") && stderr.contains("is damaged"), "{stderr}");
+    assert!(code == 2 && stderr.contains("row 3 of the journal") && stderr.contains("is corrupt"), "{stderr}");
 }
 
 #[test]
@@ -183,19 +194,19 @@ fn history_shows_undo_commands_hides_blockers_and_notes_truncation() {
         let (code, text, notes) = defib(&journal, &[&["history"], flags].concat());
         assert_eq!(code, 0, "{notes}");
         let label = |line: &str| Some(line.strip_prefix("  ")?.split_whitespace().nth(1)?.to_owned());
-        (text.lines().filter_map(label).collect::<Vec<_>>(), text.matches("undo: `qm set").count(), notes)
+        (text.lines().filter_map(label).collect::<Vec<_>>(), text.matches("undo with `qm set").count(), notes)
     };
     let (labels, undo, notes) = history(&[]);
-    assert!(undo == 3 && !labels.contains(&"hold".to_owned()) && notes.contains("`--blocks`"), "{labels:?} {notes}");
+    assert!(undo == 3 && !labels.contains(&"blocked".to_owned()) && notes.contains("`--blocks`"), "{labels:?} {notes}");
 
     let (all_labels, _, notes) = history(&["--blocks", "--limit", "1000"]);
-    assert!(all_labels.contains(&"hold".to_owned()) && notes.is_empty(), "{all_labels:?} {notes}");
+    assert!(all_labels.contains(&"blocked".to_owned()) && notes.is_empty(), "{all_labels:?} {notes}");
     let (labels, _, notes) = history(&["--blocks", "--limit", "5"]);
-    assert!(labels.len() == 5 && notes.contains(&format!("the newest 5 of {} lines", all_labels.len())), "{notes}");
+    assert!(labels.len() == 5 && notes.contains(&format!("the last 5 of {} rows", all_labels.len())), "{notes}");
     assert_eq!(history(&["--blocks", "--limit", &all_labels.len().to_string()]).2, "");
 
     let (labels, undo, _) = history(&["--actions"]);
-    assert!(undo == 3 && labels.iter().all(|label| ["decision", "acted", "run"].contains(&&**label)), "{labels:?}");
+    assert!(undo == 3 && labels.iter().all(|label| ["decision", "action", "run"].contains(&&**label)), "{labels:?}");
     let has_blocker_rows = |flags: &[&str]| {
         let history = run_json(&journal, &[&["history"], flags].concat());
         history["records"].as_array().unwrap().iter().any(|row| row["kind"] == "hold")

@@ -93,7 +93,7 @@ fn top_follows_a_daemon_restart_and_restores_the_terminal() {
     }
     let stage = CliTestEnv::with_outage();
     let mut pty = Pty::open(&stage, "");
-    pty.await_text("defib does not run");
+    pty.await_text("defib is not running");
     let daemon = stage.start_daemon();
     pty.await_text("✗ OUTAGE  prod for ");
     wait_until("the keys are in the last row", || pty.rows()[23].ends_with("q quit"));
@@ -103,7 +103,7 @@ fn top_follows_a_daemon_restart_and_restores_the_terminal() {
     pty.send_keys("3");
     pty.await_text("Z finding ");
     daemon.terminate();
-    pty.await_text("STALE: what follows is ");
+    pty.await_text("STALE: last updated ");
     let _daemon = stage.start_daemon();
     pty.await_text("● live");
     pty.send_keys("q");

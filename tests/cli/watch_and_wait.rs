@@ -31,7 +31,7 @@ fn timed_out_wait_exits_with_the_code_of_its_last_check() {
     let env = CliTestEnv::with_outage();
     let (code, stdout, stderr) = env.run_defib(&["check", "--wait", "healthy", "--timeout", "1s"]);
     assert_eq!((code, stdout.matches("✗ OUTAGE prod").count()), (1, 1), "{stdout}");
-    assert!(stderr.contains("timeout: prod is still not"), "{stderr}");
+    assert!(stderr.contains("prod did not reach the requested state within 1s"), "{stderr}");
     assert_eq!(env.run_defib(&["check", "--timeout", "1s"]).0, 2);
 }
 
@@ -45,11 +45,11 @@ fn wait_detects_recovery_and_does_not_treat_unknown_as_healthy() {
     let mut command = env.defib_command(&["check", "--wait", "healthy", "--timeout", "60s"]);
     let mut check = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
     let mut stderr_lines = BufReader::new(check.0.stderr.take().unwrap()).lines().map(Result::unwrap);
-    assert!(stderr_lines.any(|line| line.contains("waiting up to ") && line.contains("prod: Outage")));
+    assert!(stderr_lines.any(|line| line.contains("waiting up to ") && line.contains("prod is in state \"outage\"")));
     let text = read_file(&env.path_in_temp_dir("defib.yaml"));
     let port = text.split("apiserver: ").nth(1).unwrap().split(',').next().unwrap().parse().unwrap();
     let server = FakeApiServer::start(port, &cert, 401);
-    assert!(stderr_lines.any(|line| line.contains("waiting up to ") && line.contains("prod: Unknown")));
+    assert!(stderr_lines.any(|line| line.contains("waiting up to ") && line.contains("prod is in state \"unknown\"")));
     // A credential for Kubernetes alone is enough for a healthy verdict.
     server.set_http_status(200);
     assert_eq!(check.0.wait().unwrap().code(), Some(0), "{:?}", stderr_lines.collect::<Vec<_>>());

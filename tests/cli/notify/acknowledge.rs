@@ -80,14 +80,15 @@ fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
     }
     std::fs::write(test_env.path_in_temp_dir("token"), TOKEN).unwrap();
     test_env.append_config(
-        "notify: [{ name: phone, to: ntfy, url-file: outages, token-file: token, seen-url-file: seen, people: [Kim, Zoë] }]\n",
+        "notify: [{ name: phone, to: ntfy, url-file: outages, token-file: token, seen-url-file: seen, people: [Kim, \
+         Zoë] }]\n",
     );
     let notifications = || ntfy.lock().unwrap().outages_topic_requests.clone();
     let daemon = test_env.start_daemon();
     wait_until("the phone rings", || !notifications().is_empty());
     let actions = &notifications()[0].headers["actions"];
     let buttons: Value = serde_json::from_str(actions).unwrap();
-    assert_eq!((&buttons[1]["label"], &buttons[1]["action"]), (&json!("Zoë has seen it"), &json!("http")));
+    assert_eq!((&buttons[1]["label"], &buttons[1]["action"]), (&json!("Acknowledge as Zoë"), &json!("http")));
     assert!(buttons[1]["url"] == format!("http://127.0.0.1:{port}/seen") && !actions.contains(TOKEN), "{actions}");
 
     wait_until("defib reads the second topic", || !ntfy.lock().unwrap().subscribers.is_empty());
@@ -95,11 +96,10 @@ fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
     for payload in ["", "pause", &format!("{} Eve", "0".repeat(24)), &"x".repeat(20_000), body(1), body(0)] {
         post(port, "/seen", "ntfy", payload);
     }
-    wait_until("everybody is told", || {
-        notifications().iter().any(|message| message.headers["title"] == "prod: Outage, Zoë has seen it")
-    });
+    let title = format!("prod: Outage, acknowledged by Zoë - {}", super::OUTAGE_CAUSE);
+    wait_until("everybody is told", || notifications().iter().any(|message| message.headers["title"] == title));
     let last = notifications().pop().unwrap();
-    assert!(last.body.contains("\nSeen: by Zoë at ") && !last.headers.contains_key("actions"), "{last:#?}");
+    assert!(last.headers["title"] == title && !last.headers.contains_key("actions"), "{last:#?}");
     assert!(test_env.run_defib(&["status"]).1.contains("seen    by Zoë at "));
     assert!(test_env.pauses_from_status().is_empty());
 
@@ -129,7 +129,7 @@ fn link_survives_previews_and_a_restart_and_works_once() {
         send_raw_http(&test_env, &format!("GET {path} HTTP/1.1\r\nHost: ops.example\r\nConnection: close\r\n\r\n"))
     };
     for _preview in 0..2 {
-        assert!(get(path).contains("Do you take care of prod?"), "{}", get(path));
+        assert!(get(path).contains("Acknowledge the outage in prod?"), "{}", get(path));
     }
     assert_eq!(daemon.terminate().1, 0);
     let _daemon = test_env.start_daemon();
@@ -140,12 +140,12 @@ fn link_survives_previews_and_a_restart_and_works_once() {
     assert_eq!(acknowledged_by(&test_env), Value::Null);
     for form in ["name=%40Kim+%3CLee%3E", "name=Ann"] {
         let page = post(test_env.daemon_port, path, "ops.example", form);
-        assert!(page.contains("Kim Lee has seen the outage of prod") && !page.contains("<form"), "{page}");
+        assert!(page.contains("Kim Lee acknowledged the outage in prod") && !page.contains("<form"), "{page}");
     }
     wait_until("the state has it", || acknowledged_by(&test_env) == "Kim Lee");
     assert!(get("/clusters/prod").contains("Kim Lee"));
     for name in &SERVICE_NAMES[..4] {
-        wait_until(name, || services.accepted_bodies(name).concat().contains("Seen: by Kim Lee"));
+        wait_until(name, || services.accepted_bodies(name).concat().contains("prod: Outage, acknowledged by Kim Lee"));
         assert!(!services.accepted_bodies(name).pop().unwrap().contains("/seen/"), "{name}");
     }
     wait_until("PagerDuty knows", || services.pagerduty_alerts() == ["critical acknowledged"]);

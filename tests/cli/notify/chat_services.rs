@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::fake_services::{
     FakeNotificationServices, RETRY_AFTER_S, SERVICE_NAMES, SERVICE_SECRET, fake_service_response,
 };
-use super::{CliTestEnv, ReceivedRequest, wait_until, wall_clock_now};
+use super::{CliTestEnv, ReceivedRequest, collapse_whitespace, wait_until, wall_clock_now};
 use crate::read_file;
 
 /// Sends a notification to every configured receiver.
@@ -20,17 +20,13 @@ fn notify_all(test_env: &CliTestEnv, notice: &NotificationBody) {
     }
 }
 
-fn collapse_whitespace(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
-}
-
 #[test]
 fn every_service_accepts_a_test_and_rejections_leak_no_secret() {
     let test_env = CliTestEnv::new();
     let services = FakeNotificationServices::start(false);
     test_env.append_config(&services.write_receiver_config(&test_env));
     let (code, stdout, _) = test_env.run_defib(&["notify", "test"]);
-    assert_eq!((code, stdout.matches(" took it").count()), (0, 5), "{stdout}");
+    assert_eq!((code, stdout.matches(" accepted the notification").count()), (0, 5), "{stdout}");
     assert_eq!(services.pagerduty_alerts(), ["info triggered"]);
     for file in ["slack", "discord", "teams", "telegram", "key"] {
         std::fs::write(
@@ -40,7 +36,7 @@ fn every_service_accepts_a_test_and_rejections_leak_no_secret() {
         .unwrap();
     }
     let (code, stdout, _) = test_env.run_defib(&["notify", "test"]);
-    assert_eq!((code, stdout.matches("did not take it").count()), (4, 5), "{stdout}");
+    assert_eq!((code, stdout.matches("✗ delivery to ").count()), (4, 5), "{stdout}");
     assert!(!stdout.contains("withdrawn"), "{stdout}");
 }
 
@@ -49,7 +45,8 @@ fn extreme_messages_are_accepted_and_invalid_ones_rejected() {
     let test_env = CliTestEnv::new();
     let services = FakeNotificationServices::start(false);
     test_env.append_config(&format!("names: [ops.example]\n{}", services.write_receiver_config(&test_env)));
-    let markup = "Why: <b>&amp; **a** @kim a.example <!channel> \\` `x<y` 😀\nWhy: `a<b` *c* &\n\nRunbook: https://wiki.example/?a=1&b=2";
+    let markup = "Why: <b>&amp; **a** @kim a.example <!channel> \\` `x<y` 😀\nWhy: `a<b` *c* &\n\nRunbook: \
+                  https://wiki.example/?a=1&b=2";
     for text in
         [markup.to_owned(), "*".repeat(3_000), "😀".repeat(750), "You: `a` b `c`\n".repeat(100), "<&>".repeat(1_000)]
     {
@@ -149,21 +146,29 @@ fn command_receiver_gets_its_input_format_without_a_shell() {
     test_env.append_config(&format!("notify:\n{}{variables}", ["text", "json", "mail"].map(tee_receiver).concat()));
     let (code, stdout, _) = test_env.run_defib(&["notify", "test"]);
     let stdout = collapse_whitespace(&stdout);
-    assert!(code == 0 && stdout.contains("env (command) took it, and says: defib: a test {"), "{stdout}");
-    assert!(read_file(&test_env.path_in_temp_dir("text $HOME;")).starts_with("defib: a test\nThis is a test"));
+    assert!(
+        code == 0 && stdout.contains("env (command) accepted the notification (response: defib: test notification {"),
+        "{stdout}"
+    );
+    assert!(
+        read_file(&test_env.path_in_temp_dir("text $HOME;")).starts_with("defib: test notification\nThis is a test")
+    );
     assert_eq!(serde_json::from_str::<Value>(&read_file(&test_env.path_in_temp_dir("json"))).unwrap()["event"], "test");
     let mail = read_file(&test_env.path_in_temp_dir("mail"));
-    assert!(mail.starts_with("Subject: defib: a test\n") && mail.contains("\n\nThis is a test"), "{mail}");
+    assert!(mail.starts_with("Subject: defib: test notification\n") && mail.contains("\n\nThis is a test"), "{mail}");
 
-    test_env.append_config("  - { name: fails, to: command, command: [\"false\"] }\n  - { name: gone, to: command, command: [bin/gone] }\n");
+    test_env.append_config(
+        "  - { name: fails, to: command, command: [\"false\"] }\n  \
+        - { name: gone, to: command, command: [bin/gone] }\n",
+    );
     let (code, stdout, _) = test_env.run_defib(&["notify", "test"]);
     let stdout = collapse_whitespace(&stdout);
-    assert!(code == 4 && stdout.contains("ended with exit code 1") && stdout.contains("cannot be started"), "{stdout}");
-    let (_, stdout, stderr) = test_env.run_defib(&["config", "check"]);
     assert!(
-        collapse_whitespace(&(stdout + &stderr)).contains("notify gone: its program cannot be started"),
-        "{stderr}"
+        code == 4 && stdout.contains("the command failed (exit code 1)") && stdout.contains("cannot start the command"),
+        "{stdout}"
     );
+    let (_, stdout, stderr) = test_env.run_defib(&["config", "check"]);
+    assert!(collapse_whitespace(&(stdout + &stderr)).contains("receiver gone: cannot start the command"), "{stderr}");
 }
 
 #[test]
@@ -188,12 +193,15 @@ fn rehearsed_outage_reaches_every_service_as_readable_text() {
             services.requests_with_status(name)
         );
         let first = &services.accepted_bodies(name)[0];
-        assert!(first.contains("REHEARSAL model: Outage") && first.contains("Affected: Running pods"), "{first}");
+        let title = "REHEARSAL model: Outage - the Kubernetes API is unreachable at the VIP";
+        for expected in [title, "The Kubernetes API is unreachable at ", "Next step → "] {
+            assert!(first.contains(expected), "{expected}: {first}");
+        }
         assert!(name == "pagerduty" || services.accepted_bodies(name).concat().contains("recovered after"), "{name}");
     }
     assert_eq!(services.pagerduty_alerts(), ["critical resolved"]);
     let log = read_file(&test_env.path_in_temp_dir("log"));
-    assert!(log.contains("\nDone: defib restarted kube-vip on cp") && !log.contains("done: stopped"), "{log}");
+    assert!(log.contains("\nDone: defib restarted kube-vip on cp") && !log.contains(": stopped"), "{log}");
     assert!(!log.contains("ops.example"), "the proxy leads to the real defib: {log}");
 }
 

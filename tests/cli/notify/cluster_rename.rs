@@ -71,7 +71,7 @@ fn an_alert_continues_under_a_new_name_and_is_resolved_when_the_cluster_is_remov
     let last_message = || bodies("/webhook").into_iter().find(|body| body["event"] == "recovered");
     wait_until("people are told", || last_message().is_some());
     let last = last_message().unwrap();
-    assert_eq!((&last["title"], &last["renamed_from"]), (&json!("again: no longer watched"), &json!("prod")));
+    assert_eq!((&last["title"], &last["renamed_from"]), (&json!("again: no longer monitored"), &json!("prod")));
     assert_eq!(last["since_ms"], bodies("/webhook")[0]["since_ms"]);
     let alerts = || bodies("/alertmanager/api/v2/alerts").into_iter().map(|body| body[0].clone());
     let resolved = || alerts().find(|alert| alert["annotations"]["summary"] == last["title"]);
@@ -103,7 +103,7 @@ fn incidents_and_received_logs_open_under_the_new_name_and_the_old_name() {
             let (_, report) = env.run_defib_json(&[&["report", "I-1", "--output", "json"], selection].concat());
             assert_eq!((&report["cluster"], &report["began_ms"]), (&json!(cluster), &before["began_ms"]));
             let evidence = env.run_defib(&[&["evidence", "I-1"], selection].concat()).1;
-            assert!(evidence.contains("/prod-I-1-") && evidence.contains("received log lines, cp1"), "{evidence}");
+            assert!(evidence.contains("/prod-I-1-") && evidence.contains("received logs, cp1"), "{evidence}");
             let (_, history) =
                 env.run_defib_json(&[&["history", "--limit", "1000", "--output", "json"], selection].concat());
             let first = history["records"].as_array().unwrap().iter().find(|row| row["kind"] == "finding").unwrap();

@@ -67,7 +67,7 @@ fn a_message_passes_the_proxy_and_trusts_ssl_cert_file() {
     assert!(code == 4 && output.contains("SSL_CERT_FILE"), "{output}");
     let mut check = env.defib_command(&["config", "check"]);
     let (_, output) = run_flattened(check.env("HTTPS_PROXY", "socks5://127.0.0.1").env("NO_PROXY", "other.invalid"));
-    assert!(output.contains("warning: notify webhook: HTTPS_PROXY") && !output.contains("notify ntfy"), "{output}");
+    assert!(output.contains("warning: receiver webhook: HTTPS_PROXY") && !output.contains("receiver ntfy"), "{output}");
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn a_password_in_the_address_is_sent_as_basic_authentication_and_never_shown() {
     );
     for command in [["config", "check"], ["notify", "test"]] {
         let (_, output) = run_flattened(&mut env.defib_command(&command));
-        assert!(output.contains("remove one of them") && output.contains("the button would show"), "{output}");
+        assert!(output.contains("use only one of them") && output.contains("the button would expose"), "{output}");
     }
     assert!(!inbox.requests_to("/topic")[0].headers.contains_key("actions"));
 }
@@ -105,7 +105,10 @@ fn quoted_secret_signs_verbatim_with_a_warning() {
     env.append_config("notify: [{ name: hook, to: webhook, url-file: url, secret-file: secret }]\n");
     for command in [["config", "check"], ["notify", "test"]] {
         let (code, output) = run_flattened(&mut env.defib_command(&command));
-        assert!(code == 0 && output.contains("warning: notify hook:") && output.contains("in quotes"), "{output}");
+        assert!(
+            code == 0 && output.contains("warning: receiver hook:") && output.contains("the value is quoted"),
+            "{output}"
+        );
     }
     let sent = &inbox.requests_to("/hook")[0];
     let signature =
@@ -120,7 +123,11 @@ fn plain_ok_counts_as_accepted_with_a_warning() {
     let env = env_with_receivers(&inbox, &[("alertmanager", ""), ("ntfy", "/topic")]);
     *inbox.response_body_override.lock().unwrap() = Some("ok\n");
     let (code, output) = run_flattened(&mut env.defib_command(&["notify", "test"]));
-    assert_eq!((code, output.matches(" took it").count(), output.matches("warning").count()), (0, 2, 2), "{output}");
+    assert_eq!(
+        (code, output.matches(" accepted the notification").count(), output.matches("warning").count()),
+        (0, 2, 2),
+        "{output}"
+    );
 }
 
 #[test]
@@ -142,6 +149,6 @@ fn unexpected_response_ends_retries_and_receiver_stays_reported() {
     let sent = inbox.requests_to("/hook");
     assert_eq!(sent.iter().filter(|copy| copy.body == sent[0].body).count(), 3);
     wait_until("the receiver is reported", || {
-        env.run_defib(&["status", "--output", "json"]).1.contains("does not answer as slack does")
+        env.run_defib(&["status", "--output", "json"]).1.contains("unexpected response for a receiver of type slack")
     });
 }
